@@ -1,5 +1,6 @@
 //! Sets the program's version, and renders the help pages, so that the program needs no Markdown parser.
 
+use std::ffi::OsStr;
 use std::process::Command;
 use std::{env, fs};
 
@@ -11,14 +12,16 @@ const PLAIN: &str = "\x1b[0m";
 
 fn main() -> std::io::Result<()> {
     println!("cargo:rerun-if-changed=src/build.rs\ncargo:rerun-if-changed=src/help");
-    println!("cargo:rustc-env=KEVA_VERSION={}", version().as_deref().unwrap_or(env!("CARGO_PKG_VERSION")));
+    let version = version();
+    let version = version.as_deref().unwrap_or(env!("CARGO_PKG_VERSION"));
+    println!("cargo:rustc-env=KEVA_VERSION={version}");
 
     let out = env::var("OUT_DIR").expect("Cargo sets it");
     for file in fs::read_dir("src/help")? {
         let path = file?.path();
-        let Some(name) = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".md")) else {
-            continue;
-        };
+        let Some(file_name) = path.file_name().and_then(OsStr::to_str) else { continue };
+        let Some(name) = file_name.strip_suffix(".md") else { continue };
+
         let markdown = fs::read_to_string(&path)?;
         let events: Vec<Event<'_>> = Parser::new_ext(&markdown, Options::ENABLE_TABLES).collect();
         fs::write(format!("{out}/{name}.html"), to_html(&events))?;
@@ -30,14 +33,15 @@ fn main() -> std::io::Result<()> {
 /// The version that `KEVA_VERSION` names or `version.sh` prints. Debug builds have a fixed one: they would
 /// otherwise be compiled again after each commit.
 fn version() -> Option<String> {
-    if !env::var("PROFILE").is_ok_and(|profile| profile == "release") {
+    let is_release = env::var("PROFILE").is_ok_and(|profile| profile == "release");
+    if !is_release {
         return Some(String::from(concat!(env!("CARGO_PKG_VERSION"), "+debug")));
     }
     println!("cargo:rerun-if-env-changed=KEVA_VERSION\ncargo:rerun-if-env-changed=SOURCE_DATE_EPOCH");
-    // Each commit adds a line to this file.
+    // Each commit adds a line to the reflog.
     let log = output(Command::new("git").args(["--git-dir=.git", "rev-parse", "--git-path", "logs/HEAD"]));
     if let Some(log) = log
-        && fs::exists(&log).is_ok_and(|exists| exists)
+        && fs::exists(&log).unwrap_or(false)
     {
         println!("cargo:rerun-if-changed={log}");
     }
@@ -57,12 +61,15 @@ fn output(command: &mut Command) -> Option<String> {
     if !output.status.success() {
         return None;
     }
-    Some(String::from_utf8(output.stdout).ok()?.trim_end().into())
+
+    let text = String::from_utf8(output.stdout).ok()?;
+    Some(text.trim_end().into())
 }
 
 /// The topic and the `#anchor` (or nothing) of a link to another help page.
 fn topic_link(url: &str) -> Option<(&str, &str)> {
-    url.split_once(".md").filter(|(topic, _)| !topic.contains('/'))
+    let (topic, anchor) = url.split_once(".md")?;
+    if topic.contains('/') { None } else { Some((topic, anchor)) }
 }
 
 /// A page as HTML, with a list of contents after its title.
@@ -94,8 +101,10 @@ fn to_html(events: &[Event<'_>]) -> String {
 
     let mut page = String::from("<article id=\"help\">\n");
     html::push_html(&mut page, events.into_iter());
-    page.replacen("</h1>", &format!("</h1>\n<nav aria-label=\"Contents\"><ul>\n{contents}</ul></nav>"), 1)
-        + "</article>"
+    page += "</article>";
+
+    let title_end = format!("</h1>\n<nav aria-label=\"Contents\"><ul>\n{contents}</ul></nav>");
+    page.replacen("</h1>", &title_end, 1)
 }
 
 /// The same anchor for a heading as on GitHub, so that links work in both places.

@@ -100,10 +100,13 @@ fn lay_out(rows: &[Vec<&str>], columns: usize) -> String {
 /// The width of each column of a table. The widest columns are narrowed until the table fits the terminal.
 fn column_widths(rows: &[Vec<&str>], columns: usize) -> Vec<usize> {
     let widest = |column: usize| rows.iter().map(|row| display_width(row[column])).fold(1, usize::max);
-    let mut widths: Vec<usize> = (0..rows[0].len() - 1).map(widest).collect();
+    let cell_count = rows[0].len() - 1;
+    let mut widths: Vec<usize> = (0..cell_count).map(widest).collect();
 
-    while widths.iter().map(|width| width + GAP).sum::<usize>() > columns + GAP {
-        *widths.iter_mut().max().expect("the sum is not 0") -= 1;
+    let gaps = GAP * cell_count.saturating_sub(1);
+    while widths.iter().sum::<usize>() + gaps > columns {
+        let largest = widths.iter_mut().max().expect("the sum is not 0");
+        *largest -= 1;
     }
     widths
 }
@@ -122,8 +125,9 @@ fn write_row(row: &[&str], widths: &[usize], out: &mut String) {
         let mut line = String::new();
         for (cell, width) in cells.iter().zip(widths) {
             let part = cell.get(number).map_or("", |part| part);
+            let padding = width + GAP - display_width(part);
             line += part;
-            line += &" ".repeat(width + GAP - display_width(part));
+            line += &" ".repeat(padding);
         }
 
         out.push_str(line.trim_end());

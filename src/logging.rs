@@ -49,12 +49,13 @@ pub fn parse_level(text: &str) -> Result<Builder, String> {
             let advice = "use off, error, warn, info or debug, and for one module as in info,raft=debug";
             return Err(format!("log level {item:?} is unknown; {advice}"));
         };
-        let Some(part) = part else {
+
+        if let Some(part) = part {
+            for module in modules_of(part) {
+                builder.filter_module(&format!("keva::{module}"), level);
+            }
+        } else {
             builder.filter_level(level);
-            continue;
-        };
-        for module in modules_of(part) {
-            builder.filter_module(&format!("keva::{module}"), level);
         }
     }
     Ok(builder)
@@ -62,23 +63,28 @@ pub fn parse_level(text: &str) -> Result<Builder, String> {
 
 /// Parses `level` or `part=level`.
 fn parse_item(item: &str) -> Option<(Option<&str>, LevelFilter)> {
-    let Some((part, level)) = item.split_once('=') else {
-        return Some((None, item.parse().ok()?));
-    };
-
-    let part = part.trim();
-    if part.is_empty() {
-        return None;
+    if let Some((part, level)) = item.split_once('=') {
+        let part = part.trim();
+        if part.is_empty() {
+            return None;
+        }
+        let level = level.trim().parse().ok()?;
+        return Some((Some(part), level));
     }
-    Some((Some(part), level.trim().parse().ok()?))
+
+    let level = item.parse().ok()?;
+    Some((None, level))
 }
 
 /// The modules that a name in `--log-level` selects. Filters written for version 0.1.0 expect the whole
 /// server under `net`. Only folders are mapped: the names of single files are internal, and may change.
 fn modules_of(part: &str) -> Vec<String> {
+    if part == "net" {
+        return ["net", "api", "http", "peer", "server", "watch"].map(String::from).into();
+    }
+
     match part.strip_prefix("net::") {
         Some(rest) => vec![part.to_owned(), rest.replace("event_loop", "server"), format!("server::{rest}")],
-        None if part == "net" => ["net", "api", "http", "peer", "server", "watch"].map(String::from).into(),
         None => vec![part.to_owned()],
     }
 }
@@ -102,16 +108,17 @@ pub fn set_names(names: Vec<(String, String)>) {
 pub fn start(mut builder: Builder) {
     let started = Instant::now();
     let quota = Mutex::new(LineQuota::default());
+    let writer = LineWriter::new(standard_error());
     builder
         .format(move |line, record| {
             let Some(site) = limited_site(record) else { return write_record(line, record, "") };
             let permit = quota.lock().expect("no thread panics here").permit(started.elapsed(), site);
-            match permit {
-                Some(end) => write_record(line, record, end),
-                None => Ok(()),
+            if let Some(end) = permit {
+                write_record(line, record, end)?;
             }
+            Ok(())
         })
-        .target(env_logger::Target::Pipe(Box::new(LineWriter::new(standard_error()))))
+        .target(env_logger::Target::Pipe(Box::new(writer)))
         .try_init()
         .expect("the program starts logging once");
 
@@ -125,7 +132,9 @@ fn limited_site(record: &Record<'_>) -> Option<Site> {
     if record.level() > Level::Info {
         return None;
     }
-    Some((record.file_static()?, record.line()?))
+    let file = record.file_static()?;
+    let line = record.line()?;
+    Some((file, line))
 }
 
 /// Formats a record as one line, with `end` after its message.
@@ -137,7 +146,8 @@ fn write_record(line: &mut Formatter, record: &Record<'_>, end: &str) -> io::Res
 
     let target = record.target().strip_prefix("keva::").unwrap_or(record.target());
     let names = NAMES.read().unwrap_or_else(PoisonError::into_inner);
-    let text = one_line(&with_names(&names, *record.args()));
+    let named = with_names(&names, *record.args());
+    let text = one_line(&named);
     writeln!(line, "{:<5} {target}: {text}{end}", record.level())
 }
 
@@ -148,8 +158,9 @@ fn write_panic(panic: &PanicHookInfo<'_>) {
         reason = reason.replace(id, name);
     }
 
+    let text = format!("keva stops: {}", one_line(&reason));
     let mut writer = LineWriter::new(standard_error());
-    writer.put(message(Level::Error, &format!("keva stops: {}", one_line(&reason))).as_bytes());
+    writer.put(message(Level::Error, &text).as_bytes());
 
     let backtrace = Backtrace::capture();
     if backtrace.status() == BacktraceStatus::Captured {
@@ -163,8 +174,8 @@ fn write_panic(panic: &PanicHookInfo<'_>) {
 /// its device and inode.
 static IS_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
     let Ok(journal) = std::env::var("JOURNAL_STREAM") else { return false };
-    let Ok(own) = rustix::fs::fstat(io::stderr()) else { return false };
-    journal == format!("{}:{}", own.st_dev, own.st_ino)
+    let Ok(stat) = rustix::fs::fstat(io::stderr()) else { return false };
+    journal == format!("{}:{}", stat.st_dev, stat.st_ino)
 });
 
 /// The prefix from which the journal takes the priority of a line: sd-daemon(3). Empty for any other output.
@@ -182,7 +193,9 @@ fn priority(level: Level) -> &'static str {
 
 /// Text for standard error that is not a log record. It may quote keys, which must not control a terminal.
 fn message(level: Level, text: &str) -> String {
-    for_terminal(text).split('\n').flat_map(|line| [priority(level), line, "\n"]).collect()
+    let escaped = for_terminal(text);
+    let prefix = priority(level);
+    escaped.split('\n').flat_map(|line| [prefix, line, "\n"]).collect()
 }
 
 /// Writes a warning of a client command, which may wait for its reader. Write errors are ignored.
@@ -266,16 +279,25 @@ impl<F: AsFd> LineWriter<F> {
     /// Writes a line, or counts it as dropped.
     fn put(&mut self, line: &[u8]) {
         if self.is_torn {
-            self.is_torn = !self.try_write(b"\n");
+            let is_ended = self.try_write(b"\n");
+            self.is_torn = !is_ended;
         }
         if self.dropped > 0 && !self.is_torn {
             let report = format!("{} log lines dropped, because standard error was not read", self.dropped);
-            if self.try_write(message(Level::Warn, &report).as_bytes()) {
+            let is_reported = self.try_write(message(Level::Warn, &report).as_bytes());
+            if is_reported {
                 self.dropped = 0;
             }
         }
+
         // The newline and the report must come first. Otherwise the output would look complete.
-        if self.is_torn || self.dropped > 0 || !self.try_write(&clip(line)) {
+        if self.is_torn || self.dropped > 0 {
+            self.dropped += 1;
+            return;
+        }
+
+        let is_written = self.try_write(&clip(line));
+        if !is_written {
             self.dropped += 1;
         }
     }
@@ -284,11 +306,12 @@ impl<F: AsFd> LineWriter<F> {
     fn try_write(&mut self, bytes: &[u8]) -> bool {
         let mut descriptors = [PollFd::new(&self.output, PollFlags::OUT)];
         let timeout = Timespec::try_from(self.timeout).expect("the timeout fits a timespec");
-        let is_ready = rustix::io::retry_on_intr(|| poll(&mut descriptors, Some(&timeout))).is_ok()
-            && descriptors[0].revents().contains(PollFlags::OUT);
+        let polled = rustix::io::retry_on_intr(|| poll(&mut descriptors, Some(&timeout)));
+        let is_ready = polled.is_ok() && descriptors[0].revents().contains(PollFlags::OUT);
         if !is_ready {
             return false;
         }
+
         match rustix::io::retry_on_intr(|| rustix::io::write(&self.output, bytes)) {
             Ok(written) => {
                 self.is_torn = 0 < written && written < bytes.len();
@@ -325,7 +348,7 @@ fn standard_error() -> Box<dyn AsFd + Send> {
     }
     let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
     match rustix::fs::open("/proc/self/fd/2", flags, Mode::empty()) {
-        Ok(own) => Box::new(own),
+        Ok(reopened) => Box::new(reopened),
         Err(_) => Box::new(shared),
     }
 }
@@ -350,7 +373,8 @@ fn clip(line: &[u8]) -> Cow<'_, [u8]> {
     }
     let mut end = LOG_LINE_BYTES_MAX - CLIPPED_END.len();
     // Bytes of the form 10xxxxxx continue a character (RFC 3629 section 3).
-    while end > 0 && line[end] & 0xC0 == 0x80 {
+    let is_continuation = |byte: u8| byte & 0xC0 == 0x80;
+    while end > 0 && is_continuation(line[end]) {
         end -= 1;
     }
     [&line[..end], CLIPPED_END].concat().into()
@@ -495,7 +519,8 @@ mod tests {
     fn filters() {
         let says = |text: &str, target: &str, level| {
             let logger = parse_level(text).unwrap_or_else(|error| panic!("{error}")).build();
-            log::Log::enabled(&logger, &log::Metadata::builder().target(target).level(level).build())
+            let metadata = log::Metadata::builder().target(target).level(level).build();
+            log::Log::enabled(&logger, &metadata)
         };
         assert!(says("debug", "keva::raft", Level::Debug));
         assert!(!says("raft=debug", "keva::net", Level::Debug));

@@ -42,17 +42,24 @@ const RECOVER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Prints the reason for a failure to standard error. That must not panic if standard error is closed, or
 /// block if it is full: a supervisor waits for the exit to restart the process.
 fn main() -> ExitCode {
-    let Err(failure) = run() else { return ExitCode::SUCCESS };
-    if !failure.reason.is_empty() {
-        logging::write_final_message(&format!("keva: {failure}"));
+    if let Err(failure) = run() {
+        if !failure.reason.is_empty() {
+            logging::write_final_message(&format!("keva: {failure}"));
+        }
+        return ExitCode::from(failure.code);
     }
-    ExitCode::from(failure.code)
+    ExitCode::SUCCESS
 }
 
 fn run() -> Result<(), Failure> {
     let arguments = Arguments::read(std::env::args_os())?;
-    let Some(command) = &arguments.command else { return start_node(&arguments.node) };
+    match &arguments.command {
+        Some(command) => run_command(command),
+        None => start_node(&arguments.node),
+    }
+}
 
+fn run_command(command: &Command) -> Result<(), Failure> {
     let signals = keva::cli::Signals::take_over()?;
     match command {
         Command::Check { node, verbose } => check_files(&node.working_directory, *verbose),
@@ -71,10 +78,10 @@ fn run() -> Result<(), Failure> {
 
 /// Reads the settings and runs the node. The loop starts it again if the storage has to start from scratch.
 fn start_node(arguments: &NodeArguments) -> Result<(), Failure> {
-    let lines = logging::parse_level(&arguments.log_level).map_err(Failure::usage)?;
+    let log_filter = logging::parse_level(&arguments.log_level).map_err(Failure::usage)?;
     let (settings, is_renamed) = read_settings(arguments)?;
 
-    logging::start(lines);
+    logging::start(log_filter);
     log::info!("keva {}: {}", env!("KEVA_VERSION"), describe(&settings));
     for hint in &settings.hints {
         log::warn!("{hint}");
@@ -133,7 +140,8 @@ fn settings_with_new_name(arguments: &NodeArguments) -> Option<Settings> {
     let directory = &arguments.working_directory;
     let stored_name = owner(directory)?;
     let is_given_other_name = arguments.node_identity.as_ref().is_some_and(|name| *name != stored_name);
-    if !arguments.join.is_empty() && is_given_other_name && is_unused(directory) {
+    let is_joining = !arguments.join.is_empty();
+    if is_joining && is_given_other_name && is_unused(directory) {
         return Settings::from_arguments(arguments, None).ok();
     }
     if stored_name != IDENTITY_DEFAULT {
@@ -151,7 +159,8 @@ fn settings_with_new_name(arguments: &NodeArguments) -> Option<Settings> {
         return None;
     }
 
-    let members = look(&open_single_node(directory)?).ok()?.members;
+    let storage = open_single_node(directory)?;
+    let members = look(&storage).ok()?.members;
     let was_alone = members.len() == 1 && members.iter().all(|member| is_loopback(&member.address));
     if was_alone { Some(settings) } else { None }
 }
@@ -226,12 +235,13 @@ fn make_new_cluster(path: &Path) -> Result<(String, Vec<String>), Failure> {
     let directory = DataDir::open(path).map_err(Failure::usage)?;
     let opened = LogStorage::open_without_repair(directory, Rng::new(random_seed()));
     let (mut storage, _) = opened.map_err(Failure::usage)?;
-    let own = storage.node_id();
+    let own_id = storage.node_id();
     let members = look(&storage).map_err(Failure::usage)?.members;
-    check_majority_is_lost(own, !storage.is_removed(), &members)?;
+    check_majority_is_lost(own_id, !storage.is_removed(), &members)?;
 
-    let cluster = ClusterId(Rng::new(random_seed()).range(1, u64::MAX));
-    let Recovered { revision, tokens } = recover(&mut storage, own, cluster).map_err(Failure::usage)?;
+    let mut rng = Rng::new(random_seed());
+    let cluster = ClusterId(rng.range(1, u64::MAX));
+    let Recovered { revision, tokens } = recover(&mut storage, own_id, cluster).map_err(Failure::usage)?;
     storage.close().map_err(Failure::failed)?;
 
     let text = format!(
@@ -269,11 +279,11 @@ fn describe_remaining_data(directory: DataDir) -> Result<(String, Option<Vec<Str
 
 /// Refuses to make a new cluster while the old one works, or would work if this node were started.
 /// `can_start` is false if this node was removed or its directory is an outdated copy.
-fn check_majority_is_lost(own: NodeId, can_start: bool, members: &[Member]) -> Result<(), Failure> {
+fn check_majority_is_lost(own_id: NodeId, can_start: bool, members: &[Member]) -> Result<(), Failure> {
     let voters: Vec<&Member> = members.iter().filter(|member| member.votes).collect();
     let mut available = Vec::new();
     for voter in &voters {
-        let is_available = if voter.id == own { can_start } else { accepts_connections(voter) };
+        let is_available = if voter.id == own_id { can_start } else { accepts_connections(voter) };
         if is_available {
             available.push(voter.name.as_str());
         }
@@ -282,7 +292,7 @@ fn check_majority_is_lost(own: NodeId, can_start: bool, members: &[Member]) -> R
         return Ok(());
     }
 
-    if voters.iter().all(|member| member.id == own) {
+    if voters.iter().all(|member| member.id == own_id) {
         return Err(Failure::usage("this node is the only voter and needs no recovery: start it as usual"));
     }
     Err(Failure::usage(format!(
@@ -329,7 +339,8 @@ fn run_node(settings: &Settings, signals: Signals) -> Result<Result<(), RunError
     };
 
     let stopped = server::run(setup, listeners, signals, Clock::start());
-    Ok(stopped.and_then(|storage| storage.close().map_err(RunError::Storage)))
+    let closed = stopped.and_then(|storage| storage.close().map_err(RunError::Storage));
+    Ok(closed)
 }
 
 fn open_storage(settings: &Settings, directory: DataDir) -> Result<LogStorage<DataDir>, StorageError> {

@@ -33,7 +33,8 @@ impl StoppedNodes for Files {
         let Salvage { storage, votes_alone, doubts, damage, is_whole } =
             found.map_err(|error| salvage_failure(error, allow_loss))?;
 
-        let mut notes = vec![describe(&storage, votes_alone).map_err(Failure::failed)?];
+        let description = describe(&storage, votes_alone).map_err(Failure::failed)?;
+        let mut notes = vec![description];
         for doubt in doubts {
             notes.push(format!("there may be newer writes elsewhere: {doubt}"));
         }
@@ -55,7 +56,10 @@ impl StoppedNodes for Files {
         tokens: &[SavedToken],
         keys: &mut dyn Iterator<Item = Result<SavedKey, Failure>>,
     ) -> Result<Founded, Failure> {
-        let identity = identity.map_or_else(host_name, str::to_owned);
+        let identity = match identity {
+            Some(identity) => identity.to_owned(),
+            None => host_name(),
+        };
         check_identity(&identity)
             .map_err(|problem| Failure::usage(format!("{problem} (--node-identity)")))?;
         if revision > COUNTER_MAX / 2 {
@@ -64,7 +68,8 @@ impl StoppedNodes for Files {
             )));
         }
 
-        let state = state_of(tokens, keys, leap_from(Index(revision)))?;
+        let base_revision = leap_from(Index(revision));
+        let state = state_of(tokens, keys, base_revision)?;
         if DataDir::has_data(directory) {
             return Err(Failure::usage(format!(
                 "{} already has the data of a node: use an empty or a new directory",
@@ -113,8 +118,8 @@ fn make_node(files: DataDir, identity: &str, state: Store) -> Result<Index, Stor
     // The flag keeps a node from starting on a half-written directory. `found` clears it.
     storage.set_removed(true)?;
 
-    let own = NodeConfig::anywhere(identity).member(storage.node_id(), storage.process_id());
-    let mut configuration = Configuration::new(cluster, None, vec![own]);
+    let member = NodeConfig::anywhere(identity).member(storage.node_id(), storage.process_id());
+    let mut configuration = Configuration::new(cluster, None, vec![member]);
     if state.tokens().iter().next().is_some() {
         configuration.level = TOKENS_LEVEL;
     }
@@ -133,7 +138,8 @@ fn describe(storage: &impl Storage, votes_alone: bool) -> Result<String, Storage
 
     let mut uncommitted = 0_u64;
     for index in committed.0 + 1..=last.0 {
-        if storage.entry(Index(index))?.kind() == EntryKind::Command {
+        let entry = storage.entry(Index(index))?;
+        if entry.kind() == EntryKind::Command {
             uncommitted += 1;
         }
     }
@@ -158,10 +164,12 @@ fn state_of(
     state.skip_to(revision);
 
     for token in tokens {
-        apply(&mut state, put_token(token.clone())?)?;
+        let command = put_token(token.clone())?;
+        apply(&mut state, command)?;
     }
     for key in keys {
-        apply(&mut state, put_key(key?))?;
+        let command = put_key(key?);
+        apply(&mut state, command)?;
     }
     Ok(state)
 }
@@ -187,7 +195,8 @@ fn apply(state: &mut Store, command: Command) -> Result<(), Failure> {
 
     // No client will retry this write, so it needs no unique ID.
     let id = WriteId { origin: NodeId(0), incarnation: Incarnation(0), seq: 0 };
-    let _ = state.apply(state.applied_index().next(), Payload { id, time: LogicalTime(1), write });
+    let revision = state.applied_index().next();
+    let _ = state.apply(revision, Payload { id, time: LogicalTime(1), write });
     Ok(())
 }
 
@@ -233,7 +242,8 @@ impl Read for Snapshot {
             self.advance();
         }
 
-        let len = (&self.piece[self.read..]).read(buffer)?;
+        let mut unread = &self.piece[self.read..];
+        let len = unread.read(buffer)?;
         self.read += len;
         Ok(len)
     }

@@ -270,23 +270,25 @@ impl Submission {
 
     fn options(&self) -> RequestOptions {
         let mut options = RequestOptions::default();
-        match (&self.delivery, &self.request) {
-            (Delivery::Once(_), Request::Write(write)) => {
-                options.work = Some(Work::Write);
-                options.value_bytes = write.command.value_len();
-                options.reads_many = reads_values(&write.command);
-            }
-            (Delivery::Once(_), Request::Read { .. }) => options.work = Some(Work::Read),
-            (Delivery::Once(_), Request::List { .. }) => {
-                options.work = Some(Work::Read);
-                options.reads_many = true;
-            }
-            (Delivery::Once(_), _) => options.is_probe = self.subject.is_probe(),
-            (Delivery::Stream(stream), _) => {
+        match &self.delivery {
+            Delivery::Once(_) => match &self.request {
+                Request::Write(write) => {
+                    options.work = Some(Work::Write);
+                    options.value_bytes = write.command.value_len();
+                    options.reads_many = reads_values(&write.command);
+                }
+                Request::Read { .. } => options.work = Some(Work::Read),
+                Request::List { .. } => {
+                    options.work = Some(Work::Read);
+                    options.reads_many = true;
+                }
+                _ => options.is_probe = self.subject.is_probe(),
+            },
+            Delivery::Stream(stream) => {
                 options.is_streamed = true;
                 options.error_form = stream.error_form;
             }
-            (Delivery::Wait(wait), _) => {
+            Delivery::Wait(wait) => {
                 options.waits = true;
                 options.is_streamed = wait.head.is_some();
                 options.reads_many = matches!(wait.target, WaitTarget::List { .. });
@@ -313,18 +315,17 @@ impl Delivery {
     /// Whether a node that has applied all entries up to `applied` can start without asking the replica.
     #[must_use]
     pub fn begins_at_once(&self, applied: Index) -> bool {
-        let subscription = match self {
-            Delivery::Once(_) => return false,
+        match self {
+            Delivery::Once(_) => false,
             Delivery::Stream(stream) => match &stream.source {
-                StreamSource::Changes(subscription) => subscription,
-                StreamSource::Backup => return false,
+                StreamSource::Changes(subscription) => subscription.begins_at_once(applied),
+                StreamSource::Backup => false,
             },
             Delivery::Wait(wait) => match wait.target {
-                WaitTarget::List { .. } => &wait.subscription,
-                WaitTarget::Key { .. } => return false,
+                WaitTarget::List { .. } => wait.subscription.begins_at_once(applied),
+                WaitTarget::Key { .. } => false,
             },
-        };
-        subscription.begins_at_once(applied)
+        }
     }
 }
 

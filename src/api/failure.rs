@@ -10,39 +10,47 @@ pub(crate) const DISK_FULL: &str = "disk-full";
 
 /// The request had no effect.
 pub(crate) fn not_applied(reason: NotApplied) -> Problem {
-    let (code, detail) = match reason {
-        NotApplied::Overloaded => ("overloaded", "this node has too many pending requests; try again soon"),
+    match reason {
+        NotApplied::Overloaded => {
+            unavailable("overloaded", "this node has too many pending requests; try again soon")
+        }
         NotApplied::NoLeader => {
-            ("no-leader", "no leader could be reached in time, so the request had no effect; try again")
+            let detail = "no leader could be reached in time, so the request had no effect; try again";
+            unavailable("no-leader", detail)
         }
         NotApplied::TooLate => {
-            ("superseded", "the request came too late and can never take effect; try again")
+            unavailable("superseded", "the request came too late and can never take effect; try again")
         }
-        NotApplied::Stopping => ("stopping", "this node is stopping; send the request to another node"),
+        NotApplied::Stopping => {
+            unavailable("stopping", "this node is stopping; send the request to another node")
+        }
         NotApplied::DiskFull => {
             let detail = "the disk of this node or of the leader is full, so nothing was written: make space \
                           on that disk, or delete keys; reads, deletions and values that do not grow still \
                           work";
-            return Problem::new(Status::INSUFFICIENT_STORAGE, DISK_FULL, detail);
+            Problem::new(Status::INSUFFICIENT_STORAGE, DISK_FULL, detail)
         }
         NotApplied::OutOfMemory => {
             let detail = "a node has reached its memory limit, so nothing was written: delete keys, or give \
                           that node more memory (keva status names it; see memory_max in keva.toml); reads, \
                           deletions and values that do not grow still work";
-            return Problem::new(Status::INSUFFICIENT_STORAGE, "out-of-memory", detail);
+            Problem::new(Status::INSUFFICIENT_STORAGE, "out-of-memory", detail)
         }
-        NotApplied::Behind => return behind(None),
-        NotApplied::GivenUp => (
+        NotApplied::Behind => behind(None),
+        NotApplied::GivenUp => unavailable(
             "given-up",
             "the cluster continued without this node (keva recover), so the request had no effect; keva \
              status says what to do",
         ),
-        NotApplied::NotReady => (
+        NotApplied::NotReady => unavailable(
             "not-ready",
             "this node is being restored, or is new and waits for the other nodes; try again, or use another \
              node; GET /readyz?verbose shows its progress",
         ),
-    };
+    }
+}
+
+fn unavailable(code: &'static str, detail: &'static str) -> Problem {
     Problem::new(Status::SERVICE_UNAVAILABLE, code, detail)
 }
 
@@ -73,7 +81,7 @@ pub(crate) fn nodes_too_old(names: &[String]) -> Problem {
 pub(crate) fn tokens_unconfirmed() -> Problem {
     let detail = "this node is behind or has no leader, and cannot tell whether the token allows this, so \
                   the request had no effect; try again, or use another node";
-    Problem::new(Status::SERVICE_UNAVAILABLE, "tokens-unconfirmed", detail)
+    unavailable("tokens-unconfirmed", detail)
 }
 
 /// The request may have had an effect.

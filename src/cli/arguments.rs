@@ -298,7 +298,8 @@ fn shell_error_in(option: &Arg, matches: &ArgMatches) -> Option<String> {
 
 fn describe_shell_syntax(name: &str, value: &OsStr, is_path: bool) -> Option<String> {
     let ShellSyntax { problem, meant } = ShellSyntax::find(value.to_str()?, is_path)?;
-    Some(format!("{name} {problem}; write {}", meant.as_deref().unwrap_or("the whole path")))
+    let meant = meant.as_deref().unwrap_or("the whole path");
+    Some(format!("{name} {problem}; write {meant}"))
 }
 
 /// Treats empty environment variables as unset. Compose files often have them.
@@ -307,15 +308,23 @@ fn without_empty_variables(command: clap::Command) -> clap::Command {
 }
 
 fn without_empty_variable(option: Arg) -> Arg {
-    let value = option.get_env().and_then(env::var_os);
-    if value.is_some_and(|value| value.is_empty()) { option.env(Resettable::Reset) } else { option }
+    if let Some(variable) = option.get_env()
+        && let Some(value) = env::var_os(variable)
+        && value.is_empty()
+    {
+        return option.env(Resettable::Reset);
+    }
+    option
 }
 
 /// Allows cluster options before the subcommand, as many tools do: `keva --endpoint host1 get a`.
 fn with_command_first(mut words: Vec<OsString>) -> Vec<OsString> {
     let mut position = 1;
     while let Some(word) = words.get(position).and_then(|word| word.to_str()) {
-        let name = word.split_once('=').map_or(word, |(name, _)| name);
+        let name = match word.split_once('=') {
+            Some((name, _)) => name,
+            None => word,
+        };
         let has_value = word.contains('=');
         if !ACCESS_OPTIONS.contains(&name) {
             if !word.starts_with('-') {

@@ -59,7 +59,8 @@ impl Failure {
     /// For `lock`, `hold` and `once`: maps Keva's own exit codes to 125, so that they differ from those of
     /// the user's command. A failure of that command has no message.
     pub(super) fn of_runner(self) -> Failure {
-        let is_own = [EXIT_FAILED, EXIT_USAGE].contains(&self.code) && !self.reason.is_empty();
-        if is_own { Failure { code: EXIT_RUNNER_FAILED, ..self } } else { self }
+        let is_from_keva = !self.reason.is_empty();
+        let is_ambiguous = matches!(self.code, EXIT_FAILED | EXIT_USAGE);
+        if is_from_keva && is_ambiguous { Failure { code: EXIT_RUNNER_FAILED, ..self } } else { self }
     }
 }

@@ -33,7 +33,8 @@ pub fn print_manual(name: Option<&str>) -> Result<(), Failure> {
             let word = command.get_name();
             let reference = format!("keva\\-{name}\\-{word}(1)");
             text = text.replace(&reference, &format!("\\fBkeva {name} {word}\\fR"));
-            sections += &own_options(command)?.replace(".SH OPTIONS", &format!(".SS keva {name} {word}"));
+            let heading = format!(".SS keva {name} {word}");
+            sections += &options_section(command)?.replace(".SH OPTIONS", &heading);
         }
     }
 
@@ -43,12 +44,13 @@ pub fn print_manual(name: Option<&str>) -> Result<(), Failure> {
 }
 
 /// The section with the arguments of a command, without those that it inherits.
-fn own_options(command: &Command) -> Result<String, Failure> {
-    let own = command.get_arguments().filter(|option| !option.is_global_set() && option.get_id() != "help");
+fn options_section(command: &Command) -> Result<String, Failure> {
+    let options =
+        command.get_arguments().filter(|option| !option.is_global_set() && option.get_id() != "help");
+    let bare_command = Command::new("").disable_help_flag(true).args(options);
+
     let mut text = Vec::new();
-    Man::new(Command::new("").disable_help_flag(true).args(own))
-        .render_options_section(&mut text)
-        .map_err(Failure::failed)?;
+    Man::new(bare_command).render_options_section(&mut text).map_err(Failure::failed)?;
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
 

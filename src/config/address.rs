@@ -68,21 +68,24 @@ fn has_port(text: &str) -> bool {
     }
 
     let Some((host, port)) = text.rsplit_once(':') else { return false };
-    !host.contains(':') && !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit())
+    let is_ipv6 = host.contains(':');
+    let is_number = !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
+    is_number && !is_ipv6
 }
 
 /// Dot-separated labels of letters, digits, dashes and underscores (common, although not in RFC 1123). The
 /// last label must not be a number, so that a mistyped IPv4 address is refused.
 fn is_host_name(name: &str) -> bool {
     let last = name.rsplit('.').next().unwrap_or(name);
-    name.len() <= HOST_NAME_BYTES_MAX
-        && name.split('.').all(is_label)
-        && !last.bytes().all(|byte| byte.is_ascii_digit())
+    let ends_in_number = last.bytes().all(|byte| byte.is_ascii_digit());
+    let has_valid_labels = name.split('.').all(is_label);
+    name.len() <= HOST_NAME_BYTES_MAX && has_valid_labels && !ends_in_number
 }
 
 fn is_label(label: &str) -> bool {
-    (1..=HOST_LABEL_BYTES_MAX).contains(&label.len())
-        && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_')
-        && !label.starts_with('-')
-        && !label.ends_with('-')
+    let has_valid_length = (1..=HOST_LABEL_BYTES_MAX).contains(&label.len());
+    let has_valid_bytes =
+        label.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'));
+    let has_outer_dash = label.starts_with('-') || label.ends_with('-');
+    has_valid_length && has_valid_bytes && !has_outer_dash
 }

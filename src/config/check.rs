@@ -153,15 +153,15 @@ impl Source<'_> {
         if path.exists() {
             return Ok(path);
         }
-        let Some(ShellSyntax { problem, meant }) = ShellSyntax::find(name.get_ref(), true) else {
-            return Ok(path);
-        };
 
-        let advice = match meant {
-            Some(meant) => format!("{setting} = '{meant}'"),
-            None => String::from("the whole path"),
-        };
-        Err(self.error(name.span(), format!("{setting} {problem}; write {advice}")))
+        if let Some(ShellSyntax { problem, meant }) = ShellSyntax::find(name.get_ref(), true) {
+            let advice = match meant {
+                Some(meant) => format!("{setting} = '{meant}'"),
+                None => String::from("the whole path"),
+            };
+            return Err(self.error(name.span(), format!("{setting} {problem}; write {advice}")));
+        }
+        Ok(path)
     }
 
     /// Validates a numeric setting. Returns `default` if it is not set.
@@ -196,10 +196,14 @@ impl Source<'_> {
         }
 
         let text = &scalar.get_ref().0;
-        let problem = match parse(text) {
-            Ok(number) if (lowest..=highest).contains(&number) => {
-                return Ok(T::try_from(number).expect("the maximum fits the type"));
-            }
+        let parsed = parse(text);
+        if let Ok(number) = parsed
+            && (lowest..=highest).contains(&number)
+        {
+            return Ok(T::try_from(number).expect("the maximum fits the type"));
+        }
+
+        let problem = match parsed {
             // For a negative number, "out of range" is clearer than "malformed".
             Err(error) if error != UnitError::TooLarge && !is_negative(text) => error.to_string(),
             _ => String::from("is out of range"),
@@ -230,7 +234,8 @@ impl Source<'_> {
                 _ => format!("{} in the file", position + 1),
             };
             let source = Source { node: format!("node {label}: "), ..*self };
-            nodes.push(source.node(table, &tables[..position], &mut ports)?);
+            let node = source.node(table, &tables[..position], &mut ports)?;
+            nodes.push(node);
         }
         Ok(nodes)
     }
@@ -286,10 +291,11 @@ impl Source<'_> {
         value: &'v Option<T>,
         example: &str,
     ) -> Result<&'v T, Mistake> {
-        value.as_ref().ok_or_else(|| {
+        let Some(value) = value else {
             let problem = format!("{setting} is missing; add a line such as {setting} = {example}");
-            self.error(table.span(), problem)
-        })
+            return Err(self.error(table.span(), problem));
+        };
+        Ok(value)
     }
 
     /// Validates a port of the node with this identity and address, and records it as used.
@@ -301,10 +307,12 @@ impl Source<'_> {
         address: &str,
         ports: &mut UsedPorts,
     ) -> Result<u16, Mistake> {
-        let port: u16 = self.given_number(Rule::new(setting, COUNT, 1, u16::MAX.into()), scalar)?;
+        let rule = Rule::new(setting, COUNT, 1, u16::MAX.into());
+        let port: u16 = self.given_number(rule, scalar)?;
 
-        let own = format!("{setting} of {identity}");
-        if let Some(other) = ports.insert((address.to_owned(), port), own) {
+        let purpose = format!("{setting} of {identity}");
+        let earlier_purpose = ports.insert((address.to_owned(), port), purpose);
+        if let Some(other) = earlier_purpose {
             let problem = format!("{setting} {port} is already the {other} at {address}; use another port");
             return Err(self.error(scalar.span(), problem));
         }
@@ -315,11 +323,12 @@ impl Source<'_> {
     fn check_unique(&self, identity: &Spanned<String>, before: &[Spanned<Node>]) -> Result<(), Mistake> {
         let name = self.name("identity", identity, IDENTITY_BYTES_MAX)?;
         let mut others = before.iter().filter_map(|table| table.get_ref().identity.as_ref());
-        let Some(other) = others.find(|other| *other.get_ref() == name) else { return Ok(()) };
-
-        let line = self.line(other.span());
-        let problem = format!("line {line} has the same identity; give every node its own");
-        Err(self.error(identity.span(), problem))
+        if let Some(other) = others.find(|other| *other.get_ref() == name) {
+            let line = self.line(other.span());
+            let problem = format!("line {line} has the same identity; give every node its own");
+            return Err(self.error(identity.span(), problem));
+        }
+        Ok(())
     }
 
     /// Host names are refused, because a listening socket would not follow a change of their address.
@@ -382,22 +391,29 @@ impl Source<'_> {
     }
 
     fn certificate_files(&self, access: AccessTable) -> Result<Option<CertificateFiles>, Mistake> {
-        let (certificate, key) = match (access.certificate_file, access.key_file) {
-            (None, None) => return Ok(None),
-            (Some(certificate), Some(key)) => (certificate, key),
+        match (&access.certificate_file, &access.key_file) {
+            (None, None) => Ok(None),
+            (Some(certificate), Some(key)) => self.resolve_certificate_files(certificate, key).map(Some),
             (Some(alone), None) | (None, Some(alone)) => {
                 let problem = "certificate_file and key_file belong together; set both, or delete this line";
-                return Err(self.error(alone.span(), problem));
+                Err(self.error(alone.span(), problem))
             }
-        };
+        }
+    }
+
+    fn resolve_certificate_files(
+        &self,
+        certificate: &Spanned<String>,
+        key: &Spanned<String>,
+    ) -> Result<CertificateFiles, Mistake> {
         if cfg!(not(feature = "tls")) {
             let problem = "this program was built without TLS; delete certificate_file and key_file";
             return Err(self.error(certificate.span(), problem));
         }
 
-        let certificate = self.resolve_path("certificate_file", &certificate)?;
-        let key = self.resolve_path("key_file", &key)?;
-        Ok(Some(CertificateFiles { certificate, key }))
+        let certificate = self.resolve_path("certificate_file", certificate)?;
+        let key = self.resolve_path("key_file", key)?;
+        Ok(CertificateFiles { certificate, key })
     }
 
     fn tokens(&self, tables: Vec<Spanned<TokenTable>>) -> Result<Vec<TokenSettings>, Mistake> {

@@ -81,14 +81,15 @@ pub(super) struct Scalar(pub(super) String);
 
 impl<'de> Deserialize<'de> for Scalar {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Scalar, D::Error> {
-        let other = match Value::deserialize(deserializer)? {
-            Value::String(text) => return Ok(Scalar(text)),
-            Value::Integer(number) => return Ok(Scalar(number.to_string())),
-            Value::Float(number) => return Ok(Scalar(number.to_string())),
-            Value::Boolean(is_true) => Unexpected::Bool(is_true),
-            Value::Array(_) => Unexpected::Seq,
-            Value::Datetime(_) | Value::Table(_) => Unexpected::Map,
-        };
-        Err(D::Error::invalid_type(other, &"a number or a number in quotes"))
+        let wrong_type =
+            |found: Unexpected<'_>| D::Error::invalid_type(found, &"a number or a number in quotes");
+        match Value::deserialize(deserializer)? {
+            Value::String(text) => Ok(Scalar(text)),
+            Value::Integer(number) => Ok(Scalar(number.to_string())),
+            Value::Float(number) => Ok(Scalar(number.to_string())),
+            Value::Boolean(is_true) => Err(wrong_type(Unexpected::Bool(is_true))),
+            Value::Array(_) => Err(wrong_type(Unexpected::Seq)),
+            Value::Datetime(_) | Value::Table(_) => Err(wrong_type(Unexpected::Map)),
+        }
     }
 }

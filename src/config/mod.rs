@@ -129,7 +129,8 @@ impl Settings {
 
         let mut hints = Vec::new();
         if !arguments.join.is_empty() {
-            if !config.nodes.is_empty() && !config.nodes.contains(&node) {
+            let lacks_table = !config.nodes.is_empty() && !config.nodes.contains(&node);
+            if lacks_table {
                 hints.push(format!(
                     "the configuration file has no [[node]] table for {}: it listens on all addresses, on \
                      the default ports",
@@ -276,12 +277,14 @@ impl Config {
     #[must_use]
     pub fn guards(&self, node: &NodeConfig) -> bool {
         let has_rules = !self.access.tokens.is_empty() || self.access.anonymous.is_some();
-        has_rules || (node.is_open_to_clients() && !self.trusts_network)
+        let is_exposed = node.is_open_to_clients() && !self.trusts_network;
+        has_rules || is_exposed
     }
 
     /// Whether clients can use `https://`.
     fn offers_tls(&self) -> bool {
-        cfg!(feature = "tls") && (!self.secrets.is_empty() || self.access.certificate_files.is_some())
+        let has_key = !self.secrets.is_empty() || self.access.certificate_files.is_some();
+        cfg!(feature = "tls") && has_key
     }
 
     /// Refuses unsafe setups. A node that other hosts can reach, or that requires tokens, needs a secret or
@@ -306,7 +309,8 @@ impl Config {
         }
 
         let lacks_tls = !self.access.allows_plain_http && !self.offers_tls();
-        if self.guards(node) && node.is_open_to_clients() && lacks_tls {
+        let takes_remote_tokens = self.guards(node) && node.is_open_to_clients();
+        if takes_remote_tokens && lacks_tls {
             let reason = if cfg!(feature = "tls") {
                 "there is neither a secret nor a certificate for TLS"
             } else {
@@ -356,7 +360,8 @@ impl Config {
         }
 
         for token in &self.access.tokens {
-            hints.extend(pattern_hints(&format!("token {}", token.name), &token.rights));
+            let owner = format!("token {}", token.name);
+            hints.extend(pattern_hints(&owner, &token.rights));
         }
         if let Some(rights) = &self.access.anonymous {
             hints.extend(pattern_hints("[anonymous]", rights));
@@ -364,7 +369,8 @@ impl Config {
 
         let local = self.nodes.iter().filter(|node| node.is_loopback());
         let local: Vec<&str> = local.map(|node| node.identity.as_str()).collect();
-        if !local.is_empty() && local.len() < self.nodes.len() {
+        let is_mixed = !local.is_empty() && local.len() < self.nodes.len();
+        if is_mixed {
             hints.push(format!(
                 "{} has a loopback address, which other hosts cannot reach; give every node an address that \
                  all the others can reach, unless you use a tunnel",

@@ -106,7 +106,8 @@ pub fn parse_host_and_port(text: &str, default_port: u16) -> Option<(String, u16
 
     let is_odd =
         |character: char| character.is_whitespace() || character.is_control() || "/?#@[]".contains(character);
-    if host.is_empty() || host.contains(is_odd) || port == 0 {
+    let is_valid_host = !host.is_empty() && !host.contains(is_odd);
+    if !is_valid_host || port == 0 {
         return None;
     }
     Some((host.to_owned(), port))
@@ -114,19 +115,19 @@ pub fn parse_host_and_port(text: &str, default_port: u16) -> Option<(String, u16
 
 /// The host without brackets, and the text of the port if there is one. `None` if the brackets are malformed.
 fn split_off_port(text: &str) -> Option<(&str, Option<&str>)> {
-    let Some(bracketed) = text.strip_prefix('[') else {
-        return match text.split_once(':') {
-            Some((host, port)) => Some((host, Some(port))),
-            None => Some((text, None)),
-        };
-    };
-
-    let (host, rest) = bracketed.split_once(']')?;
-    if rest.is_empty() {
-        return Some((host, None));
+    if let Some(bracketed) = text.strip_prefix('[') {
+        let (host, rest) = bracketed.split_once(']')?;
+        if rest.is_empty() {
+            return Some((host, None));
+        }
+        let port = rest.strip_prefix(':')?;
+        return Some((host, Some(port)));
     }
-    let port = rest.strip_prefix(':')?;
-    Some((host, Some(port)))
+
+    match text.split_once(':') {
+        Some((host, port)) => Some((host, Some(port))),
+        None => Some((text, None)),
+    }
 }
 
 /// Formats a host and a port. IPv6 addresses get brackets (RFC 3986 section 3.2.2).

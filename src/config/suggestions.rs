@@ -56,7 +56,8 @@ impl Source<'_> {
             return Some(format!("{line} is not a part of the file; delete this line"));
         }
         if let Some(text) = foreign_comment(line) {
-            return Some(format!("a comment begins with #; write # {}", text.trim_end_matches("*/").trim()));
+            let comment = text.trim_end_matches("*/").trim();
+            return Some(format!("a comment begins with #; write # {comment}"));
         }
         if let Some(name) = line.strip_suffix('=') {
             return Some(format!("{} has no value; write one, or delete this line", name.trim_end()));
@@ -64,11 +65,15 @@ impl Source<'_> {
 
         let mut problem = None;
         for better in corrections(line) {
-            match self.problem_with(number, &better) {
-                None => return Some(format!("write {better}")),
-                // With quotes added, the value itself could be checked, so this error is more useful.
-                Some(left) if problem.is_none() && better.ends_with('\'') => problem = Some(left),
-                Some(_) => {}
+            let remaining = self.problem_with(number, &better);
+            if remaining.is_none() {
+                return Some(format!("write {better}"));
+            }
+
+            // With quotes added, the value itself could be checked, so the remaining error is more useful.
+            let is_quoted = better.ends_with('\'');
+            if is_quoted && problem.is_none() {
+                problem = remaining;
             }
         }
         problem
@@ -142,13 +147,13 @@ fn unknown_setting(message: &str) -> String {
 
 /// Explains a mistake in a table header.
 fn table_mistake(line: &str, error: &toml::de::Error) -> Option<String> {
-    let Some(name) = line.strip_prefix('[') else {
-        let is_table =
-            error.message() == "invalid type: map, expected a sequence" && line.starts_with("node");
-        return if is_table { Some(NODE_TABLE.to_owned()) } else { None };
-    };
+    let is_single_table = error.message() == "invalid type: map, expected a sequence";
+    if is_single_table && line.starts_with("node") {
+        return Some(NODE_TABLE.to_owned());
+    }
 
-    let name = name.trim_matches(['[', ']', ' ']);
+    let header = line.strip_prefix('[')?;
+    let name = header.trim_matches(['[', ']', ' ']);
     if name == "node" || name.starts_with("node.") {
         return Some(NODE_TABLE.to_owned());
     }
@@ -180,8 +185,10 @@ fn corrections(line: &str) -> Vec<String> {
 
     let (name, value) = split_setting(line);
     // Skip a leading word such as `export`, or a list dash.
-    let name = unquote(name.split_whitespace().last().unwrap_or_default());
-    let value = unquote(without_comment(value).trim_start_matches(['=', '>']).trim());
+    let last_word = name.split_whitespace().last().unwrap_or_default();
+    let name = unquote(last_word);
+    let bare_value = without_comment(value).trim_start_matches(['=', '>']).trim();
+    let value = unquote(bare_value);
     if value.is_empty() {
         let table = name.trim_matches(|sign: char| !sign.is_alphanumeric());
         return vec![format!("[{table}]"), format!("[[{table}]]")];
@@ -235,7 +242,8 @@ fn as_list(value: &str) -> String {
 pub(super) fn quoted(text: &str) -> String {
     let start = start(text);
     let more = if start.len() < text.len() { "..." } else { "" };
-    format!("'{}{more}'", start.escape_debug().to_string().replace("\\'", "'"))
+    let escaped = start.escape_debug().to_string().replace("\\'", "'");
+    format!("'{escaped}{more}'")
 }
 
 /// The closest known name, if at most a third of its characters differ. Case is ignored.

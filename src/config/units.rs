@@ -66,12 +66,12 @@ fn show(number: u64, units: &[(&str, u64)]) -> String {
     format!("{}{name}", number / factor)
 }
 
-/// Splits a text into number and unit. `usual` is the default unit.
-fn split<'a>(text: &'a str, usual: &'a str) -> (&'a str, &'a str) {
+/// Splits a text into number and unit.
+fn split<'a>(text: &'a str, default_unit: &'a str) -> (&'a str, &'a str) {
     let text = text.trim();
     match text.find(|character: char| !character.is_ascii_digit() && character != '.') {
         Some(end) => (&text[..end], text[end..].trim_start()),
-        None => (text, usual),
+        None => (text, default_unit),
     }
 }
 

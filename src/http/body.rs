@@ -128,7 +128,8 @@ impl BodyDecoder {
 
     /// Consumes content bytes and returns their number.
     fn take(&mut self, input: &[u8]) -> usize {
-        let count = usize::try_from(self.left).map_or(input.len(), |left| left.min(input.len()));
+        let left = usize::try_from(self.left).unwrap_or(usize::MAX);
+        let count = left.min(input.len());
         if self.keeps_bytes {
             self.reserve(count);
             self.bytes.extend_from_slice(&input[..count]);

@@ -106,7 +106,8 @@ fn check_transfer_coding(head: &RequestHead<'_, '_>) -> Result<(), Problem> {
 
     let codings = || head.members("transfer-encoding");
     let is_chunked = |coding: &&[u8]| coding.eq_ignore_ascii_case(b"chunked");
-    if !codings().last().as_ref().is_some_and(is_chunked) {
+    let ends_with_chunked = codings().last().as_ref().is_some_and(is_chunked);
+    if !ends_with_chunked {
         return Err(malformed("Transfer-Encoding does not end with chunked, so the body's end is unknown"));
     }
     if codings().filter(is_chunked).count() > 1 {

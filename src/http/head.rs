@@ -175,7 +175,8 @@ impl<'h, 'b> RequestHead<'h, 'b> {
     pub fn single(&self, name: &'static str) -> Result<Option<&'b [u8]>, Problem> {
         let mut values = self.values(name);
         let first = values.next();
-        if values.next().is_some() {
+        let second = values.next();
+        if second.is_some() {
             return Err(malformed(format!("the header {name} is given more than once")));
         }
         Ok(first)

@@ -156,11 +156,12 @@ impl Response {
         }
         self.write_advice_headers(out);
 
-        out.extend_from_slice(match persistence {
+        let end_of_head: &[u8] = match persistence {
             Persistence::Implied => b"\r\n",
             Persistence::KeepAlive => b"Connection: keep-alive\r\n\r\n",
             Persistence::Close => b"Connection: close\r\n\r\n",
-        });
+        };
+        out.extend_from_slice(end_of_head);
     }
 
     /// The headers that tell a client or a cache what to do next.

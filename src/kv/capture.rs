@@ -51,28 +51,31 @@ impl Capture {
     pub(super) fn write(&mut self, items: &Items, out: &mut Vec<u8>, budget: usize) -> bool {
         let Capture { records, view, hash, .. } = self;
         let start = out.len();
-        let full = start.saturating_add(budget.max(1));
+        let budget = budget.max(1);
+        let full_len = start.saturating_add(budget);
 
         out.append(&mut self.frame);
-        while out.len() < full
-            && let Some(record) = records.pop_front()
-        {
+        while out.len() < full_len {
+            let Some(record) = records.pop_front() else { break };
             encode_record(&record, out);
             hash_record(hash, &record);
         }
 
-        let is_complete = view.scan(items, full.saturating_sub(out.len()), |key, item| {
-            let start = out.len();
+        let budget_left = full_len.saturating_sub(out.len());
+        let is_complete = view.scan(items, budget_left, |key, item| {
+            let item_start = out.len();
             encode_item(key, item, out);
             hash_item(hash, key, item);
-            out.len() - start
+            out.len() - item_start
         });
         if is_complete {
             out.extend_from_slice(&hash.get().to_le_bytes());
         }
 
         self.written += (out.len() - start) as u64;
-        assert!(!is_complete || self.written == self.bytes, "the snapshot must have the announced length");
+        if is_complete {
+            assert!(self.written == self.bytes, "the snapshot must have the announced length");
+        }
         is_complete
     }
 }

@@ -340,7 +340,8 @@ impl Command {
 impl Transaction {
     /// The operations of both branches.
     pub fn operations(&self) -> impl Iterator<Item = &Operation> {
-        self.then.iter().chain(self.otherwise.iter().flatten())
+        let otherwise = self.otherwise.as_deref().unwrap_or_default();
+        self.then.iter().chain(otherwise)
     }
 
     /// An upper bound on the encoded size of the conditions and operations, in bytes.
@@ -351,7 +352,8 @@ impl Transaction {
         });
         let operations = self.operations().map(|operation| match operation {
             Operation::Put { key, value, content_type, .. } => {
-                key.len() + value.len() + content_type.as_ref().map_or(0, String::len)
+                let type_len = content_type.as_ref().map_or(0, String::len);
+                key.len() + value.len() + type_len
             }
             Operation::Add { key, .. } | Operation::Delete { key } | Operation::Get { key } => key.len(),
         });
@@ -405,7 +407,8 @@ fn check_value(value: &[u8], content_type: Option<&str>, ttl_ms: Option<u64>) ->
 }
 
 fn check_ttl(ttl_ms: Option<u64>) -> Result<(), CommandError> {
-    ensure(ttl_ms.is_none_or(|ttl_ms| (1..=TTL_MS_MAX).contains(&ttl_ms)), CommandError::Ttl)
+    let Some(ttl_ms) = ttl_ms else { return Ok(()) };
+    ensure((1..=TTL_MS_MAX).contains(&ttl_ms), CommandError::Ttl)
 }
 
 /// Checks that a key has 1 to [`KEY_BYTES_MAX`] bytes.
@@ -431,8 +434,9 @@ impl Condition {
     /// exist.
     #[must_use]
     pub fn holds(&self, current: Option<Index>) -> bool {
-        self.if_match.as_ref().is_none_or(|matcher| matcher.matches(current))
-            && !self.if_none_match.as_ref().is_some_and(|matcher| matcher.matches(current))
+        let is_included = self.if_match.as_ref().is_none_or(|matcher| matcher.matches(current));
+        let is_excluded = self.if_none_match.as_ref().is_some_and(|matcher| matcher.matches(current));
+        is_included && !is_excluded
     }
 }
 

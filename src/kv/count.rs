@@ -32,7 +32,10 @@ impl Count {
             return Some(items.count());
         }
 
-        let first = self.cursor.as_deref().map_or(self.range.first(), Bound::Excluded);
+        let first = match self.cursor.as_deref() {
+            Some(cursor) => Bound::Excluded(cursor),
+            None => self.range.first(),
+        };
         let keys = items.iter_from(first).map(|(key, _)| key).take_while(|key| self.range.contains(key));
         let mut last = None;
         for key in keys.take(*left) {

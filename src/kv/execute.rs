@@ -26,7 +26,13 @@ impl Store {
 
         let outcome = match command {
             Command::DeletePrefix { prefix } => self.remove_prefix(index, &prefix, removals_max)?,
-            _ => self.run_command(index, command, request.is_some()).unwrap_or_else(Applied::Refused),
+            _ => {
+                let is_stored = request.is_some();
+                match self.run_command(index, command, is_stored) {
+                    Ok(outcome) => outcome,
+                    Err(refusal) => Applied::Refused(refusal),
+                }
+            }
         };
 
         if let Some((key, fingerprint)) = request {
@@ -43,10 +49,10 @@ impl Store {
     /// `is_stored` means that the outcome will be stored under an idempotency key.
     fn run_command(&mut self, index: Index, command: Command, is_stored: bool) -> Result<Applied, Refusal> {
         // An unconditional put does not need the current item, and the lookup would be its largest cost.
-        let is_plain =
+        let is_unconditional_put =
             matches!(&command, Command::Put { condition, .. } if *condition == Condition::default());
         let current = match command.key() {
-            Some(key) if !is_plain => self.items.get(key),
+            Some(key) if !is_unconditional_put => self.items.get(key),
             _ => None,
         };
         let revision = current.map(|item| item.revision);
@@ -58,7 +64,8 @@ impl Store {
         let writer = Writer { revision: index, now: self.logical_time };
         match command {
             Command::Put { key, value, content_type, ttl_ms, .. } => {
-                self.put(key, writer.item(value, content_type.map(Arc::from), ttl_ms));
+                let item = writer.item(value, content_type.map(Arc::from), ttl_ms);
+                self.put(key, item);
             }
             Command::Delete { key, .. } => self.remove(index, &key, ChangeKind::Delete),
             Command::Append { key, value, content_type, ttl_ms, bytes_max, .. } => {
@@ -75,7 +82,8 @@ impl Store {
                 return Ok(Applied::Counted(number));
             }
             Command::Transaction(transaction) => {
-                let (outcome, writes) = Overlay::new(&self.items, writer, is_stored).run(transaction)?;
+                let overlay = Overlay::new(&self.items, writer, is_stored);
+                let (outcome, writes) = overlay.run(transaction)?;
                 self.apply_writes(index, writes);
                 return Ok(outcome);
             }
@@ -99,10 +107,10 @@ impl Store {
 
     fn put(&mut self, key: String, item: Item) {
         let revision = item.revision;
-        let name = Arc::from(key.as_str());
+        let shared_key = Arc::from(key.as_str());
         let kind = ChangeKind::Put(item.clone());
         let old = self.items.put(key, item);
-        self.on_change(revision, name, kind, old.as_ref());
+        self.on_change(revision, shared_key, kind, old.as_ref());
     }
 
     /// Deleting a missing key is not recorded as a change.
@@ -116,12 +124,13 @@ impl Store {
     fn remove_prefix(&mut self, revision: Index, prefix: &str, max: usize) -> Option<Applied> {
         let removed = self.items.remove_prefix(prefix, max);
         let is_complete = removed.len() < max;
-        let count = self.deleted_so_far.take().unwrap_or(0) + removed.len() as u64;
+        let count = self.deleted_so_far.unwrap_or(0) + removed.len() as u64;
         for (key, old) in removed {
             self.on_change(revision, key.into(), ChangeKind::Delete, Some(&old));
         }
 
         if is_complete {
+            self.deleted_so_far = None;
             return Some(Applied::Deleted(count));
         }
         self.deleted_so_far = Some(count);
@@ -143,14 +152,18 @@ impl Store {
 
     /// Records a change for watches, and passes the old item to the snapshot, backup and count in progress.
     fn on_change(&mut self, revision: Index, key: Arc<str>, kind: ChangeKind, old: Option<&Item>) {
-        self.views.on_change(&key, old, matches!(kind, ChangeKind::Put(_)));
+        let exists = matches!(kind, ChangeKind::Put(_));
+        self.views.on_change(&key, old, exists);
         self.changes.push(Change { revision, key, kind, is_last: false });
     }
 }
 
 /// The current value followed by `tail`. A missing key counts as empty.
 fn appended(current: Option<&Item>, tail: &[u8], bytes_max: u64) -> Result<Vec<u8>, Refusal> {
-    let head = current.map_or(&[][..], |item| &item.value);
+    let head: &[u8] = match current {
+        Some(item) => &item.value,
+        None => &[],
+    };
     let bytes = head.len() as u64 + tail.len() as u64;
     ensure(bytes <= bytes_max, Refusal::ValueTooLong { bytes, bytes_max })?;
     Ok([head, tail].concat())

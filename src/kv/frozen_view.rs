@@ -61,32 +61,34 @@ impl FrozenView {
         budget: usize,
         mut visit: impl FnMut(&str, &Item) -> usize,
     ) -> bool {
-        let after = self.cursor.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        let after = match self.cursor.as_deref() {
+            Some(cursor) => Bound::Excluded(cursor),
+            None => Bound::Unbounded,
+        };
         let mut items = items.iter_from(after).peekable();
         let mut left = budget;
         let mut reached = None;
+        let mut is_complete = false;
 
-        let is_complete = loop {
-            if left == 0 {
-                break false;
-            }
+        while left > 0 {
             let next_key = items.peek().map(|(key, _)| *key);
-            let cost = if let Some((key, old)) = self.pop_saved_up_to(next_key) {
+            if let Some((key, old)) = self.pop_saved_up_to(next_key) {
                 // The saved item stands in for the current one.
                 if next_key == Some(&*key) {
                     items.next();
                 }
                 let cost = visit(&key, &old);
+                left = left.saturating_sub(cost);
                 reached = Some(Cow::Owned(key.into_string()));
-                cost
             } else if let Some((key, item)) = items.next() {
+                let cost = if item.revision <= self.index { visit(key, item) } else { SKIPPED_ITEM_BYTES };
+                left = left.saturating_sub(cost);
                 reached = Some(Cow::Borrowed(key));
-                if item.revision <= self.index { visit(key, item) } else { SKIPPED_ITEM_BYTES }
             } else {
-                break true;
-            };
-            left = left.saturating_sub(cost);
-        };
+                is_complete = true;
+                break;
+            }
+        }
 
         if let Some(reached) = reached {
             self.cursor = Some(reached.into());
@@ -98,7 +100,9 @@ impl FrozenView {
     fn pop_saved_up_to(&mut self, limit: Option<&str>) -> Option<(Box<str>, Item)> {
         let first = self.saved.first_entry()?;
         let first_key: &str = first.key();
-        if limit.is_some_and(|limit| first_key > limit) {
+        if let Some(limit) = limit
+            && first_key > limit
+        {
             return None;
         }
 

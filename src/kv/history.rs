@@ -79,12 +79,16 @@ impl Changes {
 
     /// Takes the changes of the completed entry. Returns `None` if they exceeded the limit.
     pub(super) fn take(&mut self) -> Option<Drain<'_, Change>> {
-        let are_kept = !self.is_over_limit();
+        let is_over_limit = self.is_over_limit();
         self.bytes = 0;
         if let Some(last) = self.list.last_mut() {
             last.is_last = true;
         }
-        if are_kept { Some(self.list.drain(..)) } else { None }
+
+        if is_over_limit {
+            return None;
+        }
+        Some(self.list.drain(..))
     }
 
     fn is_over_limit(&self) -> bool {
@@ -118,7 +122,8 @@ impl History {
     /// When the changes have different revisions, or are not newer than all earlier ones.
     pub fn push(&mut self, changes: impl IntoIterator<Item = Change> + AsRef<[Change]>) {
         let list = changes.as_ref();
-        let Some(revision) = list.last().map(|change| change.revision) else { return };
+        let Some(last) = list.last() else { return };
+        let revision = last.revision;
         let newest = self.changes.back().map_or(self.floor, |change| change.revision);
         assert!(revision > newest, "changes must come in log order");
         let is_one_entry = list.iter().all(|change| change.revision == revision);
@@ -190,6 +195,7 @@ impl History {
     #[must_use]
     pub fn get(&self, number: u64) -> Option<&Change> {
         let offset = number.checked_sub(self.first)?;
-        self.changes.get(usize::try_from(offset).ok()?)
+        let offset = usize::try_from(offset).ok()?;
+        self.changes.get(offset)
     }
 }

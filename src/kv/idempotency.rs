@@ -61,7 +61,9 @@ impl StoredOutcome {
         let encoded = encode_outcome(outcome);
         // A transaction's list of results is larger in memory than encoded, so only values make sharing
         // worthwhile.
-        if outcome.read_bytes() > SHARED_BYTES_MIN.max(encoded.len() / 10 * 9) {
+        let read_bytes = outcome.read_bytes();
+        let is_mostly_values = read_bytes > encoded.len() / 10 * 9;
+        if read_bytes > SHARED_BYTES_MIN && is_mostly_values {
             return StoredOutcome::Shared(Box::new(outcome.clone()), encoded.len());
         }
         StoredOutcome::Encoded(encoded)
@@ -117,14 +119,18 @@ impl Idempotency {
         let record = Arc::new(record);
         self.bytes += record.bytes();
         self.records.push_back(Arc::clone(&record));
-        self.by_key.insert(Arc::clone(&record.key), record).is_none()
+        let replaced = self.by_key.insert(Arc::clone(&record.key), record);
+        replaced.is_none()
     }
 
     /// Evicts the oldest records until all limits are met at `now`.
     pub(super) fn evict(&mut self, now: LogicalTime) {
-        while let Some(oldest) = self.records.front()
-            && (self.is_over_limit() || now - oldest.time > IDEMPOTENCY_MS_MIN)
-        {
+        while let Some(oldest) = self.records.front() {
+            let must_go = self.is_over_limit() || now - oldest.time > IDEMPOTENCY_MS_MIN;
+            if !must_go {
+                break;
+            }
+
             self.bytes -= oldest.bytes();
             self.by_key.remove(&oldest.key);
             self.records.pop_front();
@@ -141,10 +147,11 @@ impl Idempotency {
 /// The `bytes_max` of an append is left out: it is a setting of the node that received the request, and may
 /// differ on a retry.
 pub(super) fn fingerprint(command: &mut Command) -> u64 {
-    let limit = match command {
-        Command::Append { bytes_max, .. } => std::mem::take(bytes_max),
-        _ => 0,
-    };
+    let mut limit = 0;
+    if let Command::Append { bytes_max, .. } = command {
+        limit = *bytes_max;
+        *bytes_max = 0;
+    }
     let bytes = rmp_serde::to_vec(command).expect("encoding into memory cannot fail");
     if let Command::Append { bytes_max, .. } = command {
         *bytes_max = limit;

@@ -49,7 +49,8 @@ impl Item {
     /// The size of the value and the content type, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.value.len() + self.content_type.as_ref().map_or(0, |name| name.len())
+        let type_len = self.content_type.as_deref().map_or(0, str::len);
+        self.value.len() + type_len
     }
 
     /// The approximate memory of this item under `key`, in bytes.
@@ -175,9 +176,8 @@ impl Items {
     /// removed.
     pub(super) fn remove_prefix(&mut self, prefix: &str, max: usize) -> Vec<(Box<str>, Item)> {
         let keys = self.iter_from(Bound::Included(prefix)).map(|(key, _)| key);
-        let Some(last) = keys.take_while(|key| key.starts_with(prefix)).take(max).last() else {
-            return Vec::new();
-        };
+        let matching = keys.take_while(|key| key.starts_with(prefix));
+        let Some(last) = matching.take(max).last() else { return Vec::new() };
 
         let range = Box::from(prefix)..=Box::from(last);
         let removed: Vec<_> = self.map.extract_if(range, |_, _| true).collect();

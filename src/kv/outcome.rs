@@ -158,7 +158,8 @@ mod found {
     type Found = Option<(Index, Arc<[u8]>)>;
 
     pub(super) fn serialize<S: Serializer>(found: &Found, serializer: S) -> Result<S::Ok, S::Error> {
-        found.as_ref().map(|(revision, value)| (revision, Bytes::new(value))).serialize(serializer)
+        let found = found.as_ref().map(|(revision, value)| (revision, Bytes::new(value)));
+        found.serialize(serializer)
     }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Found, D::Error> {

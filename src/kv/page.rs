@@ -29,7 +29,7 @@ pub struct Listed<'a> {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Page {
     /// All keys, concatenated.
-    names: String,
+    keys: String,
     entries: Vec<PageEntry>,
     /// See [`Page::bytes`].
     bytes: usize,
@@ -39,7 +39,7 @@ pub struct Page {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct PageEntry {
-    /// Where the key ends in `names`. It starts where the previous key ends.
+    /// Where the key ends in `keys`. It starts where the previous key ends.
     end: usize,
     revision: Index,
     size: u64,
@@ -57,18 +57,19 @@ impl Page {
     ) -> Page {
         let mut page = Page::default();
         for (key, item) in items {
-            let value = if with_values { Some(Arc::clone(&item.value)) } else { None };
-            let value_len = value.as_ref().map_or(0, |value| value.len());
+            let value_len = if with_values { item.value.len() } else { 0 };
             let bytes = page.bytes + LISTED_OVERHEAD_BYTES + key.len() + value_len;
-            if !page.is_empty() && (page.len() >= keys_max || bytes > bytes_max) {
+            let fits = page.len() < keys_max && bytes <= bytes_max;
+            if !fits && !page.is_empty() {
                 page.has_more = true;
                 break;
             }
 
+            let value = if with_values { Some(Arc::clone(&item.value)) } else { None };
             page.bytes = bytes;
-            page.names.push_str(key);
+            page.keys.push_str(key);
             page.entries.push(PageEntry {
-                end: page.names.len(),
+                end: page.keys.len(),
                 revision: item.revision,
                 size: item.value.len() as u64,
                 expires_at: item.expires_at,
@@ -93,7 +94,7 @@ impl Page {
     /// The total length of the keys, in bytes.
     #[must_use]
     pub fn key_bytes(&self) -> usize {
-        self.names.len()
+        self.keys.len()
     }
 
     /// The size that counts towards limits, in bytes: the keys, the requested values, and
@@ -107,7 +108,7 @@ impl Page {
     pub fn iter(&self) -> impl Iterator<Item = Listed<'_>> {
         let mut start = 0;
         self.entries.iter().map(move |entry| {
-            let key = &self.names[start..entry.end];
+            let key = &self.keys[start..entry.end];
             start = entry.end;
             Listed {
                 key,
@@ -124,8 +125,8 @@ impl Page {
     pub fn last_key(&self) -> Option<&str> {
         match self.entries.as_slice() {
             [] => None,
-            [_] => Some(self.names.as_str()),
-            [.., previous, _] => Some(&self.names[previous.end..]),
+            [_] => Some(self.keys.as_str()),
+            [.., previous, _] => Some(&self.keys[previous.end..]),
         }
     }
 }

@@ -89,9 +89,12 @@ impl Payload {
         for number in [id.origin.0, id.incarnation.0, id.seq, time.0] {
             out.extend_from_slice(&number.to_le_bytes());
         }
-        out.push(u8::try_from(write.command.level()).expect("there are few levels"));
+        let version = u8::try_from(write.command.level()).expect("there are few levels");
+        out.push(version);
+
         let key = write.idempotency_key.as_deref().unwrap_or_default();
-        out.push(u8::try_from(key.len()).expect("an idempotency key is short"));
+        let key_len = u8::try_from(key.len()).expect("an idempotency key is short");
+        out.push(key_len);
         out.extend_from_slice(key.as_bytes());
         rmp_serde::encode::write(&mut out, &write.command).expect("encoding into memory cannot fail");
         assert!(out.len() <= PAYLOAD_BYTES_MAX, "a checked command has {} bytes: too long", out.len());
@@ -103,8 +106,8 @@ impl Payload {
     /// # Errors
     /// When the payload is invalid. Never panics, whatever the input.
     pub fn decode(payload: &[u8]) -> Result<Payload, PayloadError> {
-        let length = || PayloadError::Length(payload.len());
-        ensure((HEADER_BYTES..=PAYLOAD_BYTES_MAX).contains(&payload.len()), length())?;
+        let length_error = || PayloadError::Length(payload.len());
+        ensure((HEADER_BYTES..=PAYLOAD_BYTES_MAX).contains(&payload.len()), length_error())?;
 
         let (header, rest) = payload.split_at(HEADER_BYTES);
         let origin = NodeId(u64_at(header, 0));
@@ -112,13 +115,14 @@ impl Payload {
         let id = WriteId { origin, incarnation, seq: u64_at(header, 16) };
         let time = LogicalTime(u64_at(header, TIME.start));
         // These values end up in snapshots, so `restore` must accept whatever passes here.
-        let is_valid = (1..=COUNTER_MAX).contains(&incarnation.0) && time.0 <= COUNTER_MAX;
-        ensure(origin.0 > 0 && is_valid, PayloadError::Header)?;
+        ensure(origin.0 > 0, PayloadError::Header)?;
+        ensure((1..=COUNTER_MAX).contains(&incarnation.0), PayloadError::Header)?;
+        ensure(time.0 <= COUNTER_MAX, PayloadError::Header)?;
 
         let version = header[32];
         let key_len = usize::from(header[33]);
         ensure((1..=VERSION).contains(&version), PayloadError::Version(version))?;
-        let (key, body) = rest.split_at_checked(key_len).ok_or_else(length)?;
+        let (key, body) = rest.split_at_checked(key_len).ok_or_else(length_error)?;
         let key = std::str::from_utf8(key).map_err(|_| PayloadError::Header)?;
 
         let command = unpack::<Command>(body).map_err(|error| PayloadError::Command(error.to_string()))?;
@@ -136,7 +140,10 @@ impl Payload {
 /// A client's write has a sequence number. An internal command has neither a sequence number nor an
 /// idempotency key.
 fn has_valid_id(id: WriteId, write: &Write) -> bool {
-    if write.command.is_internal() { id.seq == 0 && write.idempotency_key.is_none() } else { id.seq != 0 }
+    if write.command.is_internal() {
+        return id.seq == 0 && write.idempotency_key.is_none();
+    }
+    id.seq != 0
 }
 
 /// Writes the proposal time into an encoded payload.

@@ -31,24 +31,36 @@ impl KeyRange {
     /// Whether a key lies in the range.
     #[must_use]
     pub fn contains(&self, key: &str) -> bool {
-        key.starts_with(&self.prefix)
-            && self.start.as_deref().is_none_or(|start| key >= start)
-            && self.end.as_deref().is_none_or(|end| end.is_empty() || key < end)
-            && self.after.as_deref().is_none_or(|after| key > after)
+        if !key.starts_with(&self.prefix) {
+            return false;
+        }
+        if let Some(start) = self.start.as_deref()
+            && key < start
+        {
+            return false;
+        }
+        if let Some(end) = self.end.as_deref()
+            && !end.is_empty()
+            && key >= end
+        {
+            return false;
+        }
+        self.after.as_deref().is_none_or(|after| key > after)
     }
 
     /// Whether the range includes every possible key.
     #[must_use]
     pub fn is_whole(&self) -> bool {
-        let mut bounds = [&self.start, &self.end, &self.after].into_iter().flatten();
-        self.prefix.is_empty() && bounds.all(String::is_empty)
+        let is_open = |bound: &Option<String>| bound.as_deref().is_none_or(str::is_empty);
+        self.prefix.is_empty() && is_open(&self.start) && is_open(&self.end) && is_open(&self.after)
     }
 
     /// The bound at which to start a scan. The scan ends at the first key for which [`KeyRange::contains`] is
     /// false.
     #[must_use]
     pub fn first(&self) -> Bound<&str> {
-        let start = self.start.as_deref().unwrap_or_default().max(self.prefix.as_str());
+        let start = self.start.as_deref().unwrap_or_default();
+        let start = start.max(self.prefix.as_str());
         match self.after.as_deref() {
             Some(after) if after >= start => Bound::Excluded(after),
             _ => Bound::Included(start),

@@ -126,7 +126,8 @@ impl Restore {
             let result = self.read_next(before);
             if result.is_err() && self.needs_more {
                 // The part is parsed again from its start when more bytes have arrived.
-                self.at -= usize::try_from(self.read - part_start).expect("the bytes are in memory");
+                let consumed = usize::try_from(self.read - part_start).expect("the bytes are in memory");
+                self.at -= consumed;
                 self.read = part_start;
                 return Ok(parts);
             }
@@ -138,7 +139,8 @@ impl Restore {
     /// Inserts the items parsed so far into the state. Without this, [`Restore::finish`] inserts them all at
     /// once, which is faster overall.
     pub fn build(&mut self) {
-        self.store.items.append(std::mem::take(&mut self.items));
+        let items = std::mem::take(&mut self.items);
+        self.store.items.append(items);
     }
 
     /// Returns the state, after all bytes were parsed.
@@ -169,7 +171,8 @@ impl Restore {
         } else if items < header.items {
             self.load_item(&header, items + 1, before, &mut hash)?;
         } else {
-            let stored_hash = u64_at(self.take(TRAILER_BYTES)?, 0);
+            let trailer = self.take(TRAILER_BYTES)?;
+            let stored_hash = u64_at(trailer, 0);
             ensure(stored_hash == hash.get(), RestoreError::Hash)?;
             ensure(self.read == header.bytes, RestoreError::Header)?;
             self.is_complete = true;
@@ -222,7 +225,9 @@ impl Restore {
             Some((last_key, _)) => Some(last_key.as_ref()),
             None => self.store.items.last_key(),
         };
-        ensure(last_key.is_none_or(|last_key| *last_key < *key), broken("is out of order"))?;
+        if let Some(last_key) = last_key {
+            ensure(*last_key < *key, broken("is out of order"))?;
+        }
         hash_item(hash, &key, &item);
 
         if let Some(old) = before.get(&key)
@@ -237,7 +242,9 @@ impl Restore {
     /// Consumes the next `len` bytes.
     fn take(&mut self, len: usize) -> Result<&[u8], RestoreError> {
         self.needs_more = self.buffer.len() - self.at < len;
-        ensure(!self.needs_more, self.missing())?;
+        if self.needs_more {
+            return Err(self.missing());
+        }
         self.at += len;
         self.read += len as u64;
         Ok(&self.buffer[self.at - len..self.at])
@@ -245,7 +252,9 @@ impl Restore {
 
     /// Returns the version and the header.
     fn read_header(&mut self) -> Result<(u32, Header), RestoreError> {
-        ensure(self.take(MAGIC.len())? == MAGIC, RestoreError::NoSnapshot)?;
+        let magic = self.take(MAGIC.len())?;
+        ensure(magic == MAGIC, RestoreError::NoSnapshot)?;
+
         let numbers = self.take(HEADER_BYTES - MAGIC.len())?;
         let version = u32_at(numbers, 0);
         let header = Header {
@@ -263,34 +272,39 @@ impl Restore {
         let other_length = RestoreError::Length { expected: header.bytes, found: self.bytes };
         ensure(header.bytes == self.bytes, other_length)?;
 
-        let at_least = (HEADER_BYTES + TRAILER_BYTES) as u128
+        let bytes_min = (HEADER_BYTES + TRAILER_BYTES) as u128
             + u128::from(header.sessions) * SESSION_BYTES as u128
             + u128::from(header.records) * (RECORD_HEADER_BYTES + 2) as u128
             + u128::from(header.items) * (ITEM_HEADER_BYTES + 1) as u128;
-        let newest = header.applied_index.0.max(header.logical_time.0);
-        ensure(at_least <= header.bytes.into() && newest <= COUNTER_MAX, RestoreError::Header)?;
+        ensure(bytes_min <= u128::from(header.bytes), RestoreError::Header)?;
+        ensure(header.applied_index.0 <= COUNTER_MAX, RestoreError::Header)?;
+        ensure(header.logical_time.0 <= COUNTER_MAX, RestoreError::Header)?;
         Ok((version, header))
     }
 
     fn read_tokens(&mut self, header: &Header) -> Result<Tokens, RestoreError> {
-        let length = u64_at(self.take(TOKENS_HEADER_BYTES)?, 0);
+        let numbers = self.take(TOKENS_HEADER_BYTES)?;
+        let length = u64_at(numbers, 0);
         ensure(length < header.bytes, RestoreError::Tokens)?;
         let length = usize::try_from(length).map_err(|_| RestoreError::Tokens)?;
-        Tokens::decode(self.take(length)?, header.applied_index).ok_or(RestoreError::Tokens)
+
+        let encoded = self.take(length)?;
+        Tokens::decode(encoded, header.applied_index).ok_or(RestoreError::Tokens)
     }
 
     fn read_sessions(&mut self, header: &Header) -> Result<Sessions, RestoreError> {
         let mut sessions = Sessions::default();
-        let mut last = NodeId(0);
+        let mut last_origin = NodeId(0);
         for number in 1..=header.sessions {
             let numbers = self.take(SESSION_BYTES)?;
             let origin = NodeId(u64_at(numbers, 0));
             let incarnation = Incarnation(u64_at(numbers, 8));
             let id = WriteId { origin, incarnation, seq: u64_at(numbers, 16) };
             let is_valid = (1..=COUNTER_MAX).contains(&incarnation.0) && id.seq > 0;
-            ensure(origin > last && is_valid, RestoreError::Session(number))?;
+            let is_in_order = origin > last_origin;
+            ensure(is_in_order && is_valid, RestoreError::Session(number))?;
             sessions.advance(id);
-            last = origin;
+            last_origin = origin;
         }
         Ok(sessions)
     }
@@ -310,18 +324,19 @@ impl Restore {
         let fingerprint = u64_at(numbers, 16);
         let key_len = usize::from(numbers[24]);
         let outcome_len = u32_at(numbers, 25) as usize;
-        let is_valid =
+        let has_valid_lengths =
             (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key_len) && outcome_len <= IDEMPOTENT_OUTCOME_BYTES_MAX;
-        ensure(is_valid, broken("has an invalid length"))?;
+        ensure(has_valid_lengths, broken("has an invalid length"))?;
 
-        let (key, outcome) = self.take(key_len + outcome_len)?.split_at(key_len);
+        let body = self.take(key_len + outcome_len)?;
+        let (key, outcome) = body.split_at(key_len);
         let key = std::str::from_utf8(key).map_err(|_| broken("has a key that is not UTF-8"))?;
 
-        let is_valid = revision > last_revision && revision <= header.applied_index;
-        ensure(is_valid, broken("has an invalid revision"))?;
+        let has_valid_revision = revision > last_revision && revision <= header.applied_index;
+        ensure(has_valid_revision, broken("has an invalid revision"))?;
         let is_too_old = header.logical_time - time > IDEMPOTENCY_MS_MIN;
-        let is_valid = time >= last_time && time <= header.logical_time && !is_too_old;
-        ensure(is_valid, broken("has an invalid time"))?;
+        let is_in_order = time >= last_time && time <= header.logical_time;
+        ensure(is_in_order && !is_too_old, broken("has an invalid time"))?;
         ensure(decode_outcome(outcome).is_some(), broken("has an invalid outcome"))?;
 
         Ok(Record {
@@ -347,17 +362,18 @@ impl Restore {
         let has_type = type_len != NO_TYPE;
         let type_len = if has_type { usize::from(type_len) } else { 0 };
 
-        let is_valid = revision > Index(0) && revision <= header.applied_index;
-        ensure(is_valid, broken("has an invalid revision"))?;
+        let has_valid_revision = revision > Index(0) && revision <= header.applied_index;
+        ensure(has_valid_revision, broken("has an invalid revision"))?;
         // The TTL was set no later than the snapshot's time.
-        let is_valid = end <= header.logical_time.0 + TTL_MS_MAX;
-        ensure(is_valid, broken("has an invalid expiry time"))?;
-        let is_valid = (1..=KEY_BYTES_MAX).contains(&key_len)
+        let end_max = header.logical_time.0 + TTL_MS_MAX;
+        ensure(end <= end_max, broken("has an invalid expiry time"))?;
+        let has_valid_lengths = (1..=KEY_BYTES_MAX).contains(&key_len)
             && type_len <= CONTENT_TYPE_BYTES_MAX
             && value_len <= VALUE_BYTES_MAX;
-        ensure(is_valid, broken("has an invalid length"))?;
+        ensure(has_valid_lengths, broken("has an invalid length"))?;
 
-        let (key, rest) = self.take(key_len + type_len + value_len)?.split_at(key_len);
+        let body = self.take(key_len + type_len + value_len)?;
+        let (key, rest) = body.split_at(key_len);
         let (content_type, value) = rest.split_at(type_len);
         let key = std::str::from_utf8(key).map_err(|_| broken("has a key that is not UTF-8"))?;
         let content_type =

@@ -33,16 +33,17 @@ impl Sessions {
     /// Whether `id` is newer than every recorded write of its origin.
     #[must_use]
     pub fn is_newer(&self, id: WriteId) -> bool {
-        self.newest.get(&id.origin).is_none_or(|newest| (id.incarnation, id.seq) > *newest)
+        let Some(newest) = self.newest.get(&id.origin) else { return true };
+        (id.incarnation, id.seq) > *newest
     }
 
     /// Records `id` if it is newer, and returns whether it was.
     pub fn advance(&mut self, id: WriteId) -> bool {
-        let newer = self.is_newer(id);
-        if newer {
+        let is_newer = self.is_newer(id);
+        if is_newer {
             self.newest.insert(id.origin, (id.incarnation, id.seq));
         }
-        newer
+        is_newer
     }
 
     /// Origin, incarnation and sequence number of each session, sorted by origin.

@@ -123,7 +123,8 @@ fn encode_numbers(numbers: impl IntoIterator<Item = u64>, out: &mut Vec<u8>) {
 
 pub(super) fn encode_record(record: &Record, out: &mut Vec<u8>) {
     encode_numbers([record.revision.0, record.time.0, record.fingerprint], out);
-    out.push(u8::try_from(record.key.len()).expect("idempotency keys are short enough"));
+    let key_len = u8::try_from(record.key.len()).expect("idempotency keys are short enough");
+    out.push(key_len);
     let outcome_len = u32::try_from(record.outcome.encoded_len()).expect("outcomes are short enough");
     out.extend_from_slice(&outcome_len.to_le_bytes());
     out.extend_from_slice(record.key.as_bytes());
@@ -140,14 +141,19 @@ pub(super) fn hash_record(hash: &mut StateHash, record: &Record) {
 
 /// An item's revision, its expiry time, and its three lengths packed into one number.
 fn item_numbers(key: &str, item: &Item) -> [u64; 3] {
-    let type_len = item.content_type.as_ref().map_or(u64::from(NO_TYPE), |name| name.len() as u64);
+    let type_len = match &item.content_type {
+        Some(content_type) => content_type.len() as u64,
+        None => u64::from(NO_TYPE),
+    };
     let lengths = key.len() as u64 | type_len << 16 | (item.value.len() as u64) << 32;
     // 0 can stand for "never", because a TTL is at least one millisecond.
-    [item.revision.0, item.expires_at.map_or(0, |end| end.0), lengths]
+    let end = item.expires_at.map_or(0, |end| end.0);
+    [item.revision.0, end, lengths]
 }
 
 fn item_texts<'a>(key: &'a str, item: &'a Item) -> [&'a [u8]; 3] {
-    [key.as_bytes(), item.content_type.as_deref().unwrap_or_default().as_bytes(), &item.value]
+    let content_type = item.content_type.as_deref().unwrap_or_default();
+    [key.as_bytes(), content_type.as_bytes(), &item.value]
 }
 
 pub(super) fn encode_item(key: &str, item: &Item, out: &mut Vec<u8>) {

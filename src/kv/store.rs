@@ -77,8 +77,16 @@ impl Store {
         assert_eq!(index, self.applied_index.next(), "entries are applied in order, each once");
 
         let Payload { id, time, write } = payload;
-        let is_new = !self.is_settled() || self.begin(id, time);
-        let outcome = if is_new { self.execute(index, write, removals_max)? } else { Applied::Skipped };
+        // A partly applied entry has begun in an earlier call.
+        if self.is_settled() {
+            let is_new = self.begin(id, time);
+            if !is_new {
+                self.applied_index = index;
+                return Some(Applied::Skipped);
+            }
+        }
+
+        let outcome = self.execute(index, write, removals_max)?;
         self.applied_index = index;
         Some(outcome)
     }
@@ -163,10 +171,13 @@ impl Store {
     /// most `left` keys and subtracts them from `left`. Returns the count for the current state, or `None` if
     /// it is not finished.
     pub fn advance_count(&mut self, request: u64, range: &KeyRange, left: &mut usize) -> Option<u64> {
-        let count = match &mut self.views.count {
-            Some(count) if count.request == request => count,
-            other => other.insert(Count::new(request, range.clone())),
-        };
+        if let Some(count) = &mut self.views.count
+            && count.request == request
+        {
+            return count.advance(&self.items, left);
+        }
+
+        let count = self.views.count.insert(Count::new(request, range.clone()));
         count.advance(&self.items, left)
     }
 

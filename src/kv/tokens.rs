@@ -85,10 +85,9 @@ fn is_valid_name(name: &str) -> bool {
 impl StoredToken {
     fn is_valid(&self) -> bool {
         let count_max = if self.name == ROOT { 0 } else { TOKEN_PREFIXES_MAX };
+        let count = self.read.len() + self.write.len();
         let bytes: usize = self.read.iter().chain(&self.write).map(String::len).sum();
-        is_valid_name(&self.name)
-            && self.read.len() + self.write.len() <= count_max
-            && bytes <= TOKEN_PREFIX_BYTES_MAX
+        is_valid_name(&self.name) && count <= count_max && bytes <= TOKEN_PREFIX_BYTES_MAX
     }
 }
 
@@ -146,15 +145,14 @@ impl Tokens {
             return Err(Refusal::TokenHashInUse { name: other.name.clone() });
         }
 
-        match self.get(&token.name) {
-            Some(old) if old.sha256 != token.sha256 && !replace => {
-                Err(Refusal::TokenNameInUse { name: token.name.clone() })
+        if let Some(old) = self.get(&token.name) {
+            if old.sha256 != token.sha256 && !replace {
+                return Err(Refusal::TokenNameInUse { name: token.name.clone() });
             }
-            None if token.name != ROOT && self.count_without_root() >= TOKENS_MAX => {
-                Err(Refusal::TooManyTokens)
-            }
-            _ => Ok(()),
+        } else if token.name != ROOT && self.count_without_root() >= TOKENS_MAX {
+            return Err(Refusal::TooManyTokens);
         }
+        Ok(())
     }
 
     fn count_without_root(&self) -> usize {
@@ -169,8 +167,11 @@ impl Tokens {
         let table = Arc::make_mut(&mut self.0);
         match change {
             TokenChange::Put { token, .. } => {
-                let added = table.by_name.get(&token.name).map_or(index, |old| old.0);
-                table.insert((added, token));
+                let added_at = match table.by_name.get(&token.name) {
+                    Some(old) => old.0,
+                    None => index,
+                };
+                table.insert((added_at, token));
             }
             TokenChange::Remove { name } => table.remove(&name),
         }
@@ -182,7 +183,8 @@ impl Tokens {
         if self.0.by_name.is_empty() {
             return Vec::new();
         }
-        pack(&self.iter().collect::<Vec<&AddedToken>>())
+        let list: Vec<&AddedToken> = self.iter().collect();
+        pack(&list)
     }
 
     /// The length of [`Tokens::encode`].
@@ -202,12 +204,13 @@ impl Tokens {
         let list: Vec<AddedToken> = unpack(bytes).ok()??;
         let mut hashes = BTreeSet::new();
         let mut table = Table::default();
-        for (added, token) in list {
+        for (added_at, token) in list {
             let is_new_hash = hashes.insert(token.sha256);
-            if !is_new_hash || !token.is_valid() || !(Index(1)..=applied).contains(&added) {
+            let was_applied = Index(1) <= added_at && added_at <= applied;
+            if !is_new_hash || !was_applied || !token.is_valid() {
                 return None;
             }
-            table.insert((added, token));
+            table.insert((added_at, token));
         }
 
         let tokens = Tokens(Arc::new(table));

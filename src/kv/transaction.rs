@@ -55,16 +55,17 @@ impl<'a> Overlay<'a> {
     pub(super) fn run(mut self, transaction: Transaction) -> Result<(Applied, Writes), Refusal> {
         let fails = |(key, requirement): &(String, Requirement)| !requirement.holds(self.items.get(key));
         let failed = transaction.conditions.iter().position(fails);
-        let operations = match (failed, transaction.otherwise) {
-            (None, _) => transaction.then,
-            (Some(_), Some(otherwise)) => otherwise,
-            (Some(position), None) => {
+
+        let mut operations = transaction.then;
+        if let Some(position) = failed {
+            let Some(otherwise) = transaction.otherwise else {
                 let (key, _) = &transaction.conditions[position];
                 let current = self.items.get(key).map(|item| item.revision);
                 let position = u32::try_from(position).expect("the number of conditions is limited");
                 return Ok((Applied::RequirementFailed { position, current }, self.writes));
-            }
-        };
+            };
+            operations = otherwise;
+        }
 
         let mut results = Vec::with_capacity(operations.len());
         for operation in operations {
@@ -81,8 +82,9 @@ impl<'a> Overlay<'a> {
             None => self.items.get(operation.key()),
         };
 
-        let read_bytes = match (&operation, current) {
-            (Operation::Get { .. }, Some(item)) => item.value.len(),
+        let is_read = matches!(operation, Operation::Get { .. });
+        let read_bytes = match current {
+            Some(item) if is_read => item.value.len(),
             _ => 0,
         };
         self.read_bytes += read_bytes;

@@ -39,7 +39,8 @@ impl Writer {
         let sum = number.checked_add(by).ok_or_else(|| Refusal::Overflow { key: key.to_owned() })?;
 
         let content_type = current.and_then(|item| item.content_type.clone());
-        let item = self.item(sum.to_string().into_bytes(), content_type, ttl_ms);
+        let value = sum.to_string().into_bytes();
+        let item = self.item(value, content_type, ttl_ms);
         Ok((sum, item))
     }
 }

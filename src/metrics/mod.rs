@@ -66,10 +66,10 @@ impl TurnTimes {
 
     /// Ends the turn. Does not record anything before the first [`TurnTimes::begin`].
     pub fn end(&mut self, at: Duration, is_making_snapshot: bool) {
-        let was_making_snapshot = std::mem::replace(&mut self.was_making_snapshot, is_making_snapshot);
+        let has_snapshot = is_making_snapshot || self.was_making_snapshot;
+        self.was_making_snapshot = is_making_snapshot;
         let Some(began) = self.began.take() else { return };
 
-        let has_snapshot = is_making_snapshot || was_making_snapshot;
         let kind = if has_snapshot { &mut self.making_snapshot } else { &mut self.plain };
         kind.observe(at.saturating_sub(began));
     }
@@ -108,7 +108,8 @@ impl Responses {
     /// Records the duration of a read or write that arrived at `since`.
     pub fn add_work(&self, work: Work, since: Duration) {
         let durations = if work == Work::Read { &self.reads } else { &self.writes };
-        durations.borrow_mut().observe(self.time.get().saturating_sub(since));
+        let duration = self.time.get().saturating_sub(since);
+        durations.borrow_mut().observe(duration);
     }
 
     /// How long reads and writes took.

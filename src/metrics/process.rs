@@ -64,7 +64,8 @@ fn descriptors() -> Option<u64> {
 fn started(since_boot: Duration) -> Option<Duration> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
     let start = (now + since_boot).checked_sub(uptime())?;
-    Some(Duration::from_secs((start + Duration::from_millis(500)).as_secs()))
+    let rounded_seconds = (start + Duration::from_millis(500)).as_secs();
+    Some(Duration::from_secs(rounded_seconds))
 }
 
 /// Fields 14, 15, 22, 23 and 24 of `/proc/self/stat`: see proc(5).

@@ -119,7 +119,9 @@ impl PeerAddress {
 
     /// Starts the timeout, unless it is already running.
     pub fn begin_attempt(&mut self, now: Millis) {
-        self.trying_since.get_or_insert(now);
+        if self.trying_since.is_none() {
+            self.trying_since = Some(now);
+        }
     }
 
     /// The current socket address failed. Moves to the next one, and from the last back to the first.
@@ -219,7 +221,8 @@ fn start_lookup(host: String, port: u16) -> io::Result<Receiver<io::Result<Vec<S
 /// The addresses of a host that needs no lookup. `localhost` is always both loopback addresses, regardless of
 /// `/etc/hosts`.
 fn known_addresses(host: &str, port: u16) -> Vec<SocketAddr> {
-    if let Ok(ip) = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
+    let without_brackets = host.trim_start_matches('[').trim_end_matches(']');
+    if let Ok(ip) = without_brackets.parse::<IpAddr>() {
         return vec![SocketAddr::new(ip, port)];
     }
     if host.eq_ignore_ascii_case("localhost") {
@@ -229,7 +232,8 @@ fn known_addresses(host: &str, port: u16) -> Vec<SocketAddr> {
 }
 
 fn list(addresses: &[SocketAddr]) -> String {
-    addresses.iter().map(|address| address.ip().to_string()).collect::<Vec<_>>().join(", ")
+    let ips: Vec<String> = addresses.iter().map(|address| address.ip().to_string()).collect();
+    ips.join(", ")
 }
 
 #[cfg(test)]

@@ -123,8 +123,8 @@ impl Tcp {
 
     fn tcp_socket(&self, stream: TcpStream) -> TcpSocket {
         let remote = canonical_ip(stream.peer_addr());
-        let is_local =
-            remote.is_some_and(|ip| ip.is_loopback()) || remote == canonical_ip(stream.local_addr());
+        let is_loopback = remote.is_some_and(|ip| ip.is_loopback());
+        let is_local = is_loopback || remote == canonical_ip(stream.local_addr());
         TcpSocket { stream, registry: Rc::clone(&self.0), is_local, is_drained: false, is_ending: false }
     }
 }
@@ -136,7 +136,8 @@ fn canonical_ip(end: io::Result<SocketAddr>) -> Option<IpAddr> {
 
 impl Network for Tcp {
     fn connect(&self, remote: SocketAddr) -> io::Result<Box<dyn Socket>> {
-        Ok(self.socket(TcpStream::connect(remote)?))
+        let stream = TcpStream::connect(remote)?;
+        Ok(self.socket(stream))
     }
 }
 
@@ -214,7 +215,7 @@ impl Read for TcpSocket {
         }
 
         let count = self.stream.read(buffer)?;
-        self.is_drained = (1..buffer.len()).contains(&count);
+        self.is_drained = count > 0 && count < buffer.len();
         Ok(count)
     }
 }

@@ -109,7 +109,7 @@ impl Session {
         if self.tls.wants_write() {
             self.effort += CLIENTS_READ_BYTES_PER_TURN_MAX / TLS_HANDSHAKES_PER_TURN_MAX;
             // The rest is sent after the next event.
-            self.flush(socket).or_else(would_block).map_err(|error| error.to_string())?;
+            self.flush(socket).or_else(ignore_would_block).map_err(|error| error.to_string())?;
         }
         result.map(|_| ()).map_err(|error| error.to_string())
     }
@@ -157,7 +157,7 @@ impl Session {
 }
 
 /// Treats `WouldBlock` as success.
-fn would_block(error: io::Error) -> io::Result<()> {
+fn ignore_would_block(error: io::Error) -> io::Result<()> {
     if error.kind() == ErrorKind::WouldBlock { Ok(()) } else { Err(error) }
 }
 
@@ -204,7 +204,7 @@ impl Socket for TlsSocket {
         let Protocol::Tls(session) = &mut self.protocol else { return self.socket.shut_down_write() };
         session.tls.send_close_notify();
         session.is_ending = true;
-        session.flush(&mut *self.socket).or_else(would_block)
+        session.flush(&mut *self.socket).or_else(ignore_would_block)
     }
 }
 
@@ -228,7 +228,8 @@ impl Read for TlsSocket {
                 self.protocol = Protocol::Plain;
                 return Ok(count);
             }
-            self.protocol = Protocol::Tls(Box::new(Session::new(config)?));
+            let session = Session::new(config)?;
+            self.protocol = Protocol::Tls(Box::new(session));
         }
 
         match &mut self.protocol {
@@ -273,7 +274,8 @@ mod tests {
             } else {
                 action(&self.stream, length.min(limit - 1_999))
             };
-            self.is_blocked.set(result.as_ref().is_err_and(|error| error.kind() == ErrorKind::WouldBlock));
+            let is_blocked = result.as_ref().is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+            self.is_blocked.set(is_blocked);
             result
         }
     }
@@ -339,8 +341,9 @@ mod tests {
 
         let (stream, _) = listener.accept().unwrap();
         stream.set_nonblocking(true).unwrap();
-        let tcp = Tcp(Rc::new(mio::Poll::new().unwrap().registry().try_clone().unwrap()));
-        let mut socket = TlsSocket::new(tcp.socket(mio::net::TcpStream::from_std(stream)), config);
+        let registry = mio::Poll::new().unwrap().registry().try_clone().unwrap();
+        let tcp_socket = Tcp(Rc::new(registry)).socket(mio::net::TcpStream::from_std(stream));
+        let mut socket = TlsSocket::new(tcp_socket, config);
         while socket.read(&mut [0]).is_err() {
             socket.handle_event(Readiness::default());
         }

@@ -44,7 +44,8 @@ impl Addresses {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &PeerAddress> {
-        [&self.primary].into_iter().chain(&self.alternate)
+        let alternates = self.alternate.as_slice();
+        std::iter::once(&self.primary).chain(alternates)
     }
 
     pub(super) fn contains(&self, host: &str, port: u16) -> bool {
@@ -91,7 +92,8 @@ impl Addresses {
         let has_moved = self.source_ip.is_some_and(|before| before != source);
         self.source_ip = Some(source);
         if has_moved {
-            self.add(&source.to_canonical().to_string(), port);
+            let host = source.to_canonical().to_string();
+            self.add(&host, port);
             self.uses_alternate = !self.primary.is_at(source);
             self.alternate_worked = None;
         } else if let Some(alternate_worked) = self.alternate_worked {

@@ -24,10 +24,11 @@ impl Peers {
     /// A change closes the links with guests, so that greetings are exchanged again. That is how a joining
     /// node learns of the cluster, and how a removed node learns of its removal.
     pub fn set_membership(&mut self, now: Millis, membership: Option<Membership>) {
-        let before = std::mem::replace(&mut self.identity.membership, membership);
+        let before = self.identity.membership;
         if before == membership {
             return;
         }
+        self.identity.membership = membership;
 
         // When this node learns that it is a member, it may already have been removed again. It greets all
         // peers again, because those that know of the removal report it when they are greeted.
@@ -79,9 +80,9 @@ impl Peers {
         }
 
         // A member with a placeholder ID is skipped if a node of that name is known by its real ID.
-        let has_real_id = members.iter().any(|other| other.is_met() && other.name == member.name)
-            || self.peers.iter().any(|peer| peer.is_id_known && peer.name == member.name);
-        !has_real_id
+        let is_met_member = members.iter().any(|other| other.is_met() && other.name == member.name);
+        let is_known_peer = self.peers.iter().any(|peer| peer.is_id_known && peer.name == member.name);
+        !is_met_member && !is_known_peer
     }
 
     fn close_links_with_other_clusters(&mut self, now: Millis) {
@@ -109,7 +110,8 @@ impl Peers {
         // directory. A `--join` list has no names, and two of its hosts may have the same one.
         let is_name_enough = self.identity.membership.is_none() && self.identity.claim.is_none();
         let is_same_node = |peer: &&Peer| {
-            peer.name == member.name && peer.is_wanted() && (is_name_enough || !peer.is_id_known)
+            let may_take_id = is_name_enough || !peer.is_id_known;
+            peer.name == member.name && peer.is_wanted() && may_take_id
         };
         if let Some(&Peer { id: old_id, is_id_known, .. }) = self.peers.iter().find(is_same_node) {
             if is_id_known {
@@ -124,7 +126,8 @@ impl Peers {
     fn add_guest(&mut self, now: Millis, member: &Member) -> Result<(), LinkError> {
         // A guest of the same name is most likely an earlier working directory of this peer, whose process
         // has ended.
-        if let Some(earlier) = self.peers.iter().find(|peer| !peer.is_wanted() && peer.name == member.name) {
+        let earlier = self.peers.iter().find(|peer| !peer.is_wanted() && peer.name == member.name);
+        if let Some(earlier) = earlier {
             self.close_links(now, earlier.id, || LinkError::Replaced);
         }
 
@@ -153,7 +156,8 @@ impl Peers {
     /// All nodes that the member knows may be gone, and the current members do not dial it. Then only this
     /// node can tell it so. Or this node is new, and knows no other node or only new ones.
     pub(super) fn call_back(&mut self, now: Millis, hello: &Hello) {
-        let is_otherwise_valid = self.identity.check(&Hello { to: None, ..hello.clone() }).is_ok();
+        let to_any_node = Hello { to: None, ..hello.clone() };
+        let is_otherwise_valid = self.identity.check(&to_any_node).is_ok();
         let has_reason =
             self.identity.membership.is_some() || self.configured.is_empty() || self.is_about_to_found;
         let is_known = self.peers.iter().any(|peer| peer.id == hello.member.id);
@@ -161,10 +165,13 @@ impl Peers {
             return;
         }
 
-        if self.admit(now, &hello.member).is_ok()
-            && let Some(index) = self.peers.iter().position(|peer| peer.id == hello.member.id)
-            && self.peers[index].outgoing_link().is_none()
-        {
+        let admitted = self.admit(now, &hello.member);
+        if admitted.is_err() {
+            return;
+        }
+
+        let Some(index) = self.peers.iter().position(|peer| peer.id == hello.member.id) else { return };
+        if self.peers[index].outgoing_link().is_none() {
             self.dial(now, index);
         }
     }
@@ -175,12 +182,15 @@ impl Peers {
         let name = self.peer_mut(dialled).listed_name().to_owned();
         let position = self.configured.iter().position(|other| other.name.eq_ignore_ascii_case(&name));
 
-        if self.identity.membership.is_none()
-            && let Some(position) = position
-            && let Some(claim) = &mut self.identity.claim
-            && claim.positions & (1 << position) == 0
-        {
-            claim.positions |= 1 << position;
+        if self.identity.membership.is_some() {
+            return;
+        }
+        let Some(position) = position else { return };
+        let Some(claim) = &mut self.identity.claim else { return };
+
+        let bit: u16 = 1 << position;
+        if claim.positions & bit == 0 {
+            claim.positions |= bit;
             self.events.push_back(PeerEvent::FoundSelf(*claim));
             self.replace_links(now, |peer| peer.id != dialled);
         }
@@ -202,7 +212,8 @@ impl Peers {
         if old_id == id && peer.is_id_known {
             return Ok(());
         }
-        if let Some(incoming) = peer.incoming.take() {
+        if let Some(incoming) = peer.incoming {
+            peer.incoming = None;
             self.fail(now, incoming, LinkError::Replaced);
         }
 
@@ -211,7 +222,9 @@ impl Peers {
         peer.is_id_known = true;
         peer.process_id = None;
         peer.reported_incarnation = Incarnation(0);
-        if let Some(link) = peer.outgoing_link().and_then(|key| self.links.get_mut(key)) {
+        if let Some(key) = peer.outgoing_link()
+            && let Some(link) = self.links.get_mut(key)
+        {
             link.direction = Direction::Outgoing(id);
         }
         Ok(())

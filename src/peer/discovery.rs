@@ -77,7 +77,8 @@ impl Peers {
 
         let unknown: Vec<&Member> = self.configured.iter().filter(|other| !self.is_in_table(other)).collect();
         for other in unknown {
-            let mut contact = self.new_peer(&Member { name: contact_name(other), ..other.clone() });
+            let member = Member { name: contact_name(other), ..other.clone() };
+            let mut contact = self.new_peer(&member);
             contact.addresses.current().mute_first_lookup();
             self.peers.push(contact);
         }
@@ -108,8 +109,8 @@ impl Peers {
             Outgoing::Waiting { until, .. } => Some(until),
             Outgoing::Link(_) => None,
         });
-        let links = self.links.iter().filter_map(|(_, link)| link.deadline());
-        dials.chain(links.map(|(at, _)| at)).min()
+        let timeouts = self.links.iter().filter_map(|(_, link)| link.deadline()).map(|(at, _)| at);
+        dials.chain(timeouts).min()
     }
 
     /// Removes unwanted peers, adds contacts, closes links that did not come up in time, and dials the peers
@@ -125,8 +126,8 @@ impl Peers {
         }
         self.expire_related_nodes(now);
         // The time is checked first to keep the comparison of names out of most turns.
-        if self.next_search_at <= now && self.identity.membership.is_some() && self.has_unmatched_configured()
-        {
+        let may_search = self.next_search_at <= now && self.identity.membership.is_some();
+        if may_search && self.has_unmatched_configured() {
             self.add_contacts(now);
         }
 
@@ -168,10 +169,12 @@ impl Peers {
     pub(super) fn dial(&mut self, now: Millis, index: usize) {
         let peer = &mut self.peers[index];
         let id = peer.id;
-        if peer.addresses.current().poll_lookup(now) {
+        let is_resolving = peer.addresses.current().poll_lookup(now);
+        if is_resolving {
             return peer.dial_at(now.after(RESOLVE_LOOK_MS));
         }
-        if self.split_contact(now, index) {
+        let was_split = self.split_contact(now, index);
+        if was_split {
             return;
         }
 
@@ -182,7 +185,8 @@ impl Peers {
             }
             peer.dial_at(now.after(PEER_REDIAL_MS_MAX));
             // The name does not resolve on this host, but the peer may have another address.
-            if peer.addresses.handle_failure(now, peer.incoming.is_some()) {
+            let has_timed_out = peer.addresses.handle_failure(now, peer.incoming.is_some());
+            if has_timed_out {
                 self.search_for(now, id);
             }
             return;
@@ -191,7 +195,8 @@ impl Peers {
         peer.addresses.current().begin_attempt(now);
         log::debug!("dialling {} at {remote}", peer.name);
         let socket = self.network.connect(remote);
-        match socket.and_then(|socket| self.add_link(now, socket, remote, Direction::Outgoing(id))) {
+        let added = socket.and_then(|socket| self.add_link(now, socket, remote, Direction::Outgoing(id)));
+        match added {
             Ok(key) => self.start_handshake(key, id),
             Err(error) => self.dial_failed(now, id, remote, LinkError::Io(error)),
         }
@@ -227,7 +232,8 @@ impl Peers {
             peer.kind = PeerKind::SpentContact;
         }
 
-        let reason = reason(&error, self.refusals.get(&name).map(String::as_str));
+        let refusal = self.refusals.get(&name).map(String::as_str);
+        let reason = reason(&error, refusal);
         let line = format!("cannot reach {name} at {remote}: {reason}; retrying");
         self.log_unreachable(now, id, &error, &line);
         if has_timed_out {
@@ -259,7 +265,8 @@ impl Peers {
     fn log_unreachable(&mut self, now: Millis, id: NodeId, error: &LinkError, line: &str) {
         let has_cluster = self.identity.membership.is_some();
         let peer = self.peers.iter_mut().find(|peer| peer.id == id).expect("a link's peer is in the table");
-        let should_warn = error.is_permanent() || (peer.is_wanted() && now.0 >= PEER_OUTAGE_GRACE_MS);
+        let is_overdue = peer.is_wanted() && now.0 >= PEER_OUTAGE_GRACE_MS;
+        let should_warn = error.is_permanent() || is_overdue;
         // The error for a host that is down varies, but a refusal has its own remedy.
         let refusal = if error.is_permanent() { error.to_string() } else { String::new() };
         let trouble = (peer.name.clone(), refusal);
@@ -274,22 +281,24 @@ impl Peers {
         let is_search = peer.is_contact() && has_cluster;
         let warnings =
             if is_search { &mut self.unknown_sender_warnings } else { &mut peer.attempts.warnings };
-        if warnings.permits(now) {
-            log::log!(level, "{line}");
-            if self.logged_troubles.len() < REFUSALS_REMEMBERED_MAX {
-                self.logged_troubles.insert(trouble);
-            }
+        let is_permitted = warnings.permits(now);
+        if !is_permitted {
+            return;
+        }
+
+        log::log!(level, "{line}");
+        if self.logged_troubles.len() < REFUSALS_REMEMBERED_MAX {
+            self.logged_troubles.insert(trouble);
         }
     }
 
     fn redial_later(&mut self, now: Millis, id: NodeId, error: &LinkError) {
         let peer = self.peers.iter_mut().find(|peer| peer.id == id).expect("a link's peer is in the table");
-        let pause = if error.is_permanent() {
-            PEER_REDIAL_MS_MAX
-        } else {
+        let mut pause = PEER_REDIAL_MS_MAX;
+        if !error.is_permanent() {
             peer.attempts.failures += 1;
-            redial_pause(peer.attempts.failures, self.redial_backoff_ms_max, &mut self.rng)
-        };
+            pause = redial_pause(peer.attempts.failures, self.redial_backoff_ms_max, &mut self.rng);
+        }
 
         // A closed port shows that the host is up and the process is not, unless the process listened at the
         // other address.
@@ -322,11 +331,14 @@ impl Peers {
             log::log!(level, "{name} is down: {error}");
             attempts.failures = 0;
             attempts.warnings.reset(now, PEER_OUTAGE_GRACE_MS);
-        } else if attempts.brief_links >= BRIEF_LINKS_BEFORE_WARNING && attempts.warnings.permits(now) {
-            log::warn!(
-                "the link to {name} ended right after it came up: {error}; if this continues, check whether \
-                 a second process runs with this node's identity, and stop it"
-            );
+        } else if attempts.brief_links >= BRIEF_LINKS_BEFORE_WARNING {
+            let is_permitted = attempts.warnings.permits(now);
+            if is_permitted {
+                log::warn!(
+                    "the link to {name} ended right after it came up: {error}; if this continues, check \
+                     whether a second process runs with this node's identity, and stop it"
+                );
+            }
         }
 
         attempts.brief_links = if is_outage { 0 } else { attempts.brief_links.saturating_add(1) };
@@ -339,7 +351,8 @@ impl Peers {
         // removed since.
         self.events.retain(|event| match event {
             PeerEvent::Message(envelope) => {
-                envelope.from != id || !matches!(envelope.message, Message::Join { .. })
+                let is_its_join = envelope.from == id && matches!(envelope.message, Message::Join { .. });
+                !is_its_join
             }
             _ => true,
         });
@@ -388,7 +401,8 @@ fn contact_name(node: &Member) -> String {
 /// the same moment.
 fn redial_pause(failures: u32, pause_max: u64, rng: &mut Rng) -> u64 {
     let Some(doublings) = failures.checked_sub(2) else { return 0 };
-    let full = (PEER_REDIAL_MS_MIN << doublings.min(16)).min(pause_max);
+    let doubled = PEER_REDIAL_MS_MIN << doublings.min(16);
+    let full = doubled.min(pause_max);
     rng.range(full / 2, full + 1)
 }
 

@@ -62,9 +62,8 @@ pub enum FrameError {
 pub fn encode_frame(envelope: &Envelope, out: &mut Vec<u8>) {
     let start = out.len();
     out.extend_from_slice(&[0; FRAME_PREFIX_BYTES]);
-    envelope
-        .serialize(&mut rmp_serde::Serializer::new(&mut *out).with_struct_map())
-        .expect("an envelope can always be encoded into a Vec");
+    let mut serializer = rmp_serde::Serializer::new(&mut *out).with_struct_map();
+    envelope.serialize(&mut serializer).expect("an envelope can always be encoded into a Vec");
     let header_len = out.len() - start - FRAME_PREFIX_BYTES;
 
     encode_tail(&envelope.message, out);
@@ -162,7 +161,8 @@ pub fn decode_frame(bytes: &[u8]) -> Result<Option<(Envelope, usize)>, FrameErro
     let len = u32_at(bytes, 0) as usize;
     let crc = u32_at(bytes, 4);
     let header_len = u32_at(bytes, 8) as usize;
-    if len > FRAME_BYTES_MAX || header_len > FRAME_HEADER_BYTES_MAX || header_len > len {
+    let is_over_limit = len > FRAME_BYTES_MAX || header_len > FRAME_HEADER_BYTES_MAX;
+    if is_over_limit || header_len > len {
         return Err(FrameError::Length { len, header_len });
     }
 

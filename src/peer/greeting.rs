@@ -166,7 +166,9 @@ impl Identity {
                 other.name, own.name
             ));
         }
-        if hello.to.is_some_and(|to| to != own.id) {
+        if let Some(to) = hello.to
+            && to != own.id
+        {
             return Err(format!(
                 "{} answers here, but not with the expected working directory: either the address or \
                  keva_port belongs to another node, or this node is replacing one that lost its data",
@@ -175,7 +177,8 @@ impl Identity {
         }
 
         let is_valid_incarnation = (1..=COUNTER_MAX).contains(&other.process_id.incarnation.0);
-        if !is_valid_incarnation || !other.is_sound() || hello.version.len() > GREETING_TEXT_BYTES_MAX {
+        let is_valid_version = hello.version.len() <= GREETING_TEXT_BYTES_MAX;
+        if !is_valid_incarnation || !is_valid_version || !other.is_sound() {
             return Err("the greeting has invalid values".into());
         }
         Ok(())
@@ -316,7 +319,10 @@ impl Greeting {
             KIND_HELLO => Greeting::Hello(decode_hello(body)?),
             KIND_WELCOME => Greeting::Welcome(decode_hello(body)?),
             // The text is untrusted and may be shown on a terminal.
-            KIND_REFUSAL => Greeting::Refusal(String::from_utf8_lossy(body).replace(char::is_control, " ")),
+            KIND_REFUSAL => {
+                let reason = String::from_utf8_lossy(body).replace(char::is_control, " ");
+                Greeting::Refusal(reason)
+            }
             KIND_OPENING => Greeting::Opening(body.to_vec()),
             KIND_ANSWER => Greeting::Answer(body.to_vec()),
             _ => return Err(GreetingError::Malformed),
@@ -428,7 +434,7 @@ mod tests {
         );
     }
 
-    /// A node without a cluster needs this: see `Replica::handle_other_version`.
+    /// A node without a cluster needs the version: see `Replica::handle_other_version`.
     #[test]
     fn a_refusal_shows_the_protocol_version_of_its_sender() {
         let refusal = |protocol: u8| {
@@ -459,7 +465,8 @@ mod tests {
         let refused_cluster = |cluster: u64, before: Option<u64>, word: &str| {
             let membership =
                 Membership { cluster: ClusterId(cluster), before: before.map(ClusterId), ..CLUSTER };
-            let reason = me.check(&Hello { membership: Some(membership), ..good.clone() }).expect_err(word);
+            let hello = Hello { membership: Some(membership), ..good.clone() };
+            let reason = me.check(&hello).expect_err(word);
             assert!(reason.contains(word), "{reason}");
         };
 

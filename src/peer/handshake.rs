@@ -28,7 +28,8 @@ impl Peers {
         let direction = link.direction;
         let is_sealed = link.is_sealed();
         if let Greeting::Hello(hello) | Greeting::Welcome(hello) = &mut greeting {
-            hello.member.see_at(&link.remote.ip().to_canonical().to_string());
+            let source = link.remote.ip().to_canonical().to_string();
+            hello.member.see_at(&source);
         }
 
         match (direction, greeting) {
@@ -71,10 +72,8 @@ impl Peers {
         }
 
         let is_trusted = is_sealed || self.identity.secrets.is_empty();
-        if is_trusted
-            && reason.starts_with(&went_on_without(&self.identity.own.name))
-            && self.peer_mut(peer).is_missing()
-        {
+        let is_separation = reason.starts_with(&went_on_without(&self.identity.own.name));
+        if is_trusted && is_separation && self.peer_mut(peer).is_missing() {
             // Releases up to 0.2.0 report a separation only by this text.
             self.events.push_back(PeerEvent::Separated { peer });
         }
@@ -84,7 +83,10 @@ impl Peers {
     fn secret_mismatch(&self, theirs: Option<SecretId>) -> LinkError {
         let named = |id: String| if id.is_empty() { "no secret".into() } else { format!("secret {id}") };
         let ours = self.identity.secrets.to_string();
-        let theirs = theirs.map(|id| id.to_string()).unwrap_or_default();
+        let theirs = match theirs {
+            Some(id) => id.to_string(),
+            None => String::new(),
+        };
         LinkError::RefusedHere(format!(
             "{} has {}, the other side has {}; unless you are replacing the secret, copy secret_file from \
              one node to all others",
@@ -101,7 +103,8 @@ impl Peers {
 
         let refused = self.peer_mut(peer).attempts.refused_secrets;
         let secrets = &self.identity.secrets;
-        match secrets.iter().nth(refused).or(secrets.iter().next()) {
+        let secret = secrets.iter().nth(refused).or(secrets.iter().next());
+        match secret {
             Some(secret) => self.links.get_mut(key).expect("the link is open").begin_seal(secret),
             None => self.send_greeting(key, Some(peer), Greeting::Hello),
         }
@@ -111,8 +114,9 @@ impl Peers {
     fn send_greeting(&mut self, key: Key, peer: Option<NodeId>, greeting: fn(Hello) -> Greeting) {
         // A node without a cluster accepts any node at the address, even one that has a new working
         // directory.
+        let has_cluster = self.identity.membership.is_some();
         let to = match peer {
-            Some(id) if self.peer_mut(id).is_id_known && self.identity.membership.is_some() => Some(id),
+            Some(id) if self.peer_mut(id).is_id_known && has_cluster => Some(id),
             _ => None,
         };
         let remote = self.link_mut(key).remote.ip();
@@ -131,20 +135,21 @@ impl Peers {
 
         // This process has dialled itself through a contact. The dialling end handles that when it gets the
         // welcome.
-        let is_own = self.is_own_process(&hello.member);
+        let is_self = self.is_own_process(&hello.member);
         // A member that searches for a missing node has reached this node, to which it already has a link.
         // That link is kept.
         let has_link =
             |peer: &Peer| peer.id == id && peer.process_id == Some(process_id) && peer.incoming.is_some();
         let is_search = hello.to.is_none() && hello.membership.is_some() && self.peers.iter().any(has_link);
-        if is_own || is_search {
+        if is_self || is_search {
             self.send_greeting(key, None, Greeting::Welcome);
             self.flush_link(now, key);
-            return if is_own { Ok(()) } else { Err(LinkError::Replaced) };
+            return if is_self { Ok(()) } else { Err(LinkError::Replaced) };
         }
 
         if let Err(reason) = self.identity.check(hello) {
-            if self.record_if_related(now, hello) {
+            let is_related = self.record_if_related(now, hello);
+            if is_related {
                 // A refusal is only text. The welcome shows the other side which cluster this is.
                 self.send_greeting(key, None, Greeting::Welcome);
             }
@@ -203,7 +208,8 @@ impl Peers {
     /// messages are refused, so that the replica never gets them before it learns what happened to the disk.
     fn refuse_if_stale(&mut self, now: Millis, id: NodeId, process_id: ProcessId) -> Result<(), LinkError> {
         let peer = self.peer_mut(id);
-        if peer.process_id.is_none_or(|known| known == process_id || is_later(process_id, known)) {
+        let Some(known) = peer.process_id else { return Ok(()) };
+        if known == process_id || is_later(process_id, known) {
             return Ok(());
         }
 
@@ -283,8 +289,9 @@ impl Peers {
         }
 
         let peer = self.peer_mut(dialled);
-        if (peer.is_contact() && is_known) || (is_self && peer.name == own_name) {
-            // The contact leads to a known node, or the address is a former address of this node.
+        let leads_to_known_node = peer.is_contact() && is_known;
+        let is_own_former_address = is_self && peer.name == own_name;
+        if leads_to_known_node || is_own_former_address {
             peer.set_wanted(false);
             if let Some(known) = self.find_peer(answering.id) {
                 // The known node takes over from the contact, and is redialled even while it is down.
@@ -304,7 +311,8 @@ impl Peers {
     fn check_welcome(&mut self, now: Millis, dialled: NodeId, hello: &Hello) -> Result<(), LinkError> {
         let is_contact = self.peer_mut(dialled).is_contact();
         if let Err(reason) = self.identity.check(hello) {
-            if self.record_if_related(now, hello) {
+            let is_related = self.record_if_related(now, hello);
+            if is_related {
                 if is_contact {
                     self.peer_mut(dialled).kind = PeerKind::SpentContact;
                     return Err(LinkError::Replaced);
@@ -316,13 +324,14 @@ impl Peers {
 
         let has_cluster = self.identity.membership.is_some();
         // A `--join` list has no names: until there is a cluster, each of its hosts may change its name.
-        if is_contact || (!has_cluster && self.identity.claim.is_some()) {
+        let may_change_name = !has_cluster && self.identity.claim.is_some();
+        if is_contact || may_change_name {
             self.peer_mut(dialled).set_name(&hello.member.name);
         }
 
         let peer = self.peer_mut(dialled);
-        let is_other = peer.is_id_known && has_cluster && hello.member.id != dialled;
-        if peer.name != hello.member.name || is_other {
+        let has_other_id = peer.is_id_known && has_cluster && hello.member.id != dialled;
+        if peer.name != hello.member.name || has_other_id {
             return Err(LinkError::RefusedHere(format!(
                 "{} answers at this address instead",
                 hello.member.name
@@ -361,15 +370,18 @@ impl Peers {
     /// and drops its unread input. Fails if that link belongs to another process that is not earlier.
     fn drop_stale_link(&mut self, now: Millis, id: NodeId, process_id: ProcessId) -> Result<(), LinkError> {
         let Some(incoming) = self.peer_mut(id).incoming else { return Ok(()) };
-        match self.process_id_of(incoming) {
-            Some(known) if known == process_id => Ok(()),
-            Some(known) if !is_later(process_id, known) => Err(LinkError::Replaced),
-            _ => {
-                self.peer_mut(id).incoming = None;
-                self.fail(now, incoming, LinkError::Replaced);
-                Ok(())
+        if let Some(known) = self.process_id_of(incoming) {
+            if known == process_id {
+                return Ok(());
+            }
+            if !is_later(process_id, known) {
+                return Err(LinkError::Replaced);
             }
         }
+
+        self.peer_mut(id).incoming = None;
+        self.fail(now, incoming, LinkError::Replaced);
+        Ok(())
     }
 
     /// An incoming connection ended before it was up. If it was refused, sends the reason, as far as the
@@ -384,8 +396,8 @@ impl Peers {
             LinkError::Refused(_) => {}
             // Most likely an HTTP client at the wrong port.
             LinkError::Greeting(GreetingError::NotKeva) => {
-                let own = self.identity.own.place();
-                let text = format!("this is keva_port, for other nodes; clients use user_port: {own}\n");
+                let place = self.identity.own.place();
+                let text = format!("this is keva_port, for other nodes; clients use user_port: {place}\n");
                 let head = "HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\
                             Content-Type: text/plain; charset=utf-8";
                 let response = format!("{head}\r\nContent-Length: {}\r\n\r\n{text}", text.len());

@@ -260,7 +260,8 @@ impl Link {
 
     /// On the dialling side: checks the answer.
     pub(super) fn finish_seal(&mut self, answer: &[u8]) -> Result<(), SealError> {
-        let seal = std::mem::take(&mut self.seal).finish(answer)?;
+        let opening = std::mem::take(&mut self.seal);
+        let seal = opening.finish(answer)?;
         self.start_encryption(seal)
     }
 
@@ -280,15 +281,14 @@ impl Link {
     /// Writes queued bytes until the socket is full.
     pub(super) fn flush(&mut self) -> Result<(), LinkError> {
         while self.is_writable {
-            let out = match &mut self.seal {
-                Seal::Established(channel) => {
-                    if self.wire.is_empty() && !self.output.is_empty() {
-                        channel.seal(&mut self.output, &mut self.wire);
-                    }
-                    &mut self.wire
-                }
-                Seal::None | Seal::Opening(_) => &mut self.output,
-            };
+            if let Seal::Established(channel) = &mut self.seal
+                && self.wire.is_empty()
+                && !self.output.is_empty()
+            {
+                channel.seal(&mut self.output, &mut self.wire);
+            }
+
+            let out = if self.is_sealed() { &mut self.wire } else { &mut self.output };
             if out.is_empty() {
                 break;
             }
@@ -330,6 +330,8 @@ mod tests {
         let end = |link: &Link| link.deadline().map(|(at, error)| (at.0, error.to_string()));
         assert_eq!(end(&link), Some((CONNECT_TIMEOUT_MS, "it does not answer".into())));
         link.stage = LinkStage::Greeting;
-        assert!(end(&link).is_some_and(|(at, text)| at == GREETING_TIMEOUT_MS && text.contains("keva_port")));
+        let (at, text) = end(&link).expect("the greeting has a deadline");
+        assert_eq!(at, GREETING_TIMEOUT_MS);
+        assert!(text.contains("keva_port"), "{text}");
     }
 }

@@ -151,16 +151,18 @@ impl Peer {
     /// known.
     pub(super) fn update_from(&mut self, member: &Member) {
         let incarnation = member.process_id.incarnation;
-        if self.reported_incarnation <= incarnation
-            && self.process_id.is_none_or(|known| known.incarnation <= incarnation)
-        {
-            self.reported_incarnation = incarnation;
-            // Heartbeats do not carry names.
-            if !member.name.is_empty() {
-                self.set_name(&member.name);
-            }
-            self.addresses.add(&member.address, member.keva_port);
+        let is_later_reported = self.reported_incarnation > incarnation;
+        let has_later_greeted = self.process_id.is_some_and(|known| known.incarnation > incarnation);
+        if is_later_reported || has_later_greeted {
+            return;
         }
+
+        self.reported_incarnation = incarnation;
+        // Heartbeats do not carry names.
+        if !member.name.is_empty() {
+            self.set_name(&member.name);
+        }
+        self.addresses.add(&member.address, member.keva_port);
     }
 
     /// Schedules the next attempt for `until`.
@@ -203,7 +205,8 @@ pub(super) struct Silences {
 
 impl Silences {
     pub(super) fn add(&mut self, now: Millis) {
-        *self = Silences { count: self.recent(now).saturating_add(1), last: now };
+        self.count = self.recent(now).saturating_add(1);
+        self.last = now;
     }
 
     /// How long the next link may wait for an acknowledgement, in milliseconds. The timeout grows from the

@@ -140,6 +140,7 @@ impl Peers {
         heartbeat_ms: u64,
         seed: u64,
     ) -> Peers {
+        let silence_ms = PEER_SILENCE_HEARTBEATS * heartbeat_ms;
         let mut peers = Peers {
             identity,
             network,
@@ -151,8 +152,7 @@ impl Peers {
             own_address: None,
             configured: configured.to_vec(),
             redial_backoff_ms_max: heartbeat_ms.clamp(PEER_REDIAL_MS_MIN, PEER_REDIAL_MS_MAX),
-            silence_ms: (PEER_SILENCE_HEARTBEATS * heartbeat_ms)
-                .clamp(PEER_SILENCE_MS_MIN, PEER_SILENCE_MS_MAX),
+            silence_ms: silence_ms.clamp(PEER_SILENCE_MS_MIN, PEER_SILENCE_MS_MAX),
             next_search_at: Millis(0),
             rng: Rng::new(seed),
             unknown_sender_warnings: Throttle::default(),
@@ -226,7 +226,8 @@ impl Peers {
         link.socket.handle_event(readiness);
 
         let may_write = readiness.is_writable || readiness.is_over;
-        if may_write && let Err(error) = link.handle_writable() {
+        let written = if may_write { link.handle_writable() } else { Ok(()) };
+        if let Err(error) = written {
             // Read what the peer sent before it closed: it may be a refusal with the reason.
             self.read_link(now, key);
             self.fail(now, key, error);
@@ -248,7 +249,8 @@ impl Peers {
 
     /// Reads from all readable links, up to a limit for each.
     pub fn read(&mut self, now: Millis) {
-        for key in std::mem::take(&mut self.readable) {
+        let readable = std::mem::take(&mut self.readable);
+        for key in readable {
             self.read_link(now, key);
         }
     }
@@ -262,7 +264,8 @@ impl Peers {
         // The small limit keeps an unknown sender from filling the memory.
         let budget = if link.is_up() { PEER_READ_BYTES_PER_TURN_MAX } else { GREETING_BYTES_MAX };
         let buffered = link.input.len();
-        let may_have_more = link.read(&mut self.scratch[..budget.min(READ_BYTES_MAX)], budget);
+        let scratch_len = budget.min(READ_BYTES_MAX);
+        let may_have_more = link.read(&mut self.scratch[..scratch_len], budget);
         let has_grown = link.input.len() > buffered;
 
         if let Err(error) = self.process(now, key) {
@@ -286,7 +289,8 @@ impl Peers {
             return;
         }
 
-        let since = *link.unreported_since.get_or_insert(now);
+        let since = link.unreported_since.unwrap_or(now);
+        link.unreported_since = Some(since);
         if now - since >= SENDING_REPORT_PAUSE_MS {
             link.unreported_since = Some(now);
             self.peer_mut(peer).last_contact = Some(now);
@@ -414,7 +418,8 @@ impl Peers {
     }
 
     pub(super) fn is_up(&self, peer: &Peer) -> bool {
-        peer.outgoing_link().and_then(|key| self.links.get(key)).is_some_and(Link::is_up)
+        let Some(key) = peer.outgoing_link() else { return false };
+        self.links.get(key).is_some_and(Link::is_up)
     }
 
     /// A node's name for a message, or its ID if the node is unknown.

@@ -58,8 +58,8 @@ impl Peers {
             return false;
         }
 
-        let is_new = self.related_nodes.insert(name.clone(), now).is_none();
-        if is_new {
+        let seen_before = self.related_nodes.insert(name.clone(), now);
+        if seen_before.is_none() {
             log::warn!("{}", two_clusters(name));
         }
         true

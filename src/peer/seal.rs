@@ -86,7 +86,7 @@ impl Seal {
         read_handshake(&mut handshake, message)?;
         let mut answer = Vec::new();
         write_handshake(&mut handshake, &mut answer);
-        Ok((Seal::closed(handshake), answer))
+        Ok((Seal::established(handshake), answer))
     }
 
     /// Completes the handshake on the dialling side.
@@ -96,10 +96,10 @@ impl Seal {
     pub fn finish(self, answer: &[u8]) -> Result<Seal, SealError> {
         let Seal::Opening(mut handshake) = self else { return Err(SealError::Broken) };
         read_handshake(&mut handshake, answer)?;
-        Ok(Seal::closed(*handshake))
+        Ok(Seal::established(*handshake))
     }
 
-    fn closed(handshake: HandshakeState) -> Seal {
+    fn established(handshake: HandshakeState) -> Seal {
         let transport = handshake.into_transport_mode().expect("two messages are the whole handshake");
         Seal::Established(Box::new(Channel { transport, input: Buffer::new(), plain: Vec::new() }))
     }
@@ -116,7 +116,9 @@ impl Channel {
             let end = PREFIX_BYTES + usize::from(u16::from_le_bytes(*length));
             let Some(message) = self.input.as_slice().get(PREFIX_BYTES..end) else { break };
 
-            self.plain.resize(self.plain.len().max(message.len()), 0);
+            if self.plain.len() < message.len() {
+                self.plain.resize(message.len(), 0);
+            }
             let len = self.transport.read_message(message, &mut self.plain).map_err(|_| SealError::Broken)?;
             give(&self.plain[..len]);
             self.input.consume(end);
@@ -158,9 +160,9 @@ fn handshake(secret: &Secret, is_dialling: bool) -> HandshakeState {
     let prologue = [PROLOGUE, &PROTOCOL_VERSION.to_le_bytes(), &secret.id().0].concat();
     let key = secret.peer_key();
 
-    let builder = Builder::new(PATTERN.parse().expect("a known pattern"));
-    let builder =
-        builder.prologue(&prologue).and_then(|builder| builder.psk(0, &key)).expect("each is set once");
+    let pattern = PATTERN.parse().expect("a known pattern");
+    let builder = Builder::new(pattern).prologue(&prologue).expect("each is set once");
+    let builder = builder.psk(0, &key).expect("each is set once");
     let handshake = if is_dialling { builder.build_initiator() } else { builder.build_responder() };
     handshake.expect("all parameters are set")
 }
@@ -187,7 +189,8 @@ mod tests {
 
     fn channels() -> (Channel, Channel) {
         let secrets = Keyring::parse(&Secret::random().to_text()).expect("one secret");
-        let (dialling, opening) = Seal::open(secrets.iter().next().expect("one secret"));
+        let secret = secrets.iter().next().expect("one secret");
+        let (dialling, opening) = Seal::open(secret);
         let (accepted, answer) = Seal::accept(&secrets, &opening).expect("the same secret");
         let finished = dialling.finish(&answer).expect("the answer belongs to the opening");
         (channel_of(finished), channel_of(accepted))
@@ -232,7 +235,8 @@ mod tests {
             let (mut received, first) = opened(&mut acceptor, &wire[..cut]);
             let (rest, second) = opened(&mut acceptor, &wire[cut..]);
             received.extend(rest);
-            assert_eq!((first, second), (Ok(()), Ok(())), "message {number}");
+            assert_eq!(first, Ok(()), "message {number}");
+            assert_eq!(second, Ok(()), "message {number}");
             assert!(received == text, "message {number}");
         }
 

@@ -52,8 +52,9 @@ impl Peers {
     }
 
     fn is_up_at(&self, peer: &Peer, address: SocketAddr) -> bool {
-        let link = peer.outgoing_link().and_then(|key| self.links.get(key));
-        link.is_some_and(|link| link.is_up() && link.remote == address)
+        let Some(key) = peer.outgoing_link() else { return false };
+        let Some(link) = self.links.get(key) else { return false };
+        link.is_up() && link.remote == address
     }
 
     fn add_contact_at(&mut self, address: SocketAddr, split_from: &str) {
@@ -65,6 +66,8 @@ impl Peers {
             process_id: ProcessId::default(),
             ..self.identity.own.clone()
         };
-        self.peers.push(Peer { split_from: Some(split_from.to_owned()), ..Peer::new(&contact, &contact) });
+        let mut peer = Peer::new(&contact, &contact);
+        peer.split_from = Some(split_from.to_owned());
+        self.peers.push(peer);
     }
 }

@@ -24,13 +24,16 @@ pub struct PeerLinkStatus<'a> {
 impl Peers {
     /// The state of the links with each peer.
     pub fn status(&self) -> impl Iterator<Item = PeerLinkStatus<'_>> {
-        self.peers.iter().map(|peer| PeerLinkStatus {
-            id: peer.id,
-            is_connected: self.is_up(peer),
-            moved: if self.is_up(peer) { peer.addresses.moved() } else { None },
-            last_contact: peer.last_contact,
-            version: peer.version.as_deref(),
-            refusal: self.refusals.get(&peer.name).map(String::as_str),
+        self.peers.iter().map(|peer| {
+            let is_connected = self.is_up(peer);
+            PeerLinkStatus {
+                id: peer.id,
+                is_connected,
+                moved: if is_connected { peer.addresses.moved() } else { None },
+                last_contact: peer.last_contact,
+                version: peer.version.as_deref(),
+                refusal: self.refusals.get(&peer.name).map(String::as_str),
+            }
         })
     }
 

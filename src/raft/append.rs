@@ -51,15 +51,20 @@ impl<S: Storage> Raft<S> {
 
         let verified = self.append_missing(prev.index, entries)?;
         self.verified_index = self.verified_index.max(verified);
-        let advances_commit = commit_index.min(verified) > self.commit_index;
-        self.commit_index = self.commit_index.max(commit_index.min(verified));
+        let committed = commit_index.min(verified);
+        let advances_commit = committed > self.commit_index;
+        if advances_commit {
+            self.commit_index = committed;
+        }
         // The logs match, so a partly received snapshot is no longer needed. It may even be from an earlier
         // leader.
         self.drop_installation()?;
 
         // Respond to entries and to probes. A message that only advances the commit index needs no response:
         // the entries before it have their own acknowledgement, and the leader probes if that is lost.
-        if verified > prev.index || (entries.is_empty() && !advances_commit) {
+        let has_accepted_entries = verified > prev.index;
+        let is_probe = entries.is_empty() && !advances_commit;
+        if has_accepted_entries || is_probe {
             self.acknowledge(from, verified);
         }
         Ok(())
@@ -90,7 +95,8 @@ impl<S: Storage> Raft<S> {
                     verified = index;
                     continue;
                 }
-                if !self.truncate_from(index)? {
+                let is_truncated = self.truncate_from(index)?;
+                if !is_truncated {
                     return Ok(verified);
                 }
                 members_changed = self.members.index() >= index;
@@ -100,7 +106,8 @@ impl<S: Storage> Raft<S> {
             if reserved < bytes {
                 let all_fit = self.storage.reserve(bytes_left, Purpose::Essential)?;
                 reserved = if all_fit { bytes_left } else { bytes };
-                if !self.reserve_space(reserved)? {
+                let fits = self.reserve_space(reserved)?;
+                if !fits {
                     break;
                 }
             }
@@ -128,7 +135,8 @@ impl<S: Storage> Raft<S> {
     fn truncate_from(&mut self, index: Index) -> Result<bool> {
         self.check_uncommitted(index)?;
         // Truncation starts a new segment. Reserving 0 bytes ensures that there is a file for it.
-        if !self.reserve_space(0)? {
+        let has_file = self.reserve_space(0)?;
+        if !has_file {
             return Ok(false);
         }
 
@@ -168,7 +176,12 @@ impl<S: Storage> Raft<S> {
         }
 
         // 0 means that the peer's handshake had no checksum.
-        if crc != 0 && list_crc(&self.storage, config_index)?.is_some_and(|own| own != crc) {
+        if crc == 0 {
+            return Ok(true);
+        }
+
+        let Some(local_crc) = list_crc(&self.storage, config_index)? else { return Ok(true) };
+        if local_crc != crc {
             if !self.is_leader() {
                 self.check_uncommitted(config_index)?;
             }
@@ -210,7 +223,8 @@ impl<S: Storage> Raft<S> {
         // The leader sends a commit index only up to what this node has acknowledged in this term. If the
         // disk was rolled back since, the log may hold other entries there. So commit only what this process
         // has compared.
-        self.commit_index = self.commit_index.max(commit_index.min(self.verified_index));
+        let committed = commit_index.min(self.verified_index);
+        self.commit_index = self.commit_index.max(committed);
         self.drop_overtaken_installation()?;
         self.check_space_again(from)?;
 
@@ -223,11 +237,16 @@ impl<S: Storage> Raft<S> {
     // ---- leader ---------------------------------------------------------------------------------
 
     pub(super) fn handle_append_response(&mut self, now: Millis, from: NodeId, outcome: AppendOutcome) {
-        let (prev_index, hint) = match outcome {
-            AppendOutcome::Accepted { match_index } => return self.handle_match(now, from, match_index),
-            AppendOutcome::Rejected { prev_index, hint } => (prev_index, hint),
-        };
+        match outcome {
+            AppendOutcome::Accepted { match_index } => self.handle_match(now, from, match_index),
+            AppendOutcome::Rejected { prev_index, hint } => {
+                self.handle_rejection(now, from, prev_index, hint);
+            }
+        }
+    }
 
+    /// Handles the peer's report that its log lacks the entry at `prev_index`, and may match at `hint`.
+    fn handle_rejection(&mut self, now: Millis, from: NodeId, prev_index: Index, hint: EntryId) {
         let floor = self.storage.log_start().index;
         let snapshot = self.storage.snapshot();
         // The peer's log may end before the first entry of this one.
@@ -237,11 +256,12 @@ impl<S: Storage> Raft<S> {
         progress.last_contact = now;
         let matched = progress.match_index();
         let rejection = progress.on_rejected(prev_index, candidate);
+        if rejection == Rejection::Late {
+            return;
+        }
 
-        if rejection != Rejection::Late
-            && progress.next_index().prev() < floor
-            && let Some(snapshot) = snapshot
-        {
+        let needs_compacted = progress.next_index().prev() < floor;
+        if needs_compacted && let Some(snapshot) = snapshot {
             progress.start_snapshot(snapshot);
         }
         if rejection == Rejection::Lost {
@@ -282,14 +302,16 @@ impl<S: Storage> Raft<S> {
 
         progress.last_contact = now;
         progress.on_heartbeat_answered(now, is_full);
-        progress.round_acked = progress.round_acked.max(round.min(latest_round));
+        let answered_round = round.min(latest_round);
+        progress.round_acked = progress.round_acked.max(answered_round);
 
         self.confirm_reads();
         self.maybe_snapshot_full_peer(from)
     }
 
     pub(super) fn broadcast_heartbeat(&mut self) {
-        for &peer in self.members.peers().clone().iter() {
+        let peers = self.members.peers().clone();
+        for &peer in peers.iter() {
             self.send_heartbeat(peer);
         }
     }
@@ -310,10 +332,13 @@ impl<S: Storage> Raft<S> {
     /// Sends each peer the entries that it lacks, as far as flow control allows. A peer that gets no entries
     /// gets the commit index when that is due.
     pub(super) fn replicate(&mut self, now: Millis) -> Result<()> {
-        for &peer in self.members.peers().clone().iter() {
-            let mut sent = 0;
-            while sent < MESSAGES_AT_ONCE_MAX && self.replicate_to(now, peer, sent > 0)? {
-                sent += 1;
+        let peers = self.members.peers().clone();
+        for &peer in peers.iter() {
+            for sent in 0..MESSAGES_AT_ONCE_MAX {
+                let may_have_more = self.replicate_to(now, peer, sent > 0)?;
+                if !may_have_more {
+                    break;
+                }
             }
         }
         Ok(())
@@ -340,7 +365,8 @@ impl<S: Storage> Raft<S> {
         let is_paused = progress.is_paused();
         let needs_probe = std::mem::take(&mut progress.needs_probe);
         let has_entries = next <= last_index && !is_paused;
-        let is_probe_due = needs_probe || (is_probing && !is_paused);
+        let may_probe = is_probing && !is_paused;
+        let is_probe_due = needs_probe || may_probe;
         let commit_due_at = progress.commit_due_at(self.commit_index, self.config.commit_delay_ms);
         let is_commit_due = !sent_already && commit_due_at.is_some_and(|due_at| due_at <= now);
         if !has_entries && !is_probe_due && !is_commit_due {
@@ -350,8 +376,8 @@ impl<S: Storage> Raft<S> {
         let entries = if has_entries { self.entries_to_send(next, is_probing)? } else { Entries::default() };
         let may_have_more = !entries.is_empty() && !is_probing;
         // An empty probe must not advance the follower's commit index, or the follower would not respond.
-        let is_empty_probe = entries.is_empty() && (is_probing || needs_probe);
-        let commit_index = if is_empty_probe { Index(0) } else { self.commit_index };
+        let is_probe = is_probing || needs_probe;
+        let commit_index = if is_probe && entries.is_empty() { Index(0) } else { self.commit_index };
         self.send_entries(now, peer, next.prev(), entries, commit_index);
         Ok(may_have_more)
     }
@@ -400,8 +426,10 @@ impl<S: Storage> Raft<S> {
     fn read_entries(&self, from: Index, bytes_max: usize) -> Result<Entries> {
         let first = self.storage.entry(from)?;
         // Estimate the capacity from the size of the first entry.
-        let count = usize::try_from(self.storage.last_index().0 - from.0 + 1).unwrap_or(usize::MAX);
-        let mut entries = Entries::with_capacity(count.saturating_mul(first.bytes().len()).min(bytes_max));
+        let count = self.storage.last_index().0 - from.0 + 1;
+        let count = usize::try_from(count).unwrap_or(usize::MAX);
+        let estimated_bytes = count.saturating_mul(first.bytes().len());
+        let mut entries = Entries::with_capacity(estimated_bytes.min(bytes_max));
         entries.push(first);
 
         let mut index = from.next();
@@ -422,8 +450,8 @@ impl<S: Storage> Raft<S> {
     pub(super) fn maybe_commit(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
         let reached = leader.reached(self.members.latest(), self.durability.index(), Progress::match_index);
-        let is_own = self.storage.term(reached) == Some(self.hard_state.term);
-        if reached > self.commit_index && is_own {
+        let is_of_current_term = self.storage.term(reached) == Some(self.hard_state.term);
+        if reached > self.commit_index && is_of_current_term {
             self.commit_index = reached;
             // The first entry of the term is now committed, so reads no longer wait for it.
             leader.reads.on_first_commit(reached);
@@ -434,12 +462,15 @@ impl<S: Storage> Raft<S> {
     /// known to cover everything that earlier leaders committed.
     #[must_use]
     pub fn has_committed_in_term(&self) -> bool {
-        matches!(&self.role, Role::Leader(leader) if self.commit_index >= leader.noop_index)
+        let Role::Leader(leader) = &self.role else { return false };
+        self.commit_index >= leader.noop_index
     }
 }
 
 /// Whether a leader of `term` can have these entries, at least one, directly after `prev`.
 fn can_follow(entries: &Entries, prev: EntryId, term: Term) -> bool {
     let first = entries.first();
-    first.index.prev() == prev.index && first.term >= prev.term && entries.last().term <= term
+    let is_adjacent = first.index.prev() == prev.index;
+    let terms_are_ordered = prev.term <= first.term && entries.last().term <= term;
+    is_adjacent && terms_are_ordered
 }

@@ -49,7 +49,9 @@ impl Backoff {
 
     /// Ends the pause if it has elapsed.
     pub(super) fn handle_time(&mut self, now: Millis) {
-        if self.paused_until.is_some_and(|until| now >= until) {
+        if let Some(until) = self.paused_until
+            && now >= until
+        {
             self.paused_until = None;
         }
     }

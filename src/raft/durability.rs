@@ -76,14 +76,19 @@ impl Durability {
             if disk.is_dirty() {
                 disk.begin_sync()?;
             }
-            released.append(&mut self.poll(disk)?);
+            let mut released_at_once = self.poll(disk)?;
+            released.append(&mut released_at_once);
         }
         Ok(released)
     }
 
     /// If the running sync has completed, records what it made durable and returns its messages.
     fn poll(&mut self, disk: &mut impl Storage) -> Result<Vec<Envelope>> {
-        if self.running.is_none() || disk.is_syncing()? {
+        if self.running.is_none() {
+            return Ok(Vec::new());
+        }
+        let is_syncing = disk.is_syncing()?;
+        if is_syncing {
             return Ok(Vec::new());
         }
 

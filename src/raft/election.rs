@@ -21,7 +21,10 @@ impl<S: Storage> Raft<S> {
     /// until a voter has caught up.
     pub(super) fn may_campaign(&mut self) -> Result<bool> {
         let is_eligible = self.is_member() && self.may_lead(self.config.id, self.last_id());
-        Ok(is_eligible && self.storage.reserve(ENTRY_HEADER_BYTES, Purpose::Essential)?)
+        if !is_eligible {
+            return Ok(false);
+        }
+        self.storage.reserve(ENTRY_HEADER_BYTES, Purpose::Essential)
     }
 
     /// Whether a candidate whose log ends with `last` would found a cluster, and needs all votes for that.
@@ -32,7 +35,11 @@ impl<S: Storage> Raft<S> {
     /// In a unanimous founding, only the first voter may lead. A node that is not ready has no founders, and
     /// so refuses.
     fn may_lead(&self, candidate: NodeId, last: EntryId) -> bool {
-        !self.needs_all_votes(last) || self.members.latest().voters().next() == Some(candidate)
+        if !self.needs_all_votes(last) {
+            return true;
+        }
+        let first_voter = self.members.latest().voters().next();
+        first_voter == Some(candidate)
     }
 
     /// The election timer has fired.
@@ -78,26 +85,24 @@ impl<S: Storage> Raft<S> {
     }
 
     pub(super) fn count_own_vote(&mut self, now: Millis) -> Result<()> {
-        if let Role::Candidate(votes) = &mut self.role
-            && votes.insert(self.config.id, true).is_none()
-        {
-            // Restart the timer: the requests are sent only now, and the voters need time for their own
-            // syncs.
-            self.reset_election_timer(now);
-            self.maybe_end_election(now)?;
+        let Role::Candidate(votes) = &mut self.role else { return Ok(()) };
+        let earlier_vote = votes.insert(self.config.id, true);
+        if earlier_vote.is_some() {
+            return Ok(());
         }
-        Ok(())
+
+        // Restart the timer: the requests are sent only now, and the voters need time for their own syncs.
+        self.reset_election_timer(now);
+        self.maybe_end_election(now)
     }
 
     fn maybe_end_election(&mut self, now: Millis) -> Result<()> {
-        let (votes, is_pre_vote) = match &self.role {
-            Role::PreCandidate(votes) => (votes, true),
-            Role::Candidate(votes) => (votes, false),
-            Role::Follower(_) | Role::Leader(_) => return Ok(()),
-        };
+        let (Role::PreCandidate(votes) | Role::Candidate(votes)) = &self.role else { return Ok(()) };
+        let is_pre_vote = matches!(self.role, Role::PreCandidate(_));
+        let awaits_founders = self.needs_all_votes(self.last_id()) && !self.has_all_votes(votes);
 
         match vote_result(self.members.latest().voters(), votes) {
-            VoteResult::Won if self.needs_all_votes(self.last_id()) && !self.has_all_votes(votes) => Ok(()),
+            VoteResult::Won if awaits_founders => Ok(()),
             VoteResult::Pending => Ok(()),
             VoteResult::Won if is_pre_vote => self.become_candidate(now, false),
             VoteResult::Won => self.become_leader(now),
@@ -117,19 +122,22 @@ impl<S: Storage> Raft<S> {
         assert_eq!(self.durability.term(), self.term(), "a leader's term must be durable");
         let is_founder = self.storage.last_index() == Index(0);
         let payload = if is_founder { self.members.latest().encode() } else { Vec::new() };
-        if !self.storage.reserve(ENTRY_HEADER_BYTES + payload.len(), Purpose::Essential)? {
+        let fits = self.storage.reserve(ENTRY_HEADER_BYTES + payload.len(), Purpose::Essential)?;
+        if !fits {
             log::warn!("elected as leader, but stepping down because the disk is full: free some space");
             return self.become_follower(now, self.term(), None);
         }
 
-        let led_term = self.watermarks.led_term.replace(self.term());
-        assert_ne!(led_term, Some(self.term()), "this node became leader twice in term {}", self.term());
+        let term = self.term();
+        assert_ne!(self.watermarks.led_term, Some(term), "this node became leader twice in term {term}");
+        self.watermarks.led_term = Some(term);
         self.drop_installation()?;
 
         let next_index = self.storage.last_index().next();
         let interval = self.members.latest().heartbeat_interval_ms();
+        let progress = self.members.peers().iter().map(|id| (*id, Progress::new(next_index, now))).collect();
         self.role = Role::Leader(Leader {
-            progress: self.members.peers().iter().map(|id| (*id, Progress::new(next_index, now))).collect(),
+            progress,
             heartbeat_deadline: now.after(interval),
             noop_index: next_index,
             // By then, heartbeat responses have shown which peers have space.
@@ -168,13 +176,12 @@ impl<S: Storage> Raft<S> {
 
     pub(super) fn handle_pre_vote(&mut self, now: Millis, from: NodeId, campaign_term: Term, last: EntryId) {
         let may_still_vote = self.leader().is_none() && self.vote().is_none_or(|vote| vote == from);
-        let vote_is_free = campaign_term > self.term() || (campaign_term == self.term() && may_still_vote);
+        let vote_is_free =
+            if campaign_term == self.term() { may_still_vote } else { campaign_term > self.term() };
         // Membership is not checked, neither this node's nor the candidate's: the candidate's log may hold a
         // newer configuration.
-        let granted = vote_is_free
-            && self.is_up_to_date(last)
-            && self.may_lead(from, last)
-            && !self.has_live_leader(now);
+        let is_eligible = self.is_up_to_date(last) && self.may_lead(from, last);
+        let granted = vote_is_free && is_eligible && !self.has_live_leader(now);
         self.send(from, Message::PreVoteResponse { campaign_term, granted });
     }
 
@@ -207,7 +214,8 @@ impl<S: Storage> Raft<S> {
             Some(vote) => vote == from,
             None => self.leader().is_none(),
         };
-        let granted = vote_is_free && self.is_up_to_date(last) && self.may_lead(from, last);
+        let is_eligible = self.is_up_to_date(last) && self.may_lead(from, last);
+        let granted = vote_is_free && is_eligible;
 
         if granted {
             if self.vote().is_none() {
@@ -231,14 +239,14 @@ impl<S: Storage> Raft<S> {
     /// Accepts `from` as the leader of the current term. Called for AppendEntries, heartbeats and snapshot
     /// chunks.
     pub(super) fn follow_leader(&mut self, now: Millis, from: NodeId) -> Result<()> {
-        let known = match &self.role {
+        let known_leader = match &self.role {
             Role::Follower(Follower { leader: Some(leader), .. }) => Some(*leader),
             // A leader that has stepped down still knows that no other node can lead its term.
             _ if self.watermarks.led_term == Some(self.term()) => Some(self.config.id),
             _ => None,
         };
 
-        if let Some(leader) = known {
+        if let Some(leader) = known_leader {
             assert!(
                 leader == from,
                 "{from} and {leader} both lead term {}: a vote was lost, or two nodes share an identity",
@@ -261,7 +269,9 @@ impl<S: Storage> Raft<S> {
     pub(super) fn handle_leader_deadline(&mut self, now: Millis) -> Result<()> {
         let timeout = self.config.election_timeout_ms;
         let Role::Leader(leader) = &mut self.role else { return Ok(()) };
-        if leader.transfer.as_ref().is_some_and(|transfer| now >= transfer.deadline) {
+        if let Some(transfer) = &leader.transfer
+            && now >= transfer.deadline
+        {
             leader.transfer = None;
         }
         if now < leader.heartbeat_deadline {
@@ -273,7 +283,8 @@ impl<S: Storage> Raft<S> {
             return self.become_follower(now, self.term(), None);
         }
 
-        leader.heartbeat_deadline = now.after(self.members.latest().heartbeat_interval_ms());
+        let interval = self.members.latest().heartbeat_interval_ms();
+        leader.heartbeat_deadline = now.after(interval);
         let last_index = self.storage.last_index();
         for progress in leader.progress.values_mut() {
             progress.on_heartbeat_sent(now, last_index, timeout);

@@ -38,18 +38,21 @@ impl ElectionTimer {
     /// doubles with each reset; the mode ends when it reaches T. A learner always waits several times T,
     /// because it needs to campaign only if no voter can win.
     pub(super) fn reset(&mut self, now: Millis, is_voter: bool) {
-        let mut wait = self.timeout_ms;
+        let mut wait_ms = self.timeout_ms;
         if !is_voter {
-            wait *= LEARNER_ELECTION_TIMEOUT_FACTOR;
+            wait_ms *= LEARNER_ELECTION_TIMEOUT_FACTOR;
         } else if let Some(tries) = self.fast_tries {
-            wait = LEADER_LOST_PAUSE_MS.checked_shl(tries).unwrap_or(wait).min(wait);
-            if wait < self.timeout_ms {
+            let doubled_ms = LEADER_LOST_PAUSE_MS.checked_shl(tries).unwrap_or(u64::MAX);
+            if doubled_ms < self.timeout_ms {
+                wait_ms = doubled_ms;
                 self.fast_tries = Some(tries + 1);
             } else {
                 self.fast_tries = None;
             }
         }
-        self.deadline = now.after(self.rng.range(wait, 2 * wait));
+
+        let random_ms = self.rng.range(wait_ms, 2 * wait_ms);
+        self.deadline = now.after(random_ms);
     }
 
     /// Restarts or ends fast mode. Takes effect at the next reset.

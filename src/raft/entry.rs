@@ -253,9 +253,10 @@ impl Entries {
 }
 
 fn check_order(before: EntryId, entry: EntryId) -> Result<(), EntryError> {
+    let is_first = before == EntryId::default();
     let is_next = entry.index.0.checked_sub(1) == Some(before.index.0);
-    let follows = before == EntryId::default() || (is_next && entry.term >= before.term);
-    if follows { Ok(()) } else { Err(EntryError::Order) }
+    let follows = is_next && entry.term >= before.term;
+    if is_first || follows { Ok(()) } else { Err(EntryError::Order) }
 }
 
 impl fmt::Debug for Entries {
@@ -303,7 +304,8 @@ mod tests {
     #[test]
     fn a_batch_is_contiguous() {
         let batch = |list: &[(u64, u64)]| {
-            Entries::decode(list.iter().flat_map(|(term, index)| entry(*term, *index, b"x")).collect())
+            let bytes = list.iter().flat_map(|(term, index)| entry(*term, *index, b"x")).collect();
+            Entries::decode(bytes)
         };
         let good = batch(&[(1, 4), (1, 5), (3, 6)]).expect("contiguous");
         assert_eq!(good.count(), 3);

@@ -16,9 +16,13 @@ impl<S: Storage> Raft<S> {
     /// The unhealthy members. Empty unless this node is the leader.
     #[must_use]
     pub fn troubles(&self, now: Millis) -> Vec<Trouble> {
-        let peers = self.peers().map(|(id, progress)| self.peer_trouble(now, id, progress));
-        let mut troubles: Vec<Trouble> =
-            peers.filter(|trouble| *trouble != Trouble::none(trouble.id)).collect();
+        let mut troubles = Vec::new();
+        for (id, progress) in self.peers() {
+            let trouble = self.peer_trouble(now, id, progress);
+            if trouble != Trouble::none(id) {
+                troubles.push(trouble);
+            }
+        }
 
         if self.is_leader() && self.is_disk_stalled(now) {
             let unsynced = self.entries_after(self.durability.index());
@@ -66,6 +70,7 @@ impl<S: Storage> Raft<S> {
     /// Whether a sync on this node has been running for an election timeout or longer.
     #[must_use]
     pub fn is_disk_stalled(&self, now: Millis) -> bool {
-        self.durability.syncing_since().is_some_and(|began| now - began >= self.config.election_timeout_ms)
+        let Some(began) = self.durability.syncing_since() else { return false };
+        now - began >= self.config.election_timeout_ms
     }
 }

@@ -118,9 +118,11 @@ impl Membership {
     /// Whether `other` is a different cluster that descends from the same data (`keva recover`).
     #[must_use]
     pub fn is_related(self, other: Membership) -> bool {
-        let shares_origin = other.descends_from(self.cluster)
-            || self.before.is_some_and(|before| other.descends_from(before));
-        self.cluster != other.cluster && shares_origin
+        if self.cluster == other.cluster {
+            return false;
+        }
+        let shares_origin = self.before.is_some_and(|before| other.descends_from(before));
+        shares_origin || other.descends_from(self.cluster)
     }
 
     /// Whether this is `cluster`, or was recovered from it.
@@ -147,10 +149,8 @@ impl Member {
     pub fn is_sound(&self) -> bool {
         let timeouts = ELECTION_TIMEOUT_MS_MIN..=ELECTION_TIMEOUT_MS_MAX;
         let lengths = 1..=IDENTITY_BYTES_MAX;
-        self.id != NodeId(0)
-            && lengths.contains(&self.name.len())
-            && lengths.contains(&self.address.len())
-            && timeouts.contains(&self.wait_time_ms)
+        let has_valid_lengths = lengths.contains(&self.name.len()) && lengths.contains(&self.address.len());
+        self.id != NodeId(0) && has_valid_lengths && timeouts.contains(&self.wait_time_ms)
     }
 
     /// Sets the address at which a peer sees the node, unless the address is already known. Returns whether
@@ -169,7 +169,9 @@ impl Member {
     pub fn is_spare(&self, members: &[Member]) -> bool {
         let voters: Vec<&Member> = members.iter().filter(|member| member.votes).collect();
         let is_complete = voters.len() > 1 && voters.len() % 2 == 1;
-        !self.votes && self.may_vote && is_complete && voters.iter().all(|voter| voter.name != self.name)
+        let awaits_vote = self.may_vote && !self.votes;
+        let is_replacement = voters.iter().any(|voter| voter.name == self.name);
+        awaits_vote && is_complete && !is_replacement
     }
 
     /// Whether both have the same address and peer port.
@@ -228,7 +230,9 @@ impl Configuration {
         if !self.members.is_sorted_by(|member, next| member.id < next.id) {
             return Err("is not sorted by node ID");
         }
-        if self.voters().next().is_none() || !self.members.iter().all(Member::is_sound) {
+        let has_voter = self.voters().next().is_some();
+        let all_are_sound = self.members.iter().all(Member::is_sound);
+        if !has_voter || !all_are_sound {
             return Err("has no voter or an invalid member");
         }
         Ok(())
@@ -326,7 +330,8 @@ pub fn configuration_entry<S: Storage>(storage: &S, up_to: Index) -> Result<Opti
 
     let Some(snapshot) = storage.snapshot() else { return Ok(None) };
     let len = usize::try_from(snapshot.bytes).unwrap_or(usize::MAX).min(SNAPSHOT_CHUNK_BYTES);
-    Ok(first_entry(storage.read_snapshot(0, len)?))
+    let first_chunk = storage.read_snapshot(0, len)?;
+    Ok(first_entry(first_chunk))
 }
 
 /// The CRC-32C of the payload at `index`, if the log still has that entry. It distinguishes the cluster's
@@ -346,5 +351,6 @@ pub fn list_crc<S: Storage>(storage: &S, index: Index) -> Result<Option<u32>> {
 /// The configuration entry at the start of a snapshot's content.
 #[must_use]
 pub fn first_entry(content: &[u8]) -> Option<Entry<'_>> {
-    Entry::decode(content).ok().filter(|entry| entry.kind() == EntryKind::Configuration)
+    let entry = Entry::decode(content).ok()?;
+    if entry.kind() == EntryKind::Configuration { Some(entry) } else { None }
 }

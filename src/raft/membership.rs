@@ -98,7 +98,8 @@ impl<S: Storage> Raft<S> {
         let MemberTracker { latest, peers, updates, .. } = &mut self.members;
         *peers = latest.members().iter().map(|member| member.id).filter(|id| *id != self.config.id).collect();
         updates.retain(|id, update| {
-            latest.get(*id).is_some_and(|written| update.process_id.can_follow(written.process_id))
+            let Some(written) = latest.get(*id) else { return false };
+            update.process_id.can_follow(written.process_id)
         });
         Ok(())
     }
@@ -172,8 +173,9 @@ impl<S: Storage> Raft<S> {
     /// The members whose data was used for a new cluster. Includes those that only this node knows of,
     /// because a leader of an older version does not write this into the configuration.
     pub fn separated(&self) -> impl Iterator<Item = &Member> {
-        let is_known = |id| self.members.updates.get(&id).is_some_and(|member| member.is_separate);
-        self.members.latest.members().iter().filter(move |member| member.is_separate || is_known(member.id))
+        let is_reported = |id| self.members.updates.get(&id).is_some_and(|update| update.is_separate);
+        let members = self.members.latest.members();
+        members.iter().filter(move |member| member.is_separate || is_reported(member.id))
     }
 
     /// The members that have changed address or were separated since the configuration was written, as many
@@ -194,7 +196,8 @@ impl<S: Storage> Raft<S> {
     /// transfer, whose target must catch up with the log.
     pub(super) fn write_member_updates(&mut self, now: Millis) -> Result<()> {
         let next = self.members.latest.with_updates(&self.members.updates);
-        if next == self.members.latest || !self.is_leader() || self.is_transferring() {
+        let may_write = self.is_leader() && !self.is_transferring();
+        if !may_write || next == self.members.latest {
             return Ok(());
         }
         self.change_members(now, &next)
@@ -214,7 +217,8 @@ impl<S: Storage> Raft<S> {
         next.level = next.level.max(level);
 
         let both_entries_bytes = 2 * ENTRY_HEADER_BYTES + next.encode().len() + bytes;
-        if self.storage.reserve(both_entries_bytes, Purpose::Essential)? {
+        let fits = self.storage.reserve(both_entries_bytes, Purpose::Essential)?;
+        if fits {
             self.change_members(now, &next)?;
         }
         Ok(self.members.latest.level >= level)
@@ -229,7 +233,8 @@ impl<S: Storage> Raft<S> {
 
         let is_committed = self.members.index <= self.commit_index;
         let Role::Leader(leader) = &mut self.role else { return Err(JoinError::NoLeader) };
-        if !leader.removed.contains(&member.id) || self.members.latest.get(member.id).is_some() {
+        let is_removed = leader.removed.contains(&member.id) && self.members.latest.get(member.id).is_none();
+        if !is_removed {
             leader.applicants.insert(member.id, member);
         } else if is_committed {
             return Err(JoinError::Removed);
@@ -253,13 +258,14 @@ impl<S: Storage> Raft<S> {
             return Err(RemoveError::VotesAlone);
         }
 
-        let is_own = is_named(self.config.id);
+        let names_this_node = is_named(self.config.id);
         let timeout = self.config.election_timeout_ms;
         let Role::Leader(leader) = &mut self.role else { return Ok(()) };
         let request = Removal { since: now, is_refused: false };
         let mut removal = *leader.removals.entry(name.to_owned()).or_insert(request);
-        if !removal.is_refused && now - removal.since >= timeout {
-            removal.is_refused = !self.can_remove(now, name, removal.since);
+        let is_overdue = !removal.is_refused && now - removal.since >= timeout;
+        if is_overdue && !self.can_remove(now, name, removal.since) {
+            removal.is_refused = true;
         }
         if let Role::Leader(leader) = &mut self.role {
             leader.removals.insert(name.to_owned(), removal);
@@ -268,7 +274,7 @@ impl<S: Storage> Raft<S> {
         if removal.is_refused {
             return Err(RemoveError::IsNeeded);
         }
-        if is_own && self.can_remove(now, name, removal.since) {
+        if names_this_node && self.can_remove(now, name, removal.since) {
             self.transfer_leadership(now, None);
         }
         Ok(())
@@ -308,12 +314,11 @@ impl<S: Storage> Raft<S> {
 
         // The ID of a member that was never contacted is a placeholder, under which no node responds.
         let is_met = self.members.latest.get(id).is_some_and(Member::is_met);
-        let progress = match leader.progress.get(&id) {
-            Some(progress) if is_met && !self.rolled_back.contains(&id) => progress,
-            _ => {
-                return PeerHealth { silent_ms: u64::MAX, is_silent: true, is_heard: false, keeps_up: false };
-            }
-        };
+        let gone = PeerHealth { silent_ms: u64::MAX, is_silent: true, is_heard: false, keeps_up: false };
+        if !is_met || self.rolled_back.contains(&id) {
+            return gone;
+        }
+        let Some(progress) = leader.progress.get(&id) else { return gone };
 
         let silent_ms = now - progress.last_contact;
         let is_silent = silent_ms >= self.config.election_timeout_ms;
@@ -344,31 +349,29 @@ impl<S: Storage> Raft<S> {
             Some(name) => Some(self.without_named(&name)),
             None => self.planned_configuration(now, &applicants),
         };
-        match next {
+        let Some(next) = next else { return Ok(()) };
+        if next.get(self.config.id).is_none() {
             // This leader is a learner that had the newest log, and the voter that it was to replace is back.
-            Some(next) if next.get(self.config.id).is_none() => self.transfer_leadership(now, None),
-            Some(next) => self.change_members(now, &next)?,
-            None => {}
+            self.transfer_leadership(now, None);
+            return Ok(());
         }
-        Ok(())
+        self.change_members(now, &next)
     }
 
     /// The name of the first peer whose removal was requested and is possible now.
     fn name_to_remove(&self, now: Millis) -> Option<String> {
         let Role::Leader(leader) = &self.role else { return None };
         for member in self.members.latest.members() {
-            if member.id != self.config.id
-                && let Some(removal) = leader.removals.get(&member.name)
-                && !removal.is_refused
-                && self.can_remove(now, &member.name, removal.since)
-            {
+            let Some(removal) = leader.removals.get(&member.name) else { continue };
+            let is_peer = member.id != self.config.id;
+            if is_peer && !removal.is_refused && self.can_remove(now, &member.name, removal.since) {
                 return Some(member.name.clone());
             }
         }
         None
     }
 
-    /// The next step of the plan. A change of votes waits for the answers to a roll call, which this starts.
+    /// The next step of the plan. For a change of votes, starts a roll call and waits for its answers.
     fn planned_configuration(
         &mut self,
         now: Millis,
@@ -435,7 +438,8 @@ impl<S: Storage> Raft<S> {
     }
 
     fn change_members(&mut self, now: Millis, next: &Configuration) -> Result<()> {
-        let is_step = next.voters_apart(&self.members.latest) <= 1 && next.get(self.config.id).is_some();
+        let keeps_leader = next.get(self.config.id).is_some();
+        let is_step = keeps_leader && next.voters_apart(&self.members.latest) <= 1;
         assert!(is_step, "the next configuration changes several voters or removes the leader: {next:?}");
         // An entry that no node can decode would stop the cluster permanently.
         if let Err(reason) = next.check() {
@@ -443,7 +447,8 @@ impl<S: Storage> Raft<S> {
             return Ok(());
         }
         let payload = next.encode();
-        if !self.storage.reserve(ENTRY_HEADER_BYTES + payload.len(), Purpose::Essential)? {
+        let fits = self.storage.reserve(ENTRY_HEADER_BYTES + payload.len(), Purpose::Essential)?;
+        if !fits {
             return Ok(());
         }
 

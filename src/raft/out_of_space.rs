@@ -33,7 +33,10 @@ impl<S: Storage> Raft<S> {
     /// # Errors
     /// When storage fails.
     pub fn could_store(&mut self, bytes: usize) -> Result<bool> {
-        Ok(self.out_of_space.is_none() && self.storage.reserve(bytes, Purpose::Essential)?)
+        if self.out_of_space.is_some() {
+            return Ok(false);
+        }
+        self.storage.reserve(bytes, Purpose::Essential)
     }
 
     /// Whether this node reports itself as full to the leader.
@@ -54,25 +57,27 @@ impl<S: Storage> Raft<S> {
 
     /// Records what does not fit, if anything. Logs when the node runs out of space and when it has space
     /// again.
-    pub(super) fn set_out_of_space(&mut self, missing: Option<OutOfSpace>) {
-        match (self.out_of_space, missing) {
-            (None, Some(_)) => log::warn!(
+    pub(super) fn set_out_of_space(&mut self, out_of_space: Option<OutOfSpace>) {
+        let had_space = self.out_of_space.is_none();
+        let has_space = out_of_space.is_none();
+        if had_space && !has_space {
+            log::warn!(
                 "the disk is full: this node cannot store what the leader sends, and falls behind until you \
                  free some space"
-            ),
-            (Some(_), None) => log::info!("the disk has space again: this node is catching up"),
-            _ => {}
+            );
+        } else if !had_space && has_space {
+            log::info!("the disk has space again: this node is catching up");
         }
-        self.out_of_space = missing;
+        self.out_of_space = out_of_space;
     }
 
     /// If there is space again, sends an unsolicited acknowledgement, which ends the leader's backoff.
     pub(super) fn check_space_again(&mut self, leader: NodeId) -> Result<()> {
-        if let Some(OutOfSpace::Entries(bytes)) = self.out_of_space
-            && self.reserve_space(bytes)?
-            // There is nothing to acknowledge before the log was compared with this leader's.
-            && self.verified_index > Index(0)
-        {
+        let Some(OutOfSpace::Entries(bytes)) = self.out_of_space else { return Ok(()) };
+        let fits = self.reserve_space(bytes)?;
+
+        // There is nothing to acknowledge before the log was compared with this leader's.
+        if fits && self.verified_index > Index(0) {
             self.acknowledge(leader, self.verified_index);
         }
         Ok(())
@@ -83,8 +88,8 @@ impl<S: Storage> Raft<S> {
     /// compacted.
     pub(super) fn maybe_snapshot_full_peer(&mut self, peer: NodeId) -> Result<()> {
         let Some(progress) = self.role.progress_mut(peer) else { return Ok(()) };
-        let refuses = progress.is_full == Some(true) && progress.is_backing_off();
-        if !refuses || progress.is_sending_snapshot() {
+        let is_out_of_space = progress.is_full == Some(true) && progress.is_backing_off();
+        if !is_out_of_space || progress.is_sending_snapshot() {
             return Ok(());
         }
         let Some(snapshot) = self.storage.snapshot() else { return Ok(()) };
@@ -96,14 +101,18 @@ impl<S: Storage> Raft<S> {
         }
 
         let mut index = progress.next_index();
+        if index <= self.storage.log_start().index {
+            progress.start_snapshot(snapshot);
+            return Ok(());
+        }
+
         let mut bytes = 0;
-        let is_compacted = index <= self.storage.log_start().index;
-        while !is_compacted && index <= snapshot.last.index && bytes <= snapshot.bytes {
+        while index <= snapshot.last.index && bytes <= snapshot.bytes {
             bytes += self.storage.entry(index)?.bytes().len() as u64;
             index = index.next();
         }
 
-        if is_compacted || bytes > snapshot.bytes {
+        if bytes > snapshot.bytes {
             progress.start_snapshot(snapshot);
         } else {
             progress.smaller_than_snapshot = compared;

@@ -132,7 +132,9 @@ impl<S: Storage> Raft<S> {
             }
             Role::Leader(leader) => {
                 // The peer could not become leader.
-                if leader.transfer.as_ref().is_some_and(|transfer| transfer.to == peer) {
+                if let Some(transfer) = &leader.transfer
+                    && transfer.to == peer
+                {
                     leader.transfer = None;
                 }
                 if let Some(progress) = leader.progress.get_mut(&peer) {

@@ -67,8 +67,9 @@ pub fn check_applicant(
         let PeerHealth { silent_ms, is_silent, .. } = peer_health(member.id);
         // A voter stays until its replacement has caught up. A learner would be removed at once, so wait
         // longer: it may only be restarting.
-        let is_gone = member.votes || silent_ms >= REPLACEMENT_SILENCE_MS || applicant.has_address_of(member);
-        if !is_silent || !is_gone {
+        let is_gone = silent_ms >= REPLACEMENT_SILENCE_MS || applicant.has_address_of(member);
+        let is_replaceable = member.votes || is_gone;
+        if !is_silent || !is_replaceable {
             return Err(JoinError::NameInUse);
         }
     }
@@ -131,7 +132,8 @@ fn learner_to_promote(
     peer_health: impl Fn(NodeId) -> PeerHealth,
 ) -> Option<&Member> {
     let mut ready = learners(current).filter(|learner| {
-        learner.may_vote && peer_health(learner.id).keeps_up && voter_named(current, &learner.name).is_none()
+        let is_replacement = voter_named(current, &learner.name).is_some();
+        !is_replacement && learner.may_vote && peer_health(learner.id).keeps_up
     });
     let first = ready.next()?;
     if current.voters().count().is_multiple_of(2) {
@@ -242,8 +244,11 @@ mod tests {
             let peer_health = |id: NodeId| health[usize::try_from(id.0 - 1).expect("a few nodes")];
             let applicant = if applicant.is_empty() { None } else { Some(member(9, applicant)) };
             let next = next_configuration(&list(members), peer_health, applicant);
-            let next = next.map_or("nothing".into(), |next| text(&next));
-            assert_eq!(next, expected, "{members}: {health:?}");
+            let outcome = match next {
+                Some(next) => text(&next),
+                None => "nothing".to_owned(),
+            };
+            assert_eq!(outcome, expected, "{members}: {health:?}");
         }
     }
 
@@ -303,8 +308,11 @@ mod tests {
                 let mut current = first.clone();
                 let mut steps = 0;
                 while let Some(next) = next_configuration(&current, peer_health, None) {
-                    assert!(next.voters_apart(&current) <= 1 && next.is_voter(NodeId(1)), "{next:?}");
-                    assert!(has_quorum(&next) || !has_quorum(&first) || live_voters == 1, "{next:?}");
+                    assert!(next.voters_apart(&current) <= 1, "{next:?}");
+                    assert!(next.is_voter(NodeId(1)), "{next:?}");
+                    if has_quorum(&first) && live_voters != 1 {
+                        assert!(has_quorum(&next), "{next:?}");
+                    }
                     current = next;
                     steps += 1;
                     assert!(steps < 10, "{members} never stops changing");

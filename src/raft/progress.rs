@@ -188,11 +188,11 @@ impl Progress {
 
     /// When to send `commit_index` to the peer even without entries. `None` if it was sent already, or if the
     /// peer is not in Replicate mode.
-    pub(super) fn commit_due_at(&self, commit_index: Index, pause: u64) -> Option<Millis> {
+    pub(super) fn commit_due_at(&self, commit_index: Index, delay_ms: u64) -> Option<Millis> {
         if !self.is_replicating() || self.commit_sent >= commit_index {
             return None;
         }
-        if self.has_waiting_client { Some(self.sent_at) } else { Some(self.sent_at.after(pause)) }
+        if self.has_waiting_client { Some(self.sent_at) } else { Some(self.sent_at.after(delay_ms)) }
     }
 
     /// Records an AppendEntries that ends at `last`. For a message without entries, `last` is
@@ -286,7 +286,8 @@ impl Progress {
             self.commit_sent = Index(0);
         }
 
-        let next_index = prev_index.min(candidate.next()).max(self.match_index.next());
+        let guess = prev_index.min(candidate.next());
+        let next_index = guess.max(self.match_index.next());
         self.probe_at(next_index);
         rejection
     }
@@ -379,7 +380,8 @@ impl Progress {
 
     pub(super) fn on_snapshot_receiving(&mut self, now: Millis, snapshot: SnapshotMeta, next_offset: u64) {
         let Some(sender) = self.sender(snapshot) else { return };
-        if !sender.on_receiving(next_offset) {
+        let has_changed = sender.on_receiving(next_offset);
+        if !has_changed {
             return;
         }
 
@@ -391,7 +393,8 @@ impl Progress {
 
     pub(super) fn on_snapshot_refused(&mut self, now: Millis, snapshot: SnapshotMeta) {
         let Some(sender) = self.sender(snapshot) else { return };
-        if sender.on_refused() {
+        let is_first_refusal = sender.on_refused();
+        if is_first_refusal {
             self.backoff.on_refused(now);
         }
     }
@@ -430,7 +433,8 @@ mod tests {
 
     fn replicating(match_index: u64) -> Progress {
         let mut progress = Progress::new(Index(match_index + 1), Millis(0));
-        assert!(progress.on_accepted(Millis(0), Index(match_index), Index(0)) || match_index == 0);
+        let has_advanced = progress.on_accepted(Millis(0), Index(match_index), Index(0));
+        assert!(has_advanced || match_index == 0);
         progress
     }
 

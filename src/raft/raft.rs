@@ -193,8 +193,11 @@ impl<S: Storage> Raft<S> {
             return Ok(());
         }
 
-        if !message.is_valid_in_any_term() && !self.enter_term(now, from, term, &message)? {
-            return Ok(());
+        if !message.is_valid_in_any_term() {
+            let is_current = self.enter_term(now, from, term, &message)?;
+            if !is_current {
+                return Ok(());
+            }
         }
         if message.is_from_leader() {
             self.follow_leader(now, from)?;
@@ -273,7 +276,8 @@ impl<S: Storage> Raft<S> {
             return Ok(false);
         }
         if term > self.term() {
-            if matches!(message, Message::RequestVote { transfer: false, .. }) && self.has_live_leader(now) {
+            let is_ordinary_vote_request = matches!(message, Message::RequestVote { transfer: false, .. });
+            if is_ordinary_vote_request && self.has_live_leader(now) {
                 return Ok(false);
             }
             self.become_follower(now, term, None)?;
@@ -310,7 +314,8 @@ impl<S: Storage> Raft<S> {
         }
 
         let bytes = ENTRY_HEADER_BYTES + payload.len();
-        if !self.storage.reserve(bytes, purpose).map_err(ProposeError::Storage)? {
+        let fits = self.storage.reserve(bytes, purpose).map_err(ProposeError::Storage)?;
+        if !fits {
             leader.has_refused = true;
             return Err(ProposeError::DiskFull);
         }
@@ -338,8 +343,10 @@ impl<S: Storage> Raft<S> {
     #[must_use]
     pub fn next_deadline(&self) -> Millis {
         let must_sync = !self.durability.held().is_empty() || self.storage.is_dirty();
-        let has_work = !self.outbox.is_empty() || !self.confirmed_reads.is_empty() || self.restored.is_some();
-        if has_work || (must_sync && self.durability.syncing_since().is_none()) {
+        let is_sync_due = must_sync && self.durability.syncing_since().is_none();
+        let has_output =
+            !self.outbox.is_empty() || !self.confirmed_reads.is_empty() || self.restored.is_some();
+        if has_output || is_sync_due {
             return Millis(0);
         }
         let Role::Leader(leader) = &self.role else { return self.timer.deadline() };
@@ -397,7 +404,8 @@ impl<S: Storage> Raft<S> {
         self.check_invariants();
 
         let reads = std::mem::take(&mut self.confirmed_reads);
-        Ok(Synced { messages, reads, restore: self.restored.take() })
+        let restore = self.restored.take();
+        Ok(Synced { messages, reads, restore })
     }
 
     /// Makes the commit index durable, so that after a restart the node knows it without asking its peers.
@@ -416,7 +424,9 @@ impl<S: Storage> Raft<S> {
     /// When the disk fails.
     pub fn keep_committed(&mut self, index: Index) -> Result<()> {
         self.commit_index_to_keep = index;
-        if self.hard_state.commit_index < index && index <= self.durability.index() {
+        let is_kept = index <= self.hard_state.commit_index;
+        let is_durable = index <= self.durability.index();
+        if is_durable && !is_kept {
             self.set_hard_state(self.term(), self.hard_state.vote)?;
         }
         Ok(())
@@ -438,7 +448,8 @@ impl<S: Storage> Raft<S> {
 
     /// Sends a message to every peer.
     pub(super) fn broadcast(&mut self, message: &Message) {
-        for &peer in self.members.peers().clone().iter() {
+        let peers = self.members.peers().clone();
+        for &peer in peers.iter() {
             self.send(peer, message.clone());
         }
     }
@@ -452,7 +463,8 @@ impl<S: Storage> Raft<S> {
     pub(super) fn append_own(&mut self, kind: EntryKind, payload: &[u8]) -> Result<EntryId> {
         let id = EntryId::new(self.term(), self.storage.last_index().next());
         let mut bytes = Vec::with_capacity(payload.len() + ENTRY_HEADER_BYTES);
-        self.storage.append(encode_entry(id, kind, payload, &mut bytes))?;
+        let entry = encode_entry(id, kind, payload, &mut bytes);
+        self.storage.append(entry)?;
         Ok(id)
     }
 

@@ -65,7 +65,8 @@ impl<S: Storage> Raft<S> {
 
     /// Whether this node and `other` form a majority of the voters.
     fn is_majority_with(&self, other: NodeId) -> bool {
-        let together = self.configuration().voters().filter(|voter| [self.config.id, other].contains(voter));
+        let pair = [self.config.id, other];
+        let together = self.configuration().voters().filter(|voter| pair.contains(voter));
         together.count() >= majority(self.configuration().voters().count())
     }
 
@@ -88,7 +89,9 @@ impl<S: Storage> Raft<S> {
 
     /// Starts a heartbeat round if reads have arrived since the last one.
     pub(super) fn maybe_start_read_round(&mut self) {
-        if matches!(&self.role, Role::Leader(leader) if leader.reads.needs_round()) {
+        if let Role::Leader(leader) = &self.role
+            && leader.reads.needs_round()
+        {
             self.start_round();
         }
     }

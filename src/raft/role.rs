@@ -66,16 +66,18 @@ pub(super) struct Leader {
 }
 
 impl Leader {
-    /// The largest value that a majority of the voters has reached. `own` is the leader's value, which counts
-    /// only if the leader is a voter. The commit index, the confirmed read round and the quorum check all use
-    /// this.
+    /// The largest value that a majority of the voters has reached. `leader_value` counts only if the leader
+    /// is a voter. The commit index, the confirmed read round and the quorum check are all computed this way.
     pub(super) fn reached<T: Ord + Copy>(
         &self,
         members: &Configuration,
-        own: T,
+        leader_value: T,
         of_peer: impl Fn(&Progress) -> T,
     ) -> T {
-        let value_of = |id: NodeId| self.progress.get(&id).map_or(own, &of_peer);
+        let value_of = |id: NodeId| match self.progress.get(&id) {
+            Some(progress) => of_peer(progress),
+            None => leader_value,
+        };
         let mut values: Vec<T> = members.voters().map(value_of).collect();
         reached_by_majority(&mut values)
     }

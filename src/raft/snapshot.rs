@@ -42,11 +42,10 @@ impl<S: Storage> Raft<S> {
         chunk: &[u8],
     ) -> Result<()> {
         let end = offset.checked_add(chunk.len() as u64);
-        let is_valid = snapshot.last.index > Index(0)
-            && snapshot.last.term <= self.term()
-            && snapshot.bytes > 0
-            && end.is_some_and(|end| end <= snapshot.bytes);
-        if !is_valid {
+        let is_in_bounds = end.is_some_and(|end| end <= snapshot.bytes);
+        let is_empty = snapshot.last.index == Index(0) || snapshot.bytes == 0;
+        let is_of_later_term = snapshot.last.term > self.term();
+        if !is_in_bounds || is_empty || is_of_later_term {
             log::warn!("ignoring an invalid chunk from {from} of the snapshot up to {}", snapshot.last);
             return Ok(());
         }
@@ -72,7 +71,9 @@ impl<S: Storage> Raft<S> {
 
     /// Sends the deferred response, and installs a complete snapshot, once the disk has caught up.
     pub(super) fn advance_installation(&mut self) -> Result<()> {
-        let Some(from) = self.incoming.respond_to.take() else { return Ok(()) };
+        let Some(from) = self.incoming.respond_to else { return Ok(()) };
+        self.incoming.respond_to = None;
+
         let Some(snapshot) = self.receiving() else { return Ok(()) };
         let outcome = self.advance_draft(from, snapshot)?;
         self.respond_to_chunk(from, snapshot, outcome);
@@ -110,7 +111,8 @@ impl<S: Storage> Raft<S> {
             if offset > 0 {
                 return Ok(Some(SnapshotOutcome::Receiving { next_offset: 0 }));
             }
-            if !self.begin_draft(snapshot)? {
+            let has_begun = self.begin_draft(snapshot)?;
+            if !has_begun {
                 return Ok(Some(SnapshotOutcome::Refused));
             }
         }
@@ -133,7 +135,8 @@ impl<S: Storage> Raft<S> {
         }
 
         // Reserve the space now, so that a refusal comes before any content is sent.
-        if !self.storage.begin_snapshot(snapshot.last, snapshot.bytes)? {
+        let fits = self.storage.begin_snapshot(snapshot.last, snapshot.bytes)?;
+        if !fits {
             self.set_out_of_space(Some(OutOfSpace::Snapshot));
             return Ok(false);
         }
@@ -169,7 +172,8 @@ impl<S: Storage> Raft<S> {
     fn install(&mut self, from: NodeId, snapshot: SnapshotMeta) -> Result<Option<SnapshotOutcome>> {
         // The log will restart in a new file, and the space for it may have been used up since the draft
         // began. Dropping the draft lets this node take its own snapshot, which frees space.
-        if !self.reserve_space(0)? {
+        let has_file = self.reserve_space(0)?;
+        if !has_file {
             self.drop_installation()?;
             return Ok(Some(SnapshotOutcome::Refused));
         }
@@ -206,7 +210,9 @@ impl<S: Storage> Raft<S> {
 
     /// Must be called when the commit index may have advanced.
     pub(super) fn drop_overtaken_installation(&mut self) -> Result<()> {
-        if self.incoming.meta.is_some_and(|snapshot| snapshot.last.index <= self.commit_index) {
+        if let Some(snapshot) = self.incoming.meta
+            && snapshot.last.index <= self.commit_index
+        {
             self.drop_installation()?;
         }
         Ok(())
@@ -259,9 +265,9 @@ impl<S: Storage> Raft<S> {
     #[must_use]
     pub fn is_sending_snapshot(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let recent = 2 * self.config.election_timeout_ms;
+        let recent_ms = 2 * self.config.election_timeout_ms;
         // The next heartbeat is always close, so its deadline serves as the current time.
-        let is_recent = |at: Millis| leader.heartbeat_deadline - at < recent;
+        let is_recent = |at: Millis| leader.heartbeat_deadline - at < recent_ms;
         leader.progress.values().any(|progress| progress.snapshot_progress_at.is_some_and(is_recent))
     }
 }

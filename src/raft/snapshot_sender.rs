@@ -42,7 +42,8 @@ impl SnapshotSender {
             SenderStage::Probe { sent: true } => None,
             SenderStage::Stream { acked, sent } => {
                 let left = self.snapshot.bytes - sent;
-                if left == 0 || sent - acked >= SNAPSHOT_IN_FLIGHT_BYTES_MAX {
+                let in_flight = sent - acked;
+                if left == 0 || in_flight >= SNAPSHOT_IN_FLIGHT_BYTES_MAX {
                     return None;
                 }
                 let len = usize::try_from(left).unwrap_or(usize::MAX).min(SNAPSHOT_CHUNK_BYTES);
@@ -71,9 +72,15 @@ impl SnapshotSender {
             return false;
         }
 
+        let is_news = match self.stage {
+            SenderStage::Probe { sent } => sent,
+            SenderStage::Stream { acked, .. } => next_offset != acked,
+        };
+        if !is_news {
+            return false;
+        }
+
         let sent = match self.stage {
-            SenderStage::Probe { sent: false } => return false,
-            SenderStage::Stream { acked, .. } if next_offset == acked => return false,
             SenderStage::Stream { acked, sent } if next_offset > acked => sent.max(next_offset),
             _ => next_offset,
         };
@@ -201,7 +208,8 @@ mod tests {
         assert_eq!(send_all(&mut sender).len(), 4);
         assert!(sender.on_refused());
         assert!(!sender.on_refused(), "the second chunk was refused as well");
-        assert!(!sender.on_receiving(0) && !sender.on_receiving(CHUNK));
+        assert!(!sender.on_receiving(0));
+        assert!(!sender.on_receiving(CHUNK));
         assert_eq!(send_all(&mut sender), [(0, 0)]);
     }
 }

@@ -304,7 +304,8 @@ pub trait NodeStorage: Storage {
 
     /// The disk space used by the log entries after the newest snapshot, in bytes.
     fn log_bytes(&self) -> u64 {
-        self.log_bytes_after(self.snapshot().unwrap_or_default().last.index)
+        let snapshot = self.snapshot().unwrap_or_default();
+        self.log_bytes_after(snapshot.last.index)
     }
 
     /// Prepares what the log will need soon. Call it in every turn; it does not wait for the disk.

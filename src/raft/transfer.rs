@@ -5,7 +5,7 @@
 use crate::raft::message::Message;
 use crate::raft::progress::Progress;
 use crate::raft::raft::Raft;
-use crate::raft::role::{Follower, Role, Transfer};
+use crate::raft::role::{Role, Transfer};
 use crate::raft::storage::{Result, Storage};
 use crate::raft::types::{Index, NodeId};
 use crate::util::time::Millis;
@@ -30,7 +30,8 @@ impl<S: Storage> Raft<S> {
                 Some(target) => id == target,
                 None => progress.match_index() > Index(0),
             };
-            is_wanted && now - progress.last_contact < timeout
+            let is_alive = now - progress.last_contact < timeout;
+            is_wanted && is_alive
         });
     }
 
@@ -66,13 +67,16 @@ impl<S: Storage> Raft<S> {
         // often.
         let extra_wait = if is_full { 0 } else { 9 * timeout };
         let is_wanted = is_full || leader.has_refused;
-        if !is_wanted || leader.transfer.is_some() || now < leader.next_transfer_at.after(extra_wait) {
+        let is_due = now >= leader.next_transfer_at.after(extra_wait);
+        if !is_wanted || !is_due || leader.transfer.is_some() {
             return;
         }
 
         self.transfer_to_best(now, |_, progress| {
             let is_alive = now - progress.last_contact < timeout;
-            is_alive && progress.is_full == Some(false) && progress.match_index() == last_index
+            let has_space = progress.is_full == Some(false);
+            let has_whole_log = progress.match_index() == last_index;
+            is_alive && has_space && has_whole_log
         });
         if let Role::Leader(leader) = &mut self.role
             && leader.transfer.is_some()
@@ -87,13 +91,16 @@ impl<S: Storage> Raft<S> {
     /// waits for the leader, and a learner may be on a slow host or link.
     pub(super) fn maybe_transfer_to_voter(&mut self, now: Millis) {
         let Role::Leader(leader) = &self.role else { return };
-        if self.is_voter() || leader.transfer.is_some() || now < leader.next_transfer_at {
+        let is_due = now >= leader.next_transfer_at;
+        if self.is_voter() || !is_due || leader.transfer.is_some() {
             return;
         }
 
         let timeout = self.config.election_timeout_ms;
         self.transfer_to_best(now, |_, progress| {
-            now - progress.last_contact < timeout && progress.keeps_up() && progress.is_full == Some(false)
+            let is_alive = now - progress.last_contact < timeout;
+            let has_space = progress.is_full == Some(false);
+            is_alive && has_space && progress.keeps_up()
         });
         if let Role::Leader(leader) = &mut self.role
             && leader.transfer.is_some()
@@ -107,12 +114,15 @@ impl<S: Storage> Raft<S> {
     #[must_use]
     pub fn may_transfer_for_space(&self, now: Millis) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let has_space = |(id, progress): (&NodeId, &Progress)| {
-            self.members.latest().is_voter(*id)
-                && progress.is_full != Some(true)
-                && now - progress.last_contact < self.config.election_timeout_ms
-        };
-        self.storage.is_full() && leader.progress.iter().any(has_space)
+        if !self.storage.is_full() {
+            return false;
+        }
+
+        leader.progress.iter().any(|(id, progress)| {
+            let is_alive = now - progress.last_contact < self.config.election_timeout_ms;
+            let may_have_space = progress.is_full != Some(true);
+            is_alive && may_have_space && self.members.latest().is_voter(*id)
+        })
     }
 
     /// Whether a leadership transfer is in progress.
@@ -135,8 +145,9 @@ impl<S: Storage> Raft<S> {
         let Some(transfer) = &mut leader.transfer else { return };
         let Some(progress) = leader.progress.get(&transfer.to) else { return };
 
-        let is_complete = progress.match_index() == last_index;
-        if is_complete && !transfer.timeout_now_sent && now < transfer.deadline {
+        let has_whole_log = progress.match_index() == last_index;
+        let is_pending = !transfer.timeout_now_sent && now < transfer.deadline;
+        if has_whole_log && is_pending {
             transfer.timeout_now_sent = true;
             let to = transfer.to;
             self.send(to, Message::TimeoutNow);
@@ -144,8 +155,13 @@ impl<S: Storage> Raft<S> {
     }
 
     pub(super) fn handle_timeout_now(&mut self, now: Millis, from: NodeId) -> Result<()> {
-        let is_asked = matches!(&self.role, Role::Follower(Follower { leader, .. }) if *leader == Some(from));
-        if is_asked && self.may_campaign()? {
+        let Role::Follower(follower) = &self.role else { return Ok(()) };
+        if follower.leader != Some(from) {
+            return Ok(());
+        }
+
+        let may_campaign = self.may_campaign()?;
+        if may_campaign {
             self.timer.set_fast(true);
             self.become_candidate(now, true)?;
         }

@@ -1,5 +1,6 @@
 //! Accessors for a node's storage, role, configuration and log positions.
 
+use std::collections::btree_map;
 use std::hash::{Hash, Hasher};
 
 use crate::raft::members::Configuration;
@@ -137,10 +138,10 @@ impl<S: Storage> Raft<S> {
 
     /// The progress of each peer, sorted by ID. Empty unless this node is the leader.
     pub fn peers(&self) -> impl Iterator<Item = (NodeId, &Progress)> {
-        let progress = match &self.role {
-            Role::Leader(leader) => Some(&leader.progress),
-            _ => None,
+        let peers = match &self.role {
+            Role::Leader(leader) => leader.progress.iter(),
+            _ => btree_map::Iter::default(),
         };
-        progress.into_iter().flatten().map(|(node, progress)| (*node, progress))
+        peers.map(|(node, progress)| (*node, progress))
     }
 }

@@ -32,21 +32,29 @@ impl<S: NodeStorage> Replica<S> {
     /// Applies committed entries in order until the turn's budget is used up. The others follow in later
     /// turns.
     pub(super) fn apply_committed(&mut self, now: Millis) -> Result<(), StorageError> {
+        if self.restoring.is_none() {
+            self.apply_within_budget(now)?;
+        }
+        self.forget_applied_keys();
+        Ok(())
+    }
+
+    fn apply_within_budget(&mut self, now: Millis) -> Result<(), StorageError> {
         let mut bytes = 0;
-        while self.restoring.is_none()
-            && self.store.applied_index() < self.raft.commit_index()
-            && bytes < APPLY_BYTES_PER_TURN_MAX
-        {
+        while self.store.applied_index() < self.raft.commit_index() && bytes < APPLY_BYTES_PER_TURN_MAX {
             let Some(work) = self.apply_next(now)? else { break };
             bytes += work.max(APPLY_BYTES_PER_ENTRY_MIN);
         }
+        Ok(())
+    }
 
+    /// Forgets the idempotency keys of the proposed entries that are applied: the state knows them now.
+    fn forget_applied_keys(&mut self) {
         let applied = self.store.applied_index();
         let proposed_keys = &mut self.leadership.idempotency_keys;
         while proposed_keys.front().is_some_and(|(index, _)| *index <= applied) {
             proposed_keys.pop_front();
         }
-        Ok(())
     }
 
     /// Applies one entry, and returns the bytes written and read for it. `None`: the entry needs another
@@ -102,7 +110,9 @@ impl<S: NodeStorage> Replica<S> {
         restoring.build();
         if is_read {
             let restoring = self.restoring.take().expect("checked above");
-            self.on_restored(now, restoring.snapshot, restoring.finish()?);
+            let snapshot = restoring.snapshot;
+            let store = restoring.finish()?;
+            self.on_restored(now, snapshot, store);
         }
         Ok(())
     }

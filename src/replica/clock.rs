@@ -93,9 +93,16 @@ impl Clock {
         let Some((term, time)) = self.heard.take() else { return };
         self.heard_in = term;
 
-        let is_late = term == self.term && 2 * (self.read(now) - time) > now - self.at;
+        let is_late = term == self.term && self.is_delayed(time, now);
         let replaces = term >= self.term && !is_late;
         self.adopt(term, time, now, replaces);
+    }
+
+    /// Whether `time` would set the clock back by more than drift can explain.
+    fn is_delayed(&self, time: LogicalTime, now: Millis) -> bool {
+        let setback_ms = self.read(now) - time;
+        let elapsed_ms = now - self.at;
+        2 * setback_ms > elapsed_ms
     }
 
     /// An entry of `term` was applied and moved the state to `time`. `now` must have been read after the
@@ -129,7 +136,8 @@ impl Clock {
     /// Moves the clock forward to `time`. With `replaces`, it may also move back.
     fn adopt(&mut self, term: Term, time: LogicalTime, now: Millis, replaces: bool) {
         let time = LogicalTime(time.0.saturating_sub(1));
-        if replaces || (term >= self.term && time > self.read(now)) {
+        let moves_forward = term >= self.term && time > self.read(now);
+        if replaces || moves_forward {
             self.term = term;
             self.base = time;
             self.at = now;

@@ -45,7 +45,9 @@ impl<S: NodeStorage> Replica<S> {
     pub(super) fn maybe_start_leading(&mut self, now: Millis) {
         let term = self.raft.term();
         let applied_term = self.raft.storage().term(self.store.applied_index());
-        if self.raft.is_leader() && applied_term == Some(term) && self.clock.term() < term {
+        let has_applied_in_term = applied_term == Some(term);
+        let has_started = self.clock.term() >= term;
+        if self.raft.is_leader() && has_applied_in_term && !has_started {
             let written = self.store.logical_time();
             self.clock.start_leading(term, written, now);
             self.leadership.logged_time = written;
@@ -100,7 +102,8 @@ impl<S: NodeStorage> Replica<S> {
         command: Command,
     ) -> Result<Option<Index>, StorageError> {
         let mut payload = Payload { id: self.writes.leader_write_id(), time, write: command.into() }.encode();
-        if let Proposal::Appended(index) = self.propose(&mut payload, time)? {
+        let proposal = self.propose(&mut payload, time)?;
+        if let Proposal::Appended(index) = proposal {
             return Ok(Some(index));
         }
 
@@ -113,16 +116,20 @@ impl<S: NodeStorage> Replica<S> {
         if !self.is_leading() || self.raft.is_transferring() {
             return Millis::NEVER;
         }
-        self.expiry_deadline().min(self.checkpoint_deadline()).max(self.leadership.retry_at)
+        let due_at = self.expiry_deadline().min(self.checkpoint_deadline());
+        due_at.max(self.leadership.retry_at)
     }
 
     /// When the next key has certainly expired.
     fn expiry_deadline(&self) -> Millis {
-        let is_waiting = self.leadership.expiring.is_some_and(|index| index > self.store.applied_index());
-        match self.store.next_expiry() {
-            Some(expiry) if !is_waiting => self.clock.when(expiry.after(ROUNDING_MS)),
-            _ => Millis::NEVER,
+        if let Some(index) = self.leadership.expiring
+            && index > self.store.applied_index()
+        {
+            return Millis::NEVER;
         }
+
+        let Some(expiry) = self.store.next_expiry() else { return Millis::NEVER };
+        self.clock.when(expiry.after(ROUNDING_MS))
     }
 
     /// When the time must next be written to the log, so that a cluster knows the age of its keys after a

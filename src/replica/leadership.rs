@@ -78,9 +78,14 @@ impl Leadership {
     /// will never take effect.
     pub(crate) fn accept(&mut self, id: WriteId, payload: Vec<u8>) {
         let bytes = self.held_bytes + payload.len();
-        if bytes > FORWARDS_HELD_BYTES_MAX || !self.accepted.advance(id) {
+        if bytes > FORWARDS_HELD_BYTES_MAX {
             return;
         }
+        let is_newer = self.accepted.advance(id);
+        if !is_newer {
+            return;
+        }
+
         self.held_bytes = bytes;
         self.held.push_back(payload);
     }

@@ -24,7 +24,7 @@ use crate::util::time::{LogicalTime, Millis};
 #[derive(Debug)]
 pub(super) struct Levels {
     /// The level that this process supports.
-    own: u16,
+    own_max: u16,
     /// The latest process of each peer, and the level that it supports. Cleared at twice [`MEMBERS_MAX`].
     supported: BTreeMap<NodeId, (ProcessId, u16)>,
     /// The highest level that a peer has reported for the cluster.
@@ -32,8 +32,8 @@ pub(super) struct Levels {
 }
 
 impl Levels {
-    pub(super) fn new(own: u16) -> Levels {
-        Levels { own, supported: BTreeMap::new(), reported: LEVEL_FIRST }
+    pub(super) fn new(own_max: u16) -> Levels {
+        Levels { own_max, supported: BTreeMap::new(), reported: LEVEL_FIRST }
     }
 
     pub(super) fn on_greeting(&mut self, other: &PeerInfo) {
@@ -59,7 +59,7 @@ impl<S: NodeStorage> Replica<S> {
     /// The level that a member's latest known process supports.
     fn supported_level(&self, member: &Member) -> u16 {
         if member.id == self.raft.id() {
-            return self.levels.own;
+            return self.levels.own_max;
         }
 
         let known = self.raft.last_met(member.id).unwrap_or(member);
@@ -108,16 +108,18 @@ impl<S: NodeStorage> Replica<S> {
         time: LogicalTime,
     ) -> Result<Proposal, StorageError> {
         let Payload { id, write, .. } = Payload::decode(payload).expect("it was checked on arrival");
-        let old_nodes = match self.level_refusal(&write) {
+        let refusal = self.level_refusal(&write);
+        if refusal.is_none() && self.store.sessions().is_newer(id) {
+            return self.raise_level_and_propose(now, write.command.level(), payload, time);
+        }
+
+        let old_nodes = match refusal {
             Some(Outcome::NodesTooOld(names)) => names,
-            None if self.store.sessions().is_newer(id) => {
-                return self.raise_level_and_propose(now, write.command.level(), payload, time);
-            }
             _ => Vec::new(),
         };
-
         let write = level_placeholder(old_nodes).into();
-        self.propose(&mut Payload { id, time, write }.encode(), time)
+        let mut placeholder = Payload { id, time, write }.encode();
+        self.propose(&mut placeholder, time)
     }
 
     fn raise_level_and_propose(
@@ -130,7 +132,8 @@ impl<S: NodeStorage> Replica<S> {
         if !self.leadership.has_capacity(payload.len()) {
             return Ok(Proposal::NotNow);
         }
-        if !self.raft.raise_level(now, level, payload.len())? {
+        let is_raised = self.raft.raise_level(now, level, payload.len())?;
+        if !is_raised {
             return Ok(Proposal::DiskFull);
         }
 

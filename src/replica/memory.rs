@@ -24,7 +24,7 @@ const MEMORY_BYTES_PER_PAYLOAD_BYTE: u64 = 32;
 pub(super) enum Fit {
     Yes,
     No,
-    /// That depends on entries that are not applied yet.
+    /// The answer depends on entries that are not applied yet.
     Undecided,
 }
 
@@ -49,11 +49,24 @@ impl<S: NodeStorage> Replica<S> {
 
     /// On the leader: for each live voter, by how many bytes the keys may still grow.
     fn rooms(&self, now: Millis) -> impl Iterator<Item = (NodeId, u64)> {
-        let own = self.memory.map(|memory| (self.raft.id(), memory.data_bytes_max));
         let reported = self.leadership.state_bytes_max.iter().map(|(id, limit)| (*id, *limit));
-        let live = reported.filter(move |(id, _)| !self.raft.is_silent(now, *id));
-        let voters = live.chain(own).filter(|(id, _)| self.raft.configuration().is_voter(*id));
-        voters.map(|(id, limit)| (id, limit.saturating_sub(self.store.memory_bytes())))
+        let live_peers = reported.filter(move |(id, _)| !self.raft.is_silent(now, *id));
+        let voting_peers = live_peers.filter(|(id, _)| self.raft.configuration().is_voter(*id));
+        let peer_rooms = voting_peers.map(|(id, limit)| (id, self.room_below(limit)));
+        peer_rooms.chain([(self.raft.id(), self.own_room())])
+    }
+
+    /// This node restricts the keys only if it votes and knows its limit.
+    fn own_room(&self) -> u64 {
+        let Some(memory) = self.memory else { return u64::MAX };
+        if !self.raft.configuration().is_voter(self.raft.id()) {
+            return u64::MAX;
+        }
+        self.room_below(memory.data_bytes_max)
+    }
+
+    fn room_below(&self, limit: u64) -> u64 {
+        limit.saturating_sub(self.store.memory_bytes())
     }
 
     fn room(&self, now: Millis) -> u64 {
@@ -71,25 +84,30 @@ impl<S: NodeStorage> Replica<S> {
         self.rooms(now).filter(|(_, room)| *room < ROOM_BYTES_MIN).map(|(id, _)| id)
     }
 
-    /// On the leader: whether a payload of this size needs [`Replica::find_memory`]. This check does not
+    /// On the leader: whether a payload of this size needs [`Replica::judge_growth`]. This check does not
     /// decode it.
     pub(super) fn is_near_memory_limit(&mut self, now: Millis, bytes: usize) -> bool {
         let room = self.room(now);
-        if self.leadership.refused_at_room.is_some_and(|refused_at| room > refused_at) {
+        if let Some(refused_at_room) = self.leadership.refused_at_room {
+            if room <= refused_at_room {
+                return true;
+            }
             self.leadership.refused_at_room = None;
         }
-        self.leadership.refused_at_room.is_some()
-            || room < self.pending_growth_max() + growth_max(1, bytes as u64)
+
+        let needed_max = self.pending_growth_max() + growth_max(1, bytes as u64);
+        room < needed_max
     }
 
     /// On the leader: whether a command that grows the data fits.
     ///
     /// Only the result counts, not the order of the writes, so the backup of a full cluster fits into a new
     /// one.
-    pub(super) fn find_memory(&mut self, now: Millis, command: &Command) -> Fit {
+    pub(super) fn judge_growth(&mut self, now: Millis, command: &Command) -> Fit {
         let room = self.room(now);
         let growth = memory_growth(&self.store, command);
-        if self.leadership.refused_at_room.is_some() || growth > room {
+        let is_refusing = self.leadership.refused_at_room.is_some();
+        if is_refusing || growth > room {
             if room < ROOM_BYTES_MIN {
                 self.leadership.refused_at_room = Some(room);
             }

@@ -26,7 +26,8 @@ fn command_grows(store: &Store, command: &Command) -> bool {
         // A counter that gains a digit is not worth a refusal.
         Command::Add { key, .. } => store.get(key).is_none(),
         Command::Transaction(Transaction { then, otherwise, .. }) => {
-            branch_grows(store, then) || otherwise.as_ref().is_some_and(|other| branch_grows(store, other))
+            let otherwise = otherwise.as_deref().unwrap_or_default();
+            branch_grows(store, then) || branch_grows(store, otherwise)
         }
         // The tokens are bounded, and a leaked one must be replaceable on a full disk.
         Command::Token(_) => false,
@@ -51,7 +52,8 @@ pub(super) fn memory_growth(store: &Store, command: &Command) -> u64 {
         }
         Command::Add { key, ttl_ms, .. } => item_growth(store, key, NUMBER_BYTES, None, *ttl_ms),
         Command::Transaction(Transaction { then, otherwise, .. }) => {
-            branch_growth(store, then).max(branch_growth(store, otherwise.as_deref().unwrap_or_default()))
+            let otherwise = otherwise.as_deref().unwrap_or_default();
+            branch_growth(store, then).max(branch_growth(store, otherwise))
         }
         Command::Token(_)
         | Command::Delete { .. }
@@ -101,14 +103,17 @@ fn branch_grows(store: &Store, operations: &[Operation]) -> bool {
     let mut after: BTreeMap<&str, usize> = BTreeMap::new();
     for operation in operations {
         let key = operation.key();
-        let bytes = after.get(key).copied().unwrap_or_else(|| present_bytes(store, key));
-        let bytes = match operation {
-            Operation::Put { value, content_type, .. } => put_bytes(key, value, content_type.as_deref()),
-            Operation::Add { .. } if bytes == 0 => key.len() + NUMBER_BYTES,
-            Operation::Delete { .. } => 0,
-            Operation::Add { .. } | Operation::Get { .. } => bytes,
+        let old_bytes = match after.get(key) {
+            Some(bytes) => *bytes,
+            None => present_bytes(store, key),
         };
-        after.insert(key, bytes);
+        let new_bytes = match operation {
+            Operation::Put { value, content_type, .. } => put_bytes(key, value, content_type.as_deref()),
+            Operation::Add { .. } if old_bytes == 0 => key.len() + NUMBER_BYTES,
+            Operation::Delete { .. } => 0,
+            Operation::Add { .. } | Operation::Get { .. } => old_bytes,
+        };
+        after.insert(key, new_bytes);
     }
 
     let before: usize = after.keys().map(|key| present_bytes(store, key)).sum();
@@ -136,7 +141,7 @@ mod tests {
         Operation::Add { key: key.into(), by: 1, ttl_ms: None }
     }
 
-    fn of(operation: Operation) -> Command {
+    fn single(operation: Operation) -> Command {
         let condition = Condition::default();
         match operation {
             Operation::Put { key, value, content_type, ttl_ms } => {
@@ -169,15 +174,15 @@ mod tests {
         let mut store = Store::default();
         for (seq, key, value) in [(1, "five", "12345"), (2, "n", "9")] {
             let id = WriteId { origin: NodeId(1), incarnation: Incarnation(1), seq };
-            let write = of(put(key, value)).into();
+            let write = single(put(key, value)).into();
             store.apply(Index(seq), Payload { id, time: LogicalTime(seq), write });
         }
 
         let get = Operation::Get { key: "five".into() };
         for command in [
-            of(put("new", "")),
-            of(put("five", "123456")),
-            of(add("new")),
+            single(put("new", "")),
+            single(put("five", "123456")),
+            single(add("new")),
             append("five", "6"),
             append("new", ""),
             transaction(vec![put("five", "123456")], None),
@@ -190,11 +195,11 @@ mod tests {
         }
 
         for command in [
-            of(put("five", "54321")),
-            of(add("n")),
+            single(put("five", "54321")),
+            single(add("n")),
             append("five", ""),
-            of(delete("five")),
-            of(delete("absent")),
+            single(delete("five")),
+            single(delete("absent")),
             Command::DeletePrefix { prefix: "f".into() },
             Command::Expire { keys: vec![("five".into(), Index(1))] },
             Command::Tick,

@@ -67,7 +67,11 @@ impl<S: NodeStorage> Replica<S> {
             }
 
             let handled_own = self.propose_own(now, time)?;
-            if !handled_own && (!handled_forwarded || self.writes.next_to_offer(now).is_some()) {
+            if handled_own {
+                continue;
+            }
+            let is_own_blocked = self.writes.next_to_offer(now).is_some();
+            if is_own_blocked || !handled_forwarded {
                 break;
             }
         }
@@ -78,7 +82,9 @@ impl<S: NodeStorage> Replica<S> {
     /// dropped.
     fn propose_forwarded(&mut self, now: Millis, time: LogicalTime) -> Result<bool, StorageError> {
         let Some(mut payload) = self.leadership.take_held() else { return Ok(false) };
-        if deadline_of(&payload).is_some_and(|deadline| time - deadline > STANDSTILL_MS) {
+        if let Some(deadline) = deadline_of(&payload)
+            && time - deadline > STANDSTILL_MS
+        {
             // The network or a node stalled. The client has given up, and other clients may have written
             // newer values.
             return Ok(true);
@@ -130,16 +136,18 @@ impl<S: NodeStorage> Replica<S> {
             return self.propose_at_new_level(now, payload, time);
         }
 
-        if self.is_near_memory_limit(now, payload.len())
+        let is_near_limit = self.is_near_memory_limit(now, payload.len());
+        if is_near_limit
             && let Ok(Payload { id, write, .. }) = Payload::decode(payload)
             && self.grows(&write)
         {
-            match self.find_memory(now, &write.command) {
+            match self.judge_growth(now, &write.command) {
                 Fit::Yes => {}
                 Fit::Undecided => return Ok(Proposal::NotNow),
                 Fit::No => {
                     let write = placeholder(NotApplied::OutOfMemory).into();
-                    return self.propose(&mut Payload { id, time, write }.encode(), time);
+                    let mut refusal = Payload { id, time, write }.encode();
+                    return self.propose(&mut refusal, time);
                 }
             }
         }
@@ -154,11 +162,15 @@ impl<S: NodeStorage> Replica<S> {
     /// is applied, neither that write nor an earlier waiting one of its origin can take effect, and the
     /// origin reports the refusal.
     fn propose_placeholders(&mut self, now: Millis, time: LogicalTime) -> Result<(), StorageError> {
-        if !self.leadership.refused.is_empty() && !self.raft.may_transfer_for_space(now) {
-            for id in std::mem::take(&mut self.leadership.refused).into_values() {
-                let write = placeholder(NotApplied::DiskFull).into();
-                self.propose(&mut Payload { id, time, write }.encode(), time)?;
-            }
+        if self.leadership.refused.is_empty() || self.raft.may_transfer_for_space(now) {
+            return Ok(());
+        }
+
+        let refused = std::mem::take(&mut self.leadership.refused);
+        for id in refused.into_values() {
+            let write = placeholder(NotApplied::DiskFull).into();
+            let mut refusal = Payload { id, time, write }.encode();
+            self.propose(&mut refusal, time)?;
         }
         Ok(())
     }
@@ -183,7 +195,8 @@ impl<S: NodeStorage> Replica<S> {
         stamp(payload, time);
         let mut result = self.raft.propose(payload, Purpose::Growth);
         if matches!(result, Err(ProposeError::DiskFull))
-            && Payload::decode(payload).is_ok_and(|payload| !self.grows(&payload.write))
+            && let Ok(Payload { write, .. }) = Payload::decode(payload)
+            && !self.grows(&write)
         {
             result = self.raft.propose(payload, Purpose::Essential);
         }
@@ -211,12 +224,7 @@ impl<S: NodeStorage> Replica<S> {
     /// message are sent without a check.
     pub(super) fn forward_waiting(&mut self, now: Millis, leader: NodeId) -> Result<(), StorageError> {
         loop {
-            while (self.raft.falls_behind() || self.raft.storage().is_full())
-                && let Some(seq) = self.writes.next_to_offer(now)
-                && !self.raft.could_store(self.writes.payload_mut(seq).len())?
-            {
-                self.refuse_offer(seq, NotApplied::Behind);
-            }
+            self.refuse_until_one_fits(now)?;
 
             let time = self.clock.read_if_heard(self.raft.term(), now);
             let payloads = self.writes.take_forward(now, time);
@@ -227,13 +235,30 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
+    /// While this node's disk is short of space, refuses the next writes up to the first that it could store.
+    fn refuse_until_one_fits(&mut self, now: Millis) -> Result<(), StorageError> {
+        while self.raft.falls_behind() || self.raft.storage().is_full() {
+            let Some(seq) = self.writes.next_to_offer(now) else { break };
+            let bytes = self.writes.payload_mut(seq).len();
+            let fits = self.raft.could_store(bytes)?;
+            if fits {
+                break;
+            }
+            self.refuse_offer(seq, NotApplied::Behind);
+        }
+        Ok(())
+    }
+
     /// Whether the write grows the data while this node's disk is full, or that of a leader without a
     /// successor. This node's disk matters because the node learns the outcome only by storing and applying
     /// the entry.
     pub(super) fn has_no_space_for(&self, now: Millis, write: &Write) -> bool {
-        let is_full =
-            self.raft.storage().is_full() || (self.raft.leader_is_full() && !self.has_successor(now));
-        is_full && self.grows(write)
+        if self.raft.storage().is_full() {
+            return self.grows(write);
+        }
+
+        let is_leader_stuck = self.raft.leader_is_full() && !self.has_successor(now);
+        is_leader_stuck && self.grows(write)
     }
 
     /// Whether a healthy voter can take over from the leader.

@@ -67,10 +67,13 @@ impl<S: NodeStorage> Replica<S> {
 
     /// Continues to count keys for the waiting count requests, one request at a time.
     fn advance_count(&mut self) {
-        let mut left = self.keys_per_turn;
-        while left > 0 {
-            let Some((number, range)) = self.reads.counting() else { return self.store.stop_counting() };
-            let Some(count) = self.store.advance_count(number, range, &mut left) else { return };
+        let mut keys_left = self.keys_per_turn;
+        while keys_left > 0 {
+            let Some((number, range)) = self.reads.counting() else {
+                self.store.stop_counting();
+                return;
+            };
+            let Some(count) = self.store.advance_count(number, range, &mut keys_left) else { return };
             let ticket = self.reads.end_counting();
             self.answer(ticket, Outcome::Count(count));
         }

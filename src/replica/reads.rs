@@ -36,10 +36,10 @@ pub(crate) struct Reads {
     last_context: ReadContext,
     /// The number of the last read that arrived.
     last_number: u64,
-    /// Every unconfirmed read up to this number is covered by a query in `asked`.
-    asked_number: u64,
+    /// Every unconfirmed read up to this number is covered by a query in `queries`.
+    covered_number: u64,
     /// Unanswered queries, oldest first. At most [`READ_CONTEXTS_ASKED_MAX`].
-    asked: VecDeque<Query>,
+    queries: VecDeque<Query>,
     /// The reads by number.
     waiting: BTreeMap<u64, Read>,
     /// The confirmed reads by read index, except those in `counting`.
@@ -114,33 +114,34 @@ impl Reads {
     /// Sends one query for all reads that have none, unless too many queries are open. `ask` returns whether
     /// it could send the query.
     pub(crate) fn maybe_ask(&mut self, now: Millis, ask: impl FnOnce(ReadContext) -> bool) {
-        if self.asked.len() >= READ_CONTEXTS_ASKED_MAX {
+        if self.queries.len() >= READ_CONTEXTS_ASKED_MAX {
             // A query whose reads have all ended needs no response.
             let waiting = &self.waiting;
-            self.asked.retain(|query| waiting.range(query.first..=query.last).next().is_some());
+            self.queries.retain(|query| waiting.range(query.first..=query.last).next().is_some());
         }
 
-        let mut rest = self.waiting.range(self.asked_number + 1..);
+        let mut rest = self.waiting.range(self.covered_number + 1..);
         let Some((&first, _)) = rest.find(|(_, read)| read.confirmed.is_none()) else {
-            self.asked_number = self.last_number;
+            self.covered_number = self.last_number;
             return;
         };
-        if self.asked.len() >= READ_CONTEXTS_ASKED_MAX {
+        if self.queries.len() >= READ_CONTEXTS_ASKED_MAX {
             return;
         }
 
         let context = ReadContext(self.last_context.0 + 1);
         self.last_context = context;
-        if ask(context) {
-            self.asked.push_back(Query { context, first, last: self.last_number, asked_at: now });
-            self.asked_number = self.last_number;
+        let is_sent = ask(context);
+        if is_sent {
+            self.queries.push_back(Query { context, first, last: self.last_number, asked_at: now });
+            self.covered_number = self.last_number;
         }
     }
 
     /// Forgets the open queries, whose responses may never come. The next query covers all unconfirmed reads.
     pub(crate) fn ask_again(&mut self) {
-        self.asked.clear();
-        self.asked_number = 0;
+        self.queries.clear();
+        self.covered_number = 0;
     }
 
     /// Asks again when the oldest query has waited too long. Its response may have been lost on the leader's
@@ -153,10 +154,10 @@ impl Reads {
 
     /// Handles the leader's response. An unknown context is an old one and confirms nothing.
     pub(crate) fn confirm(&mut self, context: ReadContext, index: Index) {
-        let Some(position) = self.asked.iter().position(|query| query.context == context) else {
+        let Some(position) = self.queries.iter().position(|query| query.context == context) else {
             return;
         };
-        let query = self.asked.remove(position).expect("just found");
+        let query = self.queries.remove(position).expect("just found");
 
         for (number, read) in self.waiting.range_mut(query.first..=query.last) {
             if read.confirmed.is_none() {
@@ -177,9 +178,11 @@ impl Reads {
             if index > applied {
                 return None;
             }
-            let Request::List { listing: Listing::Count, .. } = &self.waiting[&number].request else {
+            let request = &self.waiting[&number].request;
+            let is_count = matches!(request, Request::List { listing: Listing::Count, .. });
+            if !is_count {
                 return Some(self.remove(number));
-            };
+            }
             self.by_index.pop_first();
             self.counting.push_back(number);
         }
@@ -187,7 +190,10 @@ impl Reads {
 
     /// Whether any read can make progress with the state at `applied`.
     pub(crate) fn has_ready(&self, applied: Index) -> bool {
-        !self.counting.is_empty() || self.by_index.first().is_some_and(|(index, _)| *index <= applied)
+        if !self.counting.is_empty() {
+            return true;
+        }
+        self.by_index.first().is_some_and(|(index, _)| *index <= applied)
     }
 
     /// The number and range of the request that is being counted.
@@ -254,7 +260,7 @@ impl Reads {
     }
 
     fn retry_deadline(&self) -> Millis {
-        match self.asked.front() {
+        match self.queries.front() {
             Some(oldest) if !self.waiting.is_empty() => oldest.asked_at.after(self.retry_after),
             _ => Millis::NEVER,
         }

@@ -56,11 +56,8 @@ pub fn look(storage: &impl Storage) -> Result<RemainingData, StorageError> {
     let members = members_of(storage)?.members().to_vec();
     let snapshot = storage.snapshot().unwrap_or_default();
     let commit_index = storage.hard_state().commit_index.max(snapshot.last.index);
-    Ok(RemainingData {
-        last: EntryId::new(storage.term(index).unwrap_or_default(), index),
-        commit_index,
-        members,
-    })
+    let term = storage.term(index).unwrap_or_default();
+    Ok(RemainingData { last: EntryId::new(term, index), commit_index, members })
 }
 
 /// The cluster that the data belongs to. `None` if the files do not say, as those of format version 1.
@@ -79,11 +76,11 @@ pub fn recover(
     cluster: ClusterId,
 ) -> Result<Recovered, StorageError> {
     let old = members_of(storage)?;
-    let Some(own) = old.get(own) else {
+    let Some(old_member) = old.get(own) else {
         return Err(refused("this node does not belong to a cluster yet, so it has nothing to recover"));
     };
 
-    let member = Member { votes: true, ..own.clone() };
+    let member = Member { votes: true, ..old_member.clone() };
     let mut configuration = old.with_members(vec![member]);
     configuration.cluster = cluster;
     configuration.before = Some(old.cluster);
@@ -116,7 +113,8 @@ pub fn found(
     let bytes = part.len() as u64 + state.begin_snapshot();
 
     storage.set_hard_state(HardState { term: last.term, vote: None, ..storage.hard_state() })?;
-    if !storage.begin_snapshot(last, bytes)? {
+    let has_space = storage.begin_snapshot(last, bytes)?;
+    if !has_space {
         return Err(refused("the disk has no space for a snapshot of all data; make space, and try again"));
     }
 

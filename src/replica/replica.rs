@@ -131,10 +131,11 @@ impl<S: NodeStorage> Replica<S> {
         raft.learn(now, config.bootstrap.own.clone())?;
 
         let incarnation = config.bootstrap.own.process_id.incarnation;
+        // Sequence numbers start at a random value: after a disk was replaced by an older copy, an
+        // incarnation may be used twice, but a write ID must not.
+        let first_seq = seed >> (u64::BITS - WRITE_SEQ_START_BITS);
         let mut replica = Replica {
-            // Sequence numbers start at a random value: after a disk was replaced by an older copy, an
-            // incarnation may be used twice, but a write ID must not.
-            writes: Writes::new(id, incarnation, seed >> (u64::BITS - WRITE_SEQ_START_BITS)),
+            writes: Writes::new(id, incarnation, first_seq),
             // A `ReadIndex` request is repeated after one election timeout without a response. After that
             // much silence, this node would give up on the leader anyway.
             reads: Reads::new(before_first, election_timeout_ms),
@@ -195,15 +196,16 @@ impl<S: NodeStorage> Replica<S> {
     /// Passes a message to Raft. Heartbeats also carry the leader's time and the health of the members.
     fn step(&mut self, now: Millis, mut envelope: Envelope) -> Result<(), StorageError> {
         let Envelope { from, to, term, .. } = envelope;
-        let heartbeat = match &mut envelope.message {
-            Message::Heartbeat { time, troubles, .. } => Some((*time, std::mem::take(troubles))),
+        let mut heartbeat = None;
+        match &mut envelope.message {
+            Message::Heartbeat { time, troubles, .. } => heartbeat = Some((*time, std::mem::take(troubles))),
             Message::HeartbeatResponse { state_max, .. } if self.raft.has_peer(from) => {
                 // A process that reports no limit is not bound by that of an earlier one.
-                self.leadership.state_bytes_max.insert(from, state_max.unwrap_or(u64::MAX));
-                None
+                let limit = state_max.unwrap_or(u64::MAX);
+                self.leadership.state_bytes_max.insert(from, limit);
             }
-            _ => None,
-        };
+            _ => {}
+        }
 
         self.raft.step(now, envelope)?;
         self.compare_configuration(from)?;
@@ -361,7 +363,8 @@ impl<S: NodeStorage> Replica<S> {
         self.reads.expire(now, revision, &mut self.replies);
         self.doubt_refusals()?;
 
-        Ok(TurnOutput { messages: synced.messages, replies: std::mem::take(&mut self.replies) })
+        let replies = std::mem::take(&mut self.replies);
+        Ok(TurnOutput { messages: synced.messages, replies })
     }
 
     /// Begins a clean shutdown: transfers leadership, and lets the waiting requests finish. Requests that are
@@ -379,8 +382,9 @@ impl<S: NodeStorage> Replica<S> {
             || self.reads.in_flight() > 0
             || !self.replies.is_empty()
             || self.cluster_requests.tickets().next().is_some();
-        let keeps_leadership = self.raft.is_leader()
-            && (self.transferred_in != Some(self.raft.term()) || self.raft.is_transferring());
+        let has_tried_transfer = self.transferred_in == Some(self.raft.term());
+        let is_transfer_over = has_tried_transfer && !self.raft.is_transferring();
+        let keeps_leadership = self.raft.is_leader() && !is_transfer_over;
         self.stopping && !has_clients && !keeps_leadership
     }
 
@@ -456,7 +460,8 @@ impl<S: NodeStorage> Replica<S> {
     /// over.
     fn maybe_transfer(&mut self, now: Millis) {
         let term = self.raft.term();
-        if self.stopping && self.raft.has_committed_in_term() && self.transferred_in != Some(term) {
+        let has_tried = self.transferred_in == Some(term);
+        if self.stopping && self.raft.has_committed_in_term() && !has_tried {
             self.transferred_in = Some(term);
             self.raft.transfer_leadership(now, None);
         }

@@ -24,7 +24,10 @@ pub(crate) struct Restoring {
 pub(crate) fn restore(storage: &impl Storage) -> Result<Store, StorageError> {
     let Some(snapshot) = storage.snapshot() else { return Ok(Store::default()) };
     let mut restoring = Restoring::new(snapshot);
-    while !restoring.advance(storage, &Store::default(), usize::MAX)? {}
+    let mut is_read = false;
+    while !is_read {
+        is_read = restoring.advance(storage, &Store::default(), usize::MAX)?;
+    }
     restoring.finish()
 }
 
@@ -44,19 +47,23 @@ impl Restoring {
         let end = self.snapshot.bytes.min(self.offset + RESTORE_BYTES_PER_TURN);
         loop {
             parts -= self.state.advance(before, parts).map_err(|error| refusal(self.snapshot, error))?;
-            if parts == 0 || self.offset == end {
-                return Ok(parts > 0 && end == self.snapshot.bytes);
+            if parts == 0 {
+                return Ok(false);
+            }
+            if self.offset == end {
+                return Ok(end == self.snapshot.bytes);
             }
 
             let len = (end - self.offset).min(SNAPSHOT_CHUNK_BYTES as u64);
-            let chunk =
-                storage.read_snapshot(self.offset, usize::try_from(len).expect("it fits in memory"))?;
+            let chunk_len = usize::try_from(len).expect("it fits in memory");
+            let chunk = storage.read_snapshot(self.offset, chunk_len)?;
             let mut rest = chunk;
             if self.offset == 0
                 && let Some(members) = first_entry(chunk)
             {
-                rest = &chunk[members.bytes().len()..];
-                self.state = Restore::new(self.snapshot.bytes - members.bytes().len() as u64);
+                let members_len = members.bytes().len();
+                rest = &chunk[members_len..];
+                self.state = Restore::new(self.snapshot.bytes - members_len as u64);
             }
 
             self.state.push(rest);

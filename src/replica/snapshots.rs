@@ -77,7 +77,8 @@ impl SnapshotFailure {
 
     /// Whether the log has grown enough for another attempt.
     fn has_log_grown(&self, log_bytes: u64) -> bool {
-        log_bytes >= self.log_bytes.saturating_add(SNAPSHOT_RETRY_LOG_BYTES * self.backoff)
+        let growth_min = SNAPSHOT_RETRY_LOG_BYTES * self.backoff;
+        log_bytes >= self.log_bytes.saturating_add(growth_min)
     }
 }
 
@@ -98,7 +99,8 @@ impl PendingSnapshot {
         }
 
         let rest = &self.buffer[self.stored..];
-        let part = &rest[..rest.len().min(budget.max(SNAPSHOT_SLICE_BYTES))];
+        let part_bytes_max = budget.max(SNAPSHOT_SLICE_BYTES);
+        let part = &rest[..rest.len().min(part_bytes_max)];
         storage.append_snapshot(part)?;
         self.draft.written += part.len() as u64;
         self.stored += part.len();
@@ -165,12 +167,17 @@ impl<S: NodeStorage> Replica<S> {
 
         if self.snapshots.pending.is_none() {
             let must_wait = self.snapshots.must_wait(self.raft.storage().log_bytes());
-            if must_wait || !self.is_snapshot_due()? {
+            if must_wait {
+                return Ok(());
+            }
+            let is_due = self.is_snapshot_due()?;
+            if !is_due {
                 return Ok(());
             }
         }
 
-        if !self.raft.storage_mut().is_writing_snapshot()? {
+        let was_disk_busy = self.raft.storage_mut().is_writing_snapshot()?;
+        if !was_disk_busy {
             if self.snapshots.pending.is_some() {
                 self.advance_snapshot(budget)?;
             } else {
@@ -196,19 +203,20 @@ impl<S: NodeStorage> Replica<S> {
             failure.rounds += 1;
         }
 
-        let has_all = match self.member_status() {
+        let is_caught_up = match self.member_status() {
             MemberStatus::Voter => true,
             // It has caught up once it sees itself in a committed configuration.
             MemberStatus::Spare | MemberStatus::ReadOnly => self.has_joined(),
             MemberStatus::Learner | MemberStatus::New => false,
         };
-        self.raft.storage_mut().maintain(has_all)
+        self.raft.storage_mut().maintain(is_caught_up)
     }
 
     /// Drops the snapshot in progress if the leader's snapshot has replaced its draft.
     fn forget_lost_snapshot(&mut self) {
         let Some(pending) = &self.snapshots.pending else { return };
-        if self.raft.is_receiving_snapshot() || self.raft.storage().snapshot_draft() != Some(pending.draft) {
+        let is_draft_replaced = self.raft.storage().snapshot_draft() != Some(pending.draft);
+        if self.raft.is_receiving_snapshot() || is_draft_replaced {
             self.snapshots.pending = None;
             self.store.abandon_snapshot();
         }
@@ -220,7 +228,8 @@ impl<S: NodeStorage> Replica<S> {
         let has_new_entries = store.applied_index() > newest.last.index;
         // A snapshot covers durable entries of the log only.
         let is_durable = store.applied_index() <= self.raft.synced_index();
-        if self.raft.is_receiving_snapshot() || !store.is_settled() || !has_new_entries || !is_durable {
+        let is_state_ready = store.is_settled() && has_new_entries && is_durable;
+        if self.raft.is_receiving_snapshot() || !is_state_ready {
             return Ok(false);
         }
 
@@ -271,7 +280,8 @@ impl<S: NodeStorage> Replica<S> {
         if log_bytes >= self.snapshots.log_bytes_min / 2 {
             return Ok(true);
         }
-        if log_bytes < self.snapshots.log_bytes_min.min(SNAPSHOT_LOG_BYTES_MIN) / 2 {
+        let worthwhile_bytes = self.snapshots.log_bytes_min.min(SNAPSHOT_LOG_BYTES_MIN) / 2;
+        if log_bytes < worthwhile_bytes {
             return Ok(false);
         }
 
@@ -322,14 +332,17 @@ impl<S: NodeStorage> Replica<S> {
         let storage = self.raft.storage_mut();
         let pending = snapshots.pending.as_mut().expect("a snapshot is in progress");
 
-        if pending.stored < pending.buffer.len() || self.store.snapshot_index().is_some() {
+        let has_buffered = pending.stored < pending.buffer.len();
+        let is_serializing = self.store.snapshot_index().is_some();
+        if has_buffered || is_serializing {
             // The slice grows with the log, so that the log cannot outrun the snapshot that will shorten it.
             let log_bytes = storage.log_bytes();
             let grown = log_bytes.saturating_sub(pending.log_bytes);
             pending.log_bytes = log_bytes;
-            let owed =
-                usize::try_from(grown).unwrap_or(usize::MAX).saturating_mul(SNAPSHOT_BYTES_PER_LOG_BYTE);
-            let budget = budget.max(owed.min(SNAPSHOT_PART_BYTES_MAX));
+
+            let grown = usize::try_from(grown).unwrap_or(usize::MAX);
+            let owed = grown.saturating_mul(SNAPSHOT_BYTES_PER_LOG_BYTE).min(SNAPSHOT_PART_BYTES_MAX);
+            let budget = budget.max(owed);
             return pending.write_slice(&mut self.store, storage, budget);
         }
 

@@ -83,9 +83,9 @@ impl<S: NodeStorage> Replica<S> {
 
     /// This node's part in its cluster.
     pub(super) fn member_status(&self) -> MemberStatus {
-        let members = self.raft.configuration();
-        match members.get(self.raft.id()) {
-            Some(own) => MemberStatus::of(own, members.members()),
+        let configuration = self.raft.configuration();
+        match configuration.get(self.raft.id()) {
+            Some(member) => MemberStatus::of(member, configuration.members()),
             None => MemberStatus::New,
         }
     }

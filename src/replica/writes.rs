@@ -78,7 +78,12 @@ pub(crate) fn level_placeholder(old_nodes: Vec<String>) -> Command {
 fn old_nodes_in(command: &Command) -> Option<Vec<String>> {
     let Command::Transaction(Transaction { conditions, .. }) = command else { return None };
     let names: Vec<String> = conditions.iter().map(|(name, _)| name.clone()).collect();
-    if !names.is_empty() && *command == level_placeholder(names.clone()) { Some(names) } else { None }
+    if names.is_empty() {
+        return None;
+    }
+
+    let is_placeholder = *command == level_placeholder(names.clone());
+    if is_placeholder { Some(names) } else { None }
 }
 
 /// The outcome of a waiting write that can never take effect, because the entry with `payload` was applied.
@@ -124,7 +129,8 @@ impl Writes {
         // Check before encoding, because refusing must be cheap.
         let bytes_at_least = self.bytes + write.command.value_len();
         if self.waiting.len() >= WRITES_IN_FLIGHT_MAX || bytes_at_least > WRITES_IN_FLIGHT_BYTES_MAX {
-            self.note_refusal(Some(ticket), write.idempotency_key.unwrap_or_default().as_bytes());
+            let key = write.idempotency_key.unwrap_or_default();
+            self.note_refusal(Some(ticket), key.as_bytes());
             return Err(NotApplied::Overloaded);
         }
 
@@ -228,7 +234,8 @@ impl Writes {
 
             bytes += payload.len();
             let mut payload = payload.clone();
-            stamp_deadline(&mut payload, time.map(|time| time.after(*deadline - now)));
+            let logical_deadline = time.map(|time| time.after(*deadline - now));
+            stamp_deadline(&mut payload, logical_deadline);
             payloads.push(payload);
             self.mark_offered(seq);
         }
@@ -253,10 +260,10 @@ impl Writes {
             let has_same_id = oldest == seq;
             let is_applied = has_same_id && is_same_write(&write.payload, payload);
             // The outcome may hold megabytes, so it is moved, not cloned.
-            let outcome = if is_applied && let Some(outcome) = outcome.take() {
-                outcome
-            } else {
-                overtaken_outcome(payload, has_same_id)
+            let applied_outcome = if is_applied { outcome.take() } else { None };
+            let outcome = match applied_outcome {
+                Some(outcome) => outcome,
+                None => overtaken_outcome(payload, has_same_id),
             };
 
             let write = self.remove(oldest);

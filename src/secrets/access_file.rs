@@ -62,7 +62,10 @@ impl AccessFile {
     /// Puts this token and these pins into `bytes`, which were parsed as `old`. The other lines are the
     /// user's.
     fn update(&self, old: &AccessFile, bytes: &[u8]) -> Vec<u8> {
-        let loses_pins = self.pins.is_empty() && !old.pins.is_empty();
+        let had_pins = !old.pins.is_empty();
+        let has_pins = !self.pins.is_empty();
+        let loses_pins = had_pins && !has_pins;
+
         let mut updated = Vec::new();
         for line in bytes.split_inclusive(|byte| *byte == b'\n') {
             let text = String::from_utf8_lossy(line);
@@ -84,11 +87,12 @@ impl AccessFile {
         }
 
         let mut added = String::new();
-        if old.pins.is_empty() && !self.pins.is_empty() {
+        if has_pins && !had_pins {
             added.extend([&self.pins_line(), INSECURE]);
         }
         // The old token may have been replaced because curl had sent it unencrypted.
-        if self.token != old.token && !self.pins.is_empty() && !has_default_protocol(bytes) {
+        let is_new_token = self.token != old.token;
+        if is_new_token && has_pins && !has_default_protocol(bytes) {
             added.push_str(HTTPS_BY_DEFAULT);
         }
 
@@ -126,7 +130,9 @@ impl AccessFile {
             };
             format!("{shown}: cannot read the access file: {error}{advice}")
         })?;
-        AccessFile::parse(&String::from_utf8_lossy(&bytes)).map_err(|problem| format!("{shown}: {problem}"))
+
+        let text = String::from_utf8_lossy(&bytes);
+        AccessFile::parse(&text).map_err(|problem| format!("{shown}: {problem}"))
     }
 
     /// Parses the content of the file.
@@ -141,11 +147,11 @@ impl AccessFile {
         // In curl, a repeated option replaces the earlier one. Only headers add up.
         for line in text.lines() {
             match CurlLine::parse(line) {
-                CurlLine::Token(TokenOption::Header, token) => header = header.or(Some(token)),
+                CurlLine::Token(TokenOption::Header, token) if header.is_none() => header = Some(token),
                 CurlLine::Token(TokenOption::Bearer, token) => bearer = Some(token),
                 CurlLine::Token(TokenOption::User, token) => password = Some(token),
                 CurlLine::Pins(value) => pins = Some(value),
-                CurlLine::Insecure | CurlLine::Other => {}
+                CurlLine::Token(TokenOption::Header, _) | CurlLine::Insecure | CurlLine::Other => {}
             }
         }
 
@@ -155,7 +161,8 @@ impl AccessFile {
         let Some(pins) = pins else { return Ok(AccessFile { token, pins: Vec::new() }) };
 
         let pins: Option<Vec<Pin>> = pins.split(';').map(Pin::parse).collect();
-        Ok(AccessFile { token, pins: pins.ok_or("its pinnedpubkey is not a list of public keys")? })
+        let pins = pins.ok_or("its pinnedpubkey is not a list of public keys")?;
+        Ok(AccessFile { token, pins })
     }
 }
 

@@ -35,7 +35,8 @@ pub fn pin(secret: &Secret) -> Pin {
 /// The certificate of the CA that signs the nodes' certificates, as PEM (RFC 7468).
 #[must_use]
 pub fn authority_pem(secret: &Secret) -> String {
-    let certificate = authority(secret).self_signed(&key(secret, AUTHORITY)).expect(CAN_SIGN);
+    let authority_key = key(secret, AUTHORITY);
+    let certificate = authority(secret).self_signed(&authority_key).expect(CAN_SIGN);
     pem("CERTIFICATE", certificate.der())
 }
 
@@ -50,8 +51,8 @@ pub(super) fn pem(label: &str, der: &[u8]) -> String {
 pub fn server_certificate(secret: &Secret, names: Vec<String>) -> (String, String) {
     // A certificate cannot hold empty or non-ASCII names, and clients cannot request them.
     let names: Vec<String> = names.into_iter().filter(|name| !name.is_empty() && name.is_ascii()).collect();
-    let mut certificate =
-        without_expiry(CertificateParams::new(names).expect("the names are ASCII"), "Keva node".into());
+    let named = CertificateParams::new(names).expect("the names are ASCII");
+    let mut certificate = without_expiry(named, "Keva node".into());
     certificate.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     certificate.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     certificate.use_authority_key_identifier_extension = true;
@@ -69,7 +70,8 @@ const CAN_SIGN: &str = "a P-256 key can sign";
 
 fn authority(secret: &Secret) -> CertificateParams {
     // The secret's ID distinguishes the CAs of different clusters.
-    let mut authority = without_expiry(CertificateParams::default(), format!("Keva cluster {}", secret.id()));
+    let name = format!("Keva cluster {}", secret.id());
+    let mut authority = without_expiry(CertificateParams::default(), name);
     authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     authority.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     authority
@@ -82,12 +84,14 @@ fn without_expiry(mut certificate: CertificateParams, name: String) -> Certifica
     certificate.not_after = date_time_ymd(9999, 12, 31) + Duration::from_secs(24 * 60 * 60 - 1);
     certificate.distinguished_name.push(DnType::CommonName, name);
     // Browsers refuse two certificates with the same serial number.
-    certificate.serial_number = Some(SerialNumber::from_slice(&entropy().to_be_bytes()));
+    let serial_number = entropy().to_be_bytes();
+    certificate.serial_number = Some(SerialNumber::from_slice(&serial_number));
     certificate
 }
 
 fn key(secret: &Secret, purpose: &str) -> KeyPair {
-    let Ok(key) = SecretKey::from_slice(&secret.derive::<32>(purpose)) else {
+    let derived = secret.derive::<32>(purpose);
+    let Ok(key) = SecretKey::from_slice(&derived) else {
         // One value in 2^32 is not a valid key.
         return key(secret, &format!("{purpose}'"));
     };
@@ -130,7 +134,8 @@ mod tests {
             assert!(find(&authority, part).is_some(), "{part:x?}");
         }
         let numbers = [(); 2].map(|()| {
-            let node = der(&server_certificate(&secret, vec![String::new()]).0);
+            let (certificate, _) = server_certificate(&secret, vec![String::new()]);
+            let node = der(&certificate);
             // The authority's key, and the purposes `digitalSignature` and `id-kp-serverAuth`.
             for part in
                 [&b"\x55\x1d\x23"[..], b"\x04\x04\x03\x02\x07\x80", b"\x2b\x06\x01\x05\x05\x07\x03\x01"]
@@ -139,8 +144,9 @@ mod tests {
             }
             assert_eq!(find(&node, b"\x30\x02\x82\x00"), None, "an empty name");
             // The serial number follows the version, which is 3.
-            let number = find(&node, b"\xa0\x03\x02\x01\x02\x02").expect("it has a version") + 6;
-            node[number..=number + usize::from(node[number])].to_vec()
+            let start = find(&node, b"\xa0\x03\x02\x01\x02\x02").expect("it has a version") + 6;
+            let length = usize::from(node[start]);
+            node[start..=start + length].to_vec()
         });
         assert_ne!(numbers[0], numbers[1]);
     }

@@ -34,15 +34,22 @@ impl CurlLine {
         let (name, rest) = line.split_once(is_separator).unwrap_or((line, ""));
         let value = parse_value(rest.trim_start_matches(is_separator));
 
-        let (option, token) = match long_name(name) {
-            Some("header") => (TokenOption::Header, token_of_header(&value)),
-            Some("oauth2-bearer") => (TokenOption::Bearer, Token::parse(&value)),
-            Some("user") => (TokenOption::User, password(&value)),
-            Some("pinnedpubkey") => return CurlLine::Pins(value),
-            Some("insecure") => return CurlLine::Insecure,
-            _ => return CurlLine::Other,
-        };
-        token.map_or(CurlLine::Other, |token| CurlLine::Token(option, token))
+        match long_name(name) {
+            Some("header") => CurlLine::of_token(TokenOption::Header, token_of_header(&value)),
+            Some("oauth2-bearer") => CurlLine::of_token(TokenOption::Bearer, Token::parse(&value)),
+            Some("user") => CurlLine::of_token(TokenOption::User, password(&value)),
+            Some("pinnedpubkey") => CurlLine::Pins(value),
+            Some("insecure") => CurlLine::Insecure,
+            _ => CurlLine::Other,
+        }
+    }
+
+    /// An option whose value has no token concerns only curl.
+    fn of_token(option: TokenOption, token: Option<Token>) -> CurlLine {
+        match token {
+            Some(token) => CurlLine::Token(option, token),
+            None => CurlLine::Other,
+        }
     }
 }
 
@@ -65,7 +72,8 @@ fn long_name(name: &str) -> Option<&'static str> {
     }
 
     // In a group of letters, such as -sH, the value belongs to the last one.
-    let is_letters = bare.len() == 1 || name.len() == bare.len() + 1;
+    let has_one_dash = name.len() == bare.len() + 1;
+    let is_letters = bare.len() == 1 || has_one_dash;
     if !is_letters {
         return None;
     }
@@ -74,14 +82,23 @@ fn long_name(name: &str) -> Option<&'static str> {
     Some(long)
 }
 
-/// A quoted value ends at its closing quote, and may have escapes. Any other value ends at a comment.
 fn parse_value(text: &str) -> String {
-    let Some(quoted) = text.strip_prefix('"') else {
-        let mut comments = text.match_indices('#').map(|(position, _)| position);
-        let end = comments.find(|position| text[..*position].ends_with(char::is_whitespace));
-        return text[..end.unwrap_or(text.len())].trim_end().trim_end_matches('"').to_owned();
-    };
+    match text.strip_prefix('"') {
+        Some(quoted) => parse_quoted(quoted),
+        None => parse_unquoted(text),
+    }
+}
 
+/// A value without quotes ends at a comment.
+fn parse_unquoted(text: &str) -> String {
+    let mut marks = text.match_indices('#').map(|(position, _)| position);
+    let comment = marks.find(|position| text[..*position].ends_with(char::is_whitespace));
+    let end = comment.unwrap_or(text.len());
+    text[..end].trim_end().trim_end_matches('"').to_owned()
+}
+
+/// `quoted` follows the opening quote. The value ends at the closing one, and may have escapes.
+fn parse_quoted(quoted: &str) -> String {
     let mut value = String::new();
     let mut characters = quoted.chars();
     while let Some(character) = characters.next() {
@@ -119,7 +136,8 @@ fn token_of_header(header: &str) -> Option<Token> {
         Token::parse(credentials.trim())
     } else if scheme.eq_ignore_ascii_case("basic") {
         let decoded = BASE64.decode(credentials.trim()).ok()?;
-        password(str::from_utf8(&decoded).ok()?)
+        let user_and_password = str::from_utf8(&decoded).ok()?;
+        password(user_and_password)
     } else {
         None
     }

@@ -76,7 +76,8 @@ impl Keyring {
     pub fn write_new(path: &Path, rotate: bool) -> Result<(), String> {
         let mut secrets = vec![Secret::random()];
         if rotate {
-            secrets.extend(Keyring::read(path)?.0);
+            let Keyring(older) = Keyring::read(path)?;
+            secrets.extend(older);
         }
         if secrets.len() > SECRETS_MAX {
             let advice = "copy it to every node and restart them, then delete its last line";
@@ -174,12 +175,13 @@ fn replace_private(path: &Path, text: &[u8]) -> io::Result<()> {
     };
 
     // Leave no second copy of the secrets, unless a failed overwrite has made it the only one.
-    replaced.map_err(|error| {
+    if let Err(error) = replaced {
         if !error.is_target_touched {
             let _ = fs::remove_file(&temporary);
         }
-        error.cause
-    })
+        return Err(error.cause);
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -221,7 +223,8 @@ mod tests {
 
         Keyring::write_new(&path, true).expect("there is space");
         let both = Keyring::read(&path).expect("it was just written");
-        assert_eq!((both.0.len(), both.for_clients()), (2, first.0.first()), "clients know the old one");
+        assert_eq!(both.0.len(), 2);
+        assert_eq!(both.for_clients(), first.0.first(), "clients know the old one");
         assert_eq!(both.find(first.0[0].id()), first.0.first());
         assert_eq!(first.find(both.0[0].id()), None);
         #[cfg(feature = "tls")]
@@ -251,11 +254,15 @@ mod tests {
             fs::set_permissions(&path, fs::Permissions::from_mode(mode)).expect("it is there");
             assert_eq!(is_public(&link).expect("it is there"), others_read);
             write_private(&link, b"new", true, "").expect("there is space");
-            let now = fs::symlink_metadata(&path).expect("it is there");
-            assert_eq!(now.mode() & 0o777, mode);
-            assert!(!is_root || (now.uid(), now.gid()) == (1, 2));
+            let metadata = fs::symlink_metadata(&path).expect("it is there");
+            assert_eq!(metadata.mode() & 0o777, mode);
+            if is_root {
+                assert_eq!(metadata.uid(), 1);
+                assert_eq!(metadata.gid(), 2);
+            }
             assert_eq!(fs::read_to_string(&path).expect("it is there"), "new");
-            assert!(link.is_symlink() && !left.exists());
+            assert!(link.is_symlink());
+            assert!(!left.exists());
         }
     }
 

@@ -41,19 +41,18 @@ pub(super) fn read_pem(path: &Path, wanted: &Wanted) -> Result<Vec<u8>, String> 
 
     // Comments between PEM blocks may have any encoding.
     let text = decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));
-    let is_usable = text.contains(wanted.label) && !text.contains(SSH_KEY) && !needs_password(&text, wanted);
-    if is_usable {
+    let has_item = text.contains(wanted.label) && !text.contains(SSH_KEY);
+    if has_item && !needs_password(&text, wanted) {
         // Remove the indentation of text copied from YAML or a web page.
         let unindented: String = text.lines().flat_map(|line| [line.trim(), "\n"]).collect();
         return Ok(unindented.into_bytes());
     }
 
-    Err(match conversion(&bytes, &text, wanted) {
-        Some((problem, command)) => {
-            format!("{shown}: {problem}; run {command} -in {shown} -out {shown}.pem, and use that file")
-        }
-        None => format!("{shown}: there is no {name} in it; {}", describe_content(&text)),
-    })
+    if let Some((problem, command)) = conversion(&bytes, &text, wanted) {
+        let advice = format!("run {command} -in {shown} -out {shown}.pem, and use that file");
+        return Err(format!("{shown}: {problem}; {advice}"));
+    }
+    Err(format!("{shown}: there is no {name} in it; {}", describe_content(&text)))
 }
 
 fn needs_password(text: &str, wanted: &Wanted) -> bool {

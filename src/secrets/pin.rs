@@ -26,8 +26,10 @@ impl Pin {
     /// Parses one pin in the format of curl's `pinnedpubkey`.
     #[must_use]
     pub fn parse(text: &str) -> Option<Pin> {
-        let bytes = STANDARD.decode(text.strip_prefix("sha256//")?).ok()?;
-        Some(Pin(bytes.try_into().ok()?))
+        let encoded = text.strip_prefix("sha256//")?;
+        let bytes = STANDARD.decode(encoded).ok()?;
+        let hash = bytes.try_into().ok()?;
+        Some(Pin(hash))
     }
 }
 

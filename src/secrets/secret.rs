@@ -65,8 +65,8 @@ impl Secret {
     /// 5869).
     pub(super) fn derive<const BYTES: usize>(&self, purpose: &str) -> [u8; BYTES] {
         let mut key = [0; BYTES];
-        let derived = Hkdf::<Sha256>::new(Some(b"keva"), &self.0).expand(purpose.as_bytes(), &mut key);
-        derived.expect("keys are much shorter than 255 hashes");
+        let hkdf = Hkdf::<Sha256>::new(Some(b"keva"), &self.0);
+        hkdf.expand(purpose.as_bytes(), &mut key).expect("keys are much shorter than 255 hashes");
         key
     }
 }
@@ -94,7 +94,12 @@ pub(super) fn digits(text: &str) -> Option<[u8; 32]> {
     if digits.len() != 64 {
         return None;
     }
-    Some(std::array::from_fn(|index| (digits[2 * index] * 16 + digits[2 * index + 1]) as u8))
+
+    let mut bytes = [0; 32];
+    for (byte, pair) in bytes.iter_mut().zip(digits.chunks(2)) {
+        *byte = (pair[0] * 16 + pair[1]) as u8;
+    }
+    Some(bytes)
 }
 
 #[cfg(test)]

@@ -104,9 +104,11 @@ pub fn server(certificate: &[u8], key: &[u8]) -> Result<Arc<ServerConfig>, Strin
 /// # Errors
 /// The node is not trusted, or the connection closes.
 pub fn connect(mut stream: TcpStream, host: &str, pins: &[Pin]) -> io::Result<ClientStream> {
-    let verifier = match pins {
-        [] => Verifier::of_certificates(trusted_certificates()?).map_err(io::Error::other)?,
-        pins => Verifier::Pins(pins.to_vec()),
+    let verifier = if pins.is_empty() {
+        let trusted = trusted_certificates()?;
+        Verifier::of_certificates(trusted).map_err(io::Error::other)?
+    } else {
+        Verifier::Pins(pins.to_vec())
     };
     let config = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
@@ -126,19 +128,25 @@ pub fn connect(mut stream: TcpStream, host: &str, pins: &[Pin]) -> io::Result<Cl
 /// Adds advice to a handshake error.
 fn explain(error: io::Error, pins: &[Pin]) -> io::Error {
     let reason = error.get_ref().and_then(|reason| reason.downcast_ref());
-    let advice = match reason {
-        Some(Error::InvalidCertificate(_)) if !pins.is_empty() => UPDATE_PINS,
-        Some(Error::InvalidCertificate(reason)) => match reason {
-            NotValidForNameContext { .. } => "name the node in --endpoint as its certificate does",
-            ExpiredContext { .. } => "give the node a new certificate, or correct this host's clock",
-            _ => NAME_AUTHORITY,
+    match advice_for(reason, pins) {
+        Some(advice) => io::Error::new(error.kind(), format!("{error}; {advice}")),
+        None => error,
+    }
+}
+
+fn advice_for(reason: Option<&Error>, pins: &[Pin]) -> Option<&'static str> {
+    match reason? {
+        Error::InvalidCertificate(_) if !pins.is_empty() => Some(UPDATE_PINS),
+        Error::InvalidCertificate(reason) => match reason {
+            NotValidForNameContext { .. } => Some("name the node in --endpoint as its certificate does"),
+            ExpiredContext { .. } => Some("give the node a new certificate, or correct this host's clock"),
+            _ => Some(NAME_AUTHORITY),
         },
-        Some(Error::InvalidMessage(_)) => {
-            "it may speak http:// only, or this is its keva_port, not user_port"
+        Error::InvalidMessage(_) => {
+            Some("it may speak http:// only, or this is its keva_port, not user_port")
         }
-        _ => return error,
-    };
-    io::Error::new(error.kind(), format!("{error}; {advice}"))
+        _ => None,
+    }
 }
 
 /// The CA certificates from `SSL_CERT_FILE`, or those of the system.
@@ -196,7 +204,8 @@ impl Verifier {
         let mut store = RootCertStore::empty();
         store.add_parsable_certificates(known.iter().cloned());
         let authorities = WebPkiServerVerifier::builder_with_provider(Arc::new(store), provider()).build();
-        Ok(Verifier::Certificates { authorities: authorities.map_err(|error| error.to_string())?, known })
+        let authorities = authorities.map_err(|error| error.to_string())?;
+        Ok(Verifier::Certificates { authorities, known })
     }
 }
 
@@ -209,21 +218,20 @@ impl ServerCertVerifier for Verifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let (authorities, known) = match self {
-            Verifier::Certificates { authorities, known } => (authorities, known),
-            Verifier::Pins(pins) => return verify_pin(certificate, pins),
-        };
-
-        let result = authorities.verify_server_cert(certificate, intermediates, name, ocsp_response, now);
-        let Err(Error::InvalidCertificate(reason)) = &result else { return result };
-        if !is_harmless_if_known(reason) || !known.contains(certificate) {
-            return result;
+        match self {
+            Verifier::Pins(pins) => verify_pin(certificate, pins),
+            Verifier::Certificates { authorities, known } => {
+                let result =
+                    authorities.verify_server_cert(certificate, intermediates, name, ocsp_response, now);
+                if let Err(Error::InvalidCertificate(reason)) = &result
+                    && is_harmless_if_known(reason)
+                    && known.contains(certificate)
+                {
+                    return verify_name(certificate, name);
+                }
+                result
+            }
         }
-
-        if !has_common_name(certificate, &name.to_str()) {
-            verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
-        }
-        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -255,6 +263,15 @@ fn verify_pin(certificate: &CertificateDer<'_>, pins: &[Pin]) -> Result<ServerCe
     let key = ParsedCertificate::try_from(certificate)?.subject_public_key_info();
     if !pins.contains(&Pin::of(&key)) {
         return Err(CertificateError::ApplicationVerificationFailure.into());
+    }
+    Ok(ServerCertVerified::assertion())
+}
+
+/// Checks only the name, for a certificate that the client was given.
+fn verify_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<ServerCertVerified, Error> {
+    if !has_common_name(certificate, &name.to_str()) {
+        let parsed = ParsedCertificate::try_from(certificate)?;
+        verify_server_name(&parsed, name)?;
     }
     Ok(ServerCertVerified::assertion())
 }
@@ -304,8 +321,8 @@ mod tests {
             certificate.not_after = rcgen::date_time_ymd(last_year, 1, 1);
             certificate.self_signed(&key).unwrap().der().clone()
         };
-        let own = make(4096, &["host1"]);
-        let old = make(2001, &["host1"]);
+        let valid = make(4096, &["host1"]);
+        let expired = make(2001, &["host1"]);
         let unnamed = make(4096, &[]);
 
         let is_trusted = |known: &CertificateDer<'static>, shown: &CertificateDer<'static>, name: &str| {
@@ -313,12 +330,13 @@ mod tests {
             let name = ServerName::try_from(name.to_owned()).unwrap();
             trusting.verify_server_cert(shown, &[], &name, &[], UnixTime::now()).is_ok()
         };
-        assert!(is_trusted(&own, &own, "host1"));
-        assert!(!is_trusted(&own, &own, "host2"), "another name");
-        assert!(!is_trusted(&own, &own, "host3"), "its list of names counts");
-        assert!(is_trusted(&unnamed, &unnamed, "host3") && !is_trusted(&unnamed, &unnamed, "host1"));
-        assert!(!is_trusted(&old, &old, "host1"), "it has expired");
-        assert!(!is_trusted(&old, &own, "host1"), "it is another one");
+        assert!(is_trusted(&valid, &valid, "host1"));
+        assert!(!is_trusted(&valid, &valid, "host2"), "another name");
+        assert!(!is_trusted(&valid, &valid, "host3"), "its list of names counts");
+        assert!(is_trusted(&unnamed, &unnamed, "host3"));
+        assert!(!is_trusted(&unnamed, &unnamed, "host1"));
+        assert!(!is_trusted(&expired, &expired, "host1"), "it has expired");
+        assert!(!is_trusted(&expired, &valid, "host1"), "it is another one");
     }
 
     #[test]
@@ -350,7 +368,8 @@ mod tests {
             let name = ServerName::try_from("host2").unwrap();
             pinned.verify_server_cert(&certificate, &[], &name, &[], UnixTime::now()).is_ok()
         };
-        assert!(is_trusted(&cluster) && !is_trusted(&stranger));
+        assert!(is_trusted(&cluster));
+        assert!(!is_trusted(&stranger));
     }
 
     /// A client that trusts the CA accepts each name of a node, at any time.
@@ -404,6 +423,7 @@ mod tests {
     fn no_session_is_resumed() {
         let (certificate, key) = server_certificate(&Secret::random(), vec!["host1".into()]);
         let config = server(certificate.as_bytes(), key.as_bytes()).unwrap();
-        assert!(config.send_tls13_tickets == 0 && !config.session_storage.can_cache());
+        assert_eq!(config.send_tls13_tickets, 0);
+        assert!(!config.session_storage.can_cache());
     }
 }

@@ -15,7 +15,8 @@ impl Validity {
     /// [`Validity::problem`] at the current time of this host.
     #[must_use]
     pub fn problem_now(self) -> Option<&'static str> {
-        self.problem(SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs()))
+        let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        self.problem(since_1970.as_secs())
     }
 
     /// Why clients refuse the certificate at this time, and what to do.

@@ -67,8 +67,9 @@ impl<'a> Certificate<'a> {
 
         let mut ids = Vec::new();
         for extension in children(list)? {
+            let parts = children(extension)?;
             // An identifier that cannot be decoded, for example a very long one, is none that matters here.
-            if let Ok(id) = children(extension)?.first()?.decode_as() {
+            if let Ok(id) = parts.first()?.decode_as() {
                 ids.push(id);
             }
         }
@@ -81,7 +82,8 @@ fn children(parent: AnyRef<'_>) -> Option<Vec<AnyRef<'_>>> {
     let mut reader = SliceReader::new(parent.value()).ok()?;
     let mut children = Vec::new();
     while !reader.is_finished() {
-        children.push(reader.decode().ok()?);
+        let child = reader.decode().ok()?;
+        children.push(child);
     }
     Some(children)
 }
@@ -109,8 +111,10 @@ mod tests {
     }
 
     fn signed(certificate: &CertificateParams) -> Vec<u8> {
-        let issuer = Issuer::new(named(DnType::CommonName, "issuer"), KeyPair::generate().unwrap());
-        certificate.signed_by(&KeyPair::generate().unwrap(), &issuer).unwrap().der().to_vec()
+        let issuer_key = KeyPair::generate().unwrap();
+        let issuer = Issuer::new(named(DnType::CommonName, "issuer"), issuer_key);
+        let key = KeyPair::generate().unwrap();
+        certificate.signed_by(&key, &issuer).unwrap().der().to_vec()
     }
 
     #[test]
@@ -137,10 +141,9 @@ mod tests {
         let mut certificate = named(DnType::CommonName, "host1");
         let rare = DnValue::UniversalString("home".try_into().unwrap());
         certificate.distinguished_name.push(DnType::OrganizationName, rare);
-        assert_eq!(
-            Certificate::parse(&signed(&certificate)).unwrap().legacy_host_name(),
-            Some(&b"host1"[..])
-        );
+
+        let bytes = signed(&certificate);
+        assert_eq!(Certificate::parse(&bytes).unwrap().legacy_host_name(), Some(&b"host1"[..]));
     }
 
     #[test]

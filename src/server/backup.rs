@@ -124,7 +124,8 @@ impl Backups {
             return;
         }
 
-        outlets.send(now, *id, &Arc::from(std::mem::take(piece)));
+        let bytes: Arc<[u8]> = Arc::from(std::mem::take(piece));
+        outlets.send(now, *id, &bytes);
         if is_whole {
             outlets.end(now, *id);
             replica.end_backup();
@@ -134,7 +135,10 @@ impl Backups {
 
     /// Cancels the backup of a client that has disconnected.
     pub fn forget<S: NodeStorage>(&mut self, id: Ticket, replica: &mut Replica<S>) {
-        if self.current.take_if(|backup| backup.id == id).is_some() {
+        if let Some(backup) = &self.current
+            && backup.id == id
+        {
+            self.current = None;
             replica.end_backup();
         }
     }

@@ -16,7 +16,8 @@ impl<S: NodeStorage> Node<S> {
     /// Submits a read barrier if the hub needs one. A subscriber is told that nothing has changed only after
     /// a barrier confirms that this node is up to date.
     pub(super) fn submit_hub_barrier(&mut self) {
-        if self.hub.take_barrier_request(self.now) {
+        let is_requested = self.hub.take_barrier_request(self.now);
+        if is_requested {
             let deadline = self.now.after(self.read_barrier_ms);
             self.replica.submit(self.now, HUB_TICKET, Request::OwnBarrier, deadline);
         }
@@ -44,7 +45,9 @@ impl<S: NodeStorage> Node<S> {
         // A `since` that is not applied even after the read barrier is from another cluster, or its data was
         // lost. Such a revision is treated like `since=0`.
         let store = self.replica.store();
-        if subscription.since > Some(store.applied_index()) {
+        if let Some(since) = subscription.since
+            && since > store.applied_index()
+        {
             subscription.since = Some(Index(0));
         }
         self.hub.follow(self.now, ticket, subscription, self.replica.history(), store);
@@ -78,7 +81,9 @@ impl<S: NodeStorage> Node<S> {
         if !self.hub.has_capacity() {
             return self.refuse(ticket, too_many_watchers());
         }
-        if subscription.since > Some(self.replica.store().applied_index()) {
+        if let Some(since) = subscription.since
+            && since > self.replica.store().applied_index()
+        {
             return self.end_wait(ticket, wait, WaitOutcome::Unknown);
         }
 
@@ -105,7 +110,8 @@ impl<S: NodeStorage> Node<S> {
 
     fn end_wait(&mut self, ticket: Ticket, wait: Box<Wait>, wait_outcome: WaitOutcome) {
         if wait_outcome == WaitOutcome::Unsure {
-            return self.refuse(ticket, failure(&Outcome::NotApplied(self.why_unsure()), self));
+            let outcome = Outcome::NotApplied(self.why_unsure());
+            return self.refuse(ticket, failure(&outcome, self));
         }
         match wait.target {
             WaitTarget::Key { ref key, .. } if wait_outcome == WaitOutcome::Unknown => {
@@ -141,7 +147,10 @@ impl<S: NodeStorage> Node<S> {
         wait_outcome: &WaitOutcome,
     ) {
         if let WaitOutcome::TimeUp { seen: Some(seen) } = *wait_outcome {
-            let revision = seen.max(subscription.since.unwrap_or(seen));
+            let revision = match subscription.since {
+                Some(since) => seen.max(since),
+                None => seen,
+            };
             return self.respond(ticket, Ok(waiter.unchanged(revision)));
         }
 

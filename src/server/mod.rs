@@ -61,13 +61,15 @@ pub fn run<S: NodeStorage>(
     clock: Clock,
 ) -> Result<S, RunError> {
     let poll = Poll::new().map_err(cannot("watch sockets"))?;
-    let tcp = Tcp(Rc::new(poll.registry().try_clone().map_err(cannot("watch sockets"))?));
+    let registry = poll.registry().try_clone().map_err(cannot("watch sockets"))?;
+    let tcp = Tcp(Rc::new(registry));
     signals.register(poll.registry(), Token::from(Source::Signals)).map_err(cannot("watch for signals"))?;
     let waker = Waker::new(poll.registry(), Token::from(Source::Disk))
         .map_err(cannot("create the waker for disk threads"))?;
 
     let connections_max = reserve_descriptors(setup.config.limits.client_connections_max);
-    setup.storage.start_helper(Arc::new(move || waker.wake().expect("the poll can be woken")))?;
+    let wake_poll = move || waker.wake().expect("the poll can be woken");
+    setup.storage.start_helper(Arc::new(wake_poll))?;
     let memory = Memory::new(setup.config.limits, SystemMemory::default());
     let mut config = setup.config.clone();
     config.limits.memory_bytes_max = Some(memory.limit());
@@ -116,7 +118,8 @@ impl<S: NodeStorage> EventLoop<S> {
             context.responses.time.set(elapsed);
             Clock::millis(elapsed)
         };
-        if let Some(memory) = self.memory.measure(clock, self.node.now, self.node.replica.held_bytes()) {
+        let held_bytes = self.node.replica.held_bytes();
+        if let Some(memory) = self.memory.measure(clock, self.node.now, held_bytes) {
             self.node.replica.set_memory_use(memory);
         }
 
@@ -132,8 +135,9 @@ impl<S: NodeStorage> EventLoop<S> {
     /// The last turn may have been long, so this reads the clock again.
     fn wait(&mut self) -> Result<(), RunError> {
         let now = self.clock.now();
-        let deadline = if self.node.has_work() { now } else { self.node.next_deadline() };
-        let sleep = Duration::from_millis(deadline.min(self.listeners.next_deadline()) - now);
+        let node_deadline = if self.node.has_work() { now } else { self.node.next_deadline() };
+        let deadline = node_deadline.min(self.listeners.next_deadline());
+        let timeout = Duration::from_millis(deadline - now);
         let is_making_snapshot = self.node.replica.raft().storage().snapshot_draft().is_some();
         self.node.turns.end(self.clock.elapsed(), is_making_snapshot);
 
@@ -144,14 +148,15 @@ impl<S: NodeStorage> EventLoop<S> {
             std::thread::yield_now();
         }
         // An interrupted poll returns no events.
-        if let Err(source) = self.poll.poll(&mut self.events, Some(sleep))
+        let polled = self.poll.poll(&mut self.events, Some(timeout));
+        if let Err(source) = polled
             && source.kind() != ErrorKind::Interrupted
         {
             return Err(RunError::System { action: "wait for sockets", source });
         }
 
         self.node.turns.begin(self.clock.elapsed());
-        // Only the Date header uses this, so a wrong wall clock does no harm.
+        // Only the Date header uses the wall clock, so a wrong one does no harm.
         if let Ok(since_epoch) = SystemTime::now().duration_since(UNIX_EPOCH) {
             self.node.context.set_date(since_epoch.as_secs());
         }
@@ -202,7 +207,8 @@ impl<S: NodeStorage> EventLoop<S> {
             if listener.next_deadline() > now {
                 break;
             }
-            if !self.node.clients.can_accept(now) {
+            let has_room = self.node.clients.can_accept(now);
+            if !has_room {
                 listener.pause(now);
                 break;
             }
@@ -212,13 +218,12 @@ impl<S: NodeStorage> EventLoop<S> {
             let address = stream.local_addr().ok().map(|address| address.ip());
             let socket = self.tcp.socket(stream);
             #[cfg(feature = "tls")]
-            let socket = match &mut self.listeners.tls {
-                Some(tls) => {
-                    self.node.context.certificate.set(tls.validity);
-                    tls.accept(now, socket, address)
-                }
-                None => socket,
-            };
+            if let Some(tls) = &mut self.listeners.tls {
+                self.node.context.certificate.set(tls.validity);
+                let tls_socket = tls.accept(now, socket, address);
+                self.node.clients.accept(now, tls_socket);
+                continue;
+            }
             self.node.clients.accept(now, socket);
         }
     }

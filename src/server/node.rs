@@ -126,8 +126,8 @@ impl<S: NodeStorage> Node<S> {
         let heartbeat_ms = setup.node.wait_time_ms / HEARTBEATS_PER_ELECTION_TIMEOUT;
         let seed = setup.seed.wrapping_add(1);
         let peers = Peers::new(setup.identity(), &setup.dial_targets(), network, heartbeat_ms, seed);
-        let own = setup.node.member(setup.id, setup.process_id);
-        let mut members = vec![own];
+        let own_member = setup.node.member(setup.id, setup.process_id);
+        let mut members = vec![own_member];
         members.extend(others);
         let tracker = StatusTracker::new(members);
 
@@ -188,8 +188,10 @@ impl<S: NodeStorage> Node<S> {
                 self.read();
                 Step::Input
             }
-            Step::Input if self.take_input()? => Step::Input,
-            Step::Input => Step::Deadlines,
+            Step::Input => {
+                let had_input = self.take_input()?;
+                if had_input { Step::Input } else { Step::Deadlines }
+            }
             Step::Deadlines => {
                 self.handle_deadlines()?;
                 Step::Collect
@@ -231,7 +233,8 @@ impl<S: NodeStorage> Node<S> {
         self.renew_trust();
         self.clients.read(self.now);
         // This comes last, so that requests that arrived before the signal are answered.
-        if std::mem::take(&mut self.is_asked_to_stop) {
+        if self.is_asked_to_stop {
+            self.is_asked_to_stop = false;
             self.start_shutdown();
         }
     }
@@ -289,7 +292,10 @@ impl<S: NodeStorage> Node<S> {
         self.peers.set_membership(self.now, membership);
         self.peers.is_about_to_found = self.replica.is_about_to_found();
 
-        let members_changed = membership.is_some() && self.tracker.update_members(index, configuration);
+        let mut members_changed = false;
+        if membership.is_some() {
+            members_changed = self.tracker.update_members(index, configuration);
+        }
         if members_changed {
             self.peers.set_members(self.now, configuration.members());
         }
@@ -352,9 +358,13 @@ impl<S: NodeStorage> Node<S> {
     /// Whether so many requests are pending that it is better to delay the turn and collect a larger batch.
     pub(super) fn is_busy(&self) -> bool {
         let waiting = self.replica.in_flight();
+        if waiting.writes + waiting.reads >= BUSY_REQUESTS_MIN {
+            return true;
+        }
+
         let raft = self.replica.raft();
-        waiting.writes + waiting.reads >= BUSY_REQUESTS_MIN
-            || raft.last_index().0 - raft.commit_index().0 >= BUSY_REQUESTS_MIN as u64
+        let uncommitted = raft.last_index().0 - raft.commit_index().0;
+        uncommitted >= BUSY_REQUESTS_MIN as u64
     }
 
     /// When the next turn is due if no event arrives.
@@ -402,7 +412,8 @@ impl<S: NodeStorage> Node<S> {
         // If no peer is connected, no node can take over the leadership.
         let is_transferred =
             self.replica.is_shut_down() || !self.peers.status().any(|peer| peer.is_connected);
-        (is_transferred && self.clients.count() == 0) || stop_by <= now
+        let is_complete = is_transferred && self.clients.count() == 0;
+        is_complete || stop_by <= now
     }
 
     /// Call this after the last turn. Returns the storage, fully synced.

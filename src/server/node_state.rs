@@ -40,7 +40,8 @@ impl<S: NodeStorage> NodeState for Node<S> {
         let troubles = self.replica.troubles(self.now);
         let mut members = Vec::new();
         for node in nodes {
-            let link = self.peers.status().chain([self.peers.own_status()]).find(|link| link.id == node.id);
+            let mut links = self.peers.status().chain([self.peers.own_status()]);
+            let link = links.find(|link| link.id == node.id);
             members.push(Member::new(self.now, &status, nodes, node, link).with(&troubles));
         }
 

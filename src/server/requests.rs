@@ -25,7 +25,8 @@ impl<S: NodeStorage> Node<S> {
     pub(super) fn start_request(&mut self, ticket: Ticket, mut action: Action) {
         // The rights are those for the resolved request, and their error comes first.
         let resolved = self.resolve(&mut action);
-        if let Err(problem) = self.check_token(ticket, &action).and(resolved) {
+        let allowed = self.check_token(ticket, &action);
+        if let Err(problem) = allowed.and(resolved) {
             return self.deny(ticket, problem);
         }
 
@@ -57,15 +58,21 @@ impl<S: NodeStorage> Node<S> {
             wait.subscription.until = self.now.after(wait.wait_ms);
         }
         self.clients.expect_reply(ticket, delivery);
-        match (immediate_outcome, request) {
-            (Some(Outcome::NotApplied(reason)), Request::Write(write)) => {
-                self.replica.refuse_write(ticket, &write, reason);
-            }
-            (Some(outcome), _) => {
-                let revision = self.replica.store().applied_index();
-                self.answer(Reply { ticket, revision, outcome });
-            }
-            (None, request) => self.replica.submit(self.now, ticket, request, deadline),
+
+        match immediate_outcome {
+            Some(outcome) => self.answer_at_once(ticket, request, outcome),
+            None => self.replica.submit(self.now, ticket, request, deadline),
+        }
+    }
+
+    fn answer_at_once(&mut self, ticket: Ticket, request: Request, outcome: Outcome) {
+        if let Request::Write(write) = &request
+            && let Outcome::NotApplied(reason) = &outcome
+        {
+            self.replica.refuse_write(ticket, write, *reason);
+        } else {
+            let revision = self.replica.store().applied_index();
+            self.answer(Reply { ticket, revision, outcome });
         }
     }
 

@@ -14,6 +14,7 @@
 //! | a change | while the trust has lapsed; always if it depends on current tokens, keys or members | 503 |
 //! | a refusal because of a stored token | always | 503 |
 //! | a stale read | while the trust has lapsed | 503, unless the node is stuck |
+//! | a subscription that begins at once | while the trust has lapsed | 503, unless the node is stuck |
 //! | the status | while the trust has lapsed | it is answered |
 //!
 //! A node is stuck if it cannot catch up, because it hears no leader or has no space. It then holds only
@@ -37,8 +38,8 @@ use crate::server::node::Node;
 use crate::util::time::Millis;
 use crate::watch::Outlets;
 
-/// Milliseconds between the read barriers that renew this trust, so that requests do not have to wait for
-/// one.
+/// Milliseconds between the read barriers that renew the trust in the applied tokens, so that requests do not
+/// have to wait for one.
 pub const TOKENS_RENEWAL_MS: u64 = TOKENS_TRUSTED_MS / 3;
 
 /// The ticket for the barriers in the background. Clients' tickets never get this high.
@@ -57,8 +58,15 @@ pub(super) struct Revocation {
     renew_at: Millis,
     /// A barrier has failed, and no leader was heard since.
     is_cut_off: bool,
-    /// The held requests, each with the start of its barrier.
-    pub(super) held: BTreeMap<Ticket, (Millis, Action)>,
+    pub(super) held: BTreeMap<Ticket, HeldRequest>,
+}
+
+/// A request that waits for a barrier.
+#[derive(Debug)]
+pub(super) struct HeldRequest {
+    /// When its barrier started.
+    since: Millis,
+    action: Action,
 }
 
 impl<S: NodeStorage> Node<S> {
@@ -71,14 +79,17 @@ impl<S: NodeStorage> Node<S> {
 
         let pending = &self.clients.waiting[&ticket];
         let is_in_doubt = pending.revocable().is_some() && !self.trusts_tokens();
+        if let Action::Submit(change) = action
+            && action.effect() != Effect::None
+        {
+            if is_in_doubt || depends_on_state {
+                return Some(self.deadline(change.timeout_ms, pending.standstill_ms));
+            }
+            return None;
+        }
+
         let may_be_revoked = is_in_doubt && self.stores_tokens();
         let needs_barrier = match action {
-            Action::Submit(submission) if action.effect() != Effect::None => {
-                if is_in_doubt || depends_on_state {
-                    return Some(self.deadline(submission.timeout_ms, pending.standstill_ms));
-                }
-                false
-            }
             Action::Submit(Submission { request, delivery, .. }) => {
                 let applied = self.replica.store().applied_index();
                 may_be_revoked && (request.is_stale() || delivery.begins_at_once(applied))
@@ -109,7 +120,7 @@ impl<S: NodeStorage> Node<S> {
     /// Makes the request wait for a barrier, and with it the later ones of its connection.
     pub(super) fn hold(&mut self, ticket: Ticket, action: Action, deadline: Millis) {
         self.clients.set_held(ticket, true);
-        self.revocation.held.insert(ticket, (self.now, action));
+        self.revocation.held.insert(ticket, HeldRequest { since: self.now, action });
         self.replica.submit(self.now, ticket, Request::Barrier, deadline);
     }
 
@@ -150,12 +161,13 @@ impl<S: NodeStorage> Node<S> {
     pub(super) fn screen_reply(&mut self, reply: Reply) -> Option<Reply> {
         let ticket = reply.ticket;
         if ticket == RENEWAL_TICKET {
-            let since = self.revocation.renewing_since.take()?;
-            self.on_barrier(since, &reply.outcome);
+            if let Some(since) = self.revocation.renewing_since.take() {
+                self.on_barrier(since, &reply.outcome);
+            }
             return None;
         }
-        if let Some((since, action)) = self.revocation.held.remove(&ticket) {
-            self.release(reply, since, action);
+        if let Some(held) = self.revocation.held.remove(&ticket) {
+            self.release(held, reply);
             return None;
         }
 
@@ -175,55 +187,70 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    /// Continues a held request, whose barrier started at `since` and has ended with `reply`.
-    fn release(&mut self, reply: Reply, since: Millis, action: Action) {
-        let ticket = reply.ticket;
-        let is_confirmed = self.on_barrier(since, &reply.outcome);
+    /// Continues a held request, whose barrier has ended with `reply`.
+    fn release(&mut self, held: HeldRequest, reply: Reply) {
+        let HeldRequest { since, action } = held;
+        let Reply { ticket, outcome, .. } = reply;
+        let is_confirmed = self.on_barrier(since, &outcome);
         self.clients.set_held(ticket, false);
         // The connection may have closed in this turn.
         let Some(pending) = self.clients.waiting.get_mut(&ticket) else { return };
         // The time in the hold counts towards the request's timeout.
         pending.standstill_ms += self.now - since;
 
-        match (action, &reply.outcome) {
-            (Action::Deny(denial), outcome) => self.settle(ticket, &denial, *outcome == Outcome::Reached),
-            (action, _) if is_confirmed => self.start_request(ticket, action),
-            (action @ Action::Describe(_), _) => self.start_request(ticket, action),
-            (
-                Action::Submit(Submission { request: Request::Write(write), delivery, .. }),
-                Outcome::NotApplied(reason),
-            ) => {
-                self.clients.expect_reply(ticket, delivery);
-                self.replica.refuse_write(ticket, &write, *reason);
-            }
-            (action, outcome) if action.effect() != Effect::None => {
-                self.refuse(ticket, failure(outcome, self));
-            }
-            (action, _) if self.is_stuck() => self.start_request(ticket, action),
-            _ => self.refuse(ticket, tokens_unconfirmed()),
+        if let Action::Deny(denial) = &action {
+            self.settle(ticket, denial, outcome == Outcome::Reached);
+        } else if is_confirmed || matches!(action, Action::Describe(_)) {
+            self.start_request(ticket, action);
+        } else {
+            self.release_unconfirmed(ticket, action, &outcome);
+        }
+    }
+
+    /// Refuses a held change or read whose barrier has failed with `outcome`. A stuck node answers the read.
+    fn release_unconfirmed(&mut self, ticket: Ticket, action: Action, outcome: &Outcome) {
+        if let Outcome::NotApplied(reason) = outcome
+            && let Action::Submit(Submission { request: Request::Write(write), delivery, .. }) = action
+        {
+            self.clients.expect_reply(ticket, delivery);
+            self.replica.refuse_write(ticket, &write, *reason);
+            return;
+        }
+
+        if action.effect() != Effect::None {
+            self.refuse(ticket, failure(outcome, self));
+        } else if self.is_stuck() {
+            self.start_request(ticket, action);
+        } else {
+            self.refuse(ticket, tokens_unconfirmed());
         }
     }
 
     /// Returns whether the tokens are confirmed as of `since`, when the barrier started.
     fn on_barrier(&mut self, since: Millis, outcome: &Outcome) -> bool {
         let until = since.after(TOKENS_TRUSTED_MS);
+        // A cluster that was given up changes no tokens, and the operator must still be able to remove
+        // members.
+        if matches!(outcome, Outcome::Reached | Outcome::NotApplied(NotApplied::GivenUp)) {
+            self.extend_trust(until);
+            return true;
+        }
+
+        // A barrier that ends much later may have failed only because this process was suspended.
+        let has_just_lapsed = until <= self.now && self.now < until.after(TOKENS_TRUSTED_MS);
         let may_be_cut_off = match outcome {
-            // A cluster that was given up changes no tokens, and the operator must still be able to remove
-            // members.
-            Outcome::Reached | Outcome::NotApplied(NotApplied::GivenUp) => {
-                self.revocation.trusted_until = self.revocation.trusted_until.max(until);
-                return true;
-            }
-            // A barrier that ends much later may have failed only because this process was suspended.
-            Outcome::NotApplied(NotApplied::NoLeader) => {
-                (until..until.after(TOKENS_TRUSTED_MS)).contains(&self.now)
-            }
-            outcome => *outcome == Outcome::NotApplied(NotApplied::NotReady),
+            Outcome::NotApplied(NotApplied::NoLeader) => has_just_lapsed,
+            Outcome::NotApplied(NotApplied::NotReady) => true,
+            _ => false,
         };
         if may_be_cut_off && !self.has_contact() {
             self.revocation.is_cut_off = true;
         }
         false
+    }
+
+    fn extend_trust(&mut self, until: Millis) {
+        self.revocation.trusted_until = self.revocation.trusted_until.max(until);
     }
 
     fn trusts_tokens(&self) -> bool {
@@ -257,14 +284,24 @@ impl<S: NodeStorage> Node<S> {
             self.revocation.is_cut_off = false;
         }
 
-        if self.renewal_deadline().is_some_and(|deadline| deadline <= now) {
+        if let Some(deadline) = self.renewal_deadline()
+            && deadline <= now
+        {
             self.revocation.renewing_since = Some(now);
             self.revocation.renew_at = now.after(TOKENS_RENEWAL_MS);
             self.replica.submit(now, RENEWAL_TICKET, Request::OwnBarrier, now.after(TOKENS_TRUSTED_MS));
-        } else if !self.stores_tokens() && self.trusts_tokens() && !self.replica.is_catching_up() {
-            let until =
-                self.replica.last_contact(now).map_or(now, |contact| contact.after(TOKENS_TRUSTED_MS));
-            self.revocation.trusted_until = self.revocation.trusted_until.max(until);
+        } else if !self.stores_tokens() {
+            self.renew_trust_by_contact();
+        }
+    }
+
+    /// Without stored tokens, contact with the leader prolongs a trust that has not lapsed.
+    fn renew_trust_by_contact(&mut self) {
+        if !self.trusts_tokens() || self.replica.is_catching_up() {
+            return;
+        }
+        if let Some(contact) = self.replica.last_contact(self.now) {
+            self.extend_trust(contact.after(TOKENS_TRUSTED_MS));
         }
     }
 
@@ -281,7 +318,8 @@ impl<S: NodeStorage> Node<S> {
     /// Passes a change of the stored tokens on to the connections. Ends the reads, waits and streams of each
     /// token that has lost a right. Call it before anything is answered from the state that has the change.
     pub(super) fn adopt_tokens(&mut self) {
-        if !self.context.access.set_stored(self.replica.store().tokens()) {
+        let has_changed = self.context.access.set_stored(self.replica.store().tokens());
+        if !has_changed {
             return;
         }
 
@@ -289,28 +327,35 @@ impl<S: NodeStorage> Node<S> {
         for (ticket, pending) in &self.clients.waiting {
             // A change that was admitted may take effect, so it waits for its outcome. A held request is
             // checked later.
-            if pending.effect == Effect::None
-                && !self.revocation.held.contains_key(ticket)
-                && let Err(problem) = self.check_undiminished(*ticket)
-            {
+            if pending.effect != Effect::None || self.revocation.held.contains_key(ticket) {
+                continue;
+            }
+            if let Err(problem) = self.check_undiminished(*ticket) {
                 ended.insert(*ticket, problem);
             }
         }
 
         self.replies.retain(|reply| !ended.contains_key(&reply.ticket));
         for (ticket, problem) in ended {
-            let Some(delivery) = self.clients.take_delivery(ticket) else {
-                Outlets::close(&mut self.clients, ticket);
-                continue;
-            };
-            self.replica.cancel(ticket);
-            self.hub.remove(ticket);
-            if problem.status == Status::UNAUTHORIZED || matches!(delivery, Delivery::Wait(_)) {
-                self.deny(ticket, problem);
-            } else {
-                // The right that the token has lost may be one that this read does not need.
-                self.refuse(ticket, tokens_unconfirmed());
-            }
+            self.end_read(ticket, problem);
+        }
+    }
+
+    /// Ends a read, a wait or a stream whose token has lost a right.
+    fn end_read(&mut self, ticket: Ticket, problem: Problem) {
+        let Some(delivery) = self.clients.take_delivery(ticket) else {
+            // The stream has started, so it is too late for a refusal.
+            Outlets::close(&mut self.clients, ticket);
+            return;
+        };
+
+        self.replica.cancel(ticket);
+        self.hub.remove(ticket);
+        if problem.status == Status::UNAUTHORIZED || matches!(delivery, Delivery::Wait(_)) {
+            self.deny(ticket, problem);
+        } else {
+            // The right that the token has lost may be one that this read does not need.
+            self.refuse(ticket, tokens_unconfirmed());
         }
     }
 }

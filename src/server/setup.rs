@@ -124,6 +124,8 @@ fn explain(error: &StorageError) -> String {
 impl<S> NodeSetup<'_, S> {
     pub(super) fn replica_config(&self) -> ReplicaConfig {
         let limits = &self.config.limits;
+        // The largest value must fit, or watchers would have to start from scratch after it.
+        let history_bytes_min = limits.value_bytes_max + HISTORY_BYTES_MIN;
         ReplicaConfig {
             raft: RaftConfig {
                 id: self.id,
@@ -137,8 +139,7 @@ impl<S> NodeSetup<'_, S> {
             digest: self.digest(),
             snapshot_log_bytes: self.config.storage.snapshot_log_bytes,
             keys_per_turn: self.batch_sizes.keys,
-            // The largest value must fit, or watchers would have to start from scratch after it.
-            history_bytes: history_bytes(limits).max(limits.value_bytes_max + HISTORY_BYTES_MIN),
+            history_bytes: history_bytes(limits).max(history_bytes_min),
         }
     }
 
@@ -176,8 +177,14 @@ impl<S> NodeSetup<'_, S> {
     /// The other nodes of the configuration, with placeholder IDs.
     pub(super) fn others(&self) -> Vec<Member> {
         let mut rng = Rng::new(self.seed.wrapping_add(2));
-        let others = self.config.nodes.iter().filter(|node| node.identity != self.node.identity);
-        others.map(|node| node.member(NodeId(rng.range(1, u64::MAX)), ProcessId::default())).collect()
+        let mut others = Vec::new();
+        for node in &self.config.nodes {
+            if node.identity != self.node.identity {
+                let placeholder_id = NodeId(rng.range(1, u64::MAX));
+                others.push(node.member(placeholder_id, ProcessId::default()));
+            }
+        }
+        others
     }
 
     /// The nodes and addresses to dial until the log provides the membership.
@@ -185,7 +192,8 @@ impl<S> NodeSetup<'_, S> {
         let mut rng = Rng::new(self.seed.wrapping_add(3));
         let mut targets = self.others();
         for (name, (host, port)) in self.contacts() {
-            let placeholder = self.node.member(NodeId(rng.range(1, u64::MAX)), ProcessId::default());
+            let placeholder_id = NodeId(rng.range(1, u64::MAX));
+            let placeholder = self.node.member(placeholder_id, ProcessId::default());
             targets.push(Member { name, address: host.clone(), keva_port: *port, ..placeholder });
         }
         targets
@@ -289,14 +297,18 @@ fn raise_descriptor_limit(wanted: usize, reserved: u64) -> usize {
         return wanted;
     }
 
-    let raised = limit.maximum.map_or(needed, |maximum| maximum.min(needed));
+    let raised = match limit.maximum {
+        Some(maximum) => needed.min(maximum),
+        None => needed,
+    };
     let target = Rlimit { current: Some(raised), maximum: limit.maximum };
     let current = match setrlimit(Resource::Nofile, target) {
         Ok(()) => raised,
         Err(_) => limit.current.unwrap_or(needed),
     };
 
-    let capacity = usize::try_from(current.saturating_sub(reserved)).unwrap_or(wanted).clamp(1, wanted);
+    let available = current.saturating_sub(reserved);
+    let capacity = usize::try_from(available).unwrap_or(wanted).clamp(1, wanted);
     if capacity < wanted {
         log::warn!(
             "the limit of {current} open files allows only {capacity} client connections instead of \

@@ -173,7 +173,8 @@ impl StatusTracker {
         }
         self.is_full = status.is_full;
 
-        if self.leader_is_full != status.leader_is_full && !status.is_full {
+        let leader_space_changed = self.leader_is_full != status.leader_is_full;
+        if leader_space_changed && !status.is_full {
             if status.leader_is_full {
                 log::warn!("the leader's disk is full: writes that need space are refused with 507");
             } else {
@@ -186,5 +187,6 @@ impl StatusTracker {
 
 /// Raft logs node IDs. This lets the logger replace them with names.
 fn set_log_names(members: &[Member]) {
-    logging::set_names(members.iter().map(|member| (member.id.to_string(), member.name.clone())).collect());
+    let names = members.iter().map(|member| (member.id.to_string(), member.name.clone()));
+    logging::set_names(names.collect());
 }

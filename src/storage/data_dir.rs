@@ -64,7 +64,9 @@ impl DataDir {
 
         // Btrfs copies on write, which fails on a full disk. With NOCOW, files created from now on are
         // overwritten in place. Other file systems neither know nor need the flag.
-        let _ = ioctl_getflags(&handle).and_then(|flags| ioctl_setflags(&handle, flags | IFlags::NOCOW));
+        if let Ok(flags) = ioctl_getflags(&handle) {
+            let _ = ioctl_setflags(&handle, flags | IFlags::NOCOW);
+        }
 
         let lock = lock(path)?;
         Ok(DataDir::new(path, handle, true, Some(lock)))
@@ -105,7 +107,15 @@ impl DataDir {
     #[must_use]
     pub fn has_data(path: &Path) -> bool {
         let Ok(entries) = fs::read_dir(path) else { return false };
-        entries.flatten().any(|entry| entry.file_name().to_str().is_some_and(is_known_name))
+        for entry in entries.flatten() {
+            let name = entry.file_name();
+            if let Some(name) = name.to_str()
+                && is_known_name(name)
+            {
+                return true;
+            }
+        }
+        false
     }
 
     /// Removes all files of the node.
@@ -158,7 +168,8 @@ fn refuse_foreign_files(path: &Path) -> Result<(), StorageError> {
 fn all_names(path: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(path)? {
-        names.push(entry?.file_name().to_string_lossy().into_owned());
+        let name = entry?.file_name();
+        names.push(name.to_string_lossy().into_owned());
     }
     Ok(names)
 }
@@ -196,11 +207,14 @@ fn lock(directory: &Path) -> Result<File, StorageError> {
     let mut file = take_lock(file, directory, true)?;
 
     let written = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
-    match written.map_err(io_error("write", path.display())) {
-        // The PID is only informational, so a node on a full disk starts without it.
-        Err(error) if !error.is_disk_full() => Err(error),
-        _ => Ok(file),
+    let written = written.map_err(io_error("write", path.display()));
+    // The PID is only informational, so a node on a full disk starts without it.
+    if let Err(error) = written
+        && !error.is_disk_full()
+    {
+        return Err(error);
     }
+    Ok(file)
 }
 
 /// Locks the file: `exclusive` for a node, shared for a reader.
@@ -328,7 +342,8 @@ impl Directory for DataDir {
     fn resize(&mut self, name: &str, size: usize) -> io::Result<()> {
         self.assert_writable();
         let file = OpenOptions::new().write(true).open(self.path.join(name))?;
-        let before = usize::try_from(file.metadata()?.len()).map_err(io::Error::other)?;
+        let metadata = file.metadata()?;
+        let before = usize::try_from(metadata.len()).map_err(io::Error::other)?;
         if size <= before {
             return file.set_len(size as u64);
         }
@@ -361,7 +376,8 @@ impl Directory for DataDir {
     }
 
     fn helper(&self, wake: Wake) -> io::Result<Box<dyn Helper<DataDir>>> {
-        Ok(Box::new(DiskThread::start(self.clone(), wake)?))
+        let thread = DiskThread::start(self.clone(), wake)?;
+        Ok(Box::new(thread))
     }
 }
 

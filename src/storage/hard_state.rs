@@ -138,15 +138,18 @@ impl Slot {
 
         let is_old = process_id.incarnation.0 + (PROCESSES as u64) <= self.incarnation.0;
         let recorded = self.processes[position(process_id.incarnation)];
-        is_old || recorded == 0 || recorded == process_id.process
+        let is_unknown = is_old || recorded == 0;
+        is_unknown || recorded == process_id.process
     }
 
     fn encode(&self) -> [u8; SLOT_BYTES] {
+        let vote = self.state.vote.map_or(0, |node| node.0);
+
         let mut block = [0; SLOT_BYTES];
         put(&mut block, 48, &self.seq.to_le_bytes());
         put(&mut block, 56, &self.incarnation.0.to_le_bytes());
         put(&mut block, 64, &self.state.term.0.to_le_bytes());
-        put(&mut block, 72, &self.state.vote.map_or(0, |node| node.0).to_le_bytes());
+        put(&mut block, 72, &vote.to_le_bytes());
         put(&mut block, 80, &self.state.commit_index.0.to_le_bytes());
         put(&mut block, 88, &self.durable.segment_seq.to_le_bytes());
         put(&mut block, 96, &self.durable.index.0.to_le_bytes());
@@ -185,6 +188,11 @@ impl Slot {
             0 => None,
             node => Some(NodeId(node)),
         };
+
+        // The field `sole voter` had another meaning in the previous format.
+        let is_current_format = version_of(block) == FORMAT_VERSION;
+        let is_sole_voter = is_current_format && u64_at(block, 112) != 0;
+
         Ok(Some(Slot {
             owner,
             seq: u64_at(block, 48),
@@ -192,8 +200,7 @@ impl Slot {
             state: HardState { term: Term(u64_at(block, 64)), vote, commit_index: Index(u64_at(block, 80)) },
             durable: DurableMark { segment_seq: u64_at(block, 88), index: Index(u64_at(block, 96)) },
             clean: u64_at(block, 104) != 0,
-            // The field had another meaning in the previous format.
-            is_sole_voter: u64_at(block, 112) != 0 && version_of(block) == FORMAT_VERSION,
+            is_sole_voter,
             setting_aside: u64_at(block, 120),
             is_removed: u64_at(block, 128) != 0,
             processes: std::array::from_fn(|position| u64_at(block, 136 + 8 * position)),
@@ -219,12 +226,14 @@ impl FoundSlots {
             return Err(file.damaged(0, format!("it has {bytes} bytes instead of {FILE_BYTES}")));
         }
 
-        let slots = [Slot::read(file, SLOT_OFFSETS[0])?, Slot::read(file, SLOT_OFFSETS[1])?];
-        let first_seq = slots[0].map_or(0, |slot| slot.seq);
-        let second_seq = slots[1].map_or(0, |slot| slot.seq);
-        let facts = [slots[0].is_some(), slots[1].is_some(), second_seq > first_seq];
+        let first = Slot::read(file, SLOT_OFFSETS[0])?;
+        let second = Slot::read(file, SLOT_OFFSETS[1])?;
+        let first_seq = first.map_or(0, |slot| slot.seq);
+        let second_seq = second.map_or(0, |slot| slot.seq);
+        let facts = [first.is_some(), second.is_some(), second_seq > first_seq];
         let case = find_case(&HARD_STATE_CASES, facts);
 
+        let slots = [first, second];
         if let Some(chosen) = case.decision
             && let Some(slot) = slots[chosen]
         {

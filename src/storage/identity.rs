@@ -45,7 +45,8 @@ pub(crate) fn check_identity<D: Directory>(
     directory: &WriteBehind<D>,
     identity: &str,
 ) -> Result<(), StorageError> {
-    compare(&read_identity(directory)?, identity, &directory.path(IDENTITY_NAME))
+    let found = read_identity(directory)?;
+    compare(&found, identity, &directory.path(IDENTITY_NAME))
 }
 
 /// Like [`check_identity`], for a directory that is not open. A directory without a readable name passes.
@@ -78,13 +79,13 @@ pub fn owner(working_directory: &Path) -> Option<String> {
 /// Reads the name of the node that owns the directory.
 pub(crate) fn read_identity<D: Directory>(directory: &WriteBehind<D>) -> Result<String, StorageError> {
     let path = directory.path(IDENTITY_NAME);
-    let file = directory.try_open(IDENTITY_NAME).map_err(|error| match error.kind() {
-        ErrorKind::NotFound => {
-            StorageError::Refused(format!("{path} is missing: specify the working directory of a node"))
+    match directory.try_open(IDENTITY_NAME) {
+        Ok(file) => parse(file.read(0, file.size()), &path),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            Err(StorageError::Refused(format!("{path} is missing: specify the working directory of a node")))
         }
-        _ => io_error("open", &path)(error),
-    })?;
-    parse(file.read(0, file.size()), &path)
+        Err(error) => Err(io_error("open", &path)(error)),
+    }
 }
 
 fn parse(bytes: &[u8], path: &str) -> Result<String, StorageError> {

@@ -84,9 +84,12 @@ impl<D: Directory> LogStorage<D> {
         may_set_aside: bool,
     ) -> Result<(LogStorage<D>, RecoveryReport), StorageError> {
         let StorageOptions { identity, segment_bytes, log_margin_bytes, mut rng } = options;
-        let is_whole =
-            segment_bytes.is_multiple_of(SEGMENT_HEADER_BYTES) && segment_bytes >= 2 * SEGMENT_HEADER_BYTES;
-        assert!(is_whole, "a segment is whole blocks, at least two, not {segment_bytes} bytes");
+        let is_whole_blocks = segment_bytes.is_multiple_of(SEGMENT_HEADER_BYTES);
+        let has_two_blocks = segment_bytes >= 2 * SEGMENT_HEADER_BYTES;
+        assert!(
+            is_whole_blocks && has_two_blocks,
+            "a segment is whole blocks, at least two, not {segment_bytes} bytes"
+        );
 
         let mut start = Startup::scan(directory)?;
         let decision = start.decide()?;
@@ -103,7 +106,8 @@ impl<D: Directory> LogStorage<D> {
         };
         start.report.clean = slot.clean;
         let incarnation = Incarnation(slot.incarnation.0 + 1);
-        let process_id = ProcessId { incarnation, process: rng.range(1, u64::MAX) };
+        let process = rng.range(1, u64::MAX);
+        let process_id = ProcessId { incarnation, process };
         let mut maker = SegmentMaker { owner: slot.owner, incarnation, segment_bytes, log_margin_bytes, rng };
 
         let mut recovered = match start.interrupted_or_lost(&slot, decision) {
@@ -121,7 +125,8 @@ impl<D: Directory> LogStorage<D> {
             slot = file.slot;
         }
 
-        let (log, snapshots, report) = start.settle(maker, recovered?)?;
+        let recovered = recovered?;
+        let (log, snapshots, report) = start.settle(maker, recovered)?;
         let storage = LogStorage::start(log, snapshots, hard_state_file, slot, process_id)?;
         Ok((storage, report))
     }
@@ -297,9 +302,10 @@ impl<D: Directory> Startup<D> {
         if let Some((seq, damage)) = unreadable {
             // No loss if a newer segment has invalidated its entries, and the snapshot covers everything
             // before that one.
-            let next = self.report.snapshot.unwrap_or_default().index.next();
-            let is_replaced =
-                found.iter().any(|segment| segment.header.seq > seq && segment.header.base_index <= next);
+            let covered = self.report.snapshot.unwrap_or_default().index;
+            let first_needed = covered.next();
+            let mut newer = found.iter().filter(|segment| segment.header.seq > seq);
+            let is_replaced = newer.any(|segment| segment.header.base_index <= first_needed);
             if !is_replaced {
                 return Err(damage);
             }
@@ -346,7 +352,8 @@ impl<D: Directory> Startup<D> {
         found.sort_unstable();
 
         for (number, name) in found {
-            if self.directory.open_unread(name)?.size() == segment_bytes {
+            let size = self.directory.open_unread(name)?.size();
+            if size == segment_bytes {
                 spare.keep(number);
             }
         }
@@ -372,7 +379,8 @@ impl<D: Directory> Startup<D> {
         let mut log = Log::new(maker, recovered.segments, recovered.term_index, spare);
         if let Some(snapshot) = snapshots.meta() {
             // A crash may have come between the publication of a snapshot and the compaction of the log.
-            log.compact_to(snapshot, report.started_over.is_none())?;
+            let keeps_log = report.started_over.is_none();
+            log.compact_to(snapshot, keeps_log)?;
         }
         directory.sync_names()?;
 

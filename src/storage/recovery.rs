@@ -135,18 +135,18 @@ pub(crate) fn read_headers<D: Directory>(
     }
 
     segments.sort_by_key(|segment| segment.header.seq);
-    let mut live = Vec::new();
+    let mut valid = Vec::new();
     let mut void_from = Index(u64::MAX);
     for segment in segments.into_iter().rev() {
         if segment.header.base_index >= void_from {
             report.removed.push(segment.file.name);
         } else {
             void_from = void_from.min(segment.header.valid_from);
-            live.push(segment);
+            valid.push(segment);
         }
     }
-    live.reverse();
-    Ok(live)
+    valid.reverse();
+    Ok(valid)
 }
 
 /// Reads the records of all segments, cuts off a torn tail, and makes the rest durable.
@@ -217,7 +217,8 @@ impl<D: Directory> RecoveredLog<D> {
     fn check_chain(&self, segment: &Segment<D>) -> Result<(), StorageError> {
         let Some(before) = self.segments.last() else { return Ok(()) };
         let header = &segment.header;
-        let base_term = self.term_index.term(header.base_index.prev()).unwrap_or(before.header.base_term);
+        let last_before = header.base_index.prev();
+        let base_term = self.term_index.term(last_before).unwrap_or(before.header.base_term);
         if header.chain_crc == before.last_crc && header.base_term == base_term {
             return Ok(());
         }
@@ -255,7 +256,13 @@ impl<D: Directory> RecoveredLog<D> {
     ) -> Result<Index, StorageError> {
         let mut synced_upto = Index(0);
         let mut last_term = segment.header.base_term;
-        while successor.is_none_or(|successor| segment.next_index() < successor) {
+        loop {
+            if let Some(successor) = successor
+                && segment.next_index() >= successor
+            {
+                break;
+            }
+
             let record = match segment.probe_next() {
                 Probe::Valid(record) if record.entry.term() >= last_term => record,
                 Probe::Valid(_) | Probe::Invalid => break,
@@ -279,9 +286,17 @@ impl<D: Directory> RecoveredLog<D> {
     /// Why this log must be replaced by one that starts after `snapshot`, if it must.
     fn must_start_over(&self, snapshot: Option<EntryId>) -> Option<&'static str> {
         let last = snapshot.unwrap_or_default();
-        let end = self.segments.last().map_or(last.index, |segment| segment.next_index().prev());
+        let end = match self.segments.last() {
+            Some(segment) => segment.next_index().prev(),
+            None => last.index,
+        };
         let term = self.term_index.term(last.index).unwrap_or(self.segments[0].header.base_term);
-        let case = find_case(&LOG_CASES, [snapshot.is_some(), true, end >= last.index, term == last.term]);
+
+        // `check_beginning` has refused a log with a gap.
+        let reaches_back = true;
+        let has_last_index = end >= last.index;
+        let has_last_term = term == last.term;
+        let case = find_case(&LOG_CASES, [snapshot.is_some(), reaches_back, has_last_index, has_last_term]);
         if case.decision == Decision::GiveUp { Some(case.name) } else { None }
     }
 }
@@ -325,7 +340,9 @@ fn settle_tail<D: Directory>(
     let leftover = if successor.is_none() { segment.leftover() } else { Leftover::default() };
     let durable = synced_upto.max(leftover.synced_upto);
 
-    let facts = [successor.is_some(), successor == Some(next), durable >= next, leftover.bytes == 0];
+    let reaches_successor = successor == Some(next);
+    let was_next_durable = durable >= next;
+    let facts = [successor.is_some(), reaches_successor, was_next_durable, leftover.bytes == 0];
     match find_case(&TAIL_CASES, facts).decision {
         Decision::Keep => {}
         Decision::GiveUp => {
@@ -334,7 +351,10 @@ fn settle_tail<D: Directory>(
             report.torn = Some(TornTail { file, offset: segment.end, bytes: leftover.bytes });
         }
         Decision::Damaged => {
-            let last = successor.map_or(durable, Index::prev);
+            let last = match successor {
+                Some(successor) => successor.prev(),
+                None => durable,
+            };
             let detail = format!("the entries {next} to {last} cannot be read any more");
             return Err(segment.file.damaged(segment.end, detail));
         }
@@ -373,7 +393,9 @@ pub(crate) fn find_snapshot<D: Directory>(
                 break;
             }
             Err(error @ StorageError::Damaged { .. }) => {
-                damage.get_or_insert(error);
+                if damage.is_none() {
+                    damage = Some(error);
+                }
             }
             Err(error) => return Err(error),
         }
@@ -381,7 +403,8 @@ pub(crate) fn find_snapshot<D: Directory>(
 
     let snapshot = newest.as_ref().map(|file| file.meta.last);
     let last = snapshot.unwrap_or_default();
-    let case = find_case(&SNAPSHOT_CASES, [damage.is_none(), log_begins <= last.index.next()]);
+    let reaches_back = log_begins <= last.index.next();
+    let case = find_case(&SNAPSHOT_CASES, [damage.is_none(), reaches_back]);
     if case.decision == Decision::Damaged
         && let Some(error) = damage
     {
@@ -392,6 +415,10 @@ pub(crate) fn find_snapshot<D: Directory>(
     if case.name != SOUND_SNAPSHOT {
         report.snapshot_case = Some(case.name);
     }
-    report.removed.extend(lasts.into_iter().filter(|other| *other != last).map(snapshot_name));
+    for other in lasts {
+        if other != last {
+            report.removed.push(snapshot_name(other));
+        }
+    }
     Ok(newest)
 }

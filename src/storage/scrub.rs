@@ -52,43 +52,48 @@ impl Scrub {
     ) -> Result<(), StorageError> {
         let mut left = budget;
         while left > 0 {
-            let used = match *self {
-                Scrub::Log { next } => self.read_record(log, next)?,
+            match *self {
+                Scrub::Log { next } => {
+                    let used = self.read_record(log, next)?;
+                    left = left.saturating_sub(used);
+                }
                 Scrub::Snapshot { last, offset } => {
                     let used = self.read_chunk(snapshots, last, offset)?;
                     if used == 0 {
                         *self = Scrub::Rest { calls: SCRUB_PAUSE_CALLS };
                         return hard_state.check_copies();
                     }
-                    used
+                    left = left.saturating_sub(used);
                 }
                 Scrub::Rest { calls } => {
                     *self = if calls == 0 { Scrub::start() } else { Scrub::Rest { calls: calls - 1 } };
                     return Ok(());
                 }
-            };
-            left = left.saturating_sub(used);
+            }
         }
         Ok(())
     }
 
     /// Checks one record, and the segment's header if it is the first record. Returns the bytes read.
     fn read_record<D: Directory>(&mut self, log: &Log<D>, next: Index) -> Result<usize, StorageError> {
-        let next = next.max(log.start().index.next());
+        let first = log.start().index.next();
+        let next = next.max(first);
         let after = log.segments.partition_point(|segment| segment.header.base_index <= next);
         let segment = &log.segments[after - 1];
 
         let mut used = 0;
         if segment.header.base_index == next {
             let found = SegmentHeader::read(&segment.file, log.maker.owner);
-            if !found.is_ok_and(|header| header == segment.header) {
+            let is_intact = found.is_ok_and(|header| header == segment.header);
+            if !is_intact {
                 return Err(segment.file.damaged(0, "its header differs from what was written"));
             }
             used = SEGMENT_HEADER_BYTES;
         }
 
         // What is not synced yet may not even be written.
-        let end = segment.next_index().min(log.durable_mark().index.next());
+        let first_unsynced = log.durable_mark().index.next();
+        let end = segment.next_index().min(first_unsynced);
         if next >= end {
             *self = Scrub::Snapshot { last: EntryId::default(), offset: 0 };
             return Ok(used);
@@ -133,7 +138,10 @@ impl Scrub {
 /// The last record of the damaged run that starts at `first`. `end` is the index after the last record.
 fn last_damaged<D: Directory>(segment: &Segment<D>, first: Index, end: Index) -> Index {
     let mut last = first;
-    while last.next() < end && !matches!(segment.record(last.next()), Probe::Valid(_)) {
+    while last.next() < end {
+        if let Probe::Valid(_) = segment.record(last.next()) {
+            break;
+        }
         last = last.next();
     }
     last

@@ -43,7 +43,8 @@ pub(crate) fn parse_set_aside_name(name: &str) -> Option<(u64, &str)> {
     if !belongs_to_the_log(old) {
         return None;
     }
-    Some((number.parse().ok()?, old))
+    let number = number.parse().ok()?;
+    Some((number, old))
 }
 
 /// Whether a file is a segment or a snapshot. Files whose names only resemble those are left alone.
@@ -71,19 +72,21 @@ pub(crate) fn set_aside<D: Directory>(
     announce(hard_state, &names, incarnation)?;
 
     let number = hard_state.slot.setting_aside;
+    let prefix = format!("{PREFIX}{number}-");
     for name in &names {
-        match parse_set_aside_name(name) {
-            Some((earlier, _)) if earlier != number => directory.remove(name)?,
-            None if belongs_to_the_log(name) => {
-                directory.rename(name, &format!("{PREFIX}{number}-{name}"))?;
-            }
-            _ => {}
+        if belongs_to_the_log(name) {
+            directory.rename(name, &format!("{prefix}{name}"))?;
+        } else if let Some((earlier, _)) = parse_set_aside_name(name)
+            && earlier != number
+        {
+            directory.remove(name)?;
         }
     }
     directory.sync_names()?;
 
-    let files = set_aside_names(&directory.list()?).len();
-    let report = SetAside { damage, prefix: format!("{PREFIX}{number}-"), files };
+    let new_names = directory.list()?;
+    let files = set_aside_names(&new_names).len();
+    let report = SetAside { damage, prefix, files };
     Ok((report, hard_state.slot.durable.segment_seq))
 }
 
@@ -95,16 +98,14 @@ fn announce<D: Directory>(
 ) -> Result<(), StorageError> {
     let slot = hard_state.slot;
     let segment_seq = newest_segment(names).max(slot.durable.segment_seq);
-    if slot.setting_aside != 0 && slot.durable.segment_seq == segment_seq {
+    let has_begun = slot.setting_aside != 0;
+    if has_begun && slot.durable.segment_seq == segment_seq {
         return Ok(());
     }
 
-    hard_state.replace(Slot {
-        durable: DurableMark { segment_seq, index: Index(0) },
-        clean: false,
-        setting_aside: if slot.setting_aside == 0 { incarnation.0 } else { slot.setting_aside },
-        ..slot
-    })?;
+    let durable = DurableMark { segment_seq, index: Index(0) };
+    let setting_aside = if has_begun { slot.setting_aside } else { incarnation.0 };
+    hard_state.replace(Slot { durable, clean: false, setting_aside, ..slot })?;
     hard_state.sync_copy()
 }
 

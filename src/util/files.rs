@@ -60,9 +60,9 @@ pub fn claim(file: &File, path: &Path) -> bool {
 /// Whether `path` still names this file.
 #[must_use]
 pub fn has_name(file: &File, path: &Path) -> bool {
-    let Ok(own) = file.metadata() else { return false };
+    let Ok(opened) = file.metadata() else { return false };
     let Ok(named) = path.symlink_metadata() else { return false };
-    own.ino() == named.ino()
+    opened.ino() == named.ino()
 }
 
 /// Gives a file the owner and the permissions of `old`. Asks only for what differs.
@@ -70,11 +70,11 @@ pub fn has_name(file: &File, path: &Path) -> bool {
 /// # Errors
 /// This user or this file system cannot make the change.
 pub fn inherit_permissions(file: &File, old: &Metadata) -> io::Result<()> {
-    let own = file.metadata()?;
-    if own.uid() != old.uid() || own.gid() != old.gid() {
+    let current = file.metadata()?;
+    if current.uid() != old.uid() || current.gid() != old.gid() {
         fchown(file, Some(old.uid()), Some(old.gid()))?;
     }
-    if own.mode() != old.mode() {
+    if current.mode() != old.mode() {
         file.set_permissions(old.permissions())?;
     }
     Ok(())
@@ -107,8 +107,14 @@ impl ReplaceError {
 /// # Errors
 /// The file cannot be put there. `from` is unchanged, unless only the last sync has failed.
 pub fn replace(from: &Path, to: &Path) -> Result<(), ReplaceError> {
-    let Err(error) = fs::rename(from, to) else { return sync_name(to).map_err(ReplaceError::touched) };
+    match fs::rename(from, to) {
+        Ok(()) => sync_name(to).map_err(ReplaceError::touched),
+        Err(error) => replace_without_rename(from, to, error),
+    }
+}
 
+/// Overwrites `to` if that is safe after a rename has failed with `error`.
+fn replace_without_rename(from: &Path, to: &Path, error: io::Error) -> Result<(), ReplaceError> {
     // Overwriting on a disk that is full or broken could destroy the old content.
     let is_refused = is_unsupported(&error)
         || matches!(
@@ -148,8 +154,8 @@ pub fn overwrite(from: &Path, to: &Path) -> Result<(), ReplaceError> {
     if let Err(cause) = reserve(&mut target, old_bytes, new_bytes) {
         // This frees the part that was reserved.
         let _ = target.set_len(old_bytes);
-        let is_target_touched = !target.metadata().is_ok_and(|now| now.len() == old_bytes);
-        return Err(ReplaceError { cause, is_target_touched });
+        let is_restored = target.metadata().is_ok_and(|metadata| metadata.len() == old_bytes);
+        return Err(ReplaceError { cause, is_target_touched: !is_restored });
     }
 
     io::copy(&mut source, &mut target).map_err(ReplaceError::touched)?;
@@ -170,7 +176,9 @@ fn reserve(file: &mut File, old_bytes: u64, new_bytes: u64) -> io::Result<()> {
 
     // Written bytes take the space on such a file system. A share may report a full disk only at the sync.
     file.seek(SeekFrom::Start(old_bytes))?;
-    io::copy(&mut io::repeat(0).take(new_bytes.saturating_sub(old_bytes)), file)?;
+    let added_bytes = new_bytes.saturating_sub(old_bytes);
+    let mut zeros = io::repeat(0).take(added_bytes);
+    io::copy(&mut zeros, file)?;
     sync(file)?;
     file.rewind()
 }

@@ -22,7 +22,7 @@ pub fn unpack<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<Option<T>, Erro
 mod tests {
     use super::*;
 
-    /// This includes the start of a list whose elements are missing.
+    /// Even the start of a list whose elements are missing is noticed.
     #[test]
     fn any_byte_after_the_object_is_noticed() {
         assert_eq!(unpack::<u8>(&[7]).unwrap(), Some(7));

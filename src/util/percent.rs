@@ -47,7 +47,8 @@ fn has_odd_segment(text: &str) -> bool {
     let pairs = text.bytes().zip(text.bytes().skip(1));
     let has_pair =
         pairs.fold(false, |found, (before, byte)| found | ((before == b'/') & is_dot_or_slash(byte)));
-    if !has_pair && !text.bytes().next().is_some_and(is_dot_or_slash) {
+    let has_odd_start = text.bytes().next().is_some_and(is_dot_or_slash);
+    if !has_pair && !has_odd_start {
         return false;
     }
 

@@ -51,7 +51,10 @@ fn decode_characters(bytes: &[u8]) -> Result<Cow<'_, str>, EncodingError> {
 
 /// `unit` reads a code unit in the text's byte order.
 fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'_, str>, EncodingError> {
-    let units = bytes.chunks(2).map(|pair| unit([pair[0], pair.get(1).copied().unwrap_or_default()]));
+    let units = bytes.chunks(2).map(|pair| {
+        let second = pair.get(1).copied().unwrap_or_default();
+        unit([pair[0], second])
+    });
     let mut text = String::with_capacity(bytes.len() / 2);
     for character in char::decode_utf16(units) {
         let Ok(character) = character else {
@@ -66,7 +69,10 @@ fn decode_utf8(bytes: &[u8]) -> Result<Cow<'_, str>, EncodingError> {
     let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
     match std::str::from_utf8(bytes) {
         Ok(text) => Ok(Cow::Borrowed(text)),
-        Err(error) => Err(EncodingError { line: line_after(&bytes[..error.valid_up_to()]) }),
+        Err(error) => {
+            let valid = &bytes[..error.valid_up_to()];
+            Err(EncodingError { line: line_after(valid) })
+        }
     }
 }
 

@@ -21,8 +21,8 @@ impl DrainNotice {
         self.is_awaited = true;
     }
 
-    /// Whether to tell the writer now: the buffer has drained to half of its limit. That is repeated until the
-    /// buffer is empty, because the next event may be too long for the free space.
+    /// Whether to tell the writer now: the buffer has drained to half of its limit. That is repeated until
+    /// the buffer is empty, because the next event may be too long for the free space.
     pub fn take(&mut self, unsent_bytes: usize) -> bool {
         if !self.is_awaited || unsent_bytes > WATCH_BUFFER_BYTES_MAX / 2 {
             return false;

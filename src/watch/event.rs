@@ -94,8 +94,9 @@ impl Format {
         value: Option<&[u8]>,
         resume: Resume,
     ) -> Arc<[u8]> {
+        let key_len = key.map_or(0, str::len);
         let value_len = value.map_or(0, <[u8]>::len);
-        let mut out = Vec::with_capacity(96 + key.map_or(0, str::len) + value_len + value_len / 2);
+        let mut out = Vec::with_capacity(96 + key_len + value_len + value_len / 2);
 
         match self {
             Format::ServerSentEvents => {
@@ -120,10 +121,10 @@ impl Format {
         if self == Format::JsonLines && resume == Resume::Later {
             out.extend_from_slice(b",\"more\":true");
         }
-        out.extend_from_slice(match self {
-            Format::ServerSentEvents => b"}\n\n",
-            Format::JsonLines => b"}\n",
-        });
+        match self {
+            Format::ServerSentEvents => out.extend_from_slice(b"}\n\n"),
+            Format::JsonLines => out.extend_from_slice(b"}\n"),
+        }
         out.into()
     }
 }

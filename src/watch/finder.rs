@@ -50,9 +50,7 @@ impl Finder {
 
 /// The bytes under which the watchers of a range are indexed.
 fn name(range: &KeyRange) -> &[u8] {
-    match range.end.as_deref() {
-        // The range holds a single key.
-        Some(end) if end.strip_suffix('\0') == Some(range.prefix.as_str()) => end.as_bytes(),
-        _ => range.prefix.as_bytes(),
-    }
+    let Some(end) = range.end.as_deref() else { return range.prefix.as_bytes() };
+    let is_single_key = end.strip_suffix('\0') == Some(range.prefix.as_str());
+    if is_single_key { end.as_bytes() } else { range.prefix.as_bytes() }
 }

@@ -133,7 +133,9 @@ impl Hub {
             None => Some(history.next_number()),
         };
         let is_stream = matches!(subscription.kind, WatchKind::Stream(_));
-        let needs_dump = is_stream && (number.is_none() || subscription.since == Some(Index(0)));
+        let wants_all_keys = subscription.since == Some(Index(0));
+        let can_resume = number.is_some() && !wants_all_keys;
+        let needs_dump = is_stream && !can_resume;
         // For a long poll, `catch_up` detects that change 0 is no longer in the history.
         let behind = if needs_dump { history.next_number() } else { number.unwrap_or(0) };
 
@@ -164,7 +166,8 @@ impl Hub {
 
     /// Reports that a watcher's stream was opened, or that about half of its queue was sent.
     pub fn drained(&mut self, id: Ticket) {
-        if self.watchers.get(&id).is_some_and(Watcher::has_pending_work) {
+        let Some(watcher) = self.watchers.get(&id) else { return };
+        if watcher.has_pending_work() {
             self.make_ready(id);
         }
     }
@@ -230,7 +233,8 @@ impl Hub {
         while budget > 0
             && let Some((_, outcome)) = self.outcomes.get(count)
         {
-            budget = budget.saturating_sub(outcome.bytes().max(cost_min));
+            let cost = outcome.bytes().max(cost_min);
+            budget = budget.saturating_sub(cost);
             count += 1;
         }
 
@@ -317,7 +321,8 @@ impl Hub {
             return;
         }
 
-        let Some(barrier) = self.barrier.take_if(|barrier| barrier.has_passed) else { return };
+        let passed = self.barrier.take_if(|barrier| barrier.has_passed);
+        let Some(barrier) = passed else { return };
         for id in barrier.ids {
             turn.spend(0);
             self.notify_idle(barrier.started_at, id);
@@ -332,7 +337,8 @@ impl Hub {
             // A lagging watcher has not seen all dispatched changes.
             let has_seen = watcher.behind.is_none_or(|number| number >= self.next);
             let seen = if has_seen { Some(self.revision) } else { None };
-            return self.finish(id, WaitOutcome::TimeUp { seen });
+            self.finish(id, WaitOutcome::TimeUp { seen });
+            return;
         }
 
         watcher.last_sent = at;
@@ -366,9 +372,16 @@ impl Hub {
             return;
         }
 
-        let asked = self.barrier.take().map(|barrier| barrier.ids).unwrap_or_default();
+        if let Some(barrier) = self.barrier.take() {
+            self.finish_unsure(barrier.ids);
+        }
         let due_later = std::mem::take(&mut self.needs_barrier);
-        for id in asked.into_iter().chain(due_later) {
+        self.finish_unsure(due_later);
+    }
+
+    /// Ends those of the watchers that still exist, because this node may be out of date.
+    fn finish_unsure(&mut self, ids: Vec<Ticket>) {
+        for id in ids {
             if self.watchers.contains_key(&id) {
                 self.finish(id, WaitOutcome::Unsure);
             }

@@ -64,7 +64,8 @@ impl Hub {
             while turn.budget > 0
                 && let Some(id) = self.recipients.pop()
             {
-                if self.watchers.get(&id).is_some_and(|watcher| watcher.behind.is_none()) {
+                let Some(watcher) = self.watchers.get(&id) else { continue };
+                if watcher.behind.is_none() {
                     self.offer(turn, id, self.next, change);
                 }
             }
@@ -85,19 +86,23 @@ impl Hub {
         if !watcher.wants(change) {
             return Slice::Done;
         }
-        let WatchKind::Stream(format) = watcher.subscription.kind else {
-            turn.spend(WATCH_WAKE_BYTES);
-            self.finish(id, WaitOutcome::News(change.clone()));
-            return Slice::Stuck;
-        };
 
-        let resume = watcher.resume(number, change, turn.history);
-        let event = self.shared.get(number, change, format, resume);
-        if !turn.send(id, watcher, &event) {
-            watcher.behind = Some(number);
-            return Slice::Stuck;
+        match watcher.subscription.kind {
+            WatchKind::Wait(_) => {
+                turn.spend(WATCH_WAKE_BYTES);
+                self.finish(id, WaitOutcome::News(change.clone()));
+                Slice::Stuck
+            }
+            WatchKind::Stream(format) => {
+                let resume = watcher.resume(number, change, turn.history);
+                let event = self.shared.get(number, change, format, resume);
+                if !turn.send(id, watcher, &event) {
+                    watcher.behind = Some(number);
+                    return Slice::Stuck;
+                }
+                Slice::Done
+            }
         }
-        Slice::Done
     }
 
     /// Serves the watchers with pending work, round robin.
@@ -127,7 +132,8 @@ impl Hub {
             return Slice::Stuck;
         }
 
-        let end = self.next.min(first.saturating_add(WATCH_CHANGES_PER_SLICE_MAX as u64));
+        let slice_end = first.saturating_add(WATCH_CHANGES_PER_SLICE_MAX as u64);
+        let end = slice_end.min(self.next);
         for number in first..end {
             let change = turn.history.get(number).expect("the history does not shrink during a turn");
             turn.spend(0);
@@ -136,7 +142,8 @@ impl Hub {
                 return offered;
             }
             if turn.budget == 0 {
-                self.watchers.get_mut(&id).expect("it was just served").behind = Some(number + 1);
+                let watcher = self.watchers.get_mut(&id).expect("it was just served");
+                watcher.behind = Some(number + 1);
                 return Slice::More;
             }
         }
@@ -178,14 +185,18 @@ impl Hub {
         }
 
         if let Some(Dump::Keys(last)) = &watcher.dump {
-            let after = last.as_deref().or(watcher.subscription.range.after.as_deref()).map(str::to_owned);
+            let after = match last.as_deref() {
+                Some(key) => Some(key.to_owned()),
+                None => watcher.subscription.range.after.clone(),
+            };
             let range = KeyRange { after, ..(*watcher.subscription.range).clone() };
             let store = turn.store;
             for (count, (key, item)) in store.range(&range).enumerate() {
                 if turn.budget == 0 || count == WATCH_CHANGES_PER_SLICE_MAX {
                     return Slice::More;
                 }
-                if !turn.send(id, watcher, &format.item(key, item, Resume::Later)) {
+                let put = format.item(key, item, Resume::Later);
+                if !turn.send(id, watcher, &put) {
                     return Slice::Stuck;
                 }
                 watcher.dump = Some(Dump::Keys(Some(key.into())));

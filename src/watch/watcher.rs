@@ -133,8 +133,9 @@ impl Watcher {
     /// When the next bookmark or the timeout is due. Bookmarks are aligned to a grid, so that many share one
     /// read barrier.
     pub(super) fn due_at(&self) -> Millis {
-        let comment_at = self.last_sent.after(WATCH_COMMENT_MS).0.next_multiple_of(WATCH_COMMENT_GRID_MS);
-        self.subscription.until.min(Millis(comment_at))
+        let earliest = self.last_sent.after(WATCH_COMMENT_MS);
+        let bookmark_at = Millis(earliest.0.next_multiple_of(WATCH_COMMENT_GRID_MS));
+        self.subscription.until.min(bookmark_at)
     }
 
     /// Whether the watcher is to receive this change. During a dump, that holds only for keys that the dump
@@ -161,8 +162,11 @@ impl Watcher {
             return Resume::Later;
         }
 
-        let is_watched = |next: &Change| self.subscription.range.contains(&next.key);
-        let is_last = change.is_last || !history.get(number + 1).is_some_and(is_watched);
-        if is_last { Resume::Here } else { Resume::Later }
+        if change.is_last {
+            return Resume::Here;
+        }
+
+        let Some(next) = history.get(number + 1) else { return Resume::Here };
+        if self.subscription.range.contains(&next.key) { Resume::Later } else { Resume::Here }
     }
 }

@@ -94,8 +94,8 @@ impl Access {
     #[must_use]
     pub fn with_secrets(mut self, hashes: impl IntoIterator<Item = TokenHash>) -> Access {
         for hash in hashes {
-            let grant =
-                self.grant(ROOT.into(), KnownToken { hash, source: Source::Secret, rights: Rights::all() });
+            let token = KnownToken { hash, source: Source::Secret, rights: Rights::all() };
+            let grant = self.grant(ROOT.into(), token);
             self.add_local(hash, grant);
         }
         self
@@ -136,7 +136,7 @@ impl Access {
             self.revoke(TokenHash(token.sha256), Source::Cluster(*added));
         }
         if stored.get(ROOT).is_some() {
-            for (_, token) in self.local().into_iter().flatten() {
+            for (_, token) in self.local_tokens() {
                 self.revoke(token.hash, Source::DerivedRoot);
             }
         }
@@ -145,7 +145,9 @@ impl Access {
             let (_, token) = added;
             let hash = TokenHash(token.sha256);
             // No stored token can limit one of keva.toml or the secret.
-            self.grants.borrow_mut().entry(hash).or_insert_with(|| Rc::new(self.stored_grant(added)));
+            if let Entry::Vacant(entry) = self.grants.borrow_mut().entry(hash) {
+                entry.insert(Rc::new(self.stored_grant(added)));
+            }
         }
         true
     }
@@ -153,7 +155,8 @@ impl Access {
     fn stored_grant(&self, (added, token): &AddedToken) -> Grant {
         let StoredToken { name, sha256, read, write } = token.clone();
         let rights = if name == ROOT { Rights::all() } else { Rights { read, write } };
-        self.grant(name, KnownToken { hash: TokenHash(sha256), source: Source::Cluster(*added), rights })
+        let known = KnownToken { hash: TokenHash(sha256), source: Source::Cluster(*added), rights };
+        self.grant(name, known)
     }
 
     /// Ends the grant of this token, if it comes from `source`.
@@ -161,14 +164,15 @@ impl Access {
         if let Entry::Occupied(entry) = self.grants.borrow_mut().entry(hash)
             && entry.get().source() == Some(source)
         {
-            entry.remove().is_outdated.set(true);
+            let grant = entry.remove();
+            grant.is_outdated.set(true);
         }
     }
 
-    /// The tokens from keva.toml and the secret, with their names. `None`: authentication is off.
-    pub(crate) fn local(&self) -> Option<impl Iterator<Item = (&str, &KnownToken)>> {
-        let grants = self.local.as_ref()?;
-        Some(grants.iter().filter_map(|grant| grant.name.as_deref().zip(grant.token.as_ref())))
+    /// The tokens from keva.toml and the secret, with their names. Empty if authentication is off.
+    pub(super) fn local_tokens(&self) -> impl Iterator<Item = (&str, &KnownToken)> {
+        let grants = self.local.as_deref().unwrap_or_default();
+        grants.iter().filter_map(|grant| grant.name.as_deref().zip(grant.token.as_ref()))
     }
 
     /// Whether authentication is on.
@@ -202,10 +206,11 @@ impl Access {
 
     /// The grant that has replaced `grant`. `None` if it is not outdated.
     pub(super) fn current(&self, grant: &Grant) -> Result<Option<Rc<Grant>>, Problem> {
-        match grant.token() {
-            Some(hash) if grant.is_outdated.get() => self.grant_of(hash).map(Some),
-            _ => Ok(None),
+        if !grant.is_outdated.get() {
+            return Ok(None);
         }
+        let Some(hash) = grant.token() else { return Ok(None) };
+        self.grant_of(hash).map(Some)
     }
 
     /// Authenticates a request. `is_private`: the connection cannot be read by others on the network.
@@ -246,7 +251,7 @@ impl Access {
     }
 
     fn is_local(&self, hash: TokenHash) -> bool {
-        self.local().into_iter().flatten().any(|(_, token)| token.hash == hash)
+        self.local_tokens().any(|(_, token)| token.hash == hash)
     }
 
     /// The refusal of a request with this token, if newer stored tokens could lift it.
@@ -273,7 +278,8 @@ impl Access {
 #[must_use]
 pub fn token_of(head: &RequestHead<'_, '_>) -> Option<TokenHash> {
     let credentials = head.single("authorization").ok()??;
-    Some(TokenHash::of(&token_in(credentials)?))
+    let token = token_in(credentials)?;
+    Some(TokenHash::of(&token))
 }
 
 fn token_unknown() -> Problem {

@@ -13,6 +13,9 @@ use crate::kv::command::{Command, Operation, Transaction};
 use crate::replica::io::Request;
 use crate::secrets::TokenHash;
 
+/// The prefix that every key has.
+const ALL_KEYS: &str = "";
+
 impl Access {
     /// Checks an action against the rights that the token of `grant` has now.
     ///
@@ -28,10 +31,12 @@ impl Access {
     /// How to refuse a request that has this token: at once, unless newer stored tokens could allow it.
     #[must_use]
     pub fn refusal(&self, token: Option<TokenHash>, problem: Problem) -> Action {
-        match token.and_then(|token| self.denial(token, &problem)) {
-            Some(denial) => Action::Deny(Box::new(denial)),
-            None => Action::Answer(Err(problem)),
+        if let Some(token) = token
+            && let Some(denial) = self.denial(token, &problem)
+        {
+            return Action::Deny(Box::new(denial));
         }
+        Action::Answer(Err(problem))
     }
 }
 
@@ -67,7 +72,7 @@ impl Grant {
             Delivery::Wait(wait) => self.may_read(&wait.subscription.range.prefix),
             Delivery::Stream(stream) => match &stream.source {
                 StreamSource::Changes(subscription) => self.may_read(&subscription.range.prefix),
-                StreamSource::Backup => self.may_read(""),
+                StreamSource::Backup => self.may_read(ALL_KEYS),
             },
         }
     }
@@ -77,7 +82,7 @@ impl Grant {
             Request::Write(write) => self.check_command(&write.command),
             Request::Read { key, .. } => self.may_read(key),
             Request::List { range, .. } => self.may_read(&range.prefix),
-            Request::TransferLeader { .. } | Request::Remove { .. } => self.may_write(""),
+            Request::TransferLeader { .. } | Request::Remove { .. } => self.may_write(ALL_KEYS),
             // A barrier reveals nothing.
             Request::Barrier | Request::OwnBarrier => Ok(()),
         }
@@ -93,7 +98,7 @@ impl Grant {
             Command::Transaction(transaction) => self.check_transaction(transaction),
             Command::Token(_) => self.check_administrator(),
             // Only leaders propose these.
-            Command::Expire { .. } | Command::Tick => self.may_write(""),
+            Command::Expire { .. } | Command::Tick => self.may_write(ALL_KEYS),
         }
     }
 
@@ -128,8 +133,11 @@ impl Grant {
         if name == ROOT {
             return;
         }
-        let Some(key) = write.idempotency_key.take() else { return };
-        if self.rights().is_none_or(|rights| rights.write.is_empty()) {
+        let Some(key) = &write.idempotency_key else { return };
+
+        let has_write_rights = self.rights().is_some_and(|rights| !rights.write.is_empty());
+        if !has_write_rights {
+            write.idempotency_key = None;
             return;
         }
 
@@ -137,6 +145,7 @@ impl Grant {
             Some(Source::Cluster(added)) => format!("\0{added}\0{key}"),
             _ => format!("{name}\0{key}"),
         };
-        write.idempotency_key = Some(TokenHash::of(scoped.as_bytes()).to_string());
+        let hash = TokenHash::of(scoped.as_bytes());
+        write.idempotency_key = Some(hash.to_string());
     }
 }

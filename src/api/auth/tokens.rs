@@ -87,7 +87,8 @@ pub(crate) fn route_change(request: &HttpRequest<'_>, name: &str, query: &str) -
         let change = if is_put { parse_put(name, replace, &body)? } else { removal(name)? };
         let command = Command::Token(Box::new(change));
         command.check().map_err(|error| bad_token(error.to_string()))?;
-        Ok(Action::once(Request::Write(Write { command, idempotency_key }), timeout_ms, ChangeResponder))
+        let write = Write { command, idempotency_key };
+        Ok(Action::once(Request::Write(write), timeout_ms, ChangeResponder))
     }))
 }
 
@@ -117,7 +118,8 @@ impl Responder for ChangeResponder {
         WriteResponder::default().respond(reply, node)
     }
 
-    /// The replica, too, may refuse the change by what this node knows of the members' format levels.
+    /// The check needs the current tokens. The replica, too, may refuse the change by what this node knows of
+    /// the members' format levels.
     fn depends_on_state(&self, _node: &dyn NodeState) -> bool {
         true
     }
@@ -140,17 +142,17 @@ impl Responder for ChangeResponder {
 /// # Errors
 /// The name or the hash belongs to one of these.
 pub fn check_token_change(access: &Access, stored: &Tokens, change: &TokenChange) -> Result<(), Problem> {
-    for (own_name, KnownToken { hash, source, .. }) in access.local().into_iter().flatten() {
-        let has_name = |name: &str| *source == Source::File && name == own_name;
+    for (local_name, KnownToken { hash, source, .. }) in access.local_tokens() {
+        let has_name = |name: &str| *source == Source::File && name == local_name;
         match change {
             TokenChange::Put { token, .. } if has_name(&token.name) => {
                 return Err(exists(format!(
-                    "keva.toml has a token {own_name}; choose another name, or delete its [[token]] table \
+                    "keva.toml has a token {local_name}; choose another name, or delete its [[token]] table \
                      and restart the nodes"
                 )));
             }
             TokenChange::Put { token, .. } if token.sha256 == hash.0 => {
-                return Err(exists(format!("this is the token {own_name} already; create a new token")));
+                return Err(exists(format!("this is the token {local_name} already; create a new token")));
             }
             TokenChange::Remove { name } if has_name(name) && stored.get(name).is_none() => {
                 return Err(not_removable(format!(
@@ -180,8 +182,7 @@ pub fn render_tokens(access: &Access, stored: &Tokens) -> Response {
         });
     }
 
-    let local_from =
-        |source| access.local().into_iter().flatten().filter(move |(_, token)| token.source == source);
+    let local_from = |source| access.local_tokens().filter(move |(_, token)| token.source == source);
     let mut local: Vec<_> = local_from(Source::File).collect();
     // While the secret is being rotated, clients use the last one.
     if stored.get(ROOT).is_none()

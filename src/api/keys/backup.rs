@@ -42,10 +42,11 @@ pub(crate) fn route(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, P
         // A dummy read: the replica answers it as soon as no entry is partly applied.
         Consistency::Stale => Request::Read { key: String::new(), consistency: Consistency::Stale },
     };
+    let timeout_ms = query.timeout_ms()?;
 
     let head = StreamHead::new(head, "application/x-ndjson; charset=utf-8", false);
     let stream = Stream { head, source: StreamSource::Backup, error_form: None };
-    Ok(Action::stream(request, query.timeout_ms()?, stream))
+    Ok(Action::stream(request, timeout_ms, stream))
 }
 
 /// Writes a backup in chunks.

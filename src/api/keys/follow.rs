@@ -44,23 +44,30 @@ pub(crate) fn watch(
     let is_json = preferred(head, &FORMATS) > 0;
     let format = if is_json { Format::JsonLines } else { Format::ServerSentEvents };
     let since = stream_start(head, query)?;
-    let subscription = Subscription::new(range, WatchKind::Stream(format), since, query.consistency()?);
+    let consistency = query.consistency()?;
+    let timeout_ms = query.timeout_ms()?;
+
+    let subscription = Subscription::new(range, WatchKind::Stream(format), since, consistency);
     let mut stream = Stream {
         head: StreamHead::new(head, format.content_type(), true),
         source: StreamSource::Changes(subscription),
         error_form: None,
     };
-    // Browsers name this type in `Accept`.
+    // A browser's EventSource names `text/event-stream` in `Accept`.
     if is_named(head, FORMATS[0]) {
         stream.error_form = Some(error_for_event_source);
     }
-    Ok(Action::stream(Request::Barrier, query.timeout_ms()?, stream))
+    Ok(Action::stream(Request::Barrier, timeout_ms, stream))
 }
 
 /// Refuses the parameters that mean nothing for a stream.
 pub(crate) fn refuse_with_watch(query: &Query<'_>, names: &[&str]) -> Result<(), Problem> {
-    let Some(name) = names.iter().find(|name| query.get(name).is_some()) else { return Ok(()) };
-    Err(bad_parameter(format!("{name} cannot be used with watch; leave one of them out")))
+    for name in names {
+        if query.get(name).is_some() {
+            return Err(bad_parameter(format!("{name} cannot be used with watch; leave one of them out")));
+        }
+    }
+    Ok(())
 }
 
 fn error_for_event_source(problem: &Problem) -> Response {

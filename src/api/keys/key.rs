@@ -29,25 +29,30 @@ pub(crate) const ALLOW: &str = "GET, HEAD, POST, PUT, DELETE";
 pub(crate) fn route(request: &HttpRequest<'_>, key: &str, query: &str) -> Result<Routed, Problem> {
     let head = request.head;
     check_method(head, ALLOW)?;
+    if matches!(head.method, "GET" | "HEAD") {
+        let key = parse_key(key)?;
+        return read(head, key, query).map(Routed::Ready);
+    }
+
     let known: &[&str] = match head.method {
         "PUT" => &["if_absent", "if_rev", "timeout", "ttl"],
         "DELETE" => &["if_absent", "if_rev", "timeout"],
-        "POST" => &["add", "append", "delete", "if_absent", "if_rev", "timeout", "ttl"],
-        _ => return read(head, parse_key(key)?, query).map(Routed::Ready),
+        _ => &["add", "append", "delete", "if_absent", "if_rev", "timeout", "ttl"],
     };
-    write(request, key, &Query::parse(query, known)?)
+    let query = Query::parse(query, known)?;
+    write(request, key, &query)
 }
 
 fn read(head: &RequestHead<'_, '_>, key: String, query: &str) -> Result<Action, Problem> {
     let known = ["consistency", "if_absent", "missing", "since", "timeout", "wait", "watch"];
     let query = Query::parse(query, &known)?;
-    let missing_is_error = match query.get("missing") {
-        None => None,
-        Some("404") => Some(key.clone()),
-        Some(other) => {
-            return Err(bad_parameter(format!("missing must be 404, not \"{}\"", shortened(other))));
+    let mut missing_is_error = None;
+    if let Some(status) = query.get("missing") {
+        if status != "404" {
+            return Err(bad_parameter(format!("missing must be 404, not \"{}\"", shortened(status))));
         }
-    };
+        missing_is_error = Some(key.clone());
+    }
     let consistency = query.consistency()?;
     let timeout_ms = query.timeout_ms()?;
     let responder = ValueResponder { missing_is_error, condition: read_condition(head, &query)? };
@@ -88,8 +93,9 @@ fn write_kind(head: &RequestHead<'_, '_>, query: &Query<'_>) -> Result<WriteKind
     let deletes = head.method == "DELETE" || query.flag("delete")?;
     let appends = query.flag("append")?;
     let increment = query.get("add");
-    let chosen = [deletes, appends, increment.is_some()].into_iter().filter(|is_given| *is_given).count();
-    if chosen > 1 {
+    let kinds = [deletes, appends, increment.is_some()];
+    let given_count = kinds.into_iter().filter(|is_given| *is_given).count();
+    if given_count > 1 {
         let detail =
             "append, add and delete cannot be combined; for several operations use POST /v1/storage/txn";
         return Err(bad_parameter(detail));
@@ -136,15 +142,19 @@ fn write(request: &HttpRequest<'_>, key: &str, query: &Query<'_>) -> Result<Rout
 
     let mut responder = WriteResponder { is_put: kind != WriteKind::Delete, precondition: None };
     if condition != Condition::default() {
-        responder.precondition = Some(Box::new(Precondition::Condition(key.clone(), condition.clone())));
+        let precondition = Precondition::Condition(key.clone(), condition.clone());
+        responder.precondition = Some(Box::new(precondition));
     }
     let submit = move |command| {
-        Action::once(Request::Write(Write { command, idempotency_key }), timeout_ms, responder)
+        let write = Write { command, idempotency_key };
+        Action::once(Request::Write(write), timeout_ms, responder)
     };
-    match kind {
-        WriteKind::Add(by) => return Ok(submit(Command::Add { key, by, condition, ttl_ms }).into()),
-        WriteKind::Delete => return Ok(submit(Command::Delete { key, condition }).into()),
-        WriteKind::Put | WriteKind::Append => {}
+
+    if let WriteKind::Add(by) = kind {
+        return Ok(submit(Command::Add { key, by, condition, ttl_ms }).into());
+    }
+    if kind == WriteKind::Delete {
+        return Ok(submit(Command::Delete { key, condition }).into());
     }
 
     let content_type = stored_content_type(head)?;
@@ -181,10 +191,12 @@ impl Responder for ValueResponder {
 
         let current = item.as_ref().map(|item| item.revision);
         let ttl_s = item.as_ref().and_then(|item| ttl_s(item.expires_at, node.time()));
-        let response = match (check_read_conditions(&self.condition, current, "key"), item) {
-            (Some(response), _) => response,
-            (None, Some(item)) => found(item),
-            (None, None) => Response::empty(Status::NO_CONTENT),
+        let response = if let Some(refusal) = check_read_conditions(&self.condition, current, "key") {
+            refusal
+        } else if let Some(item) = item {
+            found(item)
+        } else {
+            Response::empty(Status::NO_CONTENT)
         };
         Ok(Response { etag: current, ttl_s, ..response.at(reply.revision) })
     }

@@ -157,7 +157,8 @@ fn delete(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     refuse_conditions(head, "to delete several keys under conditions use POST /v1/storage/txn")?;
     let command = Command::DeletePrefix { prefix: deleted_prefix(&query)? };
     let write = Write { command, idempotency_key: idempotency_key(head)? };
-    Ok(Action::once(Request::Write(write), query.timeout_ms()?, WriteResponder::default()))
+    let timeout_ms = query.timeout_ms()?;
+    Ok(Action::once(Request::Write(write), timeout_ms, WriteResponder::default()))
 }
 
 fn deleted_prefix(query: &Query<'_>) -> Result<String, Problem> {
@@ -200,8 +201,10 @@ impl ListWaiter for ListingResponder {
     /// The client's listing is still right, although writes to other keys may have raised the revision. Only
     /// `If-Match` can make this anything but 304.
     fn unchanged(&self, revision: Index) -> Response {
-        let refusal = check_read_conditions(&self.condition, Some(revision), "listing");
-        tagged(refusal.unwrap_or_else(|| Response::empty(Status::NOT_MODIFIED)), revision)
+        if let Some(refusal) = check_read_conditions(&self.condition, Some(revision), "listing") {
+            return tagged(refusal, revision);
+        }
+        tagged(Response::empty(Status::NOT_MODIFIED), revision)
     }
 }
 

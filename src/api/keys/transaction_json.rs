@@ -107,9 +107,8 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for ListVisitor<T> {
         let name = self.name;
         loop {
             let with_position = |error| A::Error::custom(format!("{name}[{}]: {error}", list.len()));
-            let Some(Object(element)) = sequence.next_element().map_err(with_position)? else {
-                return Ok(list);
-            };
+            let next: Option<Object<T>> = sequence.next_element().map_err(with_position)?;
+            let Some(Object(element)) = next else { return Ok(list) };
             if list.len() == TRANSACTION_OPERATIONS_MAX {
                 let detail = format!("\"{name}\" has more than {TRANSACTION_OPERATIONS_MAX} elements");
                 return Err(A::Error::custom(detail));
@@ -160,7 +159,10 @@ const ERROR_CHARS_MAX: usize = 300;
 /// 400 if the body is not a transaction, 413 if it or one of its values is too long.
 pub fn parse_transaction(body: &[u8], value_bytes_max: usize) -> Result<Transaction, Problem> {
     let text = decode(body);
-    let body = text.as_ref().map_or(body, |text| text.as_bytes());
+    let body = match &text {
+        Ok(text) => text.as_bytes(),
+        Err(_) => body,
+    };
     let Object(json) = serde_json::from_slice::<Object<TransactionJson>>(body)
         .map_err(|error| not_a_transaction(text.as_deref().ok(), &error))?;
 
@@ -185,8 +187,10 @@ fn not_a_transaction(text: Option<&str>, error: &serde_json::Error) -> Problem {
 
 /// A hint if the parser stopped at syntax from a similar language, such as a comment or single quotes.
 fn foreign_syntax(text: &str, error: &serde_json::Error) -> Option<&'static str> {
-    let line = text.lines().nth(error.line().checked_sub(1)?)?;
-    let rest = line.get(error.column().checked_sub(1)?..)?;
+    let lines_before = error.line().checked_sub(1)?;
+    let bytes_before = error.column().checked_sub(1)?;
+    let line = text.lines().nth(lines_before)?;
+    let rest = line.get(bytes_before..)?;
     match rest.chars().next()? {
         '`' if rest.starts_with("```") => Some("; remove the lines with ```"),
         '/' | '#' => Some("; JSON has no comments: remove this one"),
@@ -226,12 +230,16 @@ fn bad(status: Status, detail: String) -> Problem {
 fn convert<J, T>(
     list: Vec<J>,
     name: &str,
-    convert: impl Fn(J) -> Result<T, ElementError>,
+    convert_element: impl Fn(J) -> Result<T, ElementError>,
 ) -> Result<Vec<T>, Problem> {
-    let elements = list.into_iter().enumerate().map(|(position, json)| {
-        convert(json).map_err(|(status, detail)| bad(status, format!("{name}[{position}]: {detail}")))
-    });
-    elements.collect()
+    let mut elements = Vec::with_capacity(list.len());
+    for (position, json) in list.into_iter().enumerate() {
+        match convert_element(json) {
+            Ok(element) => elements.push(element),
+            Err((status, detail)) => return Err(bad(status, format!("{name}[{position}]: {detail}"))),
+        }
+    }
+    Ok(elements)
 }
 
 fn refuse<T>(detail: impl Into<String>) -> Result<T, ElementError> {
@@ -243,23 +251,19 @@ fn condition(json: ConditionJson, value_bytes_max: usize) -> Result<(String, Req
     let value = value(json.value.0, json.value_base64.0, value_bytes_max)?;
     let requirement = match (json.rev.0, json.absent.0, json.exists.0, value) {
         (Some(0), None, None, None) => {
-            return refuse("rev is a revision, from 1; for a key that must not exist write \"absent\":true");
+            refuse("rev is a revision, from 1; for a key that must not exist write \"absent\":true")
         }
-        (Some(revision), None, None, None) => Requirement::Revision(Index(revision)),
-        (None, Some(true), None, None) => Requirement::Absent,
-        (None, None, Some(true), None) => Requirement::Exists,
-        (None, None, None, Some(value)) => Requirement::Value(value),
-        (None, Some(false), None, None) => return refuse("for a key that must exist write \"exists\":true"),
-        (None, None, Some(false), None) => {
-            return refuse(r#"for a key that must not exist write "absent":true"#);
-        }
+        (Some(revision), None, None, None) => Ok(Requirement::Revision(Index(revision))),
+        (None, Some(true), None, None) => Ok(Requirement::Absent),
+        (None, None, Some(true), None) => Ok(Requirement::Exists),
+        (None, None, None, Some(value)) => Ok(Requirement::Value(value)),
+        (None, Some(false), None, None) => refuse("for a key that must exist write \"exists\":true"),
+        (None, None, Some(false), None) => refuse(r#"for a key that must not exist write "absent":true"#),
         _ => {
-            return refuse(
-                r#"a condition has exactly one of "rev", "absent", "exists", "value" and "value_base64""#,
-            );
+            refuse(r#"a condition has exactly one of "rev", "absent", "exists", "value" and "value_base64""#)
         }
     };
-    Ok((key, requirement))
+    Ok((key, requirement?))
 }
 
 fn operation(json: OperationJson, value_bytes_max: usize) -> Result<Operation, ElementError> {
@@ -277,7 +281,9 @@ fn operation(json: OperationJson, value_bytes_max: usize) -> Result<Operation, E
                 return refuse("\"put\" needs a \"value\" or a \"value_base64\"");
             };
             let content_type = json.content_type.0;
-            if content_type.as_ref().is_some_and(|name| !is_storable(name.as_bytes())) {
+            if let Some(content_type) = &content_type
+                && !is_storable(content_type.as_bytes())
+            {
                 let max = CONTENT_TYPE_BYTES_MAX;
                 return refuse(format!("\"content_type\" must be 1 to {max} visible ASCII characters"));
             }

@@ -38,28 +38,33 @@ impl Responder for WriteResponder {
         let etag = if self.is_put { Some(revision) } else { None };
         let precondition = self.precondition.as_deref();
 
-        let response = match outcome {
-            Applied::Written => Response { etag, ..Response::new(Status::OK, JSON, DONE) },
+        let answer = match outcome {
+            Applied::Written => Ok(Response { etag, ..Response::new(Status::OK, JSON, DONE) }),
             Applied::Counted(value) => {
-                Response { etag, ..Response::new(Status::OK, TEXT, value.to_string()) }
+                Ok(Response { etag, ..Response::new(Status::OK, TEXT, value.to_string()) })
             }
-            Applied::Deleted(count) => Response::new(Status::OK, JSON, format!("{{\"deleted\":{count}}}")),
-            Applied::Transaction(result) => transaction_done(&result, revision),
+            Applied::Deleted(count) => {
+                Ok(Response::new(Status::OK, JSON, format!("{{\"deleted\":{count}}}")))
+            }
+            Applied::Transaction(result) => Ok(transaction_done(&result, revision)),
             Applied::ConditionFailed { current } => {
-                let problem = precondition_failed(condition_text(precondition, current));
-                return Err(Problem { etag: current, ..problem.at(revision) });
+                let detail = condition_text(precondition, current);
+                Err(Problem { etag: current, ..precondition_failed(detail) })
             }
             Applied::RequirementFailed { position, current } => {
-                let problem = precondition_failed(requirement_text(precondition, position, current));
-                return Err(problem.at(revision));
+                let detail = requirement_text(precondition, position, current);
+                Err(precondition_failed(detail))
             }
-            Applied::Refused(refusal) => return Err(refused(&refusal).at(revision)),
-            Applied::KeyReused => return Err(key_reused().at(revision)),
+            Applied::Refused(refusal) => Err(refused(&refusal)),
+            Applied::KeyReused => Err(key_reused()),
             Applied::Repeated { .. } | Applied::Skipped => {
                 unreachable!("the replica replies with the first outcome, and never for a skipped write")
             }
         };
-        Ok(response.at(revision))
+        match answer {
+            Ok(response) => Ok(response.at(revision)),
+            Err(problem) => Err(problem.at(revision)),
+        }
     }
 }
 
@@ -107,11 +112,13 @@ fn condition_text(precondition: Option<&Precondition>, current: Option<Index>) -
     let Some(Precondition::Condition(key, condition)) = precondition else {
         return String::from("the condition did not hold");
     };
-    let wanted = match &condition.if_match {
-        Some(matcher @ Matcher::Revisions(revisions)) if !matcher.matches(current) => Some(one_of(revisions)),
-        _ => None,
-    };
-    difference(key, wanted, current)
+    if let Some(required) = &condition.if_match
+        && let Matcher::Revisions(revisions) = required
+        && !required.matches(current)
+    {
+        return difference(key, Some(one_of(revisions)), current);
+    }
+    difference(key, None, current)
 }
 
 fn one_of(revisions: &[Index]) -> String {

@@ -62,7 +62,9 @@ pub(crate) fn read_condition(head: &RequestHead<'_, '_>, query: &Query<'_>) -> R
     let if_absent = query.flag("if_absent")?;
     let waits = query.get("wait").is_some();
     // With `watch`, `since` is the start of the stream and not a condition.
-    if !waits && (if_absent || query.get("since").is_some()) && query.get("watch").is_none() {
+    let follows_changes = waits || query.get("watch").is_some();
+    let names_known_state = if_absent || query.get("since").is_some();
+    if names_known_state && !follows_changes {
         return Err(bad_parameter("since and if_absent need wait or watch; add wait=60s, for example"));
     }
 
@@ -111,7 +113,8 @@ pub(crate) fn parse_since(text: &[u8]) -> Option<Index> {
 /// # Errors
 /// The request has such a header.
 pub(crate) fn refuse_conditions(head: &RequestHead<'_, '_>, advice: &str) -> Result<(), Problem> {
-    if [IF_MATCH, IF_NONE_MATCH].into_iter().any(|name| head.values(name).next().is_some()) {
+    let has_header = |name| head.values(name).next().is_some();
+    if has_header(IF_MATCH) || has_header(IF_NONE_MATCH) {
         let detail = format!("If-Match and If-None-Match apply to a single key; {advice}");
         return Err(Problem::bad_request("bad-condition", detail));
     }
@@ -126,8 +129,10 @@ pub(crate) fn check_read_conditions(
     what: &str,
 ) -> Option<Response> {
     let Condition { if_match, if_none_match } = condition;
-    if if_match.as_ref().is_some_and(|matcher| !matcher.matches(current)) {
-        let lists_none = matches!(if_match, Some(Matcher::Revisions(revisions)) if revisions.is_empty());
+    if let Some(required) = if_match
+        && !required.matches(current)
+    {
+        let lists_none = matches!(required, Matcher::Revisions(revisions) if revisions.is_empty());
         let hint = if lists_none { WEAK_TAG_HINT } else { "" };
         let detail = match current {
             None => format!("the {what} does not exist, so If-Match cannot hold"),
@@ -138,7 +143,9 @@ pub(crate) fn check_read_conditions(
         return Some(Problem::new(Status::PRECONDITION_FAILED, "precondition-failed", detail).to_response());
     }
 
-    if if_none_match.as_ref().is_some_and(|matcher| matcher.matches(current)) {
+    if let Some(known) = if_none_match
+        && known.matches(current)
+    {
         return Some(Response::empty(Status::NOT_MODIFIED));
     }
     None
@@ -151,10 +158,13 @@ fn merge(
     parameter: Option<Matcher>,
     message: &'static str,
 ) -> Result<Option<Matcher>, Problem> {
-    match (matcher(head, name)?, parameter) {
-        (Some(header), Some(parameter)) if header != parameter => Err(contradiction(message)),
-        (header, parameter) => Ok(header.or(parameter)),
+    let Some(header) = matcher(head, name)? else { return Ok(parameter) };
+    if let Some(parameter) = parameter
+        && parameter != header
+    {
+        return Err(contradiction(message));
     }
+    Ok(Some(header))
 }
 
 fn contradiction(detail: &'static str) -> Problem {
@@ -162,18 +172,19 @@ fn contradiction(detail: &'static str) -> Problem {
 }
 
 fn matcher(head: &RequestHead<'_, '_>, name: &'static str) -> Result<Option<Matcher>, Problem> {
-    let mut result: Option<Matcher> = None;
-    for line in head.values(name) {
-        if line == b"*" && result.is_none() {
-            result = Some(Matcher::Any);
-            continue;
+    let Some(first_line) = head.values(name).next() else { return Ok(None) };
+    if first_line == b"*" {
+        if head.values(name).count() > 1 {
+            return Err(malformed_tags(name));
         }
-        match result.get_or_insert_with(|| Matcher::Revisions(Vec::new())) {
-            Matcher::Any => return Err(malformed_tags(name)),
-            Matcher::Revisions(revisions) => parse_tags(line, name, revisions)?,
-        }
+        return Ok(Some(Matcher::Any));
     }
-    Ok(result)
+
+    let mut revisions = Vec::new();
+    for line in head.values(name) {
+        parse_tags(line, name, &mut revisions)?;
+    }
+    Ok(Some(Matcher::Revisions(revisions)))
 }
 
 /// Adds the revisions in a list of entity tags. A tag that is not a revision does not come from Keva and

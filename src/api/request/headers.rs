@@ -148,8 +148,13 @@ pub(crate) fn stored_content_type(head: &RequestHead<'_, '_>) -> Result<Option<S
 pub(crate) fn refuse_form(content_type: Option<&str>, value: &[u8]) -> Result<(), Problem> {
     let is_form =
         content_type.is_some_and(|name| name.to_ascii_lowercase().starts_with("multipart/form-data"));
+    if !is_form {
+        return Ok(());
+    }
+
     let mut lines = value.split(|byte| *byte == b'\n').take(FORM_LINES).map(<[u8]>::to_ascii_lowercase);
-    if !is_form || !lines.any(|line| line.starts_with(b"content-disposition: form-data")) {
+    let has_part = lines.any(|line| line.starts_with(b"content-disposition: form-data"));
+    if !has_part {
         return Ok(());
     }
 
@@ -177,7 +182,13 @@ fn is_json_container(text: &str) -> bool {
     let trimmed = text.trim_ascii().as_bytes();
     let has_brackets =
         matches!((trimmed.first(), trimmed.last()), (Some(b'{'), Some(b'}')) | (Some(b'['), Some(b']')));
-    has_brackets && (text.len() > CONTENT_SNIFF_BYTES_MAX || serde_json::from_str::<IgnoredAny>(text).is_ok())
+    if !has_brackets {
+        return false;
+    }
+    if text.len() > CONTENT_SNIFF_BYTES_MAX {
+        return true;
+    }
+    serde_json::from_str::<IgnoredAny>(text).is_ok()
 }
 
 /// `Idempotency-Key`: the client's ID for a write. A retry with the same ID gets the first outcome and has no
@@ -188,9 +199,9 @@ fn is_json_container(text: &str) -> bool {
 /// on it.
 pub(crate) fn idempotency_key(head: &RequestHead<'_, '_>) -> Result<Option<String>, Problem> {
     let Some(value) = head.single("idempotency-key")? else { return Ok(None) };
-    let is_valid =
-        (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&value.len()) && value.iter().all(u8::is_ascii_graphic);
-    if !is_valid {
+    let has_valid_length = (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&value.len());
+    let is_visible = value.iter().all(u8::is_ascii_graphic);
+    if !has_valid_length || !is_visible {
         let detail = format!(
             "the header Idempotency-Key must be 1 to {IDEMPOTENCY_KEY_BYTES_MAX} visible ASCII characters \
              without spaces; use a new UUID for every write, for example"

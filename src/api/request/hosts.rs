@@ -68,15 +68,18 @@ impl HostNames {
     }
 
     /// The `https://` URL of the same resource on the same port. It has the host name that the client used,
-    /// or `own` if the client used none. `None`: the name is not this node's, so the client must not be
-    /// redirected to it.
-    pub(crate) fn https_location(&self, head: &RequestHead<'_, '_>, own: &str) -> Option<String> {
-        self.check(head).ok()?;
+    /// or `own_address` if the client used none. `None`: the name is not this node's, so the client must not
+    /// be redirected to it.
+    pub(crate) fn https_location(&self, head: &RequestHead<'_, '_>, own_address: &str) -> Option<String> {
+        if self.check(head).is_err() {
+            return None;
+        }
+
         let authority = std::str::from_utf8(authority(head)).ok()?;
         let last_part = authority.rsplit(':').next().unwrap_or_default();
         let port = last_part.parse().unwrap_or(HTTP_PORT);
         let host = std::str::from_utf8(host_of(authority.as_bytes())).ok()?;
-        let address = if host.is_empty() { own.to_owned() } else { host_and_port(host, port) };
+        let address = if host.is_empty() { own_address.to_owned() } else { host_and_port(host, port) };
 
         let Target { path, query } = Target::parse(head.target).ok()?;
         let mark = if query.is_empty() { "" } else { "?" };
@@ -108,9 +111,9 @@ impl HostNames {
     /// to localhost. `Origin` (RFC 6454) comes with every write and is compared with `Host`. A proxy may have
     /// rewritten `Host`, so origins that the operator lists in `host_names` are accepted too.
     fn is_cross_site(&self, head: &RequestHead<'_, '_>) -> bool {
-        let mut sites = head.values("sec-fetch-site").peekable();
-        if sites.peek().is_some() {
-            return !sites.all(|site| matches!(site, b"same-origin" | b"none"));
+        let has_fetch_site = head.values("sec-fetch-site").next().is_some();
+        if has_fetch_site {
+            return head.values("sec-fetch-site").any(|site| !matches!(site, b"same-origin" | b"none"));
         }
 
         let node = authority(head);

@@ -152,9 +152,9 @@ fn decode<'a>(text: &'a str, what: &str) -> Result<Cow<'a, str>, Problem> {
 
 /// Parses an integer with a unit: `ms`, `s`, `m`, `h` or `d`. This is stricter than keva.toml.
 fn parse_duration_ms(text: &str) -> Option<u64> {
-    let is_strict = text.bytes().all(|byte| byte.is_ascii_alphanumeric())
-        && !text.ends_with(|last: char| last.is_ascii_digit());
-    if !is_strict {
+    let is_alphanumeric = text.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    let lacks_unit = text.ends_with(|last: char| last.is_ascii_digit());
+    if !is_alphanumeric || lacks_unit {
         return None;
     }
     units::parse_duration_ms(text).ok()

@@ -101,7 +101,8 @@ pub fn percent_decode<'a>(text: &'a str, what: &str) -> Result<Cow<'a, str>, Pro
 
     let mut bytes = Vec::with_capacity(text.len());
     let mut parts = text.split('%');
-    bytes.extend_from_slice(parts.next().unwrap_or_default().as_bytes());
+    let before_first_escape = parts.next().unwrap_or_default();
+    bytes.extend_from_slice(before_first_escape.as_bytes());
     for part in parts {
         let Some(byte) = leading_hex_byte(part) else {
             let detail = format!("{what} contains a % without two hexadecimal digits; write a % as %25");

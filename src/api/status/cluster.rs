@@ -23,7 +23,8 @@ struct SnapshotJson {
 /// The cluster as JSON.
 pub(crate) fn describe(view: &NodeView<'_>) -> Response {
     let mut body = Vec::new();
-    write(view, &mut serde_json::Serializer::pretty(&mut body)).expect("the status is valid JSON");
+    let mut serializer = serde_json::Serializer::pretty(&mut body);
+    write(view, &mut serializer).expect("the status is valid JSON");
     body.push(b'\n');
     Response::new(Status::OK, JSON, body)
 }
@@ -83,10 +84,11 @@ pub(crate) fn leader(view: &NodeView<'_>) -> Response {
 #[must_use]
 pub fn render_transfer(outcome: Outcome, view: &NodeView<'_>) -> Response {
     let name = |id| view.identity(id).unwrap_or("another node");
+    if let Outcome::Transferred(leader) = outcome {
+        return Response::new(Status::OK, TEXT, format!("{}\n", name(leader)));
+    }
+
     let problem = match outcome {
-        Outcome::Transferred(leader) => {
-            return Response::new(Status::OK, TEXT, format!("{}\n", name(leader)));
-        }
         Outcome::NotTransferred(_, TransferError::Busy) => {
             let detail = "leadership is being transferred to another node already; try again later";
             Problem::new(Status::SERVICE_UNAVAILABLE, "hand-over-busy", detail)
@@ -124,8 +126,11 @@ pub fn render_transfer(outcome: Outcome, view: &NodeView<'_>) -> Response {
 /// If the outcome belongs to another kind of request.
 #[must_use]
 pub fn render_remove(name: &str, outcome: Outcome, view: &NodeView<'_>) -> Response {
+    if outcome == Outcome::Removed {
+        return Response::new(Status::OK, JSON, DONE);
+    }
+
     let problem = match outcome {
-        Outcome::Removed => return Response::new(Status::OK, JSON, DONE),
         Outcome::NotApplied(reason) => not_applied(reason),
         Outcome::NotRemoved(RemoveError::NotFound) => {
             Problem { status: Status::NOT_FOUND, code: "no-such-node", ..no_such_node(name, view) }

@@ -20,10 +20,11 @@ fn health_lines(status: &ReplicaStatus) -> Vec<String> {
     lines.push(format!("votes: {}", vote_text(status.member_status)));
     lines.push(format!("disk: {}", disk_text(status)));
 
-    lines.push(match status.snapshot {
+    let snapshot_line = match status.snapshot {
         Some(snapshot) => format!("snapshot: up to entry {}, {} bytes", snapshot.last.index, snapshot.bytes),
         None => String::from("snapshot: none yet"),
-    });
+    };
+    lines.push(snapshot_line);
     if let Some(draft) = status.snapshot_draft {
         lines.push(format!("next snapshot: {} of {} bytes", draft.written, draft.bytes));
     }
@@ -66,10 +67,11 @@ fn disk_text(status: &ReplicaStatus) -> &'static str {
 /// The response to `GET /readyz`. `verbose` adds details, and the reason if the node is not ready.
 #[must_use]
 pub fn render_ready(verbose: bool, reply: &Reply, view: &NodeView<'_>) -> Response {
-    match reply.outcome {
-        Outcome::Reached => {}
-        Outcome::NotApplied(reason) => return not_ready(reason, verbose, view).to_response(),
-        _ => return outcome_unknown().to_response(),
+    if let Outcome::NotApplied(reason) = reply.outcome {
+        return not_ready(reason, verbose, view).to_response();
+    }
+    if reply.outcome != Outcome::Reached {
+        return outcome_unknown().to_response();
     }
     // With a stalled disk, the node may have caught up in memory only.
     if awaits_vote(view) || view.is_disk_stalled {

@@ -114,7 +114,8 @@ fn describe_peers(page: &mut Page, view: &NodeView<'_>) {
     let is_peer = |member: &&Member<'_>| member.number != view.status.id && !member.is_lost;
     let mut describe = |name, help, value: fn(&Member<'_>) -> Option<u64>| {
         let peers = view.members.iter().filter(is_peer);
-        page.family(name, GAUGE, help, "peer", peers.filter_map(|peer| Some((peer.identity, value(peer)?))));
+        let samples = peers.filter_map(|peer| value(peer).map(|value| (peer.identity, value)));
+        page.family(name, GAUGE, help, "peer", samples);
     };
 
     if view.members.len() > 1 {
@@ -275,8 +276,8 @@ impl Page {
 struct Seconds(Duration);
 
 impl Display for Seconds {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.as_secs_f64().fmt(f)
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.as_secs_f64().fmt(formatter)
     }
 }
 

@@ -62,7 +62,8 @@ pub(crate) fn help_index(is_html: bool) -> Response {
     if !is_html {
         return text(&format!("{ROOT}\nHelp pages at /help/TOPIC:\n\n{}", help::list()));
     }
-    page("help", &format!(include_str!("../page/help.html"), topics = topics(), api = escaped(ROOT)))
+    let main = format!(include_str!("../page/help.html"), topics = topics(), api = escaped(ROOT));
+    page("help", &main)
 }
 
 /// The help topics as list items.
@@ -78,7 +79,8 @@ pub(crate) fn help_topic(topic: &str, is_html: bool) -> Option<Response> {
     if !is_html {
         return help::text(topic).map(text);
     }
-    Some(page(&format!("help {topic}"), help::html(topic)?))
+    let main = help::html(topic)?;
+    Some(page(&format!("help {topic}"), main))
 }
 
 /// The status page for a client with these rights. `is_anonymous`: the client may get more rights by logging
@@ -164,7 +166,9 @@ fn memory(status: &ReplicaStatus) -> String {
 fn size(bytes: u64) -> String {
     for (name, unit) in [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)] {
         if bytes >= unit {
-            return format!("{}.{} {name}", bytes / unit, bytes % unit * 10 / unit);
+            let whole = bytes / unit;
+            let tenths = bytes % unit * 10 / unit;
+            return format!("{whole}.{tenths} {name}");
         }
     }
     format!("{bytes} B")
@@ -221,11 +225,13 @@ fn row(view: &NodeView<'_>, member: &Member<'_>) -> String {
     let role = if member.connected { member.role.unwrap_or("?") } else { "<b class=\"bad\">down</b>" };
     let state = member.state;
     // Only the leader knows the lag, and not for a node that has been down since before its term.
-    let lag = match member.lag {
-        Some(lag) if view.status.role == RoleName::Leader && member.connected => lag.to_string(),
-        _ => String::from("?"),
+    let knows_lag = view.status.role == RoleName::Leader && member.connected;
+    let lag = if knows_lag && let Some(lag) = member.lag { lag.to_string() } else { String::from("?") };
+    let disk = match is_disk_full(view, member) {
+        Some(true) => "<b class=\"bad\">full</b>",
+        Some(false) => "ok",
+        None => "?",
     };
-    let disk = disk(view, member);
     let version = escaped(member.version.unwrap_or("?"));
     format!(
         "<tr><th scope=\"row\">{name}</th><td{attributes}>{role}</td><td>{state}</td><td>{lag}</td>\
@@ -233,19 +239,18 @@ fn row(view: &NodeView<'_>, member: &Member<'_>) -> String {
     )
 }
 
-/// A node knows the state of its own disk, and learns about the other disks from the leader.
-fn disk(view: &NodeView<'_>, member: &Member<'_>) -> &'static str {
+/// A node knows the state of its own disk, and learns about the other disks from the leader. `None`: unknown.
+fn is_disk_full(view: &NodeView<'_>, member: &Member<'_>) -> Option<bool> {
     let status = &view.status;
-    let is_full = if member.number == status.id {
-        status.is_full
+    if member.number == status.id {
+        Some(status.is_full)
     } else if Some(member.number) == status.leader {
-        status.leader_is_full
+        Some(status.leader_is_full)
     } else if status.leader.is_some() && member.is_up() {
-        member.is_full()
+        Some(member.is_full())
     } else {
-        return "?";
-    };
-    if is_full { "<b class=\"bad\">full</b>" } else { "ok" }
+        None
+    }
 }
 
 #[cfg(test)]

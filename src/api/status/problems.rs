@@ -135,8 +135,8 @@ fn recovery_choice(view: &NodeView<'_>, separated: &[&str]) -> String {
 /// The command that removes the separated members. It names an endpoint: the default ones may reach the other
 /// cluster.
 fn removal(view: &NodeView<'_>, separated: &[&str]) -> String {
-    let asked = view.status.leader.unwrap_or(view.status.id);
-    let endpoint = match view.member(asked) {
+    let contact = view.status.leader.unwrap_or(view.status.id);
+    let endpoint = match view.member(contact) {
         Some(member) => format!(" --endpoint {}", host_and_port(member.address, member.user_port)),
         None => String::new(),
     };
@@ -185,8 +185,8 @@ fn trouble<'a>(view: &NodeView<'_>, member: &Member<'a>) -> Option<ClusterProble
         return Some(ClusterProblem::of_node(ProblemCode::NodeSilent, name, text));
     }
 
-    let is_own = member.number == view.status.id;
-    if member.is_full() || (is_own && view.status.is_full) {
+    let is_own_disk_full = member.number == view.status.id && view.status.is_full;
+    if member.is_full() || is_own_disk_full {
         let text = format!("the disk of {name} is full");
         return Some(ClusterProblem::of_node(ProblemCode::DiskFull, name, text));
     }
@@ -212,18 +212,18 @@ fn trouble<'a>(view: &NodeView<'_>, member: &Member<'a>) -> Option<ClusterProble
 /// What keeps this node from joining, from serving TLS, or from having its writes accepted.
 fn own_problems<'a>(view: &'a NodeView<'_>) -> Vec<ClusterProblem<'a>> {
     let status = &view.status;
-    let own = view.own_identity();
+    let name = view.own_identity();
     let mut problems = Vec::new();
 
     if let Some(error) = status.join_error {
-        let text = format!("{own} cannot join the cluster: {}", describe(error));
-        problems.push(ClusterProblem::of_node(ProblemCode::CannotJoin, own, text));
+        let text = format!("{name} cannot join the cluster: {}", describe(error));
+        problems.push(ClusterProblem::of_node(ProblemCode::CannotJoin, name, text));
     }
     if let Some(certificate) = view.certificate
         && let Some(problem) = certificate.problem(view.second)
     {
-        let text = format!("the certificate of {own} {problem}");
-        problems.push(ClusterProblem::of_node(ProblemCode::CertificateInvalid, own, text));
+        let text = format!("the certificate of {name} {problem}");
+        problems.push(ClusterProblem::of_node(ProblemCode::CertificateInvalid, name, text));
     }
     if status.leader_is_full && status.leader != Some(status.id) {
         let text = String::from("the leader's disk is full");
@@ -236,7 +236,8 @@ fn own_problems<'a>(view: &'a NodeView<'_>) -> Vec<ClusterProblem<'a>> {
 fn missing_votes<'a>(view: &'a NodeView<'_>) -> Vec<ClusterProblem<'a>> {
     let learners = view.members.iter().filter(|member| member.status == MemberStatus::Learner);
     let mut names: Vec<&str> = learners.map(|learner| learner.identity).collect();
-    if view.status.member_status == MemberStatus::New && view.status.configuration_index.0 > 0 {
+    let knows_cluster = view.status.configuration_index.0 > 0;
+    if view.status.member_status == MemberStatus::New && knows_cluster {
         names.push(view.own_identity());
     }
 

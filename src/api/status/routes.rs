@@ -166,7 +166,8 @@ pub(crate) fn leader(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, 
     }
     let query = Query::parse(query, &["timeout", "to"])?;
     let to = query.get("to").filter(|name| !name.is_empty()).map(String::from);
-    Ok(Action::once(Request::TransferLeader { to: None }, query.timeout_ms()?, Transfer { to }))
+    let timeout_ms = query.timeout_ms()?;
+    Ok(Action::once(Request::TransferLeader { to: None }, timeout_ms, Transfer { to }))
 }
 
 #[derive(Debug)]
@@ -220,8 +221,9 @@ pub(crate) fn remove(head: &RequestHead<'_, '_>, name: &str, query: &str) -> Res
         return Err(bad_parameter("POST to a member needs ?delete, which removes the member"));
     }
 
+    let timeout_ms = query.timeout_ms()?;
     let request = Request::Remove { name: name.to_owned() };
-    Ok(Action::once(request, query.timeout_ms()?, Removal { name: name.to_owned() }))
+    Ok(Action::once(request, timeout_ms, Removal { name: name.to_owned() }))
 }
 
 #[derive(Debug)]

@@ -55,13 +55,15 @@ fn outage(view: &NodeView<'_>) -> Option<String> {
 
     let leader = view.status.leader.and_then(|leader| view.member(leader));
     let has_leader = leader.is_some_and(|leader| leader.connected);
-    let outage = if has_leader && view.has_majority() { write_outage(view)? } else { full_outage(view) };
+    let outage = if has_leader && view.has_majority() { write_outage(view) } else { Some(full_outage(view)) };
 
-    // While a cluster is being founded, that explains the outage best.
-    if let Some(wait) = waiting::for_founding(view) {
+    // A cluster that is not founded yet explains an outage best.
+    if outage.is_some()
+        && let Some(wait) = waiting::for_founding(view)
+    {
         return Some(format!("reads and writes do not work: this node has no cluster yet; {wait}"));
     }
-    Some(outage)
+    outage
 }
 
 /// Why writes do not work, although there is a leader and a majority answers. `None`: they work.
@@ -70,14 +72,16 @@ fn write_outage(view: &NodeView<'_>) -> Option<String> {
     let writable = || view.voters().filter(|voter| voter.is_up() && !voter.trouble.refuses);
 
     // A leader with a full disk stays the leader if no other node has space.
-    let is_leader_full = status.leader_is_full || (status.role == RoleName::Leader && status.is_full);
+    let leads_with_full_disk = status.role == RoleName::Leader && status.is_full;
+    let is_leader_full = status.leader_is_full || leads_with_full_disk;
     if is_leader_full || writable().count() < view.quorum() {
         return Some(String::from("reads work, writes do not: the disks of too many nodes are full"));
     }
 
     let behind = writable().filter(|voter| voter.trouble.lag.is_some());
     let behind: Vec<&str> = behind.map(|voter| voter.identity).collect();
-    if writable().count() - behind.len() < view.quorum() {
+    let caught_up_count = writable().count() - behind.len();
+    if caught_up_count < view.quorum() {
         return Some(format!("reads work, writes wait for {} to catch up", behind.join(" and ")));
     }
 
@@ -107,7 +111,7 @@ fn full_outage(view: &NodeView<'_>) -> String {
 }
 
 fn notes(view: &NodeView<'_>) -> Vec<String> {
-    let own = view.own_identity();
+    let own_name = view.own_identity();
     let mut notes = Vec::new();
 
     // Membership is defined by the log alone, so an outdated name in keva.toml is harmless.
@@ -115,7 +119,7 @@ fn notes(view: &NodeView<'_>) -> Vec<String> {
         let is_address = name.contains(':');
         if refusal.is_none() && !is_address {
             notes.push(format!(
-                "keva.toml of {own} still names {name}, which is not a member; this is harmless"
+                "keva.toml of {own_name} still names {name}, which is not a member; this is harmless"
             ));
         }
     }
@@ -130,16 +134,18 @@ fn notes(view: &NodeView<'_>) -> Vec<String> {
 /// Says when the spares get a vote.
 fn note_on_spares(view: &NodeView<'_>, spares: &[&str]) -> String {
     let names = spares.join(" and ");
-    let Some(absent) = view.voters().find(|voter| !voter.is_up()) else {
-        if spares.len() == 1 {
-            return format!(
-                "{names} is a spare: it gets a vote when a voter is removed or a second spare joins"
-            );
-        }
-        return format!("{names} get votes once all voters have caught up");
-    };
+    if let Some(absent) = view.voters().find(|voter| !voter.is_up()) {
+        note_on_absent_voter(view, spares, absent.identity)
+    } else if spares.len() == 1 {
+        format!("{names} is a spare: it gets a vote when a voter is removed or a second spare joins")
+    } else {
+        format!("{names} get votes once all voters have caught up")
+    }
+}
 
-    let voter = absent.identity;
+/// Says how a spare gets the vote of `voter`, which does not answer.
+fn note_on_absent_voter(view: &NodeView<'_>, spares: &[&str], voter: &str) -> String {
+    let names = spares.join(" and ");
     if !view.has_majority() {
         // A removal is a write.
         format!("{names} cannot get a vote until a majority of the voters is back")

@@ -82,7 +82,8 @@ impl<'a> NodeView<'a> {
 
     /// Whether more than half of the voters answer.
     pub(crate) fn has_majority(&self) -> bool {
-        self.voters().filter(|voter| voter.is_up()).count() >= self.quorum()
+        let answering = self.voters().filter(|voter| voter.is_up()).count();
+        answering >= self.quorum()
     }
 
     /// The learners that answer, and that have no vote only because the number of voters is odd.
@@ -163,12 +164,14 @@ impl<'a> Member<'a> {
         link: Option<PeerLinkStatus<'a>>,
     ) -> Member<'a> {
         let member_status = MemberStatus::of(node, members);
-        let is_lost = node.votes && members.iter().any(|other| !other.votes && other.name == node.name);
+        let has_replacement = members.iter().any(|other| !other.votes && other.name == node.name);
+        let is_lost = node.votes && has_replacement;
 
         let is_own = node.id == status.id;
         // During bootstrap, connections close after the handshake, so a node that has been met counts as
         // connected.
-        let is_met = !status.awaits.is_empty() && !status.awaits.contains(&node.name);
+        let is_bootstrapping = !status.awaits.is_empty();
+        let is_met = is_bootstrapping && !status.awaits.contains(&node.name);
         let connected = is_own || is_met || link.is_some_and(|link| link.is_connected);
 
         let peer = status.peers.iter().find(|peer| peer.id == node.id);
@@ -248,10 +251,14 @@ fn role(status: &ReplicaStatus, id: NodeId, is_connected: bool) -> Option<&'stat
 
 /// A node that moved may still announce its old address. A loopback address is useless to other hosts.
 fn address<'a>(node: &'a members::Member, link: Option<PeerLinkStatus<'a>>) -> &'a str {
-    match link.and_then(|link| link.moved) {
-        Some([earlier, current]) if earlier == node.address && !is_loopback(current) => current,
-        _ => &node.address,
+    if let Some(link) = link
+        && let Some([earlier, current]) = link.moved
+        && earlier == node.address
+        && !is_loopback(current)
+    {
+        return current;
     }
+    &node.address
 }
 
 /// IDs are written as strings, because many JSON parsers lose precision on 64-bit numbers.

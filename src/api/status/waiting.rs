@@ -29,12 +29,7 @@ pub(crate) fn for_majority(view: &NodeView<'_>) -> Option<String> {
 
 /// Why the learner `name` has no vote yet.
 pub(crate) fn for_vote(view: &NodeView<'_>, name: &str) -> String {
-    let named = || view.members.iter().filter(|member| member.identity == name);
-    if let Some(lost) = named().find(|member| member.is_lost)
-        && let Some(learner) = named().find(|member| member.status == MemberStatus::Learner)
-        && (lost.address, lost.keva_port) != (learner.address, learner.keva_port)
-        && let Some(left_ms) = REPLACEMENT_SILENCE_MS.checked_sub(lost.trouble.silent_ms.unwrap_or(0))
-    {
+    if let Some(left_ms) = replacement_left_ms(view, name) {
         return format!(
             "{name} does not vote yet: the {name} that it replaces must be down, or cut off, for {} s; {} s \
              are left",
@@ -44,7 +39,8 @@ pub(crate) fn for_vote(view: &NodeView<'_>, name: &str) -> String {
     }
 
     let is_joining = |member: &&Member<'_>| member.status == MemberStatus::Learner && member.connected;
-    if view.voters().count() == 1 && view.members.iter().filter(is_joining).count() < 2 {
+    let joining_count = view.members.iter().filter(is_joining).count();
+    if view.voters().count() == 1 && joining_count < 2 {
         // A third node that was just started is not a member yet.
         return format!(
             "{name} has no vote yet: start a third node, or wait until it has joined; then both become voters"
@@ -54,6 +50,20 @@ pub(crate) fn for_vote(view: &NodeView<'_>, name: &str) -> String {
         "{name} does not vote yet, so it cannot make up for a failed node; it gets a vote when it has caught \
          up"
     )
+}
+
+/// How much longer the lost voter `name` must be silent before a learner at another address replaces it.
+/// `None`: no learner waits for such a silence.
+fn replacement_left_ms(view: &NodeView<'_>, name: &str) -> Option<u64> {
+    let with_name = || view.members.iter().filter(|member| member.identity == name);
+    let lost = with_name().find(|member| member.is_lost)?;
+    let learner = with_name().find(|member| member.status == MemberStatus::Learner)?;
+    if lost.address == learner.address && lost.keva_port == learner.keva_port {
+        return None;
+    }
+
+    let silent_ms = lost.trouble.silent_ms.unwrap_or(0);
+    REPLACEMENT_SILENCE_MS.checked_sub(silent_ms)
 }
 
 fn names<'a>(members: impl Iterator<Item = &'a Member<'a>>) -> String {

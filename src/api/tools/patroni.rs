@@ -44,7 +44,7 @@ const INVALID: u16 = 209;
 const TRY_AGAIN: u16 = 300;
 const WAIT_ENDED: u16 = 400;
 
-/// Patroni asks for the last two if its store has the type `etcd3`.
+/// Patroni asks for `/version` and `/v3` if its store has the type `etcd3`. The error tells how to change it.
 pub(super) fn serves(path: &str) -> bool {
     path.starts_with(PATH) || path == "/version" || path.starts_with("/v3")
 }
@@ -79,7 +79,8 @@ pub(super) fn route(request: &HttpRequest<'_>, target: Target<'_>) -> Result<Rou
 /// The key, or the directory without its last slash.
 fn key_of(path: &str, is_recursive: bool) -> Result<String, Problem> {
     let key = if is_recursive { path.strip_suffix('/').unwrap_or(path) } else { path };
-    if key.len() >= KEY_BYTES_MAX || key.split('/').any(str::is_empty) {
+    let has_empty_part = key.split('/').any(str::is_empty);
+    if key.len() >= KEY_BYTES_MAX || has_empty_part {
         return Err(unsupported("a key that is too long or has an empty part"));
     }
     Ok(key.to_owned())
@@ -102,11 +103,11 @@ fn boolean(query: &Query<'_>, name: &str) -> Result<Option<bool>, Problem> {
     parsed(query, name, "true or false")
 }
 
-fn parsed<T: std::str::FromStr>(query: &Query<'_>, name: &str, form: &str) -> Result<Option<T>, Problem> {
+fn parsed<T: std::str::FromStr>(query: &Query<'_>, name: &str, expected: &str) -> Result<Option<T>, Problem> {
     let Some(text) = query.get(name) else { return Ok(None) };
     match text.parse() {
         Ok(value) => Ok(Some(value)),
-        Err(_) => Err(bad_parameter(format!("{name} must be {form}, not \"{}\"", shortened(text)))),
+        Err(_) => Err(bad_parameter(format!("{name} must be {expected}, not \"{}\"", shortened(text)))),
     }
 }
 
@@ -116,32 +117,45 @@ fn read(
     query: &Query<'_>,
     is_recursive: bool,
 ) -> Result<Action, Problem> {
-    let consistency = Consistency::Linearizable;
     let wait_index = parsed(query, "waitIndex", "a number")?.map(Index);
     let waits = boolean(query, "wait")? == Some(true);
-    if waits != wait_index.is_some() || (waits && is_recursive) {
+    let is_incomplete_wait = waits != wait_index.is_some();
+    let is_recursive_wait = waits && is_recursive;
+    if is_incomplete_wait || is_recursive_wait {
         return Err(unsupported("a wait other than wait=true&waitIndex=N for one key"));
     }
     let timeout_ms = query.timeout_ms()?;
 
-    if is_recursive {
-        let range = KeyRange::prefix(&format!("{key}/"));
-        let request = Request::List { range, listing: Listing::Whole, consistency };
-        return Ok(Action::once(request, timeout_ms, Read { key }));
+    if let Some(from) = wait_index {
+        return Ok(wait_for_change(head, key, from, timeout_ms));
     }
+
+    let consistency = Consistency::Linearizable;
+    let request = if is_recursive {
+        let range = KeyRange::prefix(&format!("{key}/"));
+        Request::List { range, listing: Listing::Whole, consistency }
+    } else {
+        Request::Read { key: key.clone(), consistency }
+    };
+    Ok(Action::once(request, timeout_ms, Read { key }))
+}
+
+/// Waits until the key is missing, or has the revision `from` or a later one.
+fn wait_for_change(head: &RequestHead<'_, '_>, key: String, from: Index, timeout_ms: Option<u64>) -> Action {
+    let consistency = Consistency::Linearizable;
     let request = Request::Read { key: key.clone(), consistency };
-    let Some(from) = wait_index else { return Ok(Action::once(request, timeout_ms, Read { key })) };
+    let waiter = Box::new(WaitIndex { key: key.clone(), from });
 
     let kind = WatchKind::Wait(WaitFor::Change);
     let wait = Wait {
         subscription: Subscription::new(KeyRange::key(&key), kind, None, consistency),
         // Patroni ends the wait earlier, by closing the connection.
         wait_ms: WAIT_MS_MAX,
-        target: WaitTarget::Key { key: key.clone(), waiter: Box::new(WaitIndex { key, from }) },
+        target: WaitTarget::Key { key, waiter },
         // Patroni takes silence before the head as a failure.
         head: Some(StreamHead::new(head, JSON, true)),
     };
-    Ok(Action::wait(request, timeout_ms, wait))
+    Action::wait(request, timeout_ms, wait)
 }
 
 fn transaction(requirements: Vec<Requirement>, operation: Operation) -> Command {
@@ -181,16 +195,21 @@ fn delete(
         if !requirements.is_empty() {
             return Err(unsupported("a recursive deletion with a condition"));
         }
+        let timeout_ms = query.timeout_ms()?;
         let command = Command::DeletePrefix { prefix: format!("{key}/") };
-        return Ok(Action::once(Request::Write(command.into()), query.timeout_ms()?, change).into());
+        let action = Action::once(Request::Write(command.into()), timeout_ms, change);
+        return Ok(Routed::Ready(action));
     }
 
+    let timeout_ms = query.timeout_ms()?;
     requirements.push(Requirement::Exists);
     let command = transaction(requirements, Operation::Delete { key });
-    let action = Action::once(Request::Write(command.into()), query.timeout_ms()?, change);
+    let action = Action::once(Request::Write(command.into()), timeout_ms, change);
     request.grant.check(&action)?;
+
     // A body means nothing here, but it may be as long as that of a `PUT`.
-    Ok(Routed::needs_body(body_bytes_max(request.value_bytes_max), |_| Ok(action)))
+    let bytes_max = body_bytes_max(request.value_bytes_max);
+    Ok(Routed::needs_body(bytes_max, |_| Ok(action)))
 }
 
 fn put(request: &HttpRequest<'_>, key: String, query: &Query<'_>) -> Result<Routed, Problem> {
@@ -207,18 +226,14 @@ fn put(request: &HttpRequest<'_>, key: String, query: &Query<'_>) -> Result<Rout
 
 /// Parses the body of a `PUT`.
 fn parse_form(key: String, body: &[u8], value_bytes_max: usize) -> Result<(Command, Change), Problem> {
-    let form = std::str::from_utf8(body).map_err(|_| unsupported("a form that is not UTF-8"))?;
-    let form = parameters(form, &["prevExist", "prevIndex", "prevValue", "ttl", "value"])?;
+    let text = std::str::from_utf8(body).map_err(|_| unsupported("a form that is not UTF-8"))?;
+    let form = parameters(text, &["prevExist", "prevIndex", "prevValue", "ttl", "value"])?;
     let value = form.get("value").ok_or_else(|| unsupported("a PUT without a value"))?;
     if value.len() > value_bytes_max {
         let detail = "the value is larger than max_value_size; raise that setting in keva.toml";
         return Err(Problem::new(Status::CONTENT_TOO_LARGE, "value-too-large", detail));
     }
-    let seconds: Option<u64> = parsed(&form, "ttl", "a number of seconds")?;
-    let ttl_ms = seconds.map(|seconds| seconds.saturating_mul(1000));
-    if ttl_ms.is_some_and(|ms| !(1..=TTL_MS_MAX).contains(&ms)) {
-        return Err(bad_parameter(format!("ttl must be from 1 to {} seconds", TTL_MS_MAX / 1000)));
-    }
+    let ttl_ms = parse_ttl_ms(&form)?;
     let requirements = requirements(&form)?;
 
     let is_new = requirements.contains(&Requirement::Absent);
@@ -226,6 +241,16 @@ fn parse_form(key: String, body: &[u8], value_bytes_max: usize) -> Result<(Comma
     let command = transaction(requirements, put);
     check_transaction(&command)?;
     Ok((command, Change { key, value: Some(value.to_owned()), is_new }))
+}
+
+/// The form gives `ttl` in seconds.
+fn parse_ttl_ms(form: &Query<'_>) -> Result<Option<u64>, Problem> {
+    let Some(seconds) = parsed::<u64>(form, "ttl", "a number of seconds")? else { return Ok(None) };
+    let ttl_ms = seconds.saturating_mul(1000);
+    if !(1..=TTL_MS_MAX).contains(&ttl_ms) {
+        return Err(bad_parameter(format!("ttl must be from 1 to {} seconds", TTL_MS_MAX / 1000)));
+    }
+    Ok(Some(ttl_ms))
 }
 
 /// Answers a write.
@@ -252,10 +277,11 @@ impl Responder for Change {
             Applied::RequirementFailed { .. } => {
                 error(Status::PRECONDITION_FAILED, COMPARE_FAILED, "the key has another value or index", key)
             }
-            Applied::Transaction(_) | Applied::Deleted(_) => match &self.value {
-                Some(value) => answer("set", &node(key, Some(value.as_bytes()), revision, None)),
-                None => answer("delete", &node(key, None, revision, None)),
-            },
+            Applied::Transaction(_) | Applied::Deleted(_) => {
+                let action = if self.value.is_some() { "set" } else { "delete" };
+                let value = self.value.as_deref().map(str::as_bytes);
+                success(action, &key_json(key, value, revision, None))
+            }
             _ => return WriteResponder::default().respond(reply, state),
         };
         Ok(with_index(response, revision))
@@ -273,7 +299,7 @@ impl Responder for Read {
     fn respond(&self, reply: Reply, state: &dyn NodeState) -> Answer {
         let response = match &reply.outcome {
             Outcome::Value(None) => not_found(&self.key),
-            Outcome::Value(Some(item)) => answer("get", &node_of(&self.key, item, state.time())),
+            Outcome::Value(Some(item)) => success("get", &item_json(&self.key, item, state.time())),
             Outcome::Page(page) => directory(&self.key, page, state.time()),
             _ => unreachable!("{reply:?} is not of a read"),
         };
@@ -300,8 +326,8 @@ impl Responder for WaitIndex {
         let key = &self.key;
         let Outcome::Value(item) = &reply.outcome else { unreachable!("{reply:?} is not of a read") };
         let response = match item {
-            None => answer("delete", &node(key, None, reply.revision, None)),
-            Some(item) if item.revision >= self.from => answer("set", &node_of(key, item, state.time())),
+            None => success("delete", &key_json(key, None, reply.revision, None)),
+            Some(item) if self.is_answer(Some(item)) => success("set", &item_json(key, item, state.time())),
             Some(_) => error(Status::BAD_REQUEST, WAIT_ENDED, "no change from waitIndex on", key),
         };
         Ok(with_index(response, reply.revision))
@@ -310,7 +336,7 @@ impl Responder for WaitIndex {
 
 /// The response to a recursive read. The client accepts all keys in one flat list.
 fn directory(key: &str, page: &Page, time: LogicalTime) -> Response {
-    let bytes: usize = page.iter().map(|listed| node_bytes_max(&listed)).sum();
+    let bytes: usize = page.iter().map(|listed| key_json_bytes_max(&listed)).sum();
     if page.has_more || bytes > WHOLE_RANGE_BYTES_MAX {
         // Patroni would take the keys that are left out for deleted.
         let message = format!(
@@ -328,8 +354,9 @@ fn directory(key: &str, page: &Page, time: LogicalTime) -> Response {
     let mut body = format!(r#"{{"action":"get","node":{{"key":{key},"dir":true,"nodes":["#).into_bytes();
     body.reserve_exact(bytes + "]}}".len());
     for listed in page.iter() {
-        let node = node(listed.key, listed.value, listed.revision, ttl_s(listed.expires_at, time));
-        serde_json::to_writer(&mut body, &node).expect("writing to memory cannot fail");
+        let ttl_s = ttl_s(listed.expires_at, time);
+        let json = key_json(listed.key, listed.value, listed.revision, ttl_s);
+        serde_json::to_writer(&mut body, &json).expect("writing to memory cannot fail");
         body.push(b',');
     }
     body.pop();
@@ -338,7 +365,7 @@ fn directory(key: &str, page: &Page, time: LogicalTime) -> Response {
 }
 
 /// An upper bound on the JSON of one key of a directory, in bytes.
-fn node_bytes_max(listed: &Listed<'_>) -> usize {
+fn key_json_bytes_max(listed: &Listed<'_>) -> usize {
     /// The names of the fields, two numbers, and punctuation.
     const FRAME_BYTES: usize = 96;
     let mut bytes = FRAME_BYTES;
@@ -363,18 +390,19 @@ fn escaped_len(byte: u8) -> usize {
 #[derive(Debug)]
 struct Machines {
     /// The host and port that the client has used.
-    asked: String,
+    used_address: String,
     scheme: &'static str,
     /// The client sends a token in plaintext, so it must not be sent to other hosts.
-    is_local: bool,
+    must_stay_on_host: bool,
 }
 
 impl Machines {
     fn new(request: &HttpRequest<'_>) -> Machines {
+        let is_token_exposed = request.grant.has_token() && !request.is_tls;
         Machines {
-            asked: String::from_utf8_lossy(authority(request.head)).into_owned(),
+            used_address: String::from_utf8_lossy(authority(request.head)).into_owned(),
             scheme: if request.is_tls { "https" } else { "http" },
-            is_local: !request.is_tls && request.grant.has_token() && request.access.tokens_need_tls(),
+            must_stay_on_host: is_token_exposed && request.access.tokens_need_tls(),
         }
     }
 }
@@ -386,15 +414,19 @@ impl responder::Page for Machines {
             return Err(not_applied(NotApplied::NotReady));
         }
 
-        let Machines { asked, scheme, is_local } = *self;
+        let Machines { used_address, scheme, must_stay_on_host } = *self;
+        let has_used_address = !used_address.is_empty();
+        let lists_only_used_address = must_stay_on_host && has_used_address;
+
         let mut urls = Vec::new();
         for member in &view.members {
             // The address that has just worked is better than this node's own: it may be a forwarded port, or
             // the name in the certificate.
-            if member.number == view.status.id && !asked.is_empty() {
-                urls.push(format!("{scheme}://{asked}"));
-            } else if !is_local || asked.is_empty() {
-                urls.push(format!("{scheme}://{}", host_and_port(member.address, member.user_port)));
+            if member.number == view.status.id && has_used_address {
+                urls.push(format!("{scheme}://{used_address}"));
+            } else if !lists_only_used_address {
+                let address = host_and_port(member.address, member.user_port);
+                urls.push(format!("{scheme}://{address}"));
             }
         }
         Ok(Response { policy: Some(SANDBOX), ..Response::new(Status::OK, TEXT, urls.join(", ")) })
@@ -420,7 +452,9 @@ fn etcd_error(problem: &Problem) -> Response {
     };
     let body = json!({"errorCode": code, "message": problem.detail, "cause": problem.code}).to_string();
 
-    // A lack of memory binds all nodes, and an unknown outcome must not look like a refusal.
+    // Another node may serve a request that this node cannot serve now, or has no disk space for. A lack of
+    // memory is not such a case, because every node refuses then. Nor is an unknown outcome: the write may
+    // have taken effect, so it must not look like a refusal.
     let is_for_another_node = problem.status == Status::SERVICE_UNAVAILABLE || problem.code == DISK_FULL;
     if !is_for_another_node {
         return json_response(problem.status, body);
@@ -431,23 +465,26 @@ fn etcd_error(problem: &Problem) -> Response {
     Response { location: Some("#again".into()), ..json_response(Status::TEMPORARY_REDIRECT, body) }
 }
 
-fn node(key: &str, value: Option<&[u8]>, revision: Index, ttl_s: Option<u64>) -> Value {
-    let mut node = json!({"key": format!("/{key}"), "modifiedIndex": revision.0});
+/// A key as JSON. etcd calls this object a node.
+fn key_json(key: &str, value: Option<&[u8]>, revision: Index, ttl_s: Option<u64>) -> Value {
+    let mut json = json!({"key": format!("/{key}"), "modifiedIndex": revision.0});
     if let Some(value) = value {
-        node["value"] = String::from_utf8_lossy(value).into();
+        json["value"] = String::from_utf8_lossy(value).into();
     }
     if let Some(seconds) = ttl_s {
-        node["ttl"] = seconds.into();
+        json["ttl"] = seconds.into();
     }
-    node
+    json
 }
 
-fn node_of(key: &str, item: &Item, time: LogicalTime) -> Value {
-    node(key, Some(&item.value), item.revision, ttl_s(item.expires_at, time))
+fn item_json(key: &str, item: &Item, time: LogicalTime) -> Value {
+    let ttl_s = ttl_s(item.expires_at, time);
+    key_json(key, Some(&item.value), item.revision, ttl_s)
 }
 
-fn answer(action: &str, node: &Value) -> Response {
-    json_response(Status::OK, json!({"action": action, "node": node}).to_string())
+fn success(action: &str, key_json: &Value) -> Response {
+    let body = json!({"action": action, "node": key_json});
+    json_response(Status::OK, body.to_string())
 }
 
 fn not_found(key: &str) -> Response {

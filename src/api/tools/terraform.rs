@@ -87,15 +87,18 @@ pub(super) fn route(request: &HttpRequest<'_>, target: Target<'_>) -> Result<Rou
     let query = Query::parse(target.query, known)?;
     let prefix = prefix(&target.path[PATH.len()..])?;
 
+    if matches!(head.method, "GET" | "HEAD") {
+        let timeout_ms = query.timeout_ms()?;
+        let read = Request::Read { key: prefix + "state", consistency: Consistency::Linearizable };
+        return Ok(Action::once(read, timeout_ms, ValueResponder::default()).into());
+    }
+
     let verb = match head.method {
         "POST" | "PUT" => Verb::Store,
         "DELETE" => Verb::Delete,
         "LOCK" => Verb::Lock,
         "UNLOCK" => Verb::Unlock,
-        _ => {
-            let read = Request::Read { key: prefix + "state", consistency: Consistency::Linearizable };
-            return Ok(Action::once(read, query.timeout_ms()?, ValueResponder::default()).into());
-        }
+        other => unreachable!("the method {other} is refused above"),
     };
     let id = query.get("ID").unwrap_or_default().to_owned();
     let parent = parent(&prefix, request.grant);
@@ -112,16 +115,19 @@ fn route_change(request: &HttpRequest<'_>, query: &Query<'_>, mut change: Change
     }
 
     let bytes_max = if is_save { value_bytes_max } else { value_bytes_max.min(TERRAFORM_LOCK_BYTES_MAX) };
-    let save_key = save_key(&change, head.single("content-md5")?);
+    let checksum = head.single("content-md5")?;
+    let save_key = save_key(&change, checksum);
     let verb_if_empty = if query.get("ID").is_none() { forced_unlock(head) } else { None };
-    grant.check_transaction(&transaction(&change, Vec::new()))?;
+    let without_body = transaction(&change, Vec::new());
+    grant.check_transaction(&without_body)?;
 
     Ok(Routed::needs_body(bytes_max, move |body| {
         change.interpret(&body, verb_if_empty)?;
         let command = Command::Transaction(transaction(&change, body));
         check_transaction(&command)?;
         let idempotency_key = if change.verb == Verb::Store { save_key } else { None };
-        Ok(Action::once(Request::Write(Write { command, idempotency_key }), timeout_ms, change))
+        let write = Write { command, idempotency_key };
+        Ok(Action::once(Request::Write(write), timeout_ms, change))
     }))
 }
 
@@ -134,7 +140,8 @@ fn save_key(change: &Change, checksum: Option<&[u8]>) -> Option<String> {
     if id.is_empty() {
         return None;
     }
-    Some(TokenHash::of(format!("{prefix:?}{id:?}{sum:?}").as_bytes()).to_string())
+    let attempt = format!("{prefix:?}{id:?}{sum:?}");
+    Some(TokenHash::of(attempt.as_bytes()).to_string())
 }
 
 /// The kind of `force-unlock` that a write with this head is, if it has no body. The tools never delete a
@@ -155,7 +162,9 @@ fn forced_unlock(head: &RequestHead<'_, '_>) -> Option<Verb> {
 /// The prefix of NAME, if `prefix` is that of `NAME/lock` or `NAME/unlock` and the client may lock NAME.
 fn parent(prefix: &str, grant: &Grant) -> Option<String> {
     let parent = prefix.strip_suffix("/lock/").or_else(|| prefix.strip_suffix("/unlock/"))?;
-    if parent == "terraform" || grant.may_write(&format!("{parent}/lock")).is_err() {
+    let has_name = parent != "terraform";
+    let may_lock = grant.may_write(&format!("{parent}/lock")).is_ok();
+    if !has_name || !may_lock {
         return None;
     }
     Some(format!("{parent}/"))
@@ -164,7 +173,8 @@ fn parent(prefix: &str, grant: &Grant) -> Option<String> {
 fn prefix(name: &str) -> Result<String, Problem> {
     let name = percent_decode(name, "the name")?;
     // A stray slash would silently select another state, which is empty.
-    if name.len() > TERRAFORM_NAME_BYTES_MAX || name.split('/').any(str::is_empty) {
+    let has_stray_slash = name.split('/').any(str::is_empty);
+    if name.len() > TERRAFORM_NAME_BYTES_MAX || has_stray_slash {
         let detail = format!(
             "the name of a state has 1 to {TERRAFORM_NAME_BYTES_MAX} bytes, and slashes only between its \
              parts; use an address like /v1/terraform/home"
@@ -208,19 +218,21 @@ impl Change {
     /// Takes the verb and the lock's ID from the body. `verb_if_empty`: see [`forced_unlock`].
     fn interpret(&mut self, body: &[u8], verb_if_empty: Option<Verb>) -> Result<(), Problem> {
         let lock = lock_in(body);
-        let is_for_unlock = self.parent.is_some() && self.prefix.ends_with("/unlock/");
-        self.verb = match (self.verb, verb_if_empty) {
-            (Verb::Store | Verb::Delete, Some(verb)) if body.is_empty() => verb,
-            (Verb::Store, None) if body.is_empty() => {
+        let may_mean_other_verb = matches!(self.verb, Verb::Store | Verb::Delete);
+        if may_mean_other_verb && body.is_empty() {
+            if let Some(verb) = verb_if_empty {
+                self.verb = verb;
+            } else if self.verb == Verb::Store {
                 return Err(bad_parameter("the state is empty; to remove a state, use DELETE"));
             }
-            (Verb::Store, _) if lock.is_some() && is_for_unlock => Verb::Unlock,
-            (Verb::Store, _) if lock.is_some() => Verb::Lock,
-            (Verb::Delete, _) if lock.is_some() => Verb::Unlock,
-            (verb, _) => verb,
-        };
+        } else if may_mean_other_verb && lock.is_some() {
+            let is_unlock_address = self.parent.is_some() && self.prefix.ends_with("/unlock/");
+            let releases = self.verb == Verb::Delete || is_unlock_address;
+            self.verb = if releases { Verb::Unlock } else { Verb::Lock };
+        }
 
-        let names_lock = self.verb == Verb::Lock || (self.verb == Verb::Unlock && !body.is_empty());
+        let is_unlock_with_body = self.verb == Verb::Unlock && !body.is_empty();
+        let names_lock = self.verb == Verb::Lock || is_unlock_with_body;
         if !names_lock {
             return Ok(());
         }
@@ -244,7 +256,10 @@ fn lock_in(body: &[u8]) -> Option<Lock> {
         return None;
     }
     let object: serde_json::Value = serde_json::from_slice(body).ok()?;
-    object.get("ID")?;
+    let has_id = object.get("ID").is_some();
+    if !has_id {
+        return None;
+    }
     Some(serde_json::from_value(object).unwrap_or_default())
 }
 
@@ -284,16 +299,18 @@ impl Responder for Change {
         let parent_lock = store.get(&format!("{parent}lock"));
         let held = parent_lock.filter(|item| lock_in(&item.value).is_some_and(|lock| lock.id == self.id));
 
-        match (self.verb, held) {
-            (Verb::Store, Some(holder)) if !is_in_use => {
+        if self.verb == Verb::Store {
+            if !is_in_use && let Some(holder) = held {
                 take_over_lock(self, transaction, parent, holder.value.to_vec());
                 // A repetition finds the state, and so is a different command.
                 *idempotency_key = None;
             }
-            (Verb::Store, _) => {}
-            (Verb::Unlock | Verb::ForceUnlock, Some(_)) => redirect(self, transaction, parent, own_lock),
-            _ if !is_in_use => redirect(self, transaction, parent, own_lock),
-            _ => {}
+            return Ok(());
+        }
+
+        let releases_parent = matches!(self.verb, Verb::Unlock | Verb::ForceUnlock) && held.is_some();
+        if releases_parent || !is_in_use {
+            redirect(self, transaction, parent, own_lock);
         }
         Ok(())
     }
@@ -318,8 +335,11 @@ fn redirect(change: &mut Change, redirected: &mut Transaction, parent: String, o
 /// The first save shows that the address names a state after all. Its run has locked the parent, so that lock
 /// moves here.
 fn take_over_lock(change: &Change, save: &mut Transaction, parent: String, holder: Vec<u8>) {
-    let release = transaction(&Change { verb: Verb::Unlock, prefix: parent, ..change.clone() }, Vec::new());
-    let take = transaction(&Change { verb: Verb::Lock, ..change.clone() }, holder);
+    let unlock_parent = Change { verb: Verb::Unlock, prefix: parent, ..change.clone() };
+    let release = transaction(&unlock_parent, Vec::new());
+    let lock_here = Change { verb: Verb::Lock, ..change.clone() };
+    let take = transaction(&lock_here, holder);
+
     save.conditions = [release.conditions, take.conditions].concat();
     save.then.extend(release.then);
     save.then.extend(take.then);
@@ -333,32 +353,45 @@ fn done(change: &Change, result: &TransactionResult) -> Response {
     };
     let holder: Lock = json.and_then(|json| serde_json::from_slice(json).ok()).unwrap_or_default();
 
-    match (change.verb, json) {
-        (Verb::Lock, Some(json)) if holder.id != change.id => name_holder(Status::LOCKED, json),
-        (Verb::Lock, None) if !result.succeeded => name_holder(Status::LOCKED, b"{}"),
-        (Verb::GuessedUnlock, _)
-            if matches!(result.results[0], OperationResult::Deleted { existed: false, .. }) =>
+    if change.verb == Verb::Lock {
+        if let Some(json) = json
+            && holder.id != change.id
         {
-            let detail =
-                "the state is not locked, and nothing was changed; to delete it, add ?ID= to the address";
-            Problem::new(Status::CONFLICT, "lock-not-held", detail).to_response()
+            return name_holder(Status::LOCKED, json);
         }
-        // A wrong ID is the user's mistake. But a holder that repeats its `UNLOCK` may find the next holder's
-        // lock.
-        (Verb::ForceUnlock, Some(json)) => name_holder(Status::CONFLICT, json),
-        (Verb::Store | Verb::Delete, _) if !result.succeeded => {
+        if json.is_none() && !result.succeeded {
+            return name_holder(Status::LOCKED, b"{}");
+        }
+    }
+
+    if change.verb == Verb::GuessedUnlock
+        && let OperationResult::Deleted { existed: false, .. } = result.results[0]
+    {
+        let detail =
+            "the state is not locked, and nothing was changed; to delete it, add ?ID= to the address";
+        return Problem::new(Status::CONFLICT, "lock-not-held", detail).to_response();
+    }
+
+    // A wrong ID is the user's mistake. But a holder that repeats its `UNLOCK` may find the next holder's
+    // lock.
+    if change.verb == Verb::ForceUnlock
+        && let Some(json) = json
+    {
+        return name_holder(Status::CONFLICT, json);
+    }
+
+    let changes_state = matches!(change.verb, Verb::Store | Verb::Delete);
+    if changes_state && !result.succeeded {
+        let detail = if json.is_some() {
             let who = shortened(&holder.who);
             let id = shortened(&holder.id);
-            let detail = match json {
-                Some(_) => format!(
-                    "\"{who}\" holds the lock {id}, so nothing was changed; wait, or use force-unlock"
-                ),
-                None => String::from("this lock was released, so nothing was changed; lock the state again"),
-            };
-            Problem::new(Status::CONFLICT, "lock-not-held", detail).to_response()
-        }
-        _ => Response::new(Status::OK, JSON, DONE),
+            format!("\"{who}\" holds the lock {id}, so nothing was changed; wait, or use force-unlock")
+        } else {
+            String::from("this lock was released, so nothing was changed; lock the state again")
+        };
+        return Problem::new(Status::CONFLICT, "lock-not-held", detail).to_response();
     }
+    Response::new(Status::OK, JSON, DONE)
 }
 
 /// A refusal whose body is the lock's JSON, which the tools show to the user.

@@ -104,7 +104,8 @@ impl TokenJson {
     /// Names the rights of this token that the given prefixes do not cover. The right to write includes
     /// reading.
     fn rights_beyond(&self, read: &[String], write: &[String]) -> Option<String> {
-        let lost_read = uncovered(&self.read, &[read, write].concat());
+        let readable = [read, write].concat();
+        let lost_read = uncovered(&self.read, &readable);
         let lost_write = uncovered(&self.write, write);
 
         let mut lost = Vec::new();
@@ -177,10 +178,10 @@ impl Access {
     /// Prefers the secret to an access file, but an option to a variable, which may be set for other
     /// commands.
     fn credentials(&self) -> Result<Credentials, Failure> {
-        let prefers_file = is_option(self.options.access_file.as_deref(), "KEVA_ACCESS_FILE")
-            && !is_option(self.cluster.secret_file.as_deref(), "KEVA_SECRET_FILE")
-            && !is_option(self.cluster.config_file.as_deref(), "KEVA_CONFIG_FILE");
-        if !prefers_file {
+        let has_file_option = is_option(self.options.access_file.as_deref(), "KEVA_ACCESS_FILE");
+        let has_secret_option = is_option(self.cluster.secret_file.as_deref(), "KEVA_SECRET_FILE")
+            || is_option(self.cluster.config_file.as_deref(), "KEVA_CONFIG_FILE");
+        if has_secret_option || !has_file_option {
             let config = self.cluster.read()?;
             if !config.secrets.is_empty() {
                 self.refuse_exposed_endpoints()?;
@@ -188,16 +189,20 @@ impl Access {
             }
         }
 
-        let Some(AccessFile { token, pins }) = self.options.read_access_file()? else {
-            return Ok(Credentials::default());
-        };
-        Ok(Credentials { tokens: vec![token], pins, secrets: Keyring::default() })
+        let mut credentials = Credentials::default();
+        if let Some(AccessFile { token, pins }) = self.options.read_access_file()? {
+            credentials.tokens.push(token);
+            credentials.pins = pins;
+        }
+        Ok(credentials)
     }
 
     /// Unlike other tokens, that of the secret cannot be replaced after it was read on the network.
     fn refuse_exposed_endpoints(&self) -> Result<(), Failure> {
         for endpoint in &self.options.endpoint {
-            if Endpoint::parse(endpoint, None).is_ok_and(|parsed| parsed.is_exposed()) {
+            if let Ok(parsed) = Endpoint::parse(endpoint, None)
+                && parsed.is_exposed()
+            {
                 return Err(Failure::usage(format!(
                     "{endpoint} would get the secret's token unencrypted; omit http://, or use --access-file \
                      root.access"
@@ -227,8 +232,8 @@ impl Credentials {
     fn log_in(&self, options: &ClientOptions) -> Result<Session, Failure> {
         let mut untried = self.tokens.iter();
         loop {
-            let file =
-                untried.next().map(|token| AccessFile { token: token.clone(), pins: self.pins.clone() });
+            let token = untried.next();
+            let file = token.map(|token| AccessFile { token: token.clone(), pins: self.pins.clone() });
             let mut client = Client::with_access(options, file.as_ref())?;
             let reply = fetch_after_founding(&mut client, &list_tokens())?;
 
@@ -282,21 +287,24 @@ impl Add {
         let rights = self.new_rights(known);
         let has_file = pending.old.is_some();
 
-        let Some(token) = self.token_to_keep(path, &pending, known, &credentials.secrets)? else {
-            self.create_token(&mut session.client, pending, credentials.pins, rights)?;
-            let is_replaced = known.is_some() && (self.replace || has_file);
-            let verb = if is_replaced { "replaced" } else { "added" };
-            return self.report(verb, path, has_file, known, rights);
-        };
+        if let Some(token) = self.token_to_keep(path, &pending, known, &credentials.secrets)? {
+            let changes_rights = known.is_some_and(|known| rights.differ_from(known));
+            if changes_rights && !self.is_root() {
+                session.client.execute(&self.request(&token, rights))?;
+            }
 
-        if !self.is_root() && known.is_some_and(|known| rights.differ_from(known)) {
-            session.client.execute(&self.request(&token, rights))?;
+            let has_copied_pins = credentials.secrets.is_empty() && !credentials.pins.is_empty();
+            if has_copied_pins && self.rights.is_empty() {
+                warn_of_copied_pins(path);
+            }
+            AccessFile { token, pins: credentials.pins }.write(path, has_file).map_err(Failure::failed)?;
+            return self.report("kept", path, has_file, known, rights);
         }
-        if credentials.secrets.is_empty() && !credentials.pins.is_empty() && self.rights.is_empty() {
-            warn_of_copied_pins(path);
-        }
-        AccessFile { token, pins: credentials.pins }.write(path, has_file).map_err(Failure::failed)?;
-        self.report("kept", path, has_file, known, rights)
+
+        self.create_token(&mut session.client, pending, credentials.pins, rights)?;
+        let is_replaced = known.is_some() && (self.replace || has_file);
+        let verb = if is_replaced { "replaced" } else { "added" };
+        self.report(verb, path, has_file, known, rights)
     }
 
     fn is_root(&self) -> bool {
@@ -315,7 +323,8 @@ impl Add {
     }
 
     fn request(&self, token: &Token, rights: NewRights<'_>) -> Request {
-        put_token(&self.name, &token.hash().to_string(), rights.read, rights.write)
+        let sha256 = token.hash().to_string();
+        put_token(&self.name, &sha256, rights.read, rights.write)
     }
 
     /// Stores a new token: first in the pending file, then in the cluster, and then in the access file.
@@ -327,7 +336,8 @@ impl Add {
         rights: NewRights<'_>,
     ) -> Result<(), Failure> {
         let token = pending.prepare(pins)?;
-        let request = self.request(&token, rights).flag_if("replace", self.replace || self.is_root());
+        let may_replace = self.replace || self.is_root();
+        let request = self.request(&token, rights).flag_if("replace", may_replace);
 
         match client.execute(&request) {
             Ok(_) => pending.commit(),
@@ -359,14 +369,17 @@ impl Add {
     }
 
     fn path(&self) -> Result<PathBuf, Failure> {
-        match &self.file {
-            Some(file) => Ok(file.clone()),
-            None if self.name.starts_with(['.', '-']) => Err(Failure::usage(format!(
-                "{}.access would be hidden or look like an option; name a file after the token's name",
-                self.name
-            ))),
-            None => Ok(format!("{}.access", self.name).into()),
+        if let Some(file) = &self.file {
+            return Ok(file.clone());
         }
+
+        let name = &self.name;
+        if name.starts_with(['.', '-']) {
+            return Err(Failure::usage(format!(
+                "{name}.access would be hidden or look like an option; name a file after the token's name"
+            )));
+        }
+        Ok(format!("{name}.access").into())
     }
 
     /// Even `--replace` must not overwrite what may be the only copy of another valid token.
@@ -403,9 +416,11 @@ impl Add {
             return Ok(None);
         }
 
-        if known.is_some_and(|known| known.source == "secret")
+        let is_from_secret = known.is_some_and(|known| known.source == "secret");
+        let has_other_token = pending.old.as_ref().is_some_and(|old| !is_derived_root(&old.token, secrets));
+        if is_from_secret
+            && !has_other_token
             && let Some(secret) = secrets.iter().next()
-            && pending.old.as_ref().is_none_or(|old| is_derived_root(&old.token, secrets))
         {
             return Ok(Some(Token::root(secret)));
         }

@@ -104,9 +104,9 @@ impl Bench {
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         let prefix = format!("keva-bench/{}/", random_name());
         let value = vec![b'x'; self.value_size as usize];
-        let bytes = usize::from(self.connections) * value.len().max(1);
-        let keys = (DATA_BYTES / bytes).clamp(1, KEYS_MAX);
-        let ttl = in_millis(2 * self.time() + KEYS_LINGER);
+        let bytes_per_round = usize::from(self.connections) * value.len().max(1);
+        let keys = (DATA_BYTES / bytes_per_round).clamp(1, KEYS_MAX);
+        let ttl = in_millis(2 * self.test_duration() + KEYS_LINGER);
 
         let put = |name: &str| {
             let path = key_path(&format!("{prefix}{name}"));
@@ -125,13 +125,14 @@ impl Bench {
             return Err(failure.clone());
         }
 
-        let deleted = client.execute(&Request::delete(KEYS_PATH).parameter("prefix", &prefix));
+        let delete = Request::delete(KEYS_PATH).parameter("prefix", &prefix);
+        let deleted = client.execute(&delete);
         measured?;
         deleted?;
         Ok(())
     }
 
-    fn time(&self) -> Duration {
+    fn test_duration(&self) -> Duration {
         Duration::from_secs(self.seconds.into())
     }
 
@@ -147,7 +148,7 @@ impl Bench {
         let endpoints = &client.endpoints;
         let timeout = client.timeout;
         let start = Instant::now();
-        let end = start + self.time();
+        let end = start + self.test_duration();
 
         let mut sum = Tally::default();
         let mut keys_reached = keys;
@@ -157,12 +158,14 @@ impl Bench {
                 let mut endpoint = endpoints[number % endpoints.len()].clone();
                 endpoint.address_index = number / endpoints.len();
                 let requests = (0..keys).cycle().map(move |key| request(&format!("{number}/{key}")));
-                connections.push(scope.spawn(move || load(&endpoint, requests, end, timeout)));
+                let connection = scope.spawn(move || load(&endpoint, requests, end, timeout));
+                connections.push(connection);
             }
 
             for connection in connections {
                 let tally = connection.join().expect("a panic aborts the process");
-                keys_reached = keys_reached.min(usize::try_from(tally.count()).unwrap_or(keys));
+                let answered = usize::try_from(tally.count()).unwrap_or(keys);
+                keys_reached = keys_reached.min(answered);
                 sum.merge(tally);
             }
         });
@@ -209,7 +212,10 @@ fn exchange(
 ) -> io::Result<()> {
     let connection = match connection {
         Some(connection) if connection.is_reusable() => connection,
-        _ => connection.insert(Connection::open(endpoint, timeout)?),
+        _ => {
+            let opened = Connection::open(endpoint, timeout)?;
+            connection.insert(opened)
+        }
     };
 
     let head = connection.exchange(endpoint, request, timeout, timeout)?;
@@ -220,14 +226,14 @@ fn exchange(
     Ok(())
 }
 
-fn report(title: &str, tally: &Tally, time: Duration) -> Result<(), Failure> {
+fn report(title: &str, tally: &Tally, elapsed: Duration) -> Result<(), Failure> {
     let Tally { errors, reason, .. } = tally;
     let count = tally.count();
     if count == 0 {
         return Err(Failure::failed(format!("none of the {title} was answered; the last error: {reason}")));
     }
 
-    let per_second = u128::from(count) * 1000 / time.as_millis().max(1);
+    let per_second = u128::from(count) * 1000 / elapsed.as_millis().max(1);
     let half = millis(tally.percentile(50));
     let most = millis(tally.percentile(99));
     let mut text = format!(

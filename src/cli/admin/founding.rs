@@ -39,7 +39,8 @@ pub(crate) fn fetch_after_founding(client: &mut Client, request: &Request) -> Re
     let mut reply = client.fetch(request);
     if reply.is_err() {
         client.timeout = timeout.min(STATUS_TIMEOUT_MAX);
-        if wait_for_founding(client, timeout * TIMEOUTS_MAX) {
+        let has_waited = wait_for_founding(client, timeout * TIMEOUTS_MAX);
+        if has_waited {
             deadline = BootTime::now() + timeout;
         }
         client.timeout = deadline.time_left();
@@ -53,8 +54,8 @@ pub(crate) fn fetch_after_founding(client: &mut Client, request: &Request) -> Re
 }
 
 /// Waits while a node says that it has no cluster yet. Returns whether one said so.
-fn wait_for_founding(client: &mut Client, time: Duration) -> bool {
-    let deadline = BootTime::now() + time;
+fn wait_for_founding(client: &mut Client, timeout: Duration) -> bool {
+    let deadline = BootTime::now() + timeout;
     let mut has_waited = false;
     while !deadline.has_passed() {
         let status = client.execute(&Request::get("/v1/cluster")).and_then(|reply| reply.parse());

@@ -46,7 +46,7 @@ impl PendingFile {
 
         let target = fs::canonicalize(name).unwrap_or_else(|_| name.to_owned());
         let path = with_suffix(&target, ".pending");
-        let file = open_own(&path, name, existing.as_ref())?;
+        let file = open_trusted(&path, name, existing.as_ref())?;
 
         let token = AccessFile::read(&path).ok().map(|access| access.token);
         let is_kept = token.is_some();
@@ -85,25 +85,32 @@ impl PendingFile {
 
     /// Makes the new access file durable, with the owner and permissions of the old one. Returns its token.
     pub(crate) fn prepare(&mut self, pins: Vec<Pin>) -> Result<Token, Failure> {
-        let access = AccessFile { token: self.token.clone().unwrap_or_else(Token::random), pins };
-        self.write(&access.content_for(&self.name))
-            .map_err(|error| Failure::cannot_write(&self.path, &error))?;
+        let token = match &self.token {
+            Some(token) => token.clone(),
+            None => Token::random(),
+        };
+        let access = AccessFile { token, pins };
+
+        let content = access.content_for(&self.name);
+        self.write(&content).map_err(|error| Failure::cannot_write(&self.path, &error))?;
         Ok(access.token)
     }
 
     fn write(&mut self, content: &[u8]) -> io::Result<()> {
-        if let Ok(old) = fs::metadata(&self.target)
-            && inherit_permissions(&self.file, &old).is_err()
-        {
-            // Fail now, before the cluster has a token that cannot be put in its place.
-            access(&self.target, Access::WRITE_OK)?;
-            self.must_overwrite = true;
+        if let Ok(old) = fs::metadata(&self.target) {
+            let inherited = inherit_permissions(&self.file, &old);
+            if inherited.is_err() {
+                // Fail now, before the cluster has a token that cannot be put in its place.
+                access(&self.target, Access::WRITE_OK)?;
+                self.must_overwrite = true;
+            }
         }
 
         // Truncating first could lose the token of an earlier run.
         self.file.write_all(content)?;
-        if self.file.metadata()?.len() > content.len() as u64 {
-            self.file.set_len(content.len() as u64)?;
+        let length = content.len() as u64;
+        if self.file.metadata()?.len() > length {
+            self.file.set_len(length)?;
         }
         sync(&self.file)?;
         sync_name(&self.path)
@@ -152,7 +159,7 @@ fn check_regular_file(name: &Path, existing: Option<&Metadata>) -> Result<(), Fa
 
 /// Opens and locks the pending file at `path`, unless it belongs to another user. `name` and `existing`
 /// describe the access file.
-fn open_own(path: &Path, name: &Path, existing: Option<&Metadata>) -> Result<File, Failure> {
+fn open_trusted(path: &Path, name: &Path, existing: Option<&Metadata>) -> Result<File, Failure> {
     let shown = path.display();
     let cannot_write = |error: io::Error| {
         // The user did not type the pending file's name, so it is shown only if that file is in the way.
@@ -161,20 +168,28 @@ fn open_own(path: &Path, name: &Path, existing: Option<&Metadata>) -> Result<Fil
     };
 
     let (file, is_new) = open_or_create(path).map_err(cannot_write)?;
-    if !claim(&file, path) {
+    let is_claimed = claim(&file, path);
+    if !is_claimed {
         return Err(Failure::failed(format!("another keva access add is using {shown}; wait for it to end")));
     }
 
     // In a shared directory, another user could choose the token, or read it.
-    let own = file.metadata().map_err(cannot_write)?;
-    let is_trusted = is_new
-        || own.uid() == geteuid().as_raw()
-        || existing.is_some_and(|existing| existing.uid() == own.uid())
-        || owner_of_new_files(path) == Some(own.uid());
-    if !own.is_file() || !is_trusted {
+    let metadata = file.metadata().map_err(cannot_write)?;
+    let is_trusted = is_new || is_trusted_owner(metadata.uid(), path, existing);
+    if !metadata.is_file() || !is_trusted {
         return Err(Failure::failed(format!("{shown} is not a file of this user; name another file")));
     }
     Ok(file)
+}
+
+/// Whether the owner of the pending file at `path` is this user, or owns the `existing` access file.
+fn is_trusted_owner(owner: u32, path: &Path, existing: Option<&Metadata>) -> bool {
+    let is_this_user = owner == geteuid().as_raw();
+    let owns_access_file = existing.is_some_and(|existing| existing.uid() == owner);
+    if is_this_user || owns_access_file {
+        return true;
+    }
+    owner_of_new_files(path) == Some(owner)
 }
 
 /// Opens the file for writing. The flag says that it was created.

@@ -22,11 +22,10 @@ impl Remove {
         client.execute(&Request::delete(&path))?;
 
         match fetch_cluster(&mut client) {
-            Ok((cluster, _)) => print_line(format!(
-                "removed {}; {}",
-                self.node,
-                describe_rest(&cluster.members, cluster.quorum)
-            )),
+            Ok((cluster, _)) => {
+                let rest = describe_rest(&cluster.members, cluster.quorum);
+                print_line(format!("removed {}; {rest}", self.node))
+            }
             // The removed node may be the only one that this client can reach.
             Err(_) => print_line(format!("removed {}", self.node)),
         }
@@ -36,8 +35,10 @@ impl Remove {
 /// Describes how many of the remaining members must run.
 fn describe_rest(members: &[MemberJson], quorum: usize) -> String {
     let voters = members.iter().filter(|member| member.votes).count();
-    // This usually takes a moment, but the spare may be down or frozen.
-    if voters.is_multiple_of(2) && members.iter().any(|member| member.state == "joining") {
+    let has_free_vote = voters.is_multiple_of(2);
+    let has_spare = members.iter().any(|member| member.state == "joining");
+    // The promotion usually takes only a moment, but the spare may be down or frozen.
+    if has_free_vote && has_spare {
         return "a spare gets the free vote once it answers and has caught up: see keva status".into();
     }
 
@@ -64,7 +65,8 @@ mod tests {
         for (state, start) in
             [("voter", "3 nodes vote"), ("joining", "a spare gets the free vote"), ("copy", "2 nodes vote")]
         {
-            assert!(describe_rest(&["voter", "voter", state].map(member), 2).starts_with(start), "{state}");
+            let members = ["voter", "voter", state].map(member);
+            assert!(describe_rest(&members, 2).starts_with(start), "{state}");
         }
     }
 }

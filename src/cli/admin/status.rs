@@ -101,12 +101,13 @@ impl ClusterJson {
 
     /// The problems of the `first` node that are missing in this view, which is the leader's.
     fn missing_problems(&self, first: &ClusterJson) -> Vec<String> {
-        let known = self.details();
+        let listed = self.details();
         let mut missing = Vec::new();
         for problem in first.details() {
             // What the first node has learned from the leader is older than this view.
             let is_outdated = JUDGED_BY_LEADER.contains(&problem.code.as_str());
-            if !is_outdated && !known.iter().any(|known| known.is_same(&problem)) {
+            let is_listed = listed.iter().any(|other| other.is_same(&problem));
+            if !is_outdated && !is_listed {
                 missing.push(problem.text);
             }
         }
@@ -196,7 +197,9 @@ impl Report {
         if first.ready.is_ok() || !first.cluster.works {
             return Ok(first);
         }
-        Ok(Report::fetch_once(client, second_ready_timeout, view_timeout, deadline).unwrap_or(first))
+
+        let second = Report::fetch_once(client, second_ready_timeout, view_timeout, deadline);
+        Ok(second.unwrap_or(first))
     }
 
     fn fetch_once(
@@ -206,7 +209,8 @@ impl Report {
         deadline: BootTime,
     ) -> Result<Report, Failure> {
         // Some time must be left for the view, which explains a failure.
-        client.timeout = ready_timeout.min(deadline.time_left() / 4 * 3);
+        let available = deadline.time_left() / 4 * 3;
+        client.timeout = ready_timeout.min(available);
         client.is_single_round = false;
         let ready = client.fetch(&Request::get("/readyz").flag("verbose"));
 
@@ -237,18 +241,24 @@ impl Status {
         }
 
         // A closed output must not hide a failure of the cluster.
-        let printed =
-            if self.json { print_json(&json) } else { print(describe(&cluster, has_colours()).as_bytes()) };
+        let printed = if self.json {
+            print_json(&json)
+        } else {
+            let text = describe(&cluster, has_colours());
+            print(text.as_bytes())
+        };
 
-        match ready {
-            Err(failure) => Err(explain(failure, &cluster)),
-            Ok(reply) if !reply.is_success() => Err(explain(reply.into_failure(), &cluster)),
-            Ok(_) if !cluster.works => Err(Failure::failed(cluster.summary)),
-            Ok(_) if self.strict && !cluster.problems.is_empty() => {
-                Err(Failure::failed(cluster.problems.join("; ")))
-            }
-            Ok(_) => printed,
+        let reply = ready.map_err(|failure| explain(failure, &cluster))?;
+        if !reply.is_success() {
+            return Err(explain(reply.into_failure(), &cluster));
         }
+        if !cluster.works {
+            return Err(Failure::failed(cluster.summary));
+        }
+        if self.strict && !cluster.problems.is_empty() {
+            return Err(Failure::failed(cluster.problems.join("; ")));
+        }
+        printed
     }
 }
 
@@ -289,7 +299,9 @@ fn ask_leader(client: &Client, cluster: &ClusterJson, timeout: Duration) -> Opti
     let (view, json) = fetch_cluster(&mut leader_client).ok()?;
 
     // From this host, the address may lead to a different node.
-    if view.node != *leader || view.leader.as_ref() != Some(leader) {
+    let is_same_node = view.node == *leader;
+    let still_leads = view.leader.as_ref() == Some(leader);
+    if !is_same_node || !still_leads {
         return None;
     }
     Some((view, json))
@@ -331,8 +343,9 @@ fn table(members: &[MemberJson], has_colours: bool) -> String {
     for row in &rows {
         let mut line = String::new();
         for ((cell, style), width) in row.iter().zip(widths) {
+            let padding = width + 2 - cell.chars().count();
             line += &painted(cell, *style, has_colours);
-            line += &" ".repeat(width + 2 - cell.chars().count());
+            line += &" ".repeat(padding);
         }
         text += line.trim_end();
         text.push('\n');

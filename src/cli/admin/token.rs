@@ -152,7 +152,9 @@ impl TokenArguments {
                 "there is no secret_file in keva.toml, and the root token needs a secret",
             ));
         };
-        if old.is_some_and(|old| !is_derived_root(&old.token, &config.secrets)) {
+        if let Some(old) = old
+            && !is_derived_root(&old.token, &config.secrets)
+        {
             return Err(Failure::failed(format!(
                 "{} exists already and stays as it is; if its token is from keva access add, update it with \
                  that command; otherwise name another file, or remove it first",
@@ -205,7 +207,8 @@ impl TokenArguments {
         };
 
         let text = decode(&bytes).map_err(Failure::usage)?.into_owned() + table;
-        Config::parse(&text, file.unwrap_or(Path::new("keva.toml"))).map_err(Failure::usage)?;
+        let shown_path = file.unwrap_or(Path::new("keva.toml"));
+        Config::parse(&text, shown_path).map_err(Failure::usage)?;
         Ok(())
     }
 
@@ -213,15 +216,18 @@ impl TokenArguments {
     fn write_file(&self, config: &Config, token: Token, old: Option<&AccessFile>) -> Result<(), Failure> {
         let pins = pins(config);
         let has_own_certificate = config.access.certificate_files.is_some();
-        let loses_pins = pins.is_empty() && old.is_some_and(|old| !old.pins.is_empty());
-        if loses_pins && !config.trusts_network && !has_own_certificate {
+        let needs_pins = !config.trusts_network && !has_own_certificate;
+        let had_pins = old.is_some_and(|old| !old.pins.is_empty());
+        let loses_pins = had_pins && pins.is_empty();
+        if loses_pins && needs_pins {
             let missing = "there is no secret_file in keva.toml, which the client needs to verify the nodes; \
                            add --secret-file";
             return Err(Failure::usage(missing));
         }
 
-        AccessFile { token, pins }.write(&self.file, old.is_some()).map_err(Failure::failed)?;
-        warn_of_readers(&self.file, old.is_none());
+        let has_file = old.is_some();
+        AccessFile { token, pins }.write(&self.file, has_file).map_err(Failure::failed)?;
+        warn_of_readers(&self.file, !has_file);
         Ok(())
     }
 }

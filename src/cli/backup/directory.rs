@@ -167,7 +167,8 @@ pub(crate) fn newest_intact(directory: &Path) -> Result<PathBuf, Failure> {
             }
         };
         warn(&format!("restoring {}", path.display()));
-        warn_of_alternatives(newest, &paths.collect::<Vec<PathBuf>>());
+        let older: Vec<PathBuf> = paths.collect();
+        warn_of_alternatives(newest, &older);
         return Ok(path);
     }
     let reason =
@@ -178,7 +179,10 @@ pub(crate) fn newest_intact(directory: &Path) -> Result<PathBuf, Failure> {
 /// Names the `older` backups that the user may have meant instead of `newest`.
 fn warn_of_alternatives(newest: Summary, older: &[PathBuf]) {
     let mut summaries = vec![Some(newest)];
-    summaries.extend(older.iter().map(|path| open(path).ok().map(|(_, summary)| summary)));
+    for path in older {
+        let summary = open(path).ok().map(|(_, summary)| summary);
+        summaries.push(summary);
+    }
 
     for (index, difference) in irreplaceable(&summaries) {
         warn(&format!(
@@ -196,10 +200,10 @@ fn irreplaceable(summaries: &[Option<Summary>]) -> Vec<(usize, Difference)> {
     let Some(Some(newest)) = summaries.first() else { return Vec::new() };
     let mut found = Vec::new();
     for (index, older) in summaries.iter().enumerate() {
-        if let Some(older) = older
-            && let Some(difference) = newest.difference(older)
-            && summaries[..index].iter().flatten().all(|newer| newer.difference(older).is_some())
-        {
+        let Some(older) = older else { continue };
+        let Some(difference) = newest.difference(older) else { continue };
+        let is_replaced = summaries[..index].iter().flatten().any(|newer| newer.difference(older).is_none());
+        if !is_replaced {
             found.push((index, difference));
         }
     }
@@ -214,9 +218,9 @@ fn surplus(summaries: &[Option<Summary>], keep: NonZeroUsize) -> Vec<usize> {
     (0..summaries.len()).filter(|index| is_old(*index) && !spared.contains(index)).collect()
 }
 
-/// How many intact backups of the cluster of `own` are newer than the one at `index`.
-fn count_newer(summaries: &[Option<Summary>], index: usize, own: &Summary) -> usize {
-    summaries[..index].iter().flatten().filter(|newer| newer.has_same_cluster(own)).count()
+/// How many intact backups of the cluster of `newest` are newer than the one at `index`.
+fn count_newer(summaries: &[Option<Summary>], index: usize, newest: &Summary) -> usize {
+    summaries[..index].iter().flatten().filter(|newer| newer.has_same_cluster(newest)).count()
 }
 
 fn remove(path: &Path) -> Result<(), Failure> {
@@ -299,7 +303,8 @@ fn numbered(directory: &Path) -> Result<Vec<(u64, PathBuf)>, Failure> {
 /// The name has no colons, because FAT and SMB refuse them.
 fn name(number: u64, time: SystemTime) -> String {
     // Any clock gives a date from 1970 to 9999.
-    let date = EPOCH.saturating_add(time.duration_since(UNIX_EPOCH).unwrap_or_default());
+    let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    let date = EPOCH.saturating_add(since_epoch);
     format!(
         "keva-{number:06}-{}T{:02}{:02}{:02}Z.backup",
         date.date(),
@@ -373,7 +378,8 @@ mod tests {
             ("an earlier release", 1, &[of("a", 5), sized(5, 100)], &[1]),
         ];
         for (case, keep, summaries, expected) in cases {
-            assert_eq!(surplus(summaries, NonZeroUsize::new(keep).expect("not 0")), expected, "{case}");
+            let keep = NonZeroUsize::new(keep).expect("not 0");
+            assert_eq!(surplus(summaries, keep), expected, "{case}");
         }
     }
 

@@ -82,7 +82,11 @@ impl Backup {
     /// Writes all keys and values to a file, or to standard output.
     pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
         let request = Request::get("/v1/snapshot").consistency(self.stale);
-        self.write(|| client.open(&request, SILENCE).map(|(_head, connection)| connection), signals)
+        let open = || {
+            let (_head, connection) = client.open(&request, SILENCE)?;
+            Ok(connection)
+        };
+        self.write(open, signals)
     }
 
     /// Like [`Backup::run`], but reads the files of a stopped node.
@@ -116,7 +120,8 @@ impl Backup {
         signals: &Signals,
     ) -> Result<(), Failure> {
         let open = || {
-            let mut snapshot = SnapshotFile::new(BufReader::new(open()?));
+            let input = BufReader::new(open()?);
+            let mut snapshot = SnapshotFile::new(input);
             snapshot.progress = Progress::start("saving keys");
             Ok(snapshot)
         };
@@ -157,7 +162,7 @@ impl Backup {
             Ok((snapshot, path))
         };
         let (path, keys) = save(&directory.join(TEMP_NAME), begin, signals)?;
-        // Cron would mail this every night.
+        // Cron would mail the warning every night.
         if !self.is_quiet() || is_first(&path) {
             warn_unless_private(&path);
         }
@@ -201,7 +206,9 @@ fn write_to_path<R: BufRead>(
     }
 
     // Write into a device or a pipe. Replacing it with a file would break other programs on the host.
-    if fs::metadata(path).is_ok_and(|metadata| !metadata.is_file()) {
+    if let Ok(metadata) = fs::metadata(path)
+        && !metadata.is_file()
+    {
         let failure = |error| Failure::cannot_write(path, &error);
         let device = File::create(path).map_err(failure)?;
         return copy(&mut snapshot, &device, device.is_terminal(), failure);
@@ -219,7 +226,8 @@ fn write_to_path<R: BufRead>(
 /// directory.
 fn temp_path(path: &Path) -> PathBuf {
     let is_writable = |path: &Path| access(path, Access::WRITE_OK).is_ok();
-    if is_writable(path) && !path.parent().is_some_and(is_writable) {
+    let is_directory_writable = path.parent().is_some_and(is_writable);
+    if is_writable(path) && !is_directory_writable {
         return std::env::temp_dir().join(format!("keva-backup-{}.part", random_name()));
     }
     with_suffix(path, ".part")
@@ -271,19 +279,21 @@ fn temp_failure(temp: &Path, error: &io::Error) -> Failure {
 
 /// Makes the complete `file`, which is open at `temp`, the backup at `path`.
 fn put_in_place(file: &File, temp: &Path, path: &Path) -> Result<(), Failure> {
-    let Err(error) = replace(temp, path) else { return Ok(()) };
-    let mut failure = Failure::cannot_write(path, &error.cause);
-    if !has_name(file, temp) {
+    if let Err(error) = replace(temp, path) {
+        let mut failure = Failure::cannot_write(path, &error.cause);
+        if !has_name(file, temp) {
+            return Err(failure);
+        }
+
+        if error.is_target_touched {
+            failure.reason += &format!("; the complete backup is in {}: move it yourself", temp.display());
+        } else {
+            failure.reason += "; older backups are unchanged";
+            let _ = fs::remove_file(temp);
+        }
         return Err(failure);
     }
-
-    if error.is_target_touched {
-        failure.reason += &format!("; the complete backup is in {}: move it yourself", temp.display());
-    } else {
-        failure.reason += "; older backups are unchanged";
-        let _ = fs::remove_file(temp);
-    }
-    Err(failure)
+    Ok(())
 }
 
 /// Copies the snapshot line by line, and verifies it. Escapes would break the checksum, so only a terminal

@@ -106,10 +106,10 @@ impl Restore {
 
         // The revisions may have taken seconds, in which programs may have begun to use a new cluster.
         let in_use = InUse::find(&mut client, &self.prefix).map_err(|reason| unfinished(&reason))?;
-        let may_lack_tokens = match in_use {
-            Some(_) => warn_of_other_cluster(&mut client, contents.cluster.as_deref()),
-            None => true,
-        };
+        let mut may_lack_tokens = true;
+        if in_use.is_some() {
+            may_lack_tokens = warn_of_other_cluster(&mut client, contents.cluster.as_deref());
+        }
 
         let mut writer = KeyWriter::new(&mut client, in_use, self.dry_run);
         for line in self.key_lines()? {
@@ -146,7 +146,11 @@ impl Restore {
         let contents = self.verify()?;
         let saved = self.saved_tokens()?;
 
-        let mut keys = self.key_lines()?.map(|line| line?.decode().map_err(|reason| self.refusal(reason)));
+        let lines = self.key_lines()?;
+        let mut keys = lines.map(|line| {
+            let line = line?;
+            line.decode().map_err(|reason| self.refusal(reason))
+        });
         let identity = self.node_identity.as_deref();
         let Founded { identity, revision } =
             stopped.found(directory, identity, contents.revision, &saved.tokens, &mut keys)?;
@@ -194,17 +198,22 @@ impl Restore {
     /// Whether the key of this line has the prefix. A line that cannot be parsed is reported later, by the
     /// checksum.
     fn is_selected(&self, line: &[u8]) -> bool {
-        self.prefix.is_empty()
-            || KeyLine::parse(line.to_vec()).is_ok_and(|line| line.key.starts_with(&self.prefix))
+        if self.prefix.is_empty() {
+            return true;
+        }
+        let Ok(line) = KeyLine::parse(line.to_vec()) else { return false };
+        line.key.starts_with(&self.prefix)
     }
 
     /// The keys of the file that have the prefix.
     fn key_lines(&self) -> Result<impl Iterator<Item = Result<KeyLine, Failure>>, Failure> {
         let mut snapshot = self.open()?;
         snapshot.progress = Progress::start("restoring keys");
-        Ok(std::iter::from_fn(move || {
-            self.next_key_line(&mut snapshot).map_err(|reason| self.refusal(reason)).transpose()
-        }))
+        let lines = std::iter::from_fn(move || {
+            let next = self.next_key_line(&mut snapshot);
+            next.map_err(|reason| self.refusal(reason)).transpose()
+        });
+        Ok(lines)
     }
 
     /// The next key that has the prefix. `None` at the end of the file.
@@ -258,7 +267,8 @@ impl Restore {
     /// Raises the cluster's revision from `reached` to that of the backup, or warns that the gap is too
     /// large.
     fn continue_revisions(&self, client: &Client, reached: u64, saved: u64) -> Result<(), Failure> {
-        if saved.saturating_sub(reached) > GAP_MAX {
+        let gap = saved.saturating_sub(reached);
+        if gap > GAP_MAX {
             warn(&format!(
                 "revisions continue after {reached}, lower than the {saved} of the backup: clients that \
                  remember a revision must read the keys again. keva restore --working-directory avoids that \
@@ -278,12 +288,12 @@ impl Restore {
 fn warn_of_other_cluster(client: &mut Client, saved: Option<&str>) -> bool {
     let Some(saved) = saved else { return false };
     let status = client.execute(&Request::get("/v1/cluster")).and_then(|reply| reply.parse());
-    let Ok(StatusJson { cluster: Some(own) }) = status else { return false };
-    if own == saved {
+    let Ok(StatusJson { cluster: Some(running) }) = status else { return false };
+    if running == saved {
         return false;
     }
 
-    warn(&format!("this backup is from another cluster: it names {saved}, and this cluster is {own}"));
+    warn(&format!("this backup is from another cluster: it names {saved}, and this cluster is {running}"));
     true
 }
 

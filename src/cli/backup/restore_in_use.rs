@@ -112,7 +112,8 @@ impl InUse {
 impl Locks {
     fn contains(&self, key: &str) -> bool {
         let Some(path) = key.strip_prefix(self.prefix) else { return false };
-        path.rsplit_once('/').is_some_and(|(_, name)| self.names.contains(&name))
+        let Some((_, name)) = path.rsplit_once('/') else { return false };
+        self.names.contains(&name)
     }
 }
 
@@ -123,14 +124,23 @@ impl Directories {
         // The prefix may be a part of a directory that does not include the members.
         for directory in directories_of(prefix) {
             let beside = format!("{directory}{}", self.members);
-            if beside.len() <= KEY_BYTES_MAX && may_list(client, &beside)? {
+            if beside.len() > KEY_BYTES_MAX {
+                continue;
+            }
+            let is_readable = may_list(client, &beside)?;
+            if is_readable {
                 members.extend(self.live_members(client, &beside)?);
             }
         }
 
         let mut directories = Vec::new();
         for (directory, member) in members {
-            if directory.starts_with(self.default_prefix) || self.is_own_member(client, &member)? {
+            if directory.starts_with(self.default_prefix) {
+                directories.push(directory);
+                continue;
+            }
+            let is_of_this_tool = self.has_member_fields(client, &member)?;
+            if is_of_this_tool {
                 directories.push(directory);
             }
         }
@@ -155,7 +165,7 @@ impl Directories {
         Ok(members)
     }
 
-    fn is_own_member(&self, client: &mut Client, key: &str) -> Result<bool, Failure> {
+    fn has_member_fields(&self, client: &mut Client, key: &str) -> Result<bool, Failure> {
         let reply = client.execute(&Request::get(&key_path(key)))?;
         let member: Value = serde_json::from_slice(&reply.body).unwrap_or_default();
         Ok(self.member_fields.iter().any(|field| member.get(*field).is_some()))

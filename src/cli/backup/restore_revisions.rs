@@ -61,7 +61,8 @@ pub(crate) fn advance_revision(client: &Client, first: u64, target: u64) -> Resu
 
 impl Gap {
     fn left(&self) -> u64 {
-        self.target.saturating_sub(self.reached.load(Ordering::Relaxed))
+        let reached = self.reached.load(Ordering::Relaxed);
+        self.target.saturating_sub(reached)
     }
 
     fn record(&self, revision: u64) {

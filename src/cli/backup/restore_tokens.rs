@@ -51,7 +51,8 @@ impl SavedTokens {
     }
 
     fn names(&self) -> String {
-        self.tokens.iter().map(|token| token.name.as_str()).collect::<Vec<_>>().join(", ")
+        let names: Vec<&str> = self.tokens.iter().map(|token| token.name.as_str()).collect();
+        names.join(", ")
     }
 
     /// Tells the user which tokens a real run would restore.

@@ -104,7 +104,8 @@ impl KeyWriter<'_> {
     /// Adds a key to the batch. Sends the batch first if it is full, so a large value is always sent alone.
     pub(crate) fn add(&mut self, line: KeyLine) -> Result<(), Failure> {
         let is_full = self.batch.len() == TRANSACTION_OPERATIONS_MAX;
-        if is_full || self.batch_bytes + line.json.len() > BATCH_BYTES {
+        let would_overflow = self.batch_bytes + line.json.len() > BATCH_BYTES;
+        if is_full || would_overflow {
             self.flush()?;
         }
 
@@ -121,10 +122,8 @@ impl KeyWriter<'_> {
             warn(&format!("skipped {} keys in total; --dry-run lists them all", self.skipped));
         }
         if self.revived > REVIVED_NAMES_MAX {
-            warn(&format!(
-                "{} more keys with a time to live are not named",
-                self.revived - REVIVED_NAMES_MAX
-            ));
+            let unnamed = self.revived - REVIVED_NAMES_MAX;
+            warn(&format!("{unnamed} more keys with a time to live are not named"));
         }
         Ok(self.written)
     }
@@ -161,7 +160,8 @@ impl KeyWriter<'_> {
                 } else {
                     "create"
                 };
-                print_line(format!("{action} {}", line.key.replace(char::is_control, "?")))?;
+                let key = line.key.replace(char::is_control, "?");
+                print_line(format!("{action} {key}"))?;
             }
             match reason {
                 Some(reason) => self.skip(&line.key, reason),
@@ -186,9 +186,12 @@ impl KeyWriter<'_> {
     /// Writes the lines. Another client may have taken a lock since the listing, so a key with a time to live
     /// is written only if it is still absent. If one is not, halving the batch finds it.
     fn write(&mut self, lines: &[KeyLine]) -> Result<(), Failure> {
+        if lines.is_empty() {
+            return Ok(());
+        }
+
         let is_guarded = self.in_use.is_some();
         let request = match lines {
-            [] => return Ok(()),
             [line] if line.json.len() > LINE_BYTES_MAX => write_alone(line, is_guarded)?,
             _ => write_together(lines, is_guarded),
         };
@@ -229,6 +232,13 @@ impl KeyWriter<'_> {
 
     fn skip(&mut self, key: &str, reason: Skip) {
         self.skipped += 1;
+        if let Skip::LiveDirectory { directory, .. } = &reason {
+            let is_first = self.named_directories.insert(directory.clone());
+            if !is_first {
+                return;
+            }
+        }
+
         let warning = match reason {
             Skip::Lock { reason } => format!("skipping {key}: {reason}"),
             Skip::HasTtl => format!(
@@ -236,9 +246,6 @@ impl KeyWriter<'_> {
                  first"
             ),
             Skip::LiveDirectory { directory, reason } => {
-                if !self.named_directories.insert(directory.clone()) {
-                    return;
-                }
                 format!("skipping the keys in {directory}: {reason}")
             }
         };

@@ -12,15 +12,20 @@ use crate::util::files::{claim, create_private};
 /// read the backup.
 pub(crate) fn create_temp(temp: &Path) -> io::Result<File> {
     let mut created = create_private(temp);
-    if created.as_ref().is_err_and(|error| error.kind() == ErrorKind::AlreadyExists) {
+    if let Err(error) = &created
+        && error.kind() == ErrorKind::AlreadyExists
+    {
         remove_leftover(temp)?;
         created = create_private(temp);
     }
 
     match created {
-        Ok(file) if claim(&file, temp) => Ok(file),
-        Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
-        _ => Err(busy()),
+        Ok(file) => {
+            let is_claimed = claim(&file, temp);
+            if is_claimed { Ok(file) } else { Err(busy()) }
+        }
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(busy()),
+        Err(error) => Err(error),
     }
 }
 
@@ -40,10 +45,15 @@ fn remove_leftover(temp: &Path) -> io::Result<()> {
 
     // NFS locks only files that are open for writing. A file that this user cannot open counts as unlocked:
     // if its run is still going, that run notices the removal and fails.
-    let leftover = open_leftover(temp, File::options().write(true))
-        .or_else(|_| open_leftover(temp, File::options().read(true)));
-    if leftover.as_ref().is_ok_and(|file| !claim(file, temp)) {
-        return Err(busy());
+    let mut leftover = open_leftover(temp, File::options().write(true));
+    if leftover.is_err() {
+        leftover = open_leftover(temp, File::options().read(true));
+    }
+    if let Ok(file) = &leftover {
+        let is_claimed = claim(file, temp);
+        if !is_claimed {
+            return Err(busy());
+        }
     }
 
     fs::remove_file(temp).map_err(|error| {

@@ -74,11 +74,16 @@ impl OpenAttempt {
 /// Takes an attempt whose reply has begun or whose time is up. Without one, waits a moment, but not beyond
 /// `until`.
 pub(crate) fn take_ended(open: &mut Vec<OpenAttempt>, until: Option<BootTime>) -> Option<OpenAttempt> {
-    let time = until.map_or(LOOK_INTERVAL, BootTime::time_left).min(LOOK_INTERVAL);
+    let wait = match until {
+        Some(until) => until.time_left().min(LOOK_INTERVAL),
+        None => LOOK_INTERVAL,
+    };
+    let timeout = Timespec::try_from(wait).expect("the wait is short");
+
     let mut sockets: Vec<PollFd<'_>> =
         open.iter().map(|attempt| PollFd::new(attempt.connection.tcp(), PollFlags::IN)).collect();
     // After an error, such as an interruption, the caller comes back.
-    let _ = poll(&mut sockets, Some(&Timespec::try_from(time).expect("the time is short")));
+    let _ = poll(&mut sockets, Some(&timeout));
 
     let has_ended =
         |attempt: &mut OpenAttempt| attempt.connection.has_input() || attempt.ends_at.has_passed();

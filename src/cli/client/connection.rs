@@ -36,10 +36,17 @@ impl ReplyHead {
         self.header(name)?.parse().ok()
     }
 
+    /// Whether `word` is among the comma-separated values of a header.
+    fn lists(&self, name: &str, word: &str) -> bool {
+        let Some(value) = self.header(name) else { return false };
+        value.split(',').any(|part| part.trim().eq_ignore_ascii_case(word))
+    }
+
     fn parse(bytes: &[u8]) -> io::Result<ReplyHead> {
         let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
         let mut response = httparse::Response::new(&mut headers);
-        if !matches!(response.parse(bytes), Ok(httparse::Status::Complete(_))) {
+        let parsed = response.parse(bytes);
+        if !matches!(parsed, Ok(httparse::Status::Complete(_))) {
             return Err(malformed("the server does not speak HTTP; is this the user_port?"));
         }
         let to_owned = |header: &httparse::Header<'_>| {
@@ -70,14 +77,16 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Connects within `time`.
-    pub(crate) fn open(endpoint: &Endpoint, time: Duration) -> io::Result<Connection> {
-        endpoint.connect(time.min(CONNECT_TIMEOUT)).map(Connection::over)
+    /// Connects within `timeout`.
+    pub(crate) fn open(endpoint: &Endpoint, timeout: Duration) -> io::Result<Connection> {
+        let timeout = timeout.min(CONNECT_TIMEOUT);
+        endpoint.connect(timeout).map(Connection::over)
     }
 
     /// Like [`Connection::open`], but only to the endpoint's current address, which must have been looked up.
-    pub(crate) fn open_current(endpoint: &Endpoint, time: Duration) -> io::Result<Connection> {
-        endpoint.connect_to(endpoint.address_index, time.min(CONNECT_TIMEOUT)).map(Connection::over)
+    pub(crate) fn open_current(endpoint: &Endpoint, timeout: Duration) -> io::Result<Connection> {
+        let timeout = timeout.min(CONNECT_TIMEOUT);
+        endpoint.connect_to(endpoint.address_index, timeout).map(Connection::over)
     }
 
     fn over(stream: Box<dyn Transport>) -> Connection {
@@ -112,16 +121,16 @@ impl Connection {
         self.tcp().set_read_timeout(Some(silence))
     }
 
-    /// Sends a request and reads the response head. `time` is the timeout that the node is given. `silence`
-    /// is the socket timeout.
+    /// Sends a request and reads the response head. The node is given `timeout`. `silence` is the socket's
+    /// timeout.
     pub(crate) fn exchange(
         &mut self,
         endpoint: &Endpoint,
         request: &Request,
-        time: Duration,
+        timeout: Duration,
         silence: Duration,
     ) -> io::Result<ReplyHead> {
-        self.send(endpoint, request, time, silence)?;
+        self.send(endpoint, request, timeout, silence)?;
         self.receive_head()
     }
 
@@ -130,14 +139,15 @@ impl Connection {
         &mut self,
         endpoint: &Endpoint,
         request: &Request,
-        time: Duration,
+        timeout: Duration,
         silence: Duration,
     ) -> io::Result<()> {
         self.set_silence(silence)?;
         self.tcp().set_write_timeout(Some(silence))?;
-        let bytes = encode(endpoint, request, time)?;
+        let bytes = encode(endpoint, request, timeout)?;
         let stream = self.stream.get_mut();
-        match stream.write_all(&bytes).and_then(|()| stream.flush()) {
+        let written = stream.write_all(&bytes).and_then(|()| stream.flush());
+        match written {
             Err(error) if error.kind() == ErrorKind::WouldBlock => Err(error),
             // A node that refuses a large body replies early and stops reading. Any other error shows again
             // in the read.
@@ -159,12 +169,13 @@ impl Connection {
         endpoint: &Endpoint,
         request: &Request,
         count: usize,
-        time: Duration,
+        timeout: Duration,
     ) -> io::Result<Vec<Vec<u8>>> {
-        self.set_silence(time)?;
+        self.set_silence(timeout)?;
         let stream = self.stream.get_mut();
-        stream.tcp().set_write_timeout(Some(time))?;
-        stream.write_all(&encode(endpoint, request, time)?.repeat(count))?;
+        stream.tcp().set_write_timeout(Some(timeout))?;
+        let bytes = encode(endpoint, request, timeout)?;
+        stream.write_all(&bytes.repeat(count))?;
         stream.flush()?;
 
         let mut bodies = vec![Vec::new(); count];
@@ -228,8 +239,9 @@ impl Read for Connection {
         if self.rest == BodyRest::Chunk(0) {
             self.rest = self.next_chunk()?;
         }
-        let (BodyRest::Bytes(left) | BodyRest::Chunk(left)) = &mut self.rest else {
-            return self.stream.read(out);
+        let left = match &mut self.rest {
+            BodyRest::Bytes(left) | BodyRest::Chunk(left) => left,
+            BodyRest::ToTheEnd => return self.stream.read(out),
         };
         let space = usize::try_from(*left).unwrap_or(usize::MAX).min(out.len());
         if space == 0 {
@@ -248,10 +260,10 @@ impl Read for Connection {
     }
 }
 
-/// The bytes of a request. `time` is the timeout that the node is given.
-fn encode(endpoint: &Endpoint, request: &Request, time: Duration) -> io::Result<Vec<u8>> {
+/// The bytes of a request. The node is given `timeout`.
+fn encode(endpoint: &Endpoint, request: &Request, timeout: Duration) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(512 + request.body.len());
-    let target = request.target(time);
+    let target = request.target(timeout);
     write!(bytes, "{} {target} HTTP/1.1\r\nHost: {endpoint}\r\n", request.method)?;
     if let Some(AccessFile { token, .. }) = &endpoint.access {
         write!(bytes, "Authorization: Bearer {}\r\n", token.as_str())?;
@@ -269,15 +281,11 @@ fn encode(endpoint: &Endpoint, request: &Request, time: Duration) -> io::Result<
 
 /// The length of the body, and whether the connection closes after it (RFC 9112, section 6.3).
 fn framing(head: &ReplyHead) -> io::Result<(BodyRest, bool)> {
-    let says = |name, word: &str| {
-        head.header(name)
-            .is_some_and(|value| value.split(',').any(|part| part.trim().eq_ignore_ascii_case(word)))
-    };
-    let closes = says("connection", "close");
+    let closes = head.lists("connection", "close");
     if matches!(head.status, 204 | 304) {
         return Ok((BodyRest::Bytes(0), closes));
     }
-    if says("transfer-encoding", "chunked") {
+    if head.lists("transfer-encoding", "chunked") {
         return Ok((BodyRest::Chunk(0), closes));
     }
     let Some(length) = head.header("content-length") else { return Ok((BodyRest::ToTheEnd, true)) };
@@ -378,10 +386,11 @@ mod tests {
     /// The status and body of a response, or the error.
     fn receive(reply: &str) -> Result<(u16, String), String> {
         let node = FakeNode::start(&[reply]);
-        let time = Duration::from_secs(30);
-        let mut connection = Connection::open(&node.endpoint(), time).map_err(|error| error.to_string())?;
+        let timeout = Duration::from_secs(30);
+        let mut connection =
+            Connection::open(&node.endpoint(), timeout).map_err(|error| error.to_string())?;
         let mut body = String::new();
-        let head = connection.exchange(&node.endpoint(), &Request::get("/"), time, time);
+        let head = connection.exchange(&node.endpoint(), &Request::get("/"), timeout, timeout);
         let head = head.map_err(|error| error.to_string())?;
         connection.read_to_string(&mut body).map_err(|error| error.to_string())?;
         Ok((head.status, body))
@@ -445,12 +454,12 @@ mod tests {
     #[test]
     fn silence_is_an_error() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-        let endpoint = Endpoint::parse(&listener.local_addr().expect("it listens").to_string(), None);
-        let endpoint = endpoint.expect("an address");
-        let time = Duration::from_millis(20);
+        let address = listener.local_addr().expect("it listens").to_string();
+        let endpoint = Endpoint::parse(&address, None).expect("an address");
+        let timeout = Duration::from_millis(20);
         let mut connection = Connection::open(&endpoint, Duration::from_secs(30)).expect("it listens");
-        let error =
-            connection.exchange(&endpoint, &Request::get("/"), time, time).expect_err("no reply comes");
+        let head = connection.exchange(&endpoint, &Request::get("/"), timeout, timeout);
+        let error = head.expect_err("no reply comes");
         assert_eq!(error.kind(), ErrorKind::WouldBlock);
     }
 }

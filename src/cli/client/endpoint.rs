@@ -69,7 +69,8 @@ impl Endpoint {
             return Err(Failure::usage(format!("{url}: keva was built without TLS; use http://")));
         }
 
-        let Some((host, port)) = parse_host_and_port(address.trim_end_matches('/'), USER_PORT_DEFAULT) else {
+        let address = address.trim_end_matches('/');
+        let Some((host, port)) = parse_host_and_port(address, USER_PORT_DEFAULT) else {
             let advice = "write host:port, with commas between several";
             return Err(Failure::usage(format!("\"{text}\" is not a valid endpoint; {advice}")));
         };
@@ -108,7 +109,8 @@ impl Endpoint {
         if addresses.is_empty() {
             return Err(io::Error::new(ErrorKind::NotFound, "the host has no address"));
         }
-        let stream = TcpStream::connect_timeout(&addresses[address_index % addresses.len()], timeout)?;
+        let address = addresses[address_index % addresses.len()];
+        let stream = TcpStream::connect_timeout(&address, timeout)?;
         stream.set_nodelay(true)?;
         #[cfg(feature = "tls")]
         if self.is_encrypted.unwrap_or(self.access.is_some()) {
@@ -117,7 +119,8 @@ impl Endpoint {
                 Some(access) => access.pins.as_slice(),
                 None => &[],
             };
-            return Ok(Box::new(tls::connect(stream, &self.host, pins)?));
+            let encrypted = tls::connect(stream, &self.host, pins)?;
+            return Ok(Box::new(encrypted));
         }
         Ok(Box::new(stream))
     }
@@ -152,15 +155,15 @@ impl Endpoint {
         let known = Arc::clone(&self.known);
         let (sender, reply) = channel();
         thread::Builder::new().spawn(move || {
-            let found = (host.as_str(), port).to_socket_addrs().map(|found| {
-                update_addresses(&mut known.lock().unwrap_or_else(PoisonError::into_inner), found.collect());
-            });
+            let found = resolve(&host, port, &known);
             // The caller may have stopped waiting.
             let _ = sender.send(found);
         })?;
 
-        let late = || io::Error::new(ErrorKind::TimedOut, "the lookup of the host name timed out");
-        let found = reply.recv_timeout(timeout).unwrap_or_else(|_| Err(late()));
+        let found = match reply.recv_timeout(timeout) {
+            Ok(found) => found,
+            Err(_) => Err(io::Error::new(ErrorKind::TimedOut, "the lookup of the host name timed out")),
+        };
         if self.addresses().is_empty() { found } else { Ok(()) }
     }
 
@@ -171,6 +174,14 @@ impl Endpoint {
         // The C library refuses this name without asking a name server.
         Endpoint { host: String::from("no name"), known: Arc::new(Mutex::new(addresses)), ..endpoint }
     }
+}
+
+/// Looks up a host, and records its addresses in `known`.
+fn resolve(host: &str, port: u16, known: &Mutex<Vec<SocketAddr>>) -> io::Result<()> {
+    let found = (host, port).to_socket_addrs()?.collect();
+    let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
+    update_addresses(&mut known, found);
+    Ok(())
 }
 
 /// Known addresses keep their order, so that each gets its turn even if a name server rotates them.
@@ -200,7 +211,8 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let endpoint = Endpoint::parse("http://name.invalid", None).expect("a name");
         assert!(endpoint.connect(Duration::from_millis(1)).is_err());
-        endpoint.known.lock().expect("no panic").push(listener.local_addr().expect("it has one"));
+        let address = listener.local_addr().expect("it has one");
+        endpoint.known.lock().expect("no panic").push(address);
         endpoint.connect(Duration::from_secs(5)).expect("it connects");
     }
 
@@ -224,10 +236,8 @@ mod tests {
             ("https://host1/", "host1:8380"),
         ];
         for (text, expected) in rows {
-            assert_eq!(
-                Endpoint::parse(text, None).map(|endpoint| endpoint.to_string()),
-                Ok(expected.to_owned())
-            );
+            let shown = Endpoint::parse(text, None).map(|endpoint| endpoint.to_string());
+            assert_eq!(shown, Ok(expected.to_owned()));
         }
         for bad in
             ["", "host:", "host:0", "host:x", "host:99999", "::1", "[::1", "[::1]80", "a b", "u@h", "h/p"]

@@ -145,16 +145,22 @@ impl<'a> Exchange<'a> {
 
 impl Client {
     pub(crate) fn new(options: &ClientOptions) -> Result<Client, Failure> {
-        let client = Client::with_access(options, options.read_access_file()?.as_ref())?;
+        let file = options.read_access_file()?;
+        let mut client = Client::with_access(options, file.as_ref())?;
         // A pipe can be read only once.
-        let access_path = options.access_file.clone().filter(|path| path.is_file());
-        Ok(Client { access_path, ..client })
+        if let Some(path) = &options.access_file
+            && path.is_file()
+        {
+            client.access_path = Some(path.clone());
+        }
+        Ok(client)
     }
 
     /// A client that uses `file` instead of the access file in the options.
     pub(crate) fn with_access(options: &ClientOptions, file: Option<&AccessFile>) -> Result<Client, Failure> {
         let endpoints = options.endpoint.iter().map(|text| Endpoint::parse(text, file.cloned()));
-        Ok(Client::at(endpoints.collect::<Result<_, _>>()?, options.timeout))
+        let endpoints = endpoints.collect::<Result<_, _>>()?;
+        Ok(Client::at(endpoints, options.timeout))
     }
 
     fn at(endpoints: Vec<Endpoint>, timeout: Duration) -> Client {
@@ -181,7 +187,8 @@ impl Client {
 
     /// A client for another node of the same cluster.
     pub(crate) fn for_node(&self, address: &str, timeout: Duration) -> Result<Client, Failure> {
-        Ok(Client::at(vec![self.endpoint().for_node(address)?], timeout))
+        let endpoint = self.endpoint().for_node(address)?;
+        Ok(Client::at(vec![endpoint], timeout))
     }
 
     /// Retries without a limit. The timeout becomes the delay before a warning is printed.
@@ -256,7 +263,8 @@ impl Client {
             let mut request = request.clone().parameter("wait", in_millis(wait));
             request.wait = wait;
             let reply = self.fetch(&request)?;
-            if reply.head.status != unchanged || deadline.is_some_and(BootTime::has_passed) {
+            let is_overdue = deadline.is_some_and(BootTime::has_passed);
+            if reply.head.status != unchanged || is_overdue {
                 return Ok(reply);
             }
         }
@@ -316,7 +324,8 @@ impl Client {
         is_stream: bool,
         is_cancelled: &dyn Fn() -> bool,
     ) -> Result<(Reply, Option<Connection>), Failure> {
-        let mut exchange = Exchange::new(request, RetryState::new(request, self.timeout, self.retry_until));
+        let retry = RetryState::new(request, self.timeout, self.retry_until);
+        let mut exchange = Exchange::new(request, retry);
         let waiting = self.notice.wait(request.wait);
         while !is_cancelled() {
             let next_at = self.next_attempt_at(&exchange);
@@ -338,23 +347,28 @@ impl Client {
             } else if self.next_attempt_at(&exchange).is_some_and(BootTime::has_passed) {
                 self.choose_node(&mut exchange);
                 waiting.on_attempt(self.endpoint());
-                if !self.begin_attempt(&mut exchange) {
+                let is_sent = self.begin_attempt(&mut exchange);
+                if !is_sent {
                     exchange.report_error(&waiting);
                 }
             }
-            if self.is_refused(&mut exchange) {
+            let is_refused = self.check_refusal(&mut exchange);
+            if is_refused {
                 break;
             }
         }
-        self.give_up(&exchange).map(|refusal| (refusal, None))
+
+        let refusal = self.give_up(&exchange)?;
+        Ok((refusal, None))
     }
 
     /// When the next attempt begins. `None`: there is no time for another one.
     fn next_attempt_at(&self, exchange: &Exchange<'_>) -> Option<BootTime> {
         let Exchange { retry, next_at, .. } = exchange;
-        let is_over = retry.end() <= BootTime::now().max(*next_at);
+        let begins_at = BootTime::now().max(*next_at);
+        let is_too_late = exchange.has_begun && retry.end() <= begins_at;
         let has_asked_all = self.is_single_round && retry.count >= self.node_count();
-        if (exchange.has_begun && is_over) || has_asked_all {
+        if is_too_late || has_asked_all {
             return None;
         }
         Some(*next_at)
@@ -362,8 +376,10 @@ impl Client {
 
     /// Selects the node for the attempt that is due.
     fn choose_node(&mut self, exchange: &mut Exchange<'_>) {
-        if let Some(slow) = exchange.latest.take() {
-            exchange.retry.on_slow(slow.node, slow.begun.elapsed().saturating_sub(exchange.request.wait));
+        if let Some(slow) = exchange.latest {
+            let waited = slow.begun.elapsed().saturating_sub(exchange.request.wait);
+            exchange.retry.on_slow(slow.node, waited);
+            exchange.latest = None;
         }
         if exchange.moves_on {
             self.move_on();
@@ -373,19 +389,27 @@ impl Client {
 
     /// Sends the request to the current node. Returns whether it was sent.
     fn begin_attempt(&mut self, exchange: &mut Exchange<'_>) -> bool {
-        let mut reused = self.connection.take();
-        if self.reuse_until.has_passed() || reused.as_mut().is_some_and(Connection::has_input) {
-            reused = None;
-        }
+        let reused = self.take_idle_connection();
         let attempt = Attempt { node: self.position(), begun: BootTime::now(), is_reused: reused.is_some() };
         exchange.latest = Some(attempt);
         exchange.has_begun = true;
 
         let sent = self.send(exchange, attempt, reused);
         exchange.retry.count += 1;
-        let Err(error) = sent else { return true };
-        self.end_attempt(exchange, attempt, Err(error));
-        false
+        if let Err(error) = sent {
+            self.end_attempt(exchange, attempt, Err(error));
+            return false;
+        }
+        true
+    }
+
+    /// The connection of the last request, unless it was idle for too long or the node has closed it.
+    fn take_idle_connection(&mut self) -> Option<Connection> {
+        let mut connection = self.connection.take()?;
+        if self.reuse_until.has_passed() || connection.has_input() {
+            return None;
+        }
+        Some(connection)
     }
 
     fn send(
@@ -400,7 +424,8 @@ impl Client {
         let mut connection = match reused {
             Some(connection) => connection,
             None => {
-                endpoint.look_up(times().connect.min(CONNECT_TIMEOUT)).map_err(AttemptError::NotSent)?;
+                let lookup_timeout = times().connect.min(CONNECT_TIMEOUT);
+                endpoint.look_up(lookup_timeout).map_err(AttemptError::NotSent)?;
                 Connection::open_current(endpoint, times().connect).map_err(AttemptError::NotSent)?
             }
         };
@@ -410,7 +435,8 @@ impl Client {
             .send(endpoint, exchange.request, times.node, times.silence)
             .map_err(AttemptError::Unknown)?;
         exchange.next_at = BootTime::now() + times.patience;
-        exchange.open.push(OpenAttempt { attempt, connection, ends_at: BootTime::now() + times.reply });
+        let ends_at = BootTime::now() + times.reply;
+        exchange.open.push(OpenAttempt { attempt, connection, ends_at });
         Ok(())
     }
 
@@ -441,7 +467,10 @@ impl Client {
             Err(error) => exchange.retry.on_error(attempt, endpoint, &error),
         }
 
-        let has_new_access = is_denied && self.read_access_file_again();
+        let mut has_new_access = false;
+        if is_denied {
+            has_new_access = self.read_access_file_again();
+        }
         if has_new_access {
             exchange.retry.forget_refusals();
         }
@@ -467,7 +496,8 @@ impl Client {
 
     /// Returns whether the access file has changed. One that cannot be read may just be being replaced.
     fn read_access_file_again(&mut self) -> bool {
-        let Some(Ok(file)) = self.access_path.as_deref().map(AccessFile::read) else { return false };
+        let Some(path) = &self.access_path else { return false };
+        let Ok(file) = AccessFile::read(path) else { return false };
         if self.endpoint().access.as_ref() == Some(&file) {
             return false;
         }
@@ -479,13 +509,16 @@ impl Client {
 
     /// Whether the nodes have refused the request. A token that has worked may have been replaced, and its
     /// new file gets the timeout to arrive.
-    fn is_refused(&self, exchange: &mut Exchange<'_>) -> bool {
+    fn check_refusal(&self, exchange: &mut Exchange<'_>) -> bool {
         let refusal = exchange.retry.final_refusal(self.node_count(), exchange.has_open());
         let Some(refusal) = refusal else { return false };
-        if refusal.head.status == UNAUTHORIZED && self.was_accepted && self.access_path.is_some() {
-            return exchange.token_refused_at.get_or_insert_with(BootTime::now).elapsed() >= self.timeout;
+        let may_get_new_token = self.was_accepted && self.access_path.is_some();
+        if refusal.head.status != UNAUTHORIZED || !may_get_new_token {
+            return true;
         }
-        true
+
+        let refused_at = exchange.token_refused_at.get_or_insert_with(BootTime::now);
+        refused_at.elapsed() >= self.timeout
     }
 
     /// The result of a request that no node has done: their refusal, or else a failure.

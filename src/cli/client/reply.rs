@@ -88,19 +88,28 @@ impl Reply {
         serde_json::from_slice::<ProblemJson>(&self.body).ok()?.code
     }
 
+    fn has_passing_code(&self) -> bool {
+        self.code().is_some_and(|code| PASSING.contains(&code.as_str()))
+    }
+
     /// The `detail` field, which every error from Keva has.
     fn detail(&self) -> Option<String> {
         let problem: ProblemJson = serde_json::from_slice(&self.body).ok()?;
         // The server may not be a Keva node, so it must not send control characters to the terminal.
         let detail = problem.detail?.replace(char::is_control, " ");
-        let is_other_version = problem.code.is_some_and(|code| UNKNOWN.contains(&code.as_str()));
-        Some(if is_other_version { format!("{detail}; {OTHER_VERSION}") } else { detail })
+        if let Some(code) = problem.code
+            && UNKNOWN.contains(&code.as_str())
+        {
+            return Some(format!("{detail}; {OTHER_VERSION}"));
+        }
+        Some(detail)
     }
 
     /// The body, if it is one printable line. Other programs send such errors, and so does a node on its
     /// `keva_port`.
     fn plain_text(&self) -> Option<&str> {
-        if !self.head.header("content-type")?.starts_with("text/plain") {
+        let content_type = self.head.header("content-type")?;
+        if !content_type.starts_with("text/plain") {
             return None;
         }
 
@@ -115,9 +124,7 @@ impl Reply {
     pub(crate) fn retry_class(&self) -> RetryClass {
         match self.head.status {
             400 if self.detail().is_none() => RetryClass::NotHere,
-            400 | 409 if self.code().is_some_and(|code| PASSING.contains(&code.as_str())) => {
-                RetryClass::NotNow
-            }
+            400 | 409 if self.has_passing_code() => RetryClass::NotNow,
             status => RetryClass::of(status),
         }
     }

@@ -74,7 +74,8 @@ impl Request {
 
     /// Adds a query parameter.
     pub(crate) fn parameter(self, name: &str, value: impl ToString) -> Request {
-        self.flag(&format!("{name}={}", percent_encoded(&value.to_string())))
+        let text = value.to_string();
+        self.flag(&format!("{name}={}", percent_encoded(&text)))
     }
 
     /// Adds a query parameter if `value` is set.
@@ -99,9 +100,9 @@ impl Request {
         if is_stale { self.parameter("consistency", "stale") } else { self }
     }
 
-    /// The request target, with `time` as the node's timeout.
-    pub(crate) fn target(&self, time: Duration) -> String {
-        format!("{}?{}timeout={}", self.path, self.query, in_millis(time))
+    /// The request target, with the timeout that the node is given.
+    pub(crate) fn target(&self, timeout: Duration) -> String {
+        format!("{}?{}timeout={}", self.path, self.query, in_millis(timeout))
     }
 }
 

@@ -98,7 +98,8 @@ pub(crate) struct RetryState {
 impl RetryState {
     /// Retries for `timeout`, and at least until `retry_until`.
     pub(crate) fn new(request: &Request, timeout: Duration, retry_until: BootTime) -> RetryState {
-        let deadline = retry_until.max(BootTime::now() + timeout + request.wait);
+        let timeout_at = BootTime::now() + timeout + request.wait;
+        let deadline = retry_until.max(timeout_at);
         RetryState { is_write: request.method != "GET", timeout, deadline, ..RetryState::default() }
     }
 
@@ -107,15 +108,19 @@ impl RetryState {
     pub(crate) fn times(&self, request: &Request, nodes: usize) -> AttemptTimes {
         let left = self.deadline.time_left().min(self.timeout);
         let untried = u32::try_from(nodes - self.count % nodes).unwrap_or(u32::MAX);
-        let share = (left / untried / 2).max(self.slowest).clamp(ATTEMPT_MIN, PATIENCE_MAX);
-        let for_body = Duration::from_secs((request.body.len() / BODY_BYTES_PER_SECOND) as u64);
+        let half_share = left / untried / 2;
+        let share = half_share.max(self.slowest).clamp(ATTEMPT_MIN, PATIENCE_MAX);
+
+        let body_seconds = request.body.len() / BODY_BYTES_PER_SECOND;
+        let for_body = Duration::from_secs(body_seconds as u64).min(left / 2);
+
         let grace = (self.timeout / 4).clamp(ATTEMPT_MIN, GRACE_MAX);
         let node = left.saturating_sub(grace).clamp(ATTEMPT_MIN, ATTEMPT_MAX);
         AttemptTimes {
             connect: 2 * share,
             silence: share + grace,
             node,
-            patience: request.wait + share.max(for_body.min(left / 2)),
+            patience: request.wait + share.max(for_body),
             reply: request.wait + node + grace,
         }
     }
@@ -128,7 +133,8 @@ impl RetryState {
 
     /// Records that an attempt may have taken effect, or may still do so.
     pub(crate) fn on_unknown(&mut self, attempt: Attempt) {
-        if self.is_write && self.unknown_since.is_none_or(|since| attempt.begun < since) {
+        let is_earliest = self.unknown_since.is_none_or(|since| attempt.begun < since);
+        if self.is_write && is_earliest {
             self.unknown_since = Some(attempt.begun);
         }
     }
@@ -210,12 +216,14 @@ impl RetryState {
 
         let count = |wanted: Verdict| self.verdicts.values().filter(|verdict| **verdict == wanted).count();
         // One node may be wrong about a token, or unable to tell. That must not hide what most nodes say.
-        if refusal.head.status == UNAUTHORIZED && 2 * count(Verdict::Refuses(UNAUTHORIZED)) > nodes {
+        let most_refuse_token = 2 * count(Verdict::Refuses(UNAUTHORIZED)) > nodes;
+        if refusal.head.status == UNAUTHORIZED && most_refuse_token {
             return Some(refusal);
         }
         // An unreachable node counts as refusing too. The exception is a full disk: that node may return with
         // free space.
-        if count(Verdict::Undecided) > 0 || (refusal.head.status == FULL && self.has_unreachable_endpoint()) {
+        let may_get_space = refusal.head.status == FULL && self.has_unreachable_endpoint();
+        if count(Verdict::Undecided) > 0 || may_get_space {
             return None;
         }
         Some(refusal)
@@ -250,7 +258,8 @@ impl RetryState {
         if endpoint.is_empty() {
             return String::from("no node has answered yet");
         }
-        format!("{endpoint}: {}", if self.is_in_doubt(has_open) { text_in_doubt } else { text })
+        let text = if self.is_in_doubt(has_open) { text_in_doubt } else { text };
+        format!("{endpoint}: {text}")
     }
 
     pub(crate) fn failure(&self, has_open: bool) -> Failure {

@@ -151,7 +151,8 @@ fn a_failure_says_whether_anything_was_changed() {
         let lost = reason(&FakeNode::start(&[reply]), &write());
         assert!(lost.contains("whether it was done is unknown"), "{lost}");
         // The second node's reply describes only its own attempt.
-        let nodes = [FakeNode::start(&[reply]), FakeNode::start(&[&*refusal(503, "it had no effect"); 20])];
+        let no_effect = refusal(503, "it had no effect");
+        let nodes = [FakeNode::start(&[reply]), FakeNode::start(&[no_effect.as_str(); 20])];
         let failure = client(&[&nodes[0], &nodes[1]], 1000).fetch(&write()).expect_err("all nodes fail");
         let end = "unknown; 127.0.0.1:PORT: no majority of the nodes answers; see keva status";
         let port = nodes[1].address().rsplit(':').next().expect("a port");
@@ -211,7 +212,8 @@ fn a_connection_that_was_closed_is_replaced() {
 #[test]
 fn a_refusal_after_a_broken_connection_settles_nothing() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let mut client = client_of(&[listener.local_addr().expect("it listens").to_string()], 1000);
+    let address = listener.local_addr().expect("it listens").to_string();
+    let mut client = client_of(&[address], 1000);
     thread::spawn(move || {
         let (mut first, _) = listener.accept().expect("a client");
         assert!(first.read(&mut [0; 4096]).expect("a request") > 0);
@@ -310,7 +312,8 @@ fn a_connection_that_was_idle_for_long_is_replaced() {
         client.fetch(&write()).expect("it is done");
         client.reuse_until = BootTime::now();
     }
-    assert_eq!(node.join().expect("it was asked twice").expect("the client has closed it"), 0);
+    let last_read = node.join().expect("it was asked twice");
+    assert_eq!(last_read.expect("the client has closed it"), 0);
 }
 
 /// Even with a short timeout, a silent node leaves time for the other nodes.

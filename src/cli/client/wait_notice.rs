@@ -43,17 +43,19 @@ struct News {
 impl WaitNotice {
     /// Records that a node replied.
     pub(crate) fn on_reply(&self) {
-        if self.has_warned.swap(false, Ordering::SeqCst) && self.timeout.is_some() {
+        let had_warned = self.has_warned.swap(false, Ordering::SeqCst);
+        if had_warned && self.timeout.is_some() {
             warn("a node answers again");
         }
     }
 
-    /// Starts the timer for one request. `time` is how long a healthy node may take.
-    pub(crate) fn wait(&self, time: Duration) -> PendingNotice {
+    /// Starts the timer for one request. `expected` is how long a healthy node may take.
+    pub(crate) fn wait(&self, expected: Duration) -> PendingNotice {
         let (end, ended) = mpsc::channel();
         let pending = PendingNotice { news: Arc::default(), _end: end };
         let is_wanted = self.timeout.is_some() || stderr().is_terminal();
-        if !is_wanted || self.is_off || self.has_warned.load(Ordering::SeqCst) {
+        let is_suppressed = self.is_off || self.has_warned.load(Ordering::SeqCst);
+        if !is_wanted || is_suppressed {
             return pending;
         }
 
@@ -62,7 +64,8 @@ impl WaitNotice {
         let news = Arc::clone(&pending.news);
         let has_warned = Arc::clone(&self.has_warned);
         thread::spawn(move || {
-            if ended.recv_timeout(time + silence) == Err(RecvTimeoutError::Timeout) {
+            let waited = ended.recv_timeout(expected + silence);
+            if waited == Err(RecvTimeoutError::Timeout) {
                 has_warned.store(true, Ordering::SeqCst);
                 let news = news.lock().unwrap_or_else(PoisonError::into_inner);
                 warn(&format!("{intro}{}; still trying", news.text));

@@ -39,7 +39,8 @@ impl Delete {
             return Ok(());
         }
 
-        let reply = client.execute(&Request::delete(KEYS_PATH).prefix(self.prefix.as_ref()))?;
-        print_line(reply.parse::<DeletedJson>()?.deleted)
+        let request = Request::delete(KEYS_PATH).prefix(self.prefix.as_ref());
+        let DeletedJson { deleted } = client.execute(&request)?.parse()?;
+        print_line(deleted)
     }
 }

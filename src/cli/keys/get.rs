@@ -48,11 +48,19 @@ pub struct Get {
 impl Get {
     /// Prints a key's value or revision, or all keys with a prefix.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
-        let Some(key) = &self.key else { return self.print_all(&mut client) };
+        match &self.key {
+            Some(key) => self.print_one(&mut client, key),
+            None => self.print_all(&mut client),
+        }
+    }
 
+    fn print_one(&self, client: &mut Client, key: &str) -> Result<(), Failure> {
         let request = Request::get(&key_path(key)).consistency(self.stale);
         let reply = match self.wait {
-            Some(time) => client.wait(&request, 204, Some(BootTime::now() + time))?,
+            Some(wait) => {
+                let deadline = BootTime::now() + wait;
+                client.wait(&request, 204, Some(deadline))?
+            }
             None => client.fetch(&request)?,
         };
 

@@ -114,7 +114,10 @@ impl Keys {
                 continue;
             }
             if self.long {
-                let ttl = ttl.map_or(String::from("-"), |seconds| seconds.to_string());
+                let ttl = match ttl {
+                    Some(seconds) => seconds.to_string(),
+                    None => String::from("-"),
+                };
                 write!(text, "{revision}\t{size}\t{ttl}\t").expect("writing to memory cannot fail");
             }
             let key = if is_terminal { &key.replace(char::is_control, "?") } else { key };
@@ -159,7 +162,8 @@ pub(crate) fn each_page<K: DeserializeOwned>(
     let request = request.header("Accept", "application/json");
     let mut after = None;
     loop {
-        let reply = client.execute(&request.clone().maybe_parameter("after", after))?;
+        let page_request = request.clone().maybe_parameter("after", after);
+        let reply = client.execute(&page_request)?;
         let page: PageJson<K> = reply.parse()?;
         after = page.next.clone();
         take(page)?;

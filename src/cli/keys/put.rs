@@ -68,11 +68,11 @@ impl Put {
             .flag_if("if_absent", self.if_absent);
 
         let mut reply = client.execute(&request)?;
-        if self.add.is_none() {
-            return Ok(());
+        if self.add.is_some() {
+            reply.body.push(b'\n');
+            print(&reply.body)?;
         }
-        reply.body.push(b'\n');
-        print(&reply.body)
+        Ok(())
     }
 
     /// The value from the command line, the file or standard input.

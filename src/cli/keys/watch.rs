@@ -85,14 +85,16 @@ impl Watch {
         let mut since = self.since;
         if has_command {
             // The command runs for the current value first.
-            since = since.or(Some(0));
+            if since.is_none() {
+                since = Some(0);
+            }
             client.retry_forever();
         } else {
             exit_when_output_closes();
         }
 
         let mut progress = WatchProgress::new(since);
-        let mut last = 0;
+        let mut last_handled = 0;
         loop {
             let resumed = request.clone().maybe_parameter("since", progress.since);
             let (head, connection) = client.open(&resumed, SILENCE_MAX)?;
@@ -102,26 +104,26 @@ impl Watch {
 
             progress.begin(revision);
             follow(connection, &mut progress, |line| {
-                if has_command { self.handle(line, &mut last, signals) } else { print_json(line) }
+                if has_command { self.handle(line, &mut last_handled, signals) } else { print_json(line) }
             })?;
             client.fail_over();
         }
     }
 
     /// Runs the command for a change. For a single key, deletions are skipped, so that the command does not
-    /// write an empty file. `last` is the revision handled last: a node that lacks the history sends that
-    /// value again.
-    fn handle(&self, line: &[u8], last: &mut u64, signals: &Signals) -> Result<(), Failure> {
+    /// write an empty file. A node that lacks the history sends the value of the revision `last_handled`
+    /// again.
+    fn handle(&self, line: &[u8], last_handled: &mut u64, signals: &Signals) -> Result<(), Failure> {
         let change: ChangeJson = parse(line)?;
         let event = change.event.as_str();
         if event == "sync" {
             return Ok(());
         }
-        let is_new_value = event == "put" && change.revision != *last;
+        let is_new_value = event == "put" && change.revision != *last_handled;
         if self.key.is_some() && !is_new_value {
             return Ok(());
         }
-        *last = change.revision;
+        *last_handled = change.revision;
 
         let key = change.key.as_deref().unwrap_or_default();
         if key.contains('\0') {
@@ -134,9 +136,9 @@ impl Watch {
         let revision = change.revision.to_string();
         let environment = [("KEVA_EVENT", event), ("KEVA_KEY", key), ("KEVA_REVISION", &revision)];
 
-        let command =
-            RunningCommand::run(&self.command, signals, |command| command.envs(environment).stdin(input))?;
-        if let Err(Failure { code, .. }) = command.exit_result() {
+        let finished =
+            RunningCommand::run(&self.command, signals, |process| process.envs(environment).stdin(input))?;
+        if let Err(Failure { code, .. }) = finished.exit_result() {
             warn(&format!("the command failed for \"{key}\" at revision {revision} ({code}); continuing"));
         }
         Ok(())
@@ -147,11 +149,11 @@ fn parse<'a, T: Deserialize<'a>>(line: &'a [u8]) -> Result<T, Failure> {
     serde_json::from_slice(line).map_err(|error| Failure::failed(format!("cannot parse an event: {error}")))
 }
 
-/// Passes each new line of a stream to `take`, until the stream breaks. An incomplete line is dropped.
+/// Passes each new line of a stream to `deliver`, until the stream breaks. An incomplete line is dropped.
 fn follow(
     connection: impl Read,
     progress: &mut WatchProgress,
-    mut take: impl FnMut(&[u8]) -> Result<(), Failure>,
+    mut deliver: impl FnMut(&[u8]) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let mut stream = BufReader::new(connection);
     let mut line = Vec::new();
@@ -163,8 +165,9 @@ fn follow(
         }
 
         let event: EventJson<'_> = parse(&line)?;
-        if progress.take(&event) {
-            take(&line)?;
+        let is_new = progress.take(&event);
+        if is_new {
+            deliver(&line)?;
         }
     }
 }

@@ -39,7 +39,9 @@ impl WatchProgress {
 
     /// Records that a stream started at this revision.
     pub(crate) fn begin(&mut self, revision: u64) {
-        self.since.get_or_insert(revision);
+        if self.since.is_none() {
+            self.since = Some(revision);
+        }
         self.seen = 0;
     }
 
@@ -76,7 +78,9 @@ impl WatchProgress {
 
         self.seen += 1;
         let is_new = self.seen > self.printed;
-        self.printed = self.printed.max(self.seen);
+        if is_new {
+            self.printed = self.seen;
+        }
 
         if !event.more {
             self.since = Some(event.revision);
@@ -95,7 +99,9 @@ mod tests {
         for line in lines {
             let words: Vec<&str> = line.split(' ').collect();
             let revision = words[1].parse().expect("a number");
-            if progress.take(&EventJson { event: words[0], revision, more: words.len() > 2 }) {
+            let event = EventJson { event: words[0], revision, more: words.len() > 2 };
+            let is_new = progress.take(&event);
+            if is_new {
                 printed.push(*line);
             }
         }

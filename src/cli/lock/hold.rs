@@ -60,7 +60,7 @@ impl Hold {
         key.put()?;
 
         signals.end_at_once(false);
-        let mut command = RunningCommand::start(&self.command, |command| command);
+        let mut command = RunningCommand::start(&self.command, |process| process);
         key.disable_notices();
         if let Ok(command) = &mut command {
             let has_ended = AtomicBool::new(false);
@@ -75,9 +75,10 @@ impl Hold {
 
         // After a signal, the deletion gets only a short time. Otherwise a new signal cuts the wait for it
         // short.
-        let is_asked = signals.is_pending() || command.as_ref().is_ok_and(RunningCommand::was_asked_to_stop);
-        signals.end_at_once(!is_asked);
-        let timeout = if is_asked { RELEASE_TIMEOUT } else { key.timeout };
+        let was_asked_to_stop = command.as_ref().is_ok_and(RunningCommand::was_asked_to_stop);
+        let has_signal = signals.is_pending() || was_asked_to_stop;
+        signals.end_at_once(!has_signal);
+        let timeout = if has_signal { RELEASE_TIMEOUT } else { key.timeout };
         if let Err(reason) = key.delete_own(timeout) {
             warn(&format!("cannot delete \"{}\"; it will expire: {reason}", self.key));
         }

@@ -142,17 +142,18 @@ impl LockKey {
 
     /// Takes the lock. Waits for it up to `wait`, or without a limit.
     pub(crate) fn take(&mut self, wait: Option<Duration>, signals: &Signals) -> Result<(), Failure> {
-        let deadline = wait.map(|time| BootTime::now() + time);
+        let deadline = wait.map(|wait| BootTime::now() + wait);
         let mut should_warn = stderr().is_terminal();
 
         loop {
             signals.end_at_once(false);
-            if self.try_take(signals)? {
-                // After a slow reply, little of the TTL may be left.
-                let is_fresh = !self.until_renewal().is_zero();
-                if is_fresh || self.confirm(signals)? {
-                    return Ok(());
-                }
+            let mut is_held = self.try_take(signals)?;
+            // After a slow reply, little of the TTL may be left.
+            if is_held && self.until_renewal().is_zero() {
+                is_held = self.confirm(signals)?;
+            }
+            if is_held {
+                return Ok(());
             }
 
             // No lock is held, so a signal may end the process at once.
@@ -163,9 +164,11 @@ impl LockKey {
                 None => self.client.retry_forever(),
             }
 
-            if should_warn && !deadline.is_some_and(BootTime::has_passed) {
+            let is_overdue = deadline.is_some_and(BootTime::has_passed);
+            if should_warn && !is_overdue {
                 should_warn = false;
-                warn(&format!("{} has the lock \"{}\"; waiting for it", self.holder(), self.key));
+                let holder = self.holder();
+                warn(&format!("{holder} has the lock \"{}\"; waiting for it", self.key));
             }
             self.wait_until_gone(deadline)?;
         }
@@ -173,7 +176,9 @@ impl LockKey {
 
     /// Writes the key if it does not exist, and returns whether it did.
     pub(crate) fn try_take(&mut self, signals: &Signals) -> Result<bool, Failure> {
-        if self.acquire(&self.write_value().flag("if_absent"), signals)? {
+        let request = self.write_value().flag("if_absent");
+        let is_written = self.acquire(&request, signals)?;
+        if is_written {
             return Ok(true);
         }
 
@@ -320,10 +325,12 @@ impl LockKey {
 
     /// The lock's current holder, for messages.
     fn holder(&mut self) -> String {
-        match self.client.fetch(&Request::get(&key_path(&self.key))) {
+        let request = Request::get(&key_path(&self.key));
+        match self.client.fetch(&request) {
             Ok(reply) if reply.head.status == 200 => {
                 let name = String::from_utf8_lossy(&reply.body);
-                format!("{:?}", name.chars().take(HOLDER_CHARS_MAX).collect::<String>())
+                let shortened: String = name.chars().take(HOLDER_CHARS_MAX).collect();
+                format!("{shortened:?}")
             }
             _ => String::from("another client"),
         }

@@ -79,7 +79,8 @@ impl Lock {
         };
 
         let kill_switch = command.kill_switch();
-        if !command.wait(signals, || renewer.time_left()) {
+        let has_exited = command.wait(signals, || renewer.time_left());
+        if !has_exited {
             // The lock cannot be kept.
             let is_ended = command.end(signals, renewer.kill_at());
             return Err(renewer.loss(is_ended));
@@ -104,7 +105,7 @@ impl Lock {
             let key = &self.key;
             Err(Failure::failed(format!("the lock \"{key}\" came too late, so the command was not started")))
         } else {
-            RunningCommand::start(&self.command, |command| command.envs(environment))
+            RunningCommand::start(&self.command, |process| process.envs(environment))
         };
 
         match command {

@@ -60,9 +60,10 @@ impl Once {
         // A signal must not leave the key behind without the command having run.
         signals.end_at_once(false);
         let taken = key.try_take(signals);
-        if !matches!(taken, Ok(true)) {
+        if taken != Ok(true) {
             signals.end_at_once(true);
-            return taken.map(|_| ());
+            taken?;
+            return Ok(());
         }
         if signals.is_pending() {
             release(&mut key, RELEASE_TIMEOUT);
@@ -70,7 +71,7 @@ impl Once {
             return Ok(());
         }
 
-        let mut command = RunningCommand::start(&self.command, |command| command);
+        let mut command = RunningCommand::start(&self.command, |process| process);
         if let Ok(command) = &mut command {
             // There is no time limit.
             command.wait(signals, || Some(IDLE_WAIT));
@@ -81,11 +82,11 @@ impl Once {
             Err(_) => true,
         };
         if is_to_be_repeated {
-            let is_asked =
-                signals.is_pending() || command.as_ref().is_ok_and(RunningCommand::was_asked_to_stop);
+            let was_asked_to_stop = command.as_ref().is_ok_and(RunningCommand::was_asked_to_stop);
+            let has_signal = signals.is_pending() || was_asked_to_stop;
             // No host retries until the key is gone. A new signal cuts the wait for the deletion short.
-            signals.end_at_once(!is_asked);
-            let timeout = if is_asked { RELEASE_TIMEOUT } else { timeout };
+            signals.end_at_once(!has_signal);
+            let timeout = if has_signal { RELEASE_TIMEOUT } else { timeout };
             release(&mut key, timeout);
         }
         command?.exit_result()

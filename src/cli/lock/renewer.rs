@@ -95,25 +95,25 @@ impl Renewer {
     /// Releases the lock. Fails if the lock was already lost.
     pub(crate) fn release(self, timeout: Duration, signals: &Signals) -> Result<(), Failure> {
         let begun = BootTime::now();
-        // A renewal in progress may retry for much longer than this.
+        // A renewal in progress may retry far beyond the deadline.
         let deadline = begun + 2 * timeout;
         lock_state(&self.state).release_within = Some(timeout);
         drop(self.pause);
 
         loop {
-            let left = {
-                let state = lock_state(&self.state);
-                match state.end {
-                    Some(Ok(true)) => return Ok(()),
-                    Some(Ok(false)) => {
-                        let lost = format!("lost the lock \"{}\" while the command ran", self.key);
-                        return Err(Failure::failed(format!("{lost}: {OVERWRITTEN}")));
-                    }
-                    Some(Err(_)) => break,
-                    // After `kill_at` the lock is about to expire anyway.
-                    None => state.kill_at.min(deadline).time_left(),
+            let state = lock_state(&self.state);
+            match state.end {
+                Some(Ok(true)) => return Ok(()),
+                Some(Ok(false)) => {
+                    let lost = format!("lost the lock \"{}\" while the command ran", self.key);
+                    return Err(Failure::failed(format!("{lost}: {OVERWRITTEN}")));
                 }
-            };
+                Some(Err(_)) => break,
+                None => {}
+            }
+            // After `kill_at` the lock is about to expire anyway.
+            let left = state.kill_at.min(deadline).time_left();
+            drop(state);
 
             let is_aborted = signals.is_pending() && (begun + ABORT_AFTER).has_passed();
             if left.is_zero() || is_aborted {
@@ -139,14 +139,16 @@ fn lock_state(state: &Mutex<SharedState>) -> MutexGuard<'_, SharedState> {
 /// Renews the lock until it is lost or must be released.
 fn renew_loop(mut lock: LockKey, state: &Mutex<SharedState>, paused: &UnixStream, mut waker: UnixStream) {
     let end = loop {
+        let pause = lock.until_renewal().max(PAUSE);
         // The shared state tells why the wait ended.
-        wait_readable(paused, lock.until_renewal().max(PAUSE));
+        wait_readable(paused, pause);
         let release_within = lock_state(state).release_within;
         if let Some(timeout) = release_within {
             break lock.release(timeout);
         }
 
-        match lock.renew(lock.give_up_at().time_left()) {
+        let timeout = lock.give_up_at().time_left();
+        match lock.renew(timeout) {
             Ok(true) => {
                 let mut state = lock_state(state);
                 state.give_up_at = lock.give_up_at();

@@ -48,22 +48,25 @@ impl Add<Duration> for BootTime {
     }
 }
 
-/// Waits until `source` is readable, a signal arrives, or `time` has passed. Time in suspend counts.
-pub(crate) fn wait_readable(source: impl AsFd, time: Duration) {
-    if !matches!(poll_until(source, time), Ok(()) | Err(Errno::INTR)) {
+/// Waits until `source` is readable, a signal arrives, or `timeout` has passed. Time in suspend counts.
+pub(crate) fn wait_readable(source: impl AsFd, timeout: Duration) {
+    let polled = poll_until(source, timeout);
+    if !matches!(polled, Ok(()) | Err(Errno::INTR)) {
         // Out of file descriptors: sleep briefly, and let the caller check again.
         thread::sleep(POLL_INTERVAL);
     }
 }
 
-fn poll_until(source: impl AsFd, time: Duration) -> Result<(), Errno> {
+fn poll_until(source: impl AsFd, timeout: Duration) -> Result<(), Errno> {
     let timer = timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC)?;
     let nothing = Timespec { tv_sec: 0, tv_nsec: 0 };
-    // A time of zero would disarm the timer.
-    let time = time.max(Duration::from_millis(1));
-    let it_value = Timespec::try_from(time).unwrap_or(Timespec { tv_sec: i64::MAX, tv_nsec: 0 });
-    timerfd_settime(&timer, TimerfdTimerFlags::empty(), &Itimerspec { it_interval: nothing, it_value })?;
+    // A timeout of zero would disarm the timer.
+    let timeout = timeout.max(Duration::from_millis(1));
+    let it_value = Timespec::try_from(timeout).unwrap_or(Timespec { tv_sec: i64::MAX, tv_nsec: 0 });
+    let once = Itimerspec { it_interval: nothing, it_value };
+    timerfd_settime(&timer, TimerfdTimerFlags::empty(), &once)?;
 
-    poll(&mut [PollFd::new(&source, PollFlags::IN), PollFd::new(&timer, PollFlags::IN)], None)?;
+    let mut sources = [PollFd::new(&source, PollFlags::IN), PollFd::new(&timer, PollFlags::IN)];
+    poll(&mut sources, None)?;
     Ok(())
 }

@@ -23,13 +23,15 @@ const QUIET: Duration = Duration::from_secs(1);
 /// # Errors
 /// The input cannot be read.
 pub(crate) fn read_input(file: Option<&Path>) -> Result<Vec<u8>, Failure> {
-    match file {
-        Some(path) if path != Path::new("-") => File::open(path)
-            .and_then(read_value)
-            .map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display()))),
-        _ => read_value(io::stdin().lock())
-            .map_err(|error| Failure::usage(format!("cannot read standard input: {error}"))),
+    if let Some(path) = file
+        && path != Path::new("-")
+    {
+        let value = File::open(path).and_then(read_value);
+        return value.map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())));
     }
+
+    let value = read_value(io::stdin().lock());
+    value.map_err(|error| Failure::usage(format!("cannot read standard input: {error}")))
 }
 
 /// Reads one byte more than the limit, so that the node reports the error.

@@ -53,9 +53,9 @@ pub(crate) fn escape_json(json: &[u8]) -> Vec<u8> {
 /// Whether standard output is a terminal that shows colours, and the user has not turned them off
 /// (<https://no-color.org>).
 pub(crate) fn has_colours() -> bool {
-    io::stdout().is_terminal()
-        && env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
-        && env::var_os("TERM").is_none_or(|name| name != "dumb")
+    let is_turned_off = env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+    let is_dumb = env::var_os("TERM").is_some_and(|name| name == "dumb");
+    io::stdout().is_terminal() && !is_turned_off && !is_dumb
 }
 
 /// Exits as soon as the reader closes standard output, even while there is nothing to print. Otherwise
@@ -65,7 +65,8 @@ pub(crate) fn exit_when_output_closes() {
         let output = io::stdout();
         // `poll` reports a closed pipe even when no event is requested.
         let mut events = [PollFd::new(&output, PollFlags::empty())];
-        if retry_on_intr(|| poll(&mut events, None)).is_ok() {
+        let polled = retry_on_intr(|| poll(&mut events, None));
+        if polled.is_ok() {
             process::exit(0);
         }
     });
@@ -78,7 +79,9 @@ pub(crate) fn warn(line: &str) {
 
 /// Warns if other users can read a file that was just created for its owner alone.
 pub(crate) fn warn_unless_private(path: &Path) {
-    if path.metadata().is_ok_and(|metadata| metadata.mode() & 0o044 != 0) {
+    let Ok(metadata) = path.metadata() else { return };
+    let others_can_read = metadata.mode() & 0o044 != 0;
+    if others_can_read {
         warn(&format!(
             "other users can read {}, because it could not be made private there; protect it in another way, \
              or move it and run chmod 600",

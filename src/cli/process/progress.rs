@@ -26,7 +26,8 @@ impl Progress {
 
     /// Prints a message if one is due.
     pub(crate) fn report(&mut self, done: u64, total: u64) {
-        if self.due.is_some_and(|due| due <= Instant::now()) {
+        let Some(due) = self.due else { return };
+        if due <= Instant::now() {
             let percent = done.saturating_mul(100) / total.max(1);
             warn(&format!("{}: {done} of {total} ({percent} %)", self.task));
             self.due = Some(Instant::now() + INTERVAL);

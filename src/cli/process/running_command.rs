@@ -45,7 +45,7 @@ pub(crate) struct RunningCommand {
     /// reach it twice.
     terminal: Option<File>,
     /// The last signal that asked it to stop.
-    asked: Option<Signal>,
+    stop_signal: Option<Signal>,
     /// Processes that were already sent SIGTERM. Many programs skip their cleanup on a second one.
     terminated: Vec<Pid>,
     /// Descendants that existed before the command, such as a daemon that an earlier command started.
@@ -81,7 +81,7 @@ impl RunningCommand {
             name,
             status: None,
             terminal,
-            asked: None,
+            stop_signal: None,
             terminated: Vec::new(),
             unrelated,
         })
@@ -97,7 +97,7 @@ impl RunningCommand {
         let mut command = RunningCommand::start(words, prepare)?;
         command.wait(signals, || Some(IDLE_WAIT));
 
-        if let Some(signal) = command.asked {
+        if let Some(signal) = command.stop_signal {
             // The command may have handled Ctrl-C from the terminal and then succeeded.
             let is_handled = command.is_typed(signal) && command.has_succeeded();
             if !is_handled {
@@ -129,18 +129,19 @@ impl RunningCommand {
             if let Some(status) = self.status {
                 // A command that was ended by a signal could not clean up its children, so that is done
                 // below.
-                let has_exited_by_itself = self.asked.is_none() && !status.signaled();
+                let has_exited_by_itself = self.stop_signal.is_none() && !status.signaled();
                 if has_exited_by_itself || !has_more {
                     return true;
                 }
             }
 
-            let Some(time) = watch() else { return false };
+            let Some(time_left) = watch() else { return false };
             if self.status.is_some() {
-                self.end(signals, BootTime::now() + time.min(CHILD_GRACE));
+                let kill_at = BootTime::now() + time_left.min(CHILD_GRACE);
+                self.end(signals, kill_at);
                 return true;
             }
-            signals.pause(time);
+            signals.pause(time_left);
         }
     }
 
@@ -161,7 +162,8 @@ impl RunningCommand {
             }
 
             for pid in self.process_tree() {
-                if kill_process(pid, Signal::KILL) == Err(Errno::PERM) && !is_refused {
+                let killed = kill_process(pid, Signal::KILL);
+                if killed == Err(Errno::PERM) && !is_refused {
                     is_refused = true;
                     warn(&format!("process {pid} belongs to another user and cannot be stopped; waiting"));
                 }
@@ -173,7 +175,7 @@ impl RunningCommand {
 
     /// Whether a signal has asked the command to stop.
     pub(crate) fn was_asked_to_stop(&self) -> bool {
-        self.asked.is_some()
+        self.stop_signal.is_some()
     }
 
     pub(crate) fn has_succeeded(&self) -> bool {
@@ -186,7 +188,10 @@ impl RunningCommand {
         match status.exit_status() {
             Some(0) => Ok(()),
             Some(number) => Err(Failure { code: exit_code(number), reason: String::new() }),
-            None => Err(self.signal_failure(status.terminating_signal().unwrap_or_default())),
+            None => {
+                let signal_number = status.terminating_signal().unwrap_or_default();
+                Err(self.signal_failure(signal_number))
+            }
         }
     }
 
@@ -197,7 +202,7 @@ impl RunningCommand {
             // Die from the same signal. Then a shell stops its script after Ctrl-C, and a service manager
             // sees a clean stop.
             let is_ctrl_c = signal == Signal::INT && self.is_in_foreground();
-            if is_ctrl_c || self.asked == Some(signal) {
+            if is_ctrl_c || self.stop_signal == Some(signal) {
                 end_by(signal);
             }
             signal_name = signal_text(signal);
@@ -223,7 +228,7 @@ impl RunningCommand {
 
     fn forward(&mut self, signal: Signal) {
         if STOP_SIGNALS.contains(&signal) {
-            self.asked = Some(signal);
+            self.stop_signal = Some(signal);
         }
 
         // The terminal has sent it to the command already.
@@ -257,13 +262,16 @@ impl RunningCommand {
     /// Sends SIGTERM to each process that has not received it yet.
     fn terminate(&mut self) {
         for pid in self.process_tree() {
-            if !self.terminated.contains(&pid) {
-                if kill_process(pid, Signal::TERM).is_ok() {
-                    // A suspended process handles the signal only after SIGCONT.
-                    let _ = kill_process(pid, Signal::CONT);
-                }
-                self.terminated.push(pid);
+            if self.terminated.contains(&pid) {
+                continue;
             }
+
+            let is_sent = kill_process(pid, Signal::TERM).is_ok();
+            if is_sent {
+                // A suspended process handles the signal only after SIGCONT.
+                let _ = kill_process(pid, Signal::CONT);
+            }
+            self.terminated.push(pid);
         }
     }
 

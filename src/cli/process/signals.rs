@@ -64,9 +64,8 @@ impl Signals {
         waker.set_nonblocking(true)?;
         wakes.set_nonblocking(true)?;
 
-        let state =
-            Arc::new(Mutex::new(SignalState { pending: VecDeque::new(), ends_at_once: true, temp: None }));
-        Ok(Signals { state, wakes, waker })
+        let state = SignalState { pending: VecDeque::new(), ends_at_once: true, temp: None };
+        Ok(Signals { state: Arc::new(Mutex::new(state)), wakes, waker })
     }
 
     fn register() -> io::Result<Signals> {
@@ -145,9 +144,9 @@ impl Signals {
         self.waker.try_clone().map_err(|error| Failure::failed(format!("cannot copy a socket: {error}")))
     }
 
-    /// Waits for `time` or until a signal arrives. A signal since the last pause also counts.
-    pub(crate) fn pause(&self, time: Duration) {
-        wait_readable(&self.wakes, time);
+    /// Waits for `timeout` or until a signal arrives. A signal since the last pause also counts.
+    pub(crate) fn pause(&self, timeout: Duration) {
+        wait_readable(&self.wakes, timeout);
         // There is nothing to read after a timeout.
         let _ = (&self.wakes).read(&mut [0; 64]);
     }
@@ -157,7 +156,9 @@ impl SignalState {
     fn receive(&mut self, signal: Signal) {
         if signal == Signal::CHILD {
             // If no command is running, these are orphans that this process inherited as process 1.
-            while self.ends_at_once && matches!(wait(WaitOptions::NOHANG), Ok(Some(_))) {}
+            if self.ends_at_once {
+                while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
+            }
         } else if SUSPENDING.contains(&signal) {
             if self.ends_at_once {
                 let _ = low_level::emulate_default_handler(signal.as_raw());
@@ -175,7 +176,8 @@ impl SignalState {
         }
 
         // SIGXFSZ is skipped, because the write that caused it returns an error.
-        let Some(signal) = self.pending.drain(..).find(|signal| *signal != Signal::XFSZ) else { return };
+        self.pending.retain(|signal| *signal != Signal::XFSZ);
+        let Some(&signal) = self.pending.front() else { return };
         if let Some(temp) = &self.temp {
             // A partial file is useless.
             let _ = fs::remove_file(temp);

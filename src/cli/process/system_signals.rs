@@ -28,7 +28,10 @@ pub(crate) fn real_time_signals() -> impl Iterator<Item = Signal> {
 
 /// The signal with this number.
 pub(crate) fn signal_of(number: i32) -> Option<Signal> {
-    Signal::from_named_raw(number).or_else(|| real_time_signals().find(|signal| signal.as_raw() == number))
+    if let Some(signal) = Signal::from_named_raw(number) {
+        return Some(signal);
+    }
+    real_time_signals().find(|signal| signal.as_raw() == number)
 }
 
 /// Catches one of the [`FAULTS`] if a process sends it: this process then gets SIGCHLD, and
@@ -62,7 +65,8 @@ extern "C" fn on_fault(number: c_int, info: *mut libc::siginfo_t, _context: *mut
 
 /// The fault signal that a process has sent since the last call.
 pub(crate) fn take_sent_fault() -> Option<Signal> {
-    Signal::from_named_raw(SENT_FAULT.swap(0, Ordering::SeqCst))
+    let number = SENT_FAULT.swap(0, Ordering::SeqCst);
+    Signal::from_named_raw(number)
 }
 
 /// Makes Linux kill a process or a process group if this process ends while the value exists, even by

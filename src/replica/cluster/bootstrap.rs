@@ -137,7 +137,9 @@ impl Bootstrap {
     }
 
     fn may_found_with(&self, other: &PeerInfo) -> bool {
-        other.membership.is_none() && self.digest != 0 && other.digest == self.digest && !other.has_lost_data
+        let is_new = other.membership.is_none() && !other.has_lost_data;
+        let has_same_file = self.digest != 0 && other.digest == self.digest;
+        is_new && has_same_file
     }
 
     /// The node with this name, unless it is a new host of a `--join` list: those may still have equal names.
@@ -160,7 +162,8 @@ impl Bootstrap {
             return;
         }
 
-        if self.digest != 0 && other.membership.is_none() && is_news {
+        let may_found = self.digest != 0;
+        if may_found && other.membership.is_none() && is_news {
             self.warn_if_no_founder(&other);
         }
         let sort_key = (name, other.member.id);
@@ -206,9 +209,13 @@ impl Bootstrap {
         }
 
         if self.claim.is_some() {
-            let pause_ms =
-                self.ready_since.map_or(0, |since| since.after(self.config.pause_ms) - self.checked_at);
-            return if pause_ms > 0 { Some(pause_text(pause_ms)) } else { self.obstacle.clone() };
+            if let Some(since) = self.ready_since {
+                let pause_left_ms = since.after(self.config.pause_ms) - self.checked_at;
+                if pause_left_ms > 0 {
+                    return Some(pause_text(pause_left_ms));
+                }
+            }
+            return self.obstacle.clone();
         }
 
         if self.config.has_lost_data {
@@ -298,10 +305,12 @@ impl Bootstrap {
         // first one, and just before a node that has data.
         let since = if is_majority { self.ready_since.unwrap_or(now) } else { now };
         let pause_left_ms = since.after(*pause_ms) - now;
-        if others.is_empty() && pause_left_ms > 0 {
+        let is_pause_over = pause_left_ms == 0;
+        if others.is_empty() && !is_pause_over {
             return None;
         }
-        if !missing.is_empty() && (pause_left_ms > 0 || !is_majority) {
+        let may_leave_out_missing = is_majority && is_pause_over;
+        if !missing.is_empty() && !may_leave_out_missing {
             self.log_missing(missing, is_majority, pause_left_ms);
             self.ready_since = if is_majority { Some(since) } else { None };
             return None;
@@ -339,7 +348,13 @@ impl<S: NodeStorage> Replica<S> {
     /// such a node is gone, so it blocks the founding until its handshake succeeds or this node restarts.
     pub fn handle_other_version(&mut self, name: &str) {
         let Bootstrap { config, other_versions, .. } = &mut self.bootstrap;
-        if config.others.iter().any(|other| other.name == name) && other_versions.insert(name.to_owned()) {
+        let is_listed = config.others.iter().any(|other| other.name == name);
+        if !is_listed {
+            return;
+        }
+
+        let is_news = other_versions.insert(name.to_owned());
+        if is_news {
             log::warn!(
                 "first start: {name} runs an incompatible version of Keva and may have the keys of your \
                  cluster, so this node founds no new one. To keep the keys, stop this node and follow the \
@@ -390,7 +405,8 @@ impl<S: NodeStorage> Replica<S> {
 
         self.raft.set_founders(now, None)?;
         self.bootstrap.logged_missing.clear();
-        if self.bootstrap.obstacle.take().is_some() {
+        if self.bootstrap.obstacle.is_some() {
+            self.bootstrap.obstacle = None;
             // If this cluster disappears again, the pause starts from scratch.
             self.bootstrap.ready_since = None;
         }
@@ -428,12 +444,12 @@ pub(crate) fn check_cluster(
     // With the options of a single node, the others could not reach it, and it would require no token.
     let is_mistake = is_alone && is_loopback(&wanted.own.address) && kept.members().len() > 1;
     if is_mistake
-        && let Some(own) = kept.get(wanted.own.id)
-        && !is_loopback(&own.address)
+        && let Some(member) = kept.get(wanted.own.id)
+        && !is_loopback(&member.address)
     {
         return Err(StorageError::Refused(format!(
             "{} belongs to a cluster, which knows it at {}: start it with --join or --config-file, as before",
-            own.name, own.address
+            member.name, member.address
         )));
     }
 

@@ -168,7 +168,7 @@ pub(super) fn pause_text(pause_ms: u64) -> String {
     )
 }
 
-/// What it waits for after the pause.
+/// What a complete list waits for after the pause.
 pub(super) fn election_text(founders: &[Member]) -> String {
     let names: Vec<&str> = founders.iter().map(|member| member.name.as_str()).collect();
     format!(

@@ -41,20 +41,20 @@ impl<S: NodeStorage> Replica<S> {
 
         let id = member.id;
         // A member that could not be reached may have a new address since its last start.
-        if self.raft.last_met(id).is_some_and(|known| known.process_id != member.process_id) {
+        if let Some(known) = self.raft.last_met(id)
+            && known.process_id != member.process_id
+        {
             self.raft.learn(now, (*member).clone())?;
         }
 
-        let result = match self.raft.leader() {
-            Some(leader) if leader == self.raft.id() => self.raft.apply_for_membership(now, *member),
-            Some(leader) if id == from => {
-                self.raft.send(leader, Message::Join { member });
-                Ok(())
+        match self.raft.leader() {
+            Some(leader) if leader == self.raft.id() => {
+                if let Err(error) = self.raft.apply_for_membership(now, *member) {
+                    self.raft.send(from, Message::JoinResponse { id, error });
+                }
             }
-            _ => Err(JoinError::NoLeader),
-        };
-        if let Err(error) = result {
-            self.raft.send(from, Message::JoinResponse { id, error });
+            Some(leader) if id == from => self.raft.send(leader, Message::Join { member }),
+            _ => self.raft.send(from, Message::JoinResponse { id, error: JoinError::NoLeader }),
         }
         Ok(())
     }

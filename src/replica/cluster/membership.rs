@@ -18,8 +18,8 @@ use crate::util::time::Millis;
 pub(crate) struct MembershipState {
     /// The cluster that the working directory durably belongs to. Once it is set, the cluster's ID never
     /// changes.
-    own: Option<Membership>,
-    /// The index of the committed configuration that `own` was taken from. 0: none yet.
+    recorded: Option<Membership>,
+    /// The index of the committed configuration that `recorded` was taken from. 0: none yet.
     settled: Index,
     /// What each peer has said about its membership. Cleared when handshakes have filled it to twice
     /// [`MEMBERS_MAX`].
@@ -48,12 +48,12 @@ impl<S: NodeStorage> Replica<S> {
     /// The cluster that the data belongs to. `None`: this node has not promised to keep anything yet.
     #[must_use]
     pub fn membership(&self) -> Option<Membership> {
-        self.membership.own
+        self.membership.recorded
     }
 
     /// Whether a committed configuration has listed this node.
     pub(crate) fn has_joined(&self) -> bool {
-        self.membership.own.is_some_and(|membership| membership.listed > Index(0))
+        self.membership.recorded.is_some_and(|membership| membership.listed > Index(0))
     }
 
     /// Makes durable that a configuration is committed, so that a later start knows its cluster. Also records
@@ -67,10 +67,13 @@ impl<S: NodeStorage> Replica<S> {
     /// When the directory belongs to another cluster, whose data would be overwritten. Links to such nodes
     /// are refused.
     pub(crate) fn record_membership(&mut self) -> Result<(), StorageError> {
-        let MembershipState { own: earlier, settled, .. } = self.membership;
+        let MembershipState { recorded: earlier, settled, .. } = self.membership;
         let index = self.raft.configuration_index();
         let commit_index = self.raft.commit_index().min(self.raft.synced_index());
-        if index == settled || commit_index == Index(0) || (index > commit_index && earlier.is_some()) {
+        let is_recorded = index == settled;
+        let has_commits = commit_index > Index(0);
+        let is_change_pending = index > commit_index && earlier.is_some();
+        if is_recorded || !has_commits || is_change_pending {
             return Ok(());
         }
 
@@ -80,8 +83,8 @@ impl<S: NodeStorage> Replica<S> {
             assert_eq!(kept, found, "data of cluster {found} reached the directory of another cluster");
         }
         // Peers that are connected already do not repeat the handshake, so check against the configuration.
-        if let Some(own) = configuration.get(self.raft.id()) {
-            self.check_process_id(own.process_id)?;
+        if let Some(member) = configuration.get(self.raft.id()) {
+            self.check_process_id(member.process_id)?;
         }
 
         // With a checkpoint, a later start also knows that this configuration is committed.
@@ -101,7 +104,7 @@ impl<S: NodeStorage> Replica<S> {
             membership.listed = earlier.listed;
             membership.list_crc = earlier.list_crc;
         }
-        self.membership.own = Some(membership);
+        self.membership.recorded = Some(membership);
 
         // Peers that connected before this configuration was committed do not repeat the handshake.
         let peers: Vec<NodeId> = self.membership.claims.keys().copied().collect();
@@ -129,7 +132,8 @@ impl<S: NodeStorage> Replica<S> {
             self.membership.known_before.retain(|id, _| self.raft.has_peer(*id));
         }
 
-        if self.bootstrap.config.own.see_at(&other.seen_at) {
+        let has_new_address = self.bootstrap.config.own.see_at(&other.seen_at);
+        if has_new_address {
             self.raft.learn(now, self.bootstrap.config.own.clone())?;
         }
         self.raft.learn(now, other.member.clone())?;
@@ -168,7 +172,8 @@ impl<S: NodeStorage> Replica<S> {
             return;
         }
 
-        let previous = self.membership.connected.insert(peer, process_id).unwrap_or(process_id);
+        let previous = self.membership.connected.get(&peer).copied().unwrap_or(process_id);
+        self.membership.connected.insert(peer, process_id);
         if process_id != previous && self.raft.leader() == Some(peer) {
             // The leader restarted so fast that this node did not see it go. It no longer leads.
             self.raft.handle_peer_lost(now, peer);
@@ -192,7 +197,8 @@ impl<S: NodeStorage> Replica<S> {
     /// When that process is later than this one, or never ran on this directory: the directory is an outdated
     /// copy.
     pub(crate) fn check_process_id(&mut self, known: ProcessId) -> Result<(), StorageError> {
-        if self.bootstrap.config.own.process_id.can_follow(known) && self.raft.storage().may_have_had(known) {
+        let is_successor = self.bootstrap.config.own.process_id.can_follow(known);
+        if is_successor && self.raft.storage().may_have_had(known) {
             return Ok(());
         }
 
@@ -223,12 +229,15 @@ impl<S: NodeStorage> Replica<S> {
         };
         let Some((index, _, settled)) = self.raft.settled_configuration()? else { return Ok(()) };
 
-        let is_removed = (Index(1)..=index).contains(&theirs.listed) && settled.get(id).is_none();
+        let was_listed = theirs.listed > Index(0) && theirs.listed <= index;
+        let is_removed = was_listed && settled.get(id).is_none();
         if !is_removed {
             return Ok(());
         }
         let own_crc = list_crc(self.raft.storage(), theirs.listed)?;
-        if own_crc.is_some_and(|crc| crc != theirs.list_crc) {
+        if let Some(own_crc) = own_crc
+            && own_crc != theirs.list_crc
+        {
             return Ok(());
         }
 
@@ -244,7 +253,8 @@ impl<S: NodeStorage> Replica<S> {
         if let Some(claim) = self.membership.claims.get_mut(&peer)
             && !claim.is_compared
             && let Some(theirs) = claim.membership
-            && self.membership.own.is_some_and(|own| own.cluster == theirs.cluster)
+            && let Some(ours) = self.membership.recorded
+            && ours.cluster == theirs.cluster
         {
             claim.is_compared = self.raft.compare_configuration(peer, theirs.listed, theirs.list_crc)?;
         }

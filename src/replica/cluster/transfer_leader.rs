@@ -88,7 +88,8 @@ impl<S: NodeStorage> Replica<S> {
             }
         }
 
-        for TransferRequest { from, to, is_begun } in std::mem::take(&mut self.leadership.transfers) {
+        let transfers = std::mem::take(&mut self.leadership.transfers);
+        for TransferRequest { from, to, is_begun } in transfers {
             let result = if !is_begun {
                 self.begin_transfer(now, to)
             } else if self.raft.is_transferring() {
@@ -107,11 +108,14 @@ impl<S: NodeStorage> Replica<S> {
     /// Starts a transfer. Writes wait until the successor leads or an election timeout has passed.
     fn begin_transfer(&mut self, now: Millis, to: Option<NodeId>) -> Result<(), TransferError> {
         self.raft.transfer_leadership(now, to);
-        match self.raft.successor() {
-            Some(successor) if to.is_none_or(|to| to == successor) => Ok(()),
-            Some(_) => Err(TransferError::Busy),
-            None => Err(TransferError::NoSuccessor),
+
+        let Some(successor) = self.raft.successor() else { return Err(TransferError::NoSuccessor) };
+        if let Some(wanted) = to
+            && wanted != successor
+        {
+            return Err(TransferError::Busy);
         }
+        Ok(())
     }
 
     /// Answers the transfers that have ended or are past their deadline.

@@ -75,7 +75,7 @@ pub struct Clients {
 pub struct PendingRequest {
     client: Key,
     call: CallId,
-    /// How long the request may have waited unread during a standstill.
+    /// How long the request may have waited unread during a standstill. The time in a hold is added.
     pub(crate) standstill_ms: u64,
     /// What the request changes.
     pub effect: Effect,
@@ -127,11 +127,11 @@ impl Clients {
     /// Whether another connection can be accepted, even if only to refuse it with 503. May close connections
     /// to make that possible.
     pub fn can_accept(&mut self, now: Millis) -> bool {
-        let most = self.connections_max + CLIENTS_REFUSED_MAX;
-        if self.table.count() >= most {
+        let capacity = self.connections_max + CLIENTS_REFUSED_MAX;
+        if self.table.count() >= capacity {
             self.close_least_valuable(now);
         }
-        if self.table.count() >= most {
+        if self.table.count() >= capacity {
             // Close the surplus connections (accepted only to be refused with 503) that are done. If they
             // stayed open, thousands of clients that never disconnect would keep a health check waiting in
             // the listen backlog.
@@ -141,7 +141,7 @@ impl Clients {
                 self.close(key);
             }
         }
-        self.table.count() < most
+        self.table.count() < capacity
     }
 
     /// Closes the least valuable connection. A large table closes several at once, because the scan is
@@ -174,7 +174,8 @@ impl Clients {
         }
 
         closable.sort_unstable();
-        for (.., key) in closable.into_iter().take(1 + self.connections_max / 1024) {
+        let batch_size = 1 + self.connections_max / 1024;
+        for (.., key) in closable.into_iter().take(batch_size) {
             self.close(key);
         }
     }
@@ -229,7 +230,8 @@ impl Clients {
     /// connections are closed. An unread request may be a retry whose key is about to be forgotten, and could
     /// then run twice.
     pub fn read(&mut self, now: Millis) {
-        if self.standstill.update(now) > IDEMPOTENCY_MS_MIN / 2 {
+        let standstill_ms = self.standstill.update(now);
+        if standstill_ms > IDEMPOTENCY_MS_MIN / 2 {
             for key in self.table.keys() {
                 self.close(key);
             }
@@ -246,8 +248,8 @@ impl Clients {
 
             let Some(client) = self.table.get_mut(key) else { continue };
             client.is_listed = false;
-            let most = CLIENT_READ_BYTES_PER_TURN_MAX.min(budget);
-            let (count, is_over) = client.read(now, &mut self.scratch, most);
+            let client_budget = CLIENT_READ_BYTES_PER_TURN_MAX.min(budget);
+            let (count, is_over) = client.read(now, &mut self.scratch, client_budget);
             budget = budget.saturating_sub(count);
             if is_over {
                 self.close(key);
@@ -683,14 +685,14 @@ mod tests {
         let mut sockets: Vec<_> =
             (0..2 * CLIENTS_MEMORY_BYTES_MAX / LARGE).map(|_| world.connect()).collect();
         sockets.push(world.connect());
-        let mut asked = Vec::new();
+        let mut calls = Vec::new();
         for socket in &mut sockets {
             socket.write_all(b"GET /v1/storage/key/k HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
-            asked.push(world.call());
+            calls.push(world.call());
         }
 
-        let count = asked.len();
-        for (position, (ticket, _)) in asked.into_iter().enumerate() {
+        let count = calls.len();
+        for (position, (ticket, _)) in calls.into_iter().enumerate() {
             let bytes = if position + 1 == count { 100_000 } else { LARGE };
             world.clients.respond(NOW, ticket, Ok(Response::new(Status::OK, TEXT, vec![0; bytes])));
         }

@@ -178,14 +178,17 @@ impl ClientConnection {
             self.inbox.end();
         }
 
-        let id = self.outbox.open(self.context.responses.time.get(), persistence, is_head, options);
-        let answer = match action {
-            Action::Answer(answer) => answer,
-            _ if self.is_surplus && !options.is_probe => Err(too_many_connections()),
-            action => return Some(Call { id, action, grant }),
-        };
-        self.outbox.answer(id, answer, &self.context.responses);
-        None
+        let since = self.context.responses.time.get();
+        let id = self.outbox.open(since, persistence, is_head, options);
+        if let Action::Answer(answer) = action {
+            self.outbox.answer(id, answer, &self.context.responses);
+            return None;
+        }
+        if self.is_surplus && !options.is_probe {
+            self.outbox.answer(id, Err(too_many_connections()), &self.context.responses);
+            return None;
+        }
+        Some(Call { id, action, grant })
     }
 
     /// Takes the response to a call. Calls may be answered in any order; responses leave in the order of
@@ -275,17 +278,20 @@ impl ClientConnection {
     /// `sent`.
     #[must_use]
     pub fn wants_input(&self) -> bool {
-        match self.stage {
-            ConnectionStage::Finished => false,
-            _ if self.input_ended => false,
-            // While lingering or streaming, input is read only to detect its end, and is discarded.
-            ConnectionStage::Lingering { .. } => true,
-            _ if self.inbox.has_body() || self.outbox.is_streaming() => true,
-            ConnectionStage::Stopping { grace_until: None } => false,
-            ConnectionStage::Open | ConnectionStage::Stopping { .. } => {
-                !self.inbox.is_ended() && !self.outbox.is_full()
-            }
+        if self.is_finished() || self.input_ended {
+            return false;
         }
+
+        // While lingering or streaming, input is read only to detect its end, and is discarded.
+        let is_lingering = matches!(self.stage, ConnectionStage::Lingering { .. });
+        if is_lingering || self.outbox.is_streaming() || self.inbox.has_body() {
+            return true;
+        }
+
+        if matches!(self.stage, ConnectionStage::Stopping { grace_until: None }) {
+            return false;
+        }
+        !self.inbox.is_ended() && !self.outbox.is_full()
     }
 
     /// Whether the connection is closing and its last response is sent. The caller then shuts down the
@@ -346,7 +352,8 @@ impl ClientConnection {
         let is_too_late =
             matches!(self.stage, ConnectionStage::Stopping { grace_until: Some(until) } if until <= now);
         let is_reading = self.inbox.has_body() || (self.inbox.has_partial_head() && !is_too_late);
-        if self.outbox.deadline(self.context.limits.stall_timeout_ms) <= now || !is_reading {
+        let is_output_stalled = self.outbox.deadline(self.context.limits.stall_timeout_ms) <= now;
+        if is_output_stalled || !is_reading {
             // The client does not read, or is idle. Close without a response.
             self.stage = ConnectionStage::Finished;
             return;
@@ -402,8 +409,11 @@ impl ClientConnection {
         let is_last =
             matches!(self.stage, ConnectionStage::Stopping { grace_until: None }) && !self.inbox.has_body();
         self.outbox.encode_responses(now, &self.context, is_last);
-        if self.inbox.expects_continue() && self.outbox.send_continue(now) {
-            self.inbox.start_body(now);
+        if self.inbox.expects_continue() {
+            let is_queued = self.outbox.send_continue(now);
+            if is_queued {
+                self.inbox.start_body(now);
+            }
         }
 
         if self.outbox.is_endless() && (is_stopping || self.end_announced) {
@@ -422,7 +432,8 @@ impl ClientConnection {
         // As with a watch, a half-close ends a long poll. After other requests, a client may half-close and
         // still get its responses.
         let is_abandoned = self.end_announced && self.outbox.is_in_long_poll();
-        if is_abandoned || (self.input_ended && self.wants_shutdown_write()) {
+        let are_both_sides_done = self.input_ended && self.wants_shutdown_write();
+        if is_abandoned || are_both_sides_done {
             self.stage = ConnectionStage::Finished;
         }
     }

@@ -61,7 +61,7 @@ impl ClientContext {
             Some(leader) => format!("Keva-Node: {node}\r\nKeva-Leader: {leader}\r\n"),
             None => format!("Keva-Node: {node}\r\n"),
         };
-        self.names.replace(lines.into_bytes());
+        *self.names.borrow_mut() = lines.into_bytes();
     }
 }
 

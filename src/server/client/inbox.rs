@@ -122,7 +122,12 @@ impl Inbox {
     /// Drops what has arrived of the body of a refused request. Call it before [`Inbox::next`].
     pub(crate) fn discard_body(&mut self, now: Millis, context: &ClientContext) {
         let is_refused = self.partial.as_ref().is_some_and(|partial| partial.accepted.is_none());
-        if is_refused && self.read_body(now, context).is_err() {
+        if !is_refused {
+            return;
+        }
+
+        let discarded = self.read_body(now, context);
+        if discarded.is_err() {
             self.end();
         }
     }
@@ -138,26 +143,30 @@ impl Inbox {
             return None;
         }
         match self.find(now, context) {
-            Ok(None) if input_ended && (self.has_body() || self.has_partial_head()) => {
-                self.fail(malformed("the connection ended in the middle of the request"))
-            }
-            Ok(None) if input_ended => {
-                self.end();
-                None
-            }
+            Ok(None) if input_ended => self.handle_end_of_input(),
             Ok(found) => found,
             Err(problem) => self.fail(problem),
         }
+    }
+
+    /// Stops reading. Returns the error response if the input has ended within a request.
+    fn handle_end_of_input(&mut self) -> Option<Incoming> {
+        if self.has_body() || self.has_partial_head() {
+            return self.fail(malformed("the connection ended in the middle of the request"));
+        }
+        self.end();
+        None
     }
 
     fn find(&mut self, now: Millis, context: &ClientContext) -> Result<Option<Incoming>, Problem> {
         if let Some(problem) = self.failure.take() {
             return Err(problem);
         }
-        if self.partial.is_none()
-            && let Some(refused) = self.read_head(now, context)?
-        {
-            return Ok(Some(refused));
+        if self.partial.is_none() {
+            let refused = self.read_head(now, context)?;
+            if refused.is_some() {
+                return Ok(refused);
+            }
         }
         self.read_body(now, context)
     }
@@ -165,11 +174,12 @@ impl Inbox {
     /// Stops reading, and returns the error response. Returns `None` if the current request is already
     /// answered.
     pub(crate) fn fail(&mut self, problem: Problem) -> Option<Incoming> {
+        if let Some(PartialRequest { accepted: None, .. }) = &self.partial {
+            self.end();
+            return None;
+        }
+
         let form = match &self.partial {
-            Some(PartialRequest { accepted: None, .. }) => {
-                self.end();
-                return None;
-            }
             Some(partial) => partial.form,
             None => ResponseForm::UNKNOWN,
         };
@@ -231,14 +241,15 @@ impl Inbox {
 
     /// Memory held, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.input.capacity() + self.partial.as_ref().map_or(0, |partial| partial.decoder.capacity())
+        let body_bytes = self.partial.as_ref().map_or(0, |partial| partial.decoder.capacity());
+        self.input.capacity() + body_bytes
     }
 
     /// Parses a head. Returns the request only if it is refused.
     fn read_head(&mut self, now: Millis, context: &ClientContext) -> Result<Option<Incoming>, Problem> {
         let Some(end) = self.scanner.scan(&mut self.input)? else {
-            if self.has_partial_head() {
-                self.head_began.get_or_insert(now);
+            if self.has_partial_head() && self.head_began.is_none() {
+                self.head_began = Some(now);
             }
             return Ok(None);
         };
@@ -333,17 +344,20 @@ impl Inbox {
         let Some(partial) = &mut self.partial else { return Ok(None) };
         let used = partial.decode(now, self.input.as_slice())?;
         self.input.consume(used);
-        let Some(partial) = self.partial.take_if(|partial| partial.decoder.is_complete()) else {
+        if !partial.decoder.is_complete() {
             return Ok(None);
-        };
-        let PartialRequest { accepted, form, decoder, .. } = partial;
+        }
+
+        let PartialRequest { accepted, form, decoder, .. } = self.partial.take().expect("a body was read");
         let Some(Accepted { routed, grant }) = accepted else { return Ok(None) };
         if form.persistence == Persistence::Close {
             self.end();
         }
 
-        let action = complete(routed, decoder.into_bytes(), &context.access, &grant)
-            .unwrap_or_else(|problem| context.access.refusal(grant.token(), problem));
+        let action = match complete(routed, decoder.into_bytes(), &context.access, &grant) {
+            Ok(action) => action,
+            Err(problem) => context.access.refusal(grant.token(), problem),
+        };
         Ok(Some(Incoming { action, grant: Some(grant), form }))
     }
 }

@@ -112,8 +112,8 @@ impl Outbox {
 
     /// Stores the response to a request, and counts it in the metrics.
     pub(crate) fn answer(&mut self, id: CallId, answer: Answer, counts: &Responses) {
-        let slot = id.0.checked_sub(self.first_id).and_then(|offset| self.slots.get_mut(offset as usize));
-        let slot = slot.expect("the call is pending on this connection");
+        let offset = id.0.checked_sub(self.first_id).expect("the call is pending on this connection");
+        let slot = self.slots.get_mut(offset as usize).expect("the call is pending on this connection");
         assert!(slot.response.is_none(), "a request is answered once");
 
         if let Some(work) = slot.options.work {
@@ -137,10 +137,9 @@ impl Outbox {
     /// Encodes the responses that are next in order. `closes_when_empty`: the connection closes after the
     /// last request that was read.
     pub(crate) fn encode_responses(&mut self, now: Millis, context: &ClientContext, closes_when_empty: bool) {
-        while self.large.is_none()
-            && self.output.len() < OUTPUT_BYTES_MAX
-            && let Some(response) = self.slots.front_mut().and_then(|slot| slot.response.take())
-        {
+        while self.large.is_none() && self.output.len() < OUTPUT_BYTES_MAX {
+            let Some(slot) = self.slots.front_mut() else { break };
+            let Some(response) = slot.response.take() else { break };
             let Slot { mut persistence, is_head, .. } =
                 self.slots.pop_front().expect("the queue has a first slot");
             self.first_id += 1;
@@ -181,8 +180,8 @@ impl Outbox {
     }
 
     fn start_pace(&mut self, now: Millis) {
-        if !self.output().is_empty() {
-            self.pace.get_or_insert(Pace::new(now));
+        if !self.output().is_empty() && self.pace.is_none() {
+            self.pace = Some(Pace::new(now));
         }
     }
 
@@ -269,9 +268,9 @@ impl Outbox {
 
     /// Ends the stream normally, if there is one.
     pub(crate) fn end_stream(&mut self, now: Millis) {
-        if let Some(stream) = self.stream.take()
-            && stream.is_chunked
-        {
+        let is_chunked = self.stream.is_some_and(|stream| stream.is_chunked);
+        self.stream = None;
+        if is_chunked {
             // RFC 9112, section 7.1.
             match &mut self.large {
                 Some(large) => large.end = b"\r\n0\r\n\r\n",

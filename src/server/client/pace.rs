@@ -32,7 +32,9 @@ impl Pace {
     /// transfer at the minimum speed.
     pub(crate) fn deadline(&self, stall_ms: u64) -> Millis {
         let earned_ms = self.bytes.saturating_mul(1000) / CLIENT_BYTES_PER_SECOND_MIN;
-        self.last.after(stall_ms).min(self.began.after(stall_ms).after(earned_ms))
+        let stalled_at = self.last.after(stall_ms);
+        let too_slow_at = self.began.after(stall_ms).after(earned_ms);
+        stalled_at.min(too_slow_at)
     }
 }
 

@@ -211,10 +211,11 @@ impl ClientSocket {
     /// Queues a response. If a successful head was sent early, only the body can follow, and an error aborts
     /// the stream.
     pub(crate) fn respond(&mut self, now: Millis, ticket: Ticket, call: CallId, answer: Answer) {
-        let has_sent_head = self.stream.take_if(|stream| stream.ticket == ticket).is_some();
+        let has_sent_head = self.stream.is_some_and(|stream| stream.ticket == ticket);
         if !has_sent_head {
             return self.connection.respond(now, call, answer);
         }
+        self.stream = None;
 
         let body = match &answer {
             Ok(response) if response.status == Status::OK => response.body.as_slice(),
@@ -237,7 +238,8 @@ impl ClientSocket {
     pub(crate) fn drained_stream(&mut self) -> Option<Ticket> {
         let unsent = self.connection.stream_unsent_bytes()?;
         let stream = self.stream.as_mut()?;
-        if stream.drain_notice.take(unsent) { Some(stream.ticket) } else { None }
+        let is_notice_due = stream.drain_notice.take(unsent);
+        if is_notice_due { Some(stream.ticket) } else { None }
     }
 }
 
@@ -282,13 +284,14 @@ mod tests {
     }
 
     /// A connection that has received a request for `target`, and the client's end of it.
-    fn asked(target: &str) -> (ClientSocket, Call, std::net::TcpStream) {
+    fn with_request(target: &str) -> (ClientSocket, Call, std::net::TcpStream) {
         let listener = std::net::TcpListener::bind((std::net::Ipv4Addr::LOCALHOST, 0)).unwrap();
         let client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (stream, _) = listener.accept().unwrap();
         stream.set_nonblocking(true).unwrap();
         let connection = ClientConnection::new(NOW, Rc::default());
-        let tcp = Tcp(Rc::new(mio::Poll::new().unwrap().registry().try_clone().unwrap()));
+        let registry = mio::Poll::new().unwrap().registry().try_clone().unwrap();
+        let tcp = Tcp(Rc::new(registry));
         let mut socket = ClientSocket::new(tcp.socket(TcpStream::from_std(stream)), connection);
 
         let request = format!("GET {target} HTTP/1.1\r\nHost: localhost\r\n\r\n");
@@ -299,7 +302,7 @@ mod tests {
 
     /// A connection that watches all keys.
     fn watching() -> ClientSocket {
-        let (mut socket, Call { id, action, .. }, _) = asked("/v1/storage/keys?watch");
+        let (mut socket, Call { id, action, .. }, _) = with_request("/v1/storage/keys?watch");
         let Action::Submit(Submission { delivery: Delivery::Stream(stream), .. }) = action else {
             panic!("{action:?}")
         };
@@ -311,8 +314,9 @@ mod tests {
     /// A slow reader is not dropped, although the kernel reports no event for the little space that it frees.
     #[test]
     fn a_slow_reader_is_not_dropped() {
-        let (mut socket, call, mut client) = asked("/v1/storage/key/k");
-        socket.connection.respond(NOW, call.id, Ok(Response::new(Status::OK, TEXT, vec![0; 64 << 20])));
+        let (mut socket, call, mut client) = with_request("/v1/storage/key/k");
+        let response = Response::new(Status::OK, TEXT, vec![0; 64 << 20]);
+        socket.connection.respond(NOW, call.id, Ok(response));
         while socket.write(NOW, usize::MAX).unwrap() {}
         for (bytes, is_finished) in [(1 << 20, false), (0, true)] {
             client.read_exact(&mut vec![0; bytes]).unwrap();
@@ -341,10 +345,12 @@ mod tests {
         fn turn(&mut self, socket: &mut ClientSocket, takes_all: bool) -> usize {
             self.hub.pump(NOW, &self.history, &self.store, socket);
             let mut total = 0;
-            while takes_all && !socket.connection.output().is_empty() {
-                let count = socket.connection.output().len();
-                socket.connection.sent(NOW, count);
-                total += count;
+            if takes_all {
+                while !socket.connection.output().is_empty() {
+                    let count = socket.connection.output().len();
+                    socket.connection.sent(NOW, count);
+                    total += count;
+                }
             }
             if let Some(ticket) = socket.drained_stream() {
                 self.hub.drained(ticket);

@@ -46,7 +46,9 @@ impl Clock {
     /// Converts a result of [`Clock::elapsed`].
     #[must_use]
     pub fn millis(elapsed: Duration) -> Millis {
-        Millis(u64::try_from(elapsed.as_millis()).expect("a node does not run for half a billion years"))
+        let millis =
+            u64::try_from(elapsed.as_millis()).expect("a node does not run for half a billion years");
+        Millis(millis)
     }
 }
 

@@ -31,7 +31,8 @@ const SYSTEM_PAUSE_MS: u64 = 5_000;
 pub(crate) fn history_bytes(limits: &LimitSettings) -> usize {
     let Some(limit) = limits.memory_bytes_max else { return limits.history_bytes };
     let share = (limit / 8).min(HISTORY_BYTES_DEFAULT as u64 + limit / 16);
-    limits.history_bytes.min(usize::try_from(share).unwrap_or(usize::MAX))
+    let share_bytes = usize::try_from(share).unwrap_or(usize::MAX);
+    limits.history_bytes.min(share_bytes)
 }
 
 /// Decides when to trim and measure the memory.
@@ -67,11 +68,16 @@ impl Memory {
 
     /// The lowest of `memory_max` and the limits of the system.
     pub(crate) fn limit(&self) -> u64 {
-        self.system_limit.min(self.settings.memory_bytes_max.unwrap_or(u64::MAX))
+        match self.settings.memory_bytes_max {
+            Some(setting) => setting.min(self.system_limit),
+            None => self.system_limit,
+        }
     }
 
     fn warn_of_setting(&self) {
-        if self.settings.memory_bytes_max.is_some_and(|setting| setting > self.system_limit) {
+        if let Some(setting) = self.settings.memory_bytes_max
+            && setting > self.system_limit
+        {
             log::warn!(
                 "the system allows this node only {} MiB of memory, so that limit applies instead of \
                  memory_max",
@@ -109,7 +115,8 @@ impl Memory {
     /// approximate size of all keys and values, in bytes.
     pub(crate) fn measure(&mut self, clock: Clock, now: Millis, held: u64) -> Option<MemoryUse> {
         self.held_max = self.held_max.max(held);
-        let is_early_trim = self.held_max - held >= MEMORY_TRIM_STEP_BYTES && now >= self.early_trim_at;
+        let has_shrunk = self.held_max - held >= MEMORY_TRIM_STEP_BYTES;
+        let is_early_trim = has_shrunk && now >= self.early_trim_at;
         if now < self.due_at && !is_early_trim {
             return None;
         }
@@ -117,18 +124,20 @@ impl Memory {
         self.held_max = held;
         let began = clock.now();
         trim();
-        let took = clock.now() - began;
+        let trim_ms = clock.now() - began;
 
-        let pause = took * MEMORY_TRIM_PAUSE_FACTOR;
+        let early_pause_ms = trim_ms * MEMORY_TRIM_STEP_PAUSE_FACTOR;
+        let pause_ms =
+            (trim_ms * MEMORY_TRIM_PAUSE_FACTOR).clamp(MAINTENANCE_PAUSE_MS, 10 * MAINTENANCE_PAUSE_MS);
         // `now` was read before the trim.
-        self.early_trim_at = now.after(took + took * MEMORY_TRIM_STEP_PAUSE_FACTOR);
-        self.due_at = now.after(pause.clamp(MAINTENANCE_PAUSE_MS, 10 * MAINTENANCE_PAUSE_MS));
+        self.early_trim_at = now.after(trim_ms + early_pause_ms);
+        self.due_at = now.after(pause_ms);
 
         self.read_system_limit(now);
         let statm = fs::read_to_string("/proc/self/statm").unwrap_or_default();
-        let pages = anonymous_pages(&statm);
+        let pages = anonymous_pages(&statm).unwrap_or(0);
         Some(MemoryUse {
-            process_bytes: pages.unwrap_or(0) * page_size() as u64,
+            process_bytes: pages * page_size() as u64,
             process_bytes_max: self.limit(),
             data_bytes_max: self.data_bytes_max(),
         })

@@ -116,7 +116,8 @@ fn has_memory(controllers: &str) -> bool {
 /// Parses a line of `mountinfo`, if it is about control groups that can limit memory: see proc(5).
 fn parse_mount(line: &str) -> Option<Mount> {
     let (mount, file_system) = line.split_once(" - ")?;
-    let is_version_1 = match file_system.split(' ').collect::<Vec<&str>>()[..] {
+    let words: Vec<&str> = file_system.split(' ').collect();
+    let is_version_1 = match words[..] {
         ["cgroup2", ..] => false,
         ["cgroup", _, options] if has_memory(options) => true,
         _ => return None,

@@ -66,17 +66,17 @@ impl Signals {
     /// Whether a signal has requested a stop since the last call. Signals that arrive together count as one.
     /// `is_stopping`: an earlier signal has already requested it.
     pub fn take_stop(&mut self, is_stopping: bool) -> bool {
-        let mut is_asked = false;
+        let mut wants_stop = false;
         for number in self.source.pending() {
             let name = signal_name(number).unwrap_or("a signal");
             match Signal::from_named_raw(number) {
-                None if number == HALT => is_asked = true,
+                None if number == HALT => wants_stop = true,
                 Some(Signal::CHILD) => reap_orphans(),
-                Some(Signal::TERM | Signal::INT | Signal::QUIT | Signal::POWER) => is_asked = true,
+                Some(Signal::TERM | Signal::INT | Signal::QUIT | Signal::POWER) => wants_stop = true,
                 // SIGHUP may come several times when a terminal closes, or after a SIGTERM. It must not force
                 // the stop.
                 Some(Signal::HUP) if is_stopping => {}
-                Some(Signal::HUP) if self.has_terminal => is_asked = true,
+                Some(Signal::HUP) if self.has_terminal => wants_stop = true,
                 Some(Signal::HUP) => log::warn!(
                     "{name}: the node keeps running and reloads nothing; restart it to apply a changed \
                      configuration; it still logs to the standard error that it was started with"
@@ -84,7 +84,7 @@ impl Signals {
                 _ => log::warn!("{name}: ignored, the node keeps running; use SIGTERM to stop it"),
             }
         }
-        is_asked
+        wants_stop
     }
 }
 

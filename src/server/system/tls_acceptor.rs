@@ -45,7 +45,10 @@ impl TlsAcceptor {
     /// If the operator's certificate cannot be used.
     pub fn new(config: &Config) -> Result<Option<TlsAcceptor>, String> {
         let files = config.access.certificate_files.clone();
-        let changed = files.as_ref().map(modification_times).unwrap_or_default();
+        let changed = match &files {
+            Some(files) => modification_times(files),
+            None => [None, None],
+        };
         let secret = if files.is_none() { config.secrets.for_clients().cloned() } else { None };
         let names = certificate_names(config);
 

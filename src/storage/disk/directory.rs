@@ -176,13 +176,12 @@ impl<D: Directory> DiskChange<D> {
     }
 
     /// The file names that this change creates or removes.
-    pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
-        let names = match self {
-            DiskChange::Rename(from, to) => [Some(from), Some(to)],
-            DiskChange::Remove(name) => [Some(name), None],
-            _ => [None, None],
-        };
-        names.into_iter().flatten()
+    pub(crate) fn names(&self) -> Vec<&String> {
+        match self {
+            DiskChange::Rename(from, to) => vec![from, to],
+            DiskChange::Remove(name) => vec![name],
+            _ => Vec::new(),
+        }
     }
 }
 

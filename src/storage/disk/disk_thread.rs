@@ -46,7 +46,8 @@ fn execute_batches<D: Directory>(
         let result = DiskChange::execute(&batch, &mut directory);
         // Close the files before the result is reported.
         drop(batch);
-        if outbox.send(result).is_err() {
+        let sent = outbox.send(result);
+        if sent.is_err() {
             return;
         }
         wake();

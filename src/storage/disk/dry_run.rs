@@ -55,12 +55,14 @@ impl<D: Directory> DryRun<D> {
     fn of(directory: D, is_salvage: bool) -> Result<DryRun<D>, StorageError> {
         let names = directory.list().map_err(io_error("list the files in", directory.path("")))?;
         let files = names.into_iter().map(|name| (name.clone(), Source::File(name))).collect();
-        Ok(DryRun(Rc::new(RefCell::new(Overlay { directory, files, is_salvage }))))
+        let overlay = Overlay { directory, files, is_salvage };
+        Ok(DryRun(Rc::new(RefCell::new(overlay))))
     }
 
     /// An independent copy of this view.
     pub(crate) fn fork(&self) -> DryRun<D> {
-        DryRun(Rc::new(RefCell::new(self.0.borrow().clone())))
+        let overlay = self.0.borrow().clone();
+        DryRun(Rc::new(RefCell::new(overlay)))
     }
 
     /// Creates or replaces a file with this content.
@@ -112,7 +114,8 @@ impl<D: Directory> Directory for DryRun<D> {
     }
 
     fn open(&mut self, name: &str) -> io::Result<Self::Region> {
-        self.0.borrow_mut().open(name, |directory, real| directory.open(real).map(DryRunRegion::File))
+        let open = |directory: &mut D, real: &str| directory.open(real).map(DryRunRegion::File);
+        self.0.borrow_mut().open(name, open)
     }
 
     fn open_unread(&mut self, name: &str) -> io::Result<Self::Region> {

@@ -128,7 +128,8 @@ impl Unreadable {
     /// The unreadable part, if `error` means that the disk has lost the data, so that a retry is useless.
     pub(crate) fn damage(error: &io::Error) -> Option<&Unreadable> {
         let unreadable: &Unreadable = error.get_ref()?.downcast_ref()?;
-        let errno = Errno::from_raw_os_error(unreadable.source.raw_os_error()?);
+        let code = unreadable.source.raw_os_error()?;
+        let errno = Errno::from_raw_os_error(code);
         let is_lost = matches!(errno, Errno::IO | Errno::NODATA | Errno::BADMSG | Errno::UCLEAN);
         if is_lost { Some(unreadable) } else { None }
     }
@@ -155,7 +156,9 @@ pub fn watch_for_bus_errors() -> io::Result<()> {
         let stderr = unsafe { BorrowedFd::borrow_raw(2) };
         // A blocked stderr must not keep alive a process that holds the directory's lock.
         let mut waiting = [PollFd::from_borrowed_fd(stderr, PollFlags::OUT)];
-        if poll(&mut waiting, Some(&Timespec::default())) == Ok(1) {
+        let no_wait = Timespec::default();
+        let ready = poll(&mut waiting, Some(&no_wait));
+        if ready == Ok(1) {
             // The process ends either way.
             let _ = rustix::io::write(stderr, BUS_ERROR);
         }
@@ -184,7 +187,8 @@ impl MappedFile {
     /// # Errors
     /// When it cannot be mapped.
     pub fn map(file: File) -> io::Result<MappedFile> {
-        let size = usize::try_from(file.metadata()?.len()).map_err(io::Error::other)?;
+        let metadata = file.metadata()?;
+        let size = usize::try_from(metadata.len()).map_err(io::Error::other)?;
         let map = if size == 0 { None } else { Some(map_with_headroom(&file, size)?) };
         Ok(MappedFile { file: Some(Arc::new(file)), map, size })
     }
@@ -235,7 +239,8 @@ impl Writer for Arc<File> {
         rustix::fs::fadvise(self, offset as u64, Some(bytes), Advice::DontNeed)?;
 
         let mut found = 0;
-        match read_through(self, offset, len, |chunk| found = crc32c::crc32c_append(found, chunk)) {
+        let read = read_through(self, offset, len, |chunk| found = crc32c::crc32c_append(found, chunk));
+        match read {
             Ok(()) => Ok(found == crc),
             Err(error) if Unreadable::damage(&error).is_some() => Ok(false),
             Err(error) => Err(error),
@@ -268,7 +273,8 @@ impl Region for MappedFile {
     }
 
     fn will_read(&self, offset: usize, len: usize) {
-        let len = len.min(self.size.saturating_sub(offset));
+        let bytes_left = self.size.saturating_sub(offset);
+        let len = len.min(bytes_left);
         if len > 0
             && let Some(map) = &self.map
         {

@@ -50,7 +50,11 @@ pub(crate) fn read_stamp<D: Directory>(
     magic: [u8; 8],
     file: &OpenFile<D>,
 ) -> Result<Option<NodeId>, StorageError> {
-    if block[..8] != magic || crc32c::crc32c(&block[12..]) != u32_at(block, 8) {
+    if block[..8] != magic {
+        return Ok(None);
+    }
+    let stored_crc = u32_at(block, 8);
+    if crc32c::crc32c(&block[12..]) != stored_crc {
         return Ok(None);
     }
 
@@ -64,10 +68,12 @@ pub(crate) fn read_stamp<D: Directory>(
 
 /// The owner of a file of any type that begins with a stamped block of `bytes`.
 pub(crate) fn owner_of<D: Directory>(file: &OpenFile<D>, bytes: usize) -> Option<NodeId> {
-    let block = file.read(0, bytes.min(file.size()));
+    let available = bytes.min(file.size());
+    let block = file.read(0, available);
     if block.len() < bytes {
         return None;
     }
+
     let magic = block.first_chunk::<8>()?;
     read_stamp(block, *magic, file).ok()?
 }
@@ -82,7 +88,8 @@ pub(crate) fn read_header<D: Directory>(
     magic: [u8; 8],
     owner: NodeId,
 ) -> Result<Option<&[u8]>, StorageError> {
-    let block = file.read(0, bytes.min(file.size()));
+    let available = bytes.min(file.size());
+    let block = file.read(0, available);
     if block.len() < bytes {
         return Ok(None);
     }
@@ -107,7 +114,10 @@ pub(crate) fn check_version(version: u16, path: &str) -> Result<(), StorageError
     let advice = if version > FORMAT_VERSION {
         String::from("start a newer Keva")
     } else {
-        let directory = path.rsplit_once('/').map_or(".", |(directory, _)| directory);
+        let directory = match path.rsplit_once('/') {
+            Some((directory, _)) => directory,
+            None => ".",
+        };
         format!(
             "save its keys with `keva backup --working-directory {directory} saved`, and create a new \
              directory from them with `keva restore --working-directory NEW saved`; `keva help disks` has \

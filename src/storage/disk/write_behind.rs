@@ -99,7 +99,8 @@ impl<D: Directory> Queue<D> {
 
         let batch = std::mem::take(&mut self.changes);
         self.bytes = 0;
-        self.in_flight = Some(batch.iter().flat_map(DiskChange::names).cloned().collect());
+        let names = batch.iter().flat_map(DiskChange::names).cloned().collect();
+        self.in_flight = Some(names);
         self.next += 1;
         helper.begin(batch);
         Ok(())
@@ -134,7 +135,7 @@ impl<D: Directory> Queue<D> {
     }
 
     /// The number of the last finished batch.
-    fn done(&self) -> u64 {
+    fn last_finished(&self) -> u64 {
         let last_begun = self.next - 1;
         if self.in_flight.is_some() { last_begun - 1 } else { last_begun }
     }
@@ -148,9 +149,12 @@ impl<D: Directory> Queue<D> {
 
     /// Whether a rename or a removal that affects this name is queued or running.
     fn affects(&self, name: &str) -> bool {
-        let in_flight = self.in_flight.iter().flatten();
-        let queued = self.changes.iter().flat_map(DiskChange::names);
-        in_flight.chain(queued).any(|other| other == name)
+        if let Some(in_flight) = &self.in_flight
+            && in_flight.iter().any(|other| other == name)
+        {
+            return true;
+        }
+        self.changes.iter().flat_map(DiskChange::names).any(|other| other == name)
     }
 }
 
@@ -225,8 +229,9 @@ impl<D: Directory> WriteBehind<D> {
             queue.settle()?;
         }
 
+        let region = action(&mut queue.directory)?;
         Ok(OpenFile {
-            region: action(&mut queue.directory)?,
+            region,
             name: name.to_owned(),
             path: queue.directory.path(name),
             queue: Rc::clone(&self.0),
@@ -293,7 +298,8 @@ impl<D: Directory> WriteBehind<D> {
         let mut queue = self.0.borrow_mut();
         let helper = queue.directory.helper(wake);
         let path = queue.directory.path("");
-        queue.helper = Some(helper.map_err(io_error("start the disk thread for", path))?);
+        let helper = helper.map_err(io_error("start the disk thread for", path))?;
+        queue.helper = Some(helper);
         Ok(())
     }
 
@@ -358,11 +364,12 @@ impl<D: Directory> OpenFile<D> {
     pub(crate) fn read(&self, offset: usize, len: usize) -> &[u8] {
         let end = offset + len;
         let overlapping = self.written.iter().rfind(|write| write.offset < end && offset < write.end());
-        let Some(write) = overlapping else { return self.region.read(offset, len) };
-
-        let is_whole = write.offset <= offset && end <= write.end();
-        assert!(is_whole, "a read of queued bytes stays within one write");
-        &write.bytes[offset - write.offset..end - write.offset]
+        if let Some(write) = overlapping {
+            let is_whole = write.offset <= offset && end <= write.end();
+            assert!(is_whole, "a read of queued bytes stays within one write");
+            return &write.bytes[offset - write.offset..end - write.offset];
+        }
+        self.region.read(offset, len)
     }
 
     /// See [`Directory::is_salvage`].
@@ -423,9 +430,10 @@ impl<D: Directory> OpenFile<D> {
     fn change(
         &self,
         action: &str,
-        change: impl FnOnce(D::Writer) -> DiskChange<D>,
+        make_change: impl FnOnce(D::Writer) -> DiskChange<D>,
     ) -> Result<(), StorageError> {
-        let changed = self.queue.borrow_mut().change(change(D::writer(&self.region)));
+        let change = make_change(D::writer(&self.region));
+        let changed = self.queue.borrow_mut().change(change);
         changed.map_err(io_error(action, &self.path))
     }
 
@@ -438,8 +446,8 @@ impl<D: Directory> OpenFile<D> {
 
     /// Frees the buffers of the writes that the helper has finished.
     pub(crate) fn free_written_buffers(&mut self) {
-        let done = self.queue.borrow().done();
-        let finished = self.written.partition_point(|write| write.batch <= done);
+        let last_finished = self.queue.borrow().last_finished();
+        let finished = self.written.partition_point(|write| write.batch <= last_finished);
         for write in self.written.drain(..finished) {
             D::show(&mut self.region, write.offset, &write.bytes);
         }

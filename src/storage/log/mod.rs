@@ -201,9 +201,10 @@ impl<D: Directory> Log<D> {
         let last_term = self.term(self.last_index()).expect("the last term is known");
         assert!(entry.term() >= last_term, "terms never go back: {} after term {last_term}", entry.id());
 
-        if record_bytes(entry.bytes().len()) > self.active().free_bytes() {
+        let entry_bytes = entry.bytes().len();
+        if record_bytes(entry_bytes) > self.active().free_bytes() {
             let last = EntryId::new(last_term, self.last_index());
-            self.begin_segment(last, self.active().last_crc, entry.bytes().len())?;
+            self.begin_segment(last, self.active().last_crc, entry_bytes)?;
         }
 
         let synced_upto = self.durable_index;
@@ -328,8 +329,8 @@ impl<D: Directory> Log<D> {
     fn remove_covered(&mut self, covered: Index) -> Vec<Segment<D>> {
         let mut first_kept = self.segments.len() - 1;
         let mut margin = self.active().bytes_up_to(covered) as u64;
-        while let Some(before) = first_kept.checked_sub(1) {
-            let segment = &self.segments[before];
+        while first_kept > 0 {
+            let segment = &self.segments[first_kept - 1];
             let is_covered = segment.next_index() <= covered.next();
             if is_covered && margin >= self.maker.log_margin_bytes {
                 break;
@@ -339,7 +340,7 @@ impl<D: Directory> Log<D> {
             // almost empty.
             let kept_bytes = if is_covered { segment.file.size() } else { segment.bytes_up_to(covered) };
             margin += kept_bytes as u64;
-            first_kept = before;
+            first_kept -= 1;
         }
 
         let first = self.segments[first_kept].header.base_index;

@@ -105,7 +105,8 @@ fn begun_record(salt: Salt, offset: usize, bytes: &[u8]) -> Option<(&[u8], &[u8]
 
     let prev_crc = u32_at(prefix, 4);
     let synced_upto = u64_at(prefix, 8);
-    if record_crc(salt, offset, prev_crc, synced_upto, rest) != u32_at(prefix, 0) {
+    let stored_crc = u32_at(prefix, 0);
+    if record_crc(salt, offset, prev_crc, synced_upto, rest) != stored_crc {
         return None;
     }
     Some((prefix, rest))
@@ -146,8 +147,10 @@ mod tests {
     fn sample(payload: &[u8]) -> Vec<u8> {
         let mut entry = Vec::new();
         encode_entry(EntryId::new(Term(3), Index(7)), EntryKind::Command, payload, &mut entry);
+        let entry = Entry::decode(&entry).unwrap();
+
         let mut out = Vec::new();
-        encode_record(Salt(99), 4096, 5, Index(6), Entry::decode(&entry).unwrap(), &mut out);
+        encode_record(Salt(99), 4096, 5, Index(6), entry, &mut out);
         out
     }
 

@@ -151,11 +151,10 @@ impl SegmentHeader {
         };
 
         let counts = [header.seq, header.incarnation.0, header.base_index.0, header.base_term.0];
-        let is_sound = header.base_index.0 > 0
-            && counts.into_iter().all(|number| number <= COUNTER_MAX)
-            && (header.valid_from == header.base_index || header.valid_from == Index(0))
-            && header.size as usize == file.size()
-            && header.stale_end <= header.size;
+        let is_in_range = header.base_index.0 > 0 && counts.into_iter().all(|number| number <= COUNTER_MAX);
+        let has_valid_start = header.valid_from == header.base_index || header.valid_from == Index(0);
+        let matches_file = header.size as usize == file.size() && header.stale_end <= header.size;
+        let is_sound = is_in_range && has_valid_start && matches_file;
         if is_sound { Ok(header) } else { Err(damaged()) }
     }
 }
@@ -199,12 +198,11 @@ impl<D: Directory> Segment<D> {
     /// Looks for the record that continues the log at the end. For recovery.
     pub(crate) fn probe_next(&self) -> Probe<'_> {
         let probe = self.probe(self.end);
-        if let Probe::Valid(record) = probe
-            && (record.prev_crc != self.last_crc || record.entry.index() != self.next_index())
-        {
-            return Probe::Invalid;
-        }
-        probe
+        let Probe::Valid(record) = probe else { return probe };
+
+        let is_chained = record.prev_crc == self.last_crc;
+        let is_next = record.entry.index() == self.next_index();
+        if is_chained && is_next { probe } else { Probe::Invalid }
     }
 
     /// Registers the next record: one that was pushed, or that [`Segment::probe_next`] found.
@@ -237,7 +235,8 @@ impl<D: Directory> Segment<D> {
 
         let rest = self.file.read(self.end, size - self.end);
         if let Some(bytes) = begun_record_bytes(self.header.salt, self.end, rest) {
-            leftover.bytes = leftover.bytes.max(bytes.min(rest.len()));
+            let bytes_in_file = bytes.min(rest.len());
+            leftover.bytes = leftover.bytes.max(bytes_in_file);
         }
 
         for offset in (self.end..scan_end).step_by(RECORD_ALIGN_BYTES) {
@@ -246,7 +245,8 @@ impl<D: Directory> Segment<D> {
                 // A record after the damage continues the log, so its index is at least the next one.
                 Probe::Valid(record) if record.entry.index() >= self.next_index() => {
                     leftover.synced_upto = leftover.synced_upto.max(record.synced_upto);
-                    leftover.bytes = leftover.bytes.max(distance + record_bytes(record.entry.bytes().len()));
+                    let record_end = distance + record_bytes(record.entry.bytes().len());
+                    leftover.bytes = leftover.bytes.max(record_end);
                 }
                 Probe::Newer => leftover.bytes = leftover.bytes.max(distance + SMALLEST_RECORD_BYTES),
                 Probe::Valid(_) | Probe::Invalid => {}
@@ -281,8 +281,10 @@ impl<D: Directory> Segment<D> {
     /// The offset of the record of `index`, or of the first record if `index` is before it. `None` when there
     /// is none yet.
     fn find_offset(&self, index: Index) -> Option<usize> {
-        let position = usize::try_from(index.0.saturating_sub(self.header.base_index.0)).ok()?;
-        self.offsets.get(position).map(|units| *units as usize * RECORD_ALIGN_BYTES)
+        let records_before = index.0.saturating_sub(self.header.base_index.0);
+        let position = usize::try_from(records_before).ok()?;
+        let units = *self.offsets.get(position)?;
+        Some(units as usize * RECORD_ALIGN_BYTES)
     }
 
     /// The offset of the record of `index`, which must be in this segment.
@@ -326,7 +328,8 @@ impl<D: Directory> Segment<D> {
     /// Reads and verifies the record of `index`, which must be written to the file.
     pub(crate) fn record(&self, index: Index) -> Probe<'_> {
         let offset = self.offset(index);
-        probe_record(self.header.salt, offset, self.file.read(offset, self.end_of(index) - offset))
+        let bytes = self.file.read(offset, self.end_of(index) - offset);
+        probe_record(self.header.salt, offset, bytes)
     }
 
     /// Forgets the entries after `last_kept`. The disk is not changed, and no record may follow in this
@@ -335,7 +338,8 @@ impl<D: Directory> Segment<D> {
         assert!(self.unwritten.is_empty(), "entries are removed from synced segments only");
         self.end = self.end_of(last_kept);
         let kept = (last_kept.0 + 1).saturating_sub(self.header.base_index.0);
-        self.offsets.truncate(usize::try_from(kept).expect("the offsets fit in memory"));
+        let kept = usize::try_from(kept).expect("the offsets fit in memory");
+        self.offsets.truncate(kept);
     }
 
     /// Writes the buffered records to the file.
@@ -346,8 +350,8 @@ impl<D: Directory> Segment<D> {
         /// The limit is checked after a record is added, so the buffer can exceed it by its last record.
         const CAPACITY_MAX: usize = LOG_BUFFER_BYTES_MAX + LOG_BUFFER_BYTES_MAX / 8;
 
-        let next = Vec::with_capacity((HEADROOM * self.unwritten.len()).min(CAPACITY_MAX));
-        let records = std::mem::replace(&mut self.unwritten, next);
+        let capacity = CAPACITY_MAX.min(HEADROOM * self.unwritten.len());
+        let records = std::mem::replace(&mut self.unwritten, Vec::with_capacity(capacity));
         self.file.write_owned(self.end - records.len(), records)
     }
 

@@ -42,7 +42,8 @@ fn spare_name(number: u64) -> String {
 /// The number in the name of a spare file. `None` for other files, including those whose names only resemble
 /// one.
 pub(crate) fn parse_spare_name(name: &str) -> Option<u64> {
-    let number = name.strip_prefix(NAME_PREFIX)?.strip_suffix(NAME_SUFFIX)?.parse().ok()?;
+    let digits = name.strip_prefix(NAME_PREFIX)?.strip_suffix(NAME_SUFFIX)?;
+    let number = digits.parse().ok()?;
     if spare_name(number) == name { Some(number) } else { None }
 }
 
@@ -150,7 +151,8 @@ impl<D: Directory> SpareFiles<D> {
     /// that size, and the log keeps growing while it is written. That determines how many files to keep.
     pub(crate) fn retire(&mut self, old: Vec<Segment<D>>, snapshot_bytes: u64) -> Result<(), StorageError> {
         let log_bytes = snapshot_bytes / SNAPSHOT_DATA_BYTES_PER_LOG_BYTE;
-        let segments = usize::try_from(log_bytes.div_ceil(self.usual as u64)).unwrap_or(usize::MAX);
+        let segments = log_bytes.div_ceil(self.usual as u64);
+        let segments = usize::try_from(segments).unwrap_or(usize::MAX);
         self.files_max = segments.saturating_add(1).max(REUSED_SEGMENTS_MIN);
         if old.is_empty() && self.files.len() <= self.files_max {
             return Ok(());
@@ -158,7 +160,9 @@ impl<D: Directory> SpareFiles<D> {
 
         for segment in old {
             let name = segment_name(segment.header.seq);
-            if segment.file.size() == self.usual && self.files.len() < self.files_max {
+            let is_reusable = segment.file.size() == self.usual;
+            let is_needed = self.files.len() < self.files_max;
+            if is_reusable && is_needed {
                 let new_name = self.next_name();
                 self.directory.rename(&name, &new_name)?;
                 self.files.push_back(SpareFile { name: new_name, stage: SpareStage::Used });
@@ -182,9 +186,8 @@ impl<D: Directory> SpareFiles<D> {
     /// Removes files until at most `left` remain. Returns whether any was removed.
     pub(crate) fn shorten(&mut self, left: usize) -> Result<bool, StorageError> {
         let had_more = self.files.len() > left;
-        while self.files.len() > left
-            && let Some(file) = self.files.pop_back()
-        {
+        while self.files.len() > left {
+            let file = self.files.pop_back().expect("the list is not empty");
             self.directory.remove(&file.name)?;
         }
         Ok(had_more)
@@ -203,8 +206,11 @@ impl<D: Directory> SpareFiles<D> {
         purpose: Purpose,
     ) -> Result<bool, StorageError> {
         let is_growth = purpose == Purpose::Growth;
-        if is_growth && self.is_full() && !self.has_files(FILES_WHEN_NOT_FULL)? {
-            return Ok(false);
+        if is_growth && self.is_full() {
+            let has_space_again = self.ensure_files(FILES_WHEN_NOT_FULL)?;
+            if !has_space_again {
+                return Ok(false);
+            }
         }
 
         let needed = if bytes == 0 { 0 } else { records_bytes_most(bytes) };
@@ -215,17 +221,19 @@ impl<D: Directory> SpareFiles<D> {
         if is_growth {
             usual_files += 1;
         }
-        if !self.has_files(usual_files)? {
+        let has_usual_files = self.ensure_files(usual_files)?;
+        if !has_usual_files {
             return Ok(false);
         }
-        if is_large { self.has_large(needed) } else { Ok(true) }
+        if is_large { self.ensure_large(needed) } else { Ok(true) }
     }
 
     /// Creates usual files until there are `count`. Returns `false` if the disk is full.
-    fn has_files(&mut self, count: usize) -> Result<bool, StorageError> {
+    fn ensure_files(&mut self, count: usize) -> Result<bool, StorageError> {
         while self.files.len() < count {
             let name = self.next_name();
-            if !self.try_to_create(&name, self.usual)? {
+            let is_created = self.try_to_create(&name, self.usual)?;
+            if !is_created {
                 return Ok(false);
             }
             self.files.push_back(SpareFile { name, stage: SpareStage::Allocated });
@@ -234,21 +242,27 @@ impl<D: Directory> SpareFiles<D> {
     }
 
     /// Creates a file for `needed` bytes of records, unless one exists. Returns `false` if the disk is full.
-    fn has_large(&mut self, needed: usize) -> Result<bool, StorageError> {
+    fn ensure_large(&mut self, needed: usize) -> Result<bool, StorageError> {
         let size = (SEGMENT_HEADER_BYTES + needed).next_multiple_of(SEGMENT_HEADER_BYTES);
-        if self.large.as_ref().is_some_and(|large| large.size >= size) {
+        if self.has_large(size) {
             return Ok(true);
         }
 
         let name = self.next_name();
         // The existing file may be all that a full disk has, so it is kept until the larger one exists.
-        if !self.try_to_create(&name, size)? {
+        let is_created = self.try_to_create(&name, size)?;
+        if !is_created {
             return Ok(false);
         }
 
         self.remove_large()?;
         self.large = Some(LargeFile { name, size });
         Ok(true)
+    }
+
+    /// Whether there is a large file of at least `size`.
+    fn has_large(&self, size: usize) -> bool {
+        self.large.as_ref().is_some_and(|large| large.size >= size)
     }
 
     fn remove_large(&mut self) -> Result<(), StorageError> {
@@ -272,14 +286,19 @@ impl<D: Directory> SpareFiles<D> {
 
         match self.directory.create(name, size) {
             Ok(_) => {
-                if self.no_space.is_some_and(|no_space| no_space.size <= size) {
+                if let Some(no_space) = self.no_space
+                    && no_space.size <= size
+                {
                     self.no_space = None;
                 }
                 Ok(true)
             }
             Err(error) if error.is_disk_full() => {
-                let size = self.no_space.map_or(size, |no_space| no_space.size.min(size));
-                self.no_space = Some(NoSpace { size, calls: 0 });
+                let smallest_failed = match self.no_space {
+                    Some(earlier) => earlier.size.min(size),
+                    None => size,
+                };
+                self.no_space = Some(NoSpace { size: smallest_failed, calls: 0 });
                 Ok(false)
             }
             Err(error) => Err(error),
@@ -307,7 +326,7 @@ impl<D: Directory> SpareFiles<D> {
 
         self.try_again();
         let files = if self.is_full() { FILES_WHEN_NOT_FULL } else { 1 };
-        self.has_files(files)?;
+        self.ensure_files(files)?;
         Ok(())
     }
 
@@ -321,8 +340,10 @@ impl<D: Directory> SpareFiles<D> {
             return Ok(false);
         };
 
-        self.files[position].stage = SpareStage::Filled;
-        if !has_space && let Some(file) = self.files.remove(position) {
+        if has_space {
+            self.files[position].stage = SpareStage::Filled;
+        } else {
+            let file = self.files.remove(position).expect("it was just found");
             self.background.remove(&file.name)?;
             self.no_space = Some(NoSpace { size: self.usual, calls: 0 });
         }
@@ -335,7 +356,7 @@ impl<D: Directory> SpareFiles<D> {
     /// When the disk fails. A full disk is not an error.
     pub(crate) fn advance_fill(&mut self) -> Result<(), StorageError> {
         if !self.is_full() {
-            self.has_files(1)?;
+            self.ensure_files(1)?;
         }
         let Some(file) = self.files.iter_mut().find(|file| file.stage == SpareStage::Allocated) else {
             return Ok(());
@@ -356,32 +377,37 @@ impl<D: Directory> SpareFiles<D> {
     pub(crate) fn take(&mut self, entry_bytes: usize) -> Result<NewFile<D>, StorageError> {
         let size = segment_size_for(entry_bytes, self.usual);
         // The large file was created for the coming entries, so all of them fit.
-        if let Some(large) = self.large.take_if(|large| large.size >= size) {
-            return Ok(NewFile { file: self.directory.open_unread(&large.name)?, stale_end: 0 });
+        if self.has_large(size) {
+            let large = self.large.take().expect("checked above");
+            let file = self.directory.open_unread(&large.name)?;
+            return Ok(NewFile { file, stale_end: 0 });
         }
         if size == self.usual && !self.files.is_empty() {
             return self.take_usual();
         }
 
         let name = self.next_name();
-        Ok(NewFile { file: self.directory.create(&name, size)?, stale_end: 0 })
+        let file = self.directory.create(&name, size)?;
+        Ok(NewFile { file, stale_end: 0 })
     }
 
     /// Takes a file of the usual size. There must be one.
     fn take_usual(&mut self) -> Result<NewFile<D>, StorageError> {
         // Creating another file is faster than waiting for the helper, unless the disk is full.
         if self.files.iter().all(|file| file.stage == SpareStage::Filling) {
-            self.has_files(self.files.len() + 1)?;
+            self.ensure_files(self.files.len() + 1)?;
         }
 
         let ready = self.files.iter().position(|file| file.stage != SpareStage::Filling);
-        let SpareFile { name, stage } = self.files.remove(ready.unwrap_or(0)).expect("there is one");
+        let position = ready.unwrap_or(0);
+        let SpareFile { name, stage } = self.files.remove(position).expect("there is one");
         if stage == SpareStage::Filling {
             self.background.settle()?;
         }
 
         let stale_end = if stage == SpareStage::Used { self.usual } else { 0 };
-        Ok(NewFile { file: self.directory.open_unread(&name)?, stale_end })
+        let file = self.directory.open_unread(&name)?;
+        Ok(NewFile { file, stale_end })
     }
 }
 
@@ -402,10 +428,9 @@ mod tests {
         for entries in [1, 2, 3, 100, 10_000] {
             for entry in (ENTRY_HEADER_BYTES..ENTRY_HEADER_BYTES + 40).chain([1000, 100_000, 20 << 20]) {
                 if entries == 1 || entries * entry <= APPEND_ENTRIES_BYTES_MAX {
-                    assert!(
-                        entries * record_bytes(entry) <= records_bytes_most(entries * entry),
-                        "{entries} of {entry}"
-                    );
+                    let needed = entries * record_bytes(entry);
+                    let reserved = records_bytes_most(entries * entry);
+                    assert!(needed <= reserved, "{entries} of {entry}");
                 }
             }
         }

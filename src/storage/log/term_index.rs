@@ -16,7 +16,8 @@ pub(crate) struct TermIndex {
 impl TermIndex {
     /// Records the next entry.
     pub(crate) fn push(&mut self, id: EntryId, kind: EntryKind) {
-        if self.firsts.last().is_none_or(|first| first.term != id.term) {
+        let last_term = self.firsts.last().map(|first| first.term);
+        if last_term != Some(id.term) {
             self.firsts.push(id);
         }
         if kind == EntryKind::Configuration {

@@ -10,7 +10,11 @@ impl<D: Directory> LogStorage<D> {
     /// Begins the draft of a snapshot up to `last`. Returns `false` if there is no space.
     pub(super) fn begin_draft(&mut self, last: EntryId, bytes: u64) -> Result<bool, StorageError> {
         self.finish_rename()?;
-        if self.try_to_begin_draft(last, bytes)? || self.begin_draft_on_full_disk(last, bytes)? {
+        let mut has_begun = self.try_to_begin_draft(last, bytes)?;
+        if !has_begun {
+            has_begun = self.begin_draft_on_full_disk(last, bytes)?;
+        }
+        if has_begun {
             self.own_snapshot_failed = false;
             self.received_snapshot_failed = false;
             return Ok(true);
@@ -18,11 +22,12 @@ impl<D: Directory> LogStorage<D> {
 
         self.snapshots.drop_draft()?;
         // The node's own snapshot covers entries of its own log.
-        let is_own = self.log.has(last);
-        if is_own {
+        if self.log.has(last) {
             self.own_snapshot_failed = true;
+            self.received_snapshot_failed = false;
+        } else {
+            self.received_snapshot_failed = true;
         }
-        self.received_snapshot_failed = !is_own;
         Ok(false)
     }
 
@@ -30,8 +35,11 @@ impl<D: Directory> LogStorage<D> {
         // If the log lacks the snapshot's last entry, it will restart after that entry, in a new file.
         // Reserve that file first, so that the draft does not fail at the end for lack of space.
         self.log.spare.try_again();
-        if !self.log.has(last) && !self.log.reserve(0, Purpose::Essential)? {
-            return Ok(false);
+        if !self.log.has(last) {
+            let can_restart = self.log.reserve(0, Purpose::Essential)?;
+            if !can_restart {
+                return Ok(false);
+            }
         }
         self.snapshots.begin(last, bytes)
     }
@@ -40,7 +48,8 @@ impl<D: Directory> LogStorage<D> {
     fn begin_draft_on_full_disk(&mut self, last: EntryId, bytes: u64) -> Result<bool, StorageError> {
         if self.is_freeing || self.background.has_changes() {
             self.settle()?;
-            if self.try_to_begin_draft(last, bytes)? {
+            let has_begun = self.try_to_begin_draft(last, bytes)?;
+            if has_begun {
                 return Ok(true);
             }
         }
@@ -64,7 +73,11 @@ impl<D: Directory> LogStorage<D> {
         &mut self,
         expected: Option<SnapshotMeta>,
     ) -> Result<SnapshotProgress, StorageError> {
-        while !self.is_background_busy()? {
+        loop {
+            let is_busy = self.poll_background()?;
+            if is_busy {
+                return Ok(SnapshotProgress::More);
+            }
             if self.snapshots.is_corrupt {
                 self.snapshots.drop_corrupt();
                 return Ok(SnapshotProgress::Damaged);
@@ -79,7 +92,6 @@ impl<D: Directory> LogStorage<D> {
                 self.background.settle()?;
             }
         }
-        Ok(SnapshotProgress::More)
     }
 
     /// Completes a draft whose rename is already queued: that cannot be undone.
@@ -94,7 +106,8 @@ impl<D: Directory> LogStorage<D> {
     /// Begins the next stage of finishing the draft. `expected` is set only for a snapshot from the leader.
     fn advance_finish(&mut self, expected: Option<SnapshotMeta>) -> Result<SnapshotProgress, StorageError> {
         let owner = self.log.maker.owner;
-        if expected.is_some() && self.snapshots.is_at(DraftStage::Header) {
+        let is_received = expected.is_some();
+        if is_received && self.snapshots.is_at(DraftStage::Header) {
             // The hard state must know the snapshot's term first. The spare file for the new log must be
             // durable too, in case the disk is full at the next start.
             self.write_hard_state()?;
@@ -104,7 +117,7 @@ impl<D: Directory> LogStorage<D> {
 
         let progress = self.snapshots.advance_finish(owner, expected)?;
         if let SnapshotProgress::Done(meta) = progress {
-            self.install(meta, expected.is_some())?;
+            self.install(meta, is_received)?;
         }
         Ok(progress)
     }

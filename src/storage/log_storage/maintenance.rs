@@ -37,7 +37,8 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
 
     fn prepare(&mut self) -> Result<(), StorageError> {
         self.try_write(|storage| {
-            if !storage.is_background_busy()? {
+            let is_busy = storage.poll_background()?;
+            if !is_busy {
                 storage.log.spare.advance_fill()?;
             }
             Ok(())
@@ -53,7 +54,8 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
             }
             storage.snapshots.release();
 
-            if has_all && storage.remove_set_aside()? {
+            if has_all && storage.has_set_aside() {
+                storage.remove_set_aside()?;
                 storage.is_freeing = true;
             }
 

@@ -95,12 +95,13 @@ impl<D: Directory> LogStorage<D> {
             // The hard state is durable before any entry of its term is written. So this file is an older
             // copy, and a vote may be lost.
             let detail = format!("it has term {term}, but the log has an entry of term {last_term}");
-            return Err(damaged(&log.spare.directory.path(HARD_STATE_NAME), 0, detail));
+            let path = log.spare.directory.path(HARD_STATE_NAME);
+            return Err(damaged(&path, 0, detail));
         }
 
         let names = log.spare.directory.list()?;
-        let slot =
-            Slot { durable: log.durable_mark(), clean: false, setting_aside: 0, ..slot.started(process_id) };
+        let started = slot.started(process_id);
+        let slot = Slot { durable: log.durable_mark(), clean: false, setting_aside: 0, ..started };
         let hard_state_file = match opened {
             Some(mut file) => {
                 file.replace(slot)?;
@@ -217,9 +218,9 @@ impl<D: Directory> LogStorage<D> {
         self.directory.settle()
     }
 
-    /// Whether the background helper is busy. If it is idle, this handles its last result and gives it the
-    /// queued changes.
-    fn is_background_busy(&mut self) -> Result<bool, StorageError> {
+    /// If the background helper is idle, handles its last result and gives it the queued changes. Returns
+    /// whether it is busy afterwards.
+    fn poll_background(&mut self) -> Result<bool, StorageError> {
         if self.background.is_busy()? {
             return Ok(true);
         }
@@ -298,7 +299,8 @@ impl<D: Directory> Storage for LogStorage<D> {
             if storage.own_snapshot_failed && purpose == Purpose::Growth {
                 return Ok(false);
             }
-            if storage.log.reserve(bytes, purpose)? {
+            let is_reserved = storage.log.reserve(bytes, purpose)?;
+            if is_reserved {
                 return Ok(true);
             }
 
@@ -306,8 +308,11 @@ impl<D: Directory> Storage for LogStorage<D> {
             // free their space.
             let has_removed_spares = storage.log.spare.shorten(1)?;
             let is_freeing = has_removed_spares || storage.is_freeing;
-            if !is_freeing && !storage.remove_set_aside()? {
-                return Ok(false);
+            if !is_freeing {
+                let has_removed_set_aside = storage.remove_set_aside()?;
+                if !has_removed_set_aside {
+                    return Ok(false);
+                }
             }
 
             storage.settle()?;
@@ -340,15 +345,15 @@ impl<D: Directory> Storage for LogStorage<D> {
         self.usage.snapshot_bytes += bytes.len() as u64;
         self.try_write(|storage| {
             // Collect earlier verification results first: they belong to this draft too.
-            storage.is_background_busy()?;
+            storage.poll_background()?;
             storage.snapshots.append(bytes)?;
-            storage.is_background_busy()?;
+            storage.poll_background()?;
             Ok(())
         })
     }
 
     fn is_writing_snapshot(&mut self) -> Result<bool, StorageError> {
-        self.try_write(LogStorage::is_background_busy)
+        self.try_write(LogStorage::poll_background)
     }
 
     fn finish_snapshot(&mut self, expected: Option<SnapshotMeta>) -> Result<SnapshotProgress, StorageError> {
@@ -428,11 +433,13 @@ impl<D: Directory> Storage for LogStorage<D> {
 
     fn is_syncing(&mut self) -> Result<bool, StorageError> {
         let Some(sync_began) = self.sync_began else { return Ok(false) };
-        if self.try_write(|storage| storage.directory.is_busy())? {
+        let is_busy = self.try_write(|storage| storage.directory.is_busy())?;
+        if is_busy {
             return Ok(true);
         }
 
-        self.usage.syncs.observe(self.directory.elapsed().saturating_sub(sync_began));
+        let duration = self.directory.elapsed().saturating_sub(sync_began);
+        self.usage.syncs.observe(duration);
         self.sync_began = None;
         self.log.free_written_buffers();
         Ok(false)

@@ -82,8 +82,7 @@ pub fn check_files<D: Directory>(directory: D, verbose: bool) -> Result<CheckRep
     let dry_run = DryRun::new(directory.clone())?;
     let directory = WriteBehind::new(directory);
     let names = directory.list()?;
-    let is_ours = |name: &String| *name == IDENTITY_NAME || *name == HARD_STATE_NAME || is_log_name(name);
-    if !names.iter().any(is_ours) {
+    if !names.iter().any(|name| is_data_name(name)) {
         return Err(no_files(&directory.path("")));
     }
 
@@ -100,7 +99,8 @@ pub fn check_files<D: Directory>(directory: D, verbose: bool) -> Result<CheckRep
     report.facts.push(format!("{IDENTITY_NAME}: node \"{identity}\""));
 
     let mut check = Check { directory, names, owner: NodeId(0), is_sole_voter: false, verbose, report };
-    if !check.hard_state() {
+    let can_check_files = check.hard_state();
+    if !can_check_files {
         check.report.outcome =
             "without hard-state the owner of these files is unknown, so they were not read".into();
         return Ok(check.report);
@@ -119,6 +119,11 @@ pub fn check_files<D: Directory>(directory: D, verbose: bool) -> Result<CheckRep
 /// The error for a directory in which no node has run.
 pub(crate) fn no_files(path: &str) -> StorageError {
     StorageError::Refused(format!("{path} holds no files of a node: specify the working directory of a node"))
+}
+
+/// Whether a file with this name shows that a node has run in the directory.
+fn is_data_name(name: &str) -> bool {
+    name == IDENTITY_NAME || name == HARD_STATE_NAME || is_log_name(name)
 }
 
 /// Whether this is the name of a segment or a snapshot.
@@ -144,13 +149,16 @@ impl<D: Directory> Check<D> {
     /// Returns whether the other files can be checked. They must carry the node ID from the hard state.
     /// Before the first start is complete there is no ID, and nothing to compare.
     fn hard_state(&mut self) -> bool {
-        if !self.names.iter().any(|name| name == HARD_STATE_NAME) {
-            return !self.names.iter().any(|name| is_log_name(name));
+        let has_hard_state = self.names.iter().any(|name| name == HARD_STATE_NAME);
+        if !has_hard_state {
+            let has_log = self.names.iter().any(|name| is_log_name(name));
+            return !has_log;
         }
 
         let file = self.directory.try_open(HARD_STATE_NAME);
         let file = file.map_err(io_error("read", self.directory.path(HARD_STATE_NAME)));
-        let FoundSlots { slot, damaged, .. } = match file.and_then(|file| FoundSlots::read(&file)) {
+        let found = file.and_then(|file| FoundSlots::read(&file));
+        let FoundSlots { slot, damaged, .. } = match found {
             Ok(found) => found,
             Err(error) => {
                 self.report.add_problem(error.to_string());

@@ -144,12 +144,17 @@ impl<D: Directory> Salvager<D> {
         let names = self.files.list()?;
         let name = names.iter().find(|name| self.files.path(name) == *file);
         let offset = usize::try_from(*offset).unwrap_or_default();
-        let is_loss = name.is_none_or(|name| self.loses_writes(name, offset));
+        let is_loss = match name {
+            Some(name) => self.loses_writes(name, offset),
+            // The file is missing.
+            None => true,
+        };
         self.damage.push(error);
 
         // Each round removes or shortens a file, which bounds the number of rounds.
         let is_stuck = self.damage.len() > 2 * names.len() + 2;
-        if is_stuck || (is_loss && !self.allow_loss) {
+        let is_forbidden = is_loss && !self.allow_loss;
+        if is_stuck || is_forbidden {
             return Err(self.take_first_damage());
         }
 
@@ -157,13 +162,22 @@ impl<D: Directory> Salvager<D> {
             self.is_whole = false;
             self.slot.durable = DurableMark::default();
         }
-        match name {
-            Some(name) if is_loss => end_before(&self.dry_run, &self.files, name, offset)?,
-            Some(name) => self.files.remove(name)?,
-            None => {}
+        if let Some(name) = name {
+            if is_loss {
+                end_before(&self.dry_run, &self.files, name, offset)?;
+            } else {
+                self.files.remove(name)?;
+            }
         }
 
-        if !has_log(&self.dry_run, &self.files, self.slot.owner)? {
+        let names_left = self.files.list()?;
+        let has_segments = names_left.iter().any(|name| parse_segment_name(name).is_some());
+        if !has_segments {
+            self.dry_run.put(&segment_name(1), empty_segment(self.slot.owner));
+        }
+
+        let has_data = names_left.iter().any(|name| is_log_name(name));
+        if !has_data {
             return Err(self.take_first_damage());
         }
         Ok(())
@@ -184,20 +198,6 @@ impl<D: Directory> Salvager<D> {
     }
 }
 
-/// Whether any segment or snapshot is left. If no segment is, this adds an empty one.
-fn has_log<D: Directory>(
-    dry_run: &DryRun<D>,
-    files: &WriteBehind<DryRun<D>>,
-    owner: NodeId,
-) -> Result<bool, StorageError> {
-    let names = files.list()?;
-    let has_segments = names.iter().any(|name| parse_segment_name(name).is_some());
-    if !has_segments {
-        dry_run.put(&segment_name(1), empty_segment(owner));
-    }
-    Ok(has_segments || names.iter().any(|name| is_log_name(name)))
-}
-
 /// Reads the hard state, or builds a substitute. Also returns the reasons why newer writes may have existed.
 fn read_hard_state<D: Directory>(
     files: &WriteBehind<DryRun<D>>,
@@ -214,7 +214,8 @@ fn read_hard_state<D: Directory>(
         Ok(FoundSlots { slot, .. }) => slot,
         Err(damage @ StorageError::Damaged { .. }) => {
             doubts.push(format!("{damage}, so it is unknown whether newer files are missing"));
-            Slot::new(find_owner(files, names).unwrap_or(NodeId(1)))
+            let owner = find_owner(files, names).unwrap_or(NodeId(1));
+            Slot::new(owner)
         }
         Err(error) => return Err(error),
     };
@@ -232,11 +233,9 @@ fn read_hard_state<D: Directory>(
 
 /// The node ID in the header of a segment or a snapshot, if any header is intact.
 fn find_owner<D: Directory>(files: &WriteBehind<DryRun<D>>, names: &[String]) -> Option<NodeId> {
-    for name in names.iter().rev() {
-        if is_log_name(name)
-            && let Ok(file) = files.open(name)
-            && let Some(owner) = owner_of(&file, SEGMENT_HEADER_BYTES)
-        {
+    for name in names.iter().rev().filter(|name| is_log_name(name)) {
+        let Ok(file) = files.open(name) else { continue };
+        if let Some(owner) = owner_of(&file, SEGMENT_HEADER_BYTES) {
             return Some(owner);
         }
     }

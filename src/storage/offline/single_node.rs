@@ -19,7 +19,8 @@ use crate::util::rng::Rng;
 pub fn open_single_node(path: &Path) -> Option<LogStorage<DryRun<DataDir>>> {
     let files = dry_run(path)?;
     // Most nodes are not the only voter. Their log need not be read.
-    let (hard_state, _) = HardStateFile::open(&WriteBehind::new(files.fork())).ok()?;
+    let directory = WriteBehind::new(files.fork());
+    let (hard_state, _) = HardStateFile::open(&directory).ok()?;
     if !hard_state.slot.is_sole_voter {
         return None;
     }
@@ -33,7 +34,10 @@ pub fn open_single_node(path: &Path) -> Option<LogStorage<DryRun<DataDir>>> {
 pub fn is_unused(path: &Path) -> bool {
     let Some(files) = dry_run(path) else { return false };
     let Ok((storage, _)) = LogStorage::open_without_repair(files, Rng::new(0)) else { return false };
-    storage.hard_state().term == Term(0) && storage.last_index() == Index(0) && !storage.has_set_aside()
+
+    let has_seen_a_term = storage.hard_state().term > Term(0);
+    let has_held_data = storage.last_index() > Index(0) || storage.has_set_aside();
+    !has_seen_a_term && !has_held_data
 }
 
 /// A view of a stopped node's files. `None` when they cannot be read.
@@ -47,6 +51,6 @@ fn dry_run(path: &Path) -> Option<DryRun<DataDir>> {
 /// # Errors
 /// When the disk fails, or a node runs there.
 pub fn rename(path: &Path, identity: &str) -> Result<(), StorageError> {
-    let directory = WriteBehind::new(DataDir::open(path)?);
-    create_identity(&directory, identity)
+    let directory = DataDir::open(path)?;
+    create_identity(&WriteBehind::new(directory), identity)
 }

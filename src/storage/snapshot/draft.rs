@@ -59,7 +59,8 @@ impl<D: Directory> Draft<D> {
         let mut completed_chunks = Vec::new();
         while !rest.is_empty() {
             let filled = self.filled();
-            let (part, after) = rest.split_at(rest.len().min(SNAPSHOT_CHUNK_BYTES - filled));
+            let part_bytes = rest.len().min(SNAPSHOT_CHUNK_BYTES - filled);
+            let (part, after) = rest.split_at(part_bytes);
             self.file.write_at(content_offset(self.state.written), part)?;
 
             if filled == 0 {
@@ -104,7 +105,8 @@ impl<D: Directory> Draft<D> {
         if filled > 0
             && let Some(crc) = self.chunk_crcs.last()
         {
-            self.file.check(content_offset(self.state.written) - filled, filled, *crc)?;
+            let chunk_offset = content_offset(self.state.written) - filled;
+            self.file.check(chunk_offset, filled, *crc)?;
         }
         self.file.check(0, SNAPSHOT_HEADER_BYTES, crc32c::crc32c(&block))?;
         self.file.check(table_offset, table.len(), header.table_crc)?;

@@ -76,7 +76,8 @@ fn table_offset(bytes: u64) -> usize {
 
 /// How many chunks a content of `bytes` has.
 fn chunks(bytes: u64) -> usize {
-    usize::try_from(bytes.div_ceil(SNAPSHOT_CHUNK_BYTES as u64)).expect("fewer than there are bytes")
+    let count = bytes.div_ceil(SNAPSHOT_CHUNK_BYTES as u64);
+    usize::try_from(count).expect("fewer than there are bytes")
 }
 
 /// Bytes of the chunk at `offset` in a content of `bytes`.
@@ -92,12 +93,14 @@ pub(crate) fn snapshot_file_bytes(bytes: u64) -> usize {
 
 /// The file offset of an offset in the content.
 pub(crate) fn content_offset(offset: u64) -> usize {
-    SNAPSHOT_HEADER_BYTES + usize::try_from(offset).expect("a file that is mapped fits in the address space")
+    let offset = usize::try_from(offset).expect("a file that is mapped fits in the address space");
+    SNAPSHOT_HEADER_BYTES + offset
 }
 
 /// The offset and the bytes of the table of these crcs, for a content of `bytes`.
 pub(crate) fn encode_table(crcs: &[u32], bytes: u64) -> (usize, Vec<u8>) {
-    (table_offset(bytes), crcs.iter().flat_map(|crc| crc.to_le_bytes()).collect())
+    let table = crcs.iter().flat_map(|crc| crc.to_le_bytes()).collect();
+    (table_offset(bytes), table)
 }
 
 impl SnapshotHeader {
@@ -129,11 +132,12 @@ impl SnapshotHeader {
         let index = u64_at(block, 48);
         let term = u64_at(block, 56);
         let bytes = u64_at(block, 64);
-        let is_sound = (1..=COUNTER_MAX).contains(&index)
-            && term <= COUNTER_MAX
-            && (1..=SNAPSHOT_BYTES_MAX).contains(&bytes)
-            && snapshot_file_bytes(bytes) <= file.size();
-        if !is_sound {
+        let has_valid_last = (1..=COUNTER_MAX).contains(&index) && term <= COUNTER_MAX;
+        let has_valid_size = (1..=SNAPSHOT_BYTES_MAX).contains(&bytes);
+        if !has_valid_last || !has_valid_size {
+            return Err(damaged());
+        }
+        if snapshot_file_bytes(bytes) > file.size() {
             return Err(damaged());
         }
 
@@ -189,7 +193,8 @@ impl<D: Directory> SnapshotFile<D> {
 
         // Read ahead: the file may have left the cache, and the caller will want the next chunks soon.
         self.file.will_read(content_offset(offset) + SNAPSHOT_CHUNK_BYTES, SCRUB_BYTES_PER_SECOND);
-        self.chunk(offset).map(|chunk| &chunk[..len])
+        let chunk = self.chunk(offset)?;
+        Ok(&chunk[..len])
     }
 
     fn chunk(&self, offset: u64) -> Result<&[u8], StorageError> {
@@ -197,7 +202,8 @@ impl<D: Directory> SnapshotFile<D> {
         let chunk = self.file.read(file_offset, chunk_bytes(offset, self.meta.bytes));
 
         let number = (file_offset - SNAPSHOT_HEADER_BYTES) / SNAPSHOT_CHUNK_BYTES;
-        let crc = self.file.read(table_offset(self.meta.bytes) + number * CRC_BYTES, CRC_BYTES);
+        let crc_offset = table_offset(self.meta.bytes) + number * CRC_BYTES;
+        let crc = self.file.read(crc_offset, CRC_BYTES);
         if crc32c::crc32c(chunk) != u32_at(crc, 0) {
             return Err(self.damaged(file_offset, &format!("the chunk at byte {offset} of the content")));
         }

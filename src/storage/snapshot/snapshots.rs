@@ -75,8 +75,8 @@ impl<D: Directory> Snapshots<D> {
     }
 
     fn keep_closed(&mut self, file: Reserve) -> Result<(), StorageError> {
-        let bytes = self.meta().map_or(0, |meta| meta.bytes);
-        if bytes == 0 || self.reserve.is_some() || is_oversized(file.size, bytes) {
+        let Some(newest) = self.meta() else { return self.background.remove(&file.name) };
+        if self.reserve.is_some() || is_oversized(file.size, newest.bytes) {
             return self.background.remove(&file.name);
         }
         self.reserve = Some(file);
@@ -104,7 +104,8 @@ impl<D: Directory> Snapshots<D> {
     /// # Panics
     /// When there is no such part.
     pub(crate) fn read(&self, offset: u64, len: usize) -> Result<&[u8], StorageError> {
-        self.newest.as_ref().expect("only a node with a snapshot is asked for it").read(offset, len)
+        let newest = self.newest.as_ref().expect("only a node with a snapshot is asked for it");
+        newest.read(offset, len)
     }
 
     /// Begins a draft. Returns `false` if there is no space; the reserve is then kept for a smaller snapshot.
@@ -120,8 +121,11 @@ impl<D: Directory> Snapshots<D> {
             return Ok(false);
         }
 
-        let has_file =
-            self.reserve_file(size_with_slack(bytes))? || self.reserve_file(snapshot_file_bytes(bytes))?;
+        let mut has_file = self.reserve_file(size_with_slack(bytes))?;
+        if !has_file {
+            // A file without slack may still fit.
+            has_file = self.reserve_file(snapshot_file_bytes(bytes))?;
+        }
         if !has_file {
             return Ok(false);
         }
@@ -149,9 +153,12 @@ impl<D: Directory> Snapshots<D> {
         // The caller may pass more than any snapshot can have, which matters where the address space is
         // small.
         let bytes = bytes.min(SNAPSHOT_BYTES_MAX);
-        let Some(oversized) = self.reserve.take_if(|reserve| is_oversized(reserve.size, bytes)) else {
+        let Some(reserve) = &self.reserve else { return Ok(false) };
+        if !is_oversized(reserve.size, bytes) {
             return Ok(false);
-        };
+        }
+
+        let oversized = self.reserve.take().expect("checked above");
         self.background.remove(&oversized.name)?;
         Ok(true)
     }
@@ -165,12 +172,16 @@ impl<D: Directory> Snapshots<D> {
 
     /// Creates or extends the reserve to at least `size`. Returns `false` if there is no space.
     fn reserve_file(&mut self, size: usize) -> Result<bool, StorageError> {
+        if let Some(reserve) = &self.reserve
+            && reserve.size >= size
+        {
+            return Ok(true);
+        }
+
         let name = match &self.reserve {
-            Some(reserve) if reserve.size >= size => return Ok(true),
             Some(reserve) => reserve.name.clone(),
             None => self.free_name(),
         };
-
         let allocated = if self.reserve.is_some() {
             self.background.resize(&name, size)
         } else {
@@ -200,7 +211,8 @@ impl<D: Directory> Snapshots<D> {
 
     /// Writes the next part of the draft.
     pub(crate) fn append(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
-        self.draft.as_mut().expect("a part of a snapshot follows its beginning").append(bytes)
+        let draft = self.draft.as_mut().expect("a part of a snapshot follows its beginning");
+        draft.append(bytes)
     }
 
     /// Begins the next stage of finishing the draft. The helper must be idle. `expected` is the sender's
@@ -212,7 +224,9 @@ impl<D: Directory> Snapshots<D> {
     ) -> Result<SnapshotProgress, StorageError> {
         let draft = self.draft.as_mut().expect("a snapshot is finished after its beginning");
         let meta = draft.meta();
-        if expected.is_some_and(|expected| expected != meta) {
+        if let Some(expected) = expected
+            && expected != meta
+        {
             self.drop_draft()?;
             return Ok(SnapshotProgress::Damaged);
         }
@@ -267,6 +281,7 @@ impl<D: Directory> Snapshots<D> {
 }
 
 fn is_no_space(error: &StorageError) -> bool {
-    error.is_disk_full()
-        || matches!(error, StorageError::Io { source, .. } if source.kind() == ErrorKind::FileTooLarge)
+    let is_too_large =
+        matches!(error, StorageError::Io { source, .. } if source.kind() == ErrorKind::FileTooLarge);
+    error.is_disk_full() || is_too_large
 }
