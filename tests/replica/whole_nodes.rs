@@ -5,15 +5,15 @@ use keva::peer::PeerEvent;
 use keva::raft::members::{Configuration, Member};
 use keva::raft::message::{Envelope, Message};
 use keva::raft::types::NodeId;
-use keva::replica::replica::{Replica, ReplicaConfig};
+use keva::replica::replica::ReplicaConfig;
 use keva::secrets::{Keyring, Secret, Token, TokenHash};
 use keva::server::node::{Node, Step};
-use keva::server::{BatchSizes, NodeSetup};
 use keva::util::time::Millis;
 
 use crate::cluster::{ELECTION_TIMEOUT_MS, config};
 use support::http::request;
 use support::members::{bootstrap, member, voters};
+use support::memory_node;
 use support::memory_storage::{Faults, MemoryStorage};
 pub(crate) use support::pipe::Pipe;
 
@@ -108,19 +108,7 @@ impl World {
             settings.access.anonymous = Some(Rights::default());
             settings.secrets = Keyring::parse(&secret.to_text()).expect("a secret");
         }
-        let setup = NodeSetup {
-            config: &settings,
-            node: &settings.nodes[0],
-            storage: MemoryStorage::default(),
-            id: own.id,
-            process_id: own.process_id,
-            has_lost_data: false,
-            seed: own.id.0,
-            batch_sizes: BatchSizes::default(),
-        };
-        let mut node = Node::new(self.now, setup, Box::new(Pipe::default()), 100).expect("memory works");
-        node.replica = Replica::new(config, storage, self.now).expect("memory works");
-        node
+        memory_node::start(self.now, &settings, config, storage)
     }
 
     /// Cuts the power of the troubled node, and starts it again.

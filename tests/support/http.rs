@@ -11,14 +11,15 @@ use keva::metrics::StorageUse;
 use keva::raft::members::{self, Configuration};
 use keva::raft::types::{ClusterId, Index, NodeId};
 use keva::replica::io::{InFlight, Outcome, RaftConfig, ReplicaStatus, Reply, Store, Ticket};
-use keva::replica::replica::{Replica, ReplicaConfig};
+use keva::replica::replica::ReplicaConfig;
+use keva::server::BatchSizes;
 use keva::server::client::ClientContext;
 use keva::server::clients::Clients;
 use keva::server::node::{Node, Step};
-use keva::server::{BatchSizes, NodeSetup};
 use keva::util::time::Millis;
 
 use crate::members::{bootstrap, member};
+use crate::memory_node;
 use crate::memory_storage::MemoryStorage;
 use crate::pipe::Pipe;
 
@@ -94,20 +95,9 @@ fn start_node(now: Millis, context: &Rc<ClientContext>) -> Node<MemoryStorage> {
     };
 
     let settings = Config::one_node(&own.name).unwrap();
-    let setup = NodeSetup {
-        config: &settings,
-        node: &settings.nodes[0],
-        storage: MemoryStorage::default(),
-        id: own.id,
-        process_id: own.process_id,
-        has_lost_data: false,
-        seed: 1,
-        batch_sizes: BatchSizes::default(),
-    };
-    let mut node = Node::new(now, setup, Box::new(Pipe::default()), 0).unwrap();
-    node.replica = Replica::new(config, MemoryStorage::default(), now).unwrap();
+    let mut node = memory_node::start(now, &settings, config, MemoryStorage::default());
     node.context = Rc::clone(context);
-    node.clients = Clients::new(Rc::clone(context), 100);
+    node.clients = Clients::new(Rc::clone(context), memory_node::CONNECTIONS_MAX);
     node
 }
 

@@ -24,6 +24,7 @@ pub mod linearizability;
 pub mod lone_node;
 pub mod loopback;
 pub mod members;
+pub mod memory_node;
 pub mod memory_storage;
 pub mod metrics;
 pub mod node_process;
