@@ -11,10 +11,10 @@ use crate::kv::command::{Command, Condition, Write};
 use crate::kv::payload::Payload;
 use crate::kv::session::WriteId;
 use crate::kv::store::Store;
-use crate::kv::tokens::{StoredToken, TOKENS_LEVEL, TokenChange};
+use crate::kv::tokens::{StoredToken, TokenChange};
 use crate::limits::{BACKUP_PIECE_BYTES, COUNTER_MAX, LOG_MARGIN_BYTES, SEGMENT_BYTES};
 use crate::raft::entry::EntryKind;
-use crate::raft::members::Configuration;
+use crate::raft::members::{Configuration, LEVEL};
 use crate::raft::storage::{NodeStorage, Storage, StorageError};
 use crate::raft::types::{ClusterId, Incarnation, Index, NodeId};
 use crate::replica::recover::{cluster_of, found, leap_from, read_state};
@@ -120,9 +120,7 @@ fn make_node(files: DataDir, identity: &str, state: Store) -> Result<Index, Stor
 
     let member = NodeConfig::anywhere(identity).member(storage.node_id(), storage.process_id());
     let mut configuration = Configuration::new(cluster, None, vec![member]);
-    if state.tokens().iter().next().is_some() {
-        configuration.level = TOKENS_LEVEL;
-    }
+    configuration.level = LEVEL;
 
     let revision = found(&mut storage, &configuration, state)?;
     storage.close()?;

@@ -115,6 +115,10 @@ pub enum Effect {
     None,
     /// Keys or tokens.
     Write,
+    /// The time to live of keys, usually without the log.
+    Renewal,
+    /// A key, after the request has waited in line.
+    Wait,
     /// The leader.
     Transfer,
     /// The members.
@@ -191,7 +195,7 @@ pub struct RequestOptions {
     pub value_bytes: usize,
     /// The request may read many keys, so the response may be large and slow to build.
     pub reads_many: bool,
-    /// The request is a long poll.
+    /// The request is a long poll, or waits in line.
     pub waits: bool,
     /// The request asks for the node's status or readiness.
     pub is_probe: bool,
@@ -225,13 +229,17 @@ impl Action {
     #[must_use]
     pub fn effect(&self) -> Effect {
         let Action::Submit(submission) = self else { return Effect::None };
-        match submission.request {
+        match &submission.request {
+            Request::Write(write) if matches!(write.command, Command::Renew(_)) => Effect::Renewal,
+            Request::Write(write) if write.command.wait_ms().is_some() => Effect::Wait,
             Request::Write(_) => Effect::Write,
             Request::TransferLeader { .. } => Effect::Transfer,
             Request::Remove { .. } => Effect::Removal,
-            Request::Read { .. } | Request::List { .. } | Request::Barrier | Request::OwnBarrier => {
-                Effect::None
-            }
+            Request::Read { .. }
+            | Request::List { .. }
+            | Request::Waiters { .. }
+            | Request::Barrier
+            | Request::OwnBarrier => Effect::None,
         }
     }
 
@@ -240,7 +248,7 @@ impl Action {
     pub fn follows_changes(&self) -> bool {
         let Action::Submit(submission) = self else { return false };
         match &submission.delivery {
-            Delivery::Once(_) => false,
+            Delivery::Once(_) => self.effect() == Effect::Wait,
             Delivery::Stream(stream) => matches!(stream.source, StreamSource::Changes(_)),
             Delivery::Wait(_) => true,
         }
@@ -272,13 +280,17 @@ impl Submission {
         let mut options = RequestOptions::default();
         match &self.delivery {
             Delivery::Once(_) => match &self.request {
+                Request::Write(write) if write.command.wait_ms().is_some() => {
+                    options.waits = true;
+                    options.value_bytes = write.command.value_len();
+                }
                 Request::Write(write) => {
                     options.work = Some(Work::Write);
                     options.value_bytes = write.command.value_len();
                     options.reads_many = reads_values(&write.command);
                 }
                 Request::Read { .. } => options.work = Some(Work::Read),
-                Request::List { .. } => {
+                Request::List { .. } | Request::Waiters { .. } => {
                     options.work = Some(Work::Read);
                     options.reads_many = true;
                 }

@@ -2,7 +2,9 @@
 
 use crate::http::problem::Problem;
 use crate::http::status::Status;
-use crate::limits::TOKENS_MAX;
+use crate::limits::{
+    LINE_WAITERS_MAX, LINES_BYTES_MAX, RENEWED_KEYS_MAX, RENEWED_PREFIX_KEYS_MAX, TOKENS_MAX,
+};
 use crate::replica::io::{NotApplied, Refusal};
 
 /// The code of the error for a write that needs space on a full disk.
@@ -42,6 +44,11 @@ pub(crate) fn not_applied(reason: NotApplied) -> Problem {
             "the cluster continued without this node (keva recover), so the request had no effect; keva \
              status says what to do",
         ),
+        NotApplied::LostPlace => unavailable(
+            "lost-place",
+            "this node was out of contact or too slow, so the request lost its place in line and had no \
+             effect; try again, or use another node",
+        ),
         NotApplied::NotReady => unavailable(
             "not-ready",
             "this node is being restored, or is new and waits for the other nodes; try again, or use another \
@@ -77,6 +84,13 @@ pub(crate) fn nodes_too_old(names: &[String]) -> Problem {
     Problem::new(Status::CONFLICT, "nodes-too-old", detail)
 }
 
+/// The request needs format level 3.
+pub(crate) fn upgrade_needed() -> Problem {
+    let detail = "this cluster still uses the format of an older Keva, which cannot renew keys or wait in \
+                  line, so nothing was changed; when all nodes run this version, run keva upgrade";
+    Problem::new(Status::CONFLICT, "upgrade-needed", detail)
+}
+
 /// This node may have missed a change to the stored tokens.
 pub(crate) fn tokens_unconfirmed() -> Problem {
     let detail = "this node is behind or has no leader, and cannot tell whether the token allows this, so \
@@ -89,6 +103,14 @@ pub(crate) fn outcome_unknown() -> Problem {
     let detail = "the write, or an earlier attempt of it, was not confirmed in time: it may have taken \
                   effect or may still do so; repeat it with the same Idempotency-Key, or, if it had none, \
                   read the key before you repeat it";
+    Problem::new(Status::GATEWAY_TIMEOUT, "outcome-unknown", detail)
+}
+
+/// A write that waits in line may still have its place, or its key.
+pub(crate) fn wait_outcome_unknown() -> Problem {
+    let detail = "this node is stopping or cannot reach a majority, so the wait has no outcome; repeat the \
+                  request, at another node if possible: with the same Idempotency-Key it may keep its place; \
+                  do not rely on the key until a request for it succeeds";
     Problem::new(Status::GATEWAY_TIMEOUT, "outcome-unknown", detail)
 }
 
@@ -143,6 +165,35 @@ pub(crate) fn refused(refusal: &Refusal) -> Problem {
             let detail =
                 format!("the cluster stores {TOKENS_MAX} tokens, which is the maximum; remove one first");
             (Status::CONFLICT, "too-many-tokens", detail)
+        }
+        Refusal::NoTtl { key } => {
+            let detail = format!("key \"{key}\" never expires, so it cannot be renewed; write it with a ttl");
+            (Status::CONFLICT, "no-ttl", detail)
+        }
+        Refusal::TooManyToRenew => {
+            let detail = format!(
+                "the prefix has more than {RENEWED_KEYS_MAX} keys with a time to live, or more than \
+                 {RENEWED_PREFIX_KEYS_MAX} keys in all, so nothing was renewed; use longer prefixes"
+            );
+            (Status::CONFLICT, "too-many-keys", detail)
+        }
+        Refusal::OtherSlots { slots } => {
+            let detail =
+                format!("other clients wait for this prefix with slots={slots}; use the same number");
+            (Status::CONFLICT, "other-slots", detail)
+        }
+        Refusal::LineFull => {
+            let detail = format!(
+                "this line has {LINE_WAITERS_MAX} waiters, or all lines together would need more than {} MiB; \
+                 try again later, or with a shorter value",
+                LINES_BYTES_MAX >> 20
+            );
+            (Status::CONFLICT, "line-full", detail)
+        }
+        Refusal::TakenOver => {
+            let detail = "a later request with the same Idempotency-Key has taken this one's place in line; \
+                          that request gets the outcome";
+            (Status::CONFLICT, "taken-over", detail.into())
         }
     };
     Problem::new(status, code, detail)

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 
 use crate::api::auth::access::Access;
-use crate::api::failure::{behind, nodes_too_old, not_applied, outcome_unknown};
+use crate::api::failure::{behind, nodes_too_old, not_applied, outcome_unknown, upgrade_needed};
 use crate::api::status::problems::given_up;
 use crate::api::status::view::NodeView;
 use crate::http::problem::Problem;
@@ -33,6 +33,9 @@ pub trait NodeState {
 
     /// Whether the members are in the log.
     fn has_cluster(&self) -> bool;
+
+    /// The cluster's format level.
+    fn level(&self) -> u16;
 
     /// The tokens that the cluster stores.
     fn tokens(&self) -> &Tokens;
@@ -87,6 +90,14 @@ pub trait Responder: Debug {
 pub trait KeyWaiter: Responder {
     /// Whether this state of the key ends the wait.
     fn is_answer(&self, item: Option<&Item>) -> bool;
+
+    /// The response when a renewal has ended a wait for [any write](crate::watch::WaitFor::Write).
+    ///
+    /// # Errors
+    /// As for [`Responder::respond`].
+    fn renewed(&self, reply: Reply, node: &dyn NodeState) -> Answer {
+        self.respond(reply, node)
+    }
 }
 
 /// Answers a long poll for a listing.
@@ -115,7 +126,10 @@ pub fn render(responder: &dyn Responder, reply: Reply, node: &dyn NodeState) -> 
 /// Whether the request was not carried out, or its outcome is unknown.
 #[must_use]
 pub fn is_failure(outcome: &Outcome) -> bool {
-    matches!(outcome, Outcome::NotApplied(_) | Outcome::NodesTooOld(_) | Outcome::OutcomeUnknown)
+    matches!(
+        outcome,
+        Outcome::NotApplied(_) | Outcome::NodesTooOld(_) | Outcome::UpgradeNeeded | Outcome::OutcomeUnknown
+    )
 }
 
 /// The error for such an outcome.
@@ -129,6 +143,7 @@ pub fn failure(outcome: &Outcome, node: &dyn NodeState) -> Problem {
         Outcome::NotApplied(NotApplied::GivenUp) => given_up(&node.view()),
         Outcome::NotApplied(reason) => not_applied(*reason),
         Outcome::NodesTooOld(names) => nodes_too_old(names),
+        Outcome::UpgradeNeeded => upgrade_needed(),
         Outcome::OutcomeUnknown => outcome_unknown(),
         other => unreachable!("{other:?} is no failure"),
     }

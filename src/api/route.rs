@@ -31,6 +31,7 @@ fn find(request: &HttpRequest<'_>, target: Target<'_>) -> Result<Routed, Problem
             return tokens::route_change(request, name, query);
         }
         "/v1/cluster" => status::cluster(head, query),
+        "/v1/cluster/upgrade" => status::upgrade(head, query),
         "/v1/cluster/leader" => status::leader(head, query),
         _ if let Some(name) = path.strip_prefix("/v1/cluster/members/") => status::remove(head, name, query),
         "/v1/version" => status::version(head, query),

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use crate::kv::frozen_view::FrozenView;
 use crate::kv::idempotency::Record;
 use crate::kv::items::Items;
+use crate::kv::sections::Sections;
 use crate::kv::session::Sessions;
 use crate::kv::snapshot::{Header, encode_item, encode_record, hash_item, hash_record};
 use crate::kv::state_hash::StateHash;
-use crate::kv::tokens::Tokens;
 
 /// A snapshot in progress.
 #[derive(Clone, Debug)]
@@ -20,7 +20,7 @@ pub(super) struct Capture {
     /// The final length of the snapshot, in bytes.
     bytes: u64,
     written: u64,
-    /// The encoded header, sessions and tokens. Empty once they are written.
+    /// The encoded header, sessions and sections. Empty once they are written.
     frame: Vec<u8>,
     /// The records that are not written yet.
     records: VecDeque<Arc<Record>>,
@@ -33,16 +33,16 @@ impl Capture {
     pub(super) fn new(
         header: &Header,
         sessions: &Sessions,
-        tokens: &Tokens,
+        sections: Sections<'_>,
         records: VecDeque<Arc<Record>>,
     ) -> Capture {
         Capture {
             bytes: header.bytes,
             written: 0,
-            frame: header.encode(sessions, tokens),
+            frame: header.encode(sessions, sections),
             records,
             view: FrozenView::new(header.applied_index),
-            hash: header.hash(sessions, tokens),
+            hash: header.hash(sessions, sections),
         }
     }
 

@@ -1,15 +1,17 @@
 //! The commands of the state machine, and their validation.
 
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::kv::items::Item;
+pub use crate::kv::condition::{Condition, Matcher, Requirement};
+pub use crate::kv::coordination::{Acquisition, COORDINATION_LEVEL, Renewal, RenewalTarget, slot_prefix};
 use crate::kv::tokens::{TOKENS_LEVEL, TokenChange};
 use crate::limits::{
     CONDITION_REVISIONS_MAX, CONTENT_TYPE_BYTES_MAX, EXPIRIES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, KEY_BYTES_MAX,
-    TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX, TRANSACTION_OPERATIONS_MAX, TTL_MS_MAX, VALUE_BYTES_MAX,
+    SLOTS_MAX, TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX, TRANSACTION_OPERATIONS_MAX, TTL_MS_MAX,
+    VALUE_BYTES_MAX,
 };
-use crate::raft::types::Index;
+use crate::raft::types::{Incarnation, Index, NodeId};
 
 /// A command with its optional idempotency key.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -98,6 +100,32 @@ pub enum Command {
     Tick,
     /// Change the stored tokens.
     Token(Box<TokenChange>),
+    /// Do nothing. The leader raises the cluster's format level for this command.
+    Upgrade,
+    /// Give keys a lease. Most renewals need no entry: see `replica/renewal`.
+    Renew(Box<Renewal>),
+    /// Delete renewed keys, whose deadlines only the leader knows. Only the leader proposes this.
+    ExpireLeases {
+        /// At most `EXPIRIES_MAX` keys, each with the [entry](crate::kv::items::Lease::entry) of the lease
+        /// that the leader saw expire. A key that was written or renewed by an entry since then is kept.
+        keys: Vec<(String, Index)>,
+    },
+    /// Take a lock or a slot, or wait in line for it.
+    Acquire(Box<Acquisition>),
+    /// Leave a line. The waiter's node sends this.
+    Leave {
+        /// The sequence number of the [`Command::Acquire`], which came from the same process.
+        seq: u64,
+        /// No client will learn of a grant, so a grant is undone. Otherwise the time is up.
+        is_client_gone: bool,
+    },
+    /// Remove all waiters of one process. Only the leader proposes this.
+    DropWaiters {
+        /// The node.
+        origin: NodeId,
+        /// Its process.
+        incarnation: Incarnation,
+    },
 }
 
 /// Runs `then` if all `conditions` hold, and `otherwise` if not. It is atomic: if one operation is refused,
@@ -111,19 +139,6 @@ pub struct Transaction {
     pub then: Vec<Operation>,
     /// With `None`, the transaction fails if a condition does not hold.
     pub otherwise: Option<Vec<Operation>>,
-}
-
-/// A transaction's condition on one key.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Requirement {
-    /// The key has this revision.
-    Revision(#[serde(deserialize_with = "named_revision")] Index),
-    /// The key does not exist.
-    Absent,
-    /// The key exists.
-    Exists,
-    /// The key has exactly this value.
-    Value(#[serde(with = "serde_bytes")] Vec<u8>),
 }
 
 /// One step of a transaction.
@@ -160,34 +175,6 @@ pub enum Operation {
         /// The key.
         key: String,
     },
-}
-
-/// What must be true of a key for a command to take effect: RFC 9110, section 13.1. Both parts must hold.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Condition {
-    /// `If-Match`.
-    pub if_match: Option<Matcher>,
-    /// `If-None-Match`: holds when the matcher does not match.
-    pub if_none_match: Option<Matcher>,
-}
-
-/// The value of a conditional header.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Matcher {
-    /// `*`: any existing key.
-    Any,
-    /// Matches a key that has one of these revisions. An empty list matches nothing.
-    Revisions(#[serde(deserialize_with = "named_revisions")] Vec<Index>),
-}
-
-/// Accepts any number, unlike [`Index`]. A client may name a revision that no log can reach; it simply never
-/// matches.
-fn named_revisions<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Index>, D::Error> {
-    Vec::<u64>::deserialize(deserializer).map(|list| list.into_iter().map(Index).collect())
-}
-
-fn named_revision<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Index, D::Error> {
-    u64::deserialize(deserializer).map(Index)
 }
 
 /// Why a command is rejected before it is proposed.
@@ -229,6 +216,10 @@ pub enum CommandError {
          total; root takes no prefixes, because it has all rights"
     )]
     Token,
+    /// The number of slots is out of range, or the key has no slash. Or a lock does not wait for a missing
+    /// key.
+    #[error("slots must be from 1 to {SLOTS_MAX}, and need a key with a slash, like reboot/host1")]
+    Slots,
 }
 
 /// An upper bound on the encoded size of an operation or requirement, without its key, content type and
@@ -243,6 +234,8 @@ impl Write {
     pub fn check(&self) -> Result<(), CommandError> {
         if let Some(key) = &self.idempotency_key {
             ensure((1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len()), CommandError::IdempotencyKey)?;
+            // A stored outcome would confirm a renewal without renewing.
+            ensure(!matches!(self.command, Command::Renew(_)), CommandError::IdempotencyKey)?;
         }
         self.command.check()
     }
@@ -260,7 +253,13 @@ impl Command {
             | Command::Transaction(_)
             | Command::Expire { .. }
             | Command::Tick
-            | Command::Token(_) => None,
+            | Command::Token(_)
+            | Command::Upgrade
+            | Command::Renew(_)
+            | Command::ExpireLeases { .. }
+            | Command::Acquire(_)
+            | Command::Leave { .. }
+            | Command::DropWaiters { .. } => None,
         }
     }
 
@@ -279,13 +278,52 @@ impl Command {
     /// Whether the leader proposes this command on its own, so that no client waits for it.
     #[must_use]
     pub fn is_internal(&self) -> bool {
-        matches!(self, Command::Expire { .. } | Command::Tick)
+        matches!(
+            self,
+            Command::Expire { .. }
+                | Command::Tick
+                | Command::ExpireLeases { .. }
+                | Command::DropWaiters { .. }
+        )
+    }
+
+    /// How long the command's client waits in line, if it does.
+    #[must_use]
+    pub fn wait_ms(&self) -> Option<u64> {
+        let Command::Acquire(acquisition) = self else { return None };
+        acquisition.wait_ms
+    }
+
+    /// The command that takes the same lock or slot without waiting.
+    #[must_use]
+    pub fn without_wait(acquisition: Acquisition) -> Command {
+        if acquisition.slots.is_some() {
+            return Command::Acquire(Box::new(Acquisition { wait_ms: None, ..acquisition }));
+        }
+        let Acquisition { key, value, content_type, ttl_ms, .. } = acquisition;
+        Command::Put { key, value, content_type, condition: Condition::if_absent(), ttl_ms }
     }
 
     /// The format level that a cluster needs for this command.
     #[must_use]
     pub fn level(&self) -> u16 {
-        if let Command::Token(_) = self { TOKENS_LEVEL } else { 1 }
+        match self {
+            Command::Put { .. }
+            | Command::Delete { .. }
+            | Command::Append { .. }
+            | Command::Add { .. }
+            | Command::DeletePrefix { .. }
+            | Command::Transaction(_)
+            | Command::Expire { .. }
+            | Command::Tick => 1,
+            Command::Token(_) => TOKENS_LEVEL,
+            Command::Upgrade
+            | Command::Renew(_)
+            | Command::ExpireLeases { .. }
+            | Command::Acquire(_)
+            | Command::Leave { .. }
+            | Command::DropWaiters { .. } => COORDINATION_LEVEL,
+        }
     }
 
     /// The size of the command's value in bytes. For a transaction, an upper bound on the size of its keys
@@ -295,12 +333,18 @@ impl Command {
         match self {
             Command::Put { value, .. } | Command::Append { value, .. } => value.len(),
             Command::Transaction(transaction) => transaction.bytes(),
+            Command::Renew(renewal) => renewal_bytes(renewal),
+            Command::Acquire(acquisition) => acquisition.value.len(),
             Command::Delete { .. }
             | Command::Add { .. }
             | Command::DeletePrefix { .. }
             | Command::Expire { .. }
             | Command::Tick
-            | Command::Token(_) => 0,
+            | Command::Token(_)
+            | Command::Upgrade
+            | Command::ExpireLeases { .. }
+            | Command::Leave { .. }
+            | Command::DropWaiters { .. } => 0,
         }
     }
 
@@ -311,7 +355,7 @@ impl Command {
     pub fn check(&self) -> Result<(), CommandError> {
         if let Some((key, condition)) = self.target() {
             check_key(key)?;
-            condition.check()?;
+            check_condition(condition)?;
         }
 
         match self {
@@ -327,12 +371,18 @@ impl Command {
                 ensure(prefix.len() <= KEY_BYTES_MAX, CommandError::KeyTooLong)
             }
             Command::Transaction(transaction) => transaction.check(),
-            Command::Expire { keys } => {
+            Command::Expire { keys } | Command::ExpireLeases { keys } => {
                 ensure((1..=EXPIRIES_MAX).contains(&keys.len()), CommandError::Expiries)?;
                 keys.iter().try_for_each(|(key, _)| check_key(key))
             }
             Command::Token(change) => ensure(change.is_valid(), CommandError::Token),
-            Command::Delete { .. } | Command::Tick => Ok(()),
+            Command::Renew(renewal) => check_renewal(renewal),
+            Command::Acquire(acquisition) => check_acquisition(acquisition),
+            Command::Delete { .. }
+            | Command::Tick
+            | Command::Upgrade
+            | Command::Leave { .. }
+            | Command::DropWaiters { .. } => Ok(()),
         }
     }
 }
@@ -346,10 +396,7 @@ impl Transaction {
 
     /// An upper bound on the encoded size of the conditions and operations, in bytes.
     fn bytes(&self) -> usize {
-        let conditions = self.conditions.iter().map(|(key, requirement)| match requirement {
-            Requirement::Value(value) => key.len() + value.len(),
-            Requirement::Revision(_) | Requirement::Absent | Requirement::Exists => key.len(),
-        });
+        let conditions = self.conditions.iter().map(|(key, requirement)| key.len() + requirement.value_len());
         let operations = self.operations().map(|operation| match operation {
             Operation::Put { key, value, content_type, .. } => {
                 let type_len = content_type.as_ref().map_or(0, String::len);
@@ -420,46 +467,39 @@ pub fn check_key(key: &str) -> Result<(), CommandError> {
     ensure(key.len() <= KEY_BYTES_MAX, CommandError::KeyTooLong)
 }
 
-impl Condition {
-    fn check(&self) -> Result<(), CommandError> {
-        for matcher in [&self.if_match, &self.if_none_match] {
-            if let Some(Matcher::Revisions(revisions)) = matcher {
-                ensure(revisions.len() <= CONDITION_REVISIONS_MAX, CommandError::TooManyRevisions)?;
-            }
+fn check_condition(condition: &Condition) -> Result<(), CommandError> {
+    for matcher in [&condition.if_match, &condition.if_none_match] {
+        if let Some(Matcher::Revisions(revisions)) = matcher {
+            ensure(revisions.len() <= CONDITION_REVISIONS_MAX, CommandError::TooManyRevisions)?;
         }
-        Ok(())
     }
-
-    /// Whether the condition holds for a key with revision `current`. `None` means that the key does not
-    /// exist.
-    #[must_use]
-    pub fn holds(&self, current: Option<Index>) -> bool {
-        let is_included = self.if_match.as_ref().is_none_or(|matcher| matcher.matches(current));
-        let is_excluded = self.if_none_match.as_ref().is_some_and(|matcher| matcher.matches(current));
-        is_included && !is_excluded
-    }
+    Ok(())
 }
 
-impl Matcher {
-    /// Whether a key with revision `current` matches. A missing key (`None`) never matches.
-    #[must_use]
-    pub fn matches(&self, current: Option<Index>) -> bool {
-        let Some(revision) = current else { return false };
-        match self {
-            Matcher::Any => true,
-            Matcher::Revisions(list) => list.contains(&revision),
-        }
-    }
+/// An upper bound on the encoded size of a renewal's value and requirements, in bytes.
+fn renewal_bytes(renewal: &Renewal) -> usize {
+    let RenewalTarget::Value { value, requirements, .. } = &renewal.target else { return 0 };
+    let expected = requirements.iter().map(|requirement| requirement.value_len() + OPERATION_OVERHEAD_BYTES);
+    value.len() + expected.sum::<usize>()
 }
 
-impl Requirement {
-    /// Whether the requirement holds for `current`. `None` means that the key does not exist.
-    pub(super) fn holds(&self, current: Option<&Item>) -> bool {
-        match self {
-            Requirement::Revision(revision) => current.is_some_and(|item| item.revision == *revision),
-            Requirement::Absent => current.is_none(),
-            Requirement::Exists => current.is_some(),
-            Requirement::Value(value) => current.is_some_and(|item| *item.value == **value),
-        }
+fn check_renewal(renewal: &Renewal) -> Result<(), CommandError> {
+    check_key(renewal.name())?;
+    check_ttl(Some(renewal.ttl_ms))?;
+    if let RenewalTarget::Key { condition, .. } = &renewal.target {
+        check_condition(condition)?;
     }
+    ensure(renewal_bytes(renewal) <= VALUE_BYTES_MAX, CommandError::ValueTooLong)
+}
+
+pub(super) fn check_acquisition(acquisition: &Acquisition) -> Result<(), CommandError> {
+    let Acquisition { key, value, content_type, ttl_ms, if_absent, slots, wait_ms } = acquisition;
+    check_key(key)?;
+    check_value(value, content_type.as_deref(), *ttl_ms)?;
+
+    let is_valid = match slots {
+        Some(slots) => (1..=SLOTS_MAX).contains(slots) && slot_prefix(key).is_some(),
+        None => *if_absent && wait_ms.is_some(),
+    };
+    ensure(is_valid, CommandError::Slots)
 }

@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use crate::kv::command::{Command, Condition, Write, ensure};
 use crate::kv::history::{Change, ChangeKind};
-use crate::kv::idempotency::{Record, StoredOutcome, decode_outcome, fingerprint};
+use crate::kv::idempotency::{Record, RetryId, StoredOutcome, decode_outcome, fingerprint};
 use crate::kv::items::Item;
+use crate::kv::lines::Waiter;
 use crate::kv::outcome::{Applied, Refusal};
+use crate::kv::session::WriteId;
 use crate::kv::store::Store;
 use crate::kv::transaction::{Overlay, Writes};
 use crate::kv::writer::Writer;
@@ -15,39 +17,69 @@ use crate::raft::types::Index;
 impl Store {
     /// Executes the write of the entry at `index`, unless its idempotency key was used before. Returns `None`
     /// if a prefix deletion has deleted `removals_max` keys in this call; repeat the call to continue.
-    pub(super) fn execute(&mut self, index: Index, write: Write, removals_max: usize) -> Option<Applied> {
+    pub(super) fn execute(
+        &mut self,
+        index: Index,
+        id: WriteId,
+        write: Write,
+        removals_max: usize,
+    ) -> Option<Applied> {
         let Write { mut command, idempotency_key } = write;
-        let request = idempotency_key.map(|key| (key, fingerprint(&mut command)));
-        if let Some((key, fingerprint)) = &request
-            && let Some(known) = self.idempotency.get(key)
+        let retry_id = idempotency_key.map(|key| RetryId { key, fingerprint: fingerprint(&mut command) });
+        if let Some(retry_id) = &retry_id
+            && let Some(outcome) = self.handle_retry(id, retry_id, &command)
         {
-            return Some(repeated(known, *fingerprint));
+            return Some(outcome);
         }
 
-        let outcome = match command {
-            Command::DeletePrefix { prefix } => self.remove_prefix(index, &prefix, removals_max)?,
-            _ => {
-                let is_stored = request.is_some();
-                match self.run_command(index, command, is_stored) {
-                    Ok(outcome) => outcome,
-                    Err(refusal) => Applied::Refused(refusal),
-                }
+        let result = match command {
+            Command::DeletePrefix { prefix } => Ok(self.remove_prefix(index, &prefix, removals_max)?),
+            Command::Acquire(acquisition) => {
+                let retry_id = retry_id.clone();
+                self.acquire(Waiter { joined: index, owner: id, retry_id, acquisition: *acquisition })
             }
+            _ => self.run_command(index, id, command, retry_id.is_some()),
         };
-
-        if let Some((key, fingerprint)) = request {
-            let time = self.logical_time;
-            let stored = StoredOutcome::of(&outcome);
-            let record = Record { key: key.into(), fingerprint, time, revision: index, outcome: stored };
-            let is_new = self.idempotency.push(record);
-            assert!(is_new, "a key that is remembered is not executed again");
-            self.idempotency.evict(time);
+        let outcome = result.unwrap_or_else(Applied::Refused);
+        if outcome != Applied::Waiting {
+            self.remember(index, retry_id, &outcome);
         }
         Some(outcome)
     }
 
+    /// The outcome of a write whose idempotency key is known. `None`: the write is to be executed.
+    fn handle_retry(&mut self, id: WriteId, retry_id: &RetryId, command: &Command) -> Option<Applied> {
+        let Some(known) = self.idempotency.get(&retry_id.key) else {
+            return self.take_over(id, retry_id, command.wait_ms().is_some());
+        };
+        if known.fingerprint != retry_id.fingerprint {
+            return Some(Applied::KeyReused);
+        }
+
+        let revision = known.revision;
+        let first = decode_outcome(&known.outcome.encoded()).expect("stored outcomes were validated");
+        self.confirm_grant(&retry_id.key);
+        Some(Applied::Repeated { revision, first: Box::new(first) })
+    }
+
+    /// Stores the outcome of a write for its retries, if it has an idempotency key.
+    pub(super) fn remember(&mut self, revision: Index, retry_id: Option<RetryId>, outcome: &Applied) {
+        let Some(RetryId { key, fingerprint }) = retry_id else { return };
+        let time = self.logical_time;
+        let outcome = StoredOutcome::of(outcome);
+        let is_new = self.idempotency.push(Record { key: key.into(), fingerprint, time, revision, outcome });
+        assert!(is_new, "a key that is remembered is not executed again");
+        self.idempotency.evict(time);
+    }
+
     /// `is_stored` means that the outcome will be stored under an idempotency key.
-    fn run_command(&mut self, index: Index, command: Command, is_stored: bool) -> Result<Applied, Refusal> {
+    fn run_command(
+        &mut self,
+        index: Index,
+        id: WriteId,
+        command: Command,
+        is_stored: bool,
+    ) -> Result<Applied, Refusal> {
         // An unconditional put does not need the current item, and the lookup would be its largest cost.
         let is_unconditional_put =
             matches!(&command, Command::Put { condition, .. } if *condition == Condition::default());
@@ -61,7 +93,7 @@ impl Store {
             return Ok(Applied::ConditionFailed { current: revision });
         }
 
-        let writer = Writer { revision: index, now: self.logical_time };
+        let writer = self.writer(index);
         match command {
             Command::Put { key, value, content_type, ttl_ms, .. } => {
                 let item = writer.item(value, content_type.map(Arc::from), ttl_ms);
@@ -88,11 +120,21 @@ impl Store {
                 return Ok(outcome);
             }
             Command::Expire { keys } => self.expire(index, keys),
-            Command::Tick => {}
+            Command::Tick | Command::Upgrade => {}
             Command::Token(change) => self.tokens.apply(index, *change)?,
-            Command::DeletePrefix { .. } => unreachable!("a prefix deletion is executed in steps"),
+            Command::Renew(renewal) => return Ok(self.renew(index, *renewal)),
+            Command::ExpireLeases { keys } => self.expire_leases(index, keys),
+            Command::Leave { seq, is_client_gone: true } => self.abandon(index, WriteId { seq, ..id }),
+            Command::Leave { seq, is_client_gone: false } => self.time_out(index, WriteId { seq, ..id }),
+            Command::DropWaiters { origin, incarnation } => self.drop_waiters(origin, incarnation),
+            Command::DeletePrefix { .. } | Command::Acquire(_) => unreachable!("`execute` handles these"),
         }
         Ok(Applied::Written)
+    }
+
+    /// Builds the items of the entry at `index`.
+    pub(super) fn writer(&self, index: Index) -> Writer {
+        Writer { revision: index, now: self.logical_time }
     }
 
     /// Applies what a transaction has written.
@@ -105,7 +147,7 @@ impl Store {
         }
     }
 
-    fn put(&mut self, key: String, item: Item) {
+    pub(super) fn put(&mut self, key: String, item: Item) {
         let revision = item.revision;
         let shared_key = Arc::from(key.as_str());
         let kind = ChangeKind::Put(item.clone());
@@ -114,7 +156,7 @@ impl Store {
     }
 
     /// Deleting a missing key is not recorded as a change.
-    fn remove(&mut self, revision: Index, key: &str, kind: ChangeKind) {
+    pub(super) fn remove(&mut self, revision: Index, key: &str, kind: ChangeKind) {
         if let Some(old) = self.items.remove(key) {
             self.on_change(revision, key.into(), kind, Some(&old));
         }
@@ -138,9 +180,7 @@ impl Store {
     }
 
     /// Deletes those of `keys` that have expired and still have the revision that the leader saw.
-    fn expire(&mut self, index: Index, mut keys: Vec<(String, Index)>) {
-        // Changes must be reported in key order.
-        keys.sort_unstable();
+    fn expire(&mut self, index: Index, keys: Vec<(String, Index)>) {
         for (key, revision) in keys {
             let Some(item) = self.items.get(&key) else { continue };
             let has_expired = item.expires_at.is_some_and(|end| end <= self.logical_time);
@@ -150,10 +190,15 @@ impl Store {
         }
     }
 
-    /// Records a change for watches, and passes the old item to the snapshot, backup and count in progress.
+    /// Records a change for watches, lines and the leader's deadlines. Passes the old item to the snapshot,
+    /// backup and count in progress.
     fn on_change(&mut self, revision: Index, key: Arc<str>, kind: ChangeKind, old: Option<&Item>) {
         let exists = matches!(kind, ChangeKind::Put(_));
         self.views.on_change(&key, old, exists);
+        self.lines.find_affected(&key, &mut self.due_lines);
+        if old.is_some_and(|old| old.lease.is_some()) {
+            self.lease_changes.push(Arc::clone(&key));
+        }
         self.changes.push(Change { revision, key, kind, is_last: false });
     }
 }
@@ -167,13 +212,4 @@ fn appended(current: Option<&Item>, tail: &[u8], bytes_max: u64) -> Result<Vec<u
     let bytes = head.len() as u64 + tail.len() as u64;
     ensure(bytes <= bytes_max, Refusal::ValueTooLong { bytes, bytes_max })?;
     Ok([head, tail].concat())
-}
-
-/// The outcome of a write with an idempotency key that was used before.
-fn repeated(known: &Record, fingerprint: u64) -> Applied {
-    if known.fingerprint != fingerprint {
-        return Applied::KeyReused;
-    }
-    let first = decode_outcome(&known.outcome.encoded()).expect("stored outcomes were validated");
-    Applied::Repeated { revision: known.revision, first: Box::new(first) }
 }

@@ -40,11 +40,12 @@ impl FrozenView {
         FrozenView { index, cursor: None, saved: BTreeMap::new(), saved_bytes: 0 }
     }
 
-    /// Saves an item that an entry has replaced or deleted, if the view still needs it.
+    /// Saves an item that an entry has replaced, renewed or deleted, if the view still needs it.
     pub(super) fn save_old(&mut self, key: &str, old: &Item) {
         let is_newer = old.revision > self.index;
         let is_visited = self.cursor.as_deref().is_some_and(|cursor| key <= cursor);
-        if is_newer || is_visited {
+        // A renewal keeps the revision, so the revision does not show that the item has changed before.
+        if is_newer || is_visited || self.saved.contains_key(key) {
             return;
         }
 

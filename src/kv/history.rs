@@ -68,10 +68,13 @@ impl Changes {
         self.bytes = 0;
     }
 
-    /// Appends a change. Changes must be added in key order.
+    /// Adds a change. It replaces an earlier one of the same key: a grant follows the deletion that freed it.
     pub(super) fn push(&mut self, change: Change) {
         self.bytes = self.bytes.saturating_add(change.bytes());
-        self.list.push(change);
+        match self.list.binary_search_by(|earlier| earlier.key.cmp(&change.key)) {
+            Ok(position) => self.list[position] = change,
+            Err(position) => self.list.insert(position, change),
+        }
         if self.is_over_limit() {
             self.list = Vec::new();
         }

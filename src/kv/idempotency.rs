@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::Cursor;
 use std::sync::Arc;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use crate::kv::command::Command;
 use crate::kv::outcome::Applied;
@@ -19,6 +19,7 @@ use crate::limits::{
     IDEMPOTENT_OUTCOME_BYTES_MAX,
 };
 use crate::raft::types::Index;
+use crate::util::pack::pack;
 use crate::util::time::LogicalTime;
 
 const _: () = assert!(
@@ -31,6 +32,15 @@ const SHARED_BYTES_MIN: usize = 4 << 10;
 const OUTCOME_DEPTH_MAX: usize = 32;
 /// The size of a record in a snapshot, without its key and outcome, in bytes.
 pub(super) const RECORD_HEADER_BYTES: usize = 29;
+
+/// What the attempts of one write have in common.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(super) struct RetryId {
+    /// The idempotency key.
+    pub(super) key: String,
+    /// The hash of the command: see [`fingerprint`].
+    pub(super) fingerprint: u64,
+}
 
 /// The stored outcome of one write.
 #[derive(Clone, PartialEq, Debug)]
@@ -123,6 +133,15 @@ impl Idempotency {
         replaced.is_none()
     }
 
+    /// Removes the record of a write that was undone, so that a retry is executed.
+    pub(super) fn forget(&mut self, key: &str, revision: Index) {
+        let is_recorded = |record: &Arc<Record>| record.revision == revision && *record.key == *key;
+        let Some(position) = self.records.iter().rposition(is_recorded) else { return };
+        let record = self.records.remove(position).expect("just found");
+        self.bytes -= record.bytes();
+        self.by_key.remove(key);
+    }
+
     /// Evicts the oldest records until all limits are met at `now`.
     pub(super) fn evict(&mut self, now: LogicalTime) {
         while let Some(oldest) = self.records.front() {
@@ -145,14 +164,20 @@ impl Idempotency {
 
 /// A hash of the encoded command, which detects an idempotency key that is reused for a different command.
 /// The `bytes_max` of an append is left out: it is a setting of the node that received the request, and may
-/// differ on a retry.
+/// differ on a retry. So may the time that a write waits in line.
 pub(super) fn fingerprint(command: &mut Command) -> u64 {
+    if let Command::Acquire(acquisition) = command
+        && acquisition.wait_ms.is_some()
+    {
+        return fingerprint(&mut Command::without_wait((**acquisition).clone()));
+    }
+
     let mut limit = 0;
     if let Command::Append { bytes_max, .. } = command {
         limit = *bytes_max;
         *bytes_max = 0;
     }
-    let bytes = rmp_serde::to_vec(command).expect("encoding into memory cannot fail");
+    let bytes = pack(command);
     if let Command::Append { bytes_max, .. } = command {
         *bytes_max = limit;
     }
@@ -164,20 +189,23 @@ pub(super) fn fingerprint(command: &mut Command) -> u64 {
 }
 
 /// Encodes an outcome as MessagePack.
-fn encode_outcome(outcome: &Applied) -> Box<[u8]> {
-    let bytes = rmp_serde::to_vec(outcome).expect("encoding into memory cannot fail");
+pub(crate) fn encode_outcome(outcome: &Applied) -> Box<[u8]> {
+    let bytes = pack(outcome);
     assert!(bytes.len() <= IDEMPOTENT_OUTCOME_BYTES_MAX, "longer outcomes were refused earlier");
     bytes.into()
 }
 
 /// Decodes an outcome. Returns `None` if the bytes are invalid, or if the outcome is of a kind that is never
 /// stored.
-pub(super) fn decode_outcome(bytes: &[u8]) -> Option<Applied> {
+pub(crate) fn decode_outcome(bytes: &[u8]) -> Option<Applied> {
     let mut decoder = rmp_serde::Deserializer::new(Cursor::new(bytes));
     decoder.set_max_depth(OUTCOME_DEPTH_MAX);
     let outcome = Applied::deserialize(&mut decoder).ok()?;
 
-    let is_storable = !matches!(outcome, Applied::Repeated { .. } | Applied::KeyReused | Applied::Skipped);
+    let is_storable = !matches!(
+        outcome,
+        Applied::Repeated { .. } | Applied::KeyReused | Applied::Skipped | Applied::Waiting
+    );
     let has_trailing_bytes = decoder.position() != bytes.len() as u64;
     if !is_storable || has_trailing_bytes {
         return None;

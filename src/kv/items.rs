@@ -1,4 +1,4 @@
-//! The map of keys to items, with derived data: the total size, and an index by expiry time.
+//! The map of keys to items, with derived data: the total size, and indexes of the keys that expire.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,12 +10,16 @@ use crate::util::time::LogicalTime;
 
 /// The size of an item in a snapshot, without its key, content type and value, in bytes.
 pub(super) const ITEM_HEADER_BYTES: usize = 24;
+/// The size of a lease in a snapshot, in bytes.
+pub(super) const LEASE_BYTES: usize = 16;
 
 // Bytes of memory besides the texts themselves: the allocator's share, and an entry in a tree whose nodes are
 // half full.
 const KEY_OVERHEAD_BYTES: usize = 192;
 const CONTENT_TYPE_OVERHEAD_BYTES: usize = 32;
 const TTL_OVERHEAD_BYTES: usize = 64;
+/// The lease, and the deadline that a leader keeps for it.
+const LEASE_OVERHEAD_BYTES: usize = 192;
 /// Most bytes of memory that an item needs besides its key, value and content type.
 pub(crate) const ITEM_MEMORY_OVERHEAD_BYTES_MAX: u64 =
     (KEY_OVERHEAD_BYTES + CONTENT_TYPE_OVERHEAD_BYTES + TTL_OVERHEAD_BYTES) as u64;
@@ -41,8 +45,33 @@ pub struct Item {
     pub content_type: Option<Arc<str>>,
     /// The key's revision: the index of the entry that last wrote it.
     pub revision: Index,
-    /// When the key expires, if it has a time to live.
+    /// When the key expires, if it has a time to live. For a key with a lease, this is the *horizon*: the
+    /// latest time at which it expires, unless another renewal is logged.
     pub expires_at: Option<LogicalTime>,
+    /// Set if the key was renewed since its last write. Keys that were renewed together share it.
+    pub lease: Option<Arc<Lease>>,
+}
+
+/// What the log knows of a renewed key. Only the leader knows when exactly it expires.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Lease {
+    /// The time to live that each renewal gives.
+    pub ttl_ms: u64,
+    /// The last renewal that was logged.
+    pub entry: Index,
+}
+
+/// The milliseconds until a key expires. For a key with a lease, this is an upper bound.
+pub(super) fn ms_left(
+    expires_at: Option<LogicalTime>,
+    lease: Option<&Lease>,
+    now: LogicalTime,
+) -> Option<u64> {
+    let left_ms = expires_at? - now;
+    match lease {
+        Some(lease) => Some(left_ms.min(lease.ttl_ms)),
+        None => Some(left_ms),
+    }
 }
 
 impl Item {
@@ -53,15 +82,27 @@ impl Item {
         self.value.len() + type_len
     }
 
+    /// The remaining time to live in milliseconds. For a key with a lease, this is an upper bound.
+    #[must_use]
+    pub fn ms_left(&self, now: LogicalTime) -> Option<u64> {
+        ms_left(self.expires_at, self.lease.as_deref(), now)
+    }
+
     /// The approximate memory of this item under `key`, in bytes.
     pub(crate) fn memory_bytes(&self, key: &str) -> u64 {
-        memory_bytes(key, self.value.len(), self.content_type.as_deref(), self.expires_at.is_some())
+        let has_ttl = self.expires_at.is_some();
+        let mut bytes = memory_bytes(key, self.value.len(), self.content_type.as_deref(), has_ttl);
+        if self.lease.is_some() {
+            bytes += (LEASE_OVERHEAD_BYTES + key.len()) as u64;
+        }
+        bytes
     }
 }
 
 /// The size of an item in a snapshot, in bytes.
 pub(super) fn item_bytes(key: &str, item: &Item) -> u64 {
-    (ITEM_HEADER_BYTES + key.len() + item.bytes()) as u64
+    let lease_bytes = if item.lease.is_some() { LEASE_BYTES } else { 0 };
+    (ITEM_HEADER_BYTES + lease_bytes + key.len() + item.bytes()) as u64
 }
 
 /// All items, sorted by key. Every method keeps `derived` consistent with `map`.
@@ -75,15 +116,19 @@ pub(super) struct Items {
 struct Derived {
     bytes: u64,
     memory_bytes: u64,
-    /// The keys that have a time to live, sorted by expiry time.
+    /// The keys that have a time to live and no lease, sorted by expiry time.
     by_expiry: BTreeSet<(LogicalTime, Box<str>)>,
+    /// The keys that have a lease.
+    leased: BTreeSet<Box<str>>,
 }
 
 impl Derived {
     fn add(&mut self, key: &str, item: &Item) {
         self.bytes += item_bytes(key, item);
         self.memory_bytes += item.memory_bytes(key);
-        if let Some(end) = item.expires_at {
+        if item.lease.is_some() {
+            self.leased.insert(key.into());
+        } else if let Some(end) = item.expires_at {
             self.by_expiry.insert((end, key.into()));
         }
     }
@@ -91,7 +136,9 @@ impl Derived {
     fn remove(&mut self, key: &str, item: &Item) {
         self.bytes -= item_bytes(key, item);
         self.memory_bytes -= item.memory_bytes(key);
-        if let Some(end) = item.expires_at {
+        if item.lease.is_some() {
+            self.leased.remove(key);
+        } else if let Some(end) = item.expires_at {
             self.by_expiry.remove(&(end, key.into()));
         }
     }
@@ -148,6 +195,22 @@ impl Items {
         range.map(|(key, item)| (key.as_ref(), item))
     }
 
+    /// Iterates in key order over the keys that start with `prefix`.
+    pub(super) fn with_prefix<'a>(&'a self, prefix: &str) -> impl Iterator<Item = (&'a str, &'a Item)> {
+        self.iter_from(Bound::Included(prefix)).take_while(move |(key, _)| key.starts_with(prefix))
+    }
+
+    /// The number of keys that have a lease.
+    pub(super) fn lease_count(&self) -> u64 {
+        self.derived.leased.len() as u64
+    }
+
+    /// The keys after `after` that have a lease, in order.
+    pub(super) fn leased_after(&self, after: &str) -> impl Iterator<Item = &str> {
+        let range = self.derived.leased.range::<str, _>((Bound::Excluded(after), Bound::Unbounded));
+        range.map(Box::as_ref)
+    }
+
     /// Sets a key, and returns its previous item.
     pub(super) fn put(&mut self, key: String, item: Item) -> Option<Item> {
         match self.map.entry(key.into_boxed_str()) {
@@ -175,9 +238,7 @@ impl Items {
     /// Removes the first `max` keys that start with `prefix`. The cost is proportional to the number of keys
     /// removed.
     pub(super) fn remove_prefix(&mut self, prefix: &str, max: usize) -> Vec<(Box<str>, Item)> {
-        let keys = self.iter_from(Bound::Included(prefix)).map(|(key, _)| key);
-        let matching = keys.take_while(|key| key.starts_with(prefix));
-        let Some(last) = matching.take(max).last() else { return Vec::new() };
+        let Some((last, _)) = self.with_prefix(prefix).take(max).last() else { return Vec::new() };
 
         let range = Box::from(prefix)..=Box::from(last);
         let removed: Vec<_> = self.map.extract_if(range, |_, _| true).collect();
@@ -187,12 +248,12 @@ impl Items {
         removed
     }
 
-    /// The earliest expiry time of any key.
+    /// The earliest expiry time of any key without a lease.
     pub(super) fn next_expiry(&self) -> Option<LogicalTime> {
         self.derived.by_expiry.first().map(|(end, _)| *end)
     }
 
-    /// The keys that have expired at `now`, with their revisions, earliest first.
+    /// The keys without a lease that have expired at `now`, with their revisions, earliest first.
     pub(super) fn expired(&self, now: LogicalTime) -> impl Iterator<Item = (String, Index)> {
         let expired = self.derived.by_expiry.iter().take_while(move |(end, _)| *end <= now);
         expired.map(move |(_, key)| {

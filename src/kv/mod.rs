@@ -7,6 +7,8 @@
 //! | [`store`] | the state, and how commands are applied to it |
 //! | [`outcome`] | the results of commands |
 //! | [`session`] | why a write that is sent twice is applied only once |
+//! | [`leases`] | renewals |
+//! | [`lines`] | the writes that wait for a lock or a slot; `waiting` has the rules |
 //! | [`tokens`] | the tokens that the cluster stores |
 //! | [`history`] | recent changes, for watches |
 //! | [`restore`] | loading the state from a snapshot |
@@ -15,17 +17,22 @@
 
 mod capture;
 pub mod command;
+mod condition;
+mod coordination;
 mod count;
 mod execute;
 mod frozen_view;
 pub mod history;
-mod idempotency;
+pub(crate) mod idempotency;
 pub mod items;
+pub mod leases;
+pub mod lines;
 pub mod outcome;
 pub mod page;
 pub mod payload;
 pub mod range;
 pub mod restore;
+mod sections;
 pub mod session;
 mod snapshot;
 mod state_hash;
@@ -33,4 +40,5 @@ pub mod store;
 pub mod tokens;
 mod transaction;
 pub(crate) mod views;
+mod waiting;
 mod writer;

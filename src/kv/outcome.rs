@@ -45,9 +45,23 @@ pub enum Applied {
     /// The log already holds this write, or a later write from the same origin. The entry is not executed,
     /// now or later.
     Skipped,
+    /// The key was renewed, and keeps this revision.
+    Renewed(Index),
+    /// This many keys with the prefix were renewed.
+    RenewedPrefix(u64),
+    /// The write waits in line. A later entry decides its outcome.
+    Waiting,
+    /// All slots are taken; nothing changed.
+    NoFreeSlot,
 }
 
 impl Applied {
+    /// Whether at least one key was renewed.
+    #[must_use]
+    pub fn has_renewed(&self) -> bool {
+        matches!(self, Applied::Renewed(_) | Applied::RenewedPrefix(1..))
+    }
+
     /// The size of the values that a transaction has read, in bytes.
     #[must_use]
     pub fn read_bytes(&self) -> usize {
@@ -60,6 +74,15 @@ impl Applied {
         }
         bytes
     }
+}
+
+/// How a wait in line ended.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum WaitEnd {
+    /// The write that waited has this outcome.
+    Applied(Applied),
+    /// The leader has dropped the waiters of its node. The write had no effect.
+    Dropped,
 }
 
 /// Why a valid command could not be executed on the current state.
@@ -102,6 +125,22 @@ pub enum Refusal {
     },
     /// `TOKENS_MAX` tokens are stored already.
     TooManyTokens,
+    /// The key to renew has no time to live.
+    NoTtl {
+        /// The key.
+        key: String,
+    },
+    /// The prefix to renew exceeds `RENEWED_KEYS_MAX` or `RENEWED_PREFIX_KEYS_MAX`.
+    TooManyToRenew,
+    /// Other writes wait for another number of slots.
+    OtherSlots {
+        /// Their number.
+        slots: u32,
+    },
+    /// The waiter would exceed `LINE_WAITERS_MAX` or `LINES_BYTES_MAX`.
+    LineFull,
+    /// A later write with the same idempotency key has taken the waiter's place.
+    TakenOver,
 }
 
 /// The result of a transaction.

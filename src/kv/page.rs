@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::kv::items::Item;
+use crate::kv::items::{Item, Lease, ms_left};
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
 
@@ -18,10 +18,20 @@ pub struct Listed<'a> {
     pub revision: Index,
     /// Length of its value in bytes.
     pub size: u64,
-    /// When the key expires, if it has a time to live.
+    /// See [`Item::expires_at`].
     pub expires_at: Option<LogicalTime>,
+    /// See [`Item::lease`].
+    pub lease: Option<&'a Lease>,
     /// The value, if values were requested.
     pub value: Option<&'a [u8]>,
+}
+
+impl Listed<'_> {
+    /// See [`Item::ms_left`].
+    #[must_use]
+    pub fn ms_left(&self, now: LogicalTime) -> Option<u64> {
+        ms_left(self.expires_at, self.lease, now)
+    }
 }
 
 /// Keys in order, with their metadata. A page shares only the requested values with the store. Building it
@@ -44,6 +54,7 @@ struct PageEntry {
     revision: Index,
     size: u64,
     expires_at: Option<LogicalTime>,
+    lease: Option<Arc<Lease>>,
     value: Option<Arc<[u8]>>,
 }
 
@@ -73,6 +84,7 @@ impl Page {
                 revision: item.revision,
                 size: item.value.len() as u64,
                 expires_at: item.expires_at,
+                lease: item.lease.clone(),
                 value,
             });
         }
@@ -115,6 +127,7 @@ impl Page {
                 revision: entry.revision,
                 size: entry.size,
                 expires_at: entry.expires_at,
+                lease: entry.lease.as_deref(),
                 value: entry.value.as_deref(),
             }
         })

@@ -34,7 +34,7 @@ const IS_DEADLINE: u64 = 1 << 62;
 /// The highest version of a payload. A payload's version is the [`level`](Command::level) of its command. It
 /// covers the encoding, the validation rules, and the limits that affect outcomes. All nodes must agree on
 /// these: see `limits`.
-const VERSION: u8 = 2;
+const VERSION: u8 = 3;
 
 /// Why a payload cannot be decoded.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -215,8 +215,10 @@ mod tests {
     use crate::limits::{
         COMMAND_OVERHEAD_BYTES_MAX, CONDITION_REVISIONS_MAX, CONTENT_TYPE_BYTES_MAX, EXPIRIES_MAX,
         IDEMPOTENCY_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_MS_MIN, IDEMPOTENCY_RECORDS_MAX,
-        IDEMPOTENT_OUTCOME_BYTES_MAX, KEY_BYTES_MAX, TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX, TOKENS_MAX,
-        TRANSACTION_OPERATIONS_MAX, TRANSACTION_READ_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX,
+        IDEMPOTENT_OUTCOME_BYTES_MAX, KEY_BYTES_MAX, LEASE_HORIZON_MS, LINE_WAITERS_MAX, LINES_BYTES_MAX,
+        RECENT_GRANTS_MAX, RENEWED_KEYS_MAX, RENEWED_PREFIX_KEYS_MAX, SLOTS_MAX, TOKEN_PREFIX_BYTES_MAX,
+        TOKEN_PREFIXES_MAX, TOKENS_MAX, TRANSACTION_OPERATIONS_MAX, TRANSACTION_READ_BYTES_MAX, TTL_MS_MAX,
+        VALUE_BYTES_MAX,
     };
 
     #[test]
@@ -235,7 +237,10 @@ mod tests {
     /// version, and nodes that support both versions.
     #[test]
     fn these_limits_are_part_of_the_format() {
-        assert_eq!((VERSION, snapshot::VERSION), (2, 4));
+        assert_eq!((VERSION, snapshot::VERSION), (3, 5));
+        assert_eq!([RENEWED_KEYS_MAX, RENEWED_PREFIX_KEYS_MAX], [256, 10_000]);
+        assert_eq!([LINE_WAITERS_MAX, RECENT_GRANTS_MAX], [1_024, 1_024]);
+        assert_eq!([LEASE_HORIZON_MS, LINES_BYTES_MAX, SLOTS_MAX.into()], [600_000, 4_194_304, 1_000]);
         assert_eq!([TOKENS_MAX, TOKEN_PREFIXES_MAX, TOKEN_PREFIX_BYTES_MAX], [1_000, 64, 4_096]);
         let lengths = [KEY_BYTES_MAX, VALUE_BYTES_MAX, CONTENT_TYPE_BYTES_MAX];
         assert_eq!(lengths, [1_024, 16_777_216, 256]);

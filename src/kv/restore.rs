@@ -9,18 +9,19 @@ use thiserror::Error;
 
 use crate::kv::command::ensure;
 use crate::kv::idempotency::{RECORD_HEADER_BYTES, Record, StoredOutcome, decode_outcome};
-use crate::kv::items::{ITEM_HEADER_BYTES, Item};
+use crate::kv::items::{ITEM_HEADER_BYTES, Item, LEASE_BYTES, Lease};
+use crate::kv::sections::decode_sections;
 use crate::kv::session::{Sessions, WriteId};
 use crate::kv::snapshot::{
-    HEADER_BYTES, Header, MAGIC, NO_TYPE, SESSION_BYTES, TOKENS_HEADER_BYTES, TRAILER_BYTES, VERSION,
-    VERSION_WITHOUT_TOKENS, hash_item, hash_record,
+    HAS_LEASE, HEADER_BYTES, Header, MAGIC, NO_TYPE, SECTIONS_HEADER_BYTES, SESSION_BYTES, TRAILER_BYTES,
+    VERSION, VERSION_WITH_TOKENS, VERSION_WITHOUT_TOKENS, hash_item, hash_record,
 };
 use crate::kv::state_hash::StateHash;
 use crate::kv::store::Store;
 use crate::kv::tokens::Tokens;
 use crate::limits::{
     CONTENT_TYPE_BYTES_MAX, COUNTER_MAX, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_MS_MIN,
-    IDEMPOTENT_OUTCOME_BYTES_MAX, KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX,
+    IDEMPOTENT_OUTCOME_BYTES_MAX, KEY_BYTES_MAX, LEASE_HORIZON_MS, TTL_MS_MAX, VALUE_BYTES_MAX,
 };
 use crate::raft::types::{Incarnation, Index, NodeId};
 use crate::util::bytes::{u16_at, u32_at, u64_at};
@@ -52,6 +53,9 @@ pub enum RestoreError {
     /// The tokens are invalid.
     #[error("its tokens are invalid")]
     Tokens,
+    /// A section is invalid.
+    #[error("its tokens or its waiters are invalid")]
+    Sections,
     /// An idempotency record is invalid: its position, from 1, and the reason.
     #[error("its idempotency record number {0} {1}")]
     Record(u64, &'static str),
@@ -152,7 +156,8 @@ impl Restore {
         let (header, _) = self.header.take().expect("a complete snapshot has a header");
         let Header { applied_index, logical_time, .. } = header;
         self.build();
-        Ok(Store { applied_index, logical_time, ..self.store })
+        let due_lines = self.store.lines.names().cloned().collect();
+        Ok(Store { applied_index, logical_time, due_lines, ..self.store })
     }
 
     fn missing(&self) -> RestoreError {
@@ -182,15 +187,22 @@ impl Restore {
         Ok(())
     }
 
-    /// Loads the header, the sessions and the tokens.
+    /// Loads the header, the sessions and the sections.
     fn load_start(&mut self) -> Result<(), RestoreError> {
-        let (version, header) = self.read_header()?;
+        let header = self.read_header()?;
         self.store.sessions = self.read_sessions(&header)?;
-        if version == VERSION {
-            self.store.tokens = self.read_tokens(&header)?;
+        if header.version == VERSION {
+            let encoded = self.take_sections(&header, RestoreError::Sections)?;
+            let (tokens, lines) =
+                decode_sections(encoded, header.applied_index).ok_or(RestoreError::Sections)?;
+            self.store.tokens = tokens;
+            self.store.lines = lines;
+        } else if header.version == VERSION_WITH_TOKENS {
+            let encoded = self.take_sections(&header, RestoreError::Tokens)?;
+            self.store.tokens = Tokens::decode(encoded, header.applied_index).ok_or(RestoreError::Tokens)?;
         }
 
-        let hash = header.hash(&self.store.sessions, &self.store.tokens);
+        let hash = header.hash(&self.store.sessions, self.store.sections());
         self.header = Some((header, hash));
         Ok(())
     }
@@ -206,8 +218,9 @@ impl Restore {
         let record = self.read_record(header, broken)?;
         hash_record(hash, &record);
 
+        let is_waiting = self.store.lines.with_idempotency_key(&record.key).is_some();
         let is_new = self.store.idempotency.push(record);
-        ensure(is_new, broken("has a duplicate key"))?;
+        ensure(is_new && !is_waiting, broken("has a duplicate key"))?;
         ensure(!self.store.idempotency.is_over_limit(), broken("exceeds the limit on stored outcomes"))
     }
 
@@ -250,14 +263,14 @@ impl Restore {
         Ok(&self.buffer[self.at - len..self.at])
     }
 
-    /// Returns the version and the header.
-    fn read_header(&mut self) -> Result<(u32, Header), RestoreError> {
+    fn read_header(&mut self) -> Result<Header, RestoreError> {
         let magic = self.take(MAGIC.len())?;
         ensure(magic == MAGIC, RestoreError::NoSnapshot)?;
 
         let numbers = self.take(HEADER_BYTES - MAGIC.len())?;
         let version = u32_at(numbers, 0);
         let header = Header {
+            version,
             sessions: u32_at(numbers, 4),
             applied_index: Index(u64_at(numbers, 8)),
             items: u64_at(numbers, 16),
@@ -268,7 +281,8 @@ impl Restore {
 
         // Version 1 differs from version 3 only in its version number. Nodes neither send nor keep it, but
         // `keva backup` reads it from old files.
-        ensure([1, VERSION_WITHOUT_TOKENS, VERSION].contains(&version), RestoreError::Version(version))?;
+        let is_known = [1, VERSION_WITHOUT_TOKENS, VERSION_WITH_TOKENS, VERSION].contains(&version);
+        ensure(is_known, RestoreError::Version(version))?;
         let other_length = RestoreError::Length { expected: header.bytes, found: self.bytes };
         ensure(header.bytes == self.bytes, other_length)?;
 
@@ -279,17 +293,16 @@ impl Restore {
         ensure(bytes_min <= u128::from(header.bytes), RestoreError::Header)?;
         ensure(header.applied_index.0 <= COUNTER_MAX, RestoreError::Header)?;
         ensure(header.logical_time.0 <= COUNTER_MAX, RestoreError::Header)?;
-        Ok((version, header))
+        Ok(header)
     }
 
-    fn read_tokens(&mut self, header: &Header) -> Result<Tokens, RestoreError> {
-        let numbers = self.take(TOKENS_HEADER_BYTES)?;
+    /// Consumes the length of the sections, and their bytes.
+    fn take_sections(&mut self, header: &Header, error: RestoreError) -> Result<&[u8], RestoreError> {
+        let numbers = self.take(SECTIONS_HEADER_BYTES)?;
         let length = u64_at(numbers, 0);
-        ensure(length < header.bytes, RestoreError::Tokens)?;
-        let length = usize::try_from(length).map_err(|_| RestoreError::Tokens)?;
-
-        let encoded = self.take(length)?;
-        Tokens::decode(encoded, header.applied_index).ok_or(RestoreError::Tokens)
+        ensure(length < header.bytes, error)?;
+        let length = usize::try_from(length).map_err(|_| error)?;
+        self.take(length)
     }
 
     fn read_sessions(&mut self, header: &Header) -> Result<Sessions, RestoreError> {
@@ -315,7 +328,7 @@ impl Restore {
         broken: impl Fn(&'static str) -> RestoreError,
     ) -> Result<Record, RestoreError> {
         let last = self.store.idempotency.records.back();
-        let last_revision = last.map_or(Index(0), |last| last.revision);
+        let last_revision = last.map_or(Index(1), |last| last.revision);
         let last_time = last.map_or(LogicalTime(0), |last| last.time);
 
         let numbers = self.take(RECORD_HEADER_BYTES)?;
@@ -332,7 +345,8 @@ impl Restore {
         let (key, outcome) = body.split_at(key_len);
         let key = std::str::from_utf8(key).map_err(|_| broken("has a key that is not UTF-8"))?;
 
-        let has_valid_revision = revision > last_revision && revision <= header.applied_index;
+        // An entry has several records if it ends waits.
+        let has_valid_revision = revision >= last_revision && revision <= header.applied_index;
         ensure(has_valid_revision, broken("has an invalid revision"))?;
         let is_too_old = header.logical_time - time > IDEMPOTENCY_MS_MIN;
         let is_in_order = time >= last_time && time <= header.logical_time;
@@ -356,7 +370,9 @@ impl Restore {
         let numbers = self.take(ITEM_HEADER_BYTES)?;
         let revision = Index(u64_at(numbers, 0));
         let end = u64_at(numbers, 8);
-        let key_len = usize::from(u16_at(numbers, 16));
+        let key_len = u16_at(numbers, 16);
+        let has_lease = header.version == VERSION && key_len & HAS_LEASE != 0;
+        let key_len = usize::from(if has_lease { key_len ^ HAS_LEASE } else { key_len });
         let type_len = u16_at(numbers, 18);
         let value_len = u32_at(numbers, 20) as usize;
         let has_type = type_len != NO_TYPE;
@@ -364,9 +380,13 @@ impl Restore {
 
         let has_valid_revision = revision > Index(0) && revision <= header.applied_index;
         ensure(has_valid_revision, broken("has an invalid revision"))?;
+        let lease = if has_lease { Some(self.read_lease(header, revision, &broken)?) } else { None };
         // The TTL was set no later than the snapshot's time.
-        let end_max = header.logical_time.0 + TTL_MS_MAX;
-        ensure(end <= end_max, broken("has an invalid expiry time"))?;
+        let valid_ends = match &lease {
+            Some(lease) => 1..=header.logical_time.0 + lease.ttl_ms + LEASE_HORIZON_MS,
+            None => 0..=header.logical_time.0 + TTL_MS_MAX,
+        };
+        ensure(valid_ends.contains(&end), broken("has an invalid expiry time"))?;
         let has_valid_lengths = (1..=KEY_BYTES_MAX).contains(&key_len)
             && type_len <= CONTENT_TYPE_BYTES_MAX
             && value_len <= VALUE_BYTES_MAX;
@@ -381,6 +401,22 @@ impl Restore {
 
         let content_type = if has_type { Some(Arc::from(content_type)) } else { None };
         let expires_at = if end > 0 { Some(LogicalTime(end)) } else { None };
-        Ok((key.into(), Item { value: value.into(), content_type, revision, expires_at }))
+        Ok((key.into(), Item { value: value.into(), content_type, revision, expires_at, lease }))
+    }
+
+    /// Reads the lease of an item that has this revision.
+    fn read_lease(
+        &mut self,
+        header: &Header,
+        revision: Index,
+        broken: impl Fn(&'static str) -> RestoreError,
+    ) -> Result<Arc<Lease>, RestoreError> {
+        let numbers = self.take(LEASE_BYTES)?;
+        let ttl_ms = u64_at(numbers, 0);
+        let entry = Index(u64_at(numbers, 8));
+
+        let has_valid_entry = entry > revision && entry <= header.applied_index;
+        ensure((1..=TTL_MS_MAX).contains(&ttl_ms) && has_valid_entry, broken("has an invalid lease"))?;
+        Ok(Arc::new(Lease { ttl_ms, entry }))
     }
 }

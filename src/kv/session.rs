@@ -9,10 +9,12 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use crate::raft::types::{Incarnation, NodeId};
 
 /// Identifies a write uniquely across all nodes and restarts.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct WriteId {
     /// The node that received the write from its client.
     pub origin: NodeId,

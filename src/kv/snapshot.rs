@@ -4,9 +4,9 @@
 //!  0        8         12         16              24      32      40             48        56
 //!  | magic  | version | sessions | applied index | items | bytes | logical time | records |   header
 //!  | origin | incarnation | seq |                                             one per session, by origin
-//!  | length | tokens |                                                        only in version 4
+//!  | length | sections |                                                      not in version 3
 //!  | revision | time | fingerprint | key len | outcome len | key | outcome |  one per record, by revision
-//!  | revision | end | key len | type len | value len | key | type | value |   one per item, by key
+//!  | revision | end | key len | type len | value len | lease | key | type | value |   one per item, by key
 //!  | state hash |                                                             trailer
 //! ```
 //!
@@ -14,10 +14,13 @@
 //!   `outcome len` and `value len`; 16 bits for an item's `key len` and `type len`; 8 bits for a record's
 //!   `key len`.
 //! - `bytes` is the length of the whole snapshot.
-//! - `tokens` is a MessagePack list of `length` bytes. A state without tokens is written as version 3, which
-//!   nodes of level 1 can read.
+//! - `sections` has `length` bytes: see `sections.rs`. In version 4, it is only the content of the tokens'
+//!   section.
+//! - A state is written in the lowest version that can hold it, because older nodes may have to read it:
+//!   3 at format level 1, 4 with tokens, and 5 with leases or any other section.
 //! - A record belongs to a write with an idempotency key. Its outcome is MessagePack.
 //! - `end` is the item's expiry time, or 0 if it never expires.
+//! - `lease` is present if the top bit of `key len` is set: the time to live, and the entry of the renewal.
 //! - An item without a content type has `type len` `0xffff`.
 //!
 //! The bytes depend only on the state, so snapshots that different nodes take at the same entry are
@@ -25,9 +28,9 @@
 
 use crate::kv::idempotency::Record;
 use crate::kv::items::Item;
+use crate::kv::sections::{Section, Sections};
 use crate::kv::session::Sessions;
 use crate::kv::state_hash::StateHash;
-use crate::kv::tokens::Tokens;
 use crate::limits::{
     CONTENT_TYPE_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENT_OUTCOME_BYTES_MAX, KEY_BYTES_MAX,
     VALUE_BYTES_MAX,
@@ -36,16 +39,19 @@ use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
 
 pub(super) const MAGIC: [u8; 8] = *b"KEVAKEYS";
-pub(super) const VERSION: u32 = 4;
+pub(super) const VERSION: u32 = 5;
+pub(super) const VERSION_WITH_TOKENS: u32 = 4;
 pub(super) const VERSION_WITHOUT_TOKENS: u32 = 3;
-pub(super) const TOKENS_HEADER_BYTES: usize = 8;
+pub(super) const SECTIONS_HEADER_BYTES: usize = 8;
 pub(super) const HEADER_BYTES: usize = 56;
 pub(super) const SESSION_BYTES: usize = 24;
 pub(super) const TRAILER_BYTES: usize = 8;
 /// The `type len` of an item without a content type.
 pub(super) const NO_TYPE: u16 = u16::MAX;
+/// Set in the `key len` of an item with a lease.
+pub(super) const HAS_LEASE: u16 = 1 << 15;
 
-const _: () = assert!(KEY_BYTES_MAX <= u16::MAX as usize);
+const _: () = assert!(KEY_BYTES_MAX < HAS_LEASE as usize);
 const _: () = assert!(CONTENT_TYPE_BYTES_MAX < NO_TYPE as usize, "NO_TYPE must not be a valid length");
 const _: () = assert!(VALUE_BYTES_MAX <= u32::MAX as usize);
 const _: () = assert!(IDEMPOTENCY_KEY_BYTES_MAX <= u8::MAX as usize);
@@ -54,6 +60,7 @@ const _: () = assert!(IDEMPOTENT_OUTCOME_BYTES_MAX <= u32::MAX as usize);
 /// The header of a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Header {
+    pub(super) version: u32,
     pub(super) applied_index: Index,
     pub(super) logical_time: LogicalTime,
     pub(super) sessions: u32,
@@ -63,14 +70,23 @@ pub(super) struct Header {
     pub(super) bytes: u64,
 }
 
+/// The lowest version that can hold a state.
+pub(super) fn version_for(sections: Sections<'_>, has_leases: bool) -> u32 {
+    if has_leases || sections.used().any(|section| section != Section::Tokens) {
+        VERSION
+    } else if sections.used().next().is_some() {
+        VERSION_WITH_TOKENS
+    } else {
+        VERSION_WITHOUT_TOKENS
+    }
+}
+
 impl Header {
-    /// Encodes the header, the sessions and the tokens.
-    pub(super) fn encode(&self, sessions: &Sessions, tokens: &Tokens) -> Vec<u8> {
-        let tokens_len = tokens.encoded_len() as u64;
-        let version = if tokens_len > 0 { VERSION } else { VERSION_WITHOUT_TOKENS };
+    /// Encodes the header, the sessions and the sections.
+    pub(super) fn encode(&self, sessions: &Sessions, sections: Sections<'_>) -> Vec<u8> {
         let numbers = [
             u64::from_le_bytes(MAGIC),
-            u64::from(version) | u64::from(self.sessions) << 32,
+            u64::from(self.version) | u64::from(self.sessions) << 32,
             self.applied_index.0,
             self.items,
             self.bytes,
@@ -81,38 +97,45 @@ impl Header {
         let mut out = Vec::new();
         encode_numbers(numbers, &mut out);
         encode_numbers(sessions.numbers(), &mut out);
-        if tokens_len > 0 {
-            out.extend_from_slice(&tokens_len.to_le_bytes());
-            out.extend_from_slice(&tokens.encode());
+        if let Some(encoded) = self.encode_sections(sections) {
+            encode_numbers([encoded.len() as u64], &mut out);
+            out.extend_from_slice(&encoded);
         }
         out
     }
 
-    /// Starts the state hash with the header, the sessions and the tokens.
-    pub(super) fn hash(&self, sessions: &Sessions, tokens: &Tokens) -> StateHash {
+    /// Starts the state hash with the header, the sessions and the sections.
+    pub(super) fn hash(&self, sessions: &Sessions, sections: Sections<'_>) -> StateHash {
         let numbers =
             [self.applied_index.0, self.logical_time.0, self.sessions.into(), self.records, self.items];
         let mut hash = StateHash::new();
         hash.numbers(numbers);
         hash.numbers(sessions.numbers());
 
-        let tokens_len = tokens.encoded_len() as u64;
-        if tokens_len > 0 {
-            hash.number(tokens_len);
-            hash.bytes(&tokens.encode());
+        if let Some(encoded) = self.encode_sections(sections) {
+            hash.number(encoded.len() as u64);
+            hash.bytes(&encoded);
         }
         hash
     }
+
+    fn encode_sections(&self, sections: Sections<'_>) -> Option<Vec<u8>> {
+        match self.version {
+            VERSION => Some(sections.encode()),
+            VERSION_WITH_TOKENS => Some(sections.tokens.encode()),
+            _ => None,
+        }
+    }
 }
 
-/// The size of the header, the sessions, the tokens and the trailer, in bytes.
-pub(super) fn frame_bytes(sessions: &Sessions, tokens: &Tokens) -> u64 {
-    let mut bytes = HEADER_BYTES + SESSION_BYTES * sessions.count() + TRAILER_BYTES;
-    let tokens_len = tokens.encoded_len();
-    if tokens_len > 0 {
-        bytes += TOKENS_HEADER_BYTES + tokens_len;
-    }
-    bytes as u64
+/// The size of the header, the sessions, the sections and the trailer, in bytes.
+pub(super) fn frame_bytes(version: u32, sessions: &Sessions, sections: Sections<'_>) -> u64 {
+    let sections_bytes = match version {
+        VERSION => SECTIONS_HEADER_BYTES + sections.encoded_len(),
+        VERSION_WITH_TOKENS => SECTIONS_HEADER_BYTES + sections.tokens.encoded_len(),
+        _ => 0,
+    };
+    (HEADER_BYTES + SESSION_BYTES * sessions.count() + sections_bytes + TRAILER_BYTES) as u64
 }
 
 fn encode_numbers(numbers: impl IntoIterator<Item = u64>, out: &mut Vec<u8>) {
@@ -139,16 +162,20 @@ pub(super) fn hash_record(hash: &mut StateHash, record: &Record) {
     hash.bytes(&record.outcome.encoded());
 }
 
-/// An item's revision, its expiry time, and its three lengths packed into one number.
-fn item_numbers(key: &str, item: &Item) -> [u64; 3] {
+/// An item's revision, its expiry time, its three lengths packed into one number, and its lease.
+fn item_numbers(key: &str, item: &Item) -> impl Iterator<Item = u64> {
     let type_len = match &item.content_type {
         Some(content_type) => content_type.len() as u64,
         None => u64::from(NO_TYPE),
     };
-    let lengths = key.len() as u64 | type_len << 16 | (item.value.len() as u64) << 32;
+    let mut lengths = key.len() as u64 | type_len << 16 | (item.value.len() as u64) << 32;
+    if item.lease.is_some() {
+        lengths |= u64::from(HAS_LEASE);
+    }
     // 0 can stand for "never", because a TTL is at least one millisecond.
     let end = item.expires_at.map_or(0, |end| end.0);
-    [item.revision.0, end, lengths]
+    let lease_numbers = item.lease.iter().flat_map(|lease| [lease.ttl_ms, lease.entry.0]);
+    [item.revision.0, end, lengths].into_iter().chain(lease_numbers)
 }
 
 fn item_texts<'a>(key: &'a str, item: &'a Item) -> [&'a [u8]; 3] {

@@ -1,6 +1,8 @@
 //! [`Store`]: the key-value state that every node computes from the same log.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
+use std::sync::Arc;
 use std::vec::Drain;
 
 use crate::kv::capture::Capture;
@@ -8,13 +10,15 @@ use crate::kv::count::Count;
 use crate::kv::frozen_view::FrozenView;
 use crate::kv::history::{Change, Changes};
 use crate::kv::idempotency::Idempotency;
-use crate::kv::items::{ITEM_HEADER_BYTES, Item, Items};
-use crate::kv::outcome::Applied;
+use crate::kv::items::{ITEM_HEADER_BYTES, Item, Items, LEASE_BYTES};
+use crate::kv::lines::{LineName, Lines};
+use crate::kv::outcome::{Applied, WaitEnd};
 use crate::kv::page::Page;
 use crate::kv::payload::Payload;
 use crate::kv::range::KeyRange;
+use crate::kv::sections::Sections;
 use crate::kv::session::{Sessions, WriteId};
-use crate::kv::snapshot::{Header, frame_bytes, hash_item, hash_record};
+use crate::kv::snapshot::{Header, frame_bytes, hash_item, hash_record, version_for};
 use crate::kv::tokens::Tokens;
 use crate::kv::views::Views;
 use crate::limits::{PAGE_KEYS_MAX, WHOLE_RANGE_BYTES_MAX};
@@ -27,7 +31,7 @@ use crate::util::time::LogicalTime;
 pub const PAGE_BYTES_MAX: usize = 160 << 10;
 
 /// The state machine. Its state is determined only by the log up to [`Store::applied_index`]. The snapshot,
-/// backup and count in progress (`views`) and the changes of the last entry are not part of that state, and
+/// backup and count in progress (`views`) and the effects of the last entry are not part of that state, and
 /// equality ignores them.
 ///
 /// An entry may be applied in several steps. Between the steps, the keys are in an intermediate state: see
@@ -40,8 +44,16 @@ pub struct Store {
     pub(super) sessions: Sessions,
     pub(super) idempotency: Idempotency,
     pub(super) tokens: Tokens,
+    pub(super) lines: Lines,
+    /// The lines in which a waiter may be able to pass. It may name others too, so it is not part of the
+    /// state.
+    pub(super) due_lines: BTreeSet<LineName>,
     /// The changes of the last entry, until the caller takes them.
     pub(super) changes: Changes,
+    /// See [`Store::lease_changes`].
+    pub(super) lease_changes: Vec<Arc<str>>,
+    /// See [`Store::ended_waits`].
+    pub(super) ended_waits: Vec<(WriteId, WaitEnd)>,
     /// Set while a prefix deletion is partly applied: the number of keys deleted so far.
     pub(super) deleted_so_far: Option<u64>,
     pub(super) views: Views,
@@ -55,6 +67,7 @@ impl PartialEq for Store {
             && self.sessions == other.sessions
             && self.idempotency == other.idempotency
             && self.tokens == other.tokens
+            && self.lines == other.lines
     }
 }
 
@@ -77,6 +90,8 @@ impl Store {
         assert_eq!(index, self.applied_index.next(), "entries are applied in order, each once");
 
         let Payload { id, time, write } = payload;
+        self.lease_changes.clear();
+        self.ended_waits.clear();
         // A partly applied entry has begun in an earlier call.
         if self.is_settled() {
             let is_new = self.begin(id, time);
@@ -86,7 +101,8 @@ impl Store {
             }
         }
 
-        let outcome = self.execute(index, write, removals_max)?;
+        let outcome = self.execute(index, id, write, removals_max)?;
+        self.advance_lines(index);
         self.applied_index = index;
         Some(outcome)
     }
@@ -124,10 +140,11 @@ impl Store {
         self.changes.take()
     }
 
-    /// Whether an outcome is stored for this idempotency key.
+    /// Whether a write with this idempotency key has a stored outcome, or waits in line.
     #[must_use]
     pub fn remembers(&self, idempotency_key: &str) -> bool {
         self.idempotency.get(idempotency_key).is_some()
+            || self.lines.with_idempotency_key(idempotency_key).is_some()
     }
 
     /// The highest time of any applied entry. It never decreases.
@@ -136,13 +153,13 @@ impl Store {
         self.logical_time
     }
 
-    /// The earliest expiry time of any key.
+    /// The earliest expiry time of any key without a lease.
     #[must_use]
     pub fn next_expiry(&self) -> Option<LogicalTime> {
         self.items.next_expiry()
     }
 
-    /// At most `max` keys that have expired at `now`, with their revisions, earliest first.
+    /// At most `max` keys without a lease that have expired at `now`, with their revisions, earliest first.
     #[must_use]
     pub fn expired(&self, now: LogicalTime, max: usize) -> Vec<(String, Index)> {
         self.items.expired(now).take(max).collect()
@@ -230,14 +247,16 @@ impl Store {
     /// The total size of all keys, values and content types, in bytes.
     #[must_use]
     pub fn data_bytes(&self) -> u64 {
-        self.items.bytes() - ITEM_HEADER_BYTES as u64 * self.key_count()
+        self.items.bytes()
+            - ITEM_HEADER_BYTES as u64 * self.key_count()
+            - LEASE_BYTES as u64 * self.items.lease_count()
     }
 
-    /// The approximate memory of all keys and values, in bytes. It is computed, and so is the same on all
-    /// nodes.
+    /// The approximate memory of all keys, values and waiters, in bytes. It is computed, and so is the same
+    /// on all nodes.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
-        self.items.memory_bytes()
+        self.items.memory_bytes() + self.lines.memory_bytes()
     }
 
     /// The newest applied write of each origin.
@@ -256,7 +275,7 @@ impl Store {
     /// item, so it is meant for tests and simulators.
     #[must_use]
     pub fn state_hash(&self) -> u64 {
-        let mut hash = self.header().hash(&self.sessions, &self.tokens);
+        let mut hash = self.header().hash(&self.sessions, self.sections());
         for record in &self.idempotency.records {
             hash_record(&mut hash, record);
         }
@@ -269,11 +288,22 @@ impl Store {
     /// The exact size of a snapshot of the current state, in bytes.
     #[must_use]
     pub fn snapshot_bytes(&self) -> u64 {
-        frame_bytes(&self.sessions, &self.tokens) + self.idempotency.bytes + self.items.bytes()
+        frame_bytes(self.snapshot_version(), &self.sessions, self.sections())
+            + self.idempotency.bytes
+            + self.items.bytes()
+    }
+
+    pub(super) fn sections(&self) -> Sections<'_> {
+        Sections { tokens: &self.tokens, lines: &self.lines }
+    }
+
+    fn snapshot_version(&self) -> u32 {
+        version_for(self.sections(), self.items.lease_count() > 0)
     }
 
     fn header(&self) -> Header {
         Header {
+            version: self.snapshot_version(),
             applied_index: self.applied_index,
             logical_time: self.logical_time,
             sessions: u32::try_from(self.sessions.count()).expect("there are few origins"),
@@ -294,7 +324,7 @@ impl Store {
 
         let header = self.header();
         let records = self.idempotency.records.clone();
-        self.views.capture = Some(Capture::new(&header, &self.sessions, &self.tokens, records));
+        self.views.capture = Some(Capture::new(&header, &self.sessions, self.sections(), records));
         header.bytes
     }
 

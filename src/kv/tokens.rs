@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::kv::outcome::Refusal;
 use crate::limits::{IDENTITY_BYTES_MAX, TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX, TOKENS_MAX};
 use crate::raft::types::Index;
-use crate::util::pack::unpack;
+use crate::util::pack::{pack, unpack};
 
 /// The format level from which a cluster stores tokens.
 pub const TOKENS_LEVEL: u16 = 2;
@@ -219,8 +219,4 @@ impl Tokens {
         }
         Some(tokens)
     }
-}
-
-fn pack(value: &impl Serialize) -> Vec<u8> {
-    rmp_serde::to_vec(value).expect("encoding into memory cannot fail")
 }

@@ -23,7 +23,7 @@ pub(super) struct Views {
 }
 
 impl Views {
-    /// Tells the readers that an entry wrote or deleted `key`. `old` is the previous item, which they may
+    /// Tells the readers that an entry wrote, renewed or deleted `key`. `old` is the previous item, which they may
     /// still need.
     pub(super) fn on_change(&mut self, key: &str, old: Option<&Item>, exists: bool) {
         if let Some(count) = &mut self.count {

@@ -18,7 +18,7 @@ impl Writer {
     /// A new item. Without `ttl_ms`, it never expires.
     pub(super) fn item(self, value: Vec<u8>, content_type: Option<Arc<str>>, ttl_ms: Option<u64>) -> Item {
         let expires_at = ttl_ms.map(|ttl_ms| self.now.after(ttl_ms));
-        Item { value: value.into(), content_type, revision: self.revision, expires_at }
+        Item { value: value.into(), content_type, revision: self.revision, expires_at, lease: None }
     }
 
     /// Adds `by` to the key's number, and returns the sum and the new item. A missing key counts as 0.

@@ -54,6 +54,21 @@ pub const IDEMPOTENT_OUTCOME_BYTES_MAX: usize = 2 << 20;
 pub const TTL_MS_MAX: u64 = 10 * 365 * 24 * 3600 * 1000;
 /// Most keys that one entry expires, so that it is applied quickly. Further keys go into the next entry.
 pub const EXPIRIES_MAX: usize = 256;
+/// Most keys that one renewal renews. One entry can expire them all.
+pub const RENEWED_KEYS_MAX: usize = EXPIRIES_MAX;
+/// Most keys, with or without a time to live, below a prefix that is renewed.
+pub const RENEWED_PREFIX_KEYS_MAX: usize = 10_000;
+/// For this many milliseconds after a renewal was logged, the leader renews the key in memory.
+pub const LEASE_HORIZON_MS: u64 = 10 * 60 * 1000;
+/// Largest number of slots.
+pub const SLOTS_MAX: u32 = 1_000;
+/// Most waiters in one line.
+pub const LINE_WAITERS_MAX: usize = 1_024;
+/// Most bytes of memory for the waiters of all lines. One entry may grant them all.
+pub const LINES_BYTES_MAX: u64 = 4 << 20;
+/// How many of the latest grants can be undone because their client is gone. The key of an older one stays
+/// until it expires.
+pub const RECENT_GRANTS_MAX: usize = 1_024;
 /// Most tokens that a cluster stores, not counting root.
 pub const TOKENS_MAX: usize = 1_000;
 /// Most prefixes in the rights of one stored token.

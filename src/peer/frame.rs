@@ -93,6 +93,7 @@ fn encode_tail(message: &Message, out: &mut Vec<u8>) {
                 encode_payload(payload, out);
             }
         }
+        Message::Renew { payload } => encode_payload(payload, out),
         Message::InstallSnapshot { chunk, .. } if chunk.is_empty() => {}
         Message::InstallSnapshot { chunk, .. } => encode_payload(chunk, out),
         _ => {}
@@ -105,6 +106,9 @@ fn decode_tail(message: &mut Message, tail: Vec<u8>) -> Result<(), FrameError> {
             *entries = Entries::decode(tail).map_err(FrameError::Entries)?;
         }
         Message::Forward { payloads } => *payloads = decode_payloads(&tail)?,
+        Message::Renew { payload } => {
+            [*payload] = decode_payloads(&tail)?.try_into().map_err(|_| FrameError::Payloads)?;
+        }
         Message::InstallSnapshot { chunk, .. } => {
             let mut payloads = decode_payloads(&tail)?;
             let is_too_long = payloads.first().is_some_and(|chunk| chunk.len() > SNAPSHOT_CHUNK_BYTES);

@@ -31,11 +31,11 @@ const VERSION: u8 = 1;
 /// The newest format level that this program supports. A level covers the kinds of messages, entries and
 /// commands, and the snapshot encoding.
 ///
-/// A program that adds a format has a higher level. A cluster's level rises only with the first write that
-/// needs it, and only if all members support it. So nodes can be upgraded one at a time in any order, and can
-/// be downgraded until a new feature is used.
-pub const LEVEL: u16 = 2;
-/// The format level of a new cluster.
+/// A program that adds a format has a higher level. A cluster's level rises only when an administrator asks
+/// for it, and only if all members support it. So nodes can be upgraded one at a time in any order, and can
+/// be downgraded until then.
+pub const LEVEL: u16 = 3;
+/// The format level that every release supports.
 pub const LEVEL_FIRST: u16 = 1;
 
 /// The placeholder for a node that was not told its own address. It is replaced by the address at which peers

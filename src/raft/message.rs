@@ -216,6 +216,27 @@ pub enum Message {
         /// Why the request failed.
         error: JoinError,
     },
+    /// Asks the leader to renew keys without a log entry.
+    Renew {
+        /// The renewal, encoded like a write. On a link, its bytes follow the serialized message.
+        #[serde(skip)]
+        payload: Vec<u8>,
+    },
+    /// Answers [`Message::Renew`].
+    RenewResponse {
+        /// The sequence number in the payload.
+        seq: u64,
+        /// The leader's applied index.
+        revision: Index,
+        /// The encoded outcome. Empty: the renewal needs an entry.
+        #[serde(with = "serde_bytes")]
+        outcome: Vec<u8>,
+    },
+    /// Tells a peer that the leader has renewed a key in place of a write. It may be lost.
+    Renewed {
+        /// The key.
+        key: String,
+    },
 }
 
 fn logical_time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<LogicalTime, D::Error> {
@@ -363,6 +384,9 @@ impl Message {
             | Message::ReadIndexResponse { .. }
             | Message::TimeoutNow
             | Message::Forward { .. }
+            | Message::Renew { .. }
+            | Message::RenewResponse { .. }
+            | Message::Renewed { .. }
             | Message::TransferLeader { .. }
             | Message::TransferLeaderResponse { .. } => MessageClass::InTerm,
             Message::PreVote { .. }

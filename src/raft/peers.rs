@@ -62,6 +62,14 @@ impl<S: Storage> Raft<S> {
         }
     }
 
+    /// Reports that a committed entry answers a client of the peer, so the peer gets the commit index without
+    /// delay.
+    pub fn handle_waiting_client(&mut self, peer: NodeId) {
+        if let Some(progress) = self.role.progress_mut(peer) {
+            progress.has_waiting_client = true;
+        }
+    }
+
     /// Reports that a long message from the peer is still arriving. Heartbeats and their responses are queued
     /// after it, so its bytes count as contact in their place. This affects only timers, never safety.
     pub fn handle_peer_sending(&mut self, now: Millis, peer: NodeId) {

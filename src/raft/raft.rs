@@ -256,6 +256,9 @@ impl<S: Storage> Raft<S> {
             Message::TimeoutNow => self.handle_timeout_now(now, from)?,
             // Not part of the protocol: `Replica` handles these.
             Message::Forward { .. }
+            | Message::Renew { .. }
+            | Message::RenewResponse { .. }
+            | Message::Renewed { .. }
             | Message::TransferLeader { .. }
             | Message::TransferLeaderResponse { .. }
             | Message::StartKnown { .. }

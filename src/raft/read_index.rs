@@ -18,7 +18,7 @@ use crate::raft::quorum::majority;
 use crate::raft::raft::Raft;
 use crate::raft::role::Role;
 use crate::raft::storage::Storage;
-use crate::raft::types::{Index, NodeId};
+use crate::raft::types::{Index, NodeId, Term};
 
 impl<S: Storage> Raft<S> {
     /// Requests the index that must be applied before the reads of `context` may be answered. The result
@@ -36,6 +36,17 @@ impl<S: Storage> Raft<S> {
         true
     }
 
+    /// On the leader: the read index for a request that `from` has sent in `term`, if that request is enough
+    /// to confirm the leadership.
+    #[must_use]
+    pub fn read_index_with(&self, from: NodeId, term: Term) -> Option<Index> {
+        let is_confirmation = term == self.term() && !self.rolled_back.contains(&from);
+        if is_confirmation && self.has_committed_in_term() && self.is_majority_with(from) {
+            return Some(self.commit_index);
+        }
+        None
+    }
+
     pub(super) fn handle_read_response(&mut self, from: NodeId, context: ReadContext, index: Index) {
         if self.leader() == Some(from) {
             self.confirmed_reads.push((context, index));
@@ -45,12 +56,12 @@ impl<S: Storage> Raft<S> {
     /// Confirms or queues a read. Returns `false` if this node is not the leader, or if `from` has too many
     /// pending reads.
     pub(super) fn register_read(&mut self, from: NodeId, context: ReadContext) -> bool {
-        let has_committed = self.has_committed_in_term();
-        if has_committed && self.is_majority_with(from) {
-            self.confirm_read(from, context, self.commit_index);
+        if let Some(index) = self.read_index_with(from, self.term()) {
+            self.confirm_read(from, context, index);
             return true;
         }
 
+        let has_committed = self.has_committed_in_term();
         let Role::Leader(leader) = &mut self.role else { return false };
         if leader.reads.waiting_from(from) >= READ_CONTEXTS_MAX {
             return false;

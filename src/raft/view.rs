@@ -114,6 +114,12 @@ impl<S: Storage> Raft<S> {
         self.commit_index
     }
 
+    /// This node's election timeout, in milliseconds.
+    #[must_use]
+    pub fn election_timeout_ms(&self) -> u64 {
+        self.config.election_timeout_ms
+    }
+
     /// The index of the last log entry.
     #[must_use]
     pub fn last_index(&self) -> Index {

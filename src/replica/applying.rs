@@ -1,13 +1,14 @@
 //! Applies committed entries and installed snapshots to the state machine, and answers the writes that wait
 //! for them.
 
-use crate::kv::command::Command;
+use crate::kv::command::{Command, Write};
 use crate::kv::outcome::Applied;
 use crate::kv::payload::Payload;
 use crate::kv::store::Store;
 use crate::limits::APPLY_BYTES_PER_TURN_MAX;
 use crate::raft::entry::{Entry, EntryKind};
 use crate::raft::storage::{NodeStorage, SnapshotMeta, StorageError};
+use crate::raft::types::Index;
 use crate::replica::io::Outcome;
 use crate::replica::replica::Replica;
 use crate::util::time::Millis;
@@ -26,6 +27,43 @@ fn decode_committed(entry: Entry<'_>) -> Result<Payload, StorageError> {
             entry.id()
         ))
     })
+}
+
+/// What a node must remember of a write while the state machine consumes it.
+struct CommandTraits {
+    is_token_change: bool,
+    /// A write that becomes a renewal if its value is unchanged.
+    is_rewrite: bool,
+    wait_ms: Option<u64>,
+    /// The waiter whose client is gone.
+    abandons: Option<u64>,
+    has_idempotency_key: bool,
+}
+
+impl CommandTraits {
+    fn of(write: &Write) -> CommandTraits {
+        let command = &write.command;
+        CommandTraits {
+            is_token_change: matches!(command, Command::Token(_)),
+            is_rewrite: matches!(command, Command::Renew(renewal) if renewal.is_rewrite()),
+            wait_ms: command.wait_ms(),
+            abandons: if let Command::Leave { seq, is_client_gone: true } = command {
+                Some(*seq)
+            } else {
+                None
+            },
+            has_idempotency_key: write.idempotency_key.is_some(),
+        }
+    }
+}
+
+/// The revision and the outcome for the client of the entry at `index`. No outcome if the entry was skipped.
+fn reply_to(index: Index, applied: Applied) -> (Index, Option<Outcome>) {
+    match applied {
+        Applied::Skipped => (index, None),
+        Applied::Repeated { revision, first } => (revision, Some(Outcome::Applied(*first))),
+        applied => (index, Some(Outcome::Applied(applied))),
+    }
 }
 
 impl<S: NodeStorage> Replica<S> {
@@ -71,18 +109,19 @@ impl<S: NodeStorage> Replica<S> {
 
         let payload = decode_committed(entry)?;
         let id = payload.id;
-        let is_token_change = matches!(payload.write.command, Command::Token(_));
-        let Some(applied) = self.store.apply_some(index, payload, self.keys_per_turn) else {
-            return Ok(None);
-        };
+        let traits = CommandTraits::of(&payload.write);
+        let applied = self.store.apply_some(index, payload, self.keys_per_turn);
+        self.leadership.deadlines.on_applied(&self.store);
+        let Some(applied) = applied else { return Ok(None) };
 
         self.snapshots.on_applied(bytes);
         let work = bytes.max(self.store.changes_bytes()) + applied.read_bytes();
-        let (revision, outcome) = match applied {
-            Applied::Skipped => (index, None),
-            Applied::Repeated { revision, first } => (revision, Some(Outcome::Applied(*first))),
-            applied => (index, Some(Outcome::Applied(applied))),
-        };
+        if entry.term() == self.raft.term() {
+            self.leadership.has_applied_time = true;
+        }
+        if traits.is_rewrite && applied.has_renewed() {
+            self.renewed.extend(self.store.lease_changes().iter().map(ToString::to_string));
+        }
 
         self.clock.on_applied(entry.term(), self.store.logical_time(), now);
         match self.store.take_changes() {
@@ -90,15 +129,49 @@ impl<S: NodeStorage> Replica<S> {
             None => self.history.clear(index),
         }
         if let Some(seq) = self.writes.own_seq(id) {
-            self.writes.on_applied(seq, entry.payload(), outcome, revision, &mut self.replies);
+            self.on_own_write(now, seq, &traits, applied)?;
         }
+        self.end_waits();
 
         // After a restart without a majority, this node serves stale reads and its status by the tokens that
         // it has applied.
-        if is_token_change {
+        if traits.is_token_change {
             self.raft.keep_committed(index)?;
         }
         Ok(Some(work))
+    }
+
+    /// Answers the write of this process that was just applied, or lets it go on as a wait.
+    fn on_own_write(
+        &mut self,
+        now: Millis,
+        seq: u64,
+        traits: &CommandTraits,
+        applied: Applied,
+    ) -> Result<(), StorageError> {
+        let index = self.store.applied_index();
+        let entry = self.raft.storage().entry(index)?;
+        if applied.has_renewed() {
+            self.renewals.counts.logged += 1;
+        }
+        if let Some(wait_ms) = traits.wait_ms
+            && matches!(applied, Applied::Waiting | Applied::Written)
+        {
+            let client = self.writes.take_client(seq, entry.payload());
+            self.waits.add(now, seq, client, wait_ms, traits.has_idempotency_key);
+            if applied == Applied::Written {
+                self.waits.end(seq, Outcome::Applied(Applied::Written), index, &mut self.replies);
+            }
+        }
+        if let Some(abandoned) = traits.abandons
+            && applied != Applied::Skipped
+        {
+            self.waits.forget(abandoned);
+        }
+
+        let (revision, outcome) = reply_to(index, applied);
+        self.writes.on_applied(seq, entry.payload(), outcome, revision, &mut self.replies);
+        Ok(())
     }
 
     /// Continues to load an installed snapshot of the leader. Until it is loaded, the old state stays in use
@@ -133,5 +206,6 @@ impl<S: NodeStorage> Replica<S> {
         if let Some(newest) = self.store.sessions().newest(self.raft.id()) {
             self.writes.on_restored(newest, after, &mut self.replies);
         }
+        self.find_waits_again(now);
     }
 }

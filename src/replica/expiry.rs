@@ -1,8 +1,9 @@
-//! The leader's own entries: they remove expired keys, and record the time periodically.
+//! The leader's own entries: they remove expired keys and the waiters of nodes that are gone, and record the
+//! time periodically.
 //!
 //! No client waits for these entries. The leader proposes them once and never retries them: the next leader
-//! finds the expired keys itself. An entry names the revisions that it removes. So an entry of a deposed
-//! leader that still gets committed removes no key that was written again since.
+//! finds the expired keys itself. An entry names the revisions or leases that it removes. So an entry of a
+//! deposed leader that still gets committed removes no key that was written or renewed since.
 
 use crate::kv::command::Command;
 use crate::kv::payload::Payload;
@@ -17,8 +18,8 @@ use crate::util::time::{LogicalTime, Millis};
 /// Most expiry entries that are proposed but not yet applied, so that mass expiry does not crowd out client
 /// writes.
 pub const EXPIRIES_IN_FLIGHT_MAX: usize = 16;
-/// While keys have a TTL, the leader logs the time at least this often, in milliseconds. After all nodes were
-/// stopped, keys expire later by the downtime, plus at most this much.
+/// While keys have a TTL and no lease, the leader logs the time at least this often, in milliseconds. After all
+/// nodes were stopped, keys expire later by the downtime, plus at most this much.
 pub const TIME_CHECKPOINT_MS: u64 = 60_000;
 /// Milliseconds until a leader retries an internal entry for which it had no space.
 pub const UPKEEP_PAUSE_MS: u64 = 100;
@@ -51,6 +52,8 @@ impl<S: NodeStorage> Replica<S> {
             let written = self.store.logical_time();
             self.clock.start_leading(term, written, now);
             self.leadership.logged_time = written;
+            self.leadership.deadlines.start(self.clock.read(now));
+            self.suspect_former_leader();
         }
     }
 
@@ -70,38 +73,61 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Proposes the expiries or the time entry that are due. Called after the turn's client writes, so that a
-    /// TTL renewal that has arrived comes first.
+    /// Proposes the leader's own entries that are due. Called after the turn's client writes, so that a write
+    /// that has arrived comes before the expiry of its key.
     pub(super) fn propose_leader_commands(&mut self, now: Millis) -> Result<(), StorageError> {
-        if self.leader_commands_deadline() > now {
+        if !self.may_propose_commands() || self.leadership.retry_at > now {
             return Ok(());
         }
 
         let time = self.clock.read(now);
-        if self.expiry_deadline() > now {
-            self.propose_command(now, time, Command::Tick)?;
-            return Ok(());
+        // First, so that an expiry grants nothing to a node that is gone.
+        self.propose_dropping_waiters(now, time)?;
+        if self.expiry_deadline() <= now {
+            self.propose_expiries(now, time)?;
+        } else if self.tick_deadline() <= now
+            && let Some(index) = self.propose_command(now, time, Command::Tick)?
+        {
+            self.leadership.ticking = index;
         }
+        Ok(())
+    }
 
+    fn may_propose_commands(&self) -> bool {
+        self.is_leading() && !self.raft.is_transferring()
+    }
+
+    /// Proposes several entries at once: even on a slow disk, keys must be removed as fast as they expire.
+    fn propose_expiries(&mut self, now: Millis, time: LogicalTime) -> Result<(), StorageError> {
         let expired_by = LogicalTime(time.0.saturating_sub(ROUNDING_MS));
-        // Several entries at once: even on a slow disk, keys must be removed as fast as they expire.
         let expired = self.store.expired(expired_by, EXPIRIES_MAX * EXPIRIES_IN_FLIGHT_MAX);
         for keys in expired.chunks(EXPIRIES_MAX) {
             let command = Command::Expire { keys: keys.to_vec() };
+            let Some(index) = self.propose_command(now, time, command)? else { return Ok(()) };
+            self.leadership.expiring = Some(index);
+        }
+
+        for _ in 0..EXPIRIES_IN_FLIGHT_MAX {
+            let keys = self.leadership.deadlines.expired(expired_by);
+            if keys.is_empty() {
+                break;
+            }
+            let command = Command::ExpireLeases { keys: keys.clone() };
             let Some(index) = self.propose_command(now, time, command)? else { break };
             self.leadership.expiring = Some(index);
+            self.leadership.deadlines.mark_expiring(&keys);
         }
         Ok(())
     }
 
     /// Proposes one of the leader's own commands. `None`: it must be tried again later.
-    fn propose_command(
+    pub(super) fn propose_command(
         &mut self,
         now: Millis,
         time: LogicalTime,
         command: Command,
     ) -> Result<Option<Index>, StorageError> {
-        let mut payload = Payload { id: self.writes.leader_write_id(), time, write: command.into() }.encode();
+        let mut payload = Payload { id: self.writes.id_of(0), time, write: command.into() }.encode();
         let proposal = self.propose(&mut payload, time)?;
         if let Proposal::Appended(index) = proposal {
             return Ok(Some(index));
@@ -111,12 +137,13 @@ impl<S: NodeStorage> Replica<S> {
         Ok(None)
     }
 
-    /// When [`Replica::propose_leader_commands`] is next due. Never on a follower.
+    /// When [`Replica::propose_leader_commands`] is next due. Never on a follower. Waiters are dropped in
+    /// the turns that heartbeats cause.
     pub(super) fn leader_commands_deadline(&self) -> Millis {
-        if !self.is_leading() || self.raft.is_transferring() {
+        if !self.may_propose_commands() {
             return Millis::NEVER;
         }
-        let due_at = self.expiry_deadline().min(self.checkpoint_deadline());
+        let due_at = self.expiry_deadline().min(self.tick_deadline());
         due_at.max(self.leadership.retry_at)
     }
 
@@ -128,13 +155,17 @@ impl<S: NodeStorage> Replica<S> {
             return Millis::NEVER;
         }
 
-        let Some(expiry) = self.store.next_expiry() else { return Millis::NEVER };
+        let expiries = [self.store.next_expiry(), self.leadership.deadlines.next()];
+        let Some(expiry) = expiries.into_iter().flatten().min() else { return Millis::NEVER };
         self.clock.when(expiry.after(ROUNDING_MS))
     }
 
-    /// When the time must next be written to the log, so that a cluster knows the age of its keys after a
-    /// full stop.
-    fn checkpoint_deadline(&self) -> Millis {
+    /// When an entry without any other effect is due. A waiter may need one to pass. And the time must be in
+    /// the log, so that a cluster knows the age of its keys after a full stop.
+    fn tick_deadline(&self) -> Millis {
+        if self.store.has_due_lines() && self.leadership.ticking <= self.store.applied_index() {
+            return Millis(0);
+        }
         if self.store.next_expiry().is_none() {
             return Millis::NEVER;
         }

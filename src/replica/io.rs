@@ -3,6 +3,7 @@
 use crate::kv::command::Write;
 pub use crate::kv::history::{Change, ChangeKind, History};
 pub use crate::kv::items::Item;
+pub use crate::kv::lines::ListedWaiter;
 pub use crate::kv::outcome::{Applied, OperationResult, Refusal, TransactionResult};
 pub use crate::kv::page::{Listed, Page};
 pub use crate::kv::range::KeyRange;
@@ -45,6 +46,13 @@ pub enum Request {
         /// How fresh the answer must be.
         consistency: Consistency,
     },
+    /// List the writes that wait in line for a key.
+    Waiters {
+        /// The key, or the prefix of slots.
+        key: String,
+        /// How fresh the answer must be.
+        consistency: Consistency,
+    },
     /// A read barrier: answer as soon as a linearizable read would be answered.
     Barrier,
     /// A barrier for the node's own use. It is never refused because too many reads wait.
@@ -69,6 +77,7 @@ impl Request {
             self,
             Request::Read { consistency: Consistency::Stale, .. }
                 | Request::List { consistency: Consistency::Stale, .. }
+                | Request::Waiters { consistency: Consistency::Stale, .. }
         )
     }
 }
@@ -104,7 +113,7 @@ pub enum Consistency {
 pub struct Reply {
     /// The request that is answered.
     pub ticket: Ticket,
-    /// For a write: the index of its entry. Otherwise: the applied index of the state that was read.
+    /// For a write: the index of the entry that decided it. Otherwise: the applied index of the state that was read.
     pub revision: Index,
     /// The answer itself.
     pub outcome: Outcome,
@@ -114,8 +123,8 @@ pub struct Reply {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
     /// The write was applied or rejected, permanently and with the same result on every node. Never
-    /// [`Applied::Skipped`] or [`Applied::Repeated`]: a retry gets the revision and outcome of the first
-    /// attempt.
+    /// [`Applied::Skipped`], [`Applied::Waiting`] or [`Applied::Repeated`]: a retry gets the revision and
+    /// outcome of the first attempt.
     Applied(Applied),
     /// The key's value, `None` when it is absent.
     Value(Option<Item>),
@@ -123,6 +132,8 @@ pub enum Outcome {
     Page(Page),
     /// The number of keys.
     Count(u64),
+    /// The waiters, in order.
+    Waiters(Vec<ListedWaiter>),
     /// The [`Request::Barrier`] was passed.
     Reached,
     /// The given node leads: leadership was transferred to it, or it was the leader already.
@@ -135,6 +146,8 @@ pub enum Outcome {
     NotRemoved(RemoveError),
     /// The write had no effect, because these members are not known to support its format level.
     NodesTooOld(Vec<String>),
+    /// The request had no effect, because it needs a format level that only `keva upgrade` turns on.
+    UpgradeNeeded,
     /// The request certainly had no effect and never will. Retrying is safe.
     NotApplied(NotApplied),
     /// The request may have reached the leader, but its result was not known by the deadline.
@@ -163,6 +176,8 @@ pub enum NotApplied {
     NotReady,
     /// A new cluster was made from a member's data (`keva recover`), and clients may be using that one now.
     GivenUp,
+    /// The write waited in line, and the leader dropped this node's waiters because the node did not keep up.
+    LostPlace,
 }
 
 /// The output of [`Replica::sync`](crate::replica::replica::Replica::sync).
@@ -173,6 +188,8 @@ pub struct TurnOutput {
     pub messages: Vec<Envelope>,
     /// Replies to the requests of clients.
     pub replies: Vec<Reply>,
+    /// The keys that a write with an unchanged value has renewed. A node may miss some.
+    pub renewed: Vec<String>,
 }
 
 /// A node's part in its cluster.
@@ -257,8 +274,49 @@ pub struct ReplicaStatus {
     pub data_memory_bytes: u64,
     /// This node's memory and its limit. `None` until measured.
     pub memory: Option<MemoryUse>,
+    /// The cluster's format level.
+    pub level: u16,
+    /// All members support a higher level.
+    pub can_upgrade: bool,
+    /// Leases, lines, and how this node's clients have used them.
+    pub coordination: CoordinationStatus,
     /// On the leader: what it knows of each peer. Empty elsewhere.
     pub peers: Vec<PeerStatus>,
+}
+
+/// The leases and lines of the cluster, and what this process has done for its own clients.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct CoordinationStatus {
+    /// The number of keys that have a lease.
+    pub leases: u64,
+    /// The number of lines.
+    pub lines: usize,
+    /// The number of waiters in them.
+    pub waiters: usize,
+    /// This process's renewals.
+    pub renewals: RenewalCounts,
+    /// This process's waits in line.
+    pub waits: WaitCounts,
+}
+
+/// How many renewals have succeeded.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct RenewalCounts {
+    /// Without an entry.
+    pub in_memory: u64,
+    /// With an entry.
+    pub logged: u64,
+}
+
+/// How many waits in line have ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct WaitCounts {
+    /// The client got its key.
+    pub granted: u64,
+    /// The time was up.
+    pub timed_out: u64,
+    /// The client disconnected, or this node could not keep its place.
+    pub abandoned: u64,
 }
 
 /// A node's memory and its limit, in bytes.
@@ -290,7 +348,7 @@ pub struct InFlight {
     pub writes: usize,
     /// Their payload bytes.
     pub write_bytes: usize,
-    /// Linearizable reads and barriers of this node's clients.
+    /// Linearizable reads, barriers and renewals of this node's clients.
     pub reads: usize,
     /// On the leader: payload bytes of other nodes' writes that are not in the log yet.
     pub held_bytes: usize,

@@ -8,6 +8,8 @@ use crate::kv::session::{Sessions, WriteId};
 use crate::limits::FORWARDS_HELD_BYTES_MAX;
 use crate::raft::in_flight::InFlight;
 use crate::raft::types::{Index, NodeId};
+use crate::replica::renewal::deadlines::Deadlines;
+use crate::replica::renewal::inbox::RenewalInbox;
 use crate::util::time::{LogicalTime, Millis};
 
 /// Most payload bytes that a leader has proposed but not committed. Above this, proposals wait, so that a
@@ -41,6 +43,19 @@ pub(crate) struct Leadership {
     /// The index of the last proposed expiry entry. Further expiries wait until it is applied, because until
     /// then the state still shows the keys that it removes.
     pub(super) expiring: Option<Index>,
+    /// An entry with a time of this term is applied. Only then may the leader renew keys in memory: later
+    /// leaders continue from that time, or lag behind it.
+    pub(super) has_applied_time: bool,
+    /// When the keys with a lease expire.
+    pub(super) deadlines: Deadlines,
+    /// The renewals that wait for a decision.
+    pub(super) renewals: RenewalInbox,
+    /// Since when each peer has not kept up, as far as that was observed for its waiters.
+    pub(super) behind_since: BTreeMap<NodeId, Millis>,
+    /// The index of the last proposed entry that drops waiters.
+    pub(super) dropping: Index,
+    /// The index of the last proposed entry that only has a time.
+    pub(super) ticking: Index,
     /// The leader proposes no entries of its own before this time. Set when the disk is full or too much is
     /// uncommitted.
     pub(super) retry_at: Millis,

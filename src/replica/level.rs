@@ -3,13 +3,16 @@
 //! The node that receives such a write checks the members, so that it sends nothing to a leader that cannot
 //! read it. The leader checks them again, and raises the cluster's level directly before the command. It does
 //! so only for a write that will take effect, because no node can be downgraded afterwards.
+//!
+//! The first stored token raises the level to 2. Only [`Command::Upgrade`] raises it further.
 
 use std::collections::BTreeMap;
 
 use crate::kv::command::{Command, Write};
 use crate::kv::payload::Payload;
+use crate::kv::tokens::TOKENS_LEVEL;
 use crate::limits::MEMBERS_MAX;
-use crate::raft::members::{LEVEL_FIRST, Member};
+use crate::raft::members::{LEVEL, LEVEL_FIRST, Member};
 use crate::raft::storage::{NodeStorage, StorageError};
 use crate::raft::types::{NodeId, ProcessId};
 use crate::replica::cluster::bootstrap::PeerInfo;
@@ -56,6 +59,20 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.configuration().level.max(self.levels.reported)
     }
 
+    /// The cluster's level, as far as this node's log reaches.
+    #[must_use]
+    pub fn level(&self) -> u16 {
+        self.raft.configuration().level
+    }
+
+    /// Whether [`Command::Upgrade`] would raise the level.
+    pub(super) fn can_upgrade(&self) -> bool {
+        if self.cluster_level() >= LEVEL || !self.has_joined() {
+            return false;
+        }
+        self.raft.configuration().members().iter().all(|member| self.supported_level(member) >= LEVEL)
+    }
+
     /// The level that a member's latest known process supports.
     fn supported_level(&self, member: &Member) -> u16 {
         if member.id == self.raft.id() {
@@ -78,6 +95,9 @@ impl<S: NodeStorage> Replica<S> {
         let configuration = self.raft.configuration();
         if level <= configuration.level {
             return None;
+        }
+        if level > TOKENS_LEVEL && write.command != Command::Upgrade {
+            return Some(Outcome::UpgradeNeeded);
         }
 
         let old = configuration.members().iter().filter(|member| self.supported_level(member) < level);

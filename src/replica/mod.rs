@@ -10,6 +10,9 @@
 //!   needs entries which the leader's log no longer has installs the leader's snapshot.
 //! - **Expiry** is the leader's job. Every node follows the leader's clock, so the next leader continues
 //!   where the last one stopped.
+//! - **Renewals** are decided by the leader in memory, and reach the log only now and then: see `renewal/`.
+//! - **Waiting in line** is state of the cluster. A node follows its own clients' waiters, and the leader
+//!   drops those of a node that is gone: see `lines/`.
 //! - **Joining, removing and transferring leadership** are in `cluster/`. A new node starts in [`bootstrap`].
 //!
 //! Limits: the whole state is in memory, and every snapshot contains all of it.
@@ -21,12 +24,14 @@ pub(crate) mod expiry;
 pub mod io;
 pub(crate) mod leadership;
 mod level;
+mod lines;
 mod memory;
 mod needs_space;
 mod proposals;
 pub(crate) mod read_replies;
 pub(crate) mod reads;
 pub mod recover;
+mod renewal;
 #[allow(clippy::module_inception)]
 pub mod replica;
 pub(crate) mod restore;

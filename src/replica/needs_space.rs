@@ -3,15 +3,16 @@
 
 use std::collections::BTreeMap;
 
-use crate::kv::command::{Command, Operation, Transaction, Write};
+use crate::kv::command::{Acquisition, Command, Operation, RenewalTarget, Transaction, Write};
 use crate::kv::items::memory_bytes;
+use crate::kv::lines::waiter_memory_bytes;
 use crate::kv::store::Store;
 
 /// Bytes assumed for a new counter: the length of the longest number.
 const NUMBER_BYTES: usize = 20;
 
 /// Whether the write would grow the data, as far as that is known before it is applied. A retry with a known
-/// idempotency key changes nothing: its client gets the outcome of the first attempt.
+/// idempotency key changes nothing: its client gets the outcome or the place of the first attempt.
 pub(super) fn grows(store: &Store, write: &Write) -> bool {
     let is_repeat = write.idempotency_key.as_ref().is_some_and(|key| store.remembers(key));
     !is_repeat && command_grows(store, &write.command)
@@ -31,10 +32,33 @@ fn command_grows(store: &Store, command: &Command) -> bool {
         }
         // The tokens are bounded, and a leaked one must be replaceable on a full disk.
         Command::Token(_) => false,
-        Command::Delete { .. } | Command::DeletePrefix { .. } | Command::Expire { .. } | Command::Tick => {
-            false
+        Command::Renew(renewal) => match &renewal.target {
+            RenewalTarget::Value { key, value, .. } => {
+                put_bytes(key, value, None) > present_bytes(store, key)
+            }
+            // A holder must be able to keep its key.
+            RenewalTarget::Key { .. } | RenewalTarget::Prefix { .. } => false,
+        },
+        Command::Acquire(acquisition) => {
+            let Acquisition { key, value, content_type, .. } = &**acquisition;
+            may_join(store, acquisition)
+                || put_bytes(key, value, content_type.as_deref()) > present_bytes(store, key)
         }
+        Command::Delete { .. }
+        | Command::DeletePrefix { .. }
+        | Command::Expire { .. }
+        | Command::Tick
+        | Command::Upgrade
+        | Command::ExpireLeases { .. }
+        | Command::Leave { .. }
+        | Command::DropWaiters { .. } => false,
     }
+}
+
+/// Whether the write may have to wait in line. It does not if it takes its own slot again.
+fn may_join(store: &Store, acquisition: &Acquisition) -> bool {
+    let has_slot = !acquisition.if_absent && store.get(&acquisition.key).is_some();
+    acquisition.wait_ms.is_some() && !has_slot
 }
 
 /// The most memory that the command adds. What it deletes is not subtracted.
@@ -55,11 +79,26 @@ pub(super) fn memory_growth(store: &Store, command: &Command) -> u64 {
             let otherwise = otherwise.as_deref().unwrap_or_default();
             branch_growth(store, then).max(branch_growth(store, otherwise))
         }
+        Command::Renew(renewal) => match &renewal.target {
+            RenewalTarget::Value { key, value, .. } => {
+                item_growth(store, key, value.len(), None, Some(renewal.ttl_ms))
+            }
+            RenewalTarget::Key { .. } | RenewalTarget::Prefix { .. } => 0,
+        },
+        Command::Acquire(acquisition) if may_join(store, acquisition) => waiter_memory_bytes(acquisition),
+        Command::Acquire(acquisition) => {
+            let Acquisition { key, value, content_type, ttl_ms, .. } = &**acquisition;
+            item_growth(store, key, value.len(), content_type.as_deref(), *ttl_ms)
+        }
         Command::Token(_)
         | Command::Delete { .. }
         | Command::DeletePrefix { .. }
         | Command::Expire { .. }
-        | Command::Tick => 0,
+        | Command::Tick
+        | Command::Upgrade
+        | Command::ExpireLeases { .. }
+        | Command::Leave { .. }
+        | Command::DropWaiters { .. } => 0,
     }
 }
 

@@ -132,7 +132,7 @@ impl<S: NodeStorage> Replica<S> {
         payload: &mut [u8],
         time: LogicalTime,
     ) -> Result<Proposal, StorageError> {
-        if level_of(payload) > self.raft.configuration().level {
+        if level_of(payload) > self.level() {
             return self.propose_at_new_level(now, payload, time);
         }
 

@@ -1,6 +1,7 @@
 //! Answers the reads that are ready. Each turn has a budget, and a long count spans several turns, so no turn
 //! is long.
 
+use crate::kv::command::COORDINATION_LEVEL;
 use crate::raft::storage::NodeStorage;
 use crate::replica::io::{Listing, Outcome, Request};
 use crate::replica::reads::Read;
@@ -46,6 +47,12 @@ impl<S: NodeStorage> Replica<S> {
                 let page = self.store.whole(&range);
                 let bytes = page.bytes();
                 (Outcome::Page(page), bytes)
+            }
+            Request::Waiters { .. } if self.level() < COORDINATION_LEVEL => (Outcome::UpgradeNeeded, 0),
+            Request::Waiters { key, .. } => {
+                let waiters = self.store.waiters(&key);
+                let bytes = waiters.iter().map(|waiter| ANSWER_OVERHEAD_BYTES + waiter.value.len()).sum();
+                (Outcome::Waiters(waiters), bytes)
             }
             Request::TransferLeader { to } => {
                 self.await_transfer(read.ticket, to, read.deadline);

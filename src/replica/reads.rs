@@ -129,13 +129,18 @@ impl Reads {
             return;
         }
 
-        let context = ReadContext(self.last_context.0 + 1);
-        self.last_context = context;
+        let context = self.next_context();
         let is_sent = ask(context);
         if is_sent {
             self.queries.push_back(Query { context, first, last: self.last_number, asked_at: now });
             self.covered_number = self.last_number;
         }
+    }
+
+    /// A context that this process has not used yet.
+    pub(crate) fn next_context(&mut self) -> ReadContext {
+        self.last_context = ReadContext(self.last_context.0 + 1);
+        self.last_context
     }
 
     /// Forgets the open queries, whose responses may never come. The next query covers all unconfirmed reads.

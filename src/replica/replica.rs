@@ -17,7 +17,9 @@ use crate::replica::cluster::requests::ClusterRequests;
 use crate::replica::io::{Item, MemoryUse, Outcome, Reply, Ticket, TurnOutput};
 use crate::replica::leadership::Leadership;
 use crate::replica::level::Levels;
+use crate::replica::lines::waits::Waits;
 use crate::replica::reads::{Reads, before_first_context};
+use crate::replica::renewal::outbox::RenewalOutbox;
 use crate::replica::restore::{Restoring, restore};
 use crate::replica::snapshots::Snapshots;
 use crate::replica::writes::Writes;
@@ -48,7 +50,8 @@ pub struct ReplicaConfig {
 
 /// One node's Raft, state machine and waiting requests. See the module documentation.
 ///
-/// Every waiting ticket is in exactly one of `writes`, `reads`, `cluster_requests` and `replies`.
+/// Every waiting ticket is in exactly one of `writes`, `waits`, `renewals`, `reads`, `cluster_requests` and
+/// `replies`.
 pub struct Replica<S: NodeStorage> {
     /// The protocol, which owns the storage.
     pub(super) raft: Raft<S>,
@@ -70,6 +73,10 @@ pub struct Replica<S: NodeStorage> {
 
     /// Client writes that wait for their entry to be applied.
     pub(super) writes: Writes,
+    /// Writes that have left `writes`, and wait in line.
+    pub(super) waits: Waits,
+    /// Renewals that wait for the leader's decision. Those that need an entry move to `writes`.
+    pub(super) renewals: RenewalOutbox,
     /// All other client requests. Each waits here until its read index is known and applied. A stale read
     /// needs no index.
     pub(super) reads: Reads,
@@ -78,6 +85,8 @@ pub struct Replica<S: NodeStorage> {
     pub(super) cluster_requests: ClusterRequests,
     /// Replies that the next [`Replica::sync`] returns.
     pub(super) replies: Vec<Reply>,
+    /// See [`TurnOutput::renewed`].
+    pub(super) renewed: Vec<String>,
 
     /// The term and leader that the waiting writes and `ReadIndex` requests were sent to. See
     /// [`Replica::check_leader_change`].
@@ -88,6 +97,8 @@ pub struct Replica<S: NodeStorage> {
     pub(super) leader_troubles: Vec<Trouble>,
     /// When the last message from a leader arrived.
     pub(super) leader_heard_at: Option<Millis>,
+    /// That leader. Cleared when this node starts leading.
+    pub(super) last_leader: Option<NodeId>,
 
     /// This node's own description, and its search for a cluster while it is new.
     pub(super) bootstrap: Bootstrap,
@@ -134,8 +145,11 @@ impl<S: NodeStorage> Replica<S> {
         // Sequence numbers start at a random value: after a disk was replaced by an older copy, an
         // incarnation may be used twice, but a write ID must not.
         let first_seq = seed >> (u64::BITS - WRITE_SEQ_START_BITS);
+        let writes = Writes::new(id, incarnation, first_seq);
         let mut replica = Replica {
-            writes: Writes::new(id, incarnation, first_seq),
+            renewals: RenewalOutbox::new(writes.id_of(first_seq), election_timeout_ms),
+            writes,
+            waits: Waits::default(),
             // A `ReadIndex` request is repeated after one election timeout without a response. After that
             // much silence, this node would give up on the leader anyway.
             reads: Reads::new(before_first, election_timeout_ms),
@@ -151,9 +165,11 @@ impl<S: NodeStorage> Replica<S> {
             term_and_leader: (raft.term(), raft.leader()),
             leader_troubles: Vec::new(),
             leader_heard_at: None,
+            last_leader: None,
             memory: None,
             snapshots: Snapshots::new(config.snapshot_log_bytes),
             replies: Vec::new(),
+            renewed: Vec::new(),
             stopping: false,
             transferred_in: None,
             store,
@@ -175,6 +191,11 @@ impl<S: NodeStorage> Replica<S> {
         let Envelope { from, term, .. } = envelope;
         match envelope.message {
             Message::Forward { payloads } => self.on_forward(now, from, payloads),
+            Message::Renew { payload } => self.on_renew(now, from, term, &payload),
+            Message::RenewResponse { seq, revision, outcome } => {
+                self.on_renew_response(now, from, seq, revision, &outcome);
+            }
+            Message::Renewed { key } => self.on_renewed(from, key),
             // The peer names an earlier process of this node. If the current process cannot be its successor,
             // this node's disk was replaced by an older copy.
             Message::StartKnown { process_id } => {
@@ -217,6 +238,7 @@ impl<S: NodeStorage> Replica<S> {
         }
 
         self.leader_heard_at = Some(now);
+        self.last_leader = Some(from);
         if let Some((time, troubles)) = heartbeat {
             self.leader_troubles = troubles;
             if time > LogicalTime::default() {
@@ -272,6 +294,7 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.handle_deadline(now)?;
         self.check_leader_change();
         self.reads.maybe_ask_again(now);
+        self.advance_waits(now);
         Ok(())
     }
 
@@ -282,6 +305,7 @@ impl<S: NodeStorage> Replica<S> {
         let has_work_left = self.restoring.is_some()
             || self.raft.commit_index() > self.store.applied_index()
             || self.reads.has_ready(self.store.applied_index())
+            || self.has_renewal_work()
             || self.store.has_discarded()
             || !self.replies.is_empty()
             || self.is_removed;
@@ -292,6 +316,8 @@ impl<S: NodeStorage> Replica<S> {
             .next_deadline()
             .min(self.writes.next_deadline())
             .min(self.reads.next_deadline())
+            .min(self.renewals.next_deadline())
+            .min(self.waits_deadline())
             .min(self.cluster_requests.next_deadline())
             .min(self.bootstrap_deadline())
             .min(self.leader_commands_deadline())
@@ -310,6 +336,8 @@ impl<S: NodeStorage> Replica<S> {
         self.clock.set(now);
         let raft = &mut self.raft;
         self.reads.maybe_ask(now, |context| raft.read_index(context));
+        self.send_renewals(now);
+        self.ask_barrier_for_renewals();
 
         match self.raft.leader() {
             Some(leader) if leader == self.raft.id() => {
@@ -333,6 +361,7 @@ impl<S: NodeStorage> Replica<S> {
     /// # Errors
     /// When the storage fails, or when this version of Keva cannot read a committed entry.
     pub fn sync(&mut self, now: Millis) -> Result<TurnOutput, StorageError> {
+        self.waits.begin_turn();
         let synced = self.raft.sync(now)?;
         if let Some(snapshot) = synced.restore {
             self.restoring = Some(Restoring::new(snapshot));
@@ -341,6 +370,7 @@ impl<S: NodeStorage> Replica<S> {
 
         for (context, index) in synced.reads {
             self.reads.confirm(context, index);
+            self.leadership.renewals.confirm(context, index);
         }
         self.check_leader_change();
         self.maybe_transfer(now);
@@ -350,6 +380,8 @@ impl<S: NodeStorage> Replica<S> {
         self.record_membership()?;
         self.maybe_start_leading(now);
 
+        self.leadership.deadlines.load(&self.store, self.keys_per_turn);
+        self.decide_renewals(now);
         self.answer_ready_reads();
         self.give_up_when_behind();
         self.store.free_discarded(self.keys_per_turn);
@@ -361,10 +393,12 @@ impl<S: NodeStorage> Replica<S> {
         let revision = self.store.applied_index();
         self.writes.expire(now, revision, &mut self.replies);
         self.reads.expire(now, revision, &mut self.replies);
+        self.renewals.expire(now, revision, &mut self.replies);
         self.doubt_refusals()?;
 
         let replies = std::mem::take(&mut self.replies);
-        Ok(TurnOutput { messages: synced.messages, replies })
+        let renewed = std::mem::take(&mut self.renewed);
+        Ok(TurnOutput { messages: synced.messages, replies, renewed })
     }
 
     /// Begins a clean shutdown: transfers leadership, and lets the waiting requests finish. Requests that are
@@ -379,6 +413,8 @@ impl<S: NodeStorage> Replica<S> {
     #[must_use]
     pub fn is_shut_down(&self) -> bool {
         let has_clients = self.writes.has_clients()
+            || self.waits.has_clients()
+            || self.renewals.in_flight() > 0
             || self.reads.in_flight() > 0
             || !self.replies.is_empty()
             || self.cluster_requests.tickets().next().is_some();
@@ -451,8 +487,14 @@ impl<S: NodeStorage> Replica<S> {
         self.term_and_leader = term_and_leader;
         self.leader_troubles.clear();
         self.writes.offer_again();
-        self.reads.ask_again();
+        self.ask_leader_again();
         self.leadership = Leadership::default();
+    }
+
+    /// Repeats the requests whose response may be lost with a leader or a link.
+    pub(super) fn ask_leader_again(&mut self) {
+        self.reads.ask_again();
+        self.renewals.send_again();
     }
 
     /// Lets a stopping leader transfer leadership, once per term, even if it was elected after the stop
@@ -468,13 +510,14 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// While the disk has no space for the leader's entries, ends the requests that could only time out.
-    /// Reads fail if their read index is above the commit index. Writes that may be in some log end with an
-    /// unknown outcome.
+    /// Reads fail if their read index is above the commit index. Writes that may be in some log or wait in
+    /// line end with an unknown outcome.
     fn give_up_when_behind(&mut self) {
         if self.raft.falls_behind() {
             let revision = self.store.applied_index();
             self.reads.give_up(self.raft.commit_index(), revision, &mut self.replies);
             self.writes.give_up(revision, &mut self.replies);
+            self.waits.give_up_all(revision, &mut self.replies);
         }
     }
 

@@ -4,7 +4,7 @@ use crate::raft::message::Trouble;
 use crate::raft::progress::Progress;
 use crate::raft::storage::NodeStorage;
 use crate::raft::types::NodeId;
-use crate::replica::io::{InFlight, MemberStatus, PeerStatus, ReplicaStatus};
+use crate::replica::io::{CoordinationStatus, InFlight, MemberStatus, PeerStatus, ReplicaStatus};
 use crate::replica::replica::Replica;
 use crate::util::time::Millis;
 
@@ -42,6 +42,15 @@ impl<S: NodeStorage> Replica<S> {
             data_bytes: self.store.data_bytes(),
             data_memory_bytes: self.store.memory_bytes(),
             memory: self.memory,
+            level: self.level(),
+            can_upgrade: self.can_upgrade(),
+            coordination: CoordinationStatus {
+                leases: self.store.lease_count(),
+                lines: self.store.lines().count(),
+                waiters: self.store.lines().waiter_count(),
+                renewals: self.renewals.counts,
+                waits: self.waits.counts,
+            },
             peers: self.raft.peers().map(|(id, progress)| peer_status(id, progress)).collect(),
         }
     }
@@ -95,6 +104,7 @@ impl<S: NodeStorage> Replica<S> {
     pub fn in_flight(&self) -> InFlight {
         let (writes, write_bytes) = self.writes.in_flight();
         let (held_bytes, uncommitted_bytes) = self.leadership.in_flight();
-        InFlight { writes, write_bytes, reads: self.reads.in_flight(), held_bytes, uncommitted_bytes }
+        let reads = self.reads.in_flight() + self.renewals.in_flight();
+        InFlight { writes, write_bytes, reads, held_bytes, uncommitted_bytes }
     }
 }

@@ -1,5 +1,6 @@
-//! Where the requests of clients enter the replica: each is refused at once, or queued as a write or a read.
+//! Where the requests of clients enter the replica: each is refused at once, or queued by its kind.
 
+use crate::kv::command::Command;
 use crate::raft::storage::NodeStorage;
 use crate::replica::io::{NotApplied, Outcome, Request, Ticket};
 use crate::replica::replica::Replica;
@@ -8,10 +9,10 @@ use crate::util::time::Millis;
 impl<S: NodeStorage> Replica<S> {
     /// Accepts a client's request. Each ticket gets exactly one reply, unless it is cancelled. The reply
     /// comes from [`Replica::sync`]: possibly in this turn, and at the latest in the first turn at or after
-    /// `deadline`.
+    /// `deadline`. For a write that waits in line, its wait is added to that.
     ///
     /// # Panics
-    /// When a write breaks a rule of [`Command::check`](crate::kv::command::Command::check), or the ticket is
+    /// When a write breaks a rule of [`Command::check`], or the ticket is
     /// waiting already.
     pub fn submit(&mut self, now: Millis, ticket: Ticket, request: Request, deadline: Millis) {
         assert!(!self.is_waiting(ticket), "{ticket:?} is waiting already; each request needs its own ticket");
@@ -29,7 +30,10 @@ impl<S: NodeStorage> Replica<S> {
         }
 
         let queued = match request {
-            Request::Write(write) => self.writes.add(ticket, write, deadline),
+            Request::Write(write) if matches!(write.command, Command::Renew(_)) => {
+                self.renewals.add(ticket, write, deadline)
+            }
+            Request::Write(write) => self.writes.add(now, Some(ticket), write, deadline),
             request => self.reads.add(ticket, request, deadline),
         };
         if let Err(reason) = queued {
@@ -40,6 +44,8 @@ impl<S: NodeStorage> Replica<S> {
     fn is_waiting(&self, ticket: Ticket) -> bool {
         self.writes.has_ticket(ticket)
             || self.reads.has_ticket(ticket)
+            || self.renewals.has_ticket(ticket)
+            || self.waits.has_ticket(ticket)
             || self.cluster_requests.tickets().any(|other| other == ticket)
     }
 
@@ -75,14 +81,15 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// Drops the request of a client that has gone; no reply follows. A write continues only if it may
-    /// already be in some log. Unknown tickets are ignored, because their reply may just have been sent.
+    /// already be in some log. A waiter leaves its line, and a grant of this turn is undone. Unknown tickets
+    /// are ignored, because their reply may just have been sent.
     pub fn cancel(&mut self, ticket: Ticket) {
         self.replies.retain(|reply| reply.ticket != ticket);
 
-        let was_write = self.writes.cancel(ticket);
-        if !was_write {
-            self.reads.cancel(ticket);
-        }
+        self.writes.cancel(ticket);
+        self.reads.cancel(ticket);
+        self.renewals.cancel(ticket);
+        self.waits.cancel(ticket);
         // A transfer or removal continues if the leader was already asked for it.
         self.cluster_requests.cancel(ticket);
     }

@@ -48,8 +48,9 @@ pub(crate) struct Writes {
 
 #[derive(Debug)]
 struct PendingWrite {
-    /// `None`: the client has disconnected.
+    /// `None`: the client has disconnected, or the write is this node's own.
     ticket: Option<Ticket>,
+    submitted_at: Millis,
     /// When the write ends without a result.
     deadline: Millis,
     /// The encoded [`Payload`].
@@ -125,28 +126,36 @@ impl Writes {
     ///
     /// If two writes have the same idempotency key, both go into the log. The second gets the outcome of the
     /// first when it is applied.
-    pub(crate) fn add(&mut self, ticket: Ticket, write: Write, deadline: Millis) -> Result<(), NotApplied> {
+    pub(crate) fn add(
+        &mut self,
+        now: Millis,
+        ticket: Option<Ticket>,
+        write: Write,
+        deadline: Millis,
+    ) -> Result<(), NotApplied> {
         // Check before encoding, because refusing must be cheap.
         let bytes_at_least = self.bytes + write.command.value_len();
         if self.waiting.len() >= WRITES_IN_FLIGHT_MAX || bytes_at_least > WRITES_IN_FLIGHT_BYTES_MAX {
             let key = write.idempotency_key.unwrap_or_default();
-            self.note_refusal(Some(ticket), key.as_bytes());
+            self.note_refusal(ticket, key.as_bytes());
             return Err(NotApplied::Overloaded);
         }
 
         let seq = self.last_seq + 1;
-        let id = WriteId { origin: self.origin, incarnation: self.incarnation, seq };
+        let id = self.id_of(seq);
         let payload = Payload { id, time: LogicalTime::default(), write }.encode();
         if self.bytes + payload.len() > WRITES_IN_FLIGHT_BYTES_MAX {
-            self.note_refusal(Some(ticket), idempotency_key_of(&payload));
+            self.note_refusal(ticket, idempotency_key_of(&payload));
             return Err(NotApplied::Overloaded);
         }
 
-        self.by_ticket.insert(ticket, seq);
+        if let Some(ticket) = ticket {
+            self.by_ticket.insert(ticket, seq);
+        }
         self.last_seq = seq;
         self.bytes += payload.len();
         self.by_deadline.insert((deadline, seq));
-        let write = PendingWrite { ticket: Some(ticket), deadline, payload, may_be_in_log: false };
+        let write = PendingWrite { ticket, submitted_at: now, deadline, payload, may_be_in_log: false };
         self.waiting.insert(seq, write);
         Ok(())
     }
@@ -157,9 +166,9 @@ impl Writes {
         if is_own && id.seq > 0 { Some(id.seq) } else { None }
     }
 
-    /// The ID for the leader's own commands, which no client waits for.
-    pub(crate) fn leader_write_id(&self) -> WriteId {
-        WriteId { origin: self.origin, incarnation: self.incarnation, seq: 0 }
+    /// The ID of this process's write with this sequence number. 0 is for the leader's own commands.
+    pub(crate) fn id_of(&self, seq: u64) -> WriteId {
+        WriteId { origin: self.origin, incarnation: self.incarnation, seq }
     }
 
     /// Marks all waiting writes to be offered again. Any of them may be lost when the leader or the link to
@@ -240,6 +249,18 @@ impl Writes {
             self.mark_offered(seq);
         }
         payloads
+    }
+
+    /// Takes the client of the write whose entry has this payload, so that the write ends without a reply.
+    /// Returns its ticket, when it was submitted, and its deadline.
+    pub(crate) fn take_client(&mut self, seq: u64, payload: &[u8]) -> Option<(Ticket, Millis, Millis)> {
+        let write = self.waiting.get_mut(&seq)?;
+        if !is_same_write(&write.payload, payload) {
+            return None;
+        }
+        let ticket = write.ticket.take()?;
+        self.by_ticket.remove(&ticket);
+        Some((ticket, write.submitted_at, write.deadline))
     }
 
     /// Answers the write whose entry was applied, and fails every earlier waiting write: those can never take
@@ -333,18 +354,17 @@ impl Writes {
         }
     }
 
-    /// Handles a client that has disconnected. Returns whether the ticket belonged to a write.
+    /// Handles a client that has disconnected.
     ///
     /// A write that no other node has seen is dropped; the gap is harmless, because only the order of
     /// sequence numbers matters. A write that may be in a log is still offered, and ends like any other.
-    pub(crate) fn cancel(&mut self, ticket: Ticket) -> bool {
-        let Some(seq) = self.by_ticket.remove(&ticket) else { return false };
+    pub(crate) fn cancel(&mut self, ticket: Ticket) {
+        let Some(seq) = self.by_ticket.remove(&ticket) else { return };
         let write = self.waiting.get_mut(&seq).expect("every ticket has its write");
         write.ticket = None;
         if !write.may_be_in_log {
             self.remove(seq);
         }
-        true
     }
 
     fn remove(&mut self, seq: u64) -> PendingWrite {

@@ -119,6 +119,10 @@ impl<S: NodeStorage> Node<S> {
                 let reply = self.current_value(ticket, key);
                 self.begin_wait(wait, reply);
             }
+            WaitTarget::Key { key, waiter } if wait_outcome == WaitOutcome::Renewed => {
+                let reply = self.current_value(ticket, &key);
+                self.respond(ticket, waiter.renewed(reply, self));
+            }
             WaitTarget::Key { key, waiter } => {
                 let reply = match wait_outcome {
                     WaitOutcome::News(change) => {

@@ -279,6 +279,9 @@ impl<S: NodeStorage> Node<S> {
         let output = self.replica.sync(self.now)?;
         self.replies.extend(output.replies);
         self.messages.extend(output.messages);
+        for key in output.renewed {
+            self.hub.on_renewed(&key);
+        }
         self.publish_status();
         Ok(())
     }

@@ -23,6 +23,10 @@ impl<S: NodeStorage> NodeState for Node<S> {
         self.replica.membership().is_some()
     }
 
+    fn level(&self) -> u16 {
+        self.replica.level()
+    }
+
     fn tokens(&self) -> &Tokens {
         self.replica.store().tokens()
     }

@@ -20,7 +20,7 @@
 //! A node is stuck if it cannot catch up, because it hears no leader or has no space. It then holds only
 //! changes.
 //!
-//! A cluster that has never stored a token runs no barriers in the background. There, only the derived root
+//! A cluster that stores no token runs no barriers in the background. There, only the derived root
 //! token can be revoked. Unbroken contact with the leader renews the trust.
 
 use std::collections::BTreeMap;
@@ -88,7 +88,7 @@ impl<S: NodeStorage> Node<S> {
             return None;
         }
 
-        let may_be_revoked = is_in_doubt && self.stores_tokens();
+        let may_be_revoked = is_in_doubt && self.replica.cluster_level() >= TOKENS_LEVEL;
         let needs_barrier = match action {
             Action::Submit(Submission { request, delivery, .. }) => {
                 let applied = self.replica.store().applied_index();
@@ -270,7 +270,7 @@ impl<S: NodeStorage> Node<S> {
     }
 
     fn stores_tokens(&self) -> bool {
-        self.replica.cluster_level() >= TOKENS_LEVEL
+        self.replica.store().tokens().iter().next().is_some()
     }
 
     /// Renews the trust if that is due. Call it at the start of each turn, before clients' requests are read.
@@ -325,9 +325,10 @@ impl<S: NodeStorage> Node<S> {
 
         let mut ended = BTreeMap::new();
         for (ticket, pending) in &self.clients.waiting {
-            // A change that was admitted may take effect, so it waits for its outcome. A held request is
-            // checked later.
-            if pending.effect != Effect::None || self.revocation.held.contains_key(ticket) {
+            // A change that was admitted may take effect, so it waits for its outcome. A write that waits in
+            // line can be withdrawn. A held request is checked later.
+            let can_be_ended = matches!(pending.effect, Effect::None | Effect::Wait);
+            if !can_be_ended || self.revocation.held.contains_key(ticket) {
                 continue;
             }
             if let Err(problem) = self.check_undiminished(*ticket) {
@@ -343,6 +344,7 @@ impl<S: NodeStorage> Node<S> {
 
     /// Ends a read, a wait or a stream whose token has lost a right.
     fn end_read(&mut self, ticket: Ticket, problem: Problem) {
+        let waits_in_line = self.clients.waiting[&ticket].effect == Effect::Wait;
         let Some(delivery) = self.clients.take_delivery(ticket) else {
             // The stream has started, so it is too late for a refusal.
             Outlets::close(&mut self.clients, ticket);
@@ -351,7 +353,7 @@ impl<S: NodeStorage> Node<S> {
 
         self.replica.cancel(ticket);
         self.hub.remove(ticket);
-        if problem.status == Status::UNAUTHORIZED || matches!(delivery, Delivery::Wait(_)) {
+        if problem.status == Status::UNAUTHORIZED || matches!(delivery, Delivery::Wait(_)) || waits_in_line {
             self.deny(ticket, problem);
         } else {
             // The right that the token has lost may be one that this read does not need.

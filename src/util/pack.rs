@@ -1,7 +1,10 @@
-//! Decodes MessagePack from a byte slice.
+//! MessagePack in byte slices: one object, or a list whose length can be kept up to date cheaply.
 
 use rmp_serde::decode::Error;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+
+/// Each element of a list follows its length, a little-endian `u32`.
+const LENGTH_BYTES: usize = 4;
 
 /// Decodes one object. Returns `None` if more bytes follow it. Strings are copied once, whereas a decoder
 /// over a reader would grow them step by step.
@@ -16,6 +19,50 @@ pub fn unpack<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<Option<T>, Erro
     // input.
     let is_whole = matches!(<()>::deserialize(&mut decoder), Err(Error::InvalidMarkerRead(_)));
     if is_whole { Ok(Some(value)) } else { Ok(None) }
+}
+
+/// Encodes one object.
+#[must_use]
+pub fn pack(value: &impl Serialize) -> Vec<u8> {
+    rmp_serde::to_vec(value).expect("encoding into memory cannot fail")
+}
+
+/// The bytes that an element adds to [`pack_elements`].
+#[must_use]
+pub fn element_len(element: &impl Serialize) -> usize {
+    LENGTH_BYTES + pack(element).len()
+}
+
+/// Encodes a list.
+///
+/// # Panics
+/// When an element has 4 GiB or more.
+pub fn pack_elements<'a, T: Serialize + 'a>(elements: impl IntoIterator<Item = &'a T>) -> Vec<u8> {
+    let mut out = Vec::new();
+    for element in elements {
+        let bytes = pack(element);
+        let length = u32::try_from(bytes.len()).expect("elements are short");
+        out.extend_from_slice(&length.to_le_bytes());
+        out.extend_from_slice(&bytes);
+    }
+    out
+}
+
+/// Decodes a list. `None` unless [`pack_elements`] writes exactly these bytes.
+#[must_use]
+pub fn unpack_elements<'a, T: Deserialize<'a> + Serialize>(mut bytes: &'a [u8]) -> Option<Vec<T>> {
+    let mut elements = Vec::new();
+    while !bytes.is_empty() {
+        let (length, rest) = bytes.split_first_chunk::<LENGTH_BYTES>()?;
+        let (encoded, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        let element: T = unpack(encoded).ok()??;
+        if pack(&element) != encoded {
+            return None;
+        }
+        elements.push(element);
+        bytes = rest;
+    }
+    Some(elements)
 }
 
 #[cfg(test)]

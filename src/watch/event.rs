@@ -165,8 +165,13 @@ mod tests {
     use super::*;
 
     fn put(key: &str, revision: u64, value: &[u8]) -> Change {
-        let item =
-            Item { value: value.into(), content_type: None, revision: Index(revision), expires_at: None };
+        let item = Item {
+            value: value.into(),
+            content_type: None,
+            revision: Index(revision),
+            expires_at: None,
+            lease: None,
+        };
         Change { revision: Index(revision), key: key.into(), kind: ChangeKind::Put(item), is_last: true }
     }
 

@@ -11,7 +11,7 @@ use crate::replica::io::{Consistency, History, Store, Ticket};
 use crate::util::time::Millis;
 use crate::watch::event::SharedEvents;
 use crate::watch::finder::Finder;
-use crate::watch::watcher::{Dump, Subscription, WaitOutcome, WatchKind, Watcher};
+use crate::watch::watcher::{Dump, Subscription, WaitFor, WaitOutcome, WatchKind, Watcher};
 
 /// The connections to which events and other streams are written. Calls with an unknown ticket are ignored.
 pub trait Outlets {
@@ -239,6 +239,18 @@ impl Hub {
         }
 
         self.outcomes.drain(..count).collect()
+    }
+
+    /// Ends the long polls that wait for any write of this key.
+    pub fn on_renewed(&mut self, key: &str) {
+        let mut ids = Vec::new();
+        self.finder.find(key, &mut ids);
+        for id in ids {
+            let subscription = &self.watchers[&id].subscription;
+            if subscription.kind == WatchKind::Wait(WaitFor::Write) && subscription.range.contains(key) {
+                self.finish(id, WaitOutcome::Renewed);
+            }
+        }
     }
 
     /// Ends all long polls because the node is stopping.

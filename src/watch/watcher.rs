@@ -17,6 +17,8 @@ pub enum WaitFor {
     Presence,
     /// The deletion or expiry of the key.
     Absence,
+    /// Any change, or a write that only renews the key because its value is the same.
+    Write,
 }
 
 /// Why a long poll ended.
@@ -24,6 +26,8 @@ pub enum WaitFor {
 pub enum WaitOutcome {
     /// The awaited change happened.
     News(Change),
+    /// The awaited write was a renewal.
+    Renewed,
     /// The change may have happened, but the history no longer covers it. The caller must read the store
     /// again.
     Unknown,
@@ -42,7 +46,7 @@ impl WaitOutcome {
         match self {
             WaitOutcome::News(Change { kind: ChangeKind::Put(item), .. }) => item.value.len(),
             // The value is read again, so its size is not known yet.
-            WaitOutcome::Unknown => WATCH_BUFFER_BYTES_MAX,
+            WaitOutcome::Unknown | WaitOutcome::Renewed => WATCH_BUFFER_BYTES_MAX,
             _ => 0,
         }
     }
@@ -143,7 +147,7 @@ impl Watcher {
     pub(super) fn wants(&self, change: &Change) -> bool {
         let is_put = matches!(change.kind, ChangeKind::Put(_));
         let is_awaited = match self.subscription.kind {
-            WatchKind::Stream(_) | WatchKind::Wait(WaitFor::Change) => true,
+            WatchKind::Stream(_) | WatchKind::Wait(WaitFor::Change | WaitFor::Write) => true,
             WatchKind::Wait(WaitFor::Presence) => is_put,
             WatchKind::Wait(WaitFor::Absence) => !is_put,
         };

@@ -113,6 +113,19 @@ impl Grant {
         }
     }
 
+    /// An upgrade cannot be undone, so it needs the administrator. Without authentication, every client is one.
+    pub(crate) fn may_upgrade(&self) -> Result<(), Problem> {
+        match self.name.as_deref() {
+            _ if self.is_administrator => Ok(()),
+            None => self.check_known(),
+            Some("") => Err(self.token_needed()),
+            Some(name) => {
+                let detail = format!("the token {name} may not upgrade the cluster; use the root token");
+                Err(Problem::new(Status::FORBIDDEN, NOT_ALLOWED, detail))
+            }
+        }
+    }
+
     /// Refuses clients without any rights.
     pub(crate) fn check_known(&self) -> Result<(), Problem> {
         if self.rights.is_some() { Ok(()) } else { Err(self.token_needed()) }

@@ -9,7 +9,7 @@ use crate::api::auth::access::Access;
 use crate::api::auth::grant::{Grant, Source};
 use crate::config::ROOT;
 use crate::http::problem::Problem;
-use crate::kv::command::{Command, Operation, Transaction};
+use crate::kv::command::{Acquisition, Command, Operation, Transaction, slot_prefix};
 use crate::replica::io::Request;
 use crate::secrets::TokenHash;
 
@@ -80,7 +80,7 @@ impl Grant {
     fn check_request(&self, request: &Request) -> Result<(), Problem> {
         match request {
             Request::Write(write) => self.check_command(&write.command),
-            Request::Read { key, .. } => self.may_read(key),
+            Request::Read { key, .. } | Request::Waiters { key, .. } => self.may_read(key),
             Request::List { range, .. } => self.may_read(&range.prefix),
             Request::TransferLeader { .. } | Request::Remove { .. } => self.may_write(ALL_KEYS),
             // A barrier reveals nothing.
@@ -97,9 +97,25 @@ impl Grant {
             Command::DeletePrefix { prefix } => self.may_write(prefix),
             Command::Transaction(transaction) => self.check_transaction(transaction),
             Command::Token(_) => self.check_administrator(),
-            // Only leaders propose these.
-            Command::Expire { .. } | Command::Tick => self.may_write(ALL_KEYS),
+            Command::Renew(renewal) => self.may_write(renewal.name()),
+            Command::Acquire(acquisition) => self.check_acquisition(acquisition),
+            Command::Upgrade => self.may_upgrade(),
+            // Only nodes send these.
+            Command::Expire { .. }
+            | Command::Tick
+            | Command::ExpireLeases { .. }
+            | Command::Leave { .. }
+            | Command::DropWaiters { .. } => self.may_write(ALL_KEYS),
         }
+    }
+
+    /// The outcome of a write with slots reveals how many keys its prefix has.
+    fn check_acquisition(&self, acquisition: &Acquisition) -> Result<(), Problem> {
+        self.may_write(&acquisition.key)?;
+        if acquisition.slots.is_some() {
+            self.may_read(slot_prefix(&acquisition.key).unwrap_or(ALL_KEYS))?;
+        }
+        Ok(())
     }
 
     /// Checks the conditions and both branches: the branch that is taken reveals something about the keys.

@@ -93,9 +93,9 @@ impl BackupWriter {
             out.extend_from_slice(b",\"content_type\":");
             write_string(content_type, out);
         }
-        if let Some(end) = item.expires_at {
+        if let Some(left_ms) = item.ms_left(self.time) {
             // A key that has expired but is not deleted yet gets the shortest valid TTL.
-            let left_ms = end.0.saturating_sub(self.time.0).max(1);
+            let left_ms = left_ms.max(1);
             write!(out, ",\"ttl\":\"{left_ms}ms\"").expect(WRITE_TO_MEMORY);
         }
         out.extend_from_slice(b"}\n");
@@ -138,6 +138,7 @@ mod tests {
             content_type: content_type.map(Into::into),
             revision: Index(7),
             expires_at: end.map(LogicalTime),
+            lease: None,
         };
         writer.item("app/x", &item(b"a \"b\"\n", None, None), &mut out);
         writer.item("logo", &item(&[0xff, 0xd8], Some("image/jpeg"), Some(30_500)), &mut out);

@@ -6,7 +6,7 @@
 use crate::api::action::{Action, Stream, StreamHead, StreamSource};
 use crate::api::request::condition::{parse_since, since};
 use crate::api::request::headers::{is_named, preferred};
-use crate::api::request::query::{Query, bad_parameter};
+use crate::api::request::query::Query;
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
 use crate::http::response::Response;
@@ -58,16 +58,6 @@ pub(crate) fn watch(
         stream.error_form = Some(error_for_event_source);
     }
     Ok(Action::stream(Request::Barrier, timeout_ms, stream))
-}
-
-/// Refuses the parameters that mean nothing for a stream.
-pub(crate) fn refuse_with_watch(query: &Query<'_>, names: &[&str]) -> Result<(), Problem> {
-    for name in names {
-        if query.get(name).is_some() {
-            return Err(bad_parameter(format!("{name} cannot be used with watch; leave one of them out")));
-        }
-    }
-    Ok(())
 }
 
 fn error_for_event_source(problem: &Problem) -> Response {

@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 
 use crate::api::action::{Action, Routed, Wait, WaitTarget};
-use crate::api::keys::follow::{refuse_with_watch, watch};
+use crate::api::keys::coordination::{acquire, list_waiters, renew_key};
+use crate::api::keys::follow::watch;
 use crate::api::keys::write::{Precondition, WriteResponder};
 use crate::api::request::HttpRequest;
 use crate::api::request::condition::{check_read_conditions, condition, read_condition};
@@ -19,7 +20,6 @@ use crate::http::response::{Body, Response, SANDBOX};
 use crate::http::status::Status;
 use crate::kv::command::{Command, Condition, Matcher, Write};
 use crate::replica::io::{Item, KeyRange, Outcome, Reply, Request};
-use crate::util::time::LogicalTime;
 use crate::watch::{Subscription, WaitFor, WatchKind};
 
 /// All methods that the API uses.
@@ -35,17 +35,27 @@ pub(crate) fn route(request: &HttpRequest<'_>, key: &str, query: &str) -> Result
     }
 
     let known: &[&str] = match head.method {
-        "PUT" => &["if_absent", "if_rev", "timeout", "ttl"],
+        "PUT" => &["if_absent", "if_rev", "slots", "timeout", "ttl", "wait"],
         "DELETE" => &["if_absent", "if_rev", "timeout"],
-        _ => &["add", "append", "delete", "if_absent", "if_rev", "timeout", "ttl"],
+        _ => &["add", "append", "delete", "if_absent", "if_rev", "renew", "slots", "timeout", "ttl", "wait"],
     };
     let query = Query::parse(query, known)?;
+    if query.flag("renew")? {
+        return renew_key(head, parse_key(key)?, &query).map(Routed::Ready);
+    }
+    if query.get("slots").is_some() || query.get("wait").is_some() {
+        return acquire(request, parse_key(key)?, &query);
+    }
     write(request, key, &query)
 }
 
 fn read(head: &RequestHead<'_, '_>, key: String, query: &str) -> Result<Action, Problem> {
-    let known = ["consistency", "if_absent", "missing", "since", "timeout", "wait", "watch"];
+    let known = ["consistency", "if_absent", "missing", "since", "timeout", "wait", "waiters", "watch"];
     let query = Query::parse(query, &known)?;
+    if query.flag("waiters")? {
+        return list_waiters(head, key, &query);
+    }
+
     let mut missing_is_error = None;
     if let Some(status) = query.get("missing") {
         if status != "404" {
@@ -58,7 +68,7 @@ fn read(head: &RequestHead<'_, '_>, key: String, query: &str) -> Result<Action, 
     let responder = ValueResponder { missing_is_error, condition: read_condition(head, &query)? };
 
     if query.flag("watch")? {
-        refuse_with_watch(&query, &["if_absent", "missing", "wait"])?;
+        query.refuse_with("watch", &["if_absent", "missing", "wait"])?;
         return watch(head, &query, KeyRange::key(&key));
     }
     let Some(wait_ms) = query.wait_ms()? else {
@@ -190,7 +200,7 @@ impl Responder for ValueResponder {
         }
 
         let current = item.as_ref().map(|item| item.revision);
-        let ttl_s = item.as_ref().and_then(|item| ttl_s(item.expires_at, node.time()));
+        let ttl_s = item.as_ref().and_then(|item| ttl_s(item.ms_left(node.time())));
         let response = if let Some(refusal) = check_read_conditions(&self.condition, current, "key") {
             refusal
         } else if let Some(item) = item {
@@ -218,8 +228,8 @@ impl KeyWaiter for ValueResponder {
 }
 
 /// The remaining time to live in seconds. It is rounded up, so it is never 0 before the key expires.
-pub(crate) fn ttl_s(expires_at: Option<LogicalTime>, time: LogicalTime) -> Option<u64> {
-    expires_at.map(|expires_at| (expires_at - time).div_ceil(1000))
+pub(crate) fn ttl_s(ms_left: Option<u64>) -> Option<u64> {
+    ms_left.map(|ms_left| ms_left.div_ceil(1000))
 }
 
 fn found(item: Item) -> Response {

@@ -1,9 +1,10 @@
-//! `/v1/storage/keys`: listings as text or JSON, and deletion by prefix.
+//! `/v1/storage/keys`: listings as text or JSON, and deletion and renewal by prefix.
 
 use std::io::Write as _;
 
 use crate::api::action::{Action, Wait, WaitTarget};
-use crate::api::keys::follow::{refuse_with_watch, watch};
+use crate::api::keys::coordination::renew_prefix;
+use crate::api::keys::follow::watch;
 use crate::api::keys::key::ttl_s;
 use crate::api::keys::write::WriteResponder;
 use crate::api::request::condition::{check_read_conditions, read_condition, refuse_conditions};
@@ -23,7 +24,7 @@ use crate::util::percent::{percent_encode, percent_encoded};
 use crate::util::time::LogicalTime;
 use crate::watch::{Subscription, WaitFor, WatchKind};
 
-const ALLOW: &str = "GET, HEAD, DELETE";
+const ALLOW: &str = "GET, HEAD, POST, DELETE";
 /// The media types of a listing. The default comes first.
 const MEDIA_TYPES: [&str; 2] = ["text/plain", "application/json"];
 const PARAMETERS: &[&str] = &[
@@ -50,10 +51,14 @@ pub enum ListingForm {
     Json,
 }
 
-/// Parses a request to list or delete keys. `query` is still percent-encoded.
+/// Parses a request to list, renew or delete keys. `query` is still percent-encoded.
 pub(crate) fn route(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     check_method(head, ALLOW)?;
-    if head.method == "DELETE" { delete(head, query) } else { list(head, query) }
+    match head.method {
+        "POST" => renew(head, query),
+        "DELETE" => delete(head, query),
+        _ => list(head, query),
+    }
 }
 
 fn list(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
@@ -71,7 +76,7 @@ fn list(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     let responder = ListingResponder { form, condition: read_condition(head, &query)? };
 
     if query.flag("watch")? {
-        refuse_with_watch(&query, &["count", "limit", "values", "wait"])?;
+        query.refuse_with("watch", &["count", "limit", "values", "wait"])?;
         return watch(head, &query, range);
     }
     // A client without a revision to compare with gets the current listing at once.
@@ -150,6 +155,17 @@ fn limit(query: &Query<'_>) -> Result<usize, Problem> {
     Err(bad_parameter(format!(
         "limit must be a number from 1 to {PAGE_KEYS_MAX}, not \"{text}\"; get the next page with after"
     )))
+}
+
+fn renew(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
+    let query = Query::parse(query, &["prefix", "renew", "timeout", "ttl"])?;
+    if !query.flag("renew")? {
+        return Err(bad_parameter("POST to the keys needs ?renew, which renews the keys below a prefix"));
+    }
+    let Some(prefix) = bound(&query, "prefix")? else {
+        return Err(bad_parameter("the prefix is missing or empty; add prefix=web/, for example"));
+    };
+    renew_prefix(head, prefix, &query)
 }
 
 fn delete(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
@@ -240,7 +256,7 @@ fn json(page: &Page, revision: Index, time: LogicalTime) -> Response {
         body.extend_from_slice(b"{\"key\":");
         write_string(listed.key, &mut body);
         write!(body, ",\"revision\":{},\"size\":{}", listed.revision, listed.size).expect(WRITE_TO_MEMORY);
-        if let Some(seconds) = ttl_s(listed.expires_at, time) {
+        if let Some(seconds) = ttl_s(listed.ms_left(time)) {
             write!(body, ",\"ttl\":{seconds}").expect(WRITE_TO_MEMORY);
         }
         if let Some(value) = listed.value {

@@ -1,6 +1,7 @@
 //! The routes that read, write and follow keys.
 
 pub mod backup;
+mod coordination;
 pub mod follow;
 pub(crate) mod key;
 pub(crate) mod listing;

@@ -46,6 +46,13 @@ impl Responder for WriteResponder {
             Applied::Deleted(count) => {
                 Ok(Response::new(Status::OK, JSON, format!("{{\"deleted\":{count}}}")))
             }
+            Applied::Renewed(kept) => {
+                Ok(Response { etag: Some(kept), ..Response::new(Status::OK, JSON, DONE) })
+            }
+            Applied::RenewedPrefix(count) => {
+                Ok(Response::new(Status::OK, JSON, format!("{{\"renewed\":{count}}}")))
+            }
+            Applied::NoFreeSlot => Err(precondition_failed(String::from("all slots are taken"))),
             Applied::Transaction(result) => Ok(transaction_done(&result, revision)),
             Applied::ConditionFailed { current } => {
                 let detail = condition_text(precondition, current);
@@ -57,8 +64,8 @@ impl Responder for WriteResponder {
             }
             Applied::Refused(refusal) => Err(refused(&refusal)),
             Applied::KeyReused => Err(key_reused()),
-            Applied::Repeated { .. } | Applied::Skipped => {
-                unreachable!("the replica replies with the first outcome, and never for a skipped write")
+            Applied::Repeated { .. } | Applied::Skipped | Applied::Waiting => {
+                unreachable!("the replica replies with the first outcome, and only when there is one")
             }
         };
         match answer {

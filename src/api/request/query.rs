@@ -59,6 +59,19 @@ impl<'a> Query<'a> {
         }
     }
 
+    /// Refuses the parameters `others`, which mean nothing together with the parameter `name`.
+    ///
+    /// # Errors
+    /// One of them is given.
+    pub fn refuse_with(&self, name: &str, others: &[&str]) -> Result<(), Problem> {
+        match others.iter().find(|other| self.get(other).is_some()) {
+            Some(other) => {
+                Err(bad_parameter(format!("{other} cannot be used with {name}; leave one of them out")))
+            }
+            None => Ok(()),
+        }
+    }
+
     /// `timeout` in milliseconds, `None` when it is not given.
     ///
     /// # Errors

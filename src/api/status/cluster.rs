@@ -58,6 +58,8 @@ fn write<S: Serializer>(view: &NodeView<'_>, out: S) -> Result<S::Ok, S::Error> 
     json.serialize_entry("snapshot", &snapshot)?;
     json.serialize_entry("cluster", &status.cluster.map(|cluster| cluster.to_string()))?;
     json.serialize_entry("configuration", &status.configuration_index)?;
+    json.serialize_entry("level", &status.level)?;
+    json.serialize_entry("can_upgrade", &status.can_upgrade)?;
     json.serialize_entry("standing", member_status)?;
     json.serialize_entry("disk_full", &status.is_full)?;
     json.serialize_entry("leader_disk_full", &status.leader_is_full)?;

@@ -14,7 +14,7 @@ use crate::http::response::Response;
 use crate::http::status::Status;
 use crate::metrics::process::ProcessUse;
 use crate::metrics::{Histogram, TurnTimes};
-use crate::replica::io::{MemberStatus, RoleName};
+use crate::replica::io::{CoordinationStatus, MemberStatus, RoleName};
 
 /// The media type of the format.
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -27,6 +27,7 @@ pub(crate) fn metrics(view: &NodeView<'_>) -> Response {
     let mut page = Page(String::with_capacity(PAGE_BYTES));
     describe_node(&mut page, view);
     describe_store(&mut page, view);
+    describe_coordination(&mut page, &view.status.coordination);
     describe_log(&mut page, view);
     describe_peers(&mut page, view);
     describe_requests(&mut page, view);
@@ -72,6 +73,7 @@ fn describe_node(page: &mut Page, view: &NodeView<'_>) {
     let help = "Members by state: voter, or copy for a member without a vote.";
     page.family("keva_members", GAUGE, help, "state", states);
     page.gauge("keva_term", "The current Raft term.", status.term);
+    page.gauge("keva_format_level", "The cluster's format level; keva upgrade raises it.", status.level);
 }
 
 fn describe_store(page: &mut Page, view: &NodeView<'_>) {
@@ -88,6 +90,30 @@ fn describe_store(page: &mut Page, view: &NodeView<'_>) {
         let help = "The lowest of memory_max and the system's limits for this process.";
         page.gauge("keva_memory_limit_bytes", help, memory.process_bytes_max);
     }
+}
+
+fn describe_coordination(page: &mut Page, status: &CoordinationStatus) {
+    page.gauge("keva_leases", "Keys that were renewed since their last write.", status.leases);
+    page.gauge(
+        "keva_lines",
+        "Locks and groups of slots that have waiters, in the whole cluster.",
+        status.lines,
+    );
+    page.gauge("keva_waiters", "Writes that wait in line, in the whole cluster.", status.waiters);
+
+    let renewals = [("memory", status.renewals.in_memory), ("log", status.renewals.logged)];
+    let help = "Renewals by this node's clients: in the leader's memory, or through the log.";
+    page.family("keva_renewals_total", COUNTER, help, "way", renewals);
+
+    let waits = status.waits;
+    let results = [("granted", waits.granted), ("timeout", waits.timed_out), ("abandoned", waits.abandoned)];
+    page.family(
+        "keva_waits_total",
+        COUNTER,
+        "Waits in line by this node's clients, by result.",
+        "result",
+        results,
+    );
 }
 
 fn describe_log(page: &mut Page, view: &NodeView<'_>) {

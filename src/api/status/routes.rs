@@ -16,6 +16,7 @@ use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, TEXT};
 use crate::http::status::Status;
+use crate::kv::command::Command;
 use crate::replica::io::{NotApplied, Outcome, Reply, Request, Store};
 
 /// Default timeout of a readiness check, in milliseconds. Probes give up after one second or more.
@@ -208,6 +209,28 @@ impl Responder for Transfer {
             return Err(not_applied(NotApplied::NotReady));
         }
         Err(no_such_node(name, &node.view()))
+    }
+}
+
+/// `/v1/cluster/upgrade`.
+pub(crate) fn upgrade(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
+    check_method(head, "POST")?;
+    let timeout_ms = Query::parse(query, &["timeout"])?.timeout_ms()?;
+    Ok(Action::once(Request::Write(Command::Upgrade.into()), timeout_ms, Upgrade))
+}
+
+#[derive(Debug)]
+struct Upgrade;
+
+impl Responder for Upgrade {
+    fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
+        let body = format!("{{\"level\":{}}}", node.level());
+        Ok(Response::new(Status::OK, JSON, body).at(reply.revision))
+    }
+
+    /// The replica may refuse the upgrade by what this node knows of the members.
+    fn depends_on_state(&self, _node: &dyn NodeState) -> bool {
+        true
     }
 }
 

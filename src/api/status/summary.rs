@@ -128,6 +128,13 @@ fn notes(view: &NodeView<'_>) -> Vec<String> {
     if !spares.is_empty() {
         notes.push(note_on_spares(view, &spares));
     }
+
+    if view.status.can_upgrade {
+        notes.push(String::from(
+            "all nodes support renewals and waiting in line; `keva upgrade` turns them on, with no way back to \
+             an older Keva",
+        ));
+    }
     notes
 }
 

@@ -1,7 +1,8 @@
 //! `/v2/`: the requests that Patroni sends to a store of the type `etcd`.
 //!
 //! The rest of etcd's API v2 is refused. `/v2/keys/PATH` is the ordinary key PATH, a directory is the prefix
-//! `PATH/`, and an index is a revision. Every read is linearizable.
+//! `PATH/`, and an index is a revision. Every read is linearizable. A `PUT` that changes only the time to live
+//! is a renewal.
 
 use serde_json::{Value, json};
 
@@ -23,12 +24,14 @@ use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, SANDBOX, TEXT};
 use crate::http::status::Status;
-use crate::kv::command::{Command, Operation, Requirement, Transaction};
+use crate::kv::command::{
+    COORDINATION_LEVEL, Command, Operation, Renewal, RenewalTarget, Requirement, Transaction,
+};
 use crate::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX, TTL_MS_MAX, WAIT_MS_MAX, WHOLE_RANGE_BYTES_MAX};
 use crate::raft::types::Index;
 use crate::replica::io::{
     Applied, Consistency, Item, KeyRange, Listed, Listing, MemberStatus, NotApplied, Outcome, Page, Reply,
-    Request,
+    Request, Store,
 };
 use crate::util::time::LogicalTime;
 use crate::watch::{Subscription, WaitFor, WatchKind};
@@ -140,13 +143,14 @@ fn read(
     Ok(Action::once(request, timeout_ms, Read { key }))
 }
 
-/// Waits until the key is missing, or has the revision `from` or a later one.
+/// Waits until the key is missing, has the revision `from` or a later one, or is renewed. Patroni takes a wait
+/// that outlasts a renewal for a failure of the node.
 fn wait_for_change(head: &RequestHead<'_, '_>, key: String, from: Index, timeout_ms: Option<u64>) -> Action {
     let consistency = Consistency::Linearizable;
     let request = Request::Read { key: key.clone(), consistency };
     let waiter = Box::new(WaitIndex { key: key.clone(), from });
 
-    let kind = WatchKind::Wait(WaitFor::Change);
+    let kind = WatchKind::Wait(WaitFor::Write);
     let wait = Wait {
         subscription: Subscription::new(KeyRange::key(&key), kind, None, consistency),
         // Patroni ends the wait earlier, by closing the connection.
@@ -238,8 +242,13 @@ fn parse_form(key: String, body: &[u8], value_bytes_max: usize) -> Result<(Comma
 
     let is_new = requirements.contains(&Requirement::Absent);
     let put = Operation::Put { key: key.clone(), value: value.into(), content_type: None, ttl_ms };
-    let command = transaction(requirements, put);
+    let mut command = transaction(requirements.clone(), put);
     check_transaction(&command)?;
+
+    if let Some(ttl_ms) = ttl_ms {
+        let target = RenewalTarget::Value { key: key.clone(), value: value.into(), requirements };
+        command = Command::Renew(Box::new(Renewal { target, ttl_ms }));
+    }
     Ok((command, Change { key, value: Some(value.to_owned()), is_new }))
 }
 
@@ -277,7 +286,10 @@ impl Responder for Change {
             Applied::RequirementFailed { .. } => {
                 error(Status::PRECONDITION_FAILED, COMPARE_FAILED, "the key has another value or index", key)
             }
-            Applied::Transaction(_) | Applied::Deleted(_) => {
+            Applied::Renewed(kept) => {
+                success("set", &key_json(key, self.value.as_deref().map(str::as_bytes), *kept, None))
+            }
+            Applied::Written | Applied::Transaction(_) | Applied::Deleted(_) => {
                 let action = if self.value.is_some() { "set" } else { "delete" };
                 let value = self.value.as_deref().map(str::as_bytes);
                 success(action, &key_json(key, value, revision, None))
@@ -285,6 +297,24 @@ impl Responder for Change {
             _ => return WriteResponder::default().respond(reply, state),
         };
         Ok(with_index(response, revision))
+    }
+
+    /// Until the cluster is upgraded, every `PUT` is a write.
+    fn resolve(
+        &mut self,
+        request: &mut Request,
+        _store: &Store,
+        node: &dyn NodeState,
+    ) -> Result<(), Problem> {
+        if node.level() < COORDINATION_LEVEL
+            && let Request::Write(write) = request
+            && let Command::Renew(renewal) = &write.command
+            && let RenewalTarget::Value { key, value, requirements } = renewal.target.clone()
+        {
+            let put = Operation::Put { key, value, content_type: None, ttl_ms: Some(renewal.ttl_ms) };
+            write.command = transaction(requirements, put);
+        }
+        Ok(())
     }
 }
 
@@ -318,6 +348,10 @@ struct WaitIndex {
 impl KeyWaiter for WaitIndex {
     fn is_answer(&self, item: Option<&Item>) -> bool {
         item.is_none_or(|item| item.revision >= self.from)
+    }
+
+    fn renewed(&self, reply: Reply, state: &dyn NodeState) -> Answer {
+        WaitIndex { key: self.key.clone(), from: Index(0) }.respond(reply, state)
     }
 }
 
@@ -354,7 +388,7 @@ fn directory(key: &str, page: &Page, time: LogicalTime) -> Response {
     let mut body = format!(r#"{{"action":"get","node":{{"key":{key},"dir":true,"nodes":["#).into_bytes();
     body.reserve_exact(bytes + "]}}".len());
     for listed in page.iter() {
-        let ttl_s = ttl_s(listed.expires_at, time);
+        let ttl_s = ttl_s(listed.ms_left(time));
         let json = key_json(listed.key, listed.value, listed.revision, ttl_s);
         serde_json::to_writer(&mut body, &json).expect("writing to memory cannot fail");
         body.push(b',');
@@ -478,7 +512,7 @@ fn key_json(key: &str, value: Option<&[u8]>, revision: Index, ttl_s: Option<u64>
 }
 
 fn item_json(key: &str, item: &Item, time: LogicalTime) -> Value {
-    let ttl_s = ttl_s(item.expires_at, time);
+    let ttl_s = ttl_s(item.ms_left(time));
     key_json(key, Some(&item.value), item.revision, ttl_s)
 }
 

@@ -20,7 +20,7 @@
 use std::collections::BTreeSet;
 
 use crate::limits::{JOIN_PAUSE_MS, MEMBERS_MAX};
-use crate::raft::members::{Configuration, Member, Membership};
+use crate::raft::members::{Configuration, LEVEL, Member, Membership};
 use crate::raft::message::JoinError;
 use crate::raft::quorum::majority;
 use crate::raft::storage::{NodeStorage, StorageError};
@@ -261,7 +261,14 @@ impl Bootstrap {
     fn founders(&mut self, now: Millis) -> Option<Configuration> {
         let members =
             if self.claim.is_some() { self.founders_of_list(now)? } else { self.founders_of_file(now)? };
-        Some(Configuration::new(self.config.cluster, self.config.cluster_name.clone(), members))
+        let mut founders = Configuration::new(self.config.cluster, self.config.cluster_name.clone(), members);
+
+        // A new cluster has no older release to go back to. A node that is missing must support the level too.
+        let mut known = self.met.iter().map(|other| &other.member).chain([&self.config.own]);
+        if known.all(|member| member.level_max >= LEVEL) {
+            founders.level = LEVEL;
+        }
+        Some(founders)
     }
 
     fn founders_of_list(&mut self, now: Millis) -> Option<Vec<Member>> {

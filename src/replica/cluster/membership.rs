@@ -123,7 +123,7 @@ impl<S: NodeStorage> Replica<S> {
         self.levels.on_greeting(&other);
         if self.raft.leader() == Some(id) {
             // The leader may have opened a new link. Responses on the old one are lost then.
-            self.reads.ask_again();
+            self.ask_leader_again();
         }
         if let Some(known) = self.raft.last_met(id)
             && known.process_id != process_id
@@ -186,7 +186,7 @@ impl<S: NodeStorage> Replica<S> {
         self.check_leader_change();
         if self.raft.leader() == Some(peer) {
             self.writes.offer_again();
-            self.reads.ask_again();
+            self.ask_leader_again();
             self.cluster_requests.resend_transfers();
         }
     }

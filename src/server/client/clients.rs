@@ -329,6 +329,9 @@ impl Clients {
         let Some(PendingRequest { client: key, call, .. }) = self.waiting.remove(&ticket) else { return };
         let client = self.table.get_mut(key).expect("tickets of closed connections are forgotten");
         client.tickets.retain(|open| *open != ticket);
+        if client.connection.is_finished() {
+            self.cancelled.push(ticket);
+        }
         client.respond(now, ticket, call, answer);
         self.collect_calls(now, key);
     }

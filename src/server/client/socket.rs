@@ -26,10 +26,9 @@ pub(crate) struct ClientSocket {
     calls: VecDeque<(Millis, Call)>,
     /// The time of the last read.
     read_at: Millis,
-    /// Requests in progress, including an open stream. Either all of them are writes, or none is.
+    /// Requests in progress, including an open stream. All of them have the same `order`.
     pub(crate) tickets: Vec<Ticket>,
-    /// The requests in `tickets` are writes to the store. This is not about writing to the socket.
-    is_writing: bool,
+    order: Order,
     /// A request waits until its token is confirmed. Later ones must not overtake it.
     pub(crate) is_held: bool,
     /// Set if the last response is a stream.
@@ -49,6 +48,27 @@ pub(crate) struct ClientSocket {
     pub(crate) deadline: Millis,
 }
 
+/// Which requests of a connection may be in progress together.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Order {
+    /// The order among these does not matter.
+    Read,
+    /// The log keeps these in order.
+    Write,
+    /// It does not take effect at its place in the log.
+    Alone,
+}
+
+impl Order {
+    fn of(call: &Call) -> Order {
+        match call.action.effect() {
+            Effect::None | Effect::Transfer | Effect::Removal => Order::Read,
+            Effect::Write => Order::Write,
+            Effect::Renewal | Effect::Wait => Order::Alone,
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 struct Stream {
     ticket: Ticket,
@@ -63,7 +83,7 @@ impl ClientSocket {
             calls: VecDeque::new(),
             read_at: Millis(0),
             tickets: Vec::new(),
-            is_writing: false,
+            order: Order::Read,
             is_held: false,
             stream: None,
             is_listed: false,
@@ -142,13 +162,12 @@ impl ClientSocket {
 
     /// Whether the next request may start. A read waits for earlier writes, and a write waits for earlier
     /// reads, so that pipelined requests have the same effect as sequential ones (RFC 9112, section 9.3.2).
-    /// The log keeps writes in order, and the order among reads does not matter.
     pub(crate) fn has_call(&self) -> bool {
         if self.is_held {
             return false;
         }
         let Some((_, call)) = self.calls.front() else { return false };
-        self.tickets.is_empty() || self.is_writing == is_write(call)
+        self.tickets.is_empty() || (self.order == Order::of(call) && self.order != Order::Alone)
     }
 
     /// Takes the next request that may start, with the time at which it was read.
@@ -157,7 +176,7 @@ impl ClientSocket {
             return None;
         }
         let (read_at, call) = self.calls.pop_front()?;
-        self.is_writing = is_write(&call);
+        self.order = Order::of(&call);
         Some((read_at, call))
     }
 
@@ -241,10 +260,6 @@ impl ClientSocket {
         let is_notice_due = stream.drain_notice.take(unsent);
         if is_notice_due { Some(stream.ticket) } else { None }
     }
-}
-
-fn is_write(call: &Call) -> bool {
-    call.action.effect() == Effect::Write
 }
 
 #[cfg(test)]
@@ -336,7 +351,8 @@ mod tests {
         fn put(&mut self, bytes: usize) {
             let revision = self.store.applied_index().next();
             let value = vec![b'x'; bytes].into();
-            let kind = ChangeKind::Put(Item { value, content_type: None, revision, expires_at: None });
+            let kind =
+                ChangeKind::Put(Item { value, content_type: None, revision, expires_at: None, lease: None });
             self.store.apply_empty(revision);
             self.history.push(vec![Change { revision, key: "k".into(), kind, is_last: true }]);
         }

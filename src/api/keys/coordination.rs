@@ -1,0 +1,212 @@
+//! Renewals, writes that take a slot or wait in line, and `?waiters`.
+
+use std::io::Write as _;
+
+use crate::api::action::{Action, Routed};
+use crate::api::failure::wait_outcome_unknown;
+use crate::api::keys::write::{Precondition, WriteResponder};
+use crate::api::request::HttpRequest;
+use crate::api::request::condition::{condition, refuse_conditions};
+use crate::api::request::headers::{
+    check_body, idempotency_key, preferred, refuse_form, stored_content_type,
+};
+use crate::api::request::query::{Query, bad_parameter, shortened};
+use crate::api::responder::{Answer, NodeState, Responder, failure};
+use crate::http::head::RequestHead;
+use crate::http::json::{write_string, write_value};
+use crate::http::problem::Problem;
+use crate::http::response::{JSON, Response, SANDBOX, TEXT};
+use crate::http::status::Status;
+use crate::kv::command::{
+    Acquisition, COORDINATION_LEVEL, Command, Condition, Matcher, Renewal, RenewalTarget, Write, slot_prefix,
+};
+use crate::limits::SLOTS_MAX;
+use crate::raft::types::Index;
+use crate::replica::io::{ListedWaiter, Outcome, Reply, Request};
+use crate::util::percent::percent_encode;
+
+/// The media types of a list of waiters. The default comes first.
+const MEDIA_TYPES: [&str; 2] = ["text/plain", "application/json"];
+const WRITE_TO_MEMORY: &str = "writing to a Vec cannot fail";
+
+/// `POST /v1/storage/key/KEY?renew`.
+pub(super) fn renew_key(
+    head: &RequestHead<'_, '_>,
+    key: String,
+    query: &Query<'_>,
+) -> Result<Action, Problem> {
+    query.refuse_with("renew", &["add", "append", "delete", "if_absent", "slots", "wait"])?;
+    let condition = condition(head, query)?;
+    if condition.if_none_match == Some(Matcher::Any) {
+        let detail = "only a key that exists can be renewed; leave If-None-Match: * out";
+        return Err(Problem::bad_request("bad-condition", detail));
+    }
+
+    let precondition = Precondition::Condition(key.clone(), condition.clone());
+    renew(RenewalTarget::Key { key, condition }, query, Some(precondition))
+}
+
+/// `POST /v1/storage/keys?renew`.
+pub(super) fn renew_prefix(
+    head: &RequestHead<'_, '_>,
+    prefix: String,
+    query: &Query<'_>,
+) -> Result<Action, Problem> {
+    refuse_conditions(head, "renew each key by itself")?;
+    renew(RenewalTarget::Prefix { prefix }, query, None)
+}
+
+/// An `Idempotency-Key` is ignored: a repetition must renew again, and does no harm.
+fn renew(
+    target: RenewalTarget,
+    query: &Query<'_>,
+    precondition: Option<Precondition>,
+) -> Result<Action, Problem> {
+    let Some(ttl_ms) = query.ttl_ms()? else {
+        return Err(bad_parameter("renew needs the new time to live; add ttl=30s, for example"));
+    };
+    let command = Command::Renew(Box::new(Renewal { target, ttl_ms }));
+    let write = WriteResponder { is_put: false, precondition: precondition.map(Box::new) };
+    let responder = CoordinationResponder { write, waits: false };
+    Ok(Action::once(Request::Write(command.into()), query.timeout_ms()?, responder))
+}
+
+/// A put with `slots` or `wait`.
+pub(super) fn acquire(request: &HttpRequest<'_>, key: String, query: &Query<'_>) -> Result<Routed, Problem> {
+    let HttpRequest { head, length, grant, value_bytes_max, .. } = *request;
+    let slots = slots(query, &key)?;
+    let name = if slots.is_some() { "slots" } else { "wait" };
+    query.refuse_with(name, &["add", "append", "delete", "if_rev"])?;
+
+    let condition = condition(head, query)?;
+    let if_absent = condition == Condition::if_absent();
+    if !if_absent && condition != Condition::default() {
+        let detail = format!("{name} cannot be used with a condition on the revision; leave one of them out");
+        return Err(Problem::bad_request("bad-condition", detail));
+    }
+    if !if_absent && slots.is_none() {
+        return Err(bad_parameter("a write waits only for a lock or a slot; add if_absent or slots=N"));
+    }
+
+    let ttl_ms = query.ttl_ms()?;
+    let wait_ms = query.wait_ms()?;
+    let timeout_ms = query.timeout_ms()?;
+    let idempotency_key = idempotency_key(head)?;
+    check_body(head, length, "to store an empty value send Content-Length: 0 (with curl: -d '')")?;
+    let content_type = stored_content_type(head)?;
+    grant.may_write(&key)?;
+
+    let precondition = Some(Box::new(Precondition::Condition(key.clone(), condition)));
+    let write = WriteResponder { is_put: true, precondition };
+    let responder = CoordinationResponder { write, waits: wait_ms.is_some() };
+    Ok(Routed::needs_body(value_bytes_max, move |value| {
+        refuse_form(content_type.as_deref(), &value)?;
+        let acquisition = Acquisition { key, value, content_type, ttl_ms, if_absent, slots, wait_ms };
+        let write = Write { command: Command::Acquire(Box::new(acquisition)), idempotency_key };
+        Ok(Action::once(Request::Write(write), timeout_ms, responder))
+    }))
+}
+
+fn slots(query: &Query<'_>, key: &str) -> Result<Option<u32>, Problem> {
+    let Some(text) = query.get("slots") else { return Ok(None) };
+    let Ok(slots @ 1..=SLOTS_MAX) = text.parse() else {
+        let text = shortened(text);
+        return Err(bad_parameter(format!("slots must be a number from 1 to {SLOTS_MAX}, not \"{text}\"")));
+    };
+
+    // The name after the slash usually comes from a variable. If that is empty, all hosts would share one slot.
+    if slot_prefix(key).is_none_or(|prefix| prefix == key) {
+        let detail = "slots needs a key like reboot/host1: a prefix, a slash, and the name of the holder";
+        return Err(bad_parameter(detail));
+    }
+    Ok(Some(slots))
+}
+
+/// Answers a write that needs the format level of leases and lines.
+#[derive(Debug)]
+struct CoordinationResponder {
+    write: WriteResponder,
+    waits: bool,
+}
+
+impl Responder for CoordinationResponder {
+    fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
+        self.write.respond(reply, node)
+    }
+
+    fn fail(&self, reply: Reply, node: &dyn NodeState) -> Answer {
+        if self.waits && reply.outcome == Outcome::OutcomeUnknown {
+            return Err(wait_outcome_unknown());
+        }
+        Err(failure(&reply.outcome, node))
+    }
+
+    /// The cluster may just have been upgraded.
+    fn depends_on_state(&self, node: &dyn NodeState) -> bool {
+        node.level() < COORDINATION_LEVEL
+    }
+}
+
+/// `GET /v1/storage/key/KEY?waiters`.
+pub(super) fn list_waiters(
+    head: &RequestHead<'_, '_>,
+    key: String,
+    query: &Query<'_>,
+) -> Result<Action, Problem> {
+    query.refuse_with("waiters", &["if_absent", "missing", "since", "wait", "watch"])?;
+    refuse_conditions(head, "leave them out to list the waiters")?;
+    let request = Request::Waiters { key, consistency: query.consistency()? };
+    let responder = WaitersResponder { is_json: preferred(head, &MEDIA_TYPES) > 0 };
+    Ok(Action::once(request, query.timeout_ms()?, responder))
+}
+
+#[derive(Debug)]
+struct WaitersResponder {
+    is_json: bool,
+}
+
+impl Responder for WaitersResponder {
+    fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
+        let Outcome::Waiters(waiters) = &reply.outcome else { unreachable!("{reply:?} is not of waiters") };
+        let response = if self.is_json {
+            Response::new(Status::OK, JSON, waiters_json(waiters, reply.revision, node))
+        } else {
+            Response::new(Status::OK, TEXT, waiters_text(waiters))
+        };
+        Ok(Response { policy: Some(SANDBOX), is_negotiated: true, ..response.at(reply.revision) })
+    }
+}
+
+fn waiters_text(waiters: &[ListedWaiter]) -> Vec<u8> {
+    let mut body = Vec::new();
+    for waiter in waiters {
+        write!(body, "{} ", waiter.place).expect(WRITE_TO_MEMORY);
+        percent_encode(&waiter.key, &mut body);
+        if !waiter.value.is_empty() {
+            body.push(b' ');
+            percent_encode(&String::from_utf8_lossy(&waiter.value), &mut body);
+        }
+        body.push(b'\n');
+    }
+    body
+}
+
+fn waiters_json(waiters: &[ListedWaiter], revision: Index, node: &dyn NodeState) -> Vec<u8> {
+    let mut body = format!("{{\"revision\":{revision},\"waiters\":[").into_bytes();
+    for (position, waiter) in waiters.iter().enumerate() {
+        if position > 0 {
+            body.push(b',');
+        }
+        write!(body, "{{\"place\":{},\"key\":", waiter.place).expect(WRITE_TO_MEMORY);
+        write_string(&waiter.key, &mut body);
+        write!(body, ",\"joined\":{},\"node\":", waiter.joined).expect(WRITE_TO_MEMORY);
+        match node.members().iter().find(|member| member.id == waiter.owner.origin) {
+            Some(member) => write_string(&member.name, &mut body),
+            None => body.extend_from_slice(b"null"),
+        }
+        write_value(&waiter.value, &mut body);
+        body.push(b'}');
+    }
+    body.extend_from_slice(b"]}\n");
+    body
+}

@@ -1,0 +1,90 @@
+//! The arguments of the commands that renew keys and wait in line.
+
+use serde::{Deserialize, Serialize};
+
+use crate::kv::condition::{Condition, Requirement};
+
+/// The format level from which a cluster has leases and lines.
+pub const COORDINATION_LEVEL: u16 = 3;
+
+/// Gives keys a new time to live. They keep their values and revisions, and watches see nothing.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Renewal {
+    /// The keys.
+    pub target: RenewalTarget,
+    /// Their new time to live.
+    pub ttl_ms: u64,
+}
+
+/// What a [`Renewal`] renews. A key without a time to live is never renewed.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum RenewalTarget {
+    /// One key, which must exist.
+    Key {
+        /// The key.
+        key: String,
+        /// Renew only if this holds.
+        condition: Condition,
+    },
+    /// The keys that start with a prefix. They expire together.
+    Prefix {
+        /// The prefix. It is not empty.
+        prefix: String,
+    },
+    /// A key that is written with this value, unless a renewal has the same result.
+    Value {
+        /// The key.
+        key: String,
+        /// Any bytes.
+        #[serde(with = "serde_bytes")]
+        value: Vec<u8>,
+        /// Renew or write only if all of these hold for the key.
+        requirements: Vec<Requirement>,
+    },
+}
+
+/// A put that takes a lock or one of several slots, and may wait in line for it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Acquisition {
+    /// The key.
+    pub key: String,
+    /// Any bytes.
+    #[serde(with = "serde_bytes")]
+    pub value: Vec<u8>,
+    /// The value's content type, if the client gave one.
+    pub content_type: Option<String>,
+    /// The key's time to live, from the grant on.
+    pub ttl_ms: Option<u64>,
+    /// The key must not exist. Always set for a lock.
+    pub if_absent: bool,
+    /// The key must exist already, or fewer than this many keys must have its [`slot_prefix`]. `None`: the
+    /// key is a lock.
+    pub slots: Option<u32>,
+    /// How long the client waits. Always set for a lock. The state machine does not count this time: the
+    /// client's node leaves the line when it is up.
+    pub wait_ms: Option<u64>,
+}
+
+impl Renewal {
+    /// The key or the prefix.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        match &self.target {
+            RenewalTarget::Key { key, .. } | RenewalTarget::Value { key, .. } => key,
+            RenewalTarget::Prefix { prefix } => prefix,
+        }
+    }
+
+    /// Whether its client sees it as a write. Clients that wait for such writes are told of it.
+    #[must_use]
+    pub fn is_rewrite(&self) -> bool {
+        matches!(self.target, RenewalTarget::Value { .. })
+    }
+}
+
+/// The part of a key up to its last slash, including that slash.
+#[must_use]
+pub fn slot_prefix(key: &str) -> Option<&str> {
+    let slash = key.rfind('/')?;
+    Some(&key[..=slash])
+}

@@ -1,0 +1,149 @@
+//! Renewals in the state machine. A logged renewal gives its keys a [`Lease`] and a horizon. Up to that
+//! horizon, the leader renews them without the log: see `replica/renewal`.
+
+use std::sync::Arc;
+
+use crate::kv::command::{Condition, Renewal, RenewalTarget, Requirement};
+use crate::kv::history::ChangeKind;
+use crate::kv::items::{Item, Lease};
+use crate::kv::outcome::{Applied, Refusal};
+use crate::kv::store::Store;
+use crate::limits::{LEASE_HORIZON_MS, RENEWED_KEYS_MAX, RENEWED_PREFIX_KEYS_MAX};
+use crate::raft::types::Index;
+
+/// What a renewal does in a given state.
+#[derive(Debug)]
+pub enum RenewalPlan<'a> {
+    /// It renews these keys, at least one, and has this outcome.
+    Renew(Vec<(&'a str, &'a Item)>, Applied),
+    /// It writes its value.
+    Write,
+    /// It changes nothing, and has this outcome.
+    Nothing(Applied),
+}
+
+impl Store {
+    /// What the renewal would do now.
+    #[must_use]
+    pub fn plan_renewal<'a>(&'a self, renewal: &'a Renewal) -> RenewalPlan<'a> {
+        match &renewal.target {
+            RenewalTarget::Key { key, condition } => self.plan_for_key(key, condition),
+            RenewalTarget::Prefix { prefix } => self.plan_for_prefix(prefix),
+            RenewalTarget::Value { key, value, requirements } => {
+                self.plan_for_value(key, value, requirements)
+            }
+        }
+    }
+
+    fn plan_for_key<'a>(&'a self, key: &'a str, condition: &Condition) -> RenewalPlan<'a> {
+        let Some(item) = self.items.get(key) else {
+            return RenewalPlan::Nothing(Applied::ConditionFailed { current: None });
+        };
+        let current = Some(item.revision);
+        if !condition.holds(current) {
+            return RenewalPlan::Nothing(Applied::ConditionFailed { current });
+        }
+        if item.expires_at.is_none() {
+            return RenewalPlan::Nothing(Applied::Refused(Refusal::NoTtl { key: key.to_owned() }));
+        }
+        RenewalPlan::Renew(vec![(key, item)], Applied::Renewed(item.revision))
+    }
+
+    fn plan_for_prefix(&self, prefix: &str) -> RenewalPlan<'_> {
+        let mut keys = Vec::new();
+        for (position, (key, item)) in self.items.with_prefix(prefix).enumerate() {
+            if item.expires_at.is_some() {
+                keys.push((key, item));
+            }
+            if keys.len() > RENEWED_KEYS_MAX || position == RENEWED_PREFIX_KEYS_MAX {
+                return RenewalPlan::Nothing(Applied::Refused(Refusal::TooManyToRenew));
+            }
+        }
+
+        let outcome = Applied::RenewedPrefix(keys.len() as u64);
+        if keys.is_empty() { RenewalPlan::Nothing(outcome) } else { RenewalPlan::Renew(keys, outcome) }
+    }
+
+    fn plan_for_value<'a>(
+        &'a self,
+        key: &'a str,
+        value: &[u8],
+        requirements: &[Requirement],
+    ) -> RenewalPlan<'a> {
+        let item = self.items.get(key);
+        if let Some(position) = requirements.iter().position(|requirement| !requirement.holds(item)) {
+            let position = u32::try_from(position).expect("the number of requirements is limited");
+            let current = item.map(|item| item.revision);
+            return RenewalPlan::Nothing(Applied::RequirementFailed { position, current });
+        }
+
+        let Some(item) = item else { return RenewalPlan::Write };
+        let is_unchanged = *item.value == *value && item.content_type.is_none();
+        if !is_unchanged || item.expires_at.is_none() {
+            return RenewalPlan::Write;
+        }
+        RenewalPlan::Renew(vec![(key, item)], Applied::Renewed(item.revision))
+    }
+
+    /// Executes the renewal of the entry at `index`.
+    pub(super) fn renew(&mut self, index: Index, renewal: Renewal) -> Applied {
+        let (keys, outcome) = match self.plan_renewal(&renewal) {
+            RenewalPlan::Renew(keys, outcome) => (keys, outcome),
+            RenewalPlan::Nothing(outcome) => return outcome,
+            RenewalPlan::Write => {
+                let RenewalTarget::Value { key, value, .. } = renewal.target else {
+                    unreachable!("only a renewal with a value writes")
+                };
+                let item = self.writer(index).item(value, None, Some(renewal.ttl_ms));
+                self.put(key, item);
+                return Applied::Written;
+            }
+        };
+
+        let lease = Arc::new(Lease { ttl_ms: renewal.ttl_ms, entry: index });
+        let expires_at = Some(self.logical_time.after(renewal.ttl_ms + LEASE_HORIZON_MS));
+        let mut renewed = Vec::new();
+        for (key, item) in keys {
+            let item = Item { expires_at, lease: Some(Arc::clone(&lease)), ..item.clone() };
+            renewed.push((Arc::<str>::from(key), item));
+        }
+
+        for (key, item) in renewed {
+            let old = self.items.put(key.to_string(), item);
+            self.views.on_change(&key, old.as_ref(), true);
+            self.lease_changes.push(key);
+        }
+        outcome
+    }
+
+    /// Deletes those of `keys` that still have the lease that the leader saw expire.
+    pub(super) fn expire_leases(&mut self, index: Index, keys: Vec<(String, Index)>) {
+        for (key, entry) in keys {
+            let Some(lease) = self.lease(&key) else { continue };
+            if lease.entry == entry {
+                self.remove(index, &key, ChangeKind::Expire);
+            }
+        }
+    }
+
+    fn lease(&self, key: &str) -> Option<&Lease> {
+        self.items.get(key)?.lease.as_deref()
+    }
+
+    /// The number of keys that have a lease.
+    #[must_use]
+    pub fn lease_count(&self) -> u64 {
+        self.items.lease_count()
+    }
+
+    /// The keys after `after` that have a lease, in order.
+    pub fn leased_after(&self, after: &str) -> impl Iterator<Item = &str> {
+        self.items.leased_after(after)
+    }
+
+    /// The keys whose lease the last step of [`Store::apply_some`] has set or ended.
+    #[must_use]
+    pub fn lease_changes(&self) -> &[Arc<str>] {
+        &self.lease_changes
+    }
+}

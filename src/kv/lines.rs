@@ -1,0 +1,338 @@
+//! The writes that wait in line for a lock or a slot, with their indexes. `waiting.rs` has the rules.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::kv::command::{Acquisition, check_acquisition, check_key, slot_prefix};
+use crate::kv::idempotency::RetryId;
+use crate::kv::items::memory_bytes;
+use crate::kv::outcome::Refusal;
+use crate::kv::session::WriteId;
+use crate::limits::{IDEMPOTENCY_KEY_BYTES_MAX, LINE_WAITERS_MAX, LINES_BYTES_MAX, RECENT_GRANTS_MAX};
+use crate::raft::types::{Incarnation, Index, NodeId};
+use crate::util::pack::{element_len, pack_elements, unpack_elements};
+
+/// Bytes of memory that a waiter needs in addition to its future item: its line, and its indexes.
+const WAITER_OVERHEAD_BYTES: usize = 512;
+
+/// The approximate memory of a waiter, in bytes. It covers the item that the waiter becomes, so a grant needs
+/// no more memory.
+pub(crate) fn waiter_memory_bytes(acquisition: &Acquisition) -> u64 {
+    let Acquisition { key, value, content_type, ttl_ms, .. } = acquisition;
+    memory_bytes(key, value.len(), content_type.as_deref(), ttl_ms.is_some()) + WAITER_OVERHEAD_BYTES as u64
+}
+
+/// What the waiters of a line wait for.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum LineName {
+    /// This key.
+    Lock(String),
+    /// One of the slots below this prefix.
+    Slots(String),
+}
+
+impl LineName {
+    pub(super) fn of(acquisition: &Acquisition) -> LineName {
+        if acquisition.slots.is_none() {
+            return LineName::Lock(acquisition.key.clone());
+        }
+        let prefix = slot_prefix(&acquisition.key).expect("the command was checked");
+        LineName::Slots(prefix.to_owned())
+    }
+}
+
+/// A write that waits.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(super) struct Waiter {
+    /// The entry with which it joined. This is its place.
+    pub(super) joined: Index,
+    /// Its latest attempt, whose node has the client.
+    pub(super) owner: WriteId,
+    pub(super) retry_id: Option<RetryId>,
+    pub(super) acquisition: Acquisition,
+}
+
+/// A grant that its client may not have received.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(super) struct Grant {
+    pub(super) owner: WriteId,
+    pub(super) key: String,
+    pub(super) revision: Index,
+    pub(super) idempotency_key: Option<String>,
+}
+
+/// A waiter as a client sees it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ListedWaiter {
+    /// Its position in its line, from 1.
+    pub place: usize,
+    /// The entry with which it joined.
+    pub joined: Index,
+    /// Its latest attempt.
+    pub owner: WriteId,
+    /// The key that it will write.
+    pub key: String,
+    /// The value that it will write.
+    pub value: Arc<[u8]>,
+}
+
+/// All lines, and the latest grants.
+#[derive(Clone, PartialEq, Default, Debug)]
+pub struct Lines {
+    /// All waiters, by the entry with which they joined. The other maps refer to this one.
+    waiters: BTreeMap<Index, Waiter>,
+    /// No line is empty.
+    by_line: BTreeMap<LineName, BTreeSet<Index>>,
+    by_owner: BTreeMap<WriteId, Index>,
+    by_idempotency_key: BTreeMap<String, Index>,
+    memory_bytes: u64,
+    /// The length of [`Lines::encode_waiters`].
+    waiters_len: usize,
+    /// Oldest first. At most [`RECENT_GRANTS_MAX`].
+    grants: VecDeque<Grant>,
+    /// The length of [`Lines::encode_grants`].
+    grants_len: usize,
+}
+
+impl Lines {
+    /// The number of lines.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.by_line.len()
+    }
+
+    /// The number of waiters in all lines.
+    #[must_use]
+    pub fn waiter_count(&self) -> usize {
+        self.waiters.len()
+    }
+
+    /// The approximate memory of the waiters, in bytes.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.memory_bytes
+    }
+
+    /// The first owner of a waiter in each process that has one.
+    pub fn processes(&self) -> impl Iterator<Item = WriteId> {
+        let first = self.by_owner.keys().next().copied();
+        std::iter::successors(first, |owner| {
+            let end_of_process = WriteId { seq: u64::MAX, ..*owner };
+            let mut later = self.by_owner.range((Bound::Excluded(end_of_process), Bound::Unbounded));
+            later.next().map(|(owner, _)| *owner)
+        })
+    }
+
+    /// The owners of the waiters of one process.
+    pub fn owners_in(&self, origin: NodeId, incarnation: Incarnation) -> impl Iterator<Item = WriteId> {
+        let first = WriteId { origin, incarnation, seq: 0 };
+        let last = WriteId { origin, incarnation, seq: u64::MAX };
+        self.by_owner.range(first..=last).map(|(owner, _)| *owner)
+    }
+
+    /// The place of the waiter that this write owns.
+    #[must_use]
+    pub fn place_of(&self, owner: WriteId) -> Option<Index> {
+        self.by_owner.get(&owner).copied()
+    }
+
+    /// The revision of a recent grant to this write.
+    #[must_use]
+    pub fn granted_at(&self, owner: WriteId) -> Option<Index> {
+        self.grants.iter().rfind(|grant| grant.owner == owner).map(|grant| grant.revision)
+    }
+
+    pub(super) fn with_idempotency_key(&self, key: &str) -> Option<&Waiter> {
+        self.by_idempotency_key.get(key).map(|joined| &self.waiters[joined])
+    }
+
+    /// The first waiter of a line that joined after the entry `after`.
+    pub(super) fn next_in(&self, name: &LineName, after: Index) -> Option<&Waiter> {
+        let joined = self.by_line.get(name)?.range(after.next()..).next()?;
+        Some(&self.waiters[joined])
+    }
+
+    pub(super) fn first_in(&self, name: &LineName) -> Option<&Waiter> {
+        self.next_in(name, Index(0))
+    }
+
+    pub(super) fn names(&self) -> impl Iterator<Item = &LineName> {
+        self.by_line.keys()
+    }
+
+    /// Adds to `names` the lines in which a change of `key` may let a waiter pass.
+    pub(super) fn find_affected(&self, key: &str, names: &mut BTreeSet<LineName>) {
+        if self.by_line.is_empty() {
+            return;
+        }
+
+        let prefixes = key.match_indices('/').map(|(slash, _)| LineName::Slots(key[..=slash].to_owned()));
+        for name in prefixes.chain([LineName::Lock(key.to_owned())]) {
+            if self.by_line.contains_key(&name) {
+                names.insert(name);
+            }
+        }
+    }
+
+    /// The waiters for a key, in the order of joining. If the key ends with a slash, these include the
+    /// waiters for the slots below it.
+    pub(super) fn list(&self, key: &str) -> Vec<ListedWaiter> {
+        let mut names = vec![LineName::Lock(key.to_owned())];
+        if let Some(prefix) = slot_prefix(key) {
+            names.push(LineName::Slots(prefix.to_owned()));
+        }
+
+        let mut listed = Vec::new();
+        for line in names.iter().filter_map(|name| self.by_line.get(name)) {
+            for (place, joined) in (1..).zip(line) {
+                let Waiter { joined, owner, ref acquisition, .. } = self.waiters[joined];
+                if acquisition.key == key || key.ends_with('/') {
+                    let value = acquisition.value.as_slice().into();
+                    listed.push(ListedWaiter { place, joined, owner, key: acquisition.key.clone(), value });
+                }
+            }
+        }
+        listed.sort_by_key(|waiter| waiter.joined);
+        listed
+    }
+
+    /// Checks that the write agrees with its line about the number of slots.
+    pub(super) fn check_slots(&self, acquisition: &Acquisition) -> Result<(), Refusal> {
+        let first = self.first_in(&LineName::of(acquisition));
+        match first.and_then(|waiter| waiter.acquisition.slots) {
+            Some(slots) if Some(slots) != acquisition.slots => Err(Refusal::OtherSlots { slots }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that there is room for another waiter.
+    pub(super) fn check_room(&self, acquisition: &Acquisition) -> Result<(), Refusal> {
+        let length = self.by_line.get(&LineName::of(acquisition)).map_or(0, BTreeSet::len);
+        let bytes = self.memory_bytes + waiter_memory_bytes(acquisition);
+        if length >= LINE_WAITERS_MAX || bytes > LINES_BYTES_MAX {
+            return Err(Refusal::LineFull);
+        }
+        Ok(())
+    }
+
+    pub(super) fn insert(&mut self, waiter: Waiter) {
+        let joined = waiter.joined;
+        self.by_line.entry(LineName::of(&waiter.acquisition)).or_default().insert(joined);
+        self.by_owner.insert(waiter.owner, joined);
+        if let Some(retry_id) = &waiter.retry_id {
+            self.by_idempotency_key.insert(retry_id.key.clone(), joined);
+        }
+        self.memory_bytes += waiter_memory_bytes(&waiter.acquisition);
+        self.waiters_len += element_len(&waiter);
+        self.waiters.insert(joined, waiter);
+    }
+
+    pub(super) fn remove(&mut self, joined: Index) -> Waiter {
+        let waiter = self.waiters.remove(&joined).expect("only a waiter leaves");
+        let name = LineName::of(&waiter.acquisition);
+        let line = self.by_line.get_mut(&name).expect("every waiter is in its line");
+        line.remove(&joined);
+        if line.is_empty() {
+            self.by_line.remove(&name);
+        }
+
+        self.by_owner.remove(&waiter.owner);
+        if let Some(retry_id) = &waiter.retry_id {
+            self.by_idempotency_key.remove(&retry_id.key);
+        }
+        self.memory_bytes -= waiter_memory_bytes(&waiter.acquisition);
+        self.waiters_len -= element_len(&waiter);
+        waiter
+    }
+
+    /// Records a grant, and forgets the oldest if there are too many.
+    pub(super) fn push_grant(&mut self, grant: Grant) {
+        if self.grants.len() == RECENT_GRANTS_MAX {
+            self.remove_grant(0);
+        }
+        self.grants_len += element_len(&grant);
+        self.grants.push_back(grant);
+    }
+
+    /// Removes and returns the latest grant that is wanted.
+    pub(super) fn take_grant(&mut self, is_wanted: impl Fn(&Grant) -> bool) -> Option<Grant> {
+        let position = self.grants.iter().rposition(is_wanted)?;
+        Some(self.remove_grant(position))
+    }
+
+    fn remove_grant(&mut self, position: usize) -> Grant {
+        let grant = self.grants.remove(position).expect("the position is in the queue");
+        self.grants_len -= element_len(&grant);
+        grant
+    }
+
+    // ---- snapshots ------------------------------------------------------------------------------
+
+    pub(super) fn waiters_len(&self) -> usize {
+        self.waiters_len
+    }
+
+    pub(super) fn grants_len(&self) -> usize {
+        self.grants_len
+    }
+
+    pub(super) fn encode_waiters(&self) -> Vec<u8> {
+        pack_elements(self.waiters.values())
+    }
+
+    pub(super) fn encode_grants(&self) -> Vec<u8> {
+        pack_elements(&self.grants)
+    }
+
+    /// Adds the waiters of a snapshot up to `applied`. Returns whether they are valid.
+    pub(super) fn load_waiters(&mut self, bytes: &[u8], applied: Index) -> bool {
+        let Some(waiters) = unpack_elements::<Waiter>(bytes) else { return false };
+        for waiter in waiters {
+            if waiter.joined > applied || !self.may_follow(&waiter) {
+                return false;
+            }
+            self.insert(waiter);
+        }
+        true
+    }
+
+    /// Whether the waiter can have joined after all present ones.
+    fn may_follow(&self, waiter: &Waiter) -> bool {
+        let Waiter { joined, owner, retry_id, acquisition } = waiter;
+        if let Some(RetryId { key, .. }) = retry_id
+            && (!is_idempotency_key(key) || self.by_idempotency_key.contains_key(key))
+        {
+            return false;
+        }
+
+        let last = self.waiters.last_key_value().map_or(Index(0), |(last, _)| *last);
+        *joined > last
+            && !self.by_owner.contains_key(owner)
+            && check_acquisition(acquisition).is_ok()
+            && self.check_slots(acquisition).is_ok()
+            && self.check_room(acquisition).is_ok()
+    }
+
+    /// Adds the grants of a snapshot up to `applied`. Returns whether they are valid.
+    pub(super) fn load_grants(&mut self, bytes: &[u8], applied: Index) -> bool {
+        let Some(grants) = unpack_elements::<Grant>(bytes) else { return false };
+        let is_valid = |grant: &Grant| {
+            let has_valid_id = grant.idempotency_key.as_deref().is_none_or(is_idempotency_key);
+            grant.revision <= applied && check_key(&grant.key).is_ok() && has_valid_id
+        };
+        if grants.len() > RECENT_GRANTS_MAX || !grants.iter().all(is_valid) {
+            return false;
+        }
+
+        for grant in grants {
+            self.push_grant(grant);
+        }
+        true
+    }
+}
+
+fn is_idempotency_key(key: &str) -> bool {
+    (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len())
+}

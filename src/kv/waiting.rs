@@ -1,0 +1,207 @@
+//! The rules of waiting in line: joining, leaving and granting.
+//!
+//! The entry that frees a key or a slot also grants it, so no other write gets in between. After each entry,
+//! no waiter can take a free key or slot. So a write whose condition holds when it arrives overtakes no
+//! waiter, and need not look at the line.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::kv::command::Acquisition;
+use crate::kv::history::ChangeKind;
+use crate::kv::idempotency::RetryId;
+use crate::kv::lines::{Grant, LineName, Lines, ListedWaiter, Waiter};
+use crate::kv::outcome::{Applied, Refusal, WaitEnd};
+use crate::kv::session::WriteId;
+use crate::kv::store::Store;
+use crate::raft::types::{Incarnation, Index, NodeId};
+
+impl Store {
+    /// All lines.
+    #[must_use]
+    pub fn lines(&self) -> &Lines {
+        &self.lines
+    }
+
+    /// The waiters for a key, in order. For a key that ends with a slash: the waiters for the slots below it.
+    #[must_use]
+    pub fn waiters(&self, key: &str) -> Vec<ListedWaiter> {
+        self.lines.list(key)
+    }
+
+    /// The waits that the last entry has ended, each with the write that waited.
+    #[must_use]
+    pub fn ended_waits(&self) -> &[(WriteId, WaitEnd)] {
+        &self.ended_waits
+    }
+
+    /// Whether any further command may grant a key.
+    #[must_use]
+    pub fn has_due_lines(&self) -> bool {
+        !self.due_lines.is_empty()
+    }
+
+    /// Executes an acquisition that is not a retry. `waiter.joined` is the index of its entry.
+    pub(super) fn acquire(&mut self, waiter: Waiter) -> Result<Applied, Refusal> {
+        let acquisition = &waiter.acquisition;
+        self.lines.check_slots(acquisition)?;
+
+        let passes = match self.items.get(&acquisition.key) {
+            Some(_) => !acquisition.if_absent,
+            None => self.free_places(acquisition) > 0,
+        };
+        if passes {
+            self.write_for(waiter.joined, waiter);
+            return Ok(Applied::Written);
+        }
+        if acquisition.wait_ms.is_none() {
+            return Ok(self.why_not_granted(acquisition));
+        }
+
+        self.lines.check_room(acquisition)?;
+        self.lines.insert(waiter);
+        Ok(Applied::Waiting)
+    }
+
+    /// Handles a write that has the idempotency key of a waiter: it takes over that place. Returns `None` if
+    /// the write is to be executed, because it has no such key, or because it gives the place up by not
+    /// waiting.
+    pub(super) fn take_over(&mut self, owner: WriteId, retry_id: &RetryId, waits: bool) -> Option<Applied> {
+        let waiter = self.lines.with_idempotency_key(&retry_id.key)?;
+        if waiter.retry_id.as_ref() != Some(retry_id) {
+            return Some(Applied::KeyReused);
+        }
+
+        let waiter = self.lines.remove(waiter.joined);
+        self.ended_waits.push((waiter.owner, WaitEnd::Applied(Applied::Refused(Refusal::TakenOver))));
+        if !waits {
+            return None;
+        }
+        self.lines.insert(Waiter { owner, ..waiter });
+        Some(Applied::Waiting)
+    }
+
+    /// A retry has received the stored outcome. If that is a grant, it must not be undone any more.
+    pub(super) fn confirm_grant(&mut self, idempotency_key: &str) {
+        self.lines.take_grant(|grant| grant.idempotency_key.as_deref() == Some(idempotency_key));
+    }
+
+    /// Removes a waiter whose time is up.
+    pub(super) fn time_out(&mut self, index: Index, owner: WriteId) {
+        let Some(joined) = self.lines.place_of(owner) else { return };
+        let waiter = self.lines.remove(joined);
+        let outcome = self.why_not_granted(&waiter.acquisition);
+        // A delayed attempt must not get the key after its client was told that the time is up.
+        self.remember(index, waiter.retry_id, &outcome);
+        self.ended_waits.push((owner, WaitEnd::Applied(outcome)));
+    }
+
+    /// Removes a waiter whose client is gone, or undoes its grant.
+    pub(super) fn abandon(&mut self, index: Index, owner: WriteId) {
+        if let Some(joined) = self.lines.place_of(owner) {
+            self.lines.remove(joined);
+            return;
+        }
+
+        let Some(grant) = self.lines.take_grant(|grant| grant.owner == owner) else { return };
+        let Some(item) = self.items.get(&grant.key) else { return };
+        // A renewal shows that a client relies on the key.
+        if item.revision != grant.revision || item.lease.is_some() {
+            return;
+        }
+        self.remove(index, &grant.key, ChangeKind::Delete);
+        if let Some(idempotency_key) = &grant.idempotency_key {
+            self.idempotency.forget(idempotency_key, grant.revision);
+        }
+    }
+
+    /// Removes all waiters of one process.
+    pub(super) fn drop_waiters(&mut self, origin: NodeId, incarnation: Incarnation) {
+        let owners: Vec<WriteId> = self.lines.owners_in(origin, incarnation).collect();
+        for owner in owners {
+            let joined = self.lines.place_of(owner).expect("just listed");
+            self.lines.remove(joined);
+            self.ended_waits.push((owner, WaitEnd::Dropped));
+        }
+    }
+
+    /// Grants what the command of the entry at `index` has freed.
+    pub(super) fn advance_lines(&mut self, index: Index) {
+        let mut postponed = BTreeSet::new();
+        // A grant is a change, too, and makes its lines due again.
+        while self.has_due_lines() {
+            let mut names = Vec::from_iter(std::mem::take(&mut self.due_lines));
+            // Several lines may wait for the same key.
+            names.sort_by_cached_key(|name| self.lines.first_in(name).map(|waiter| waiter.joined));
+            for name in names {
+                let is_done = self.advance_line(index, &name);
+                if !is_done {
+                    postponed.insert(name);
+                }
+            }
+        }
+        self.due_lines = postponed;
+    }
+
+    /// Grants to the waiters of one line, in order. Returns `false` if a waiter must wait for the next entry,
+    /// because an entry writes a key only once.
+    fn advance_line(&mut self, index: Index, name: &LineName) -> bool {
+        let Some(first) = self.lines.first_in(name) else { return true };
+        let mut free_places = self.free_places(&first.acquisition);
+        let mut is_done = true;
+
+        let mut place = Index(0);
+        while let Some(waiter) = self.lines.next_in(name, place) {
+            place = waiter.joined;
+            match self.items.get(&waiter.acquisition.key) {
+                None if free_places > 0 => {
+                    free_places -= 1;
+                    self.grant(index, place);
+                }
+                None => {}
+                Some(_) if matches!(name, LineName::Lock(_)) => break,
+                Some(_) if waiter.acquisition.if_absent => {}
+                // The waiter's key has a slot already.
+                Some(item) if item.revision < index => self.grant(index, place),
+                Some(_) => is_done = false,
+            }
+        }
+        is_done
+    }
+
+    /// How many more keys may be created in the line of this acquisition.
+    fn free_places(&self, acquisition: &Acquisition) -> usize {
+        let LineName::Slots(prefix) = LineName::of(acquisition) else {
+            return if self.items.get(&acquisition.key).is_some() { 0 } else { 1 };
+        };
+        let slots = acquisition.slots.expect("its line has slots") as usize;
+        slots - self.items.with_prefix(&prefix).take(slots).count()
+    }
+
+    fn why_not_granted(&self, acquisition: &Acquisition) -> Applied {
+        match self.items.get(&acquisition.key) {
+            Some(item) => Applied::ConditionFailed { current: Some(item.revision) },
+            None => Applied::NoFreeSlot,
+        }
+    }
+
+    fn grant(&mut self, index: Index, place: Index) {
+        let waiter = self.lines.remove(place);
+        self.remember(index, waiter.retry_id.clone(), &Applied::Written);
+        self.ended_waits.push((waiter.owner, WaitEnd::Applied(Applied::Written)));
+        self.write_for(index, waiter);
+    }
+
+    fn write_for(&mut self, index: Index, waiter: Waiter) {
+        let Waiter { owner, retry_id, acquisition, .. } = waiter;
+        let Acquisition { key, value, content_type, ttl_ms, wait_ms, .. } = acquisition;
+
+        // A slot that is taken again was in use before, and must stay if this client is gone.
+        if wait_ms.is_some() && self.items.get(&key).is_none() {
+            let idempotency_key = retry_id.map(|retry_id| retry_id.key);
+            self.lines.push_grant(Grant { owner, key: key.clone(), revision: index, idempotency_key });
+        }
+        let item = self.writer(index).item(value, content_type.map(Arc::from), ttl_ms);
+        self.put(key, item);
+    }
+}

@@ -1,0 +1,161 @@
+//! Waiting in line, as far as nodes take part in it. The lines themselves are state: see `kv/waiting.rs`.
+//!
+//! Joining is a write. Once that is applied, its client moves from `Writes` to `Waits`, and is answered by
+//! the entry that grants the key or ends the wait. A waiter must not stay in a line without a client:
+//!
+//! - Its node logs `Leave` when the time is up or the client is gone, and repeats that until it is applied.
+//! - The leader logs `DropWaiters` for a node that cannot do so.
+
+pub(super) mod waits;
+
+use crate::kv::command::Command;
+use crate::kv::outcome::{Applied, WaitEnd};
+use crate::kv::session::WriteId;
+use crate::raft::storage::{NodeStorage, StorageError};
+use crate::replica::io::{NotApplied, Outcome};
+use crate::replica::replica::Replica;
+use crate::util::time::{LogicalTime, Millis};
+
+/// A node that has no leader for this many election timeouts sends its waiters' clients to another node. A
+/// normal failover takes up to two.
+const WAIT_WITHOUT_LEADER_ELECTIONS: u64 = 3;
+
+impl<S: NodeStorage> Replica<S> {
+    // ---- on the client's node -------------------------------------------------------------------
+
+    /// Answers the waits that the last entry has ended.
+    pub(super) fn end_waits(&mut self) {
+        let revision = self.store.applied_index();
+        for (owner, end) in self.store.ended_waits() {
+            let Some(seq) = self.writes.own_seq(*owner) else {
+                self.raft.handle_waiting_client(owner.origin);
+                continue;
+            };
+
+            let outcome = match end {
+                WaitEnd::Applied(applied) => Outcome::Applied(applied.clone()),
+                WaitEnd::Dropped => Outcome::NotApplied(NotApplied::LostPlace),
+            };
+            self.waits.end(seq, outcome, revision, &mut self.replies);
+        }
+    }
+
+    /// Leaves the lines for the waits that are over, and answers the clients that cannot wait any longer.
+    pub(super) fn advance_waits(&mut self, now: Millis) {
+        let revision = self.store.applied_index();
+        if let Some(contact) = self.last_contact(now) {
+            self.waits.on_contact(contact);
+        }
+        if self.stopping {
+            self.waits.stop(revision, &mut self.replies);
+        }
+        if self.leaderless_deadline() <= now {
+            self.waits.give_up_all(revision, &mut self.replies);
+        }
+        self.waits.give_up_overdue(now, revision, &mut self.replies);
+
+        let retry_at = now.after(self.raft.election_timeout_ms());
+        while let Some(leave) = self.waits.take_leave(now, retry_at) {
+            // A write that is refused or lost is repeated at `retry_at`.
+            let _ = self.writes.add(now, None, leave.into(), retry_at);
+        }
+    }
+
+    /// When the clients have waited too long for a leader.
+    fn leaderless_deadline(&self) -> Millis {
+        if !self.waits.has_clients() {
+            return Millis::NEVER;
+        }
+        self.waits.last_contact().after(WAIT_WITHOUT_LEADER_ELECTIONS * self.raft.election_timeout_ms())
+    }
+
+    /// When [`Replica::advance_waits`] is next due.
+    pub(super) fn waits_deadline(&self) -> Millis {
+        self.waits.next_deadline().min(self.leaderless_deadline())
+    }
+
+    /// A snapshot has replaced the state, so this node has not seen the entries that ended waits, or began
+    /// them.
+    pub(super) fn find_waits_again(&mut self, now: Millis) {
+        let lines = self.store.lines();
+        let applied = self.store.applied_index();
+        for seq in self.waits.seqs() {
+            let owner = self.writes.id_of(seq);
+            if lines.place_of(owner).is_some() {
+                continue;
+            }
+            match lines.granted_at(owner) {
+                Some(revision) => {
+                    self.waits.end(seq, Outcome::Applied(Applied::Written), revision, &mut self.replies)
+                }
+                None => self.waits.end(seq, Outcome::OutcomeUnknown, applied, &mut self.replies),
+            }
+        }
+
+        let WriteId { origin, incarnation, .. } = self.writes.id_of(0);
+        for owner in lines.owners_in(origin, incarnation) {
+            if !self.waits.contains(owner.seq) {
+                self.waits.add_without_client(now, owner.seq);
+            }
+        }
+    }
+
+    // ---- on the leader --------------------------------------------------------------------------
+
+    /// A new leader knows for how long the former one has been silent. So after a power cut there, the lock
+    /// does not go to each of that node's waiters in turn.
+    pub(super) fn suspect_former_leader(&mut self) {
+        if let Some(former) = self.last_leader.take()
+            && let Some(heard_at) = self.leader_heard_at
+        {
+            self.leadership.behind_since.insert(former, heard_at);
+        }
+    }
+
+    /// Proposes to drop the waiters of each process that has ended, or has not kept up for an election
+    /// timeout.
+    pub(super) fn propose_dropping_waiters(
+        &mut self,
+        now: Millis,
+        time: LogicalTime,
+    ) -> Result<(), StorageError> {
+        self.track_peers_behind(now);
+        if self.leadership.dropping > self.store.applied_index() {
+            return Ok(());
+        }
+
+        let processes = self.store.lines().processes();
+        let gone: Vec<WriteId> = processes.filter(|owner| self.is_process_gone(now, *owner)).collect();
+        for WriteId { origin, incarnation, .. } in gone {
+            let command = Command::DropWaiters { origin, incarnation };
+            let Some(index) = self.propose_command(now, time, command)? else { break };
+            self.leadership.dropping = index;
+        }
+        Ok(())
+    }
+
+    fn track_peers_behind(&mut self, now: Millis) {
+        let behind_since = &mut self.leadership.behind_since;
+        behind_since.retain(|id, _| self.raft.has_peer(*id));
+        for (id, progress) in self.raft.peers() {
+            if progress.keeps_up() {
+                behind_since.remove(&id);
+            } else {
+                behind_since.entry(id).or_insert(now);
+            }
+        }
+    }
+
+    fn is_process_gone(&self, now: Millis, owner: WriteId) -> bool {
+        if owner.origin == self.raft.id() {
+            return self.writes.own_seq(owner).is_none();
+        }
+        let Some(member) = self.raft.last_met(owner.origin) else { return true };
+        if member.process_id.incarnation > owner.incarnation {
+            return true;
+        }
+
+        let behind_ms = self.leadership.behind_since.get(&owner.origin).map_or(0, |since| now - *since);
+        behind_ms >= self.raft.election_timeout_ms() || self.raft.is_silent(now, owner.origin)
+    }
+}

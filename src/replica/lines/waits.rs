@@ -1,0 +1,223 @@
+//! The waiters that belong to this process, and their clients.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::kv::command::Command;
+use crate::raft::types::Index;
+use crate::replica::io::{Applied, NotApplied, Outcome, Reply, Ticket, WaitCounts};
+use crate::util::time::Millis;
+
+/// This process's waiters, by the sequence number of their write. The limits of the lines bound them.
+#[derive(Debug, Default)]
+pub(crate) struct Waits {
+    waiting: BTreeMap<u64, Wait>,
+    /// Exactly one element for each wait.
+    by_leave_at: BTreeSet<(Millis, u64)>,
+    /// One element for each wait that has a client.
+    by_deadline: BTreeSet<(Millis, u64)>,
+    /// One element for each wait that has a client.
+    by_ticket: BTreeMap<Ticket, u64>,
+    /// The grants of this turn. The server may yet find that their client is gone.
+    just_granted: BTreeMap<Ticket, u64>,
+    /// When this node last heard from a leader, or as the leader from a majority.
+    contact_at: Millis,
+    pub(crate) counts: WaitCounts,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Wait {
+    /// `None`: the client is gone or was answered. The wait ends when the log says so.
+    client: Option<WaitingClient>,
+    /// When a `Leave` is next due.
+    leave_at: Millis,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct WaitingClient {
+    ticket: Ticket,
+    /// When it is answered even without an outcome: its timeout after the end of its wait.
+    deadline: Millis,
+    /// It has an idempotency key, with which it can take over its place at another node.
+    can_return: bool,
+    /// It leaves before its time is up, because this node stops.
+    is_sent_away: bool,
+}
+
+impl Waits {
+    /// Adds the waiter whose write was just applied. `client` is from `Writes::take_client`.
+    pub(crate) fn add(
+        &mut self,
+        now: Millis,
+        seq: u64,
+        client: Option<(Ticket, Millis, Millis)>,
+        wait_ms: u64,
+        can_return: bool,
+    ) {
+        let Some((ticket, submitted_at, deadline)) = client else {
+            return self.add_without_client(now, seq);
+        };
+
+        self.on_contact(now);
+        // On a slow disk, joining may have taken longer than the wait.
+        let leave_at = submitted_at.after(wait_ms).max(now);
+        let deadline = leave_at.after(deadline - submitted_at);
+        let client = WaitingClient { ticket, deadline, can_return, is_sent_away: false };
+        self.insert(seq, Wait { client: Some(client), leave_at });
+    }
+
+    /// Adds a waiter that must leave, or whose grant must be undone.
+    pub(crate) fn add_without_client(&mut self, now: Millis, seq: u64) {
+        self.insert(seq, Wait { client: None, leave_at: now });
+    }
+
+    /// Handles the end of a wait by the entry at `revision`.
+    pub(crate) fn end(&mut self, seq: u64, mut outcome: Outcome, revision: Index, replies: &mut Vec<Reply>) {
+        let Some(wait) = self.remove(seq) else { return };
+        let is_granted = outcome == Outcome::Applied(Applied::Written);
+        let Some(client) = wait.client else {
+            if is_granted {
+                // The `Leave` undoes the grant.
+                self.insert(seq, wait);
+            }
+            return;
+        };
+
+        let has_left =
+            matches!(outcome, Outcome::Applied(Applied::ConditionFailed { .. } | Applied::NoFreeSlot));
+        if is_granted {
+            self.just_granted.insert(client.ticket, seq);
+            self.counts.granted += 1;
+        } else if has_left && client.is_sent_away {
+            outcome = Outcome::NotApplied(NotApplied::Stopping);
+            self.counts.abandoned += 1;
+        } else if has_left {
+            self.counts.timed_out += 1;
+        } else if !matches!(outcome, Outcome::Applied(_)) {
+            self.counts.abandoned += 1;
+        }
+        replies.push(Reply { ticket: client.ticket, revision, outcome });
+    }
+
+    /// The `Leave` of a waiter without a client is applied.
+    pub(crate) fn forget(&mut self, seq: u64) {
+        if self.waiting.get(&seq).is_some_and(|wait| wait.client.is_none()) {
+            self.remove(seq);
+        }
+    }
+
+    /// The responses of the last turn have left.
+    pub(crate) fn begin_turn(&mut self) {
+        self.just_granted.clear();
+    }
+
+    /// Handles a client that has disconnected, if it waits or was granted its key in this turn.
+    pub(crate) fn cancel(&mut self, ticket: Ticket) {
+        if let Some(seq) = self.just_granted.remove(&ticket) {
+            self.add_without_client(Millis(0), seq);
+        } else if let Some(&seq) = self.by_ticket.get(&ticket) {
+            self.abandon(seq);
+        }
+    }
+
+    /// Lets a waiter leave at once, without its client.
+    fn abandon(&mut self, seq: u64) -> Ticket {
+        let client = self.remove(seq).and_then(|wait| wait.client).expect("the wait has a client");
+        self.add_without_client(Millis(0), seq);
+        self.counts.abandoned += 1;
+        client.ticket
+    }
+
+    /// Answers all clients: this node will not learn their outcome in time.
+    pub(crate) fn give_up_all(&mut self, revision: Index, replies: &mut Vec<Reply>) {
+        self.give_up_overdue(Millis::NEVER, revision, replies);
+    }
+
+    /// Answers the clients whose `Leave` was not applied in time.
+    pub(crate) fn give_up_overdue(&mut self, now: Millis, revision: Index, replies: &mut Vec<Reply>) {
+        while let Some(&(deadline, seq)) = self.by_deadline.first()
+            && deadline <= now
+        {
+            let ticket = self.abandon(seq);
+            replies.push(Reply { ticket, revision, outcome: Outcome::OutcomeUnknown });
+        }
+    }
+
+    /// Ends the waits because this node stops. A client that can return keeps its place, until the leader
+    /// notices that this process is gone. The others leave.
+    pub(crate) fn stop(&mut self, revision: Index, replies: &mut Vec<Reply>) {
+        for seq in self.seqs() {
+            let Some(client) = self.waiting[&seq].client else { continue };
+            if client.is_sent_away {
+                continue;
+            }
+
+            self.remove(seq);
+            if client.can_return {
+                replies.push(Reply { ticket: client.ticket, revision, outcome: Outcome::OutcomeUnknown });
+            } else {
+                let client = WaitingClient { is_sent_away: true, ..client };
+                self.insert(seq, Wait { client: Some(client), leave_at: Millis(0) });
+            }
+        }
+    }
+
+    /// The next `Leave` that is due. It is due again at `retry_at`, unless the wait has ended by then.
+    pub(crate) fn take_leave(&mut self, now: Millis, retry_at: Millis) -> Option<Command> {
+        let &(leave_at, seq) = self.by_leave_at.first()?;
+        if leave_at > now {
+            return None;
+        }
+
+        let wait = self.remove(seq).expect("it is due");
+        self.insert(seq, Wait { leave_at: retry_at, ..wait });
+        Some(Command::Leave { seq, is_client_gone: wait.client.is_none() })
+    }
+
+    fn insert(&mut self, seq: u64, wait: Wait) {
+        if let Some(client) = wait.client {
+            self.by_ticket.insert(client.ticket, seq);
+            self.by_deadline.insert((client.deadline, seq));
+        }
+        self.by_leave_at.insert((wait.leave_at, seq));
+        self.waiting.insert(seq, wait);
+    }
+
+    fn remove(&mut self, seq: u64) -> Option<Wait> {
+        let wait = self.waiting.remove(&seq)?;
+        if let Some(client) = wait.client {
+            self.by_ticket.remove(&client.ticket);
+            self.by_deadline.remove(&(client.deadline, seq));
+        }
+        self.by_leave_at.remove(&(wait.leave_at, seq));
+        Some(wait)
+    }
+
+    pub(crate) fn on_contact(&mut self, at: Millis) {
+        self.contact_at = self.contact_at.max(at);
+    }
+
+    pub(crate) fn last_contact(&self) -> Millis {
+        self.contact_at
+    }
+
+    pub(crate) fn next_deadline(&self) -> Millis {
+        let timers = [self.by_leave_at.first(), self.by_deadline.first()];
+        timers.into_iter().flatten().map(|(at, _)| *at).min().unwrap_or(Millis::NEVER)
+    }
+
+    pub(crate) fn seqs(&self) -> Vec<u64> {
+        self.waiting.keys().copied().collect()
+    }
+
+    pub(crate) fn contains(&self, seq: u64) -> bool {
+        self.waiting.contains_key(&seq)
+    }
+
+    pub(crate) fn has_clients(&self) -> bool {
+        !self.by_ticket.is_empty()
+    }
+
+    pub(crate) fn has_ticket(&self, ticket: Ticket) -> bool {
+        self.by_ticket.contains_key(&ticket)
+    }
+}
