@@ -10,7 +10,7 @@
 //!
 //! | folder | content |
 //! |---|---|
-//! | `keys/` | keys, listings, transactions, watches, backups |
+//! | `keys/` | keys, listings, transactions, renewals, lines, watches, backups |
 //! | `status/` | the state of the node and its cluster, the pages for people, changes of the members |
 //! | `auth/` | tokens, and the rights that each request needs |
 //! | `request/` | what routes share to parse a request |
@@ -39,12 +39,10 @@
 //! 1. `kv/command.rs`: add a variant to [`Command`](crate::kv::command::Command). Apply it in
 //!    `kv/execute.rs`, and say in `replica/needs_space.rs` whether it needs space. If it carries a setting of
 //!    the node, as `Append` does, leave that out of `fingerprint` in `kv/idempotency.rs`.
-//! 2. Nodes of an older release cannot apply the command. Raise [`LEVEL`](crate::raft::members::LEVEL) and
-//!    the `VERSION` in `kv/payload.rs`, and return the new level from
+//! 2. Nodes of an older release cannot apply the command. Unless the newest level is still unreleased, raise
+//!    [`LEVEL`](crate::raft::members::LEVEL) and the `VERSION` in `kv/payload.rs`. Return the level from
 //!    [`Command::level`](crate::kv::command::Command::level). `replica/level.rs` then refuses the command
-//!    while a member is too old, and raises the cluster's level for the first one. If the command can fail
-//!    by the current state, check that in `level_refusal` too, so that it then does not raise the level. New
-//!    state must leave snapshots as they are until it is used, as the tokens do in `kv/snapshot.rs`.
+//!    until the cluster is upgraded. New state is one more section of the snapshot: see `kv/sections.rs`.
 //! 3. `api/auth/rights.rs`: name the keys that it changes in `check_command`. If it has a new kind of result,
 //!    build the response in `api/keys/write.rs`.
 //! 4. Add samples of the new level as `tests/decoders/formats.rs` describes. `cargo check --all-targets`
