@@ -485,7 +485,8 @@ fn renewal_bytes(renewal: &Renewal) -> usize {
 
 fn check_renewal(renewal: &Renewal) -> Result<(), CommandError> {
     check_key(renewal.name())?;
-    check_ttl(Some(renewal.ttl_ms))?;
+    check_ttl(renewal.ttl_ms)?;
+    ensure(renewal.ttl_ms.is_some() || renewal.is_rewrite(), CommandError::Ttl)?;
     if let RenewalTarget::Key { condition, .. } = &renewal.target {
         check_condition(condition)?;
     }

@@ -12,11 +12,11 @@ pub const COORDINATION_LEVEL: u16 = 3;
 pub struct Renewal {
     /// The keys.
     pub target: RenewalTarget,
-    /// Their new time to live.
-    pub ttl_ms: u64,
+    /// Their new time to live. Only a [`RenewalTarget::Value`] may have none: that key is to be permanent.
+    pub ttl_ms: Option<u64>,
 }
 
-/// What a [`Renewal`] renews. A key without a time to live is never renewed.
+/// What a [`Renewal`] renews. It never gives a time to live to a key that has none, except by writing it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum RenewalTarget {
     /// One key, which must exist.

@@ -30,7 +30,7 @@ impl Store {
             RenewalTarget::Key { key, condition } => self.plan_for_key(key, condition),
             RenewalTarget::Prefix { prefix } => self.plan_for_prefix(prefix),
             RenewalTarget::Value { key, value, requirements } => {
-                self.plan_for_value(key, value, requirements)
+                self.plan_for_value(key, value, requirements, renewal.ttl_ms.is_some())
             }
         }
     }
@@ -69,6 +69,7 @@ impl Store {
         key: &'a str,
         value: &[u8],
         requirements: &[Requirement],
+        has_ttl: bool,
     ) -> RenewalPlan<'a> {
         let item = self.items.get(key);
         if let Some(position) = requirements.iter().position(|requirement| !requirement.holds(item)) {
@@ -79,8 +80,11 @@ impl Store {
 
         let Some(item) = item else { return RenewalPlan::Write };
         let is_unchanged = *item.value == *value && item.content_type.is_none();
-        if !is_unchanged || item.expires_at.is_none() {
+        if !is_unchanged || item.expires_at.is_some() != has_ttl {
             return RenewalPlan::Write;
+        }
+        if !has_ttl {
+            return RenewalPlan::Nothing(Applied::Renewed(item.revision));
         }
         RenewalPlan::Renew(vec![(key, item)], Applied::Renewed(item.revision))
     }
@@ -94,14 +98,15 @@ impl Store {
                 let RenewalTarget::Value { key, value, .. } = renewal.target else {
                     unreachable!("only a renewal with a value writes")
                 };
-                let item = self.writer(index).item(value, None, Some(renewal.ttl_ms));
+                let item = self.writer(index).item(value, None, renewal.ttl_ms);
                 self.put(key, item);
                 return Applied::Written;
             }
         };
 
-        let lease = Arc::new(Lease { ttl_ms: renewal.ttl_ms, entry: index });
-        let expires_at = Some(self.logical_time.after(renewal.ttl_ms + LEASE_HORIZON_MS));
+        let ttl_ms = renewal.ttl_ms.expect("a permanent key needs no renewal");
+        let lease = Arc::new(Lease { ttl_ms, entry: index });
+        let expires_at = Some(self.logical_time.after(ttl_ms + LEASE_HORIZON_MS));
         let mut renewed = Vec::new();
         for (key, item) in keys {
             let item = Item { expires_at, lease: Some(Arc::clone(&lease)), ..item.clone() };

@@ -2,7 +2,8 @@
 //!
 //! The entry that frees a key or a slot also grants it, so no other write gets in between. After each entry,
 //! no waiter can take a free key or slot. So a write whose condition holds when it arrives overtakes no
-//! waiter, and need not look at the line.
+//! waiter, and need not look at the line. A key that has a slot already takes no further one, so the writes of
+//! such a key have no order among themselves.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -81,7 +81,7 @@ pub(super) fn memory_growth(store: &Store, command: &Command) -> u64 {
         }
         Command::Renew(renewal) => match &renewal.target {
             RenewalTarget::Value { key, value, .. } => {
-                item_growth(store, key, value.len(), None, Some(renewal.ttl_ms))
+                item_growth(store, key, value.len(), None, renewal.ttl_ms)
             }
             RenewalTarget::Key { .. } | RenewalTarget::Prefix { .. } => 0,
         },

@@ -62,9 +62,11 @@ fn renew(
     query: &Query<'_>,
     precondition: Option<Precondition>,
 ) -> Result<Action, Problem> {
-    let Some(ttl_ms) = query.ttl_ms()? else {
+    let ttl_ms = query.ttl_ms()?;
+    if ttl_ms.is_none() {
         return Err(bad_parameter("renew needs the new time to live; add ttl=30s, for example"));
-    };
+    }
+
     let command = Command::Renew(Box::new(Renewal { target, ttl_ms }));
     let write = WriteResponder { is_put: false, precondition: precondition.map(Box::new) };
     let responder = CoordinationResponder { write, waits: false };

@@ -245,7 +245,8 @@ fn parse_form(key: String, body: &[u8], value_bytes_max: usize) -> Result<(Comma
     let mut command = transaction(requirements.clone(), put);
     check_transaction(&command)?;
 
-    if let Some(ttl_ms) = ttl_ms {
+    // Before version 3.1, Patroni also writes its unchanged status in every loop, without any condition.
+    if ttl_ms.is_some() || requirements.is_empty() {
         let target = RenewalTarget::Value { key: key.clone(), value: value.into(), requirements };
         command = Command::Renew(Box::new(Renewal { target, ttl_ms }));
     }
@@ -311,7 +312,7 @@ impl Responder for Change {
             && let Command::Renew(renewal) = &write.command
             && let RenewalTarget::Value { key, value, requirements } = renewal.target.clone()
         {
-            let put = Operation::Put { key, value, content_type: None, ttl_ms: Some(renewal.ttl_ms) };
+            let put = Operation::Put { key, value, content_type: None, ttl_ms: renewal.ttl_ms };
             write.command = transaction(requirements, put);
         }
         Ok(())

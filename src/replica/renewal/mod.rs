@@ -170,7 +170,7 @@ impl<S: NodeStorage> Replica<S> {
             return None;
         }
 
-        let is_extended = self.leadership.deadlines.extend(&keys, renewal.ttl_ms, self.clock.read(now));
+        let is_extended = self.leadership.deadlines.extend(&keys, renewal.ttl_ms?, self.clock.read(now));
         if is_extended { Some(outcome) } else { None }
     }
 
