@@ -295,7 +295,8 @@ fn waits_take_conditions_in_the_query() {
 #[test]
 fn nothing_is_ignored() {
     let rows: &[(&str, &str, &str, u16, &str)] = &[
-        ("PUT", "/v1/storage/key/k?wait=60s", "", 400, "unknown-parameter"),
+        ("DELETE", "/v1/storage/key/k?wait=60s", "", 400, "unknown-parameter"),
+        ("PUT", "/v1/storage/key/k?wait=60s", "", 400, "bad-parameter"),
         ("DELETE", "/v1/storage/key/k?watch", "", 400, "unknown-parameter"),
         ("GET", "/v1/storage/key/k?if_rev=1", "", 400, "unknown-parameter"),
         ("PUT", "/v1/storage/key/k?if_abset", "", 400, "unknown-parameter"),
@@ -326,7 +327,7 @@ fn nothing_is_ignored() {
         ("POST", "/metrics", "", 405, "method-not-allowed"),
         ("PATCH", K, "", 405, "method-not-allowed"),
         ("PUT", "/v1/cluster/leader?to=host2", "", 405, "method-not-allowed"),
-        ("POST", "/v1/storage/keys", "", 405, "method-not-allowed"),
+        ("PUT", "/v1/storage/keys", "", 405, "method-not-allowed"),
         ("GET", "/v1/storage/txn", "", 405, "method-not-allowed"),
         ("POST", "/", "", 405, "method-not-allowed"),
         ("POST", "/livez", "", 405, "method-not-allowed"),
@@ -342,7 +343,7 @@ fn nothing_is_ignored() {
         let allow = match (*status, *target) {
             (405, K) => Some("GET, HEAD, POST, PUT, DELETE"),
             (405, "/v1/cluster/leader?to=host2") => Some("GET, HEAD, POST"),
-            (405, "/v1/storage/keys") => Some("GET, HEAD, DELETE"),
+            (405, "/v1/storage/keys") => Some("GET, HEAD, POST, DELETE"),
             (405, "/v1/storage/txn") => Some("POST"),
             (405, _) => Some("GET, HEAD"),
             _ => None,

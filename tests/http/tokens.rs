@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use keva::api::{Access, HostNames};
 use keva::config::{ROOT, Rights};
+use keva::raft::members::{LEVEL, LEVEL_FIRST};
 use keva::secrets::TokenHash;
 use keva::server::client::ClientContext;
 use serde_json::{Value, json};
@@ -15,15 +16,12 @@ fn hash(token: &str) -> TokenHash {
 }
 
 /// A node with the tokens `derived` (root), `secret`, and `file` from keva.toml, which may write all keys.
-fn client() -> Client {
+fn client(level: u16) -> Client {
     let tokens =
         [("derived", ROOT), ("file", "file")].map(|(token, name)| (hash(token), name.into(), Rights::all()));
     let access = Access::guarded(tokens, None, None).with_secrets([hash("secret")]);
-    Client::with(Rc::new(ClientContext {
-        access,
-        hosts: HostNames::new(&["h"], &[]),
-        ..ClientContext::default()
-    }))
+    let context = ClientContext { access, hosts: HostNames::new(&["h"], &[]), ..ClientContext::default() };
+    Client::at_level(level, Rc::new(context))
 }
 
 /// Sends `request`, a method and a target, with a token.
@@ -38,7 +36,7 @@ fn body(token: &str, write: &[&str]) -> String {
 
 #[test]
 fn tokens_are_added_changed_and_removed() {
-    let (mut client, none) = (client(), String::new);
+    let (mut client, none) = (client(LEVEL_FIRST), String::new);
     for (token, request, body, expected) in [
         ("one", "PUT /v1/storage/key/a", none(), "token-unknown"),
         ("derived", "PUT /v1/access/web", body("one", &["a"]), ""),
@@ -75,7 +73,7 @@ fn tokens_are_added_changed_and_removed() {
 
 #[test]
 fn the_tokens_of_the_node_are_listed_and_cannot_be_changed() {
-    let mut client = client();
+    let mut client = client(LEVEL);
     let sources = |client: &mut Client| {
         let list = ask(client, "secret", "GET /v1/access", "").json();
         let line = |it: &Value| json!([it["name"], it["source"], it["write"]]);
@@ -100,7 +98,7 @@ fn the_tokens_of_the_node_are_listed_and_cannot_be_changed() {
 
 #[test]
 fn idempotency_keys_outlive_a_replacement_but_not_a_removal() {
-    let mut client = client();
+    let mut client = client(LEVEL);
     for (is_removed, token, sum) in [(false, "one", "1"), (false, "two", "1"), (true, "three", "2")] {
         if is_removed {
             ask(&mut client, "secret", "DELETE /v1/access/web", "");

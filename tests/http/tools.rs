@@ -2,12 +2,13 @@
 
 use keva::api::Action;
 use keva::config::Rights;
+use keva::raft::members::LEVEL_FIRST;
 use keva::replica::io::{NotApplied, Outcome, Request};
 use keva::secrets::Token;
 use serde_json::json;
 
 use crate::rights;
-use support::http::{Answer, Client, VALUE_BYTES_MAX, request};
+use support::http::{Answer, Client, VALUE_BYTES_MAX, context, request};
 use support::http_connection::understood;
 
 /// The method and target, the body, the expected status, and a part of the expected response body.
@@ -196,6 +197,7 @@ fn what_is_too_large_names_the_setting() {
     play(&mut Client::new(), "", &rows);
 }
 
+/// Below level 3, each renewal is a write. `renewals.rs` has the other case.
 #[test]
 fn patroni_elects_a_leader() {
     let rows = [
@@ -217,7 +219,7 @@ fn patroni_elects_a_leader() {
         ("PUT s/pg/sync", "value=x+%2B%26&prevIndex=11", 200, r#""value":"x +&""#),
         ("PUT s/pg2/sync", "value=other", 200, ""),
     ];
-    let mut client = Client::new();
+    let mut client = Client::at_level(LEVEL_FIRST, context());
     play(&mut client, "/v2/keys/", &rows);
     let listed = client.tell("GET", "/v2/keys/s/pg?recursive=true", "", "");
     let nodes = json!([{"key": "/s/pg/sync", "value": "x +&", "modifiedIndex": 13}]);

@@ -180,7 +180,7 @@ fn broken_rules_are_refused() {
 
     assert_eq!(refused(b""), RestoreError::Length { expected: 0, found: 0 });
     assert_eq!(refused(b"KEVASNAP"), RestoreError::NoSnapshot);
-    assert_eq!(refused(&patched(&bytes, 8, &[5])), RestoreError::Version(5));
+    assert_eq!(refused(&patched(&bytes, 8, &[6])), RestoreError::Version(6));
     let length = bytes.len() as u64;
     let other_length = RestoreError::Length { expected: length - 1, found: length };
     assert_eq!(refused(&patched(&bytes, 32, &number(length - 1))), other_length);

@@ -1,5 +1,6 @@
 //! How soon a removed token stops working, even on a node that misses the removal, and when a refusal is final.
 
+use keva::raft::members::LEVEL_FIRST;
 use keva::raft::message::Message;
 
 use crate::whole_nodes::{Pipe, Setup, World, is_entries, with_token};
@@ -168,7 +169,7 @@ fn a_held_retry_is_not_called_unapplied() {
 /// The follower does not even know that the cluster stores tokens.
 #[test]
 fn a_replaced_root_cannot_write_through_a_node_that_was_away() {
-    let mut world = World::new(Setup::default());
+    let mut world = World::new(Setup { level: LEVEL_FIRST, ..Setup::default() });
     let root = world.root.clone();
     assert_eq!(world.ask(&root, &["PUT /v1/storage/key/b"]), [200]);
     world.lose = Box::new(|_| true);
@@ -183,7 +184,7 @@ fn a_replaced_root_cannot_write_through_a_node_that_was_away() {
 /// Only the first write after a start waits for a barrier, and the writes after it do not overtake it.
 #[test]
 fn a_cluster_without_stored_tokens_needs_no_more_barriers() {
-    let mut world = World::new(Setup::default());
+    let mut world = World::new(Setup { level: LEVEL_FIRST, ..Setup::default() });
     let writes = ["1", "2", "3"].map(|value| with_token(&world.root, "POST /v1/storage/key/a?append", value));
     let pipe = world.connect(world.troubled, &writes[..2].concat());
     world.run(3_000);

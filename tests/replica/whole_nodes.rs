@@ -2,7 +2,7 @@
 
 use keva::config::{Config, Rights};
 use keva::peer::PeerEvent;
-use keva::raft::members::{Configuration, Member};
+use keva::raft::members::{Configuration, LEVEL, Member};
 use keva::raft::message::{Envelope, Message};
 use keva::raft::types::NodeId;
 use keva::replica::replica::ReplicaConfig;
@@ -21,17 +21,26 @@ pub(crate) use support::pipe::Pipe;
 const TURN_MS: u64 = 5;
 
 /// How a cluster is set up.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 pub(crate) struct Setup {
     /// The nodes check no tokens.
     pub(crate) is_open: bool,
     /// There is a fourth member without a vote. `true`: it is a spare; `false`: it is read-only.
     pub(crate) fourth_may_vote: Option<bool>,
+    /// The format level at which the cluster begins.
+    pub(crate) level: u16,
+    pub(crate) election_timeout_ms: u64,
+}
+
+impl Default for Setup {
+    fn default() -> Setup {
+        Setup { is_open: false, fourth_may_vote: None, level: LEVEL, election_timeout_ms: ELECTION_TIMEOUT_MS }
+    }
 }
 
 pub(crate) struct World {
     pub(crate) nodes: Vec<Node<MemoryStorage>>,
-    now: Millis,
+    pub(crate) now: Millis,
     in_transit: Vec<Envelope>,
     /// Chooses the messages from and to `troubled` that are lost.
     pub(crate) lose: Box<dyn Fn(&Envelope) -> bool>,
@@ -65,10 +74,12 @@ fn local(member: &Member) -> Member {
 
 impl World {
     pub(crate) fn new(setup: Setup) -> World {
-        let founders = voters(3, ELECTION_TIMEOUT_MS);
+        let mut founders = voters(3, setup.election_timeout_ms);
+        founders.level = setup.level;
         let mut members: Vec<Member> = founders.members().iter().map(local).collect();
         if let Some(may_vote) = setup.fourth_may_vote {
-            members.push(Member { votes: false, may_vote, ..local(&member(NodeId(4), ELECTION_TIMEOUT_MS)) });
+            let fourth = local(&member(NodeId(4), setup.election_timeout_ms));
+            members.push(Member { votes: false, may_vote, ..fourth });
         }
         let secret = Secret::random();
         let mut world = World {
@@ -88,7 +99,7 @@ impl World {
             world.nodes.push(node);
         }
 
-        world.run(1_000);
+        world.run(10 * setup.election_timeout_ms);
         world.troubled = (world.leader() + 1) % 3;
         world
     }
@@ -97,6 +108,7 @@ impl World {
         let mut config = config(id, self.founders.members().len() as u64);
         config.bootstrap = bootstrap(id, &self.founders);
         config.raft.founders = Some(self.founders.clone());
+        config.raft.election_timeout_ms = config.bootstrap.own.wait_time_ms;
         config.raft.seed = id.0 + self.now.0;
         config
     }

@@ -8,7 +8,7 @@ use keva::api::{HostNames, Member, NodeView};
 use keva::config::{Config, LimitSettings};
 use keva::limits::{HISTORY_BYTES_DEFAULT, WAIT_MS_MAX};
 use keva::metrics::StorageUse;
-use keva::raft::members::{self, Configuration};
+use keva::raft::members::{self, Configuration, LEVEL};
 use keva::raft::types::{ClusterId, Index, NodeId};
 use keva::replica::io::{InFlight, Outcome, RaftConfig, ReplicaStatus, Reply, Store, Ticket};
 use keva::replica::replica::ReplicaConfig;
@@ -74,10 +74,11 @@ pub fn context() -> Rc<ClientContext> {
 }
 
 /// Starts `host1`, the only voter of its cluster. `host2` is a read-only member that is never reached.
-fn start_node(now: Millis, context: &Rc<ClientContext>) -> Node<MemoryStorage> {
+fn start_node(now: Millis, context: &Rc<ClientContext>, level: u16) -> Node<MemoryStorage> {
     let own = node(1, "host1");
     let other = members::Member { votes: false, may_vote: false, ..node(2, "host2") };
-    let founders = Configuration::new(ClusterId(7), None, vec![own.clone(), other]);
+    let mut founders = Configuration::new(ClusterId(7), None, vec![own.clone(), other]);
+    founders.level = level;
     let config = ReplicaConfig {
         bootstrap: bootstrap(own.id, &founders),
         raft: RaftConfig {
@@ -120,10 +121,16 @@ impl Client {
         Client::with(context())
     }
 
+    /// A client of a new cluster.
     pub fn with(context: Rc<ClientContext>) -> Client {
+        Client::at_level(LEVEL, context)
+    }
+
+    /// A client of a cluster that has this format level, as one that an earlier release has founded.
+    pub fn at_level(level: u16, context: Rc<ClientContext>) -> Client {
         let now = Millis(1_000);
         let mut client = Client {
-            node: start_node(now, &context),
+            node: start_node(now, &context, level),
             context,
             pipe: Pipe::default(),
             now,

@@ -133,8 +133,8 @@ fn send_all(world: &mut World, node: usize, caller: Caller, rows: &[&Row], leade
 
 /// Returns the cells that are wrong.
 fn check(state: &State, caller: Caller) -> Vec<String> {
-    let mut world =
-        World::new(Setup { is_open: caller == Caller::Open, fourth_may_vote: state.fourth_may_vote });
+    let is_open = caller == Caller::Open;
+    let mut world = World::new(Setup { is_open, fourth_may_vote: state.fourth_may_vote, ..Setup::default() });
     world.administer("PUT /v1/storage/key/dir/k", "1");
     if caller != Caller::Open {
         world.store(STORED, STORED, &[""]);
