@@ -4,14 +4,17 @@
 mod access;
 mod api;
 mod connection;
+mod lines;
 mod listing;
 mod openapi;
 mod order;
 mod pages;
+mod renewals;
 mod rights;
 mod rules;
 mod summary;
 mod tokens;
 mod tools;
 mod transactions;
+mod upgrade;
 mod writes;

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use keva::api::{Access, Action, Grant, HostNames, Submission};
 use keva::config::{ROOT, Rights};
 use keva::kv::command::Command;
+use keva::raft::types::{Incarnation, NodeId};
 use keva::replica::io::Request;
 use keva::secrets::{AccessFile, Token};
 use keva::server::client::{Call, ClientConnection, ClientContext};
@@ -68,6 +69,7 @@ const ROWS: &[(&str, &str, &str, &str, Needs)] = &[
     ("POST", "/v1/cluster/leader", "/v1/cluster/leader?to=host1", "", Needs::WriteAll),
     ("DELETE", "/v1/cluster/members/{name}", "/v1/cluster/members/host2", "", Needs::WriteAll),
     ("POST", "/v1/cluster/members/{name}", "/v1/cluster/members/host2?delete", "", Needs::WriteAll),
+    ("POST", "/v1/cluster/upgrade", "/v1/cluster/upgrade", "", Needs::Root),
     ("GET", "/v1/access", "/v1/access", "", Needs::Root),
     ("PUT", "/v1/access/{name}", "/v1/access/app", TOKEN_BODY, Needs::Root),
     ("DELETE", "/v1/access/{name}", "/v1/access/app", "", Needs::Root),
@@ -82,6 +84,12 @@ const ROWS: &[(&str, &str, &str, &str, Needs)] = &[
     ("POST", "/v1/storage/key/{key}", "/v1/storage/key/app/k?append", "1", Needs::Write),
     ("POST", "/v1/storage/key/{key}", "/v1/storage/key/app/n?add=1", "", Needs::Write),
     ("POST", "/v1/storage/key/{key}", "/v1/storage/key/app/k?delete", "", Needs::Write),
+    ("POST", "/v1/storage/key/{key}", "/v1/storage/key/app/k?renew&ttl=1m", "", Needs::Write),
+    ("POST", "/v1/storage/key/{key}", "/v1/storage/key/app/k?if_absent&wait=1s", "1", Needs::Write),
+    ("PUT", "/v1/storage/key/{key}", "/v1/storage/key/app/k?slots=2&wait=1s", "1", Needs::Write),
+    ("PUT", "/v1/storage/key/{key}", "/v1/storage/key/app/k?slots=2", "1", Needs::Write),
+    ("GET", "/v1/storage/key/{key}", "/v1/storage/key/app/k?waiters", "", Needs::Read),
+    ("GET", "/v1/storage/key/{key}", "/v1/storage/key/app/?waiters", "", Needs::Read),
     ("DELETE", "/v1/storage/key/{key}", "/v1/storage/key/app/k", "", Needs::Write),
     ("GET", "/v1/storage/keys", "/v1/storage/keys", "", Needs::ReadAll),
     ("GET", "/v1/storage/keys", "/v1/storage/keys?wait=1s&since=1", "", Needs::ReadAll),
@@ -93,6 +101,8 @@ const ROWS: &[(&str, &str, &str, &str, Needs)] = &[
     ("GET", "/v1/storage/keys", "/v1/storage/keys?prefix=app/x&wait=1s", "", Needs::Read),
     ("GET", "/v1/storage/keys", "/v1/storage/keys?prefix=app/&watch", "", Needs::Read),
     ("GET", "/v1/storage/keys", "/v1/storage/keys?watch", "", Needs::ReadAll),
+    ("POST", "/v1/storage/keys", "/v1/storage/keys?prefix=app/&renew&ttl=1m", "", Needs::Write),
+    ("POST", "/v1/storage/keys", "/v1/storage/keys?prefix=app&renew&ttl=1m", "", Needs::WriteAll),
     ("DELETE", "/v1/storage/keys", "/v1/storage/keys?prefix=app/", "", Needs::Write),
     ("DELETE", "/v1/storage/keys", "/v1/storage/keys?all", "", Needs::WriteAll),
     ("POST", TXN, TXN, r#"{"then":[]}"#, Needs::Token),
@@ -118,6 +128,7 @@ const UNDESCRIBED: &[(&str, &str, &str, &str, Needs)] = &[
     ("GET", "", "/v2/keys/app/?recursive=true", "", Needs::Read),
     ("GET", "", "/v2/keys/app/k?wait=true&waitIndex=1", "", Needs::Read),
     ("PUT", "", "/v2/keys/app/k", "value=1", Needs::Write),
+    ("PUT", "", "/v2/keys/app/k", "value=1&ttl=30", Needs::Write),
     ("DELETE", "", "/v2/keys/app/k", "", Needs::Write),
     ("DELETE", "", "/v2/keys/app?recursive=true", "", Needs::Write),
 ];
@@ -157,8 +168,8 @@ fn every_request_needs_its_right() {
                     client(&tokens, rights)
                 }
             };
-            if target.starts_with("/v2/keys/") {
-                client.tell("PUT", "/v1/storage/key/app/k", &bearer(&writer), "1");
+            if target.starts_with("/v2/keys/") || target.contains("renew") {
+                client.tell("PUT", "/v1/storage/key/app/k?ttl=1m", &bearer(&writer), "1");
                 client.calls.clear();
             }
             // Some of the answers are streams.
@@ -214,6 +225,23 @@ fn every_request_needs_its_right() {
     });
     let shown: BTreeSet<_> = ROWS.iter().map(|row| (row.0.to_owned(), row.1.to_owned())).collect();
     assert_eq!(described.collect::<BTreeSet<_>>(), shown, "each path and method has a row");
+}
+
+/// Whether a slot is free depends on the other keys below the prefix.
+#[test]
+fn slots_need_the_right_to_read_their_prefix() {
+    let token = Token::random();
+    for (read, query, status) in [
+        ("db/", "if_absent&wait=1s", 200),
+        ("db/", "slots=2", 403),
+        ("db/", "slots=2&wait=1s", 403),
+        ("reboot/host", "slots=2", 403),
+        ("reboot/", "slots=2", 200),
+    ] {
+        let mut client = client(&[(&token, rights(&[read], &["reboot/host1"]))], None);
+        let target = format!("/v1/storage/key/reboot/host1?{query}");
+        assert_eq!(client.tell("PUT", &target, &bearer(&token), "").status, status, "{query} with {read}");
+    }
 }
 
 /// A token is the password of `Basic` with any name: what browsers and `curl -u` send.
@@ -374,7 +402,13 @@ fn a_token_takes_no_rights_away_and_adds_its_own() {
 /// No request leads to a command that only leaders propose. If one ever does, it needs all rights.
 #[test]
 fn a_client_without_rights_proposes_nothing_for_the_leader() {
-    for command in [Command::Tick, Command::Expire { keys: Vec::new() }] {
+    for command in [
+        Command::Tick,
+        Command::Expire { keys: Vec::new() },
+        Command::ExpireLeases { keys: Vec::new() },
+        Command::Leave { seq: 1, is_client_gone: true },
+        Command::DropWaiters { origin: NodeId(1), incarnation: Incarnation(1) },
+    ] {
         let Action::Submit(public) = understood("GET", "/readyz", "", "") else { panic!("a barrier") };
         let action = Action::Submit(Submission { request: Request::Write(command.into()), ..public });
         assert!(Grant::default().check(&action).is_err(), "{action:?}");
@@ -478,7 +512,7 @@ fn requests() -> impl Strategy<Value = (&'static str, String, String, String)> {
     let condition =
         proptest::sample::select(&["", "If-Match: *\r\n", "If-None-Match: *\r\n", "If-Match: \"3\"\r\n"][..]);
     let json = "Accept: application/json\r\n";
-    (0..14, key.clone(), key, condition).prop_map(move |(kind, key, other, condition)| {
+    (0..17, key.clone(), key, condition).prop_map(move |(kind, key, other, condition)| {
         let at = |query: &str| format!("/v1/storage/key/{key}{query}");
         let list = |query: &str| format!("/v1/storage/keys?prefix={key}{query}");
         let txn = |body: String| ("POST", TXN.to_owned(), "", body);
@@ -496,6 +530,9 @@ fn requests() -> impl Strategy<Value = (&'static str, String, String, String)> {
             10 => ("DELETE", list(""), "", String::new()),
             11 => ("GET", at("?wait=1s"), condition, String::new()),
             12 => txn(format!(r#"{{"if":[{{"key":"{key}","value":"1"}}],"then":[{{"get":"{other}"}}]}}"#)),
+            13 => ("PUT", at("?slots=1"), "", "1".into()),
+            14 => ("POST", at("?renew&ttl=1h"), "", String::new()),
+            15 => ("POST", list("&renew&ttl=1h"), "", String::new()),
             _ => txn(format!(r#"{{"then":[{{"put":"{key}","value":"2"}}],"else":[{{"get":"{other}"}}]}}"#)),
         };
         (method, target, headers.to_owned(), body)

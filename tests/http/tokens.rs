@@ -9,7 +9,7 @@ use keva::secrets::TokenHash;
 use keva::server::client::ClientContext;
 use serde_json::{Value, json};
 
-use support::http::{Answer, Client};
+use support::http::{self, Answer, Client};
 
 fn hash(token: &str) -> TokenHash {
     TokenHash::of(token.as_bytes())
@@ -106,5 +106,37 @@ fn idempotency_keys_outlive_a_replacement_but_not_a_removal() {
         ask(&mut client, "secret", "PUT /v1/access/web?replace", &body(token, &["n"]));
         let headers = format!("Authorization: Bearer {token}\r\nIdempotency-Key: nightly\r\n");
         assert_eq!(client.tell("POST", "/v1/storage/key/n?add=1", &headers, "").text(), sum, "{token}");
+    }
+}
+
+#[test]
+fn a_waiter_is_withdrawn_when_its_token_or_its_right_ends() {
+    for (change, new_token, status) in [
+        ("DELETE /v1/access/web", String::new(), 401),
+        ("PUT /v1/access/web?replace", body("two", &["lock"]), 401),
+        ("PUT /v1/access/web", body("one", &["other"]), 403),
+    ] {
+        let mut client = client(LEVEL);
+        ask(&mut client, "secret", "PUT /v1/access/web", &body("one", &["lock"]));
+        ask(&mut client, "secret", "PUT /v1/storage/key/lock", "holder");
+        let target = "/v1/storage/key/lock?if_absent&wait=1m";
+        let waiter = client.open(&http::request("PUT", target, "Authorization: Bearer one\r\n", "web"));
+        assert_eq!(client.store().waiters("lock").len(), 1);
+
+        assert_eq!(ask(&mut client, "secret", change, &new_token).status, 200);
+        client.pass(10);
+        assert_eq!(waiter.statuses(), [status], "{change}");
+        ask(&mut client, "secret", "DELETE /v1/storage/key/lock", "");
+        assert_eq!(client.store().get("lock"), None, "{change}");
+    }
+}
+
+#[test]
+fn only_root_upgrades() {
+    let mut client = client(LEVEL_FIRST);
+    ask(&mut client, "secret", "PUT /v1/access/web", &body("one", &[""]));
+    for (token, status, level) in [("one", 403, 2), ("file", 403, 2), ("derived", 200, 3)] {
+        assert_eq!(ask(&mut client, token, "POST /v1/cluster/upgrade", "").status, status, "{token}");
+        assert_eq!(client.node.replica.cluster_level(), level, "{token}");
     }
 }

@@ -164,7 +164,8 @@ fn the_remaining_ttl_is_reported() {
     let now = Client::new().node.replica.logical_now(Client::new().now).0;
     for (expires_at, left) in [(0, 0), (now, 0), (u64::MAX, (u64::MAX - now).div_ceil(1000))] {
         let expires_at = Some(LogicalTime(expires_at));
-        let item = Item { value: b"v"[..].into(), content_type: None, revision: Index(1), expires_at, lease: None };
+        let item =
+            Item { value: b"v"[..].into(), content_type: None, revision: Index(1), expires_at, lease: None };
         let answer = Client::answer_to(Outcome::Value(Some(item)), "GET", K, "");
         assert_eq!(answer.header("keva-ttl"), Some(left.to_string().as_str()), "{expires_at:?}");
     }
@@ -214,6 +215,14 @@ fn every_outcome_has_an_answer() {
         (Applied::Refused(Refusal::ValueTooLong { bytes: 2, bytes_max: 1 }), 413),
         (Applied::Refused(Refusal::ResultTooLong), 413),
         (Applied::KeyReused, 422),
+        (Applied::Renewed(Index(1)), 200),
+        (Applied::RenewedPrefix(3), 200),
+        (Applied::NoFreeSlot, 412),
+        (Applied::Refused(Refusal::NoTtl { key: key() }), 409),
+        (Applied::Refused(Refusal::TooManyToRenew), 409),
+        (Applied::Refused(Refusal::OtherSlots { slots: 2 }), 409),
+        (Applied::Refused(Refusal::LineFull), 409),
+        (Applied::Refused(Refusal::TakenOver), 409),
     ];
     for (outcome, status) in rows {
         for method in ["PUT", "DELETE"] {

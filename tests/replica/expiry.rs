@@ -17,10 +17,10 @@ use crate::cluster::{
 use support::memory_storage::{MemoryStorage, Space};
 
 /// From the end of a TTL until every node has applied the expiry: two messages each way, plus rounding.
-const LATE_MS: u64 = 10;
+pub(crate) const LATE_MS: u64 = 10;
 
 /// Writes a key with a TTL, and returns when the client sent the request.
-fn write_with_ttl(cluster: &mut Cluster, id: NodeId, key: &str, ttl_ms: u64) -> Millis {
+pub(crate) fn write_with_ttl(cluster: &mut Cluster, id: NodeId, key: &str, ttl_ms: u64) -> Millis {
     let asked_at = cluster.now;
     assert_eq!(cluster.ask(id, write_of(put_with_ttl(key, "v", ttl_ms))), WRITTEN);
     asked_at
@@ -32,7 +32,7 @@ fn exists(cluster: &Cluster, id: NodeId, key: &str) -> bool {
 
 /// Waits until no running node has the key, and returns the milliseconds since `asked_at`.
 #[track_caller]
-fn ttl_of(cluster: &mut Cluster, key: &str, asked_at: Millis) -> u64 {
+pub(crate) fn ttl_of(cluster: &mut Cluster, key: &str, asked_at: Millis) -> u64 {
     for _ in 0..400_000 {
         if cluster.up().into_iter().all(|id| !exists(cluster, id, key)) {
             return cluster.now - asked_at;

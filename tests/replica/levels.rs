@@ -1,16 +1,21 @@
-//! The format level rises with the first write that needs it, and only if every member can apply that write.
+//! The format level rises with the first write that needs it, and only if every member can apply that write. Only
+//! an upgrade raises it to 3.
 
 use std::sync::atomic::Ordering;
 
-use keva::kv::command::Write;
-use keva::raft::members::Member;
-use keva::raft::message::JoinError;
+use keva::kv::command::{Command, Write};
+use keva::kv::payload::Payload;
+use keva::kv::session::WriteId;
+use keva::raft::members::{LEVEL_FIRST, Member};
+use keva::raft::message::{Envelope, JoinError, Message};
 use keva::raft::plan::{PeerHealth, check_applicant};
 use keva::raft::types::{NodeId, ProcessId};
-use keva::replica::io::{Applied, Outcome, Refusal, Request};
+use keva::replica::io::{Applied, Consistency, Outcome, Refusal, Request};
+use keva::util::time::LogicalTime;
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, is_forward, put, write_of};
-use support::commands::{put_token, remove_token};
+use crate::whole_nodes::{Setup, World, is_entries};
+use support::commands::{acquire, lock, put_token, remove_token, renew, renew_prefix, slot};
 use support::members::{member, peer_info};
 
 fn add_token() -> Request {
@@ -112,4 +117,81 @@ fn the_first_token_survives_a_failover() {
         cluster.start(leader);
         assert_eq!(states(&mut cluster), [(2, true); 3]);
     }
+}
+
+#[test]
+fn an_upgrade_waits_for_the_last_old_member() {
+    let (mut cluster, [leader, follower, old]) = Cluster::of_three(6);
+    cluster.may_forward_tokens = true;
+    greet(&mut cluster, leader, old, 2);
+    for id in [leader, follower] {
+        let outcome = cluster.ask(id, write_of(Command::Upgrade));
+        assert_eq!(outcome, Outcome::NodesTooOld(vec![old.to_string()]), "at {id}");
+    }
+    assert_eq!(states(&mut cluster), [(1, false); 3]);
+
+    greet(&mut cluster, leader, old, 3);
+    assert_eq!(states(&mut cluster), [(1, false); 3], "new programs alone raise nothing");
+    assert_eq!(cluster.ask(follower, write_of(Command::Upgrade)), WRITTEN);
+    assert_eq!(states(&mut cluster), [(3, false); 3]);
+    assert_eq!(cluster.ask(follower, add_token()), WRITTEN);
+    assert_eq!(states(&mut cluster), [(3, true); 3]);
+
+    let applicant = Member { level_max: 2, ..member(NodeId(4), ELECTION_TIMEOUT_MS) };
+    let configuration = cluster.replica(leader).raft().configuration();
+    assert_eq!(check_applicant(configuration, |_| PeerHealth::default(), &applicant), Err(JoinError::TooOld));
+}
+
+/// Until the first token, the cluster of this test also checks that every message is readable at level 1.
+#[test]
+fn no_other_request_raises_the_level_to_3() {
+    let (mut cluster, ids) = Cluster::of_three(7);
+    let requests = [
+        write_of(renew("k", 100)),
+        write_of(renew_prefix("k", 100)),
+        write_of(acquire(lock("k", "v"))),
+        write_of(acquire(slot("a/k", "v", 2))),
+        Request::Waiters { key: "k".into(), consistency: Consistency::Linearizable },
+    ];
+    for expected in [(1, false), (2, true)] {
+        for id in ids {
+            for request in &requests {
+                assert_eq!(cluster.ask(id, request.clone()), Outcome::UpgradeNeeded, "{request:?} at {id}");
+            }
+        }
+        assert_eq!(states(&mut cluster), [expected; 3]);
+        assert_eq!(cluster.ask(ids[0], add_token()), WRITTEN);
+    }
+}
+
+/// The leader does not rely on the check of the node that received the write.
+#[test]
+fn a_forwarded_write_of_level_3_raises_nothing() {
+    let (mut cluster, [leader, sender, _]) = Cluster::of_three(8);
+    let id = WriteId { origin: sender, incarnation: cluster.incarnation(sender), seq: 1 };
+    let payload = Payload { id, time: LogicalTime(0), write: acquire(lock("k", "v")).into() }.encode();
+    let message = Message::Forward { payloads: vec![payload] };
+    cluster.inject(Envelope { from: sender, to: leader, term: Default::default(), message });
+    cluster.run(20);
+    assert_eq!(states(&mut cluster), [(1, false); 3]);
+    assert_eq!(cluster.read(leader, "k"), None);
+}
+
+/// A client takes `upgrade-needed` as final, and continues in the old way.
+#[test]
+fn a_node_that_missed_the_upgrade_does_not_ask_for_it() {
+    let mut world = World::new(Setup { is_open: true, level: LEVEL_FIRST, ..Setup::default() });
+    world.administer("PUT /v1/storage/key/k?ttl=1m", "v");
+    world.lose = Box::new(is_entries);
+    world.administer("POST /v1/cluster/upgrade", "");
+
+    let pipes = [
+        "POST /v1/storage/key/k?renew&ttl=1m",
+        "POST /v1/storage/key/lock?if_absent&wait=1m",
+        "GET /v1/storage/key/lock?waiters",
+    ]
+    .map(|line| world.connect_as_root(world.troubled, line, ""));
+    world.lose = Box::new(|_| false);
+    world.await_answers(&pipes, 1_000);
+    assert_eq!(pipes.map(|pipe| pipe.statuses()), [[200]; 3]);
 }

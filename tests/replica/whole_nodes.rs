@@ -34,7 +34,12 @@ pub(crate) struct Setup {
 
 impl Default for Setup {
     fn default() -> Setup {
-        Setup { is_open: false, fourth_may_vote: None, level: LEVEL, election_timeout_ms: ELECTION_TIMEOUT_MS }
+        Setup {
+            is_open: false,
+            fourth_may_vote: None,
+            level: LEVEL,
+            election_timeout_ms: ELECTION_TIMEOUT_MS,
+        }
     }
 }
 
@@ -221,9 +226,14 @@ impl World {
         }
     }
 
+    /// Sends root's request on a new connection, and gives a healthy node the time to answer.
+    pub(crate) fn connect_as_root(&mut self, node: usize, line: &str, body: &str) -> Pipe {
+        self.connect(node, &with_token(&self.root, line, body))
+    }
+
     /// Sends root's request to the leader, where it must succeed.
     pub(crate) fn administer(&mut self, line: &str, body: &str) {
-        let pipe = self.connect(self.leader(), &with_token(&self.root, line, body));
+        let pipe = self.connect_as_root(self.leader(), line, body);
         assert_eq!(pipe.statuses(), [200], "{line}: {}", pipe.output());
     }
 

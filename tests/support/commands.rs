@@ -1,7 +1,10 @@
 //! Short ways to build commands.
 
-use keva::kv::command::{Command, Condition, Matcher, Operation, Requirement, Transaction};
+use keva::kv::command::{
+    Acquisition, Command, Condition, Matcher, Operation, Renewal, RenewalTarget, Requirement, Transaction,
+};
 use keva::kv::tokens::{StoredToken, TokenChange};
+use keva::limits::WAIT_MS_MAX;
 use keva::raft::types::Index;
 use keva::secrets::TokenHash;
 
@@ -48,6 +51,46 @@ pub fn delete_prefix(prefix: &str) -> Command {
 
 pub fn expire(keys: &[(&str, u64)]) -> Command {
     Command::Expire { keys: keys.iter().map(|(key, revision)| ((*key).into(), Index(*revision))).collect() }
+}
+
+pub fn renewal(target: RenewalTarget, ttl_ms: u64) -> Command {
+    Command::Renew(Box::new(Renewal { target, ttl_ms }))
+}
+
+pub fn renew(key: &str, ttl_ms: u64) -> Command {
+    renewal(RenewalTarget::Key { key: key.into(), condition: Condition::default() }, ttl_ms)
+}
+
+pub fn renew_prefix(prefix: &str, ttl_ms: u64) -> Command {
+    renewal(RenewalTarget::Prefix { prefix: prefix.into() }, ttl_ms)
+}
+
+/// Each key comes with the index of its last renewal in the log.
+pub fn expire_leases(keys: &[(&str, u64)]) -> Command {
+    let keys = keys.iter().map(|(key, entry)| ((*key).into(), Index(*entry))).collect();
+    Command::ExpireLeases { keys }
+}
+
+/// `?if_absent` with the longest wait.
+pub fn lock(key: &str, value: &str) -> Acquisition {
+    Acquisition {
+        key: key.into(),
+        value: value.into(),
+        content_type: None,
+        ttl_ms: None,
+        if_absent: true,
+        slots: None,
+        wait_ms: Some(WAIT_MS_MAX),
+    }
+}
+
+/// `?slots` with the longest wait.
+pub fn slot(key: &str, value: &str, slots: u32) -> Acquisition {
+    Acquisition { if_absent: false, slots: Some(slots), ..lock(key, value) }
+}
+
+pub fn acquire(acquisition: Acquisition) -> Command {
+    Command::Acquire(Box::new(acquisition))
 }
 
 /// Stores the token whose text is `token`.

@@ -21,6 +21,7 @@ use keva::util::time::Millis;
 use crate::members::{bootstrap, member};
 use crate::memory_node;
 use crate::memory_storage::MemoryStorage;
+use crate::metrics::Metrics;
 use crate::pipe::Pipe;
 
 /// Longest value in these tests.
@@ -148,6 +149,27 @@ impl Client {
     pub fn reconnect(&mut self) {
         self.pipe = Pipe::default();
         self.node.clients.accept(self.now, Box::new(self.pipe.clone()));
+    }
+
+    /// Sends requests on a connection of their own, which keeps what the node sends. No time passes.
+    pub fn open(&mut self, requests: &str) -> Pipe {
+        let pipe = Pipe::default();
+        self.node.clients.accept(self.now, Box::new(pipe.clone()));
+        pipe.send(&mut self.node, self.now, requests.as_bytes());
+        self.run();
+        pipe
+    }
+
+    /// Closes the writing half of a connection from [`Client::open`].
+    pub fn hang_up(&mut self, pipe: &Pipe) {
+        pipe.state().is_input_ended = true;
+        pipe.send(&mut self.node, self.now, b"");
+        self.run();
+    }
+
+    /// The current value of a sample of `/metrics`.
+    pub fn metric(&mut self, name: &str) -> f64 {
+        Metrics::parse(self.tell("GET", "/metrics", "", "").text()).value(name)
     }
 
     pub fn store(&self) -> &Store {
@@ -281,6 +303,11 @@ impl Answer {
         let value = values.next().map(|(_, value)| value.as_str());
         assert!(values.next().is_none(), "the header {name} is there twice");
         value
+    }
+
+    /// The revision in `ETag`.
+    pub fn etag(&self) -> Option<u64> {
+        self.header("etag").map(|tag| tag.trim_matches('"').parse().unwrap())
     }
 
     pub fn text(&self) -> &str {

@@ -59,7 +59,8 @@ impl Caller {
     /// The rows that mean something for this caller.
     fn rows(self) -> Vec<&'static Row> {
         let applies = |row: &&Row| match self {
-            Caller::Open | Caller::Stored => !row.path.starts_with("/v1/access"),
+            Caller::Open => !row.path.starts_with("/v1/access"),
+            Caller::Stored => !row.path.starts_with("/v1/access") && row.path != "/v1/cluster/upgrade",
             // In these clusters, a client without a token may see the status.
             Caller::NoToken => row.path.starts_with("/v1/storage/key") || row.kind == Kind::Public,
             Caller::Root | Caller::WrongToken => true,
@@ -75,7 +76,8 @@ fn expected(state: &State, caller: Caller, row: &Row) -> Cell {
         Kind::Status => state.cells[0],
         Kind::Stale => state.cells[1],
         Kind::Read => state.cells[2],
-        Kind::Change => state.cells[3],
+        Kind::Renewal if state.is_only_behind => Cell::Either,
+        Kind::Change | Kind::Renewal => state.cells[3],
         Kind::Growth => state.cells[4],
         Kind::Other if state.name == STATES[0].name => Cell::Served,
         Kind::Other => Cell::Either,
@@ -136,6 +138,11 @@ fn check(state: &State, caller: Caller) -> Vec<String> {
     let is_open = caller == Caller::Open;
     let mut world = World::new(Setup { is_open, fourth_may_vote: state.fourth_may_vote, ..Setup::default() });
     world.administer("PUT /v1/storage/key/dir/k", "1");
+    for key in ["held/k", "group/k"] {
+        world.administer(&format!("PUT /v1/storage/key/{key}?ttl=1h"), "1");
+    }
+    world.administer("POST /v1/storage/key/held/k?renew&ttl=1h", "");
+    world.administer("POST /v1/storage/keys?prefix=group/&renew&ttl=1h", "");
     if caller != Caller::Open {
         world.store(STORED, STORED, &[""]);
     }

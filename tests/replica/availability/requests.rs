@@ -13,6 +13,8 @@ pub(super) enum Kind {
     Read,
     /// A change that adds no data.
     Change,
+    /// A renewal that the leader makes in its memory.
+    Renewal,
     /// A change that adds data.
     Growth,
     /// Its own rule: these differ from their kind in some states, for a good reason.
@@ -43,7 +45,7 @@ const MEMBER: &str = "/v1/cluster/members/{name}";
 const TOKEN: &str = r#"{"sha256":"0707070707070707070707070707070707070707070707070707070707070707"}"#;
 const LOCK: &str = r#"{"ID":"1","Who":"ann"}"#;
 
-/// The key `dir/k` exists.
+/// The key `dir/k` exists. So do `held/k` and `group/k`, which were renewed for an hour.
 pub(super) const ROWS: &[Row] = &[
     row(Kind::Public, "/", "GET /", "", 200),
     row(Kind::Public, "/livez", "GET /livez", "", 200),
@@ -55,11 +57,13 @@ pub(super) const ROWS: &[Row] = &[
     row(Kind::Status, "/v1/cluster", "GET /v1/cluster", "", 200),
     row(Kind::Stale, "", "GET /v2/machines", "", 200),
     row(Kind::Stale, KEY, "GET /v1/storage/key/#?consistency=stale", "", 204),
+    row(Kind::Stale, KEY, "GET /v1/storage/key/dir/k?waiters&consistency=stale", "", 200),
     row(Kind::Stale, KEYS, "GET /v1/storage/keys?consistency=stale", "", 200),
     row(Kind::Stale, KEYS, "GET /v1/storage/keys?consistency=stale&watch", "", 200),
     row(Kind::Read, KEY, "GET /v1/storage/key/dir/k", "", 200),
     row(Kind::Read, KEY, "GET /v1/storage/key/dir/k?wait=1m", "", 200),
     row(Kind::Read, KEY, "GET /v1/storage/key/dir/k?watch", "", 200),
+    row(Kind::Read, KEY, "GET /v1/storage/key/dir/k?waiters", "", 200),
     row(Kind::Read, KEYS, "GET /v1/storage/keys", "", 200),
     row(Kind::Read, KEYS, "GET /v1/storage/keys?count", "", 200),
     row(Kind::Read, KEYS, "GET /v1/storage/keys?wait=1m&since=1", "", 200),
@@ -77,12 +81,20 @@ pub(super) const ROWS: &[Row] = &[
     row(Kind::Change, MEMBER, "DELETE /v1/cluster/members/#", "", 404),
     row(Kind::Change, MEMBER, "POST /v1/cluster/members/#?delete", "", 404),
     row(Kind::Change, "/v1/cluster/leader", "POST /v1/cluster/leader?to=#", "", 400),
+    row(Kind::Change, "/v1/cluster/upgrade", "POST /v1/cluster/upgrade", "", 200),
     row(Kind::Change, STATE, "DELETE /v1/terraform/#", "", 200),
     row(Kind::Change, STATE, "DELETE /v1/terraform/#/lock", LOCK, 200),
     row(Kind::Change, "", "UNLOCK /v1/terraform/#", LOCK, 200),
     row(Kind::Change, "", "PUT /v2/keys/dir/k", "value=1&prevValue=1", 200),
     row(Kind::Change, "", "DELETE /v2/keys/#", "", 404),
+    row(Kind::Renewal, KEY, "POST /v1/storage/key/held/k?renew&ttl=1h", "", 200),
+    row(Kind::Renewal, KEYS, "POST /v1/storage/keys?prefix=group/&renew&ttl=1h", "", 200),
+    row(Kind::Renewal, "", "PUT /v2/keys/held/k", "value=1&ttl=3600&prevValue=1", 200),
     row(Kind::Growth, KEY, "PUT /v1/storage/key/#", "1", 200),
+    row(Kind::Growth, KEY, "PUT /v1/storage/key/#?if_absent&wait=1m", "1", 200),
+    row(Kind::Growth, KEY, "PUT /v1/storage/key/dir/k?if_absent&wait=10ms", "1", 412),
+    row(Kind::Growth, KEY, "PUT /v1/storage/key/#/k?slots=2", "1", 200),
+    row(Kind::Growth, KEY, "PUT /v1/storage/key/#/k?slots=2&wait=1m", "1", 200),
     row(Kind::Growth, KEY, "POST /v1/storage/key/#?append", "1", 200),
     row(Kind::Growth, KEY, "POST /v1/storage/key/#?add=1", "", 200),
     row(Kind::Growth, TXN, "POST /v1/storage/txn", r#"{"then":[{"put":"new","value":"1"}]}"#, 200),

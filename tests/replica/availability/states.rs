@@ -29,17 +29,31 @@ pub(super) struct State {
     /// With a wrong token.
     pub(super) wrong_token: Cell,
     pub(super) stored_token: StoredToken,
+    /// The node lacks entries, but hears the leader. That may be enough for a renewal.
+    pub(super) is_only_behind: bool,
     /// See [`Setup`](crate::whole_nodes::Setup).
     pub(super) fourth_may_vote: Option<bool>,
 }
 
 const fn state(name: &'static str, cells: [Cell; 5], wrong_token: Cell, enter: fn(&mut World)) -> State {
-    State { name, enter, cells, wrong_token, stored_token: StoredToken::Known, fourth_may_vote: None }
+    State {
+        name,
+        enter,
+        cells,
+        wrong_token,
+        stored_token: StoredToken::Known,
+        is_only_behind: false,
+        fourth_may_vote: None,
+    }
 }
 
 impl State {
     const fn token(self, stored_token: StoredToken) -> State {
         State { stored_token, ..self }
+    }
+
+    const fn behind(self) -> State {
+        State { is_only_behind: true, ..self }
     }
 
     const fn fourth(self, may_vote: bool) -> State {
@@ -53,14 +67,14 @@ pub(super) const STATES: &[State] = &[
     //                                     status, stale, read, change, growth; wrong token
     state("healthy",                         [S, S, S, S, S], R, |_| {}),
     state("new",                             [S, N, N, N, N], N, World::replace_disk).token(StoredToken::Missed),
-    state("catching up",                     [S, E, N, N, N], N, lag),
+    state("catching up",                     [S, E, N, N, N], N, lag).behind(),
     state("just started without a leader",   [S, S, N, N, N], N, restart_alone),
     state("just cut off",                    [S, S, N, N, N], N, cut_off),
     state("cut off",                         [S, S, N, N, N], N, cut_off_for_long),
     state("cut off from the leader",         [S, S, N, N, N], N, cut_off_from_leader),
     state("a leader that is cut off",        [S, S, N, N, N], N, |world| as_leader(world, cut_off)),
     state("disk full",                       [S, S, S, S, N], R, fill_disk),
-    state("disk full, and behind",           [S, S, N, N, N], N, fall_behind),
+    state("disk full, and behind",           [S, S, N, N, N], N, fall_behind).behind(),
     state("a leader with a full disk",       [S, S, S, S, E], R, |world| as_leader(world, fill_disk)),
     state("disk hanging",                    [S, S, S, S, S], R, hang_disk),
     state("a leader with a hanging disk",    [S, S, S, S, S], R, |world| as_leader(world, hang_disk)),
@@ -72,10 +86,10 @@ pub(super) const STATES: &[State] = &[
     state("read-only",                       [S, S, S, S, S], R, |world| world.troubled = 3).fourth(false),
     state("stopping",                        [S, E, E, E, E], R, stop),
     state("a leader that is stopping",       [S, E, E, E, E], R, |world| as_leader(world, stop)),
-    state("token just added",                [S, E, N, N, N], N, miss_new_token).token(StoredToken::Missed),
-    state("token just given its rights",     [S, E, N, N, N], N, miss_new_rights).token(StoredToken::Missed),
+    state("token just added",                [S, E, N, N, N], N, miss_new_token).behind().token(StoredToken::Missed),
+    state("token just given its rights",     [S, E, N, N, N], N, miss_new_rights).behind().token(StoredToken::Missed),
     state("token just removed",              [S, S, S, S, S], R, remove_token).token(StoredToken::Removed),
-    state("token removed while behind",      [S, E, N, N, N], N, miss_removal).token(StoredToken::RemovalMissed),
+    state("token removed while behind",      [S, E, N, N, N], N, miss_removal).behind().token(StoredToken::RemovalMissed),
 ];
 
 fn as_leader(world: &mut World, enter: fn(&mut World)) {

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use keva::kv::command::Command;
 use keva::kv::payload::Payload;
 use keva::limits::{COMMIT_NEWS_PAUSE_MS, HISTORY_BYTES_DEFAULT};
+use keva::raft::members::{LEVEL, LEVEL_FIRST};
 use keva::raft::message::{Envelope, Message};
 use keva::raft::raft::Config;
 use keva::raft::storage::Storage;
@@ -75,6 +76,8 @@ pub(crate) struct Cluster {
     pub(crate) history_bytes: usize,
     /// Bytes of a snapshot that each node writes per millisecond. `None` turns maintenance off.
     pub(crate) maintenance_budget: Option<usize>,
+    /// The format level at which the cluster begins. Takes effect when the nodes first start.
+    pub(crate) first_level: u16,
     /// Forwarded writes need not be readable at level 1.
     pub(crate) may_forward_tokens: bool,
 }
@@ -107,6 +110,7 @@ impl Cluster {
             seed,
             snapshot_log_bytes: u64::MAX,
             history_bytes: HISTORY_BYTES_DEFAULT,
+            first_level: LEVEL_FIRST,
             ..Cluster::default()
         };
         for (mut storage, n) in disks.into_iter().zip(1..) {
@@ -143,6 +147,19 @@ impl Cluster {
     /// Three nodes, and their IDs with the leader first.
     pub(crate) fn of_three(seed: u64) -> (Cluster, [NodeId; 3]) {
         let (cluster, leader) = Cluster::with_leader(3, seed);
+        let others = cluster.others(leader);
+        (cluster, [leader, others[0], others[1]])
+    }
+
+    /// Like [`Cluster::of_three`], at the newest format level. `configure` runs before the nodes start.
+    pub(crate) fn upgraded(seed: u64, configure: impl FnOnce(&mut Cluster)) -> (Cluster, [NodeId; 3]) {
+        let mut cluster = Cluster::of(vec![MemoryStorage::default(); 3], seed);
+        cluster.first_level = LEVEL;
+        configure(&mut cluster);
+        cluster.start_all();
+
+        let leader = cluster.await_leader();
+        cluster.settle();
         let others = cluster.others(leader);
         (cluster, [leader, others[0], others[1]])
     }
@@ -194,6 +211,7 @@ impl Cluster {
         let seed = seed.wrapping_mul(1_000_003) + id.0 * 31 + node.incarnation.0;
         let mut config = ReplicaConfig { snapshot_log_bytes, history_bytes, ..config(id, founders) };
         (config.raft.seed, config.bootstrap.own.process_id) = (seed, node.process_id());
+        config.raft.founders.as_mut().expect("the founders are known").level = self.first_level;
         let storage = std::mem::take(&mut node.storage);
         node.started_at = now;
         node.replica = Some(Replica::new(config, storage, Millis(0)).expect("a good disk"));

@@ -1,0 +1,63 @@
+//! `POST /v1/cluster/upgrade`, and the requests that need it.
+
+use keva::raft::members::LEVEL_FIRST;
+use keva::replica::io::Outcome;
+use serde_json::{Value, json};
+
+use support::http::{Client, context};
+
+const UPGRADE: &str = "/v1/cluster/upgrade";
+
+/// The level, and whether it can be raised.
+fn level_status(client: &mut Client) -> Value {
+    let status = client.tell("GET", "/v1/cluster", "Accept: application/json\r\n", "").json();
+    json!([status["level"], status["can_upgrade"]])
+}
+
+#[test]
+fn renewals_and_lines_need_the_upgrade() {
+    let requests = [
+        ("POST", "/v1/storage/key/k?renew&ttl=1m"),
+        ("POST", "/v1/storage/keys?prefix=k&renew&ttl=1m"),
+        ("PUT", "/v1/storage/key/lock?if_absent&wait=1s"),
+        ("PUT", "/v1/storage/key/reboot/a?slots=2"),
+        ("GET", "/v1/storage/key/lock?waiters"),
+    ];
+    let mut client = Client::at_level(LEVEL_FIRST, context());
+    client.tell("PUT", "/v1/storage/key/k?ttl=1m", "", "v");
+    for (method, target) in requests {
+        let answer = client.tell(method, target, "", "");
+        assert_eq!(answer.problem(), (409, "upgrade-needed".into()), "{target}");
+        assert!(answer.member("detail").contains("keva upgrade"), "{target}");
+    }
+    assert_eq!(client.revision(), 2, "nothing was logged");
+    assert_eq!(level_status(&mut client), json!([1, true]));
+    assert_eq!(client.metric("keva_format_level"), 1.0);
+
+    for _ in 0..2 {
+        let answer = client.tell("POST", &format!("{UPGRADE}?timeout=1s"), "", "");
+        assert_eq!((answer.status, answer.json()), (200, json!({"level": 3})));
+    }
+    assert_eq!(level_status(&mut client), json!([3, false]));
+    assert_eq!(client.metric("keva_format_level"), 3.0);
+    for (method, target) in requests {
+        assert_eq!(client.tell(method, target, "", "").status, 200, "{target}");
+    }
+}
+
+#[test]
+fn only_a_post_upgrades() {
+    let mut client = Client::at_level(LEVEL_FIRST, context());
+    for method in ["GET", "PUT", "DELETE"] {
+        assert_eq!(client.tell(method, UPGRADE, "", "").status, 405, "{method}");
+    }
+    assert_eq!(client.tell("POST", &format!("{UPGRADE}?level=2"), "", "").status, 400);
+    assert_eq!(level_status(&mut client), json!([1, true]));
+}
+
+#[test]
+fn a_refused_upgrade_names_the_old_nodes() {
+    let answer = Client::answer_to(Outcome::NodesTooOld(vec!["host7".into()]), "POST", UPGRADE, "");
+    assert_eq!(answer.problem(), (409, "nodes-too-old".into()));
+    assert!(answer.member("detail").contains("host7"));
+}

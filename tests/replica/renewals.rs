@@ -1,0 +1,195 @@
+//! Renewals that the leader keeps in its memory: what they cost, and what a change of leader does to them.
+
+use std::sync::atomic::Ordering;
+
+use keva::kv::command::{Command, Operation};
+use keva::raft::types::NodeId;
+use keva::replica::io::{Applied, Outcome, Request};
+use keva::util::time::Millis;
+
+use crate::cluster::{Cluster, TIMEOUT_MS, WRITTEN, is_append_response, write_of};
+use crate::expiry::{LATE_MS, ttl_of, write_with_ttl};
+use crate::whole_nodes::{Setup, World};
+use support::commands::{renew, renew_prefix, when};
+
+/// How far the horizon in the log is after the end of the TTL.
+const HORIZON_MS: u64 = 600_000;
+
+/// Renews `k`, and returns when the client sent the request.
+#[track_caller]
+fn renew_at(cluster: &mut Cluster, id: NodeId, ttl_ms: u64) -> Millis {
+    let asked_at = cluster.now;
+    let outcome = cluster.ask(id, write_of(renew("k", ttl_ms)));
+    assert!(matches!(outcome, Outcome::Applied(Applied::Renewed(_))), "{outcome:?}");
+    asked_at
+}
+
+/// Three nodes with the key `k`, whose first renewal is in the log.
+fn with_lease(seed: u64, ttl_ms: u64) -> (Cluster, [NodeId; 3]) {
+    let (mut cluster, ids) = Cluster::upgraded(seed, |_| {});
+    write_with_ttl(&mut cluster, ids[0], "k", ttl_ms);
+    renew_at(&mut cluster, ids[0], ttl_ms);
+    cluster.settle();
+    (cluster, ids)
+}
+
+#[test]
+fn a_renewal_at_a_follower_needs_no_entry_and_no_sync() {
+    let renewal = "POST /v1/storage/key/k?renew&ttl=2s";
+    let mut world = World::new(Setup::default());
+    world.administer("PUT /v1/storage/key/k?ttl=2s", "v");
+    world.administer(renewal, "");
+    world.run(1_500);
+
+    let last_indexes =
+        |world: &World| Vec::from_iter(world.nodes.iter().map(|node| node.replica.status().last_index));
+    let before = last_indexes(&world);
+    for node in &world.nodes {
+        node.replica.raft().storage().faults.hangs.store(true, Ordering::SeqCst);
+    }
+    for _ in 0..3 {
+        assert_eq!(world.connect_as_root(world.troubled, renewal, "").statuses(), [200]);
+        world.run(1_000);
+    }
+    assert_eq!(last_indexes(&world), before);
+    let read = world.connect_as_root(world.troubled, "GET /v1/storage/key/k", "").output();
+    assert!(read.contains("\r\nKeva-TTL: 2\r\n"), "{read}");
+}
+
+#[test]
+fn patronis_renewal_ends_its_waits_on_all_nodes() {
+    let mut world = World::new(Setup::default());
+    world.administer("PUT /v2/keys/leader", "value=a&ttl=30");
+    let revision = world.nodes[world.leader()].replica.store().applied_index();
+    let wait = format!("GET /v2/keys/leader?wait=true&waitIndex={}", revision.next());
+    for way in ["in the log", "in memory"] {
+        let standbys = [0, 1, 2].map(|node| world.connect_as_root(node, &wait, ""));
+        assert!(standbys.iter().all(|standby| !standby.output().contains("action")), "{way}");
+        let renewal =
+            world.connect_as_root(world.troubled, "PUT /v2/keys/leader", "value=a&ttl=30&prevValue=a");
+        assert_eq!(renewal.statuses(), [200], "{way}");
+        for standby in standbys {
+            assert!(standby.output().contains(r#""action":"set""#), "{way}: {}", standby.output());
+        }
+    }
+}
+
+#[test]
+fn a_key_expires_one_ttl_after_its_last_renewal() {
+    let (mut cluster, [_, follower, _]) = with_lease(1, 500);
+    cluster.run(400);
+    let asked_at = renew_at(&mut cluster, follower, 500);
+    let ttl = ttl_of(&mut cluster, "k", asked_at);
+    assert!((501..500 + 2 * LATE_MS).contains(&ttl), "{ttl} ms");
+}
+
+/// The new leader knows nothing of the last renewal.
+#[test]
+fn a_new_leader_adds_at_most_one_ttl() {
+    for crash_after_ms in [0, 900] {
+        let (mut cluster, [leader, follower, _]) = with_lease(2, 1_000);
+        cluster.run(900);
+        let asked_at = renew_at(&mut cluster, follower, 1_000);
+        cluster.run(crash_after_ms);
+        cluster.crash(leader);
+        cluster.await_leader();
+
+        let elected_after_ms = cluster.now - asked_at;
+        let ttl = ttl_of(&mut cluster, "k", asked_at);
+        assert!((1_001..elected_after_ms + 1_000 + LATE_MS).contains(&ttl), "{ttl} ms");
+    }
+}
+
+#[test]
+fn the_horizon_ends_a_key_that_leader_changes_keep_alive() {
+    let (mut cluster, ids) = with_lease(3, 30_000);
+    let renewed_at = cluster.now;
+    let changes = (HORIZON_MS + 25_000) / 25_000;
+    for _ in 0..changes {
+        cluster.run(25_000);
+        cluster.sent.clear();
+        let outcome = cluster.ask(ids[0], Request::TransferLeader { to: None });
+        assert!(matches!(outcome, Outcome::Transferred(_)), "{outcome:?}");
+    }
+    assert_eq!(cluster.read(ids[0], "k").as_deref(), Some("v"));
+
+    let ttl = ttl_of(&mut cluster, "k", renewed_at);
+    assert!(ttl < HORIZON_MS + 30_000 + changes * LATE_MS, "{ttl} ms");
+}
+
+/// The other nodes have a new leader, which would not know of the renewal.
+#[test]
+fn a_replaced_leader_confirms_no_renewal() {
+    let (mut cluster, [leader, ..]) = with_lease(4, 5_000);
+    cluster.isolate_as_lost(leader);
+    let ticket = cluster.submit(leader, write_of(renew("k", 5_000)), 500);
+    let outcome = cluster.await_reply(ticket).outcome;
+    assert!(matches!(outcome, Outcome::NotApplied(_) | Outcome::OutcomeUnknown), "{outcome:?}");
+}
+
+/// The key is still there, but its expiry is in the log.
+#[test]
+fn a_renewal_does_not_pass_a_proposed_expiry() {
+    let (mut cluster, [leader, follower, _]) = with_lease(5, 300);
+    let last_index = cluster.status(leader).last_index;
+    cluster.lose(is_append_response);
+    cluster.run_until("the expiry is proposed", |cluster| cluster.status(leader).last_index > last_index);
+    let ticket = cluster.submit(follower, write_of(renew("k", 300)), TIMEOUT_MS);
+    cluster.run(20);
+    cluster.heal();
+    assert_eq!(
+        cluster.await_reply(ticket).outcome,
+        Outcome::Applied(Applied::ConditionFailed { current: None })
+    );
+}
+
+/// One entry expires at most 256 keys. Here 400 are due at once.
+#[test]
+fn keys_that_were_renewed_together_expire_together() {
+    let (mut cluster, [leader, ..]) = Cluster::upgraded(6, |_| {});
+    let prefixes = ["a/", "b/"];
+    for prefix in prefixes {
+        let put = |number: u32| Operation::Put {
+            key: format!("{prefix}{number}"),
+            value: Vec::new(),
+            content_type: None,
+            ttl_ms: Some(60_000),
+        };
+        cluster.ask(leader, write_of(when(Vec::new(), (0..200).map(put).collect())));
+    }
+    let tickets =
+        prefixes.map(|prefix| cluster.submit(leader, write_of(renew_prefix(prefix, 300)), TIMEOUT_MS));
+    for ticket in tickets {
+        assert_eq!(cluster.await_reply(ticket).outcome, Outcome::Applied(Applied::RenewedPrefix(200)));
+    }
+    cluster.run_until("all keys have expired", |cluster| cluster.replica(leader).store().key_count() == 0);
+
+    let mut counts = Vec::new();
+    for (_, _, command) in cluster.commands(leader) {
+        if let Command::ExpireLeases { keys } = command {
+            counts
+                .push(prefixes.map(|prefix| keys.iter().filter(|(key, _)| key.starts_with(prefix)).count()));
+        }
+    }
+    counts.sort_unstable();
+    assert_eq!(counts, [[0, 200], [200, 0]]);
+}
+
+#[test]
+fn a_renewal_in_the_log_needs_neither_space_nor_memory() {
+    let (mut cluster, ids) = Cluster::upgraded(7, |_| {});
+    write_with_ttl(&mut cluster, ids[0], "k", 60_000);
+    for id in ids {
+        cluster.faults(id).full.store(true, Ordering::SeqCst);
+        cluster.limit_memory(id, 1);
+    }
+    cluster.run(50);
+    let growth = cluster.start_write(ids[0], "new", "v");
+    assert_ne!(cluster.await_reply(growth).outcome, WRITTEN);
+
+    for (id, ttl_ms) in ids.into_iter().zip([1_000, 2_000, 300]) {
+        renew_at(&mut cluster, id, ttl_ms);
+    }
+    let renewed_at = cluster.now;
+    assert!(ttl_of(&mut cluster, "k", renewed_at) < 300 + LATE_MS);
+}
