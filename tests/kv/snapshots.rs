@@ -253,9 +253,9 @@ fn broken_records_are_refused() {
     };
     let revision = "has an invalid revision";
     assert_eq!(rule(first, &number(0)), (1, revision));
-    assert_eq!(rule(second, &number(1)), (2, revision));
+    assert_eq!(rule(second, &number(0)), (2, revision));
     assert_eq!(rule(second, &number(5)), (2, revision));
-    assert_eq!(rule(first, &number(2)), (2, revision));
+    assert_eq!(rule(first, &number(3)), (2, revision));
     let time = "has an invalid time";
     assert_eq!(rule(first + 8, &number(203)), (1, time));
     assert_eq!(rule(second + 8, &number(99)), (2, time));
