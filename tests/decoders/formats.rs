@@ -96,8 +96,12 @@ fn samples() -> Samples {
         secret: secret.to_text(),
         frames: (0..4 * frame::KINDS).map(|number| frame::frame(rng, number % frame::KINDS).into()).collect(),
         members: voters(3, 1_000).encode().into(),
-        payloads: (0..100).map(|_| payload::valid(rng).into()).collect(),
-        states: (0..5).map(|_| snapshot::valid(rng).into()).collect(),
+        payloads: (0..160).map(|_| payload::valid(rng).into()).collect(),
+        states: (0..5)
+            .map(|_| snapshot::valid(rng))
+            .chain([snapshot::with_every_section()])
+            .map(ByteBuf::from)
+            .collect(),
         files: disk.names().into_iter().map(file).collect(),
         log,
         snapshot: snapshot.into(),

@@ -1,6 +1,8 @@
 //! Commands as they are stored in the log.
 
-use keva::kv::command::{Command, Condition, Matcher, Operation, Requirement, Transaction, Write};
+use keva::kv::command::{
+    Acquisition, Command, Condition, Matcher, Operation, RenewalTarget, Requirement, Transaction, Write,
+};
 use keva::kv::payload::{Payload, is_same_write, stamp};
 use keva::kv::session::WriteId;
 use keva::limits::{COUNTER_MAX, TTL_MS_MAX};
@@ -10,7 +12,7 @@ use keva::util::time::LogicalTime;
 
 use crate::bytes::{below, input, noise, number, one_in, pick};
 use crate::driver::{bounded, drive};
-use support::commands::{put_token, remove_token};
+use support::commands::{acquire, lock, put_token, remove_token, renewal, takes_idempotency_key};
 
 /// `serde` reserves at most this much for a length whose bytes are missing.
 const RESERVED_BYTES_MAX: usize = 1 << 20;
@@ -67,10 +69,47 @@ fn transaction(rng: &mut Rng) -> Transaction {
     }
 }
 
+fn renewal_target(rng: &mut Rng) -> RenewalTarget {
+    let key = key(rng);
+    match rng.range(0, 3) {
+        0 => RenewalTarget::Key { key, condition: condition(rng) },
+        1 => RenewalTarget::Prefix { prefix: key },
+        _ => {
+            let requirements = (0..below(rng, 3)).map(|_| requirement(rng).1).collect();
+            RenewalTarget::Value { key, value: noise(rng, 50), requirements }
+        }
+    }
+}
+
+fn acquisition(rng: &mut Rng) -> Acquisition {
+    let mut acquisition = lock(&key(rng), "");
+    acquisition.value = noise(rng, 50);
+    acquisition.content_type = content_type(rng);
+    acquisition.ttl_ms = ttl(rng);
+    if one_in(rng, 2) {
+        acquisition.slots = Some(1 + below(rng, 2) as u32);
+        acquisition.if_absent = one_in(rng, 2);
+        acquisition.wait_ms = ttl(rng);
+    }
+    acquisition
+}
+
+fn command_of_level_3(rng: &mut Rng) -> Command {
+    match rng.range(0, 10) {
+        0 => Command::Upgrade,
+        1 => Command::ExpireLeases { keys: vec![(key(rng), Index(rng.range(0, 20))); 1 + below(rng, 4)] },
+        2 => Command::Leave { seq: rng.range(0, 20), is_client_gone: one_in(rng, 2) },
+        3 => Command::DropWaiters { origin: NodeId(rng.range(1, 4)), incarnation: Incarnation(1) },
+        4..=6 => renewal(renewal_target(rng), 1 + number(rng) % TTL_MS_MAX),
+        _ => acquire(acquisition(rng)),
+    }
+}
+
 /// A command of any kind.
 pub(crate) fn command(rng: &mut Rng) -> Command {
     let (key, condition, ttl_ms) = (key(rng), condition(rng), ttl(rng));
-    match rng.range(0, 12) {
+    match rng.range(0, 20) {
+        12.. => command_of_level_3(rng),
         10 if one_in(rng, 2) => remove_token(&key),
         10 | 11 => put_token(&key, &below(rng, 9).to_string(), &[&key], one_in(rng, 2)),
         0 | 1 => Command::Delete { key, condition },
@@ -95,7 +134,8 @@ pub(crate) fn command(rng: &mut Rng) -> Command {
 pub(crate) fn valid(rng: &mut Rng) -> Vec<u8> {
     let command = command(rng);
     let is_internal = command.is_internal();
-    let idempotency_key = (!is_internal && one_in(rng, 3)).then(|| "name".repeat(1 + below(rng, 16)));
+    let is_named = takes_idempotency_key(&command) && one_in(rng, 3);
+    let idempotency_key = if is_named { Some("name".repeat(1 + below(rng, 16))) } else { None };
     let id = WriteId {
         origin: NodeId(1 + rng.range(0, 9)),
         incarnation: Incarnation(1),
@@ -120,6 +160,13 @@ fn one(rng: &mut Rng, corpus: &[Vec<u8>]) -> bool {
         b"Tick",
         b"Token",
         b"Remove",
+        b"Upgrade",
+        b"Renew",
+        b"Prefix",
+        b"ExpireLeases",
+        b"Acquire",
+        b"Leave",
+        b"DropWaiters",
         b"Get",
         b"Value",
         b"Revisions",

@@ -1,6 +1,6 @@
 //! The state machine's snapshot, from the disk or from another node.
 
-use keva::kv::command::{Command, Write};
+use keva::kv::command::{Acquisition, Command, Write};
 use keva::kv::payload::Payload;
 use keva::kv::session::WriteId;
 use keva::kv::store::Store;
@@ -11,6 +11,7 @@ use keva::util::time::LogicalTime;
 use crate::bytes::{below, input, one_in};
 use crate::driver::{bounded, drive};
 use crate::payload::command;
+use support::commands::{acquire, lock, put_token, renew, slot, takes_idempotency_key};
 
 /// What an outcome may reserve for a length whose bytes are missing, once per input.
 const RESERVED_BYTES_MAX: usize = 1 << 20;
@@ -31,12 +32,35 @@ pub(crate) fn valid(rng: &mut Rng) -> Vec<u8> {
             incarnation: Incarnation(1),
             seq: if command.is_internal() { 0 } else { index },
         };
-        let named = !command.is_internal() && one_in(rng, 2);
+        let named = takes_idempotency_key(&command) && one_in(rng, 2);
         let idempotency_key = named.then(|| format!("name {}", rng.range(0, 20)));
         let write = Write { command, idempotency_key };
         let time = LogicalTime(rng.range(0, 100));
         let _ = store.apply(Index(index), Payload { id, time, write });
     }
+    snapshot(&mut store)
+}
+
+/// A snapshot with a token, a lease, recent grants, and waiters for a lock and for a slot.
+pub(crate) fn with_every_section() -> Vec<u8> {
+    let commands = [
+        (put_token("web", "token", &["app/"], false), None),
+        (acquire(Acquisition { ttl_ms: Some(500), ..lock("lock", "holder") }), Some("granted")),
+        (renew("lock", 900), None),
+        (
+            acquire(Acquisition { content_type: Some("text/plain".into()), ..lock("lock", "next") }),
+            Some("waits"),
+        ),
+        (acquire(slot("reboot/a", "", 1)), None),
+        (acquire(slot("reboot/b", "", 1)), None),
+    ];
+    let mut store = Store::default();
+    for ((command, name), seq) in commands.into_iter().zip(1..) {
+        let id = WriteId { origin: NodeId(1), incarnation: Incarnation(1), seq };
+        let write = Write { command, idempotency_key: name.map(String::from) };
+        let _ = store.apply(Index(seq), Payload { id, time: LogicalTime(seq), write });
+    }
+    assert_eq!((store.lease_count(), store.lines().waiter_count()), (1, 2));
     snapshot(&mut store)
 }
 
@@ -88,6 +112,6 @@ fn one(rng: &mut Rng, corpus: &[Vec<u8>]) -> bool {
 #[test]
 fn state() {
     let mut rng = Rng::new(7);
-    let corpus: Vec<_> = (0..64).map(|_| valid(&mut rng)).collect();
+    let corpus: Vec<_> = (0..64).map(|_| valid(&mut rng)).chain([with_every_section()]).collect();
     drive("state", 10, |rng| one(rng, &corpus));
 }

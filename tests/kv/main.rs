@@ -5,6 +5,8 @@ mod commands;
 mod expiry;
 mod history;
 mod idempotency;
+mod leases;
+mod lines;
 mod listing;
 mod model;
 mod parts;

@@ -1,15 +1,18 @@
 //! Random commands against a simple model. Snapshots begin at random points, and are written while the state keeps
 //! changing. Replaying the changes must give the same state.
 
+mod coordination;
+
 use std::collections::BTreeMap;
 
 use keva::kv::command::{Command, Operation, Requirement, Transaction, Write};
 use keva::kv::history::{Change, ChangeKind, History};
 use keva::kv::items::Item;
-use keva::kv::outcome::Applied;
+use keva::kv::outcome::{Applied, WaitEnd};
 use keva::kv::payload::Payload;
 use keva::kv::range::KeyRange;
 use keva::kv::restore::Restore;
+use keva::kv::session::WriteId;
 use keva::kv::store::Store;
 use keva::kv::tokens::{StoredToken, TokenChange};
 use keva::limits::IDEMPOTENCY_MS_MIN;
@@ -17,10 +20,11 @@ use keva::raft::types::Index;
 use keva::util::time::LogicalTime;
 use proptest::prelude::*;
 
+use self::coordination::{Attempt, Grant, Waiter, without_wait};
 use crate::snapshots::{HEADER_BYTES, ITEM_HEADER_BYTES, RECORD_HEADER_BYTES, SESSION_BYTES, snapshot};
 use crate::strategies::{Inputs, command};
 use crate::writes::id;
-use support::commands::expire;
+use support::commands::{acquire, delete, expire, expire_leases, takes_idempotency_key};
 
 // ---- what should happen ---------------------------------------------------------------------------
 
@@ -30,6 +34,8 @@ struct Key {
     content_type: Option<String>,
     revision: u64,
     end: Option<u64>,
+    /// The TTL and the index of the last renewal.
+    lease: Option<(u64, u64)>,
 }
 
 type Keys = BTreeMap<String, Key>;
@@ -42,25 +48,57 @@ struct Model {
     tokens: BTreeMap<String, (Index, StoredToken)>,
     /// By idempotency key: the time, the command, its revision and its outcome.
     names: BTreeMap<String, (u64, Command, u64, Applied)>,
+    /// The waiters of all lines, in the order of joining.
+    waiters: Vec<Waiter>,
+    grants: Vec<Grant>,
+    /// The waits that the last entry has ended.
+    ended_waits: Vec<(WriteId, WaitEnd)>,
 }
 
 impl Model {
-    fn apply(&mut self, revision: u64, time: u64, write: &Write) -> Applied {
+    fn apply(&mut self, revision: u64, time: u64, id: WriteId, write: &Write) -> Applied {
         self.time = self.time.max(time);
-        let Some(name) = &write.idempotency_key else { return self.execute(revision, &write.command) };
-        let known = self.names.get(name).filter(|(then, ..)| self.time - then <= IDEMPOTENCY_MS_MIN);
-        if let Some((_, command, revision, outcome)) = known {
-            return match *command == write.command {
-                true => Applied::Repeated { revision: Index(*revision), first: Box::new(outcome.clone()) },
-                false => Applied::KeyReused,
-            };
-        }
-        let outcome = self.execute(revision, &write.command);
-        self.names.insert(name.clone(), (self.time, write.command.clone(), revision, outcome.clone()));
+        self.ended_waits.clear();
+
+        let outcome = match self.retry(id, write) {
+            Some(outcome) => outcome,
+            None => {
+                let outcome = self.execute(revision, id, write);
+                if outcome != Applied::Waiting {
+                    self.remember(
+                        revision,
+                        write.idempotency_key.as_deref(),
+                        &write.command,
+                        outcome.clone(),
+                    );
+                }
+                outcome
+            }
+        };
+        self.advance_lines(revision);
         outcome
     }
 
-    fn execute(&mut self, revision: u64, command: &Command) -> Applied {
+    /// `None`: the write is to be executed.
+    fn retry(&mut self, id: WriteId, write: &Write) -> Option<Applied> {
+        let name = write.idempotency_key.as_ref()?;
+        let known = self.names.get(name).filter(|(then, ..)| self.time - then <= IDEMPOTENCY_MS_MIN);
+        let Some((_, command, revision, outcome)) = known.cloned() else { return self.take_over(id, write) };
+        if command != without_wait(&write.command) {
+            return Some(Applied::KeyReused);
+        }
+        self.confirm_grant(name);
+        Some(Applied::Repeated { revision: Index(revision), first: Box::new(outcome) })
+    }
+
+    fn remember(&mut self, revision: u64, name: Option<&str>, command: &Command, outcome: Applied) {
+        if let Some(name) = name {
+            self.names.insert(name.into(), (self.time, without_wait(command), revision, outcome));
+        }
+    }
+
+    fn execute(&mut self, revision: u64, id: WriteId, write: &Write) -> Applied {
+        let command = &write.command;
         let current = command.key().and_then(|key| self.keys.get(key)).map(|key| Index(key.revision));
         if command.condition().is_some_and(|condition| !condition.holds(current)) {
             return Applied::ConditionFailed { current };
@@ -100,7 +138,27 @@ impl Model {
                 }
                 Applied::Written
             }
-            Command::Tick => Applied::Written,
+            Command::Tick | Command::Upgrade => Applied::Written,
+            Command::Renew(renewal) => self.renew(&mut keys, revision, renewal),
+            Command::ExpireLeases { keys: named } => {
+                keys.retain(|name, key| {
+                    key.lease.is_none_or(|(_, entry)| !named.contains(&(name.clone(), Index(entry))))
+                });
+                Applied::Written
+            }
+            Command::Acquire(acquisition) => {
+                let name = write.idempotency_key.clone();
+                let attempt = Attempt { owner: id, name, acquisition: (**acquisition).clone() };
+                return self.acquire(revision, attempt);
+            }
+            Command::Leave { seq, is_client_gone } => {
+                self.leave(revision, WriteId { seq: *seq, ..id }, *is_client_gone);
+                return Applied::Written;
+            }
+            Command::DropWaiters { origin, incarnation } => {
+                self.drop_waiters(*origin, *incarnation);
+                Applied::Written
+            }
             Command::Token(change) => {
                 self.change_token(Index(revision), change).map_or_else(refused, |()| Applied::Written)
             }
@@ -138,7 +196,7 @@ impl Model {
         ttl: Option<u64>,
     ) {
         let end = ttl.map(|ttl| self.time + ttl);
-        keys.insert(key.into(), Key { value, content_type, revision, end });
+        keys.insert(key.into(), Key { value, content_type, revision, end, lease: None });
     }
 
     /// `None`: refused.
@@ -154,15 +212,19 @@ impl Model {
         Some(sum)
     }
 
-    fn transaction(&self, keys: &mut Keys, revision: u64, transaction: &Transaction) -> Applied {
-        use keva::kv::outcome::{OperationResult, TransactionResult};
-        let holds = |(key, requirement): &(String, Requirement)| match (requirement, self.keys.get(key)) {
+    fn holds(&self, key: &str, requirement: &Requirement) -> bool {
+        match (requirement, self.keys.get(key)) {
             (Requirement::Absent, key) => key.is_none(),
             (Requirement::Exists, key) => key.is_some(),
             (Requirement::Revision(revision), key) => key.is_some_and(|key| key.revision == revision.0),
             (Requirement::Value(value), key) => key.is_some_and(|key| key.value == *value),
-        };
-        let failed = transaction.conditions.iter().position(|condition| !holds(condition));
+        }
+    }
+
+    fn transaction(&self, keys: &mut Keys, revision: u64, transaction: &Transaction) -> Applied {
+        use keva::kv::outcome::{OperationResult, TransactionResult};
+        let failed =
+            transaction.conditions.iter().position(|(key, requirement)| !self.holds(key, requirement));
         let operations = match (failed, &transaction.otherwise) {
             (None, _) => &transaction.then,
             (Some(_), Some(otherwise)) => otherwise,
@@ -219,6 +281,7 @@ fn keys_of(items: impl IntoIterator<Item = (String, Item)>) -> Keys {
         content_type: item.content_type.map(|name| name.to_string()),
         revision: item.revision.0,
         end: item.expires_at.map(|end| end.0),
+        lease: item.lease.map(|lease| (lease.ttl_ms, lease.entry.0)),
     };
     items.into_iter().map(|(name, item)| (name, key(item))).collect()
 }
@@ -231,6 +294,14 @@ enum Step {
     Run(Command, u64, Option<u8>),
     /// Expires the keys that are due after this time, as the leader does.
     Expire(u64),
+    /// Deletes the holder of a key or slot that one of the waiters wants.
+    Release(usize),
+    /// Expires one of the leases, or names an earlier renewal of it.
+    ExpireLease(usize, bool),
+    /// Sends one of the last acquisitions again, with or without its wait.
+    Retry(usize, bool),
+    /// One of the last acquisitions leaves, with or without its client.
+    Leave(usize, bool),
     Pass,
     Begin,
     Write(usize),
@@ -240,9 +311,13 @@ enum Step {
 fn step() -> impl Strategy<Value = Step> {
     let elapsed = prop_oneof![20 => 0..9u64, 1 => Just(IDEMPOTENCY_MS_MIN / 2)];
     prop_oneof![
-        12 => (command(Inputs::Colliding), elapsed, prop::option::weighted(0.4, 0..12u8))
+        16 => (command(Inputs::Colliding), elapsed, prop::option::weighted(0.4, 0..12u8))
             .prop_map(|(command, elapsed, name)| Step::Run(command, elapsed, name)),
         2 => (0..30u64).prop_map(Step::Expire),
+        3 => (0..9usize).prop_map(Step::Release),
+        1 => (0..9usize, any::<bool>()).prop_map(|(pick, is_current)| Step::ExpireLease(pick, is_current)),
+        2 => (0..3usize, any::<bool>()).prop_map(|(pick, waits)| Step::Retry(pick, waits)),
+        2 => (0..3usize, any::<bool>()).prop_map(|(pick, is_gone)| Step::Leave(pick, is_gone)),
         1 => Just(Step::Pass),
         2 => Just(Step::Begin),
         6 => (1..200usize).prop_map(Step::Write),
@@ -256,6 +331,10 @@ struct Run {
     model: Model,
     time: u64,
     longest_value: usize,
+    /// The most waiters and recent grants that the state has had.
+    most_line_records: usize,
+    /// Every acquisition so far, the latest first.
+    attempts: Vec<Attempt>,
     /// The keys as a watcher knows them from the changes alone.
     watched: Keys,
     history: History,
@@ -272,6 +351,8 @@ impl Run {
             model: Model::default(),
             time: 0,
             longest_value: 0,
+            most_line_records: 0,
+            attempts: Vec::new(),
             watched: Keys::new(),
             history: History::new(Index(0), usize::MAX),
             draft: None,
@@ -284,9 +365,8 @@ impl Run {
         match step {
             Step::Run(command, elapsed, name) => {
                 self.time += elapsed;
-                let is_internal = command.is_internal();
-                let name = name.filter(|_| !is_internal).map(|name| format!("name {name}"));
-                self.apply(n, Write { command, idempotency_key: name });
+                let name = if takes_idempotency_key(&command) { name } else { None };
+                self.apply(n, Write { command, idempotency_key: name.map(|name| format!("name {name}")) });
             }
             Step::Expire(elapsed) => {
                 // The leader's time may be ahead of the log's. Some keys get a wrong revision.
@@ -301,6 +381,29 @@ impl Run {
                         keys.iter().map(|(key, revision)| (key.as_str(), revision.0)).collect();
                     self.apply(n, expire(&keys).into());
                 }
+            }
+            Step::Release(pick) => {
+                if let Some(holder) = self.model.holder(pick) {
+                    self.apply(n, delete(&holder).into());
+                }
+            }
+            Step::ExpireLease(pick, is_current) => {
+                let leases = self.model.keys.iter().filter_map(|(name, key)| Some((name, key.lease?.1)));
+                let Some((name, entry)) = leases.cycle().nth(pick) else { return };
+                let command = expire_leases(&[(name.as_str(), if is_current { entry } else { entry - 1 })]);
+                self.apply(n, command.into());
+            }
+            Step::Retry(pick, waits) => {
+                let Some(Attempt { name, acquisition, .. }) = self.attempts.get(pick).cloned() else {
+                    return;
+                };
+                let command = acquire(acquisition);
+                let command = if waits { command } else { without_wait(&command) };
+                self.apply(n, Write { command, idempotency_key: name });
+            }
+            Step::Leave(pick, is_client_gone) => {
+                let Some(owner) = self.attempts.get(pick).map(|attempt| attempt.owner) else { return };
+                self.apply_from(owner.origin.0, n, Command::Leave { seq: owner.seq, is_client_gone }.into());
             }
             Step::Pass => self.store.apply_empty(index),
             Step::Begin if self.draft.is_none() => {
@@ -317,16 +420,29 @@ impl Run {
     }
 
     fn apply(&mut self, n: u64, write: Write) {
+        self.apply_from(1 + n % 3, n, write);
+    }
+
+    fn apply_from(&mut self, origin: u64, n: u64, write: Write) {
         let index = self.store.applied_index().next();
         let seq = if write.command.is_internal() { 0 } else { n };
         // A leader's clock may be behind the log by a little.
         let time = self.time.saturating_sub(n % 3);
-        let expected = self.model.apply(index.0, time, &write);
-        let payload = Payload { id: id(1 + n % 3, 1 + n / 50, seq), time: LogicalTime(time), write };
-        let outcome = self.store.apply(index, payload);
+        let id = id(origin, 1 + n / 50, seq);
+        if let Command::Acquire(acquisition) = &write.command {
+            let name = write.idempotency_key.clone();
+            self.attempts.insert(0, Attempt { owner: id, name, acquisition: (**acquisition).clone() });
+        }
+
+        let expected = self.model.apply(index.0, time, id, &write);
+        let outcome = self.store.apply(index, Payload { id, time: LogicalTime(time), write });
         assert_eq!(without_reason(outcome), expected, "entry {index}");
         self.check_state();
+        self.model.check_lines(&self.store);
         self.check_changes(index);
+
+        self.most_line_records =
+            self.most_line_records.max(self.model.waiters.len() + self.model.grants.len());
         let longest = self.model.keys.values().map(|key| key.value.len()).max();
         self.longest_value = self.longest_value.max(longest.unwrap_or(0));
     }
@@ -337,8 +453,10 @@ impl Run {
         assert_eq!(keys_of(items), self.model.keys);
         assert!(self.store.tokens().iter().eq(self.model.tokens.values()));
         assert_eq!(self.store.logical_time().0, self.model.time);
-        let mut ends: Vec<_> =
-            self.model.keys.iter().filter_map(|(key, item)| Some((item.end?, key))).collect();
+        let (leased, others): (Vec<_>, Vec<_>) =
+            self.model.keys.iter().partition(|(_, item)| item.lease.is_some());
+        assert_eq!(self.store.lease_count(), leased.len() as u64);
+        let mut ends: Vec<_> = others.into_iter().filter_map(|(key, item)| Some((item.end?, key))).collect();
         ends.sort();
         assert_eq!(self.store.next_expiry().map(|end| end.0), ends.first().map(|(end, _)| *end));
         let expired = self.store.expired(LogicalTime(u64::MAX), usize::MAX);
@@ -361,7 +479,7 @@ impl Run {
             let change = self.history.get(number).expect("it was pushed");
             replay(&mut self.watched, change);
         }
-        assert_eq!(self.watched, self.model.keys);
+        assert_same_but_for_renewals(self.watched.clone(), &self.model.keys);
     }
 
     fn write_snapshot(&mut self, budget: usize) {
@@ -369,8 +487,9 @@ impl Run {
         let before = bytes.len();
         let is_whole = self.store.write_snapshot(bytes, budget);
         // A slice exceeds its budget by one piece at most: an item, a record, the header with the sessions and
-        // tokens, or the trailer.
-        let piece = (HEADER_BYTES + 3 * (SESSION_BYTES + 64)).max(largest_part(self.longest_value));
+        // sections, or the trailer.
+        let header = HEADER_BYTES + 3 * (SESSION_BYTES + 64) + 128 * self.most_line_records;
+        let piece = header.max(largest_part(self.longest_value));
         assert!(bytes.len() - before < budget.saturating_add(piece + 8), "{budget}: {piece}");
         if !is_whole {
             return;
@@ -385,9 +504,19 @@ impl Run {
         let (until, later): (Vec<_>, Vec<_>) =
             self.newest.1.drain(..).partition(|change| change.revision <= frozen.applied_index());
         until.iter().for_each(|change| replay(&mut keys, change));
-        assert_eq!(keys, all(&frozen));
+        assert_same_but_for_renewals(keys, &all(&frozen));
         self.newest = (frozen, later);
     }
+}
+
+/// A renewal is not a change, so the changes tell nothing of leases and horizons.
+fn assert_same_but_for_renewals(mut replayed: Keys, actual: &Keys) {
+    for (name, key) in actual.iter().filter(|(_, key)| key.lease.is_some()) {
+        let known = replayed.get_mut(name).expect("a renewal creates no key");
+        known.end = key.end;
+        known.lease = key.lease;
+    }
+    assert_eq!(&replayed, actual);
 }
 
 fn replay(keys: &mut Keys, change: &Change) {

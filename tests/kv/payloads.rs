@@ -1,15 +1,16 @@
 //! Payloads: their layout, their validation, and decoding of damaged bytes.
 
 use keva::kv::command::{
-    Command, CommandError, Condition, Matcher, Operation, Requirement, Transaction, Write,
+    Acquisition, Command, CommandError, Condition, Matcher, Operation, RenewalTarget, Requirement,
+    Transaction, Write,
 };
 use keva::kv::payload::{Payload, PayloadError, is_same_write, stamp};
 use keva::kv::store::Store;
 use keva::limits::{
     CONDITION_REVISIONS_MAX, CONTENT_TYPE_BYTES_MAX, COUNTER_MAX, EXPIRIES_MAX, IDEMPOTENCY_KEY_BYTES_MAX,
-    KEY_BYTES_MAX, PAYLOAD_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, TTL_MS_MAX, VALUE_BYTES_MAX,
+    KEY_BYTES_MAX, PAYLOAD_BYTES_MAX, SLOTS_MAX, TRANSACTION_OPERATIONS_MAX, TTL_MS_MAX, VALUE_BYTES_MAX,
 };
-use keva::raft::types::Index;
+use keva::raft::types::{Incarnation, Index, NodeId};
 use keva::util::time::LogicalTime;
 use proptest::prelude::*;
 
@@ -17,8 +18,8 @@ use crate::snapshots::snapshot;
 use crate::strategies::{Inputs, command};
 use crate::writes::{id, payload};
 use support::commands::{
-    add, append, delete, delete_prefix, expire, op_delete, op_get, op_put, put, put_if, put_with_ttl,
-    revisions, typed, when,
+    acquire, add, append, delete, delete_prefix, expire, expire_leases, lock, op_delete, op_get, op_put, put,
+    put_if, put_with_ttl, renew, renew_prefix, renewal, revisions, slot, takes_idempotency_key, typed, when,
 };
 
 const HEADER_BYTES: usize = 34;
@@ -61,6 +62,15 @@ fn the_largest_commands_fit_in_a_payload() {
         },
         Command::Add { key: key(), by: i64::MIN, condition: condition(), ttl_ms },
         delete_prefix(&key()),
+        renewal(RenewalTarget::Value { key: key(), value: value(), requirements: Vec::new() }, TTL_MS_MAX),
+        acquire(Acquisition {
+            value: value(),
+            content_type: content_type(),
+            ttl_ms,
+            wait_ms: Some(u64::MAX),
+            ..slot(&"/".repeat(KEY_BYTES_MAX), "", SLOTS_MAX)
+        }),
+        Command::ExpireLeases { keys: vec![(key(), Index(COUNTER_MAX)); EXPIRIES_MAX] },
         Command::Expire { keys: vec![(key(), Index(COUNTER_MAX)); EXPIRIES_MAX] },
         transaction(Requirement::Revision(Index(u64::MAX)), vec![small; TRANSACTION_OPERATIONS_MAX]),
         transaction(Requirement::Value(vec![7; 200]), vec![operation(VALUE_BYTES_MAX - (300 << 10))]),
@@ -68,7 +78,8 @@ fn the_largest_commands_fit_in_a_payload() {
     ];
     for command in commands {
         let is_internal = command.is_internal();
-        let idempotency_key = (!is_internal).then(|| "i".repeat(IDEMPOTENCY_KEY_BYTES_MAX));
+        let idempotency_key =
+            if takes_idempotency_key(&command) { Some("i".repeat(IDEMPOTENCY_KEY_BYTES_MAX)) } else { None };
         let payload = Payload {
             id: id(u64::MAX, COUNTER_MAX, if is_internal { 0 } else { u64::MAX }),
             time: LogicalTime(COUNTER_MAX),
@@ -113,6 +124,7 @@ fn a_payload_is_stamped_when_it_is_proposed() {
 fn raw(command: &Command, seq: u64) -> Vec<u8> {
     let mut bytes = payload(id(1, 1, 1), delete("k")).encode()[..HEADER_BYTES].to_vec();
     bytes[16] = seq as u8;
+    bytes[32] = command.level() as u8;
     bytes.extend(rmp_serde::to_vec(command).expect("memory"));
     bytes
 }
@@ -158,6 +170,20 @@ fn payloads_that_break_a_rule_are_refused() {
         (when(vec![], vec![half(); too_many]), CommandError::TooManyOperations),
         (when(vec![("k", Requirement::Exists); too_many], vec![]), CommandError::TooManyOperations),
         (Command::Transaction(both), CommandError::TooManyOperations),
+        (renew("", 1), CommandError::KeyEmpty),
+        (renew_prefix("", 1), CommandError::KeyEmpty),
+        (renew_prefix(&long_key, 1), CommandError::KeyTooLong),
+        (renew("k", 0), CommandError::Ttl),
+        (renew("k", TTL_MS_MAX + 1), CommandError::Ttl),
+        (acquire(lock("", "v")), CommandError::KeyEmpty),
+        (acquire(Acquisition { ttl_ms: Some(0), ..lock("k", "v") }), CommandError::Ttl),
+        (acquire(Acquisition { if_absent: false, ..lock("k", "v") }), CommandError::Slots),
+        (acquire(Acquisition { wait_ms: None, ..lock("k", "v") }), CommandError::Slots),
+        (acquire(slot("k", "v", 1)), CommandError::Slots),
+        (acquire(slot("a/k", "v", 0)), CommandError::Slots),
+        (acquire(slot("a/k", "v", SLOTS_MAX + 1)), CommandError::Slots),
+        (expire_leases(&[]), CommandError::Expiries),
+        (expire_leases(&[("k", 1); EXPIRIES_MAX + 1]), CommandError::Expiries),
         (expire(&[]), CommandError::Expiries),
         (expire(&[("k", 1); EXPIRIES_MAX + 1]), CommandError::Expiries),
     ];
@@ -174,6 +200,7 @@ fn payloads_that_break_a_rule_are_refused() {
         let write = Write { command: delete("k"), idempotency_key: Some(key) };
         assert_eq!(write.check(), Err(CommandError::IdempotencyKey));
     }
+    assert_eq!(with_key(renew("k", 1), "once").write.check(), Err(CommandError::IdempotencyKey));
 }
 
 #[test]
@@ -181,7 +208,9 @@ fn payloads_that_are_cut_or_damaged_are_refused() {
     let good = raw(&put("k", "v"), 1);
     assert!(Payload::decode(&good).is_ok());
     let mut newer = good.clone();
-    for (version, error) in [(2, PayloadError::Header), (3, PayloadError::Header), (4, PayloadError::Version(4))] {
+    for (version, error) in
+        [(2, PayloadError::Header), (3, PayloadError::Header), (4, PayloadError::Version(4))]
+    {
         newer[32] = version;
         assert_eq!(Payload::decode(&newer), Err(error));
     }
@@ -231,7 +260,8 @@ fn payloads_that_are_cut_or_damaged_are_refused() {
 /// This is why a client cannot expire a key.
 #[test]
 fn only_internal_commands_have_sequence_number_zero() {
-    for command in [Command::Tick, expire(&[("k", 1)])] {
+    let drop_waiters = Command::DropWaiters { origin: NodeId(1), incarnation: Incarnation(1) };
+    for command in [Command::Tick, expire(&[("k", 1)]), expire_leases(&[("k", 1)]), drop_waiters] {
         assert!(command.is_internal());
         assert_eq!(Payload::decode(&raw(&command, 1)), Err(PayloadError::Header));
         assert!(Payload::decode(&raw(&command, 0)).is_ok());
@@ -252,7 +282,7 @@ prop_compose! {
         key in prop::option::of("[!-~]{1,64}"),
     ) -> Payload {
         let seq = if command.is_internal() { 0 } else { seq };
-        let idempotency_key = key.filter(|_| seq > 0);
+        let idempotency_key = if takes_idempotency_key(&command) { key } else { None };
         Payload {
             id: id(origin, incarnation, seq),
             time: LogicalTime(time),

@@ -1,20 +1,21 @@
 //! Snapshots of the state machine: their format, and how damaged ones are refused. Also the memory bound of backups.
 
-use keva::kv::command::Condition;
+use keva::kv::command::{Command, Condition};
 use keva::kv::items::Item;
 use keva::kv::outcome::{Applied, Refusal};
 use keva::kv::restore::RestoreError;
 use keva::kv::store::Store;
 use keva::limits::{
     BACKUP_ASIDE_BYTES_MAX, CONTENT_TYPE_BYTES_MAX, COUNTER_MAX, IDEMPOTENCY_MS_MIN, KEY_BYTES_MAX,
-    TTL_MS_MAX, VALUE_BYTES_MAX,
+    LEASE_HORIZON_MS, TTL_MS_MAX, VALUE_BYTES_MAX,
 };
 use keva::raft::types::Index;
 use keva::util::time::LogicalTime;
 
 use crate::writes::{Machine, applied, id, payload};
 use support::commands::{
-    add, delete, delete_prefix, op_delete, op_get, put, put_if, put_with_ttl, revisions, typed, when,
+    acquire, add, delete, delete_prefix, lock, op_delete, op_get, put, put_if, put_token, put_with_ttl,
+    renew, revisions, slot, typed, when,
 };
 
 pub(crate) const HEADER_BYTES: usize = 56;
@@ -57,6 +58,17 @@ fn varied() -> Store {
     );
     let _ = state.run_once(73, "read", when(vec![], vec![op_get("b"), op_get("none"), op_delete("m")]));
     let _ = state.run_once(73, "add", add("a", 1));
+    state.store
+}
+
+/// The same with every section, and a lease.
+fn varied_at_level_3() -> Store {
+    let mut state = Machine { store: varied() };
+    let _ = state.run(put_token("web", "t", &["app/"], false));
+    assert!(state.run(renew("l", 9)).has_renewed());
+    assert_eq!(state.run_once(74, "granted", acquire(slot("s/a", "1", 1))), Applied::Written);
+    assert_eq!(state.run_once(74, "waits", acquire(slot("s/b", "2", 1))), Applied::Waiting);
+    assert_eq!(state.run(acquire(lock("l", "3"))), Applied::Waiting);
     state.store
 }
 
@@ -151,8 +163,13 @@ fn refused(bytes: &[u8]) -> RestoreError {
 
 #[test]
 fn every_damaged_or_missing_byte_is_noticed() {
-    let bytes = snapshot(&mut varied());
-    assert_eq!(Store::restore(&bytes), Ok(varied()));
+    check_damage(varied());
+    check_damage(varied_at_level_3());
+}
+
+fn check_damage(mut store: Store) {
+    let bytes = snapshot(&mut store);
+    assert_eq!(Store::restore(&bytes), Ok(store));
     for at in 0..bytes.len() {
         for bit in [1, 0x80] {
             refused(&patched(&bytes, at, &[bytes[at] ^ bit]));
@@ -275,6 +292,65 @@ fn broken_records_are_refused() {
     assert_eq!(rule(second + 25, &[9, 0, 0, 0]), (2, outcome));
     assert_eq!(refused(&patched(&bytes, first + 16, &number(1))), RestoreError::Hash);
     assert_eq!(refused(&patched(&bytes, second + 8, &number(201))), RestoreError::Hash);
+}
+
+/// The same for leases.
+#[test]
+fn broken_leases_are_refused() {
+    let bytes = snapshot(&mut applied(vec![put_with_ttl("k", "v", 5), renew("k", 9)]));
+    let item = HEADER_BYTES + SESSION_BYTES + 8;
+    let lease = item + ITEM_HEADER_BYTES;
+    assert_eq!(bytes[lease..lease + 16], [9u64.to_le_bytes(), 2u64.to_le_bytes()].concat());
+    for (at, number, rule) in [
+        (lease, 0, "has an invalid lease"),
+        (lease, TTL_MS_MAX + 1, "has an invalid lease"),
+        (lease + 8, 1, "has an invalid lease"),
+        (lease + 8, 3, "has an invalid lease"),
+        (item + 8, 0, "has an invalid expiry time"),
+        (item + 8, 9 + LEASE_HORIZON_MS + 1, "has an invalid expiry time"),
+    ] {
+        let error = refused(&patched(&bytes, at, &number.to_le_bytes()));
+        assert_eq!(error, RestoreError::Item(1, rule), "{number} at {at}");
+    }
+    assert_eq!(refused(&patched(&bytes, lease, &[10])), RestoreError::Hash);
+}
+
+#[test]
+fn only_a_lease_a_waiter_or_a_recent_grant_needs_version_5() {
+    let renewed = vec![put_with_ttl("k", "v", 5), renew("k", 5)];
+    let waiting = vec![put("k", "v"), acquire(lock("k", "w"))];
+    let granted = vec![acquire(lock("k", "w"))];
+    let ends = [
+        put("k", "v"),
+        Command::Leave { seq: 2, is_client_gone: false },
+        Command::Leave { seq: 1, is_client_gone: true },
+    ];
+    for (commands, end) in [renewed, waiting, granted].into_iter().zip(ends) {
+        let mut state = Machine::after(commands);
+        assert_eq!(snapshot(&mut state.store)[8], 5, "before {end:?}");
+        let _ = state.run(end.clone());
+        assert_eq!(snapshot(&mut state.store)[8], 3, "after {end:?}");
+    }
+}
+
+/// A renewal keeps the revision, by which a snapshot in progress otherwise knows that a key has changed before.
+#[test]
+fn renewals_do_not_reach_a_snapshot_or_backup_in_progress() {
+    let mut state = Machine::after(vec![put_with_ttl("k", "v", 5)]);
+    let before = state.store.clone();
+    state.store.begin_snapshot();
+    state.store.begin_backup();
+    for command in [renew("k", 6), renew("k", 7), delete("k")] {
+        let _ = state.run_at(1, command);
+        let mut store = state.store.clone();
+        let mut bytes = Vec::new();
+        while !store.write_snapshot(&mut bytes, usize::MAX) {}
+        assert_eq!(Store::restore(&bytes).as_ref(), Ok(&before));
+
+        let mut items = Vec::new();
+        assert_eq!(advance_backup(&mut store, usize::MAX, &mut items), Some(true));
+        assert_eq!(items, [("k".to_owned(), before.get("k").expect("it was written").clone())]);
+    }
 }
 
 /// A deeply nested outcome must not overflow the stack.

@@ -1,13 +1,15 @@
 //! Random commands for property tests.
 
-use keva::kv::command::{Command, Condition, Matcher, Operation, Requirement, Transaction};
-use keva::limits::{CONDITION_REVISIONS_MAX, COUNTER_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
-use keva::raft::types::Index;
+use keva::kv::command::{
+    Acquisition, Command, Condition, Matcher, Operation, RenewalTarget, Requirement, Transaction,
+};
+use keva::limits::{CONDITION_REVISIONS_MAX, COUNTER_MAX, SLOTS_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
+use keva::raft::types::{Incarnation, Index, NodeId};
 use proptest::collection::vec;
 use proptest::option::weighted;
 use proptest::prelude::*;
 
-use support::commands::{put_token, remove_token};
+use support::commands::{acquire, lock, put_token, remove_token, renewal};
 
 /// What commands are made of.
 #[derive(Clone, Copy, PartialEq)]
@@ -57,6 +59,33 @@ pub(crate) fn command(inputs: Inputs) -> BoxedStrategy<Command> {
         Just(Requirement::Absent),
         Just(Requirement::Exists),
         value().prop_map(Requirement::Value),
+    ]
+    .boxed();
+    let target = prop_oneof![
+        (key(), condition()).prop_map(|(key, condition)| RenewalTarget::Key { key, condition }),
+        inputs.pick("[0-2]/?", ".{1,40}").prop_map(|prefix| RenewalTarget::Prefix { prefix }),
+        // An empty value is often the present one.
+        (key(), prop_oneof![Just(Vec::new()), value()], vec(requirement.clone(), 0..2))
+            .prop_map(|(key, value, requirements)| RenewalTarget::Value { key, value, requirements }),
+    ];
+    // Some of these keys are below two prefixes.
+    let contended_key = inputs.pick("0/[0-2]|0/0/[01]|1/[0-3]", ".{0,20}/.{0,20}");
+    let slots = weighted(0.6, inputs.pick(2..=3, 1..=SLOTS_MAX));
+    let acquisition =
+        (contended_key, value(), content_type(), ttl(), slots, any::<bool>(), weighted(0.8, 1..9u64))
+            .prop_map(|(key, value, content_type, ttl_ms, slots, if_absent, wait_ms)| match slots {
+                Some(_) => Acquisition { key, value, content_type, ttl_ms, if_absent, slots, wait_ms },
+                None => Acquisition { value, content_type, ttl_ms, ..lock(&key, "") },
+            });
+    let named_keys = || vec((key(), (0..=inputs.pick(40, COUNTER_MAX)).prop_map(Index)), 1..9);
+    let rare = prop_oneof![
+        Just(Command::Upgrade),
+        named_keys().prop_map(|keys| Command::ExpireLeases { keys }),
+        (revision(), any::<bool>())
+            .prop_map(|(seq, is_client_gone)| Command::Leave { seq: seq.0, is_client_gone }),
+        (1..=3u64, 1..=inputs.pick(3, COUNTER_MAX)).prop_map(|(origin, incarnation)| {
+            Command::DropWaiters { origin: NodeId(origin), incarnation: Incarnation(incarnation) }
+        }),
     ];
     let operations = vec(operation, 0..inputs.pick(5, 6));
     let conditions = vec((key(), requirement), 0..inputs.pick(2, 6));
@@ -80,12 +109,14 @@ pub(crate) fn command(inputs: Inputs) -> BoxedStrategy<Command> {
             .prop_map(|(key, by, condition, ttl_ms)| Command::Add { key, by, condition, ttl_ms }),
         1 => inputs.pick("(|[0-2]|[0-2]/[0-9]?)", ".{0,40}").prop_map(|prefix| Command::DeletePrefix { prefix }),
         4 => transaction.prop_map(Command::Transaction),
-        1 => vec((key(), (0..=inputs.pick(40, COUNTER_MAX)).prop_map(Index)), 1..9)
-            .prop_map(|keys| Command::Expire { keys }),
+        1 => named_keys().prop_map(|keys| Command::Expire { keys }),
         1 => Just(Command::Tick),
         1 => ("[a-c]", "[0-3]", key(), any::<bool>())
             .prop_map(|(name, token, prefix, replace)| put_token(&name, &token, &[&prefix], replace)),
         1 => "[a-c]".prop_map(|name| remove_token(&name)),
+        4 => (target, 1..=inputs.pick(49, TTL_MS_MAX)).prop_map(|(target, ttl_ms)| renewal(target, ttl_ms)),
+        8 => acquisition.prop_map(acquire),
+        1 => rare,
     ]
     .boxed()
 }

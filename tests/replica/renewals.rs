@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use keva::kv::command::{Command, Operation};
+use keva::limits::LEASE_HORIZON_MS;
 use keva::raft::types::NodeId;
 use keva::replica::io::{Applied, Outcome, Request};
 use keva::util::time::Millis;
@@ -11,9 +12,6 @@ use crate::cluster::{Cluster, TIMEOUT_MS, WRITTEN, is_append_response, write_of}
 use crate::expiry::{LATE_MS, ttl_of, write_with_ttl};
 use crate::whole_nodes::{Setup, World};
 use support::commands::{renew, renew_prefix, when};
-
-/// How far the horizon in the log is after the end of the TTL.
-const HORIZON_MS: u64 = 600_000;
 
 /// Renews `k`, and returns when the client sent the request.
 #[track_caller]
@@ -104,7 +102,7 @@ fn a_new_leader_adds_at_most_one_ttl() {
 fn the_horizon_ends_a_key_that_leader_changes_keep_alive() {
     let (mut cluster, ids) = with_lease(3, 30_000);
     let renewed_at = cluster.now;
-    let changes = (HORIZON_MS + 25_000) / 25_000;
+    let changes = (LEASE_HORIZON_MS + 25_000) / 25_000;
     for _ in 0..changes {
         cluster.run(25_000);
         cluster.sent.clear();
@@ -114,7 +112,7 @@ fn the_horizon_ends_a_key_that_leader_changes_keep_alive() {
     assert_eq!(cluster.read(ids[0], "k").as_deref(), Some("v"));
 
     let ttl = ttl_of(&mut cluster, "k", renewed_at);
-    assert!(ttl < HORIZON_MS + 30_000 + changes * LATE_MS, "{ttl} ms");
+    assert!(ttl < LEASE_HORIZON_MS + 30_000 + changes * LATE_MS, "{ttl} ms");
 }
 
 /// The other nodes have a new leader, which would not know of the renewal.

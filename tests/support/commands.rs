@@ -93,6 +93,11 @@ pub fn acquire(acquisition: Acquisition) -> Command {
     Command::Acquire(Box::new(acquisition))
 }
 
+/// Whether a write of this command may have an idempotency key.
+pub fn takes_idempotency_key(command: &Command) -> bool {
+    !command.is_internal() && !matches!(command, Command::Renew(_))
+}
+
 /// Stores the token whose text is `token`.
 pub fn put_token(name: &str, token: &str, write: &[&str], replace: bool) -> Command {
     let (sha256, write) =
