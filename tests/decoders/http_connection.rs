@@ -110,7 +110,9 @@ fn check_action(action: &Action) {
             let bytes_max = if is_transaction { 2 * TRANSACTION_BODY_BYTES_MIN } else { VALUE_BYTES_MAX };
             assert!(command.command.value_len() <= bytes_max);
         }
-        Request::Read { key, .. } => assert_eq!(keva::kv::command::check_key(key), Ok(())),
+        Request::Read { key, .. } | Request::Waiters { key, .. } => {
+            assert_eq!(keva::kv::command::check_key(key), Ok(()))
+        }
         Request::List { range, listing, .. } => {
             let bounds =
                 [Some(&range.prefix), range.start.as_ref(), range.end.as_ref(), range.after.as_ref()];
