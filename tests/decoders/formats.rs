@@ -4,7 +4,7 @@
 //!
 //! `links/` has recorded links between nodes: the response to the greeting, the greeting, and all messages. `level-1.*` are
 //! from c0db91e, and `level-2.*` from ecee644, in a cluster that stores tokens. Nodes of those releases must also be able to
-//! read what is stored and sent now.
+//! read what is stored and sent now at their level.
 //!
 //! After an addition, run `cargo test --test decoders -- --ignored keep` and commit the new samples.
 
@@ -170,9 +170,19 @@ fn check_greeting(old: &[u8]) -> usize {
 fn check_frame(old: &[u8]) -> (Envelope, usize) {
     let decode = |frame: &[u8]| decode_frame(frame).expect("messages stay").expect("it is whole");
     let (envelope, len) = decode(old);
-    level_1::check_header(&envelope);
     let mut new = Vec::new();
     encode_frame(&envelope, &mut new);
+    match envelope.message {
+        // Its header has a byte string, which the comparison as JSON cannot hold.
+        Message::RenewResponse { .. } => {
+            assert_eq!(new, old[..len]);
+            return (envelope, len);
+        }
+        // Only a cluster of level 3 sends these.
+        Message::Renew { .. } | Message::Renewed { .. } => {}
+        _ => level_1::check_header(&envelope),
+    }
+
     let [(old, old_tail), (new, new_tail)] = [&old[..len], &new].map(|frame| {
         let header_len = u32_at(frame, 8).expect("there is a prefix") as usize;
         frame[FRAME_PREFIX_BYTES..].split_at(header_len)

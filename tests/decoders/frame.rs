@@ -1,5 +1,8 @@
 //! Messages on a peer link, in pieces.
 
+use keva::kv::outcome::Applied;
+use keva::kv::payload::Payload;
+use keva::kv::session::WriteId;
 use keva::limits::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES_MAX};
 use keva::net::buffer::Buffer;
 use keva::peer::frame::{FRAME_PREFIX_BYTES, FrameError, decode_frame, encode_frame};
@@ -16,6 +19,7 @@ use keva::util::time::{LogicalTime, Millis};
 use crate::bytes::{below, mutate, noise, one_in, pick, pieces, put_u32, u32_at};
 use crate::driver::{bounded, drive};
 use crate::{entries, payload};
+use support::commands::renew;
 use support::lone_node::LoneNode;
 use support::members::member;
 use support::memory_storage::MemoryStorage;
@@ -24,7 +28,7 @@ use support::memory_storage::MemoryStorage;
 const HEADER_COST_BYTES: usize = 8 << 10;
 
 /// Kinds of messages.
-pub(crate) const KINDS: u64 = 24;
+pub(crate) const KINDS: u64 = 27;
 
 fn message(rng: &mut Rng, kind: u64) -> Message {
     let id = EntryId::new(Term(rng.range(0, 300)), Index(rng.range(0, 70_000)));
@@ -76,6 +80,17 @@ fn message(rng: &mut Rng, kind: u64) -> Message {
         },
         22 if one_in(rng, 2) => Message::Remove { name: "host2".into() },
         22 => Message::RemoveResponse { name: "host2".into(), error: RemoveError::IsNeeded },
+        24 => {
+            let id = WriteId { origin: NodeId(2), incarnation: Incarnation(1), seq: rng.range(1, 99) };
+            let write = renew("lock", rng.range(1, 900)).into();
+            Message::Renew { payload: Payload { id, time: LogicalTime(0), write }.encode() }
+        }
+        25 => {
+            let renewed = rmp_serde::to_vec(&Applied::Renewed(index)).expect("plain data");
+            let outcome = if one_in(rng, 4) { Vec::new() } else { renewed };
+            Message::RenewResponse { seq: rng.next_u64(), revision: index, outcome }
+        }
+        26 => Message::Renewed { key: "service/leader".into() },
         _ => {
             let entries = Entries::decode(entries::valid(rng)).expect("valid");
             Message::AppendEntries { prev: id, entries, commit_index: index }
@@ -170,7 +185,12 @@ fn one(rng: &mut Rng, corpus: &[Vec<u8>]) -> bool {
     for _ in 0..1 + below(rng, 3) {
         let mut frame = pick(rng, corpus).clone();
         if one_in(rng, 2) {
-            mutate(rng, &mut frame, corpus, &[b"Forward", b"AppendEntries", b"\xdf\xff\xff\xff\xff"]);
+            mutate(
+                rng,
+                &mut frame,
+                corpus,
+                &[b"Forward", b"Renew", b"AppendEntries", b"\xdf\xff\xff\xff\xff"],
+            );
             if !one_in(rng, 4) {
                 reseal(&mut frame);
             }

@@ -18,7 +18,7 @@ use crate::driver::drive;
 use support::http::{self, Answer, Client, VALUE_BYTES_MAX, parse};
 use support::http_connection::BareConnection;
 
-const REQUESTS: [&str; 28] = [
+const REQUESTS: [&str; 34] = [
     "GET /v1/storage/key/a HTTP/1.1\r\nHost: h\r\n\r\n",
     "GET /v1/storage/key/a?consistency=stale&timeout=2s HTTP/1.1\r\nHost: [::1]:80\r\nIf-None-Match: \"1\", W/\"2\"\r\n\r\n",
     "PUT /v1/storage/key/a HTTP/1.1\r\nHost: h\r\nContent-Length: 5\r\n\r\nhello",
@@ -45,6 +45,12 @@ const REQUESTS: [&str; 28] = [
     "DELETE /v1/storage/keys?prefix=a HTTP/1.1\r\nHost: h\r\nIdempotency-Key: d\r\n\r\n",
     "POST /v1/storage/txn HTTP/1.1\r\nHost: h\r\nContent-Length: 98\r\n\r\n{\"if\":[{\"key\":\"a\",\"absent\":true}],\"then\":[{\"put\":\"a\",\"value\":\"x\"},{\"add\":\"n\",\"by\":1},{\"get\":\"a\"}]}",
     "POST /v1/storage/txn HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n2d\r\n{\"then\":[],\"else\":[{\"delete\":\"a\"}],\"if\":[]}  \r\n0\r\n\r\n",
+    "POST /v1/storage/key/a?renew&ttl=30s&if_rev=3 HTTP/1.1\r\nHost: h\r\nIdempotency-Key: r\r\n\r\n",
+    "POST /v1/storage/keys?prefix=a&renew&ttl=1s HTTP/1.1\r\nHost: h\r\n\r\n",
+    "PUT /v1/storage/key/a?if_absent&wait=5m&ttl=1s HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\nx",
+    "PUT /v1/storage/key/a/b?slots=1000 HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n",
+    "GET /v1/storage/key/a/?waiters HTTP/1.1\r\nHost: h\r\n\r\n",
+    "POST /v1/cluster/upgrade HTTP/1.1\r\nHost: h\r\n\r\n",
     "POST /v1/cluster/leader?to=host1 HTTP/1.1\r\nHost: h\r\n\r\n",
     "GET / HTTP/1.1\r\nHost: h\r\nAccept: text/html\r\n\r\n",
 ];

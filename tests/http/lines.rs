@@ -225,6 +225,7 @@ fn wrong_parameters_of_lines() {
         ("POST", "a/k?if_absent&wait=1s&add=1", "bad-parameter"),
         ("POST", "a/k?if_absent&wait=1s&delete", "bad-parameter"),
         ("PUT", "k?slots=2", "bad-parameter"),
+        ("PUT", "a/?slots=2", "bad-parameter"),
         ("PUT", "a/k?slots", "bad-parameter"),
         ("PUT", "a/k?slots=0", "bad-parameter"),
         ("PUT", "a/k?slots=1001", "bad-parameter"),

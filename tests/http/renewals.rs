@@ -58,13 +58,13 @@ fn a_renewal_changes_only_the_time_to_live() {
 fn a_held_key_costs_one_entry_in_ten_minutes() {
     let mut client = holder();
     let mut logged_at_s = Vec::new();
-    for second in (0..1_300).step_by(20) {
+    for second in (0..1_300).step_by(23) {
         let before = client.revision();
         assert_eq!(renew(&mut client, "ttl=30s").etag(), Some(2));
-        client.pass(20_000);
+        client.pass(23_000);
         logged_at_s.extend((before..client.revision()).map(|_| second));
     }
-    assert_eq!(logged_at_s, [0, 620, 1_240]);
+    assert_eq!(logged_at_s, [0, 621, 1_242]);
 }
 
 #[test]

@@ -1,10 +1,10 @@
 //! `POST /v1/cluster/upgrade`, and the requests that need it.
 
-use keva::raft::members::LEVEL_FIRST;
-use keva::replica::io::Outcome;
+use keva::raft::members::{LEVEL_FIRST, Member};
 use serde_json::{Value, json};
 
-use support::http::{Client, context};
+use support::http::{Client, context, node};
+use support::members::peer_info;
 
 const UPGRADE: &str = "/v1/cluster/upgrade";
 
@@ -57,7 +57,12 @@ fn only_a_post_upgrades() {
 
 #[test]
 fn a_refused_upgrade_names_the_old_nodes() {
-    let answer = Client::answer_to(Outcome::NodesTooOld(vec!["host7".into()]), "POST", UPGRADE, "");
+    let mut client = Client::at_level(LEVEL_FIRST, context());
+    let old = Member { level_max: 2, votes: false, may_vote: false, ..node(2, "host2") };
+    client.node.replica.handle_peer_info(client.now, peer_info(old)).unwrap();
+
+    let answer = client.tell("POST", UPGRADE, "", "");
     assert_eq!(answer.problem(), (409, "nodes-too-old".into()));
-    assert!(answer.member("detail").contains("host7"));
+    assert!(answer.member("detail").contains("host2"));
+    assert_eq!(level_status(&mut client), json!([1, false]));
 }

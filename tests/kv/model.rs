@@ -488,7 +488,7 @@ impl Run {
         let is_whole = self.store.write_snapshot(bytes, budget);
         // A slice exceeds its budget by one piece at most: an item, a record, the header with the sessions and
         // sections, or the trailer.
-        let header = HEADER_BYTES + 3 * (SESSION_BYTES + 64) + 128 * self.most_line_records;
+        let header = HEADER_BYTES + 3 * (SESSION_BYTES + 64 + 16) + 128 * self.most_line_records;
         let piece = header.max(largest_part(self.longest_value));
         assert!(bytes.len() - before < budget.saturating_add(piece + 8), "{budget}: {piece}");
         if !is_whole {

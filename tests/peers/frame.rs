@@ -34,6 +34,8 @@ fn every_flipped_bit_is_found() {
         Message::AppendEntries { prev: EntryId::default(), entries, commit_index: Index(0) },
         Message::InstallSnapshot { snapshot: SnapshotMeta::default(), offset: 0, chunk: vec![7; 9] },
         Message::Forward { payloads: vec![b"one".to_vec(), Vec::new(), b"two".to_vec()] },
+        Message::Renew { payload: b"renewal".to_vec() },
+        Message::RenewResponse { seq: 1, revision: Index(2), outcome: b"outcome".to_vec() },
     ] {
         let frame = frame_of(message.clone());
         assert_eq!(decode(&frame).expect("valid").expect("whole").message, message);

@@ -1,7 +1,7 @@
 //! Bootstrap, joining, and changes of the membership.
 
 use keva::limits::{JOIN_ERRORS_BEFORE_WARNING, JOIN_PAUSE_MS};
-use keva::raft::members::{Configuration, LEVEL, Member, Membership};
+use keva::raft::members::{Configuration, LEVEL, LEVEL_FIRST, Member, Membership};
 use keva::raft::message::{Envelope, JoinError, Message};
 use keva::raft::types::{ClusterId, Incarnation, NodeId, ProcessId, Term};
 use keva::replica::bootstrap::{BootstrapConfig, PeerInfo};
@@ -53,6 +53,18 @@ fn nothing_is_founded_over_lost_data() {
         let mut replica = new_node(2, u64::MAX, own);
         replica.handle_peer_info(Millis(1), second(other)).expect("a good disk");
         assert_eq!(replica.raft().is_member(), !own && !other, "lost data here: {own}, there: {other}");
+    }
+}
+
+#[test]
+fn a_new_cluster_begins_at_the_newest_level_unless_a_founder_is_older() {
+    for (level_max, level) in [(LEVEL, LEVEL), (2, LEVEL_FIRST), (1, LEVEL_FIRST)] {
+        let mut replica = new_node(2, u64::MAX, false);
+        let mut other = second(false);
+        other.member.level_max = level_max;
+        replica.handle_peer_info(Millis(1), other).expect("a good disk");
+        assert!(replica.raft().is_member());
+        assert_eq!(replica.level(), level, "the other founder supports {level_max}");
     }
 }
 

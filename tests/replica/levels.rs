@@ -23,7 +23,7 @@ fn add_token() -> Request {
 }
 
 /// The node `to` gets a greeting from a process of `id` that supports this level.
-fn greet(cluster: &mut Cluster, to: NodeId, id: NodeId, level_max: u16) {
+pub(crate) fn greet(cluster: &mut Cluster, to: NodeId, id: NodeId, level_max: u16) {
     let incarnation = cluster.incarnation(id);
     let process_id = ProcessId { incarnation, process: incarnation.0 };
     let member = Member { level_max, process_id, ..member(id, ELECTION_TIMEOUT_MS) };

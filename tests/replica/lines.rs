@@ -3,11 +3,13 @@
 use std::sync::atomic::Ordering;
 
 use keva::kv::command::{Acquisition, Command, Write};
+use keva::raft::members::LEVEL;
 use keva::raft::message::Message;
 use keva::raft::types::{Index, NodeId};
 use keva::replica::io::{Applied, NotApplied, Outcome, Refusal, Request, Ticket};
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, not_applied, write_of};
+use crate::levels::greet;
 use crate::snapshots::{LOG_BYTES, write_many};
 use crate::whole_nodes::{Setup, World, is_entries};
 use support::commands::{acquire, delete, lock};
@@ -59,7 +61,7 @@ fn has_leave(cluster: &Cluster, id: NodeId) -> bool {
 fn the_line_survives_its_leader() {
     let (mut cluster, [leader, one, other]) = with_holder(1);
     let waiters = [(one, "a"), (other, "b"), (one, "c")].map(|(id, value)| join(&mut cluster, id, value));
-    cluster.end(leader);
+    cluster.crash(leader);
     cluster.await_leader();
     cluster.run(3 * ELECTION_TIMEOUT_MS);
     for waiter in waiters {
@@ -127,6 +129,9 @@ fn waiters_leave_with_their_node() {
     let restart: Fault = |cluster, id| {
         cluster.end(id);
         cluster.start(id);
+        for other in cluster.others(id) {
+            greet(cluster, other, id, LEVEL);
+        }
     };
     let remove: Fault = |cluster, id| {
         let asked = cluster.others(id)[0];
@@ -230,6 +235,7 @@ fn a_waiter_is_answered_after_its_node_installs_a_snapshot() {
         cluster.run_until("the line is empty", |cluster| line(cluster, leader).is_empty());
         let ended_at = cluster.status(leader).last_index;
         while cluster.status(leader).log_start.index <= ended_at {
+            assert!(cluster.status(leader).last_index.0 < 10_000, "the log is not compacted");
             write_many(&mut cluster, leader, 0..10);
         }
         assert_eq!(cluster.outcome(waiter), None);

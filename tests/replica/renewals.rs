@@ -3,15 +3,18 @@
 use std::sync::atomic::Ordering;
 
 use keva::kv::command::{Command, Operation};
+use keva::kv::payload::Payload;
+use keva::kv::session::WriteId;
 use keva::limits::LEASE_HORIZON_MS;
-use keva::raft::types::NodeId;
+use keva::raft::message::{Envelope, Message};
+use keva::raft::types::{Index, NodeId};
 use keva::replica::io::{Applied, Outcome, Request};
-use keva::util::time::Millis;
+use keva::util::time::{LogicalTime, Millis};
 
 use crate::cluster::{Cluster, TIMEOUT_MS, WRITTEN, is_append_response, write_of};
 use crate::expiry::{LATE_MS, ttl_of, write_with_ttl};
 use crate::whole_nodes::{Setup, World};
-use support::commands::{renew, renew_prefix, when};
+use support::commands::{delete, renew, renew_prefix, when};
 
 /// Renews `k`, and returns when the client sent the request.
 #[track_caller]
@@ -106,7 +109,8 @@ fn the_horizon_ends_a_key_that_leader_changes_keep_alive() {
     for _ in 0..changes {
         cluster.run(25_000);
         cluster.sent.clear();
-        let outcome = cluster.ask(ids[0], Request::TransferLeader { to: None });
+        let leader = cluster.await_leader();
+        let outcome = cluster.ask(leader, Request::TransferLeader { to: None });
         assert!(matches!(outcome, Outcome::Transferred(_)), "{outcome:?}");
     }
     assert_eq!(cluster.read(ids[0], "k").as_deref(), Some("v"));
@@ -190,4 +194,37 @@ fn a_renewal_in_the_log_needs_neither_space_nor_memory() {
     }
     let renewed_at = cluster.now;
     assert!(ttl_of(&mut cluster, "k", renewed_at) < 300 + LATE_MS);
+}
+
+#[test]
+fn invalid_messages_about_renewals_are_dropped() {
+    let (mut cluster, [leader, follower, _]) = with_lease(8, 5_000);
+    let before = cluster.status(leader);
+    let id = WriteId { origin: follower, incarnation: cluster.incarnation(follower), seq: 1 };
+    let deletion = Payload { id, time: LogicalTime(0), write: delete("k").into() }.encode();
+    for message in [
+        Message::Renew { payload: Vec::new() },
+        Message::Renew { payload: deletion },
+        Message::RenewResponse { seq: 0, revision: Index(1), outcome: b"\xc1".to_vec() },
+        Message::Renewed { key: String::new() },
+    ] {
+        for (from, to) in [(follower, leader), (leader, follower)] {
+            cluster.inject(Envelope { from, to, term: before.term, message: message.clone() });
+        }
+    }
+    cluster.run(20);
+    renew_at(&mut cluster, follower, 5_000);
+    assert_eq!(cluster.status(leader).last_index, before.last_index);
+}
+
+#[test]
+fn a_renewal_whose_response_is_lost_is_sent_again() {
+    let (mut cluster, [_, follower, _]) = with_lease(9, 5_000);
+    cluster.lose(|envelope| matches!(envelope.message, Message::RenewResponse { .. }));
+    let ticket = cluster.submit(follower, write_of(renew("k", 5_000)), TIMEOUT_MS);
+    cluster.run(20);
+    assert_eq!(cluster.outcome(ticket), None);
+    cluster.heal();
+    let outcome = cluster.await_reply(ticket).outcome;
+    assert!(matches!(outcome, Outcome::Applied(Applied::Renewed(_))), "{outcome:?}");
 }

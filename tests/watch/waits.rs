@@ -52,6 +52,22 @@ fn a_change_ends_the_waits_for_it() {
     assert!(world.hub.count() == 0);
 }
 
+#[test]
+fn a_renewal_ends_only_the_waits_for_any_write_of_its_key() {
+    let mut world = World::new(100_000);
+    world.apply(put("a", b"x"));
+    let write = world.wait(KeyRange::key("a"), WaitFor::Write, Some(1), 99_000);
+    let other_key = world.wait(KeyRange::key("ab"), WaitFor::Write, Some(1), 99_000);
+    world.wait(KeyRange::key("a"), WaitFor::Change, Some(1), 99_000);
+    world.wait(KeyRange::key("a"), WaitFor::Absence, Some(1), 99_000);
+    world.hub.on_renewed("a");
+    world.pump();
+    assert_eq!(std::mem::take(&mut world.fired), [(write, WaitOutcome::Renewed)]);
+
+    world.apply(put("ab", b"x"));
+    assert_eq!(world.ended(), [(other_key, 2)]);
+}
+
 /// One change may end very many waits. Their responses are spread over several turns.
 #[test]
 fn a_long_value_is_not_given_to_all_in_one_turn() {

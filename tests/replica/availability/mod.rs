@@ -78,7 +78,8 @@ fn expected(state: &State, caller: Caller, row: &Row) -> Cell {
         Kind::Read => state.cells[2],
         Kind::Renewal if state.is_only_behind => Cell::Either,
         Kind::Change | Kind::Renewal => state.cells[3],
-        Kind::Growth => state.cells[4],
+        Kind::Wait if state.name.contains("hanging") => Cell::Either,
+        Kind::Growth | Kind::Wait => state.cells[4],
         Kind::Other if state.name == STATES[0].name => Cell::Served,
         Kind::Other => Cell::Either,
     };

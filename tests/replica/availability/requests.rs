@@ -17,6 +17,8 @@ pub(super) enum Kind {
     Renewal,
     /// A change that adds data.
     Growth,
+    /// Growth, and a place in a line. A node keeps that only while it stores the leader's entries in time.
+    Wait,
     /// Its own rule: these differ from their kind in some states, for a good reason.
     Other,
 }
@@ -92,7 +94,7 @@ pub(super) const ROWS: &[Row] = &[
     row(Kind::Renewal, "", "PUT /v2/keys/held/k", "value=1&ttl=3600&prevValue=1", 200),
     row(Kind::Growth, KEY, "PUT /v1/storage/key/#", "1", 200),
     row(Kind::Growth, KEY, "PUT /v1/storage/key/#?if_absent&wait=1m", "1", 200),
-    row(Kind::Growth, KEY, "PUT /v1/storage/key/dir/k?if_absent&wait=10ms", "1", 412),
+    row(Kind::Wait, KEY, "PUT /v1/storage/key/dir/k?if_absent&wait=10ms", "1", 412),
     row(Kind::Growth, KEY, "PUT /v1/storage/key/#/k?slots=2", "1", 200),
     row(Kind::Growth, KEY, "PUT /v1/storage/key/#/k?slots=2&wait=1m", "1", 200),
     row(Kind::Growth, KEY, "POST /v1/storage/key/#?append", "1", 200),

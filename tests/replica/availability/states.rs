@@ -74,7 +74,7 @@ pub(super) const STATES: &[State] = &[
     state("cut off from the leader",         [S, S, N, N, N], N, cut_off_from_leader),
     state("a leader that is cut off",        [S, S, N, N, N], N, |world| as_leader(world, cut_off)),
     state("disk full",                       [S, S, S, S, N], R, fill_disk),
-    state("disk full, and behind",           [S, S, N, N, N], N, fall_behind).behind(),
+    state("disk full, and behind",           [S, S, N, N, N], N, fall_behind),
     state("a leader with a full disk",       [S, S, S, S, E], R, |world| as_leader(world, fill_disk)),
     state("disk hanging",                    [S, S, S, S, S], R, hang_disk),
     state("a leader with a hanging disk",    [S, S, S, S, S], R, |world| as_leader(world, hang_disk)),
