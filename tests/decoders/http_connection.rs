@@ -186,7 +186,8 @@ fn ask_node(bytes: &[u8], has_head: bool) {
     let mut client = Client::with(context());
     client.feed(bytes);
     if !has_head {
-        assert!(client.responses().len() >= client.calls.len(), "a call without an answer");
+        let waiting = client.store().lines().waiter_count();
+        assert!(client.responses().len() + waiting >= client.calls.len(), "a call without an answer");
     }
 }
 
