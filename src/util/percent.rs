@@ -7,16 +7,25 @@
 /// slashes. So if the text has such a segment, its slashes are encoded too. If it is only `.` or `..`, its
 /// dots are encoded.
 pub fn percent_encode(text: &str, out: &mut Vec<u8>) {
-    const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
-
     let plain: &[u8; 5] = match text {
         "." | ".." => b"-_~~~",
         _ if has_odd_segment(text) => b"-_~~.",
         _ => b"-_~./",
     };
+    encode_except(plain, text.as_bytes(), out);
+}
+
+/// Appends a value that may have any bytes, as one word. Colons stay, because they are common in addresses.
+pub fn percent_encode_value(value: &[u8], out: &mut Vec<u8>) {
+    encode_except(b"-_:./", value, out);
+}
+
+/// Encodes all bytes except letters, digits and those in `plain`.
+fn encode_except(plain: &[u8; 5], bytes: &[u8], out: &mut Vec<u8>) {
+    const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || plain.contains(byte);
 
-    let mut rest = text.as_bytes();
+    let mut rest = bytes;
     while let Some((first, others)) = rest.split_first() {
         if is_plain(first) {
             // Most keys need no encoding, so copy each plain run in one piece.

@@ -246,6 +246,8 @@ fn patronis_put_is_a_renewal_only_with_the_same_value_and_a_ttl() {
         ("value=a&ttl=20&prevIndex=1", 412, false),
         ("value=b&ttl=20&prevValue=a", 200, true),
         ("value=b", 200, true),
+        ("value=b", 200, false),
+        ("value=b&prevValue=b", 200, true),
         ("value=b&ttl=20", 200, true),
     ];
     let revision = |client: &Client| client.store().get("leader").map(|item| item.revision.0);

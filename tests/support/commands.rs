@@ -54,7 +54,7 @@ pub fn expire(keys: &[(&str, u64)]) -> Command {
 }
 
 pub fn renewal(target: RenewalTarget, ttl_ms: u64) -> Command {
-    Command::Renew(Box::new(Renewal { target, ttl_ms }))
+    Command::Renew(Box::new(Renewal { target, ttl_ms: Some(ttl_ms) }))
 }
 
 pub fn renew(key: &str, ttl_ms: u64) -> Command {

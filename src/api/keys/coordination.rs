@@ -23,7 +23,7 @@ use crate::kv::command::{
 use crate::limits::SLOTS_MAX;
 use crate::raft::types::Index;
 use crate::replica::io::{ListedWaiter, Outcome, Reply, Request};
-use crate::util::percent::percent_encode;
+use crate::util::percent::{percent_encode, percent_encode_value};
 
 /// The media types of a list of waiters. The default comes first.
 const MEDIA_TYPES: [&str; 2] = ["text/plain", "application/json"];
@@ -186,7 +186,7 @@ fn waiters_text(waiters: &[ListedWaiter]) -> Vec<u8> {
         percent_encode(&waiter.key, &mut body);
         if !waiter.value.is_empty() {
             body.push(b' ');
-            percent_encode(&String::from_utf8_lossy(&waiter.value), &mut body);
+            percent_encode_value(&waiter.value, &mut body);
         }
         body.push(b'\n');
     }

@@ -86,7 +86,7 @@ impl<S: NodeStorage> Replica<S> {
             }
             match lines.granted_at(owner) {
                 Some(revision) => {
-                    self.waits.end(seq, Outcome::Applied(Applied::Written), revision, &mut self.replies)
+                    self.waits.end(seq, Outcome::Applied(Applied::Written), revision, &mut self.replies);
                 }
                 None => self.waits.end(seq, Outcome::OutcomeUnknown, applied, &mut self.replies),
             }

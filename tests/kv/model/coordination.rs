@@ -76,20 +76,23 @@ impl Model {
                     return Applied::RequirementFailed { position: at as u32, current };
                 }
                 let is_same = keys.get(name).is_some_and(|key| {
-                    key.value == *value && key.content_type.is_none() && key.end.is_some()
+                    key.value == *value
+                        && key.content_type.is_none()
+                        && key.end.is_some() == renewal.ttl_ms.is_some()
                 });
                 if !is_same {
-                    self.set(keys, revision, name, value.clone(), None, Some(renewal.ttl_ms));
+                    self.set(keys, revision, name, value.clone(), None, renewal.ttl_ms);
                     return Applied::Written;
                 }
                 (vec![name.clone()], Applied::Renewed(Index(keys[name].revision)))
             }
         };
 
+        let Some(ttl_ms) = renewal.ttl_ms else { return outcome };
         for name in names {
             let key = keys.get_mut(&name).expect("it was just found");
-            key.end = Some(self.time + renewal.ttl_ms + LEASE_HORIZON_MS);
-            key.lease = Some((renewal.ttl_ms, revision));
+            key.end = Some(self.time + ttl_ms + LEASE_HORIZON_MS);
+            key.lease = Some((ttl_ms, revision));
         }
         outcome
     }
