@@ -352,7 +352,7 @@ fn nothing_is_ignored() {
     }
     let mut client = Client::new();
     let answer = client.tell("PUT", "/v1/storage/key/k?tll=30s", "", "body");
-    let detail = "unknown query parameter \"tll\"; known for this request: if_absent, if_rev, timeout, ttl";
+    let detail = "unknown query parameter \"tll\"; known for this request: if_absent, if_rev, slots, timeout, ttl, wait";
     assert_eq!(answer.member("detail"), detail);
     let identity = client.tell("PUT", K, "Content-Encoding: identity\r\n", "body");
     assert_eq!(identity.status, 200);
