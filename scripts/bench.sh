@@ -20,12 +20,22 @@ Options:
   --only PARTS         some of: throughput,latency,idle,failover,size [default: these],
                        growth,keys,rejoin,amplification,listing,watchers
   --beside STORES      instead of the report: compare Keva with etcd, redis or both, in alternating runs.
-                       Takes 14 times --seconds for each store, Keva included. On Debian and Ubuntu,
-                       missing stores are installed. Their packages also start services, which are
-                       not used here: sudo systemctl disable --now etcd redis-server
+                       --only then chooses among these parts [default: all that the stores allow]:
+                         throughput  writes and reads. Takes 14 times --seconds for each store, Keva
+                                     included
+                         hand-overs  with etcd: 20 and 200 contenders for one lock. Fails if Keva
+                                     grants it out of order. Takes 12 times --seconds
+                         renewals    with etcd: the time of a renewal and of a read, for Keva also with
+                                     syncs of 800 ms. Takes half a minute
+                         wear        with etcd: bytes that each node writes in a day for one held lock,
+                                     and for three idle Patronis. Takes --wear-seconds
+                       On Debian and Ubuntu, missing stores are installed. Their packages also start
+                       services, which are not used here: sudo systemctl disable --now etcd redis-server
   --no-install         when programs are missing, print the command that installs them instead of running it
   --seconds N          seconds per measurement under load [default: 10]
   --idle-seconds N     seconds per measurement without requests [default: 60]
+  --wear-seconds N     for wear: how long bytes are counted, rounded down to a multiple of 610. Keva logs
+                       one renewal of a key in that time, so less gives no figure for a day [default: 610]
   --connections N      client connections for the throughput [default: 64]
   --value-bytes N      length of the values in bytes [default: 256]
   --overwrites N       for growth: how many overwrites [default: 1000000]
@@ -41,7 +51,8 @@ Options:
   -h, --help           print this
 
 Examples:
-  scripts/bench.sh --beside etcd,redis --seconds 2
+  scripts/bench.sh --beside etcd,redis --only throughput --seconds 2
+  scripts/bench.sh --beside etcd --only hand-overs,renewals
   scripts/bench.sh --only throughput,latency --seconds 5
   scripts/bench.sh --only failover --directory /mnt/sdcard
 TEXT

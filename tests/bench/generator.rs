@@ -180,7 +180,7 @@ impl Connection {
     /// True when the answer is complete, and counted.
     fn receive(&mut self, outcome: &mut Outcome) -> std::io::Result<bool> {
         loop {
-            if let Some(Answer { status, length, owed }) = self.protocol.answer(&self.received) {
+            if let Some(Answer { status, length, owed, .. }) = self.protocol.answer(&self.received) {
                 self.received.drain(..length);
                 self.request.clear();
                 self.request.extend(owed);

@@ -7,21 +7,31 @@
 mod amplification;
 mod beside;
 mod disk;
+mod etcd;
 mod generator;
 mod growth;
+mod hand_overs;
 mod listing;
+mod lock_client;
+mod patroni;
 mod protocol;
+mod renewals;
 mod report;
 mod scenarios;
 mod setup;
+mod store;
 mod swarm;
 mod table;
 mod usage;
 mod watchers;
+mod wear;
 
 use std::path::PathBuf;
 
-use clap::{Parser, ValueEnum};
+use clap::error::ErrorKind;
+use clap::{CommandFactory, Parser, ValueEnum};
+
+use store::Other;
 
 /// One part of the report.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -48,27 +58,38 @@ enum Part {
     Listing,
     /// Very many watchers: memory, processor time, and the latency of events.
     Watchers,
+    /// Beside etcd: many contenders for one lock.
+    HandOvers,
+    /// Beside etcd: the time of a renewal compared with a read, even with slow syncs.
+    Renewals,
+    /// Beside etcd: bytes that a held lock and idle Patronis write in a day.
+    Wear,
 }
 
 /// The parts that run unless others are named.
 const USUAL_PARTS: [Part; 5] = [Part::Throughput, Part::Latency, Part::Idle, Part::Failover, Part::Size];
+/// The parts that run only beside etcd.
+const COORDINATION_PARTS: [Part; 3] = [Part::HandOvers, Part::Renewals, Part::Wear];
 
 /// Measures a cluster of three Keva nodes on this machine and prints a report.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "bench.sh", version)]
 struct Options {
     /// Only these parts of the report
-    #[arg(long, value_delimiter = ',', value_enum, default_values_t = USUAL_PARTS)]
+    #[arg(long, value_delimiter = ',', value_enum)]
     only: Vec<Part>,
     /// Instead of the report: Keva beside these stores
-    #[arg(long, value_delimiter = ',', value_enum, conflicts_with = "only")]
-    beside: Vec<beside::Other>,
+    #[arg(long, value_delimiter = ',', value_enum)]
+    beside: Vec<Other>,
     /// Seconds per measurement under load
     #[arg(long, default_value_t = 10)]
     seconds: u64,
     /// Seconds per measurement without requests
     #[arg(long, default_value_t = 60)]
     idle_seconds: u64,
+    /// Seconds in which the wear part counts bytes
+    #[arg(long, default_value_t = wear::PERIOD_SECONDS)]
+    wear_seconds: u64,
     /// Client connections
     #[arg(long, default_value_t = 64)]
     connections: usize,
@@ -110,12 +131,15 @@ fn main() {
         return;
     }
     let options = Options::parse();
+    let parts = parts(&options);
     println!("{}", machine());
-    if !options.beside.is_empty() {
-        beside::beside(&options);
+    for other in &options.beside {
+        println!("{}", other.version());
     }
-    for part in options.only.iter().filter(|_| options.beside.is_empty()) {
+
+    for part in parts {
         match part {
+            Part::Throughput if !options.beside.is_empty() => beside::throughput(&options),
             Part::Throughput => scenarios::throughput(&options),
             Part::Latency => scenarios::latency(&options),
             Part::Idle => scenarios::idle(&options),
@@ -127,10 +151,39 @@ fn main() {
             Part::Amplification => amplification::amplification(&options),
             Part::Listing => listing::listing(&options),
             Part::Watchers => watchers::watchers(&options),
+            Part::HandOvers => hand_overs::hand_overs(&options),
+            Part::Renewals => renewals::renewals(&options),
+            Part::Wear => wear::wear(&options),
         }
     }
     let arguments: Vec<String> = std::env::args().skip(1).filter(|argument| argument != "--bench").collect();
     println!("\nMade with: scripts/bench.sh {}", arguments.join(" "));
+}
+
+/// The parts to run. Ends the program if one does not go with `--beside`.
+fn parts(options: &Options) -> Vec<Part> {
+    let is_beside = !options.beside.is_empty();
+    let has_etcd = options.beside.contains(&Other::Etcd);
+    if options.only.is_empty() {
+        let mut parts = if is_beside { vec![Part::Throughput] } else { USUAL_PARTS.to_vec() };
+        if has_etcd {
+            parts.extend(COORDINATION_PARTS);
+        }
+        return parts;
+    }
+
+    for part in &options.only {
+        let is_coordination = COORDINATION_PARTS.contains(part);
+        if is_coordination && !has_etcd {
+            let message = "hand-overs, renewals and wear need --beside etcd";
+            Options::command().error(ErrorKind::MissingRequiredArgument, message).exit();
+        }
+        if is_beside && !is_coordination && *part != Part::Throughput {
+            let message = "with --beside, --only takes throughput, hand-overs, renewals and wear";
+            Options::command().error(ErrorKind::ArgumentConflict, message).exit();
+        }
+    }
+    options.only.clone()
 }
 
 /// The machine in a line.

@@ -1,6 +1,8 @@
 //! The requests that the load generator sends to each store, and where a response ends. Only that much of each protocol
 //! is implemented, so that the client costs all stores the same.
 
+use std::ops::Range;
+
 /// How a store is usually spoken to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Protocol {
@@ -32,6 +34,8 @@ pub struct Answer {
     pub length: usize,
     /// Acknowledgements to send before the next request.
     pub owed: Vec<u8>,
+    /// Where its message is. Only with gRPC.
+    pub message: Range<usize>,
 }
 
 /// The longest value that fits into one frame of HTTP/2, with space for its key.
@@ -49,6 +53,8 @@ const END_STREAM: u8 = 1;
 const ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
 const FRAME_HEADER_BYTES: usize = 9;
+/// Before a message of gRPC: whether it is compressed, and its length.
+const MESSAGE_HEADER_BYTES: usize = 5;
 
 impl Protocol {
     /// Appends a request to `out`. `number` counts the requests of a connection from 0, which are all of one kind.
@@ -67,7 +73,7 @@ impl Protocol {
                 (format!("*3\r\n$3\r\nSET\r\n${key_bytes}\r\n{key}\r\n${value_bytes}\r\n"), "\r\n")
             }
             (Protocol::Redis, _) => (format!("*2\r\n$3\r\nGET\r\n${key_bytes}\r\n{key}"), "\r\n"),
-            (Protocol::Etcd, _) => return write_call(number, kind, key, value, out),
+            (Protocol::Etcd, _) => return write_kv_call(number, kind, key, value, out),
         };
         out.extend(head.as_bytes());
         out.extend(if kind == Kind::Write { value } else { &[] });
@@ -91,7 +97,7 @@ fn http_answer(bytes: &[u8]) -> Option<Answer> {
     let body =
         memchr::memmem::find(&bytes[..head], LENGTH).map_or(0, |at| number(&bytes[at + LENGTH.len()..]));
     let status = u16::try_from(number(bytes.get(9..12)?)).expect("three digits");
-    Some(Answer { status, length: head + body, owed: Vec::new() })
+    Some(Answer { status, length: head + body, ..Answer::default() })
 }
 
 fn resp_answer(bytes: &[u8]) -> Option<Answer> {
@@ -101,7 +107,7 @@ fn resp_answer(bytes: &[u8]) -> Option<Answer> {
         [b'$', b'0'..=b'9', ..] => (200, line + number(&bytes[1..]) + 2),
         _ => (FAILED, line),
     };
-    Some(Answer { status, length, owed: Vec::new() })
+    Some(Answer { status, length, ..Answer::default() })
 }
 
 /// The decimal number at the front.
@@ -110,7 +116,19 @@ fn number(bytes: &[u8]) -> usize {
     digits.fold(0, |number, digit| number * 10 + usize::from(digit - b'0'))
 }
 
-fn write_call(number: usize, kind: Kind, key: &str, value: &[u8], out: &mut Vec<u8>) {
+fn write_kv_call(number: usize, kind: Kind, key: &str, value: &[u8], out: &mut Vec<u8>) {
+    let mut message = Vec::new();
+    write_field(1, key.as_bytes(), &mut message);
+    if kind == Kind::Write {
+        write_field(2, value, &mut message);
+    }
+    let path = if kind == Kind::Write { "/etcdserverpb.KV/Put" } else { "/etcdserverpb.KV/Range" };
+    write_call(number, path, path, &message, out);
+}
+
+/// Appends a call of gRPC to `out`. `number` counts the calls of a connection from 0. The first one went to
+/// `first_path`.
+pub fn write_call(number: usize, path: &str, first_path: &str, message: &[u8], out: &mut Vec<u8>) {
     // HPACK (RFC 7541): POST and http are in the static table. The first request puts the other four headers into the
     // dynamic one, as clients do, and later ones refer to them by index.
     let mut headers = vec![0x83, 0x86];
@@ -119,7 +137,6 @@ fn write_call(number: usize, kind: Kind, key: &str, value: &[u8], out: &mut Vec<
         write_frame(SETTINGS, 0, 0, &[], out);
         // Enough for all answers of a run.
         write_frame(WINDOW_UPDATE, 0, 0, &0x7fff_0000_u32.to_be_bytes(), out);
-        let path = if kind == Kind::Write { "/etcdserverpb.KV/Put" } else { "/etcdserverpb.KV/Range" };
         let fields = [
             (":path", path),
             (":authority", "localhost"),
@@ -131,30 +148,39 @@ fn write_call(number: usize, kind: Kind, key: &str, value: &[u8], out: &mut Vec<
                 [&[0x40, name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()].concat(),
             );
         }
-    } else {
+    } else if path == first_path {
         headers.extend([65, 64, 63, 62].map(|index| 0x80 | index));
-    }
-    let mut message = Vec::new();
-    write_field(1, key.as_bytes(), &mut message);
-    if kind == Kind::Write {
-        write_field(2, value, &mut message);
+    } else {
+        // A literal that leaves the dynamic table as it is. `:path` is name 4 of the static one.
+        headers.extend([4, path.len() as u8]);
+        headers.extend(path.as_bytes());
+        headers.extend([64, 63, 62].map(|index| 0x80 | index));
     }
     let stream = 2 * number as u32 + 1;
     write_frame(HEADERS, END_HEADERS, stream, &headers, out);
-    let uncompressed = [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat();
+    let uncompressed = [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat();
     write_frame(DATA, END_STREAM, stream, &uncompressed, out);
 }
 
 /// A field of bytes in Protocol Buffers.
-fn write_field(field: u8, bytes: &[u8], out: &mut Vec<u8>) {
+pub fn write_field(field: u8, bytes: &[u8], out: &mut Vec<u8>) {
     out.push(field << 3 | 2);
-    let mut length = bytes.len();
-    while length >= 0x80 {
-        out.push(length as u8 | 0x80);
-        length >>= 7;
-    }
-    out.push(length as u8);
+    write_varint(bytes.len() as u64, out);
     out.extend(bytes);
+}
+
+/// A field with a number in Protocol Buffers.
+pub fn write_number_field(field: u8, number: u64, out: &mut Vec<u8>) {
+    out.push(field << 3);
+    write_varint(number, out);
+}
+
+fn write_varint(mut number: u64, out: &mut Vec<u8>) {
+    while number >= 0x80 {
+        out.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    out.push(number as u8);
 }
 
 fn write_frame(kind: u8, flags: u8, stream: u32, payload: &[u8], out: &mut Vec<u8>) {
@@ -172,7 +198,10 @@ fn grpc_answer(bytes: &[u8]) -> Option<Answer> {
         let payload = rest.get(..u32::from_be_bytes([0, header[0], header[1], header[2]]) as usize)?;
         answer.length += FRAME_HEADER_BYTES + payload.len();
         match (header[3], header[4]) {
-            (DATA, _) => answer.status = 200,
+            (DATA, _) => {
+                answer.status = 200;
+                answer.message = answer.length - payload.len() + MESSAGE_HEADER_BYTES..answer.length;
+            }
             (HEADERS, flags) if flags & END_STREAM != 0 => return Some(answer),
             (SETTINGS, 0) => write_frame(SETTINGS, ACK, 0, &[], &mut answer.owed),
             (PING, 0) => write_frame(PING, ACK, 0, payload, &mut answer.owed),
