@@ -11,12 +11,16 @@ Usage: scripts/chaos.sh [OPTIONS]
 
 Builds the release program and runs rounds of faults against a cluster of real processes on this machine.
 Clients read, write and compare-and-set on all nodes, some of them with Patroni's requests. Others lock and
-write a state as Terraform does. Meanwhile nodes are killed, paused and stopped, and their links fail, as a
-seed decides. At the end of each round the faults stop, and these checks run:
+write a state as Terraform does, or wait in line for a lock and for slots, and hold them by renewals.
+Meanwhile nodes are killed, paused and stopped, and their links fail, as a seed decides. At the end of each
+round the faults stop, and these checks run:
   - every node is ready within 30 seconds
   - every acknowledged write was applied exactly once
   - the history of the clients is linearizable
   - Terraform's lock never had two holders, only the holder could write, and no state was lost
+  - a renewed key lasted for its TTL, and the lock and the slots never had too many holders
+  - the revisions of grants rose, and a client that got 412 neither waited nor held afterwards
+  - each client of a line gets its turn after the faults
 Prints a line per round, and the sums at the end.
 
 Exit code: 0 if all checks pass, 1 if one fails (the cluster's files are then kept), 2 for
@@ -41,7 +45,8 @@ Options:
   -h, --help           print this
 
 Environment:
-  KEVA_BIN             the program to run, instead of building one
+  KEVA_BIN             the program to run, instead of building one. With a release that has no lines,
+                       no client waits in line
 
 Examples:
   scripts/chaos.sh --minutes 10

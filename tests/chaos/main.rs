@@ -3,13 +3,15 @@
 //! write may be lost or applied twice, and the clients' history must be linearizable. The simulator checks watches,
 //! TTLs and transactions under faults.
 //!
-//! Some clients of the history use Patroni's requests, and others compete for a state as Terraform does.
+//! Some clients of the history use Patroni's requests. Other clients compete for a state as Terraform does, or wait in
+//! line for a lock and for slots.
 //!
 //! The test here is short. `scripts/chaos.sh` runs the same for any length of time.
 
 #![allow(unreachable_pub, reason = "modules of one program")]
 
 mod fault;
+mod locks;
 mod options;
 mod read_back;
 mod run;
@@ -39,6 +41,7 @@ fn short_chaos_loses_and_doubles_nothing() {
     assert!(total.kills > 0 && total.other_faults > 0, "there were no faults: {total}");
     assert!(total.operations > 500, "a history in which hardly anything happens proves nothing: {total}");
     assert!(total.patroni > 0 && total.terraform_states > 0, "a door was not used: {total}");
+    assert!(total.lock_holds > 0 && total.slot_holds > 0, "no client waited in line: {total}");
     assert_eq!(total.violations, 0);
 }
 

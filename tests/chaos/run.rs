@@ -11,6 +11,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::fault::FaultKind;
 
+use super::locks::Contenders;
 use super::options::Options;
 use super::read_back::Writes;
 use super::tally::Tally;
@@ -87,6 +88,7 @@ impl Series<'_> {
         let addresses: Vec<_> =
             (0..self.cluster.len()).map(|node| self.cluster.client_address(node)).collect();
         let shared = format!("r{number}");
+        let lines = Contenders::start_all(&shared, &addresses, seed);
         let history_clients = HistoryClients::start(&shared, addresses.clone(), CLIENTS, KEYS, seed);
         let runs = Runs::start(&shared, &addresses);
         let writers: Vec<Writer> = addresses
@@ -101,11 +103,15 @@ impl Series<'_> {
         self.cluster.relays().heal();
         self.cluster.wait_all_ready();
         tally.ready = healed.elapsed();
+        lines.iter().for_each(Contenders::begin_to_stop);
         let history = history_clients.stop();
         runs.stop(&mut tally);
         let mut writes = Writes::default();
         writers.into_iter().for_each(|writer| writes.add(writer.stop()));
         self.check(&history, &writes, &mut tally);
+        for contenders in lines {
+            contenders.stop(&mut tally);
+        }
         self.earlier.push(writes);
         tally.time = start.elapsed();
         *total += tally;

@@ -30,6 +30,12 @@ pub struct Tally {
     pub terraform: u64,
     /// States that were written under Terraform's lock.
     pub terraform_states: u64,
+    /// Grants of the lock that their client has renewed. They are not among the operations.
+    pub lock_holds: u64,
+    /// The same for slots.
+    pub slot_holds: u64,
+    /// Waits for the lock or a slot that ended with 412.
+    pub wait_timeouts: u64,
     /// Operations whose outcome the client does not know.
     pub unknown: u64,
     /// Acknowledged writes to keys of their own that were read back.
@@ -62,6 +68,9 @@ impl AddAssign for Tally {
         self.patroni += other.patroni;
         self.terraform += other.terraform;
         self.terraform_states += other.terraform_states;
+        self.lock_holds += other.lock_holds;
+        self.slot_holds += other.slot_holds;
+        self.wait_timeouts += other.wait_timeouts;
         self.unknown += other.unknown;
         self.kept += other.kept;
         self.lost += other.lost;
@@ -76,7 +85,7 @@ impl fmt::Display for Tally {
         write!(
             f,
             "{} rounds, {:.2} minutes, ready after {:.2} s at most, {} kills -9, {} other faults, {} operations \
-             ({} as Patroni), {} requests as Terraform ({} states), \
+             ({} as Patroni), {} requests as Terraform ({} states), {} locks and {} slots held, {} waits timed out, \
              {} unknown outcomes, {} writes read back, {} lost, {} doubled, {} violations",
             self.rounds,
             self.time.as_secs_f64() / 60.0,
@@ -87,6 +96,9 @@ impl fmt::Display for Tally {
             self.patroni,
             self.terraform,
             self.terraform_states,
+            self.lock_holds,
+            self.slot_holds,
+            self.wait_timeouts,
             self.unknown,
             self.kept,
             self.lost,
