@@ -54,6 +54,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The keys use {{ $value | humanizePercentage }} of the memory that {{ $labels.instance }} has for them: delete keys, or give it more"
+      # Half of what one line takes. All nodes report the same number.
+      - alert: KevaManyWaiters
+        expr: max(keva_waiters{job="keva"}) > 512
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} clients wait in line, and each holds a connection: look for a lock that is never released"
       # Lower this threshold of three days if certificates are renewed daily.
       - alert: KevaCertificateExpires
         expr: keva_certificate_expiry_timestamp_seconds{job="keva"} - time() < 3 * 86400

@@ -75,3 +75,15 @@ tests:
         exp_alerts:
           - exp_labels: {job: keva, instance: host1, severity: warning}
             exp_annotations: {summary: "The keys use 90% of the memory that host1 has for them: delete keys, or give it more"}
+  # A short rush is normal. A line that stays long is not.
+  - interval: 1m
+    input_series:
+      - {series: 'keva_waiters{job="keva", instance="host1"}', values: "600x6 3x12 600x20"}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: KevaManyWaiters}
+      - {eval_time: 15m, alertname: KevaManyWaiters}
+      - eval_time: 35m
+        alertname: KevaManyWaiters
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations: {summary: "600 clients wait in line, and each holds a connection: look for a lock that is never released"}
