@@ -35,7 +35,7 @@ struct Example {
 }
 
 /// The lines of every fenced block with this info string, block by block.
-fn blocks(info: &str) -> Vec<Vec<&'static str>> {
+pub(crate) fn blocks(info: &str) -> Vec<Vec<&'static str>> {
     let fence = format!("```{info}");
     let mut blocks = Vec::new();
     let mut lines = texts().flat_map(str::lines);
@@ -299,7 +299,7 @@ fn run_for_busybox(between: Between) {
 }
 
 /// The command of the README that has `part`.
-fn command_with(info: &str, part: &str) -> String {
+pub(crate) fn command_with(info: &str, part: &str) -> String {
     let mut found = examples(info).into_iter().filter(|example| example.command.contains(part));
     let example = found.next().unwrap_or_else(|| panic!("no example has {part}"));
     assert!(found.next().is_none(), "several examples have {part}");
@@ -380,8 +380,8 @@ fn the_recipes_that_wait_survive_a_forgotten_connection() {
         });
         let recipe = command_with("console", &format!("cat > {script}")).replace("localhost:8380", &address);
         let scratch = tempfile::tempdir().expect("a scratch directory");
-        let run = format!("timeout 240 sh {script} anna | head -n 1")
-            .replace("follow.sh anna", &format!("follow.sh http://{address}/"));
+        let run = format!("timeout 240 sh {script} anna false | head -n 1")
+            .replace("follow.sh anna false", &format!("follow.sh http://{address}/"));
         // A second is as good as the time that the recipe gives.
         let faster = format!("sed -i 's/--max-time [0-9]*/--max-time 1/' {script}");
         let output = shell(&["bash"], &format!("{recipe}\n{faster}\n{run}"), scratch.path());
