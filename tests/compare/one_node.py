@@ -9,7 +9,7 @@ import notation
 import setups
 from cluster import LIMITS
 from completeness import subcommands
-from session import Session
+from session import Pending, Session
 
 KEY = "/v1/storage/key"
 UPLOADS = (f"PUT {KEY}/a", "POST /v1/terraform/a", "PUT /v2/keys/a")
@@ -92,6 +92,33 @@ def waits(session: Session) -> None:
     session.ask(f"PUT {KEY}/short?ttl=100ms | < 1")
     session.wait_for("/v1/storage/keys?prefix=short&count", "^0")
     session.ask(f"GET {KEY}/short")
+
+
+def lines(session: Session) -> None:
+    setups.single(session)
+    session.ask_all("lines")
+    # A release without lines would never list a waiter.
+    if session.peek(f"GET {KEY}/lock?waiters").status != 200:
+        return
+
+    def join(line: str, listing: str, count: int) -> Pending:
+        pending = session.begin(line)
+        session.wait_for(f"{KEY}/{listing}?waiters", f"(?m)^{count} ")
+        return pending
+
+    repeated = f"PUT {KEY}/lock?if_absent&wait=1m | Idempotency-Key: first | < first"
+    replaced = join(repeated, "lock", 1)
+    second = join(rf"PUT {KEY}/lock?if_absent&wait=1m | < \xff two", "lock", 2)
+    slot = join(f"PUT {KEY}/s/c?slots=2&wait=1m | < third", "s/", 1)
+    first = session.begin(repeated)
+    session.finish(replaced)
+    session.ask(f"PUT {KEY}/s/d?slots=1&wait=1m | < other slots")
+    for line in notation.expand(f"GET {KEY}/((lock|s/|s/c))?waiters | Accept: ((*/*|application/json))"):
+        session.ask(line)
+
+    for key, waiter in (("lock", first), ("lock", second), ("s/a", slot)):
+        session.ask(f"DELETE {KEY}/{key}")
+        session.finish(waiter)
 
 
 def watches(session: Session) -> None:
@@ -190,6 +217,11 @@ def wrappers(session: Session) -> None:
     setups.single(session)
     session.masks += masks.BENCH
     session.run_all("wrappers")
+
+
+def coordination_commands(session: Session) -> None:
+    setups.single(session)
+    session.run_all("coordination")
 
 
 def access_commands(session: Session) -> None:
