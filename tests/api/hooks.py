@@ -19,7 +19,7 @@ STREAM_PARAMETERS = {"Watch", "Since", "LastEventId", "UntilAbsent"}
 
 # Of each of these lists one set of parameters stays.
 CHOICES: dict[str, list[list[str]]] = {
-    "putKey": [["IfRev"], ["IfAbsent"], ["IfMatch"], ["IfNoneMatch"], []],
+    "putKey": [["IfRev"], ["IfAbsent"], ["IfMatch"], ["IfNoneMatch"], [], ["IfAbsent", "WaitInLine", "Ttl"]],
     "postKey": [
         ["Append", "Ttl", "IfAbsent"],
         ["Append", "IfMatch"],
@@ -27,6 +27,8 @@ CHOICES: dict[str, list[list[str]]] = {
         ["Add", "IfRev"],
         ["Delete", "IfNoneMatch"],
         ["Ttl", "IfAbsent"],
+        ["Renew", "Ttl", "IfRev"],
+        ["Slots", "WaitInLine", "Ttl"],
     ],
     "deleteKey": [["IfRev"], ["IfAbsent"], ["IfMatch"], ["IfNoneMatch"], []],
     "headKey": [
@@ -34,10 +36,13 @@ CHOICES: dict[str, list[list[str]]] = {
         ["Watch", "Consistency"],
         ["Wait", "IfNoneMatch", "Missing"],
         ["IfMatch", "Consistency"],
+        ["Waiters", "Consistency"],
     ],
     "listKeys": [["Count", "IfMatch"], ["Limit", "IfNoneMatch"], ["Limit", "WaitForAny"]],
     "headKeys": [["Count", "IfMatch"], ["Limit", "IfNoneMatch"], ["Watch"]],
 }
+# If one of these parameters stays, every request has those of the others that stay, too.
+NEEDS = {"Renew": {"Renew", "Ttl"}, "WaitInLine": {"IfAbsent", "Slots"}}
 ALWAYS = {"Key", "Timeout", "IdempotencyKey", "Prefix", "Start", "End", "After"}
 
 
@@ -61,7 +66,7 @@ def before_load_schema(context: object, raw_schema: JsonObject) -> None:
             ]
         operation["parameters"] = parameters
     parameters = raw_schema["components"]["parameters"]
-    for name in ("Wait", "WaitForAny"):
+    for name in ("Wait", "WaitForAny", "WaitInLine"):
         parameters[name]["schema"] = {"type": "string", "enum": ["1ms", "20ms"]}
         parameters[name].pop("example", None)
     parameters["Timeout"]["schema"] = {"type": "string", "enum": ["4s", "5m"]}
@@ -69,6 +74,7 @@ def before_load_schema(context: object, raw_schema: JsonObject) -> None:
     # A schema cannot express the maximum duration.
     ttl = {"type": "string", "enum": ["1ms", "30s", "15m", "48h", "3650d"]}
     parameters["Ttl"]["schema"] = ttl
+    parameters["RenewedTtl"]["schema"] = ttl
     for operation in raw_schema["components"]["schemas"]["Operation"]["oneOf"]:
         if "ttl" in operation["properties"]:
             operation["properties"]["ttl"] = ttl
@@ -76,15 +82,32 @@ def before_load_schema(context: object, raw_schema: JsonObject) -> None:
         keep_apart(raw_schema, operations)
 
 
+def keep_only(raw_schema: JsonObject, operation: JsonObject, kept: set[str]) -> None:
+    components = raw_schema["components"]["parameters"]
+    required = {name for needing in kept for name in NEEDS.get(needing, ())}
+    parameters = []
+    for reference in operation["parameters"]:
+        name = name_of(reference)
+        if name not in kept:
+            continue
+
+        if name in required:
+            # A copy, because other operations share the component.
+            parameters.append({**components[name], "required": True})
+        else:
+            parameters.append(reference)
+
+    if "Slots" in kept:
+        parameters.append({**components["Key"], "schema": {"type": "string", "enum": ["a/1", "a/2", "b/1"]}})
+    operation["parameters"] = parameters
+
+
 def keep_apart(raw_schema: JsonObject, operations: list[tuple[str, JsonObject]]) -> None:
     seed = random.Random(int(os.environ["KEVA_SEED"]))
     for _, operation in operations:
         choices = CHOICES.get(operation["operationId"])
         if choices:
-            kept = ALWAYS.union(seed.choice(choices))
-            operation["parameters"] = [
-                parameter for parameter in operation["parameters"] if name_of(parameter) in kept
-            ]
+            keep_only(raw_schema, operation, ALWAYS.union(seed.choice(choices)))
         if operation["operationId"] == "deleteKeys":
             operation["parameters"] = [
                 parameter for parameter in operation["parameters"] if name_of(parameter) != "All"
