@@ -175,10 +175,11 @@ const ACCESS_OPTIONS: [&str; 3] = ["--endpoint", "--timeout", "--access-file"];
 const RUNNERS: [&str; 3] = ["lock", "once", "hold"];
 
 /// Command names that users know from other tools, for "did you mean" hints.
-const OTHER_NAMES: [(&str, &[&str]); 13] = [
+const OTHER_NAMES: [(&str, &[&str]); 14] = [
     ("keva put", &["write", "create", "store", "add", "incr"]),
     ("keva get", &["read", "cat", "fetch", "show"]),
     ("keva delete", &["del", "unset"]),
+    ("keva renew", &["lease", "keepalive", "touch", "expire"]),
     ("keva keys", &["list", "scan", "count"]),
     ("keva watch", &["subscribe", "follow", "tail"]),
     ("keva txn", &["transaction", "multi", "cas"]),
@@ -186,7 +187,7 @@ const OTHER_NAMES: [(&str, &[&str]); 13] = [
     ("keva access", &["auth", "acl", "user", "users", "tokens", "grant", "revoke"]),
     ("keva backup", &["snapshot", "save", "dump", "export"]),
     ("keva restore", &["load", "import"]),
-    ("keva lock", &["exec", "flock", "with"]),
+    ("keva lock", &["exec", "flock", "with", "semaphore"]),
     ("keva without a command, for a node", &["start", "run", "serve", "server", "node", "agent"]),
     ("keva --version", &["version"]),
 ];

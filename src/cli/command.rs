@@ -6,6 +6,7 @@ use crate::cli::admin::access::Access;
 use crate::cli::admin::bench::Bench;
 use crate::cli::admin::remove::Remove;
 use crate::cli::admin::status::Status;
+use crate::cli::admin::upgrade::Upgrade;
 use crate::cli::backup::Backup;
 use crate::cli::backup::restore::Restore;
 use crate::cli::backup::stopped_node::StoppedNodes;
@@ -16,6 +17,7 @@ use crate::cli::keys::edit::Edit;
 use crate::cli::keys::get::Get;
 use crate::cli::keys::list::Keys;
 use crate::cli::keys::put::Put;
+use crate::cli::keys::renew::Renew;
 use crate::cli::keys::txn::Txn;
 use crate::cli::keys::watch::Watch;
 use crate::cli::lock::Lock;
@@ -34,6 +36,8 @@ pub enum ClientCommand {
     /// Delete a key, or all keys with a prefix
     #[command(visible_alias = "rm")]
     Delete(WithOptions<Delete>),
+    /// Start the time to live of a key, or of all keys with a prefix, again
+    Renew(WithOptions<Renew>),
     /// List keys
     #[command(visible_alias = "ls")]
     Keys(WithOptions<Keys>),
@@ -47,6 +51,8 @@ pub enum ClientCommand {
     Status(WithOptions<Status>),
     /// Remove a node from the cluster
     Remove(WithOptions<Remove>),
+    /// Allow renewals and waiting in line in a cluster from an older release; this cannot be undone
+    Upgrade(WithOptions<Upgrade>),
     /// Add, list and remove the tokens of clients, while the cluster runs
     Access(Access),
     /// Save all keys and values of the cluster, or of a stopped node, to a file
@@ -95,12 +101,14 @@ impl ClientCommand {
             ClientCommand::Get(arguments) => arguments.run(Get::run),
             ClientCommand::Put(arguments) => arguments.run(Put::run),
             ClientCommand::Delete(arguments) => arguments.run(Delete::run),
+            ClientCommand::Renew(arguments) => arguments.run(Renew::run),
             ClientCommand::Keys(arguments) => arguments.run(Keys::run),
             ClientCommand::Edit(arguments) => arguments.run_with(signals, Edit::run),
             ClientCommand::Watch(arguments) => arguments.run_with(signals, Watch::run),
             ClientCommand::Txn(arguments) => arguments.run(Txn::run),
             ClientCommand::Status(arguments) => arguments.run(Status::run),
             ClientCommand::Remove(arguments) => arguments.run(Remove::run),
+            ClientCommand::Upgrade(arguments) => arguments.run(|_, client| Upgrade::run(client)),
             ClientCommand::Access(arguments) => arguments.run(),
             ClientCommand::Backup(arguments) => match &arguments.command.working_directory {
                 Some(directory) => arguments.command.save_stopped(directory, stopped, signals),

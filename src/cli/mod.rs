@@ -2,10 +2,10 @@
 //!
 //! | folder | what it holds |
 //! |---|---|
-//! | `keys` | `get`, `put`, `delete`, `keys`, `edit`, `watch` and `txn` |
+//! | `keys` | `get`, `put`, `delete`, `renew`, `keys`, `edit`, `watch` and `txn` |
 //! | `lock` | `lock`, `hold` and `once`, which tie a key to a running command |
 //! | `backup` | `backup` and `restore`, and the reader of a backup file |
-//! | `admin` | `status`, `remove`, `access`, `token`, `secret` and `bench` |
+//! | `admin` | `status`, `remove`, `upgrade`, `access`, `token`, `secret` and `bench` |
 //! | `client` | the HTTP client that these commands share: endpoints, requests, retries and failover |
 //! | `process` | what they need from the operating system: input, output, signals, child processes, time |
 //!

@@ -1,4 +1,4 @@
-//! The commands for the operator: status, members, tokens and a benchmark.
+//! The commands for the operator: status, members, upgrades, tokens and a benchmark.
 
 pub(crate) mod access;
 pub(crate) mod bench;
@@ -8,3 +8,4 @@ pub(crate) mod remove;
 pub(crate) mod status;
 pub(crate) mod token;
 pub(crate) mod token_request;
+pub(crate) mod upgrade;

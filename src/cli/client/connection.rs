@@ -36,6 +36,11 @@ impl ReplyHead {
         self.header(name)?.parse().ok()
     }
 
+    /// The revision in the `ETag`.
+    pub(crate) fn etag(&self) -> Option<u64> {
+        self.header("etag")?.trim_matches('"').parse().ok()
+    }
+
     /// Whether `word` is among the comma-separated values of a header.
     fn lists(&self, name: &str, word: &str) -> bool {
         let Some(value) = self.header(name) else { return false };

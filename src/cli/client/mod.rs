@@ -9,44 +9,46 @@
 //! ```
 //!
 //! After all nodes have failed, the client pauses briefly and starts again, until its timeout. Each address
-//! of a host name counts as a node.
+//! of a host name counts as a node. `exchange` has this loop, and `line` extends it to a write that waits in
+//! line.
 
 pub(crate) mod attempt;
 pub(crate) mod connection;
 pub(crate) mod endpoint;
+mod exchange;
+pub(crate) mod line;
 pub(crate) mod reply;
 pub(crate) mod request;
 pub(crate) mod retry;
 pub(crate) mod wait_notice;
 
-use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
 use clap::Args;
 
-use crate::cli::client::attempt::{Attempt, AttemptError, NodePosition, OpenAttempt, take_ended};
-use crate::cli::client::connection::{CONNECT_TIMEOUT, Connection, ReplyHead};
+use crate::cli::client::attempt::NodePosition;
+use crate::cli::client::connection::{Connection, ReplyHead};
 use crate::cli::client::endpoint::{ENDPOINT_DEFAULT, Endpoint};
-use crate::cli::client::reply::{Reply, UNAUTHORIZED};
+use crate::cli::client::reply::Reply;
 use crate::cli::client::request::{Request, in_millis};
-use crate::cli::client::retry::RetryState;
-use crate::cli::client::wait_notice::{PendingNotice, WaitNotice};
+use crate::cli::client::wait_notice::WaitNotice;
 use crate::cli::duration::duration;
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
+use crate::limits::WAIT_MS_MAX;
 use crate::secrets::AccessFile;
 
 /// Longest single long-poll request, so that the client notices a dead node.
-const WAIT_MAX: Duration = Duration::from_secs(10);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(10);
 /// Pause between two rounds over all nodes, and after a broken stream.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The same pause while all nodes refuse the token, and the client waits for a new access file.
-const TOKEN_PAUSE: Duration = Duration::from_millis(500);
 /// A connection that was idle for longer is not reused: a router may have dropped its state, so no reply
 /// would come.
 const IDLE_MAX: Duration = Duration::from_secs(60);
+/// A node ends a wait in line after [`WAIT_MS_MAX`]. A second request takes over the place well before that.
+const OVERLAP_AFTER: Duration = Duration::from_millis(WAIT_MS_MAX / 5 * 4);
 /// A timeout that is never reached.
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
@@ -89,6 +91,8 @@ pub(crate) struct Client {
     pub(crate) timeout: Duration,
     /// Requests are retried until this time, even after their timeout.
     retry_until: BootTime,
+    /// [`OVERLAP_AFTER`], except in tests.
+    overlap_after: Duration,
     /// Each node is asked only once.
     pub(crate) is_single_round: bool,
     /// The access file, which is read again when it stops working.
@@ -98,49 +102,6 @@ pub(crate) struct Client {
     /// A write failed with an unknown outcome.
     pub(crate) is_in_doubt: bool,
     pub(crate) notice: WaitNotice,
-}
-
-/// One request while its attempts go on.
-struct Exchange<'a> {
-    request: &'a Request,
-    retry: RetryState,
-    /// The attempts that wait for a reply.
-    open: Vec<OpenAttempt>,
-    /// The latest attempt while it is open. Its end makes the next one due.
-    latest: Option<Attempt>,
-    /// When the next attempt begins.
-    next_at: BootTime,
-    /// The first attempt has begun. It does so even if the timeout is zero.
-    has_begun: bool,
-    /// The next attempt goes to the next node, not to the current one.
-    moves_on: bool,
-    /// Since when the nodes refuse a token that has worked before.
-    token_refused_at: Option<BootTime>,
-}
-
-impl<'a> Exchange<'a> {
-    fn new(request: &'a Request, retry: RetryState) -> Exchange<'a> {
-        Exchange {
-            request,
-            retry,
-            open: Vec::new(),
-            latest: None,
-            next_at: BootTime::default(),
-            has_begun: false,
-            moves_on: false,
-            token_refused_at: None,
-        }
-    }
-
-    /// Whether attempts still wait for their replies.
-    fn has_open(&self) -> bool {
-        !self.open.is_empty()
-    }
-
-    /// Puts the most useful error so far into the notice for the user.
-    fn report_error(&self, notice: &PendingNotice) {
-        notice.on_error(self.retry.reason_endpoint(), self.retry.reason(self.has_open()));
-    }
 }
 
 impl Client {
@@ -171,6 +132,7 @@ impl Client {
             reuse_until: BootTime::default(),
             timeout,
             retry_until: BootTime::default(),
+            overlap_after: OVERLAP_AFTER,
             is_single_round: false,
             access_path: None,
             was_accepted: false,
@@ -197,12 +159,16 @@ impl Client {
         self.retry_until = BootTime::now() + FOREVER;
     }
 
-    /// Retries each request at least until `end`.
-    pub(crate) fn retry_until(&mut self, end: BootTime) {
-        self.retry_until = end;
+    /// For a wait that ends at `deadline`, or never. Once a node has answered, the endpoints are right, and an
+    /// outage is only more time to wait.
+    pub(crate) fn outlast_outages(&mut self, deadline: Option<BootTime>) {
+        match deadline {
+            Some(deadline) => self.retry_until = deadline + self.timeout,
+            None => self.retry_forever(),
+        }
     }
 
-    /// Whether [`Client::retry_forever`] or [`Client::retry_until`] is in effect.
+    /// Whether [`Client::retry_forever`] or [`Client::outlast_outages`] is in effect.
     pub(crate) fn outlasts_outages(&self) -> bool {
         !self.retry_until.has_passed()
     }
@@ -238,9 +204,14 @@ impl Client {
         is_cancelled: &dyn Fn() -> bool,
     ) -> Result<Reply, Failure> {
         let (reply, connection) = self.ask(request, false, is_cancelled)?;
+        self.keep_connection(connection);
+        Ok(reply)
+    }
+
+    /// Keeps the connection of a reply for the next request.
+    fn keep_connection(&mut self, connection: Option<Connection>) {
         self.connection = connection.filter(Connection::is_reusable);
         self.reuse_until = BootTime::now() + IDLE_MAX;
-        Ok(reply)
     }
 
     /// Like [`Client::fetch`], but an error reply is a failure.
@@ -314,226 +285,6 @@ impl Client {
 
     fn node_count(&self) -> usize {
         self.endpoints.iter().map(Endpoint::address_count).sum()
-    }
-
-    /// The retry loop. Returns the first final reply, with its connection. With `is_stream`, the body of a
-    /// successful reply is left unread.
-    fn ask(
-        &mut self,
-        request: &Request,
-        is_stream: bool,
-        is_cancelled: &dyn Fn() -> bool,
-    ) -> Result<(Reply, Option<Connection>), Failure> {
-        let retry = RetryState::new(request, self.timeout, self.retry_until);
-        let mut exchange = Exchange::new(request, retry);
-        let waiting = self.notice.wait(request.wait);
-        while !is_cancelled() {
-            let next_at = self.next_attempt_at(&exchange);
-            if next_at.is_none() && exchange.open.is_empty() {
-                break;
-            }
-
-            if let Some(mut ended) = take_ended(&mut exchange.open, next_at) {
-                let result = ended.receive(is_stream).map_err(AttemptError::Unknown);
-                if let Some(reply) = self.end_attempt(&mut exchange, ended.attempt, result) {
-                    self.move_to(ended.attempt.node);
-                    if reply.head.status != UNAUTHORIZED {
-                        self.was_accepted = true;
-                    }
-                    self.notice.on_reply();
-                    return Ok((reply, Some(ended.connection)));
-                }
-                exchange.report_error(&waiting);
-            } else if self.next_attempt_at(&exchange).is_some_and(BootTime::has_passed) {
-                self.choose_node(&mut exchange);
-                waiting.on_attempt(self.endpoint());
-                let is_sent = self.begin_attempt(&mut exchange);
-                if !is_sent {
-                    exchange.report_error(&waiting);
-                }
-            }
-            let is_refused = self.check_refusal(&mut exchange);
-            if is_refused {
-                break;
-            }
-        }
-
-        let refusal = self.give_up(&exchange)?;
-        Ok((refusal, None))
-    }
-
-    /// When the next attempt begins. `None`: there is no time for another one.
-    fn next_attempt_at(&self, exchange: &Exchange<'_>) -> Option<BootTime> {
-        let Exchange { retry, next_at, .. } = exchange;
-        let begins_at = BootTime::now().max(*next_at);
-        let is_too_late = exchange.has_begun && retry.end() <= begins_at;
-        let has_asked_all = self.is_single_round && retry.count >= self.node_count();
-        if is_too_late || has_asked_all {
-            return None;
-        }
-        Some(*next_at)
-    }
-
-    /// Selects the node for the attempt that is due.
-    fn choose_node(&mut self, exchange: &mut Exchange<'_>) {
-        if let Some(slow) = exchange.latest {
-            let waited = slow.begun.elapsed().saturating_sub(exchange.request.wait);
-            exchange.retry.on_slow(slow.node, waited);
-            exchange.latest = None;
-        }
-        if exchange.moves_on {
-            self.move_on();
-        }
-        exchange.moves_on = true;
-    }
-
-    /// Sends the request to the current node. Returns whether it was sent.
-    fn begin_attempt(&mut self, exchange: &mut Exchange<'_>) -> bool {
-        let reused = self.take_idle_connection();
-        let attempt = Attempt { node: self.position(), begun: BootTime::now(), is_reused: reused.is_some() };
-        exchange.latest = Some(attempt);
-        exchange.has_begun = true;
-
-        let sent = self.send(exchange, attempt, reused);
-        exchange.retry.count += 1;
-        if let Err(error) = sent {
-            self.end_attempt(exchange, attempt, Err(error));
-            return false;
-        }
-        true
-    }
-
-    /// The connection of the last request, unless it was idle for too long or the node has closed it.
-    fn take_idle_connection(&mut self) -> Option<Connection> {
-        let mut connection = self.connection.take()?;
-        if self.reuse_until.has_passed() || connection.has_input() {
-            return None;
-        }
-        Some(connection)
-    }
-
-    fn send(
-        &self,
-        exchange: &mut Exchange<'_>,
-        attempt: Attempt,
-        reused: Option<Connection>,
-    ) -> Result<(), AttemptError> {
-        let endpoint = self.endpoint();
-        // The number of nodes may change with the lookup.
-        let times = || exchange.retry.times(exchange.request, self.node_count());
-        let mut connection = match reused {
-            Some(connection) => connection,
-            None => {
-                let lookup_timeout = times().connect.min(CONNECT_TIMEOUT);
-                endpoint.look_up(lookup_timeout).map_err(AttemptError::NotSent)?;
-                Connection::open_current(endpoint, times().connect).map_err(AttemptError::NotSent)?
-            }
-        };
-
-        let times = times();
-        connection
-            .send(endpoint, exchange.request, times.node, times.silence)
-            .map_err(AttemptError::Unknown)?;
-        exchange.next_at = BootTime::now() + times.patience;
-        let ends_at = BootTime::now() + times.reply;
-        exchange.open.push(OpenAttempt { attempt, connection, ends_at });
-        Ok(())
-    }
-
-    /// Records the result of an attempt. Returns the reply if it is final.
-    fn end_attempt(
-        &mut self,
-        exchange: &mut Exchange<'_>,
-        attempt: Attempt,
-        result: Result<Reply, AttemptError>,
-    ) -> Option<Reply> {
-        let endpoint = &self.endpoints[attempt.node.endpoint];
-        let is_denied = match &result {
-            Ok(reply) => reply.head.status == UNAUTHORIZED,
-            // TLS reports a key that is not pinned as invalid data.
-            Err(AttemptError::NotSent(error)) => error.kind() == ErrorKind::InvalidData,
-            Err(AttemptError::Unknown(_)) => false,
-        };
-        let is_broken =
-            matches!(&result, Err(AttemptError::Unknown(error)) if error.kind() != ErrorKind::WouldBlock);
-
-        match result {
-            Ok(reply) => {
-                let has_open = exchange.has_open();
-                if let Some(reply) = exchange.retry.on_reply(attempt, endpoint, reply, has_open) {
-                    return Some(reply);
-                }
-            }
-            Err(error) => exchange.retry.on_error(attempt, endpoint, &error),
-        }
-
-        let mut has_new_access = false;
-        if is_denied {
-            has_new_access = self.read_access_file_again();
-        }
-        if has_new_access {
-            exchange.retry.forget_refusals();
-        }
-        if exchange.latest == Some(attempt) {
-            let is_node_blameless = has_new_access || (attempt.is_reused && is_broken);
-            self.plan_next_attempt(exchange, is_node_blameless);
-        }
-        None
-    }
-
-    /// Decides when and where the next attempt goes, after the latest one has failed.
-    fn plan_next_attempt(&self, exchange: &mut Exchange<'_>, repeats_node: bool) {
-        exchange.latest = None;
-        exchange.next_at = BootTime::now();
-        if repeats_node {
-            exchange.moves_on = false;
-            exchange.retry.count -= 1;
-        } else if exchange.retry.count.is_multiple_of(self.node_count()) {
-            let pause = if exchange.token_refused_at.is_some() { TOKEN_PAUSE } else { PAUSE };
-            exchange.next_at = BootTime::now() + pause;
-        }
-    }
-
-    /// Returns whether the access file has changed. One that cannot be read may just be being replaced.
-    fn read_access_file_again(&mut self) -> bool {
-        let Some(path) = &self.access_path else { return false };
-        let Ok(file) = AccessFile::read(path) else { return false };
-        if self.endpoint().access.as_ref() == Some(&file) {
-            return false;
-        }
-        for endpoint in &mut self.endpoints {
-            endpoint.access = Some(file.clone());
-        }
-        true
-    }
-
-    /// Whether the nodes have refused the request. A token that has worked may have been replaced, and its
-    /// new file gets the timeout to arrive.
-    fn check_refusal(&self, exchange: &mut Exchange<'_>) -> bool {
-        let refusal = exchange.retry.final_refusal(self.node_count(), exchange.has_open());
-        let Some(refusal) = refusal else { return false };
-        let may_get_new_token = self.was_accepted && self.access_path.is_some();
-        if refusal.head.status != UNAUTHORIZED || !may_get_new_token {
-            return true;
-        }
-
-        let refused_at = exchange.token_refused_at.get_or_insert_with(BootTime::now);
-        refused_at.elapsed() >= self.timeout
-    }
-
-    /// The result of a request that no node has done: their refusal, or else a failure.
-    fn give_up(&mut self, exchange: &Exchange<'_>) -> Result<Reply, Failure> {
-        let has_open = exchange.has_open();
-        if let Some(refusal) = exchange.retry.final_refusal(self.node_count(), has_open) {
-            self.notice.on_reply();
-            return Ok(refusal.clone());
-        }
-
-        self.move_on();
-        if exchange.retry.is_in_doubt(has_open) {
-            self.is_in_doubt = true;
-        }
-        Err(exchange.retry.failure(has_open))
     }
 }
 

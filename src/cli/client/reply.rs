@@ -15,6 +15,12 @@ const UNKNOWN: [&str; 2] = ["no-such-path", "unknown-parameter"];
 const PASSING: [&str; 4] = ["is-needed", "nodes-too-old", "authentication-off", "unknown-parameter"];
 /// The status for a missing or unknown token.
 pub(crate) const UNAUTHORIZED: u16 = 401;
+/// The status for a condition that is false.
+pub(crate) const CONDITION_FAILED: u16 = 412;
+/// The status for a full disk, and for the limit of memory.
+pub(crate) const FULL: u16 = 507;
+/// What to do about a node that does not know a request of format level 3.
+const OLDER_RELEASE: &str = "a node runs an older release of Keva: update all nodes, then run keva upgrade";
 const OTHER_VERSION: &str =
     "the node runs another version of Keva: update the nodes, or use the keva command of their version";
 
@@ -42,7 +48,7 @@ impl Reply {
     pub(crate) fn condition_held(self) -> Result<bool, Failure> {
         if self.is_success() {
             Ok(true)
-        } else if self.head.status == 412 {
+        } else if self.head.status == CONDITION_FAILED {
             Ok(false)
         } else {
             Err(self.into_failure())
@@ -60,6 +66,25 @@ impl Reply {
         let reason = self.reason();
         // 414: the key is too long even for a URL.
         if matches!(self.head.status, 400 | 414) { Failure::usage(reason) } else { Failure::failed(reason) }
+    }
+
+    /// Like [`Reply::into_failure`], for a request that needs format level 3.
+    pub(crate) fn into_upgrade_failure(self) -> Failure {
+        if self.is_from_older_release() { Failure::failed(OLDER_RELEASE) } else { self.into_failure() }
+    }
+
+    /// Whether a request was refused because it needs format level 3.
+    pub(crate) fn needs_upgrade(&self) -> bool {
+        self.has_code("upgrade-needed") || self.is_from_older_release()
+    }
+
+    fn is_from_older_release(&self) -> bool {
+        UNKNOWN.iter().any(|code| self.has_code(code)) || self.has_code("method-not-allowed")
+    }
+
+    /// Whether this is an error with that code.
+    pub(crate) fn has_code(&self, code: &str) -> bool {
+        self.code().as_deref() == Some(code)
     }
 
     /// The error message for the user.
@@ -125,6 +150,8 @@ impl Reply {
         match self.head.status {
             400 if self.detail().is_none() => RetryClass::NotHere,
             400 | 409 if self.has_passing_code() => RetryClass::NotNow,
+            // Another attempt of the same write has the place in line now.
+            409 if self.has_code("taken-over") => RetryClass::NotDone,
             status => RetryClass::of(status),
         }
     }

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::output::warn;
 use crate::config::pattern_hint;
+use crate::limits::WAIT_MS_MAX;
 use crate::util::entropy::entropy;
 use crate::util::percent::percent_encoded;
 
@@ -11,9 +13,10 @@ use crate::util::percent::percent_encoded;
 pub(crate) const KEYS_PATH: &str = "/v1/storage/keys";
 /// The path for transactions.
 pub(crate) const TXN_PATH: &str = "/v1/storage/txn";
+const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 
-/// A request that is safe to retry: it reads, has an idempotency key, or writes a key that no other client
-/// writes.
+/// A request that is safe to retry: it reads, renews, has an idempotency key, or writes a key that no other
+/// client writes.
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub(crate) struct Request {
@@ -25,6 +28,9 @@ pub(crate) struct Request {
     pub(crate) body: Vec<u8>,
     /// How long the node is asked to wait for a change. It extends the timeouts.
     pub(crate) wait: Duration,
+    /// The write waits in line until this time. Each attempt asks for what is left of it.
+    pub(super) in_line_until: Option<BootTime>,
+    is_renewal: bool,
 }
 
 impl Request {
@@ -40,7 +46,19 @@ impl Request {
 
     /// A write that takes effect once, however often it is sent.
     pub(crate) fn write(method: &'static str, path: &str, body: Vec<u8>) -> Request {
-        Request::new(method, path, body).header("Idempotency-Key", random_name())
+        Request::new(method, path, body).header(IDEMPOTENCY_KEY, random_name())
+    }
+
+    /// Makes this a new write, which knows nothing of the outcome of the old one.
+    pub(crate) fn replace_idempotency_key(&mut self) {
+        self.headers.retain(|(name, _)| *name != IDEMPOTENCY_KEY);
+        self.headers.push((IDEMPOTENCY_KEY, random_name()));
+    }
+
+    /// Renews a key, or the keys with a prefix, for `ttl`.
+    pub(crate) fn renew(path: &str, ttl: Duration) -> Request {
+        let request = Request { is_renewal: true, ..Request::new("POST", path, Vec::new()) };
+        request.flag("renew").parameter("ttl", in_millis(ttl))
     }
 
     /// A request without an idempotency key. It may be applied twice or late, so a write must not touch keys
@@ -102,7 +120,20 @@ impl Request {
 
     /// The request target, with the timeout that the node is given.
     pub(crate) fn target(&self, timeout: Duration) -> String {
-        format!("{}?{}timeout={}", self.path, self.query, in_millis(timeout))
+        let mut target = format!("{}?{}", self.path, self.query);
+        let left = self.in_line_until.map_or(Duration::ZERO, BootTime::time_left);
+        if !left.is_zero() {
+            // Rounded up, so that the node does not end the wait early.
+            let millis = left.as_micros().div_ceil(1000).min(WAIT_MS_MAX.into());
+            target += &format!("wait={millis}ms&");
+        }
+        format!("{target}timeout={}", in_millis(timeout))
+    }
+
+    /// Whether an attempt without a reply leaves a doubt. A renewal does not: it changes no value, and any
+    /// later reply tells all that matters.
+    pub(super) fn is_write(&self) -> bool {
+        self.method != "GET" && !self.is_renewal
     }
 }
 

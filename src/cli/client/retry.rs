@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::cli::client::attempt::{Attempt, AttemptError, NodePosition};
 use crate::cli::client::connection::describe_error;
 use crate::cli::client::endpoint::{ENDPOINT_DEFAULT, Endpoint};
-use crate::cli::client::reply::{Reply, RetryClass, UNAUTHORIZED};
+use crate::cli::client::reply::{FULL, Reply, RetryClass, UNAUTHORIZED};
 use crate::cli::client::request::Request;
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
@@ -27,8 +27,6 @@ const GRACE_MAX: Duration = Duration::from_secs(2);
 /// A write with an unknown outcome is not retried after this time, because the cluster may have forgotten its
 /// idempotency key.
 const RETRY_WINDOW: Duration = Duration::from_millis(IDEMPOTENCY_MS_MIN / 2);
-/// The status for a full disk.
-const FULL: u16 = 507;
 /// The statuses for "no leader" and "no reply from the leader in time".
 const LEADERLESS: [u16; 2] = [503, 504];
 
@@ -81,6 +79,7 @@ struct Reason {
 #[derive(Debug, Default)]
 pub(crate) struct RetryState {
     is_write: bool,
+    is_for_line: bool,
     timeout: Duration,
     deadline: BootTime,
     /// The attempts that have begun.
@@ -89,9 +88,13 @@ pub(crate) struct RetryState {
     slowest: Duration,
     /// When the first attempt of a write with an unknown outcome began.
     unknown_since: Option<BootTime>,
+    /// No attempt was applied before this time, however early it began.
+    unapplied_at: BootTime,
     verdicts: BTreeMap<NodePosition, Verdict>,
     /// The refusal with the highest status, so that a full disk is reported rather than a wrong port.
     refusal: Option<Reply>,
+    /// The refusals for lack of space.
+    full_count: usize,
     reason: Reason,
 }
 
@@ -100,7 +103,23 @@ impl RetryState {
     pub(crate) fn new(request: &Request, timeout: Duration, retry_until: BootTime) -> RetryState {
         let timeout_at = BootTime::now() + timeout + request.wait;
         let deadline = retry_until.max(timeout_at);
-        RetryState { is_write: request.method != "GET", timeout, deadline, ..RetryState::default() }
+        let is_for_line = request.in_line_until.is_some();
+        RetryState { is_write: request.is_write(), is_for_line, timeout, deadline, ..RetryState::default() }
+    }
+
+    /// Starts the time again after `pause`, because the latest attempt was seen to wait in line. So no attempt
+    /// has been applied yet.
+    pub(crate) fn restart(&mut self, pause: Duration, retry_until: BootTime) {
+        let now = BootTime::now();
+        *self = RetryState {
+            is_write: self.is_write,
+            is_for_line: self.is_for_line,
+            timeout: self.timeout,
+            deadline: retry_until.max(now + pause + self.timeout),
+            count: 1,
+            unapplied_at: now,
+            ..RetryState::default()
+        };
     }
 
     /// The times for the next attempt. The next of the `nodes` is asked after half of this one's share of the
@@ -156,6 +175,8 @@ impl RetryState {
         let verdict = match reply.retry_class() {
             RetryClass::Final => return Some(reply),
             RetryClass::NotNow if !self.is_in_doubt(has_open) => return Some(reply),
+            // Where there are no lines, the caller clears up the doubt with a request that the nodes know.
+            RetryClass::NotNow if self.is_for_line => return Some(reply),
             RetryClass::NotHere => Verdict::Refuses(status),
             RetryClass::NotNow | RetryClass::NotDone => Verdict::Undecided,
             RetryClass::Unknown => {
@@ -164,6 +185,9 @@ impl RetryState {
             }
         };
         self.verdicts.insert(attempt.node, verdict);
+        if status == FULL {
+            self.full_count += 1;
+        }
 
         let text_in_doubt = if LEADERLESS.contains(&status) {
             String::from("no majority of the nodes answers")
@@ -229,6 +253,14 @@ impl RetryState {
         Some(refusal)
     }
 
+    /// The refusal for lack of space, once as many attempts have got it as there are `nodes`.
+    pub(crate) fn full_refusal(&self, nodes: usize) -> Option<&Reply> {
+        if self.full_count < nodes {
+            return None;
+        }
+        self.refusal.as_ref()
+    }
+
     /// Whether an endpoint is unreachable at all its addresses. Few hosts listen at both IPv4 and IPv6.
     fn has_unreachable_endpoint(&self) -> bool {
         let is_reachable = |endpoint: usize| {
@@ -242,7 +274,7 @@ impl RetryState {
     /// The time after which no attempt begins.
     pub(crate) fn end(&self) -> BootTime {
         match self.unknown_since {
-            Some(since) => self.deadline.min(since + RETRY_WINDOW),
+            Some(since) => self.deadline.min(since.max(self.unapplied_at) + RETRY_WINDOW),
             None => self.deadline,
         }
     }

@@ -5,6 +5,7 @@ pub(crate) mod edit;
 pub(crate) mod get;
 pub(crate) mod list;
 pub(crate) mod put;
+pub(crate) mod renew;
 pub(crate) mod txn;
 pub(crate) mod watch;
 pub(crate) mod watch_progress;

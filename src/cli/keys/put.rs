@@ -3,17 +3,22 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgGroup, Args, value_parser};
 
 use crate::cli::client::Client;
+use crate::cli::client::line::Waiter;
+use crate::cli::client::reply::{CONDITION_FAILED, Reply};
 use crate::cli::client::request::{Request, in_millis, key_path};
-use crate::cli::duration::ttl;
+use crate::cli::duration::{duration_or_zero, ttl};
 use crate::cli::failure::Failure;
+use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::input::{read_input, refuse_empty};
 use crate::cli::process::output::print;
+use crate::limits::SLOTS_MAX;
 
 /// The arguments of `keva put`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(group = ArgGroup::new("turn").args(["if_absent", "slots"]).multiple(true))]
 pub struct Put {
     /// The key
     key: String,
@@ -51,28 +56,69 @@ pub struct Put {
     /// Write only if the key does not exist
     #[arg(long)]
     if_absent: bool,
+
+    /// Write only if the key exists, or if fewer than N keys begin with its part up to the last slash
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=i64::from(SLOTS_MAX)))]
+    #[arg(conflicts_with_all = ["if_rev", "add", "append"])]
+    slots: Option<u32>,
+
+    /// With --if-absent or --slots: wait in line for up to this time, until the key can be written
+    #[arg(long, value_name = "TIME", value_parser = duration_or_zero)]
+    #[arg(requires = "turn", conflicts_with_all = ["if_rev", "add", "append"])]
+    wait: Option<Duration>,
 }
 
 impl Put {
     /// Sets a value, appends to it, or adds a number to it.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
+        let request = self.request()?;
+        let mut reply = match self.wait {
+            Some(wait) => self.wait_in_line(&mut client, request, BootTime::now() + wait)?,
+            None => client.fetch(&request)?,
+        };
+        if !reply.is_success() {
+            let needs_lines = self.wait.is_some() || self.slots.is_some();
+            return Err(if needs_lines { reply.into_upgrade_failure() } else { reply.into_failure() });
+        }
+
+        if self.add.is_some() {
+            reply.body.push(b'\n');
+            print(&reply.body)?;
+        }
+        Ok(())
+    }
+
+    fn wait_in_line(
+        &self,
+        client: &mut Client,
+        mut write: Request,
+        deadline: BootTime,
+    ) -> Result<Reply, Failure> {
+        loop {
+            let waiter = Waiter { write: &write, key: &self.key, deadline: Some(deadline) };
+            let reply = client.wait_in_line(&waiter, &|| false, &mut |_| {})?;
+            if reply.head.status != CONDITION_FAILED || deadline.has_passed() {
+                return Ok(reply);
+            }
+
+            // The place was given up, for example while this host was suspended. The cluster would repeat that
+            // answer to the same idempotency key.
+            write.replace_idempotency_key();
+        }
+    }
+
+    fn request(&self) -> Result<Request, Failure> {
         let path = key_path(&self.key);
         let request = match self.add {
             Some(number) => Request::write("POST", &path, Vec::new()).parameter("add", number),
             None if self.append => Request::write("POST", &path, self.value()?).flag("append"),
             None => Request::write("PUT", &path, self.value()?),
         };
-        let request = request
+        Ok(request
             .maybe_parameter("ttl", self.ttl.map(in_millis))
             .maybe_parameter("if_rev", self.if_rev)
-            .flag_if("if_absent", self.if_absent);
-
-        let mut reply = client.execute(&request)?;
-        if self.add.is_some() {
-            reply.body.push(b'\n');
-            print(&reply.body)?;
-        }
-        Ok(())
+            .maybe_parameter("slots", self.slots)
+            .flag_if("if_absent", self.if_absent))
     }
 
     /// The value from the command line, the file or standard input.

@@ -1,6 +1,7 @@
 //! `keva hold`.
 
 use std::ffi::OsString;
+use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -9,16 +10,18 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::cli::client::Client;
-use crate::cli::duration::lock_ttl;
+use crate::cli::duration::{duration, lock_ttl};
 use crate::cli::failure::Failure;
-use crate::cli::lock::lock_key::{LockKey, RELEASE_TIMEOUT};
+use crate::cli::lock::check::Check;
+use crate::cli::lock::held_key::HeldKey;
+use crate::cli::lock::lock_key::RELEASE_TIMEOUT;
 use crate::cli::lock::renewer::socket_pair;
 use crate::cli::process::boot_time::wait_readable;
 use crate::cli::process::output::warn;
 use crate::cli::process::running_command::{IDLE_WAIT, RunningCommand};
 use crate::cli::process::signals::Signals;
 
-/// Pause after a failed renewal.
+/// Pause after a failed request.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The arguments of `keva hold`.
@@ -33,6 +36,12 @@ process does not overwrite it, but writes its own value again if the key disappe
 
   keva hold services/web/$(hostname) 192.0.2.7:80 -- nginx -g 'daemon off;'
 
+With --check, the key exists only while the check succeeds. keva starts the command at once, writes the key \
+after the first success, and deletes it after a failure. A check that takes a third of --ttl has failed, and is \
+killed with its child processes. Its standard output is discarded.
+
+  keva hold services/web/$(hostname) 192.0.2.7:80 --check 'curl -sf localhost' -- nginx -g 'daemon off;'
+
 Exit codes: the same as for keva lock.")]
 pub struct Hold {
     /// The key
@@ -45,31 +54,106 @@ pub struct Hold {
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = lock_ttl)]
     ttl: Duration,
 
+    /// Keep the key only while this shell command succeeds
+    #[arg(long, value_name = "COMMAND", value_parser = check_script)]
+    check: Option<String>,
+
+    /// Time between two checks; at most 1s while the check fails [default: a third of --ttl]
+    #[arg(long, value_name = "TIME", value_parser = duration, requires = "check")]
+    check_interval: Option<Duration>,
+
     /// The command to run, with its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
 }
 
+/// An empty script would always succeed. It usually comes from a variable that is not set.
+fn check_script(text: &str) -> Result<String, String> {
+    if text.trim().is_empty() {
+        return Err(String::from("it must not be empty"));
+    }
+    Ok(text.to_owned())
+}
+
+/// What the main thread tells the thread that keeps the key.
+struct CommandState {
+    is_healthy: AtomicBool,
+    has_ended: AtomicBool,
+    /// A byte in this socket ends the pause of that thread, which waits for `wakes`.
+    waker: UnixStream,
+    wakes: UnixStream,
+}
+
+impl CommandState {
+    fn new(is_healthy: bool) -> Result<CommandState, Failure> {
+        let (waker, wakes) = socket_pair()?;
+        for socket in [&waker, &wakes] {
+            socket.set_nonblocking(true).map_err(Failure::failed)?;
+        }
+        Ok(CommandState {
+            is_healthy: AtomicBool::new(is_healthy),
+            has_ended: AtomicBool::new(false),
+            waker,
+            wakes,
+        })
+    }
+
+    fn is_healthy(&self) -> bool {
+        self.is_healthy.load(Ordering::SeqCst)
+    }
+
+    fn has_ended(&self) -> bool {
+        self.has_ended.load(Ordering::SeqCst)
+    }
+
+    fn set_healthy(&self, is_healthy: bool) {
+        if is_healthy != self.is_healthy() {
+            self.is_healthy.store(is_healthy, Ordering::SeqCst);
+            self.wake();
+        }
+    }
+
+    fn end(&self) {
+        self.has_ended.store(true, Ordering::SeqCst);
+        self.wake();
+    }
+
+    fn wake(&self) {
+        // A full socket wakes the thread, too.
+        let _ = (&self.waker).write(&[0]);
+    }
+
+    /// Waits for `timeout`, or until the state has changed.
+    fn pause(&self, timeout: Duration) {
+        wait_readable(&self.wakes, timeout);
+        // There is nothing to read after a timeout.
+        let _ = (&self.wakes).read(&mut [0; 64]);
+    }
+}
+
 impl Hold {
     /// Keeps a key alive while a command runs.
     pub(crate) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
-        let (pause, paused) = socket_pair()?;
-        let mut key = LockKey::new(client, &self.key, self.ttl);
-        // Unlike a lock's value, this value need not be unique.
-        key.value.clone_from(&self.value);
-        key.put()?;
+        let timeout = client.timeout;
+        let state = CommandState::new(self.check.is_none())?;
+        let mut key = HeldKey::new(client, &self.key, &self.value, self.ttl);
+        if state.is_healthy() {
+            key.keep(&|| false)?;
+        } else {
+            // Wrong endpoints and an invalid key show before the command starts.
+            key.exists(&|| false)?;
+        }
 
         signals.end_at_once(false);
         let mut command = RunningCommand::start(&self.command, |process| process);
         key.disable_notices();
         if let Ok(command) = &mut command {
-            let has_ended = AtomicBool::new(false);
             // A renewal may take long, and signals must not wait for it.
             thread::scope(|scope| {
-                scope.spawn(|| keep_alive(&mut key, &paused, &|| has_ended.load(Ordering::SeqCst)));
+                scope.spawn(|| self.keep_alive(&mut key, &state));
+                self.run_checks(command, &state, signals);
                 command.wait(signals, || Some(IDLE_WAIT));
-                has_ended.store(true, Ordering::SeqCst);
-                drop(pause);
+                state.end();
             });
         }
 
@@ -78,31 +162,59 @@ impl Hold {
         let was_asked_to_stop = command.as_ref().is_ok_and(RunningCommand::was_asked_to_stop);
         let has_signal = signals.is_pending() || was_asked_to_stop;
         signals.end_at_once(!has_signal);
-        let timeout = if has_signal { RELEASE_TIMEOUT } else { key.timeout };
-        if let Err(reason) = key.delete_own(timeout) {
+        let timeout = if has_signal { RELEASE_TIMEOUT } else { timeout };
+        if let Err(reason) = key.delete(timeout, &|| false) {
             warn(&format!("cannot delete \"{}\"; it will expire: {reason}", self.key));
         }
         command?.exit_result()
     }
-}
 
-/// Renews the key until the command has ended. Then `paused` is closed, which ends a pause.
-fn keep_alive(key: &mut LockKey, paused: &UnixStream, has_ended: &dyn Fn() -> bool) {
-    let mut has_failed = false;
-    while !has_ended() {
-        let pause = if has_failed { PAUSE } else { key.until_renewal() };
-        wait_readable(paused, pause);
-        if has_ended() || !key.until_renewal().is_zero() {
-            continue;
-        }
+    /// Runs the check, if there is one, again and again until the command has exited.
+    fn run_checks(&self, command: &mut RunningCommand, state: &CommandState, signals: &Signals) {
+        let Some(script) = &self.check else { return };
+        let mut check = Check::new(script, self.ttl, self.check_interval);
 
-        let result = key.keep(has_ended);
-        if let Err(reason) = &result
-            && !has_failed
-            && !has_ended()
-        {
-            warn(&format!("cannot renew \"{}\", still trying: {reason}", key.key));
+        loop {
+            let has_exited = command.has_exited(signals, |pid, status| check.on_exit(pid, status));
+            if has_exited {
+                return;
+            }
+
+            check.advance();
+            state.set_healthy(check.is_passing());
+            signals.pause(check.time_left());
         }
-        has_failed = result.is_err();
+    }
+
+    /// Until the command has ended: renews the key while the command is healthy, and deletes it otherwise.
+    fn keep_alive(&self, key: &mut HeldKey, state: &CommandState) {
+        let mut has_failed = false;
+        while !state.has_ended() {
+            let is_healthy = state.is_healthy();
+            let is_outdated = || state.has_ended() || state.is_healthy() != is_healthy;
+            if is_healthy && !key.until_renewal().is_zero() {
+                state.pause(key.until_renewal());
+                continue;
+            }
+
+            let result =
+                if is_healthy { key.keep(&is_outdated) } else { key.delete(key.timeout, &is_outdated) };
+            if is_outdated() {
+                continue;
+            }
+            if let Err(reason) = &result
+                && !has_failed
+            {
+                let verb = if is_healthy { "renew" } else { "delete" };
+                warn(&format!("cannot {verb} \"{}\", still trying: {reason}", self.key));
+            }
+
+            has_failed = result.is_err();
+            if has_failed {
+                state.pause(PAUSE);
+            } else if !is_healthy {
+                state.pause(IDLE_WAIT);
+            }
+        }
     }
 }

@@ -8,15 +8,14 @@
 //! The client counts from just before it sends the request, on a clock that keeps running during suspend. The
 //! cluster starts counting later, so the lock lasts at least as long as the client assumes.
 
-use std::io::{IsTerminal as _, stderr};
 use std::time::Duration;
 
 use crate::cli::client::Client;
-use crate::cli::client::reply::Reply;
+use crate::cli::client::line::Waiter;
+use crate::cli::client::reply::{CONDITION_FAILED, FULL, Reply};
 use crate::cli::client::request::{Request, TXN_PATH, in_millis, key_path, random_name};
-use crate::cli::failure::{EXIT_BUSY, Failure};
+use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
-use crate::cli::process::output::warn;
 use crate::cli::process::signals::Signals;
 use crate::config::host_name;
 
@@ -24,37 +23,29 @@ use crate::config::host_name;
 pub(crate) const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for deleting the key when the nodes have just been silent for [`RELEASE_TIMEOUT`].
 const LAST_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Most characters of the holder's name in a message.
-const HOLDER_CHARS_MAX: usize = 200;
 
-/// The key of `keva lock`, `keva hold` or `keva once`.
+/// The key of `keva lock` or `keva once`.
 #[derive(Debug)]
 pub(crate) struct LockKey {
-    client: Client,
+    pub(super) client: Client,
     pub(crate) key: String,
     pub(crate) value: String,
+    /// The number of holders, if the key is one of several slots.
+    pub(super) slots: Option<u32>,
     ttl: Duration,
-    /// The user's `--timeout`.
-    pub(crate) timeout: Duration,
-    /// The time just before the last successful renewal was sent.
+    /// The time just before the last successful write or renewal was first sent.
     since: BootTime,
-    /// The revision that [`LockKey::keep`] last wrote. `None` if another client has written the key since.
-    revision: Option<String>,
-    /// A write by [`LockKey::keep`] that has no reply yet.
-    unanswered: Option<SentWrite>,
+    /// The revision of this client's last write.
+    pub(super) revision: u64,
 }
 
-/// A write that may have to be sent again.
-#[derive(Clone, Debug)]
-struct SentWrite {
-    request: Request,
-    first_sent_at: BootTime,
-}
-
-impl SentWrite {
-    fn new(request: Request) -> SentWrite {
-        SentWrite { request, first_sent_at: BootTime::now() }
-    }
+/// How a wait in line has ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Turn {
+    Granted,
+    NotGranted,
+    /// The cluster has no lines, or no space in them.
+    NoLine,
 }
 
 /// A unique lock value that identifies this process: host, process ID and a random part.
@@ -67,166 +58,118 @@ fn holder_name() -> String {
 impl LockKey {
     /// Does not contact the cluster.
     pub(crate) fn new(client: Client, key: &str, ttl: Duration) -> LockKey {
-        LockKey {
-            timeout: client.timeout,
-            client,
-            key: key.to_owned(),
-            value: holder_name(),
-            ttl,
-            since: BootTime::now(),
-            revision: None,
-            unanswered: None,
-        }
+        let key = key.to_owned();
+        LockKey { client, key, value: holder_name(), slots: None, ttl, since: BootTime::now(), revision: 0 }
     }
 
-    /// Writes the key unconditionally.
-    pub(crate) fn put(&mut self) -> Result<(), Failure> {
-        self.unanswered = Some(SentWrite::new(self.write_value()));
-        self.client.retry_for(self.timeout);
-        self.write_own(&|| false)
-    }
-
-    /// Renews the key, or writes it again if it is gone. Never overwrites another client's write, even of the
-    /// same value.
-    pub(crate) fn keep(&mut self, is_cancelled: &dyn Fn() -> bool) -> Result<(), Failure> {
-        // While the key can be saved, every node gets its turn before it expires.
-        let until_expiry = (self.since + self.ttl).time_left();
-        let timeout = if until_expiry > self.ttl / 3 { until_expiry } else { self.timeout };
-        self.client.retry_for(timeout);
-        self.write_own(is_cancelled)
-    }
-
-    /// Finishes the unanswered write, or sends a new one, until this client or another one has the key.
-    fn write_own(&mut self, is_cancelled: &dyn Fn() -> bool) -> Result<(), Failure> {
-        loop {
-            // Resend a write unchanged until it succeeds or its condition fails: only its own reply tells its
-            // revision.
-            if self.unanswered.is_none() {
-                self.unanswered = Some(SentWrite::new(self.conditional_write()));
-            }
-            let SentWrite { request, first_sent_at } = self.unanswered.clone().expect("it was just set");
-
-            let reply = self.client.fetch_unless(&request, is_cancelled)?;
-            let revision = reply.head.header("etag").map(|tag| tag.trim_matches('"').to_owned());
-            let is_written = reply.condition_held()?;
-            self.unanswered = None;
-
-            if is_written {
-                self.revision = revision;
-                self.since = first_sent_at;
-                return Ok(());
-            }
-            if self.revision.is_none() {
-                // Another client has the key. The next attempt is due when a renewal would be.
-                self.since = first_sent_at;
-                return Ok(());
-            }
-
-            // The key was overwritten or is gone. The next round writes it only if it is gone.
-            self.revision = None;
-        }
-    }
-
-    /// Deletes the key if it still has the revision that [`LockKey::keep`] wrote.
-    pub(crate) fn delete_own(&mut self, timeout: Duration) -> Result<(), Failure> {
-        self.client.retry_for(timeout);
-        if self.unanswered.is_some() && self.client.is_in_doubt {
-            self.write_own(&|| false)?;
+    /// Makes this one of `slots` keys below the name of the lock.
+    pub(super) fn use_slots(&mut self, slots: u32) -> Result<(), Failure> {
+        if self.key.is_empty() {
+            return Err(Failure::usage("the key is empty"));
         }
 
-        let Some(revision) = &self.revision else { return Ok(()) };
-        let request = Request::delete(&key_path(&self.key)).parameter("if_rev", revision);
-        self.client.fetch(&request)?.condition_held()?;
+        let name = self.key.strip_suffix('/').unwrap_or(&self.key);
+        self.key = format!("{name}/{}", self.value);
+        self.slots = Some(slots);
         Ok(())
     }
 
-    /// Takes the lock. Waits for it up to `wait`, or without a limit.
-    pub(crate) fn take(&mut self, wait: Option<Duration>, signals: &Signals) -> Result<(), Failure> {
-        let deadline = wait.map(|wait| BootTime::now() + wait);
-        let mut should_warn = stderr().is_terminal();
-
-        loop {
-            signals.end_at_once(false);
-            let mut is_held = self.try_take(signals)?;
-            // After a slow reply, little of the TTL may be left.
-            if is_held && self.until_renewal().is_zero() {
-                is_held = self.confirm(signals)?;
-            }
-            if is_held {
-                return Ok(());
-            }
-
-            // No lock is held, so a signal may end the process at once.
-            signals.end_at_once(true);
-            // A node has answered, so the endpoints are right, and an outage is only more time to wait.
-            match deadline {
-                Some(deadline) => self.client.retry_until(deadline + self.timeout),
-                None => self.client.retry_forever(),
-            }
-
-            let is_overdue = deadline.is_some_and(BootTime::has_passed);
-            if should_warn && !is_overdue {
-                should_warn = false;
-                let holder = self.holder();
-                warn(&format!("{holder} has the lock \"{}\"; waiting for it", self.key));
-            }
-            self.wait_until_gone(deadline)?;
+    /// Waits in line until the deadline or a signal. `on_place` learns the place from time to time.
+    pub(super) fn wait_in_line(
+        &mut self,
+        deadline: Option<BootTime>,
+        signals: &Signals,
+        on_place: &mut dyn FnMut(usize),
+    ) -> Result<Turn, Failure> {
+        let write = self.write_if_free();
+        let since = BootTime::now();
+        let waiter = Waiter { write: &write, key: &self.key, deadline };
+        let mut result = self.client.wait_in_line(&waiter, &|| signals.is_pending(), on_place);
+        // After a long outage, this client may have the key although the cluster has forgotten the write. Then
+        // it must not wait behind itself.
+        if result.is_err() && self.should_retry(signals) {
+            result = self.send_until_signal(&write, signals);
         }
+
+        if self.slots.is_none() && result.as_ref().is_ok_and(has_no_line) {
+            return Ok(Turn::NoLine);
+        }
+        let is_taken = self.conclude(&write, since, result, signals)?;
+        Ok(if is_taken { Turn::Granted } else { Turn::NotGranted })
     }
 
     /// Writes the key if it does not exist, and returns whether it did.
     pub(crate) fn try_take(&mut self, signals: &Signals) -> Result<bool, Failure> {
-        let request = self.write_value().flag("if_absent");
-        let is_written = self.acquire(&request, signals)?;
-        if is_written {
-            return Ok(true);
+        let write = self.write_if_free();
+        let since = BootTime::now();
+        let result = self.send_until_signal(&write, signals);
+        self.conclude(&write, since, result, signals)
+    }
+
+    /// Returns whether this client has the key after the `result` of `write`. If the outcome is unknown, tries
+    /// to delete the key so that it does not block other clients.
+    fn conclude(
+        &mut self,
+        write: &Request,
+        since: BootTime,
+        result: Result<Reply, Failure>,
+        signals: &Signals,
+    ) -> Result<bool, Failure> {
+        let written = result.and_then(|reply| self.record_write(reply, since));
+        if !self.client.is_in_doubt {
+            return written;
         }
 
-        // The existing key may be from an earlier attempt whose idempotency key the cluster has forgotten.
-        if self.client.is_in_doubt {
-            return self.confirm(signals);
+        match written {
+            Ok(true) => Ok(true),
+            // The existing key may be from an earlier attempt whose idempotency key the cluster has forgotten.
+            Ok(false) => {
+                let rewritten = self.rewrite(&mut |lock, request| lock.send_until_signal(request, signals));
+                self.client.is_in_doubt = false;
+                self.release_if_failed(rewritten)
+            }
+            Err(failure) => {
+                self.withdraw(write);
+                Err(failure)
+            }
         }
-        Ok(false)
     }
 
     /// Renews the key before the command starts. Returns whether it was held.
-    fn confirm(&mut self, signals: &Signals) -> Result<bool, Failure> {
-        self.acquire(&self.renewal(), signals)
+    pub(super) fn confirm(&mut self, signals: &Signals) -> Result<bool, Failure> {
+        let renewed = self.renew_with(&mut |lock, request| lock.send_until_signal(request, signals));
+        self.release_if_failed(renewed)
     }
 
-    /// Sends a conditional write of the key until a signal arrives, and returns whether it was applied. If
-    /// the outcome is unknown, tries to delete the key so that it does not block other clients.
-    fn acquire(&mut self, request: &Request, signals: &Signals) -> Result<bool, Failure> {
-        let since = BootTime::now();
-        let written = match self.send_until_signal(request, signals) {
-            Ok(reply) => self.record_write(reply, since),
-            Err(failure) => Err(failure),
-        };
-
-        if written.is_err() && self.client.is_in_doubt {
-            self.withdraw(request);
+    fn release_if_failed(&mut self, result: Result<bool, Failure>) -> Result<bool, Failure> {
+        if result.is_err() {
+            // If this fails too, the key expires.
+            let _ = self.release(RELEASE_TIMEOUT);
         }
-        written
+        result
     }
 
     fn send_until_signal(&mut self, request: &Request, signals: &Signals) -> Result<Reply, Failure> {
         loop {
             let result = self.client.fetch_unless(request, &|| signals.is_pending());
-            // The client gives up when a repetition could be applied again. For this write, that does no
-            // harm.
-            let should_retry = result.is_err() && self.client.outlasts_outages() && !signals.is_pending();
-            if !should_retry {
+            if result.is_ok() || !self.should_retry(signals) {
                 return result;
             }
         }
     }
 
-    /// Undoes a write whose outcome is unknown. If this fails, the key expires.
-    fn withdraw(&mut self, request: &Request) {
+    /// The client gives up when a repetition could be applied again. For the writes of a lock, that does no
+    /// harm.
+    fn should_retry(&self, signals: &Signals) -> bool {
+        self.client.outlasts_outages() && !signals.is_pending()
+    }
+
+    /// Undoes a write whose outcome is unknown, and gives up its place in line. If this fails, the key expires.
+    fn withdraw(&mut self, write: &Request) {
         // A slow node may still hold the write, and apply it after the release. Once a repetition has a
         // reply, the cluster knows the idempotency key, and the late copy has no effect.
         self.client.retry_for(RELEASE_TIMEOUT);
-        let is_answered = self.client.fetch(request).is_ok();
+        let is_answered = self.client.fetch(write).is_ok();
 
         let timeout = if is_answered { RELEASE_TIMEOUT } else { LAST_RELEASE_TIMEOUT };
         let _ = self.release(timeout);
@@ -234,17 +177,40 @@ impl LockKey {
 
     /// Renews the lock. Returns whether it was still held.
     pub(crate) fn renew(&mut self, timeout: Duration) -> Result<bool, Failure> {
-        let since = BootTime::now();
-        self.client.retry_for(timeout);
-        let reply = self.client.fetch(&self.renewal())?;
-        self.record_write(reply, since)
+        let deadline = BootTime::now() + timeout;
+        self.renew_with(&mut |lock, request| {
+            lock.client.retry_for(deadline.time_left());
+            lock.client.fetch(request)
+        })
     }
 
-    fn renewal(&self) -> Request {
+    fn renew_with(&mut self, send: &mut SendRequest<'_>) -> Result<bool, Failure> {
+        let since = BootTime::now();
+        let renewal = Request::renew(&key_path(&self.key), self.ttl).parameter("if_rev", self.revision);
+        let reply = send(self, &renewal)?;
+        if reply.is_success() {
+            self.since = since;
+            return Ok(true);
+        }
+
+        // Another revision does not prove that the lock is lost: the command may have written the same value, or
+        // a write of this client may have succeeded without a reply.
+        if reply.head.status == CONDITION_FAILED || reply.needs_upgrade() {
+            return self.rewrite(send);
+        }
+        Err(reply.into_failure())
+    }
+
+    /// Writes the key again if it still has this client's value. Every release of Keva can do that.
+    fn rewrite(&mut self, send: &mut SendRequest<'_>) -> Result<bool, Failure> {
         let key = json(&self.key);
         let value = json(&self.value);
         let ttl = self.ttl.as_millis();
-        self.while_held(&format!("{{\"put\":{key},\"value\":{value},\"ttl\":\"{ttl}ms\"}}"))
+        let request = self.while_held(&format!("{{\"put\":{key},\"value\":{value},\"ttl\":\"{ttl}ms\"}}"));
+
+        let since = BootTime::now();
+        let reply = send(self, &request)?;
+        self.record_write(reply, since)
     }
 
     /// Releases the lock. Returns whether it was still held.
@@ -274,23 +240,18 @@ impl LockKey {
         self.since + self.ttl / 6 * 5
     }
 
-    /// A request that writes the value with its TTL.
-    fn write_value(&self) -> Request {
+    /// A request that writes the value with its TTL, if the lock or a slot is free.
+    fn write_if_free(&self) -> Request {
         let request = Request::write("PUT", &key_path(&self.key), self.value.clone().into_bytes());
-        request.parameter("ttl", in_millis(self.ttl))
-    }
-
-    /// Like [`LockKey::write_value`], but only over this client's own last write, or if the key does not
-    /// exist.
-    fn conditional_write(&self) -> Request {
-        match &self.revision {
-            Some(revision) => self.write_value().parameter("if_rev", revision),
-            None => self.write_value().flag("if_absent"),
+        let request = request.parameter("ttl", in_millis(self.ttl));
+        match self.slots {
+            Some(slots) => request.parameter("slots", slots),
+            None => request.flag("if_absent"),
         }
     }
 
     /// A transaction that runs `operation` only while this lock is held. It compares the value, not the
-    /// revision, because a renewal may have succeeded without a reply.
+    /// revision, because a write may have succeeded without a reply.
     fn while_held(&self, operation: &str) -> Request {
         let key = json(&self.key);
         let value = json(&self.value);
@@ -300,41 +261,26 @@ impl LockKey {
 
     /// Whether a conditional write succeeded. If so, the TTL now counts from `since`.
     fn record_write(&mut self, reply: Reply, since: BootTime) -> Result<bool, Failure> {
-        let is_written = reply.condition_held()?;
-        if is_written {
-            self.since = since;
+        if reply.head.status == CONDITION_FAILED {
+            return Ok(false);
         }
-        Ok(is_written)
-    }
+        if !reply.is_success() {
+            return Err(reply.into_upgrade_failure());
+        }
 
-    /// Waits until the lock is free, or fails at the deadline.
-    fn wait_until_gone(&mut self, deadline: Option<BootTime>) -> Result<(), Failure> {
-        let request = Request::get(&key_path(&self.key)).flag("if_absent");
-        let reply = self.client.wait(&request, 304, deadline)?;
-        match reply.head.status {
-            204 => Ok(()),
-            304 => {
-                let holder = self.holder();
-                let advice = "try again later, or with a longer --wait";
-                let reason = format!("{holder} has the lock \"{}\"; {advice}", self.key);
-                Err(Failure { code: EXIT_BUSY, reason })
-            }
-            _ => Err(reply.into_failure()),
-        }
+        self.since = since;
+        // The reply to a transaction has no `ETag`.
+        self.revision = reply.head.etag().or(reply.head.number("keva-revision")).unwrap_or_default();
+        Ok(true)
     }
+}
 
-    /// The lock's current holder, for messages.
-    fn holder(&mut self) -> String {
-        let request = Request::get(&key_path(&self.key));
-        match self.client.fetch(&request) {
-            Ok(reply) if reply.head.status == 200 => {
-                let name = String::from_utf8_lossy(&reply.body);
-                let shortened: String = name.chars().take(HOLDER_CHARS_MAX).collect();
-                format!("{shortened:?}")
-            }
-            _ => String::from("another client"),
-        }
-    }
+/// Sends a request, with the retries that suit the caller.
+type SendRequest<'a> = dyn FnMut(&mut LockKey, &Request) -> Result<Reply, Failure> + 'a;
+
+/// Whether a write could not join a line, but may succeed without one.
+fn has_no_line(reply: &Reply) -> bool {
+    reply.needs_upgrade() || reply.has_code("line-full") || reply.head.status == FULL
 }
 
 fn json(text: &str) -> String {

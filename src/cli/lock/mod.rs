@@ -1,14 +1,17 @@
 //! `keva lock`. The modules `hold` and `once` are the other commands that tie a key to a running command.
 
+mod check;
+mod held_key;
 pub(crate) mod hold;
 pub(crate) mod lock_key;
 pub(crate) mod once;
 pub(crate) mod renewer;
+mod waiting;
 
 use std::ffi::OsString;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, value_parser};
 
 use crate::cli::client::Client;
 use crate::cli::duration::{duration_or_zero, lock_ttl};
@@ -17,12 +20,17 @@ use crate::cli::lock::lock_key::{LockKey, RELEASE_TIMEOUT};
 use crate::cli::lock::renewer::Renewer;
 use crate::cli::process::running_command::RunningCommand;
 use crate::cli::process::signals::Signals;
+use crate::limits::SLOTS_MAX;
 
 const HELP: &str = "\
-The lock is a key. keva creates it if it does not exist, renews it while the command runs, and deletes it at \
-the end. Its value is unique for each run. The command gets these environment variables:
-  KEVA_LOCK_KEY    the key
-  KEVA_LOCK_VALUE  the value; a transaction that requires it succeeds only while the lock is held
+The lock is a key. keva waits in line until it can create the key, renews it while the command runs, and \
+deletes it at the end. Its value is unique for each run. The command gets these environment variables:
+  KEVA_LOCK_KEY       the key; with --slots, that is KEY, a slash and the value
+  KEVA_LOCK_VALUE     the value; a transaction that requires it succeeds only while the lock is held
+  KEVA_LOCK_REVISION  a fencing number: each later holder gets a higher one
+
+Clients get the lock in the order in which they have asked. A cluster from an older release has no lines and no \
+slots until you run keva upgrade: there, the fastest client gets the lock.
 
 If the lock cannot be renewed, keva stops the command and its child processes (SIGTERM, then SIGKILL) before \
 the lock expires. If the host was suspended for too long, keva stops them when it wakes up.
@@ -60,6 +68,10 @@ pub struct Lock {
     #[arg(long, value_name = "TIME", value_parser = duration_or_zero)]
     wait: Option<Duration>,
 
+    /// Let up to N commands run at a time; all of them must give the same N
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=i64::from(SLOTS_MAX)))]
+    slots: Option<u32>,
+
     /// The command to run, with its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
@@ -96,11 +108,18 @@ impl Lock {
     /// Takes the lock and starts the command.
     fn start(&self, client: Client, signals: &Signals) -> Result<(Renewer, RunningCommand), Failure> {
         let mut lock = LockKey::new(client, &self.key, self.ttl);
-        lock.take(self.wait, signals)?;
-        let value = lock.value.clone();
+        if let Some(slots) = self.slots {
+            lock.use_slots(slots)?;
+        }
+        waiting::take(&mut lock, self.wait, signals)?;
+
+        let environment = [
+            ("KEVA_LOCK_KEY", lock.key.clone()),
+            ("KEVA_LOCK_VALUE", lock.value.clone()),
+            ("KEVA_LOCK_REVISION", lock.revision.to_string()),
+        ];
         let renewer = Renewer::start(lock, signals)?;
 
-        let environment = [("KEVA_LOCK_KEY", self.key.as_str()), ("KEVA_LOCK_VALUE", &value)];
         let command = if signals.is_pending() || renewer.time_left().is_none() {
             let key = &self.key;
             Err(Failure::failed(format!("the lock \"{key}\" came too late, so the command was not started")))

@@ -69,7 +69,7 @@ impl RunningCommand {
         // Needed to find orphans. It cannot fail on Linux.
         let _ = set_child_subreaper(Some(getpid()));
         let name = program.to_string_lossy().into_owned();
-        let unrelated = descendants(&[]);
+        let unrelated = descendants(getpid(), &[]);
         let child = command.spawn().map_err(|error| {
             let code = if error.kind() == ErrorKind::NotFound { EXIT_NOT_FOUND } else { EXIT_NOT_STARTED };
             Failure { code, reason: format!("cannot start {name}: {error}; nothing was done") }
@@ -145,6 +145,17 @@ impl RunningCommand {
         }
     }
 
+    /// Forwards signals, and returns whether the command has exited. It does not wait. Only one place may reap
+    /// the children of this process, so `on_exit` gets the status of each other child.
+    pub(crate) fn has_exited(&mut self, signals: &Signals, on_exit: impl FnMut(Pid, WaitStatus)) -> bool {
+        while let Some(signal) = signals.take() {
+            self.forward(signal);
+        }
+
+        self.reap(on_exit);
+        self.status.is_some()
+    }
+
     /// Stops the command and its descendants: SIGTERM now, SIGKILL at `kill_at`. Processes that start in
     /// between, perhaps to clean up, get no SIGTERM. Returns `false` if a process of another user could not
     /// be killed and had to be waited for.
@@ -214,13 +225,22 @@ impl RunningCommand {
 
     /// Reaps exited children. Returns whether any of the command's processes remain.
     fn has_more(&mut self) -> bool {
+        let has_children = self.reap(|_, _| {});
+        has_children && (self.unrelated.is_empty() || !self.process_tree().is_empty())
+    }
+
+    /// Reaps exited children. Returns whether this process has any other children.
+    fn reap(&mut self, mut on_exit: impl FnMut(Pid, WaitStatus)) -> bool {
         loop {
             match wait(WaitOptions::NOHANG) {
                 Ok(Some((pid, status))) if pid == self.pid => self.status = Some(status),
-                // Its process ID may be reused.
-                Ok(Some((pid, _))) => self.unrelated.retain(|other| *other != pid),
+                Ok(Some((pid, status))) => {
+                    // Its process ID may be reused.
+                    self.unrelated.retain(|other| *other != pid);
+                    on_exit(pid, status);
+                }
                 Err(Errno::INTR) => {}
-                Ok(None) => return self.unrelated.is_empty() || !self.process_tree().is_empty(),
+                Ok(None) => return true,
                 Err(_) => return false,
             }
         }
@@ -277,7 +297,7 @@ impl RunningCommand {
 
     /// The command and its descendants.
     fn process_tree(&self) -> Vec<Pid> {
-        let process_tree = descendants(&self.unrelated);
+        let process_tree = descendants(getpid(), &self.unrelated);
         // The child has not been reaped, so its process ID is still valid.
         if process_tree.is_empty() && self.status.is_none() { vec![self.pid] } else { process_tree }
     }
@@ -287,14 +307,14 @@ fn exit_code(number: i32) -> u8 {
     u8::try_from(number).unwrap_or(u8::MAX)
 }
 
-/// All descendants of this process, parents first, in any process group or session. Skips `unrelated` and
+/// All descendants of `ancestor`, parents first, in any process group or session. Skips `unrelated` and
 /// their descendants. Empty if `/proc` is missing.
-fn descendants(unrelated: &[Pid]) -> Vec<Pid> {
+pub(crate) fn descendants(ancestor: Pid, unrelated: &[Pid]) -> Vec<Pid> {
     let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
     let mut processes: Vec<Process> = entries.flatten().filter_map(|entry| Process::read(&entry)).collect();
     processes.retain(|process| !unrelated.contains(&process.pid));
 
-    let mut process_tree = vec![getpid()];
+    let mut process_tree = vec![ancestor];
     let mut next = 0;
     while let Some(parent) = process_tree.get(next).copied() {
         for process in &processes {
@@ -346,7 +366,7 @@ mod tests {
         std::os::unix::fs::symlink("/bin/sleep", &program).expect("a name that is free");
 
         let mut child = std::process::Command::new(&program).arg("60").spawn().expect("it starts");
-        assert!(descendants(&[]).contains(&Pid::from_child(&child)));
+        assert!(descendants(getpid(), &[]).contains(&Pid::from_child(&child)));
 
         child.kill().expect("it can be killed");
         child.wait().expect("it ends");

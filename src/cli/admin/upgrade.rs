@@ -1,0 +1,48 @@
+//! `keva upgrade`.
+
+use clap::Args;
+use serde::Deserialize;
+
+use crate::cli::client::Client;
+use crate::cli::client::request::Request;
+use crate::cli::failure::Failure;
+use crate::cli::process::output::print_line;
+
+/// The arguments of `keva upgrade`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(after_help = "\
+A cluster that an older release has created keeps its formats, so that its nodes can go back to that release. \
+This command raises it to format level 3. Run it when all nodes have the new release, and you want to keep it. \
+keva status says when it is possible.
+
+After the upgrade:
+  - No node can go back to an older release. Older keva commands and scripts keep working.
+  - Keys can be renewed without writing to the disk: keva renew, lock and hold, and Patroni.
+  - Clients can wait in line and share slots: keva lock, and keva put with --wait or --slots.
+
+The cluster keeps working meanwhile. A second run changes nothing. If the cluster checks tokens, this command \
+needs the root token:
+  keva upgrade --access-file root.access")]
+pub struct Upgrade {}
+
+#[derive(Deserialize)]
+struct UpgradedJson {
+    level: u32,
+}
+
+impl Upgrade {
+    /// Raises the format level, and prints what follows from that.
+    pub(crate) fn run(mut client: Client) -> Result<(), Failure> {
+        // It needs no idempotency key, because a repetition changes nothing.
+        let reply = client.fetch(&Request::new("POST", "/v1/cluster/upgrade", Vec::new()))?;
+        if !reply.is_success() {
+            return Err(reply.into_upgrade_failure());
+        }
+
+        let UpgradedJson { level } = reply.parse()?;
+        print_line(format!(
+            "the cluster has format level {level}: its nodes cannot go back to an older release\n\
+             clients can renew keys without writing to the disk, wait in line for locks, and share slots"
+        ))
+    }
+}

@@ -1,0 +1,303 @@
+//! A write that waits in line.
+//!
+//! A node is silent while the write waits, and so is a node that has failed. So the client reads the line from
+//! time to time, on a second connection to the same node. Whenever it finds itself there, its time starts
+//! again. Otherwise the retry loop goes on as for any write: it sends the write to the next node, where the
+//! idempotency key takes over the place, or fetches the grant.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use crate::cli::client::attempt::{Attempt, OpenAttempt};
+use crate::cli::client::connection::Connection;
+use crate::cli::client::exchange::{Exchange, Progress};
+use crate::cli::client::reply::{CONDITION_FAILED, Reply};
+use crate::cli::client::request::{Request, key_path};
+use crate::cli::client::retry::RetryState;
+use crate::cli::client::{Client, FOREVER, PAUSE};
+use crate::cli::failure::Failure;
+use crate::cli::process::boot_time::BootTime;
+
+/// Pause before a read of the line, until the write shows there. Most waits are shorter.
+const FIRST_PROBE_PAUSE: Duration = Duration::from_millis(250);
+/// Longest pause between two reads that show the write.
+const PROBE_PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// A write that may have to wait.
+pub(crate) struct Waiter<'a> {
+    /// The request with its condition and its idempotency key, but without `wait`.
+    pub(crate) write: &'a Request,
+    pub(crate) key: &'a str,
+    /// `None`: it waits without a limit.
+    pub(crate) deadline: Option<BootTime>,
+}
+
+#[derive(Deserialize)]
+struct LineJson {
+    waiters: Vec<WaiterJson>,
+}
+
+#[derive(Deserialize)]
+struct WaiterJson {
+    place: usize,
+    key: String,
+    /// Missing if the value is not text.
+    value: Option<String>,
+}
+
+impl Waiter<'_> {
+    fn read_line(&self) -> Request {
+        Request::get(&key_path(self.key)).flag("waiters").header("Accept", "application/json")
+    }
+
+    /// The place of this write in the reply to [`Waiter::read_line`].
+    fn place_in(&self, reply: &Reply) -> Option<usize> {
+        let line: LineJson = reply.parse().ok()?;
+        let value = str::from_utf8(&self.write.body).ok();
+        let own =
+            line.waiters.iter().find(|other| other.key == self.key && other.value.as_deref() == value)?;
+        Some(own.place)
+    }
+}
+
+/// The reads of the line at the node of one attempt.
+struct Probe {
+    attempt: Attempt,
+    due_at: BootTime,
+    /// The read that waits for its reply.
+    open: Option<OpenAttempt>,
+}
+
+impl Probe {
+    /// Sends a read if one is due, and returns its reply once that has come. It does not wait for the reply,
+    /// because the grant or a signal may come first.
+    fn advance(&mut self, client: &Client, waiter: &Waiter<'_>, retry: &RetryState) -> Option<Reply> {
+        let Some(open) = &mut self.open else {
+            if self.due_at.has_passed() {
+                self.open = self.send(client, &waiter.read_line(), retry);
+                self.due_at = BootTime::now() + FIRST_PROBE_PAUSE;
+            }
+            return None;
+        };
+        if !open.connection.has_input() && !open.ends_at.has_passed() {
+            return None;
+        }
+
+        // The retry loop reports the errors of this node.
+        self.open.take()?.receive(false).ok()
+    }
+
+    fn send(&self, client: &Client, read: &Request, retry: &RetryState) -> Option<OpenAttempt> {
+        let times = retry.times(read, client.node_count());
+        let mut connection = Connection::open_current(client.endpoint(), times.connect).ok()?;
+        connection.send(client.endpoint(), read, times.node, times.silence).ok()?;
+        Some(OpenAttempt { attempt: self.attempt, connection, ends_at: BootTime::now() + times.reply })
+    }
+}
+
+impl Client {
+    /// Sends a write, and keeps its place in line until the deadline. `on_place` learns the place from time to
+    /// time. A `412` can also come before the deadline; then the caller needs a new idempotency key.
+    pub(crate) fn wait_in_line(
+        &mut self,
+        waiter: &Waiter<'_>,
+        is_cancelled: &dyn Fn() -> bool,
+        on_place: &mut dyn FnMut(usize),
+    ) -> Result<Reply, Failure> {
+        let in_line_until = waiter.deadline.unwrap_or(BootTime::now() + FOREVER);
+        let mut request = waiter.write.clone();
+        request.in_line_until = Some(in_line_until);
+        let retry = RetryState::new(&request, self.timeout, self.retry_until);
+        let mut exchange = Exchange::new(&request, retry);
+
+        let reply = self.keep_place(&mut exchange, waiter, is_cancelled, on_place)?;
+        if reply.is_success() {
+            return Ok(reply);
+        }
+        if reply.head.status == CONDITION_FAILED {
+            if !in_line_until.has_passed() {
+                // A server that always answers at once must not cause a busy loop.
+                std::thread::sleep(PAUSE);
+            }
+            return Ok(reply);
+        }
+        if !exchange.retry.is_in_doubt(exchange.has_open()) {
+            return Ok(reply);
+        }
+
+        // This refusal knows nothing about an earlier attempt. The write without `wait` ends that attempt.
+        self.is_in_doubt = true;
+        let outcome = self.fetch_unless(waiter.write, is_cancelled)?;
+        Ok(if outcome.is_success() { outcome } else { reply })
+    }
+
+    /// The retry loop, with the reads of the line between its steps.
+    fn keep_place(
+        &mut self,
+        exchange: &mut Exchange<'_>,
+        waiter: &Waiter<'_>,
+        is_cancelled: &dyn Fn() -> bool,
+        on_place: &mut dyn FnMut(usize),
+    ) -> Result<Reply, Failure> {
+        let mut waiting = self.notice.wait(FIRST_PROBE_PAUSE);
+        let mut probe: Option<Probe> = None;
+        while !is_cancelled() {
+            match self.step(exchange, &waiting, false) {
+                Progress::GoesOn => {}
+                Progress::Replied(reply, connection) => {
+                    self.keep_connection(Some(connection));
+                    return Ok(reply);
+                }
+                Progress::Ended => break,
+            }
+            if let Some(refusal) = exchange.retry.full_refusal(self.node_count()) {
+                return Ok(refusal.clone());
+            }
+
+            if probe.as_ref().map(|probe| probe.attempt) != exchange.latest {
+                let due_at = BootTime::now() + FIRST_PROBE_PAUSE.min(self.timeout / 8);
+                probe = exchange.latest.map(|attempt| Probe { attempt, due_at, open: None });
+            }
+            let Some(probe) = &mut probe else { continue };
+            let Some(line) = probe.advance(self, waiter, &exchange.retry) else { continue };
+            let Some(place) = waiter.place_in(&line) else { continue };
+
+            let pause = self.on_seen_in_line(exchange, probe.attempt, waiter.deadline);
+            probe.due_at = BootTime::now() + pause;
+            waiting = self.notice.wait(pause);
+            waiting.on_attempt(self.endpoint());
+            on_place(place);
+        }
+        self.give_up(exchange)
+    }
+
+    /// Gives the latest attempt more time. Returns the pause before the next read of the line.
+    fn on_seen_in_line(
+        &mut self,
+        exchange: &mut Exchange<'_>,
+        latest: Attempt,
+        deadline: Option<BootTime>,
+    ) -> Duration {
+        self.was_accepted = true;
+        self.notice.on_reply();
+        self.outlast_outages(deadline);
+
+        let left = deadline.map_or(FOREVER, BootTime::time_left);
+        let pause = PROBE_PAUSE_MAX.min(self.timeout / 3).min(left).max(PAUSE);
+        exchange.retry.restart(pause, self.retry_until);
+        let times = exchange.retry.times(exchange.request, self.node_count());
+        exchange.next_at = BootTime::now() + pause + times.patience;
+        for open in &mut exchange.open {
+            if open.attempt == latest {
+                open.ends_at = BootTime::now() + pause + times.reply;
+            }
+        }
+
+        // The first connection stays open meanwhile: closing it would give the place up.
+        if latest.begun.elapsed() >= self.overlap_after {
+            exchange.latest = None;
+            exchange.moves_on = false;
+            exchange.next_at = BootTime::now();
+        }
+        pause
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader, ErrorKind, Write as _};
+    use std::net::{TcpListener, TcpStream};
+    use std::thread::{self, JoinHandle};
+
+    use super::*;
+    use crate::cli::client::ClientOptions;
+
+    const LISTED: &str =
+        r#"{"waiters":[{"place":1,"key":"k","value":"x"},{"place":2,"key":"k","value":""}]}"#;
+
+    /// Lets a client wait without a limit at a node that the test plays. The thread returns the final status, and
+    /// the places that the client has seen.
+    fn start(overlap_after: Duration) -> (TcpListener, JoinHandle<(u16, Vec<usize>)>) {
+        let node = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let endpoint = vec![node.local_addr().expect("it listens").to_string()];
+        let options = ClientOptions { endpoint, access_file: None, timeout: Duration::from_secs(240) };
+        let mut client = Client { overlap_after, ..Client::new(&options).expect("an address with a port") };
+
+        let waiting = thread::spawn(move || {
+            let write = Request::write("PUT", &key_path("k"), Vec::new()).flag("if_absent");
+            let waiter = Waiter { write: &write, key: "k", deadline: None };
+            let mut places = Vec::new();
+            let reply = client.wait_in_line(&waiter, &|| false, &mut |place| places.push(place));
+            (reply.expect("a reply").head.status, places)
+        });
+        (node, waiting)
+    }
+
+    /// The next request that begins with `start`: its connection, its target, and its idempotency key.
+    fn next_request(node: &TcpListener, start: &str) -> (TcpStream, String, Option<String>) {
+        loop {
+            let (stream, _) = node.accept().expect("a client");
+            let lines = BufReader::new(&stream).lines().map(|line| line.expect("text"));
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            if head[0].starts_with(start) {
+                let key = head.iter().find(|line| line.starts_with("Idempotency-Key")).cloned();
+                return (stream, head[0].clone(), key);
+            }
+        }
+    }
+
+    fn answer(mut stream: TcpStream, status: u16, body: &str) {
+        let reply = format!("HTTP/1.1 {status} x\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        stream.write_all(reply.as_bytes()).expect("the client waits");
+    }
+
+    #[test]
+    fn a_second_request_takes_over_the_place_while_the_first_is_open() {
+        let (node, waiting) = start(Duration::ZERO);
+        let (first, target, key) = next_request(&node, "PUT");
+        assert!(target.contains("?if_absent&wait=300000ms&") && key.is_some(), "{target}");
+        answer(next_request(&node, "GET /v1/storage/key/k?waiters").0, 200, LISTED);
+
+        let (second, second_target, second_key) = next_request(&node, "PUT");
+        assert_eq!((second_target, second_key), (target, key));
+        first.set_nonblocking(true).expect("a socket option");
+        assert_eq!(first.peek(&mut [0]).map_err(|error| error.kind()), Err(ErrorKind::WouldBlock));
+
+        answer(first, 409, r#"{"code":"taken-over"}"#);
+        answer(second, 200, "");
+        assert_eq!(waiting.join().expect("it ends"), (200, vec![2]));
+    }
+
+    #[test]
+    fn a_place_that_was_taken_over_or_lost_is_asked_for_again() {
+        let (node, waiting) = start(FOREVER);
+        let mut keys = Vec::new();
+        for (status, body) in
+            [(409, r#"{"code":"taken-over"}"#), (503, r#"{"code":"lost-place"}"#), (200, "")]
+        {
+            let (stream, _, key) = next_request(&node, "PUT");
+            keys.push(key);
+            answer(stream, status, body);
+        }
+
+        assert_eq!(waiting.join().expect("it ends").0, 200);
+        assert!(keys.iter().all(|key| *key == keys[0]), "{keys:?}");
+    }
+
+    /// Otherwise `keva lock` would wait for a node without lines to decide about an attempt that it never saw.
+    #[test]
+    fn a_doubt_is_cleared_up_without_the_line() {
+        for (outcome, status) in [(200, 200), (412, 400)] {
+            let (node, waiting) = start(FOREVER);
+            let (broken, _, key) = next_request(&node, "PUT");
+            drop(broken);
+            answer(next_request(&node, "PUT").0, 400, r#"{"code":"unknown-parameter","detail":"wait"}"#);
+
+            let (last, target, last_key) = next_request(&node, "PUT");
+            assert!(!target.contains("wait") && last_key == key, "{target}");
+            answer(last, outcome, "");
+            assert_eq!(waiting.join().expect("it ends").0, status);
+        }
+    }
+}

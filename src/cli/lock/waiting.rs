@@ -1,0 +1,161 @@
+//! How `keva lock` waits: in line, or else by watching the key and then racing the other clients.
+
+use std::io::{IsTerminal as _, stderr};
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use crate::cli::client::request::{KEYS_PATH, Request, key_path};
+use crate::cli::client::{Client, WAIT_MAX};
+use crate::cli::failure::{EXIT_BUSY, Failure};
+use crate::cli::keys::list::PageJson;
+use crate::cli::lock::lock_key::{LockKey, Turn};
+use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::output::warn;
+use crate::cli::process::signals::Signals;
+
+/// Most characters of a holder's name in a message.
+const HOLDER_CHARS_MAX: usize = 200;
+/// Most holders of slots in a message.
+const HOLDERS_SHOWN_MAX: usize = 3;
+/// Timeout for the names in a notice. A grant or a signal may be waiting meanwhile.
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Takes the lock. Waits for it up to `wait`, or without a limit.
+pub(super) fn take(lock: &mut LockKey, wait: Option<Duration>, signals: &Signals) -> Result<(), Failure> {
+    let deadline = wait.map(|wait| BootTime::now() + wait);
+    let mut holders = Holders::new(lock);
+    let mut may_be_free = true;
+
+    loop {
+        signals.end_at_once(false);
+        let turn = lock.wait_in_line(deadline, signals, &mut |place| holders.announce(Some(place)))?;
+        let mut is_held = turn == Turn::Granted;
+        if turn == Turn::NoLine && may_be_free {
+            is_held = lock.try_take(signals)?;
+        }
+        // The TTL began at the grant, which may have been long before its reply came.
+        if is_held && lock.until_renewal().is_zero() {
+            is_held = lock.confirm(signals)?;
+        }
+        if is_held {
+            return Ok(());
+        }
+
+        // No lock is held, so a signal may end the process at once.
+        signals.end_at_once(true);
+        lock.client.outlast_outages(deadline);
+        if deadline.is_some_and(BootTime::has_passed) {
+            let holders = holders.describe(lock.client.timeout);
+            let reason = format!("{holders}; try again later, or with a longer --wait");
+            return Err(Failure { code: EXIT_BUSY, reason });
+        }
+
+        if turn == Turn::NoLine {
+            holders.announce(None);
+            may_be_free = wait_until_gone(lock, deadline)?;
+        }
+    }
+}
+
+/// Waits a while for the key to go, and returns whether it did. The caller then tries the line again: once
+/// other clients wait in one, the key passes between them and is never gone.
+fn wait_until_gone(lock: &mut LockKey, deadline: Option<BootTime>) -> Result<bool, Failure> {
+    let soon = BootTime::now() + WAIT_MAX;
+    let until = deadline.map_or(soon, |deadline| deadline.min(soon));
+
+    let request = Request::get(&key_path(&lock.key)).flag("if_absent");
+    let reply = lock.client.wait(&request, 304, Some(until))?;
+    match reply.head.status {
+        204 => Ok(true),
+        304 => Ok(false),
+        _ => Err(reply.into_failure()),
+    }
+}
+
+#[derive(Deserialize)]
+struct KeyJson {
+    key: String,
+}
+
+/// Tells the user who holds the lock.
+struct Holders {
+    /// The lock's own client is busy with the wait.
+    client: Client,
+    /// The key of the lock, or the prefix of its slots.
+    name: String,
+    has_slots: bool,
+    has_announced: bool,
+    /// The place in line that was announced last.
+    place: Option<usize>,
+}
+
+impl Holders {
+    fn new(lock: &LockKey) -> Holders {
+        let mut client = lock.client.another();
+        client.notice.is_off = true;
+        let has_slots = lock.slots.is_some();
+        let mut name = lock.key.clone();
+        if has_slots {
+            name.truncate(lock.key.len() - lock.value.len());
+        }
+        Holders { client, name, has_slots, has_announced: false, place: None }
+    }
+
+    /// At a terminal, says why the command waits, and again whenever its place has changed.
+    fn announce(&mut self, place: Option<usize>) {
+        let is_known = self.has_announced && self.place == place;
+        if is_known || !stderr().is_terminal() {
+            return;
+        }
+        self.has_announced = true;
+        self.place = place;
+
+        let holders = self.describe(NOTICE_TIMEOUT);
+        match place {
+            Some(place) => warn(&format!("{holders}; waiting for it at place {place}")),
+            None => warn(&format!("{holders}; waiting for it")),
+        }
+    }
+
+    /// A sentence such as `"host1" has the lock "printer"`.
+    fn describe(&mut self, timeout: Duration) -> String {
+        self.client.retry_for(timeout);
+        let names = if self.has_slots { self.slot_holders() } else { self.lock_holder() };
+        let names = names.unwrap_or_default();
+        let lock = &self.name;
+
+        let shown: Vec<String> = names.iter().take(HOLDERS_SHOWN_MAX).map(|name| quoted(name)).collect();
+        let shown = shown.join(", ");
+        match names.len() {
+            0 => format!("another client has the lock \"{lock}\""),
+            1 => format!("{shown} has the lock \"{lock}\""),
+            2..=HOLDERS_SHOWN_MAX => format!("{shown} have the lock \"{lock}\""),
+            count => format!("{shown} and {} more have the lock \"{lock}\"", count - HOLDERS_SHOWN_MAX),
+        }
+    }
+
+    /// The value of the key.
+    fn lock_holder(&mut self) -> Option<Vec<String>> {
+        let reply = self.client.fetch(&Request::get(&key_path(&self.name))).ok()?;
+        if reply.head.status != 200 {
+            return None;
+        }
+        Some(vec![String::from_utf8_lossy(&reply.body).into_owned()])
+    }
+
+    /// The keys of the slots, without their prefix.
+    fn slot_holders(&mut self) -> Option<Vec<String>> {
+        let prefix = self.name.as_str();
+        let request =
+            Request::get(KEYS_PATH).parameter("prefix", prefix).header("Accept", "application/json");
+        let page: PageJson<KeyJson> = self.client.execute(&request).ok()?.parse().ok()?;
+        let names = page.keys.iter().filter_map(|slot| slot.key.strip_prefix(prefix));
+        Some(names.map(String::from).collect())
+    }
+}
+
+fn quoted(name: &str) -> String {
+    let shortened: String = name.chars().take(HOLDER_CHARS_MAX).collect();
+    format!("{shortened:?}")
+}
