@@ -11,11 +11,12 @@ use std::time::{Duration, Instant, SystemTime};
 
 use rustix::process::Signal;
 
+use crate::lines::revision;
 use crate::program::write;
+use crate::renewals::{key_revision, renewals};
 use crate::signals::has_handlers;
 use support::caller::{Caller, Running, check_end, runs};
 use support::cluster::{Cluster, report, wait_until};
-use support::http_client::HttpClient;
 use support::http_message::take_answer;
 
 /// Short enough that a test can wait for a renewal, and long enough to survive a stall of the machine for some seconds.
@@ -205,35 +206,38 @@ fn a_lost_lock_ends_the_command() {
     check_end(child, 125, "", "lost the lock \"short\" while the command ran");
 }
 
-/// The value of a lock stays the same across renewals, so a transaction can check it until the lock is released.
+/// The value and the revision of a lock stay the same across renewals, so a transaction can check them until the lock is
+/// released.
 #[test]
-fn the_value_fences() {
-    let (_cluster, caller) = start();
-    let script = "echo $KEVA_LOCK_KEY $KEVA_LOCK_VALUE > names; until test -e go; do sleep 0.01; done";
+fn the_value_and_the_revision_fence() {
+    let (cluster, caller) = start();
+    let script = "echo $KEVA_LOCK_KEY $KEVA_LOCK_VALUE $KEVA_LOCK_REVISION > names; until test -e go; do sleep 0.01; done";
     let child = caller.start(&["lock", "fence", "--ttl", TTL, "--", "sh", "-c", script]);
     let names = caller.wait_file("names");
-    let (key, value) = names.trim().split_once(' ').expect("two words");
-    let transaction =
-        format!(r#"{{"if":[{{"key":"{key}","value":"{value}"}}],"then":[{{"add":"fenced","by":1}}]}}"#);
-    let revision = || {
-        let answer = HttpClient::new(caller.node).request("GET", "/v1/storage/key/fence", &[], b"");
-        answer.expect("the node answers").etag().expect("the lock is there")
+    let [key, value, fence] = names.split_whitespace().collect::<Vec<&str>>()[..] else { panic!("{names}") };
+    let add_if = |condition: &str| {
+        let transaction =
+            format!(r#"{{"if":[{{"key":"{key}",{condition}}}],"then":[{{"add":"fenced","by":1}}]}}"#);
+        caller.ask("POST", "/v1/storage/txn", &transaction).0
     };
-    let mut renewals = vec![revision()];
-    while renewals.len() < 3 {
-        let (status, text) = caller.ask("POST", "/v1/storage/txn", &transaction);
-        assert_eq!(status, 200, "{text}");
+    let has_value = format!(r#""value":"{value}""#);
+    let has_revision = format!(r#""rev":{fence}"#);
+
+    let mut nodes = [0, 1, 2].map(|node| cluster.client(node));
+    wait_until("two renewals", || {
+        let count: f64 = nodes.iter_mut().map(renewals).sum();
+        assert_eq!((add_if(&has_value), add_if(&has_revision)), (200, 200));
         thread::sleep(Duration::from_millis(20));
-        renewals.push(revision());
-        renewals.dedup();
-    }
-    // This imitates a renewal whose response is lost.
+        count >= 2.0
+    });
+
+    // A command that writes its lock's value again keeps the lock.
     assert_eq!(caller.ask("PUT", "/v1/storage/key/fence?ttl=30s", value).0, 200);
-    let last = revision();
-    wait_until("another renewal", || revision() > last);
+    let last = key_revision(&caller, "fence");
+    wait_until("another renewal", || key_revision(&caller, "fence") > last);
     write(caller.directory.join("go"), "");
     check_end(child, 0, "", "");
-    assert_eq!(caller.ask("POST", "/v1/storage/txn", &transaction).0, 412);
+    assert_eq!(add_if(&has_value), 412);
 }
 
 #[test]
@@ -277,10 +281,12 @@ fn the_latest_hold_wins() {
     let (first, second) = (hold("first", TTL), hold("second", "10m"));
     // The first command would have renewed its value by then.
     let renewed = Instant::now() + Duration::from_secs(6);
+    let before = revision(&caller);
     while Instant::now() < renewed {
         assert_eq!(value(), "second");
         thread::sleep(Duration::from_millis(20));
     }
+    assert_eq!(revision(&caller), before, "the first command only looks");
     end(second, "second");
     wait_until("the first value again", || value() == "first");
     let third = hold("third", "10m");
@@ -439,10 +445,8 @@ fn a_lock_with_paused_nodes() {
         caller.start(&["lock", "k", "--endpoint", &endpoints, "--ttl", TTL, "--", "sh", "-c", script]);
     let pid = caller.wait_file("pid");
     cluster.node(frozen).pause();
-    let mut client = cluster.client(leader);
-    let mut revision = || client.ask("GET", "/v1/storage/key/k", &[], b"").etag().expect("the lock is there");
-    let first = revision();
-    wait_until("a renewal by another node", || revision() > first);
+    let mut others: Vec<_> = cluster.others(frozen).into_iter().map(|node| cluster.client(node)).collect();
+    wait_until("a renewal by another node", || others.iter_mut().any(|node| renewals(node) > 0.0));
     for node in cluster.others(frozen) {
         cluster.node(node).pause();
     }

@@ -6,6 +6,7 @@ use std::process::Command;
 
 use rustix::process::Signal;
 
+use crate::renewals::{key_revision, renewals};
 use support::caller::{Caller, Running, check_end, runs};
 use support::cluster::{Cluster, wait_for, wait_until};
 use support::loopback::LoopbackAddress;
@@ -66,13 +67,11 @@ fn commands_work_where_put_works() {
 
     caller.wait_file("held");
     let mut client = cluster.client(0);
-    let mut revisions = Vec::new();
+    let written = key_revision(&caller, "held").expect("the key is there");
     wait_until("two renewals", || {
-        let reply = client.ask("GET", "/v1/storage/key/held", &[], b"");
-        assert_eq!(reply.status, 200, "the key is gone after {revisions:?}");
-        revisions.extend(reply.etag());
-        revisions.dedup();
-        revisions.len() > 2
+        let count = renewals(&mut client);
+        assert_eq!(key_revision(&caller, "held"), Some(written), "after {count} renewals");
+        count >= 2.0
     });
     crate::program::write(caller.directory.join("go"), "");
     check_end(hold, 0, "", "");

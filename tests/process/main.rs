@@ -19,6 +19,7 @@ mod file_systems;
 #[cfg(feature = "tls")]
 mod input;
 mod jobs;
+mod lines;
 mod lock;
 mod long_commands;
 mod lost_disks;
@@ -27,6 +28,7 @@ mod memory;
 mod metrics;
 mod program;
 mod readme;
+mod renewals;
 mod scripts;
 mod secrets;
 mod signals;

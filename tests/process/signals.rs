@@ -183,7 +183,10 @@ fn a_terminal_shows_why_a_command_waits() {
         line
     };
     assert_eq!(caller.ask("PUT", "/v1/storage/key/busy", "me").0, 200);
-    assert_eq!(first_line("lock busy -- true"), "keva: \"me\" has the lock \"busy\"; waiting for it\r\n");
+    assert_eq!(
+        first_line("lock busy -- true"),
+        "keva: \"me\" has the lock \"busy\"; waiting for it at place 1\r\n"
+    );
     // The value has no line end, but the next prompt needs one.
     assert_eq!(first_line("get busy"), "me\r\n");
     for (endpoint, part) in rows {

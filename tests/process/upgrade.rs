@@ -1,6 +1,9 @@
 //! Nodes and commands of two versions in one cluster: today's, and those of an earlier release. `scripts/check.sh upgrade`
 //! builds each release, and says in `KEVA_OLDER_BIN` where it is.
 
+#[cfg(feature = "tls")]
+mod locks;
+
 use std::fs::File;
 use std::os::unix::fs::symlink;
 use std::os::unix::process::CommandExt as _;
