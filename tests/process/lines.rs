@@ -217,6 +217,7 @@ fn a_lock_waits_without_a_line_at_the_memory_limit() {
     cluster.start_node(0);
     let mut client = cluster.client(0);
     assert_eq!(put(&mut client, "full", &"x".repeat(1_000)).status, 200);
+    occupy(&caller, "short");
     let mut number = 0;
     for size in [500_000, 20_000, 1_000, 1] {
         let refusal = wait_for("the limit", || {
@@ -228,7 +229,10 @@ fn a_lock_waits_without_a_line_at_the_memory_limit() {
     }
 
     caller.check(&["put", "full", "x", "--if-absent", "--wait", "1h"], 1, "", "memory");
-    caller.check(&["lock", "full", "--wait", "100ms", "--", "true"], 124, "", "has the lock");
+    // The value of a lock is longer than that of the second key.
+    for (key, wait) in [("full", "100ms"), ("short", "100ms"), ("short", "0s")] {
+        caller.check(&["lock", key, "--wait", wait, "--", "true"], 124, "", "has the lock");
+    }
     let waiter = caller.start(&["lock", "full", "--ttl", "1h", "--timeout", "4m", "--", "echo", "mine"]);
     free(&caller, "full");
     check_end(waiter, 0, "mine\n", "");

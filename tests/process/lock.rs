@@ -16,7 +16,7 @@ use crate::program::write;
 use crate::renewals::{key_revision, renewals};
 use crate::signals::has_handlers;
 use support::caller::{Caller, Running, check_end, runs};
-use support::cluster::{Cluster, report, wait_until};
+use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, report, wait_until};
 use support::http_message::take_answer;
 
 /// Short enough that a test can wait for a renewal, and long enough to survive a stall of the machine for some seconds.
@@ -266,7 +266,9 @@ fn a_job_runs_once() {
 /// As when a service is started again before its old process has exited.
 #[test]
 fn the_latest_hold_wins() {
-    let (_cluster, caller) = start();
+    // An election would add a log entry.
+    let cluster = Cluster::start_with(&ClusterOptions::new(3).wait_time(LONG_WAIT_TIME));
+    let caller = Caller::new(&cluster, "client");
     let hold = |value: &str, ttl: &str| {
         let script = format!("echo x > {value}; until test -e {value}-go; do sleep 0.01; done");
         let child = caller.start(&["hold", "held", value, "--ttl", ttl, "--", "sh", "-c", &script]);

@@ -64,14 +64,15 @@ fn a_watcher_sees_no_renewal_of_a_held_key() {
     let hold = caller.start(&["hold", "web/a", "here", "--ttl", "15s", "--", "sleep", "600"]);
     wait_until("the key", || key_revision(&caller, "web/a").is_some());
     let _watch = caller.start(&["watch", "--prefix", "web/", "--", "sh", "-c", "echo $KEVA_EVENT >> events"]);
-    let at_start = caller.wait_file("events");
-    assert!(at_start.contains("put") || at_start.contains("reset"), "{at_start}");
+    let has_seen = |event| caller.file("events").is_some_and(|events| events.contains(event));
+    wait_until("the watch", || has_seen("put"));
 
     let mut node = cluster.client(0);
-    wait_until("a renewal", || renewals(&mut node) > 0.0);
+    let before = renewals(&mut node);
+    wait_until("a renewal", || renewals(&mut node) > before);
     hold.send(Signal::TERM);
     hold.end();
-    wait_until("the deletion", || caller.file("events").is_some_and(|events| events.contains("delete")));
+    wait_until("the deletion", || has_seen("delete"));
     assert_eq!(caller.wait_file("events").matches("put").count(), 1);
 }
 

@@ -35,6 +35,10 @@ impl Upgrade {
     pub(crate) fn run(mut client: Client) -> Result<(), Failure> {
         // It needs no idempotency key, because a repetition changes nothing.
         let reply = client.fetch(&Request::new("POST", "/v1/cluster/upgrade", Vec::new()))?;
+        if reply.has_code("token-needed") || reply.has_code("https-needed") {
+            let advice = "create its file with keva access add root, then use --access-file FILE";
+            return Err(Failure::failed(format!("the upgrade needs the root token: {advice}")));
+        }
         if !reply.is_success() {
             return Err(reply.into_upgrade_failure());
         }

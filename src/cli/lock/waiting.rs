@@ -25,15 +25,15 @@ const NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) fn take(lock: &mut LockKey, wait: Option<Duration>, signals: &Signals) -> Result<(), Failure> {
     let deadline = wait.map(|wait| BootTime::now() + wait);
     let mut holders = Holders::new(lock);
-    let mut may_be_free = true;
 
     loop {
         signals.end_at_once(false);
         let turn = lock.wait_in_line(deadline, signals, &mut |place| holders.announce(Some(place)))?;
-        let mut is_held = turn == Turn::Granted;
-        if turn == Turn::NoLine && may_be_free {
-            is_held = lock.try_take(signals)?;
-        }
+        let mut is_held = match turn {
+            Turn::Granted => true,
+            Turn::NotGranted => false,
+            Turn::NoLine => race(lock, deadline, signals, &mut holders)?,
+        };
         // The TTL began at the grant, which may have been long before its reply came.
         if is_held && lock.until_renewal().is_zero() {
             is_held = lock.confirm(signals)?;
@@ -50,20 +50,37 @@ pub(super) fn take(lock: &mut LockKey, wait: Option<Duration>, signals: &Signals
             let reason = format!("{holders}; try again later, or with a longer --wait");
             return Err(Failure { code: EXIT_BUSY, reason });
         }
-
-        if turn == Turn::NoLine {
-            holders.announce(None);
-            may_be_free = wait_until_gone(lock, deadline)?;
-        }
     }
 }
 
-/// Waits a while for the key to go, and returns whether it did. The caller then tries the line again: once
-/// other clients wait in one, the key passes between them and is never gone.
-fn wait_until_gone(lock: &mut LockKey, deadline: Option<BootTime>) -> Result<bool, Failure> {
-    let soon = BootTime::now() + WAIT_MAX;
-    let until = deadline.map_or(soon, |deadline| deadline.min(soon));
+/// Waits a while for the key to go, and then tries to write it. Returns whether it did. Otherwise the caller
+/// tries the line again: once other clients wait in one, the key passes between them and is never gone.
+fn race(
+    lock: &mut LockKey,
+    deadline: Option<BootTime>,
+    signals: &Signals,
+    holders: &mut Holders,
+) -> Result<bool, Failure> {
+    signals.end_at_once(true);
+    // With a full disk, a write would be refused before its condition is looked at.
+    let mut is_gone = wait_until_gone(lock, BootTime::now())?;
+    lock.client.outlast_outages(deadline);
 
+    if !is_gone && !deadline.is_some_and(BootTime::has_passed) {
+        holders.announce(None);
+        let soon = BootTime::now() + WAIT_MAX;
+        is_gone = wait_until_gone(lock, deadline.map_or(soon, |deadline| deadline.min(soon)))?;
+    }
+    if !is_gone {
+        return Ok(false);
+    }
+
+    signals.end_at_once(false);
+    lock.try_take(signals)
+}
+
+/// Returns whether the key has gone by the time `until`.
+fn wait_until_gone(lock: &mut LockKey, until: BootTime) -> Result<bool, Failure> {
     let request = Request::get(&key_path(&lock.key)).flag("if_absent");
     let reply = lock.client.wait(&request, 304, Some(until))?;
     match reply.head.status {
