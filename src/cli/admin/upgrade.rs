@@ -11,17 +11,17 @@ use crate::cli::process::output::print_line;
 /// The arguments of `keva upgrade`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = "\
-A cluster that an older release has created keeps its formats, so that its nodes can go back to that release. \
-This command raises it to format level 3. Run it when all nodes have the new release, and you want to keep it. \
-keva status says when it is possible.
+A cluster that an older release has created keeps its formats, so that its nodes can go back to that \
+release. This command raises it to format level 3. Run it when all nodes have the new release, and you want \
+to keep it. keva status says when it is possible.
 
 After the upgrade:
   - No node can go back to an older release. Older keva commands and scripts keep working.
   - Keys can be renewed without writing to the disk: keva renew, lock and hold, and Patroni.
   - Clients can wait in line and share slots: keva lock, and keva put with --wait or --slots.
 
-The cluster keeps working meanwhile. A second run changes nothing. If the cluster checks tokens, this command \
-needs the root token:
+The cluster keeps working meanwhile. A second run changes nothing. If the cluster checks tokens, this \
+command needs the root token:
   keva upgrade --access-file root.access")]
 pub struct Upgrade {}
 

@@ -1,9 +1,9 @@
 //! A write that waits in line.
 //!
-//! A node is silent while the write waits, and so is a node that has failed. So the client reads the line from
-//! time to time, on a second connection to the same node. Whenever it finds itself there, its time starts
-//! again. Otherwise the retry loop goes on as for any write: it sends the write to the next node, where the
-//! idempotency key takes over the place, or fetches the grant.
+//! A node is silent while the write waits, and so is a node that has failed. So the client reads the line
+//! from time to time, on a second connection to the same node. Whenever it finds itself there, its time
+//! starts again. Otherwise the retry loop goes on as for any write: it sends the write to the next node,
+//! where the idempotency key takes over the place, or fetches the grant.
 
 use std::time::Duration;
 
@@ -97,8 +97,8 @@ impl Probe {
 }
 
 impl Client {
-    /// Sends a write, and keeps its place in line until the deadline. `on_place` learns the place from time to
-    /// time. A `412` can also come before the deadline; then the caller needs a new idempotency key.
+    /// Sends a write, and keeps its place in line until the deadline. `on_place` learns the place from time
+    /// to time. A `412` can also come before the deadline; then the caller needs a new idempotency key.
     pub(crate) fn wait_in_line(
         &mut self,
         waiter: &Waiter<'_>,
@@ -216,8 +216,8 @@ mod tests {
     const LISTED: &str =
         r#"{"waiters":[{"place":1,"key":"k","value":"x"},{"place":2,"key":"k","value":""}]}"#;
 
-    /// Lets a client wait without a limit at a node that the test plays. The thread returns the final status, and
-    /// the places that the client has seen.
+    /// Lets a client wait without a limit at a node that the test plays. The thread returns the final status,
+    /// and the places that the client has seen.
     fn start(overlap_after: Duration) -> (TcpListener, JoinHandle<(u16, Vec<usize>)>) {
         let node = TcpListener::bind("127.0.0.1:0").expect("a port");
         let endpoint = vec![node.local_addr().expect("it listens").to_string()];
@@ -285,7 +285,8 @@ mod tests {
         assert!(keys.iter().all(|key| *key == keys[0]), "{keys:?}");
     }
 
-    /// Otherwise `keva lock` would wait for a node without lines to decide about an attempt that it never saw.
+    /// Otherwise `keva lock` would wait for a node without lines to decide about an attempt that it never
+    /// saw.
     #[test]
     fn a_doubt_is_cleared_up_without_the_line() {
         for (outcome, status) in [(200, 200), (412, 400)] {

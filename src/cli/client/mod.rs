@@ -159,8 +159,8 @@ impl Client {
         self.retry_until = BootTime::now() + FOREVER;
     }
 
-    /// For a wait that ends at `deadline`, or never. Once a node has answered, the endpoints are right, and an
-    /// outage is only more time to wait.
+    /// For a wait that ends at `deadline`, or never. Once a node has answered, the endpoints are right, and
+    /// an outage is only more time to wait.
     pub(crate) fn outlast_outages(&mut self, deadline: Option<BootTime>) {
         match deadline {
             Some(deadline) => self.retry_until = deadline + self.timeout,

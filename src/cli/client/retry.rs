@@ -107,8 +107,8 @@ impl RetryState {
         RetryState { is_write: request.is_write(), is_for_line, timeout, deadline, ..RetryState::default() }
     }
 
-    /// Starts the time again after `pause`, because the latest attempt was seen to wait in line. So no attempt
-    /// has been applied yet.
+    /// Starts the time again after `pause`, because the latest attempt was seen to wait in line. So no
+    /// attempt has been applied yet.
     pub(crate) fn restart(&mut self, pause: Duration, retry_until: BootTime) {
         let now = BootTime::now();
         *self = RetryState {

@@ -101,8 +101,8 @@ impl Put {
                 return Ok(reply);
             }
 
-            // The place was given up, for example while this host was suspended. The cluster would repeat that
-            // answer to the same idempotency key.
+            // The place was given up, for example while this host was suspended. The cluster would repeat
+            // that answer to the same idempotency key.
             write.replace_idempotency_key();
         }
     }

@@ -15,8 +15,8 @@ use crate::cli::process::output::print_line;
 /// The arguments of `keva renew`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = "\
-A renewal keeps the value and the revision, and watchers see no change. Only keys that have a time to live can \
-be renewed.
+A renewal keeps the value and the revision, and watchers see no change. Only keys that have a time to live \
+can be renewed.
 
 Exit codes:
   0  the key was renewed; with --prefix: at least one key

@@ -24,7 +24,8 @@ pub(super) struct Check<'a> {
     /// When the run is killed, or when the next one begins.
     due_at: BootTime,
     is_passing: bool,
-    /// Failures are not reported before this time or the first success, because the service is still starting.
+    /// Failures are not reported before this time or the first success, because the service is still
+    /// starting.
     quiet_until: BootTime,
     has_warned: bool,
 }

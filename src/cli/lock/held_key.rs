@@ -19,8 +19,8 @@ pub(super) struct HeldKey {
     ttl: Duration,
     /// The user's `--timeout`.
     pub(super) timeout: Duration,
-    /// The time just before the last successful [`HeldKey::keep`] sent its request. `None`: the key is not being
-    /// kept.
+    /// The time just before the last successful [`HeldKey::keep`] sent its request. `None`: the key is not
+    /// being kept.
     since: Option<BootTime>,
     has_written: bool,
     /// The revision that this client last wrote. `None` if the key has been changed since.
@@ -120,8 +120,8 @@ impl HeldKey {
         self.finish_write(is_cancelled)
     }
 
-    /// Sends the unanswered write, unchanged, until it succeeds or its condition fails: only its own reply tells
-    /// its revision.
+    /// Sends the unanswered write, unchanged, until it succeeds or its condition fails: only its own reply
+    /// tells its revision.
     fn finish_write(&mut self, is_cancelled: &dyn Fn() -> bool) -> Result<(), Failure> {
         let Some(write) = &self.unanswered else { return Ok(()) };
         let reply = self.client.fetch_unless(&write.request, is_cancelled)?;

@@ -85,8 +85,8 @@ impl LockKey {
         let since = BootTime::now();
         let waiter = Waiter { write: &write, key: &self.key, deadline };
         let mut result = self.client.wait_in_line(&waiter, &|| signals.is_pending(), on_place);
-        // After a long outage, this client may have the key although the cluster has forgotten the write. Then
-        // it must not wait behind itself.
+        // After a long outage, this client may have the key although the cluster has forgotten the write.
+        // Then it must not wait behind itself.
         if result.is_err() && self.should_retry(signals) {
             result = self.send_until_signal(&write, signals);
         }
@@ -106,8 +106,8 @@ impl LockKey {
         self.conclude(&write, since, result, signals)
     }
 
-    /// Returns whether this client has the key after the `result` of `write`. If the outcome is unknown, tries
-    /// to delete the key so that it does not block other clients.
+    /// Returns whether this client has the key after the `result` of `write`. If the outcome is unknown,
+    /// tries to delete the key so that it does not block other clients.
     fn conclude(
         &mut self,
         write: &Request,
@@ -122,7 +122,8 @@ impl LockKey {
 
         match written {
             Ok(true) => Ok(true),
-            // The existing key may be from an earlier attempt whose idempotency key the cluster has forgotten.
+            // The existing key may be from an earlier attempt whose idempotency key the cluster has
+            // forgotten.
             Ok(false) => {
                 let rewritten = self.rewrite(&mut |lock, request| lock.send_until_signal(request, signals));
                 self.client.is_in_doubt = false;
@@ -164,7 +165,8 @@ impl LockKey {
         self.client.outlasts_outages() && !signals.is_pending()
     }
 
-    /// Undoes a write whose outcome is unknown, and gives up its place in line. If this fails, the key expires.
+    /// Undoes a write whose outcome is unknown, and gives up its place in line. If this fails, the key
+    /// expires.
     fn withdraw(&mut self, write: &Request) {
         // A slow node may still hold the write, and apply it after the release. Once a repetition has a
         // reply, the cluster knows the idempotency key, and the late copy has no effect.
@@ -193,8 +195,8 @@ impl LockKey {
             return Ok(true);
         }
 
-        // Another revision does not prove that the lock is lost: the command may have written the same value, or
-        // a write of this client may have succeeded without a reply.
+        // Another revision does not prove that the lock is lost: the command may have written the same value,
+        // or a write of this client may have succeeded without a reply.
         if reply.head.status == CONDITION_FAILED || reply.needs_upgrade() {
             return self.rewrite(send);
         }

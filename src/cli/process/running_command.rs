@@ -145,8 +145,8 @@ impl RunningCommand {
         }
     }
 
-    /// Forwards signals, and returns whether the command has exited. It does not wait. Only one place may reap
-    /// the children of this process, so `on_exit` gets the status of each other child.
+    /// Forwards signals, and returns whether the command has exited. It does not wait. Only one place may
+    /// reap the children of this process, so `on_exit` gets the status of each other child.
     pub(crate) fn has_exited(&mut self, signals: &Signals, on_exit: impl FnMut(Pid, WaitStatus)) -> bool {
         while let Some(signal) = signals.take() {
             self.forward(signal);
