@@ -28,6 +28,7 @@ mod memory;
 mod metrics;
 mod program;
 mod readme;
+mod recipes;
 mod renewals;
 mod scripts;
 mod secrets;

@@ -94,7 +94,8 @@ pub(super) const ROWS: &[Row] = &[
     row(Kind::Renewal, "", "PUT /v2/keys/held/k", "value=1&ttl=3600&prevValue=1", 200),
     row(Kind::Growth, KEY, "PUT /v1/storage/key/#", "1", 200),
     row(Kind::Growth, KEY, "PUT /v1/storage/key/#?if_absent&wait=1m", "1", 200),
-    row(Kind::Wait, KEY, "PUT /v1/storage/key/dir/k?if_absent&wait=10ms", "1", 412),
+    // It leaves when the other writes are done: on a full leader, it would supersede those that wait for space.
+    row(Kind::Wait, KEY, "PUT /v1/storage/key/dir/k?if_absent&wait=200ms", "1", 412),
     row(Kind::Growth, KEY, "PUT /v1/storage/key/#/k?slots=2", "1", 200),
     row(Kind::Growth, KEY, "PUT /v1/storage/key/#/k?slots=2&wait=1m", "1", 200),
     row(Kind::Growth, KEY, "POST /v1/storage/key/#?append", "1", 200),
