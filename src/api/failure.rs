@@ -184,8 +184,8 @@ pub(crate) fn refused(refusal: &Refusal) -> Problem {
         }
         Refusal::LineFull => {
             let detail = format!(
-                "this line has {LINE_WAITERS_MAX} waiters, or all lines together would need more than {} MiB; \
-                 try again later, or with a shorter value",
+                "this line has {LINE_WAITERS_MAX} waiters, or all lines together would need more than {} \
+                 MiB; try again later, or with a shorter value",
                 LINES_BYTES_MAX >> 20
             );
             (Status::CONFLICT, "line-full", detail)

@@ -8,6 +8,7 @@ use crate::api::status::problems::given_up;
 use crate::api::status::view::NodeView;
 use crate::http::problem::Problem;
 use crate::http::response::Response;
+use crate::kv::command::Acquisition;
 use crate::raft::members::Member;
 use crate::raft::types::Index;
 use crate::replica::io::{Item, NotApplied, Outcome, Reply, Request, Store, Tokens};
@@ -69,6 +70,11 @@ pub trait Responder: Debug {
     /// read never does.
     fn depends_on_state(&self, _node: &dyn NodeState) -> bool {
         false
+    }
+
+    /// What the request waits in line for, without its value. It is withdrawn when the rights for that end.
+    fn awaited(&self) -> Option<&Acquisition> {
+        None
     }
 
     /// Completes or refuses the request by the node's state, right before it is submitted. Its rights are

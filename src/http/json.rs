@@ -3,6 +3,9 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
+/// Why `write!` into a response cannot fail.
+pub(crate) const WRITE_TO_MEMORY: &str = "writing to memory cannot fail";
+
 /// Writes a string with its quotes.
 pub(crate) fn write_string(text: &str, out: &mut Vec<u8>) {
     serde_json::to_writer(out, text).expect("a string can be written to memory");

@@ -278,13 +278,23 @@ impl Command {
     /// Whether the leader proposes this command on its own, so that no client waits for it.
     #[must_use]
     pub fn is_internal(&self) -> bool {
-        matches!(
-            self,
+        match self {
             Command::Expire { .. }
-                | Command::Tick
-                | Command::ExpireLeases { .. }
-                | Command::DropWaiters { .. }
-        )
+            | Command::Tick
+            | Command::ExpireLeases { .. }
+            | Command::DropWaiters { .. } => true,
+            Command::Put { .. }
+            | Command::Delete { .. }
+            | Command::Append { .. }
+            | Command::Add { .. }
+            | Command::DeletePrefix { .. }
+            | Command::Transaction(_)
+            | Command::Token(_)
+            | Command::Upgrade
+            | Command::Renew(_)
+            | Command::Acquire(_)
+            | Command::Leave { .. } => false,
+        }
     }
 
     /// How long the command's client waits in line, if it does.

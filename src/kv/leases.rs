@@ -91,6 +91,10 @@ impl Store {
 
     /// Executes the renewal of the entry at `index`.
     pub(super) fn renew(&mut self, index: Index, renewal: Renewal) -> Applied {
+        if let RenewalTarget::Prefix { prefix } = &renewal.target {
+            self.scanned += self.items.with_prefix(prefix).take(RENEWED_PREFIX_KEYS_MAX).count();
+        }
+
         let (keys, outcome) = match self.plan_renewal(&renewal) {
             RenewalPlan::Renew(keys, outcome) => (keys, outcome),
             RenewalPlan::Nothing(outcome) => return outcome,

@@ -47,7 +47,7 @@ impl LineName {
 /// A write that waits.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) struct Waiter {
-    /// The entry with which it joined. This is its place.
+    /// The entry with which it joined, which decides its place.
     pub(super) joined: Index,
     /// Its latest attempt, whose node has the client.
     pub(super) owner: WriteId,
@@ -132,9 +132,9 @@ impl Lines {
         self.by_owner.range(first..=last).map(|(owner, _)| *owner)
     }
 
-    /// The place of the waiter that this write owns.
+    /// When the waiter that this write owns has joined.
     #[must_use]
-    pub fn place_of(&self, owner: WriteId) -> Option<Index> {
+    pub fn joined_at(&self, owner: WriteId) -> Option<Index> {
         self.by_owner.get(&owner).copied()
     }
 

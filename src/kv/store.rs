@@ -52,6 +52,8 @@ pub struct Store {
     pub(super) changes: Changes,
     /// See [`Store::lease_changes`].
     pub(super) lease_changes: Vec<Arc<str>>,
+    /// See [`Store::scanned`].
+    pub(super) scanned: usize,
     /// See [`Store::ended_waits`].
     pub(super) ended_waits: Vec<(WriteId, WaitEnd)>,
     /// Set while a prefix deletion is partly applied: the number of keys deleted so far.
@@ -92,6 +94,7 @@ impl Store {
         let Payload { id, time, write } = payload;
         self.lease_changes.clear();
         self.ended_waits.clear();
+        self.scanned = 0;
         // A partly applied entry has begun in an earlier call.
         if self.is_settled() {
             let is_new = self.begin(id, time);
@@ -118,8 +121,8 @@ impl Store {
         self.changes.clear();
         self.logical_time = self.logical_time.max(time);
         self.idempotency.evict(self.logical_time);
-        // The leader's own commands have no sequence number. Repeating one is harmless, because its effect
-        // depends only on the time.
+        // The leader's own commands have no sequence number. They are proposed once, and name what they
+        // remove.
         id.seq == 0 || self.sessions.advance(id)
     }
 
@@ -132,6 +135,12 @@ impl Store {
     #[must_use]
     pub fn changes_bytes(&self) -> usize {
         self.changes.bytes
+    }
+
+    /// About how many keys and waiters the last entry has looked at, beyond those that it has changed.
+    #[must_use]
+    pub fn scanned(&self) -> usize {
+        self.scanned
     }
 
     /// Takes the changes of the last entry, in key order. They are available once, until the next entry is

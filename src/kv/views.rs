@@ -23,8 +23,8 @@ pub(super) struct Views {
 }
 
 impl Views {
-    /// Tells the readers that an entry wrote, renewed or deleted `key`. `old` is the previous item, which they may
-    /// still need.
+    /// Tells the readers that an entry wrote, renewed or deleted `key`. `old` is the previous item, which
+    /// they may still need.
     pub(super) fn on_change(&mut self, key: &str, old: Option<&Item>, exists: bool) {
         if let Some(count) = &mut self.count {
             count.on_change(key, old.is_some(), exists);

@@ -2,8 +2,8 @@
 //!
 //! The entry that frees a key or a slot also grants it, so no other write gets in between. After each entry,
 //! no waiter can take a free key or slot. So a write whose condition holds when it arrives overtakes no
-//! waiter, and need not look at the line. A key that has a slot already takes no further one, so the writes of
-//! such a key have no order among themselves.
+//! waiter, and need not look at the line. A key that has a slot already takes no further one, so the writes
+//! of such a key have no order among themselves.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ impl Store {
 
         let passes = match self.items.get(&acquisition.key) {
             Some(_) => !acquisition.if_absent,
-            None => self.free_places(acquisition) > 0,
+            None => self.vacancies(acquisition) > 0,
         };
         if passes {
             self.write_for(waiter.joined, waiter);
@@ -89,7 +89,7 @@ impl Store {
 
     /// Removes a waiter whose time is up.
     pub(super) fn time_out(&mut self, index: Index, owner: WriteId) {
-        let Some(joined) = self.lines.place_of(owner) else { return };
+        let Some(joined) = self.lines.joined_at(owner) else { return };
         let waiter = self.lines.remove(joined);
         let outcome = self.why_not_granted(&waiter.acquisition);
         // A delayed attempt must not get the key after its client was told that the time is up.
@@ -99,7 +99,7 @@ impl Store {
 
     /// Removes a waiter whose client is gone, or undoes its grant.
     pub(super) fn abandon(&mut self, index: Index, owner: WriteId) {
-        if let Some(joined) = self.lines.place_of(owner) {
+        if let Some(joined) = self.lines.joined_at(owner) {
             self.lines.remove(joined);
             return;
         }
@@ -120,7 +120,7 @@ impl Store {
     pub(super) fn drop_waiters(&mut self, origin: NodeId, incarnation: Incarnation) {
         let owners: Vec<WriteId> = self.lines.owners_in(origin, incarnation).collect();
         for owner in owners {
-            let joined = self.lines.place_of(owner).expect("just listed");
+            let joined = self.lines.joined_at(owner).expect("just listed");
             self.lines.remove(joined);
             self.ended_waits.push((owner, WaitEnd::Dropped));
         }
@@ -148,22 +148,23 @@ impl Store {
     /// because an entry writes a key only once.
     fn advance_line(&mut self, index: Index, name: &LineName) -> bool {
         let Some(first) = self.lines.first_in(name) else { return true };
-        let mut free_places = self.free_places(&first.acquisition);
+        let mut vacancies = self.vacancies(&first.acquisition);
         let mut is_done = true;
 
-        let mut place = Index(0);
-        while let Some(waiter) = self.lines.next_in(name, place) {
-            place = waiter.joined;
+        let mut joined = Index(0);
+        while let Some(waiter) = self.lines.next_in(name, joined) {
+            joined = waiter.joined;
+            self.scanned += 1;
             match self.items.get(&waiter.acquisition.key) {
-                None if free_places > 0 => {
-                    free_places -= 1;
-                    self.grant(index, place);
+                None if vacancies > 0 => {
+                    vacancies -= 1;
+                    self.grant(index, joined);
                 }
                 None => {}
                 Some(_) if matches!(name, LineName::Lock(_)) => break,
                 Some(_) if waiter.acquisition.if_absent => {}
                 // The waiter's key has a slot already.
-                Some(item) if item.revision < index => self.grant(index, place),
+                Some(item) if item.revision < index => self.grant(index, joined),
                 Some(_) => is_done = false,
             }
         }
@@ -171,7 +172,7 @@ impl Store {
     }
 
     /// How many more keys may be created in the line of this acquisition.
-    fn free_places(&self, acquisition: &Acquisition) -> usize {
+    fn vacancies(&self, acquisition: &Acquisition) -> usize {
         let LineName::Slots(prefix) = LineName::of(acquisition) else {
             return if self.items.get(&acquisition.key).is_some() { 0 } else { 1 };
         };
@@ -186,8 +187,8 @@ impl Store {
         }
     }
 
-    fn grant(&mut self, index: Index, place: Index) {
-        let waiter = self.lines.remove(place);
+    fn grant(&mut self, index: Index, joined: Index) {
+        let waiter = self.lines.remove(joined);
         self.remember(index, waiter.retry_id.clone(), &Applied::Written);
         self.ended_waits.push((waiter.owner, WaitEnd::Applied(Applied::Written)));
         self.write_for(index, waiter);

@@ -31,9 +31,9 @@ const VERSION: u8 = 1;
 /// The newest format level that this program supports. A level covers the kinds of messages, entries and
 /// commands, and the snapshot encoding.
 ///
-/// A program that adds a format has a higher level. A cluster's level rises only when an administrator asks
-/// for it, and only if all members support it. So nodes can be upgraded one at a time in any order, and can
-/// be downgraded until then.
+/// A program that adds a format has a higher level. A cluster's level rises only with the first stored token
+/// or an upgrade, and only if all members support it. So nodes can be upgraded one at a time in any order,
+/// and can be downgraded until then.
 pub const LEVEL: u16 = 3;
 /// The format level that every release supports.
 pub const LEVEL_FIRST: u16 = 1;

@@ -8,14 +8,17 @@ use crate::kv::store::Store;
 use crate::limits::APPLY_BYTES_PER_TURN_MAX;
 use crate::raft::entry::{Entry, EntryKind};
 use crate::raft::storage::{NodeStorage, SnapshotMeta, StorageError};
-use crate::raft::types::Index;
+use crate::raft::types::{Index, Term};
 use crate::replica::io::Outcome;
+use crate::replica::lines::waits::LineStep;
 use crate::replica::replica::Replica;
 use crate::util::time::Millis;
 
 /// Each entry counts as at least this many bytes of [`APPLY_BYTES_PER_TURN_MAX`]. Applying a small entry
 /// takes about as long as copying them.
 pub const APPLY_BYTES_PER_ENTRY_MIN: usize = 4 << 10;
+/// Each key or waiter that an entry only looks at counts as this many bytes.
+const APPLY_BYTES_PER_SCANNED_KEY: usize = 128;
 
 /// The payload of a committed command. An error stops the node.
 fn decode_committed(entry: Entry<'_>) -> Result<Payload, StorageError> {
@@ -34,10 +37,7 @@ struct CommandTraits {
     is_token_change: bool,
     /// A write that becomes a renewal if its value is unchanged.
     is_rewrite: bool,
-    wait_ms: Option<u64>,
-    /// The waiter whose client is gone.
-    abandons: Option<u64>,
-    has_idempotency_key: bool,
+    line_step: Option<LineStep>,
 }
 
 impl CommandTraits {
@@ -46,13 +46,7 @@ impl CommandTraits {
         CommandTraits {
             is_token_change: matches!(command, Command::Token(_)),
             is_rewrite: matches!(command, Command::Renew(renewal) if renewal.is_rewrite()),
-            wait_ms: command.wait_ms(),
-            abandons: if let Command::Leave { seq, is_client_gone: true } = command {
-                Some(*seq)
-            } else {
-                None
-            },
-            has_idempotency_key: write.idempotency_key.is_some(),
+            line_step: LineStep::of(write),
         }
     }
 }
@@ -115,23 +109,28 @@ impl<S: NodeStorage> Replica<S> {
         let Some(applied) = applied else { return Ok(None) };
 
         self.snapshots.on_applied(bytes);
-        let work = bytes.max(self.store.changes_bytes()) + applied.read_bytes();
-        if entry.term() == self.raft.term() {
-            self.leadership.has_applied_time = true;
-        }
+        let scan_bytes = self.store.scanned() * APPLY_BYTES_PER_SCANNED_KEY;
+        let work = bytes.max(self.store.changes_bytes()) + applied.read_bytes() + scan_bytes;
         if traits.is_rewrite && applied.has_renewed() {
             self.renewed.extend(self.store.lease_changes().iter().map(ToString::to_string));
         }
 
-        self.clock.on_applied(entry.term(), self.store.logical_time(), now);
-        match self.store.take_changes() {
-            Some(changes) => self.history.push(changes),
-            None => self.history.clear(index),
-        }
         if let Some(seq) = self.writes.own_seq(id) {
-            self.on_own_write(now, seq, &traits, applied)?;
+            if applied.has_renewed() {
+                self.renewals.counts.logged += 1;
+            }
+            if let Some(step) = traits.line_step {
+                let take_client = || self.writes.take_client(seq, entry.payload());
+                self.waits.on_applied(now, seq, step, &applied, take_client);
+                // The key was free at once.
+                if matches!(step, LineStep::Join { .. }) && applied == Applied::Written {
+                    self.waits.end(seq, Outcome::Applied(Applied::Written), index, &mut self.replies);
+                }
+            }
+            let (revision, outcome) = reply_to(index, applied);
+            self.writes.on_applied(seq, entry.payload(), outcome, revision, &mut self.replies);
         }
-        self.end_waits();
+        self.after_command(now, entry.term());
 
         // After a restart without a majority, this node serves stale reads and its status by the tokens that
         // it has applied.
@@ -141,37 +140,19 @@ impl<S: NodeStorage> Replica<S> {
         Ok(Some(work))
     }
 
-    /// Answers the write of this process that was just applied, or lets it go on as a wait.
-    fn on_own_write(
-        &mut self,
-        now: Millis,
-        seq: u64,
-        traits: &CommandTraits,
-        applied: Applied,
-    ) -> Result<(), StorageError> {
-        let index = self.store.applied_index();
-        let entry = self.raft.storage().entry(index)?;
-        if applied.has_renewed() {
-            self.renewals.counts.logged += 1;
-        }
-        if let Some(wait_ms) = traits.wait_ms
-            && matches!(applied, Applied::Waiting | Applied::Written)
-        {
-            let client = self.writes.take_client(seq, entry.payload());
-            self.waits.add(now, seq, client, wait_ms, traits.has_idempotency_key);
-            if applied == Applied::Written {
-                self.waits.end(seq, Outcome::Applied(Applied::Written), index, &mut self.replies);
-            }
-        }
-        if let Some(abandoned) = traits.abandons
-            && applied != Applied::Skipped
-        {
-            self.waits.forget(abandoned);
+    /// Passes on the time, the changes and the ended waits of the command of `term` that was just applied.
+    fn after_command(&mut self, now: Millis, term: Term) {
+        self.clock.on_applied(term, self.store.logical_time(), now);
+        if term == self.raft.term() {
+            self.leadership.has_applied_time = true;
         }
 
-        let (revision, outcome) = reply_to(index, applied);
-        self.writes.on_applied(seq, entry.payload(), outcome, revision, &mut self.replies);
-        Ok(())
+        let index = self.store.applied_index();
+        match self.store.take_changes() {
+            Some(changes) => self.history.push(changes),
+            None => self.history.clear(index),
+        }
+        self.end_waits();
     }
 
     /// Continues to load an installed snapshot of the leader. Until it is loaded, the old state stays in use
@@ -203,9 +184,9 @@ impl<S: NodeStorage> Replica<S> {
         self.snapshots.on_restored();
         log::info!("loaded the leader's snapshot up to entry {}", snapshot.last);
 
+        self.find_waits_again(now);
         if let Some(newest) = self.store.sessions().newest(self.raft.id()) {
             self.writes.on_restored(newest, after, &mut self.replies);
         }
-        self.find_waits_again(now);
     }
 }

@@ -4,7 +4,7 @@
 //! heartbeats. A key written at time `t` with the TTL `d` is removed by a later entry whose time is at least
 //! `t + d`. So no key expires early if logical time never advances faster than real time between an entry and
 //! any later one. A node's clock is a point on the timeline of some leader, and advances from there with the
-//! node's local clock.
+//! node's local clock. For renewed keys, `renewal/mod.rs` continues the proof below.
 //!
 //! # Why no key expires early
 //!

@@ -1,5 +1,4 @@
-//! The leader's own entries: they remove expired keys and the waiters of nodes that are gone, and record the
-//! time periodically.
+//! The leader's own entries: they remove expired keys, and record the time periodically.
 //!
 //! No client waits for these entries. The leader proposes them once and never retries them: the next leader
 //! finds the expired keys itself. An entry names the revisions or leases that it removes. So an entry of a
@@ -7,7 +6,7 @@
 
 use crate::kv::command::Command;
 use crate::kv::payload::Payload;
-use crate::limits::EXPIRIES_MAX;
+use crate::limits::{EXPIRIES_MAX, LEASE_HORIZON_MS};
 use crate::raft::message::{Envelope, Message};
 use crate::raft::storage::{NodeStorage, StorageError};
 use crate::raft::types::Index;
@@ -18,9 +17,11 @@ use crate::util::time::{LogicalTime, Millis};
 /// Most expiry entries that are proposed but not yet applied, so that mass expiry does not crowd out client
 /// writes.
 pub const EXPIRIES_IN_FLIGHT_MAX: usize = 16;
-/// While keys have a TTL and no lease, the leader logs the time at least this often, in milliseconds. After all
-/// nodes were stopped, keys expire later by the downtime, plus at most this much.
+/// While keys have a TTL and no lease, the leader logs the time at least this often, in milliseconds. After
+/// all nodes were stopped, keys expire later by the downtime, plus at most this much.
 pub const TIME_CHECKPOINT_MS: u64 = 60_000;
+/// The same while all such keys have a lease. The renewals of a live holder reach the log before that.
+const LEASE_CHECKPOINT_MS: u64 = LEASE_HORIZON_MS + TIME_CHECKPOINT_MS;
 /// Milliseconds until a leader retries an internal entry for which it had no space.
 pub const UPKEEP_PAUSE_MS: u64 = 100;
 
@@ -81,8 +82,6 @@ impl<S: NodeStorage> Replica<S> {
         }
 
         let time = self.clock.read(now);
-        // First, so that an expiry grants nothing to a node that is gone.
-        self.propose_dropping_waiters(now, time)?;
         if self.expiry_deadline() <= now {
             self.propose_expiries(now, time)?;
         } else if self.tick_deadline() <= now
@@ -93,7 +92,7 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    fn may_propose_commands(&self) -> bool {
+    pub(super) fn may_propose_commands(&self) -> bool {
         self.is_leading() && !self.raft.is_transferring()
     }
 
@@ -137,8 +136,7 @@ impl<S: NodeStorage> Replica<S> {
         Ok(None)
     }
 
-    /// When [`Replica::propose_leader_commands`] is next due. Never on a follower. Waiters are dropped in
-    /// the turns that heartbeats cause.
+    /// When [`Replica::propose_leader_commands`] is next due. Never on a follower.
     pub(super) fn leader_commands_deadline(&self) -> Millis {
         if !self.may_propose_commands() {
             return Millis::NEVER;
@@ -166,9 +164,14 @@ impl<S: NodeStorage> Replica<S> {
         if self.store.has_due_lines() && self.leadership.ticking <= self.store.applied_index() {
             return Millis(0);
         }
-        if self.store.next_expiry().is_none() {
+
+        let interval_ms = if self.store.next_expiry().is_some() {
+            TIME_CHECKPOINT_MS
+        } else if self.store.lease_count() > 0 {
+            LEASE_CHECKPOINT_MS
+        } else {
             return Millis::NEVER;
-        }
-        self.clock.when(self.leadership.logged_time.after(TIME_CHECKPOINT_MS))
+        };
+        self.clock.when(self.leadership.logged_time.after(interval_ms))
     }
 }

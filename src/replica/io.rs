@@ -113,7 +113,8 @@ pub enum Consistency {
 pub struct Reply {
     /// The request that is answered.
     pub ticket: Ticket,
-    /// For a write: the index of the entry that decided it. Otherwise: the applied index of the state that was read.
+    /// For a write: the index of the entry that decided it. Otherwise: the applied index of the state that
+    /// was read.
     pub revision: Index,
     /// The answer itself.
     pub outcome: Outcome,

@@ -341,6 +341,7 @@ impl<S: NodeStorage> Replica<S> {
 
         match self.raft.leader() {
             Some(leader) if leader == self.raft.id() => {
+                self.propose_dropping_waiters(now)?;
                 self.propose_waiting(now)?;
                 self.propose_leader_commands(now)?;
             }

@@ -59,6 +59,14 @@ struct PendingWrite {
     may_be_in_log: bool,
 }
 
+/// The client of a write that goes on as a wait in line.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WriteClient {
+    pub(crate) ticket: Ticket,
+    pub(crate) submitted_at: Millis,
+    pub(crate) deadline: Millis,
+}
+
 /// The command that a leader appends under the ID of a write that it refuses: an empty transaction. Nodes of
 /// every version can apply it. The transaction's else branch (the field `otherwise`) tells the origin the
 /// reason: an empty branch means out of memory, and no branch means a full disk.
@@ -252,15 +260,14 @@ impl Writes {
     }
 
     /// Takes the client of the write whose entry has this payload, so that the write ends without a reply.
-    /// Returns its ticket, when it was submitted, and its deadline.
-    pub(crate) fn take_client(&mut self, seq: u64, payload: &[u8]) -> Option<(Ticket, Millis, Millis)> {
+    pub(crate) fn take_client(&mut self, seq: u64, payload: &[u8]) -> Option<WriteClient> {
         let write = self.waiting.get_mut(&seq)?;
         if !is_same_write(&write.payload, payload) {
             return None;
         }
         let ticket = write.ticket.take()?;
         self.by_ticket.remove(&ticket);
-        Some((ticket, write.submitted_at, write.deadline))
+        Some(WriteClient { ticket, submitted_at: write.submitted_at, deadline: write.deadline })
     }
 
     /// Answers the write whose entry was applied, and fails every earlier waiting write: those can never take
@@ -379,6 +386,11 @@ impl Writes {
 
     pub(crate) fn next_deadline(&self) -> Millis {
         self.by_deadline.first().map_or(Millis::NEVER, |(deadline, _)| *deadline)
+    }
+
+    /// The sequence numbers of the waiting writes.
+    pub(crate) fn seqs(&self) -> impl Iterator<Item = u64> {
+        self.waiting.keys().copied()
     }
 
     /// Whether a client waits for an answer.

@@ -18,7 +18,7 @@ use crate::server::backup::Backups;
 use crate::server::client::ClientContext;
 use crate::server::client::clients::Clients;
 use crate::server::requests::HUB_TICKET;
-use crate::server::revocation::{RENEWAL_TICKET, Revocation};
+use crate::server::revocation::{Revocation, TRUST_TICKET};
 use crate::server::setup::NodeSetup;
 use crate::server::status_tracker::StatusTracker;
 use crate::util::time::Millis;
@@ -377,7 +377,7 @@ impl<S: NodeStorage> Node<S> {
             self.peers.next_deadline(),
             self.clients.next_deadline(),
             self.hub.next_deadline(),
-            self.renewal_deadline(),
+            self.trust_deadline(),
             self.stop_by,
             Some(self.maintenance_at),
         ];
@@ -403,7 +403,7 @@ impl<S: NodeStorage> Node<S> {
         self.backups.abort(&mut self.replica, &mut self.clients);
         self.clients.start_shutdown(self.now);
         self.replica.cancel(HUB_TICKET);
-        self.replica.cancel(RENEWAL_TICKET);
+        self.replica.cancel(TRUST_TICKET);
         self.hub.end_waits();
         self.replica.start_shutdown(self.now);
     }

@@ -23,6 +23,7 @@
 //! A cluster that stores no token runs no barriers in the background. There, only the derived root
 //! token can be revoked. Unbroken contact with the leader renews the trust.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use crate::api::Grant;
@@ -43,7 +44,7 @@ use crate::watch::Outlets;
 pub const TOKENS_RENEWAL_MS: u64 = TOKENS_TRUSTED_MS / 3;
 
 /// The ticket for the barriers in the background. Clients' tickets never get this high.
-pub(super) const RENEWAL_TICKET: Ticket = Ticket(u64::MAX);
+pub(super) const TRUST_TICKET: Ticket = Ticket(u64::MAX);
 /// How long a refusal or a stale read is held while a leader is heard, in milliseconds. A barrier over slow
 /// links fits.
 const HOLD_MS_MAX: u64 = 2_000;
@@ -88,7 +89,7 @@ impl<S: NodeStorage> Node<S> {
             return None;
         }
 
-        let may_be_revoked = is_in_doubt && self.replica.cluster_level() >= TOKENS_LEVEL;
+        let may_be_revoked = is_in_doubt && self.may_store_tokens();
         let needs_barrier = match action {
             Action::Submit(Submission { request, delivery, .. }) => {
                 let applied = self.replica.store().applied_index();
@@ -160,7 +161,7 @@ impl<S: NodeStorage> Node<S> {
     /// Otherwise returns it.
     pub(super) fn screen_reply(&mut self, reply: Reply) -> Option<Reply> {
         let ticket = reply.ticket;
-        if ticket == RENEWAL_TICKET {
+        if ticket == TRUST_TICKET {
             if let Some(since) = self.revocation.renewing_since.take() {
                 self.on_barrier(since, &reply.outcome);
             }
@@ -171,7 +172,7 @@ impl<S: NodeStorage> Node<S> {
             return None;
         }
 
-        // A write is not ended with its token, because it may take effect. Its outcome may hold values.
+        // A write may outlast its token, because it may take effect. Its outcome may hold values.
         let has_data = matches!(&reply.outcome, Outcome::Applied(applied) if *applied != Applied::Written);
         if has_data && self.check_undiminished(ticket).is_err() {
             self.refuse(ticket, outcome_withheld());
@@ -273,6 +274,16 @@ impl<S: NodeStorage> Node<S> {
         self.replica.store().tokens().iter().next().is_some()
     }
 
+    /// Whether the cluster stores tokens, or there is a sign that this node has missed the first. Only a
+    /// token raises the level to 2, but a higher level says nothing.
+    fn may_store_tokens(&self) -> bool {
+        match self.replica.cluster_level().cmp(&TOKENS_LEVEL) {
+            Ordering::Less => false,
+            Ordering::Equal => true,
+            Ordering::Greater => self.stores_tokens() || self.replica.is_catching_up(),
+        }
+    }
+
     /// Renews the trust if that is due. Call it at the start of each turn, before clients' requests are read.
     pub(super) fn renew_trust(&mut self) {
         if !self.context.access.asks_for_tokens() {
@@ -284,12 +295,12 @@ impl<S: NodeStorage> Node<S> {
             self.revocation.is_cut_off = false;
         }
 
-        if let Some(deadline) = self.renewal_deadline()
+        if let Some(deadline) = self.trust_deadline()
             && deadline <= now
         {
             self.revocation.renewing_since = Some(now);
             self.revocation.renew_at = now.after(TOKENS_RENEWAL_MS);
-            self.replica.submit(now, RENEWAL_TICKET, Request::OwnBarrier, now.after(TOKENS_TRUSTED_MS));
+            self.replica.submit(now, TRUST_TICKET, Request::OwnBarrier, now.after(TOKENS_TRUSTED_MS));
         } else if !self.stores_tokens() {
             self.renew_trust_by_contact();
         }
@@ -306,7 +317,7 @@ impl<S: NodeStorage> Node<S> {
     }
 
     /// When the next barrier in the background is due.
-    pub(super) fn renewal_deadline(&self) -> Option<Millis> {
+    pub(super) fn trust_deadline(&self) -> Option<Millis> {
         let is_needed =
             self.context.access.asks_for_tokens() && self.stores_tokens() && self.stop_by.is_none();
         if is_needed && self.revocation.renewing_since.is_none() {
@@ -331,20 +342,32 @@ impl<S: NodeStorage> Node<S> {
             if !can_be_ended || self.revocation.held.contains_key(ticket) {
                 continue;
             }
-            if let Err(problem) = self.check_undiminished(*ticket) {
+            if let Err(problem) = self.check_continuing(*ticket, pending) {
                 ended.insert(*ticket, problem);
             }
         }
 
         self.replies.retain(|reply| !ended.contains_key(&reply.ticket));
         for (ticket, problem) in ended {
-            self.end_read(ticket, problem);
+            self.end_request(ticket, problem);
         }
     }
 
+    /// A write keeps its place in line as long as it has the rights that it needs itself.
+    fn check_continuing(&self, ticket: Ticket, pending: &PendingRequest) -> Result<(), Problem> {
+        if let Some(Delivery::Once(responder)) = &pending.delivery
+            && let Some(acquisition) = responder.awaited()
+            && let Some(grant) = pending.revocable()
+        {
+            return self.context.access.check_acquisition(grant, acquisition);
+        }
+        self.check_undiminished(ticket)
+    }
+
     /// Ends a read, a wait or a stream whose token has lost a right.
-    fn end_read(&mut self, ticket: Ticket, problem: Problem) {
-        let waits_in_line = self.clients.waiting[&ticket].effect == Effect::Wait;
+    fn end_request(&mut self, ticket: Ticket, problem: Problem) {
+        let is_write = self.clients.waiting[&ticket].effect == Effect::Wait;
+        let is_in_line = self.replica.is_in_line(ticket);
         let Some(delivery) = self.clients.take_delivery(ticket) else {
             // The stream has started, so it is too late for a refusal.
             Outlets::close(&mut self.clients, ticket);
@@ -353,7 +376,13 @@ impl<S: NodeStorage> Node<S> {
 
         self.replica.cancel(ticket);
         self.hub.remove(ticket);
-        if problem.status == Status::UNAUTHORIZED || matches!(delivery, Delivery::Wait(_)) || waits_in_line {
+        if is_write && !is_in_line {
+            // It may be in the log, and take its own slot again.
+            self.refuse(ticket, outcome_withheld());
+        } else if problem.status == Status::UNAUTHORIZED
+            || matches!(delivery, Delivery::Wait(_))
+            || is_in_line
+        {
             self.deny(ticket, problem);
         } else {
             // The right that the token has lost may be one that this read does not need.

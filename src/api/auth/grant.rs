@@ -113,7 +113,7 @@ impl Grant {
         }
     }
 
-    /// An upgrade cannot be undone, so it needs the administrator. Without authentication, every client is one.
+    /// An upgrade cannot be undone, so it needs the administrator, unless authentication is off.
     pub(crate) fn may_upgrade(&self) -> Result<(), Problem> {
         match self.name.as_deref() {
             _ if self.is_administrator => Ok(()),

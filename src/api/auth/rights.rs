@@ -28,6 +28,14 @@ impl Access {
         }
     }
 
+    /// Checks a write that waits in line against the rights that the token of `grant` has now.
+    pub(crate) fn check_acquisition(&self, grant: &Grant, acquisition: &Acquisition) -> Result<(), Problem> {
+        match self.current(grant)? {
+            Some(current) => current.check_acquisition(acquisition),
+            None => Ok(()),
+        }
+    }
+
     /// How to refuse a request that has this token: at once, unless newer stored tokens could allow it.
     #[must_use]
     pub fn refusal(&self, token: Option<TokenHash>, problem: Problem) -> Action {

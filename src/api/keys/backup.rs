@@ -23,15 +23,13 @@ use crate::api::action::{Action, Stream, StreamHead, StreamSource};
 use crate::api::request::headers::{ALLOW_READ, check_method};
 use crate::api::request::query::Query;
 use crate::http::head::RequestHead;
-use crate::http::json::{write_string, write_value};
+use crate::http::json::{WRITE_TO_MEMORY, write_string, write_value};
 use crate::http::problem::Problem;
 use crate::limits::{BACKUP_BEGINNING, BACKUP_FORMAT_VERSION};
 use crate::raft::types::{ClusterId, Index};
 use crate::replica::io::{Consistency, Item, Request, StoredToken, Tokens};
 use crate::secrets::TokenHash;
 use crate::util::time::LogicalTime;
-
-const WRITE_TO_MEMORY: &str = "writing to a Vec cannot fail";
 
 /// Parses a request for a backup. `query` is still percent-encoded.
 pub(crate) fn route(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {

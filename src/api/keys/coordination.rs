@@ -13,7 +13,7 @@ use crate::api::request::headers::{
 use crate::api::request::query::{Query, bad_parameter, shortened};
 use crate::api::responder::{Answer, NodeState, Responder, failure};
 use crate::http::head::RequestHead;
-use crate::http::json::{write_string, write_value};
+use crate::http::json::{WRITE_TO_MEMORY, write_string, write_value};
 use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, SANDBOX, TEXT};
 use crate::http::status::Status;
@@ -27,7 +27,6 @@ use crate::util::percent::{percent_encode, percent_encode_value};
 
 /// The media types of a list of waiters. The default comes first.
 const MEDIA_TYPES: [&str; 2] = ["text/plain", "application/json"];
-const WRITE_TO_MEMORY: &str = "writing to a Vec cannot fail";
 
 /// `POST /v1/storage/key/KEY?renew`.
 pub(super) fn renew_key(
@@ -69,7 +68,7 @@ fn renew(
 
     let command = Command::Renew(Box::new(Renewal { target, ttl_ms }));
     let write = WriteResponder { is_put: false, precondition: precondition.map(Box::new) };
-    let responder = CoordinationResponder { write, waits: false };
+    let responder = CoordinationResponder { write, awaited: None };
     Ok(Action::once(Request::Write(command.into()), query.timeout_ms()?, responder))
 }
 
@@ -100,10 +99,13 @@ pub(super) fn acquire(request: &HttpRequest<'_>, key: String, query: &Query<'_>)
 
     let precondition = Some(Box::new(Precondition::Condition(key.clone(), condition)));
     let write = WriteResponder { is_put: true, precondition };
-    let responder = CoordinationResponder { write, waits: wait_ms.is_some() };
+    let without_value =
+        Acquisition { key, value: Vec::new(), content_type, ttl_ms, if_absent, slots, wait_ms };
+    let awaited = if wait_ms.is_some() { Some(without_value.clone()) } else { None };
+    let responder = CoordinationResponder { write, awaited };
     Ok(Routed::needs_body(value_bytes_max, move |value| {
-        refuse_form(content_type.as_deref(), &value)?;
-        let acquisition = Acquisition { key, value, content_type, ttl_ms, if_absent, slots, wait_ms };
+        refuse_form(without_value.content_type.as_deref(), &value)?;
+        let acquisition = Acquisition { value, ..without_value };
         let write = Write { command: Command::Acquire(Box::new(acquisition)), idempotency_key };
         Ok(Action::once(Request::Write(write), timeout_ms, responder))
     }))
@@ -116,7 +118,7 @@ fn slots(query: &Query<'_>, key: &str) -> Result<Option<u32>, Problem> {
         return Err(bad_parameter(format!("slots must be a number from 1 to {SLOTS_MAX}, not \"{text}\"")));
     };
 
-    // The name after the slash usually comes from a variable. If that is empty, all hosts would share one slot.
+    // The name usually comes from a variable. If that is empty, all hosts would share one slot.
     if slot_prefix(key).is_none_or(|prefix| prefix == key) {
         let detail = "slots needs a key like reboot/host1: a prefix, a slash, and the name of the holder";
         return Err(bad_parameter(detail));
@@ -128,7 +130,7 @@ fn slots(query: &Query<'_>, key: &str) -> Result<Option<u32>, Problem> {
 #[derive(Debug)]
 struct CoordinationResponder {
     write: WriteResponder,
-    waits: bool,
+    awaited: Option<Acquisition>,
 }
 
 impl Responder for CoordinationResponder {
@@ -137,10 +139,14 @@ impl Responder for CoordinationResponder {
     }
 
     fn fail(&self, reply: Reply, node: &dyn NodeState) -> Answer {
-        if self.waits && reply.outcome == Outcome::OutcomeUnknown {
+        if self.awaited.is_some() && reply.outcome == Outcome::OutcomeUnknown {
             return Err(wait_outcome_unknown());
         }
         Err(failure(&reply.outcome, node))
+    }
+
+    fn awaited(&self) -> Option<&Acquisition> {
+        self.awaited.as_ref()
     }
 
     /// The cluster may just have been upgraded.

@@ -12,7 +12,7 @@ use crate::api::request::headers::{check_method, idempotency_key, preferred};
 use crate::api::request::query::{Query, bad_parameter, shortened};
 use crate::api::responder::{Answer, ListWaiter, NodeState, Responder};
 use crate::http::head::RequestHead;
-use crate::http::json::{write_string, write_value};
+use crate::http::json::{WRITE_TO_MEMORY, write_string, write_value};
 use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, SANDBOX, TEXT};
 use crate::http::status::Status;
@@ -247,7 +247,6 @@ fn text(page: &Page) -> Response {
 
 /// `time` is the logical time, from which the remaining TTLs are computed.
 fn json(page: &Page, revision: Index, time: LogicalTime) -> Response {
-    const WRITE_TO_MEMORY: &str = "writing to a Vec cannot fail";
     let mut body = format!("{{\"revision\":{revision},\"keys\":[").into_bytes();
     for (position, listed) in page.iter().enumerate() {
         if position > 0 {

@@ -1,8 +1,8 @@
 //! `/v2/`: the requests that Patroni sends to a store of the type `etcd`.
 //!
 //! The rest of etcd's API v2 is refused. `/v2/keys/PATH` is the ordinary key PATH, a directory is the prefix
-//! `PATH/`, and an index is a revision. Every read is linearizable. A `PUT` that changes only the time to live
-//! is a renewal.
+//! `PATH/`, and an index is a revision. Every read is linearizable. A `PUT` that changes only the time to
+//! live is a renewal.
 
 use serde_json::{Value, json};
 
@@ -143,8 +143,8 @@ fn read(
     Ok(Action::once(request, timeout_ms, Read { key }))
 }
 
-/// Waits until the key is missing, has the revision `from` or a later one, or is renewed. Patroni takes a wait
-/// that outlasts a renewal for a failure of the node.
+/// Waits until the key is missing, has the revision `from` or a later one, or is renewed. Patroni takes a
+/// wait that outlasts a renewal for a failure of the node.
 fn wait_for_change(head: &RequestHead<'_, '_>, key: String, from: Index, timeout_ms: Option<u64>) -> Action {
     let consistency = Consistency::Linearizable;
     let request = Request::Read { key: key.clone(), consistency };

@@ -263,7 +263,7 @@ impl Bootstrap {
             if self.claim.is_some() { self.founders_of_list(now)? } else { self.founders_of_file(now)? };
         let mut founders = Configuration::new(self.config.cluster, self.config.cluster_name.clone(), members);
 
-        // A new cluster has no older release to go back to. A node that is missing must support the level too.
+        // A new cluster has no older release to go back to. A missing node must support the level too.
         let mut known = self.met.iter().map(|other| &other.member).chain([&self.config.own]);
         if known.all(|member| member.level_max >= LEVEL) {
             founders.level = LEVEL;

@@ -12,9 +12,9 @@ use crate::kv::command::Command;
 use crate::kv::outcome::{Applied, WaitEnd};
 use crate::kv::session::WriteId;
 use crate::raft::storage::{NodeStorage, StorageError};
-use crate::replica::io::{NotApplied, Outcome};
+use crate::replica::io::{NotApplied, Outcome, Ticket};
 use crate::replica::replica::Replica;
-use crate::util::time::{LogicalTime, Millis};
+use crate::util::time::Millis;
 
 /// A node that has no leader for this many election timeouts sends its waiters' clients to another node. A
 /// normal failover takes up to two.
@@ -22,6 +22,12 @@ const WAIT_WITHOUT_LEADER_ELECTIONS: u64 = 3;
 
 impl<S: NodeStorage> Replica<S> {
     // ---- on the client's node -------------------------------------------------------------------
+
+    /// Whether this client's write has joined a line, and waits there.
+    #[must_use]
+    pub fn is_in_line(&self, ticket: Ticket) -> bool {
+        self.waits.has_ticket(ticket)
+    }
 
     /// Answers the waits that the last entry has ended.
     pub(super) fn end_waits(&mut self) {
@@ -49,7 +55,8 @@ impl<S: NodeStorage> Replica<S> {
         if self.stopping {
             self.waits.stop(revision, &mut self.replies);
         }
-        if self.leaderless_deadline() <= now {
+        // A cluster that was given up renews no keys, so it would grant those that are still held.
+        if self.leaderless_deadline() <= now || self.is_cluster_given_up() {
             self.waits.give_up_all(revision, &mut self.replies);
         }
         self.waits.give_up_overdue(now, revision, &mut self.replies);
@@ -81,7 +88,7 @@ impl<S: NodeStorage> Replica<S> {
         let applied = self.store.applied_index();
         for seq in self.waits.seqs() {
             let owner = self.writes.id_of(seq);
-            if lines.place_of(owner).is_some() {
+            if lines.joined_at(owner).is_some() {
                 continue;
             }
             match lines.granted_at(owner) {
@@ -98,6 +105,12 @@ impl<S: NodeStorage> Replica<S> {
                 self.waits.add_without_client(now, owner.seq);
             }
         }
+        // These writes end with an unknown outcome.
+        for seq in self.writes.seqs() {
+            if lines.granted_at(self.writes.id_of(seq)).is_some() {
+                self.waits.add_without_client(now, seq);
+            }
+        }
     }
 
     // ---- on the leader --------------------------------------------------------------------------
@@ -112,18 +125,16 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Proposes to drop the waiters of each process that has ended, or has not kept up for an election
-    /// timeout.
-    pub(super) fn propose_dropping_waiters(
-        &mut self,
-        now: Millis,
-        time: LogicalTime,
-    ) -> Result<(), StorageError> {
+    /// Proposes to drop the waiters of each process that has ended, or has been silent or reported as lagging
+    /// for an election timeout. Called before anything else is proposed, which might grant a key to them.
+    pub(super) fn propose_dropping_waiters(&mut self, now: Millis) -> Result<(), StorageError> {
         self.track_peers_behind(now);
-        if self.leadership.dropping > self.store.applied_index() {
+        let is_in_progress = self.leadership.dropping > self.store.applied_index();
+        if is_in_progress || !self.may_propose_commands() || self.leadership.retry_at > now {
             return Ok(());
         }
 
+        let time = self.clock.read(now);
         let processes = self.store.lines().processes();
         let gone: Vec<WriteId> = processes.filter(|owner| self.is_process_gone(now, *owner)).collect();
         for WriteId { origin, incarnation, .. } in gone {

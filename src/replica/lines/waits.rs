@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::kv::command::Command;
+use crate::kv::command::{Command, Write};
 use crate::raft::types::Index;
 use crate::replica::io::{Applied, NotApplied, Outcome, Reply, Ticket, WaitCounts};
+use crate::replica::writes::WriteClient;
 use crate::util::time::Millis;
 
 /// This process's waiters, by the sequence number of their write. The limits of the lines bound them.
@@ -43,21 +44,56 @@ struct WaitingClient {
     is_sent_away: bool,
 }
 
+/// What a write of this process means for its waiters.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum LineStep {
+    /// It waits in line. `can_return`: it has an idempotency key.
+    Join { wait_ms: u64, can_return: bool },
+    /// It is the `Leave` of this waiter, whose client is gone.
+    Abandon { seq: u64 },
+}
+
+impl LineStep {
+    pub(crate) fn of(write: &Write) -> Option<LineStep> {
+        if let Command::Leave { seq, is_client_gone: true } = write.command {
+            return Some(LineStep::Abandon { seq });
+        }
+        let wait_ms = write.command.wait_ms()?;
+        Some(LineStep::Join { wait_ms, can_return: write.idempotency_key.is_some() })
+    }
+}
+
 impl Waits {
-    /// Adds the waiter whose write was just applied. `client` is from `Writes::take_client`.
-    pub(crate) fn add(
+    /// Handles the write `seq`, which was just applied. If it has joined a line or got its key, its client
+    /// moves here.
+    pub(crate) fn on_applied(
         &mut self,
         now: Millis,
         seq: u64,
-        client: Option<(Ticket, Millis, Millis)>,
-        wait_ms: u64,
-        can_return: bool,
+        step: LineStep,
+        applied: &Applied,
+        take_client: impl FnOnce() -> Option<WriteClient>,
     ) {
-        let Some((ticket, submitted_at, deadline)) = client else {
-            return self.add_without_client(now, seq);
-        };
+        match (step, applied) {
+            (LineStep::Join { wait_ms, can_return }, Applied::Waiting | Applied::Written) => {
+                match take_client() {
+                    Some(client) => self.add(now, seq, client, wait_ms, can_return),
+                    None => self.add_without_client(now, seq),
+                }
+            }
+            (LineStep::Abandon { seq: abandoned }, Applied::Written) => {
+                if self.waiting.get(&abandoned).is_some_and(|wait| wait.client.is_none()) {
+                    self.remove(abandoned);
+                }
+            }
+            _ => {}
+        }
+    }
 
+    fn add(&mut self, now: Millis, seq: u64, client: WriteClient, wait_ms: u64, can_return: bool) {
+        let WriteClient { ticket, submitted_at, deadline } = client;
         self.on_contact(now);
+
         // On a slow disk, joining may have taken longer than the wait.
         let leave_at = submitted_at.after(wait_ms).max(now);
         let deadline = leave_at.after(deadline - submitted_at);
@@ -96,13 +132,6 @@ impl Waits {
             self.counts.abandoned += 1;
         }
         replies.push(Reply { ticket: client.ticket, revision, outcome });
-    }
-
-    /// The `Leave` of a waiter without a client is applied.
-    pub(crate) fn forget(&mut self, seq: u64) {
-        if self.waiting.get(&seq).is_some_and(|wait| wait.client.is_none()) {
-            self.remove(seq);
-        }
     }
 
     /// The responses of the last turn have left.
