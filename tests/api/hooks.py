@@ -1,7 +1,8 @@
 """Adapts the OpenAPI document before Schemathesis generates requests from it, for scripts/api.sh.
 
 A watch never ends, so it is tested with HEAD and not with GET. Parameters that only work with wait are left
-out. Waits are short, and timeouts are long enough never to expire.
+out. Waits are short, and timeouts are long enough never to expire. A list of waiters, too, is tested with
+HEAD: it excludes most parameters of GET.
 
 Some parameters exclude one another, which makes almost every random request invalid. With
 KEVA_PARAMETERS=apart, only a compatible set stays in the document, chosen with the seed KEVA_SEED.
@@ -15,7 +16,7 @@ import schemathesis
 
 JsonObject = dict[str, Any]
 
-STREAM_PARAMETERS = {"Watch", "Since", "LastEventId", "UntilAbsent"}
+ONLY_WITH_HEAD = {"Watch", "Since", "LastEventId", "UntilAbsent", "Waiters"}
 
 # Of each of these lists one set of parameters stays.
 CHOICES: dict[str, list[list[str]]] = {
@@ -52,6 +53,7 @@ def name_of(parameter: dict[str, str]) -> str:
 
 @schemathesis.hook
 def before_load_schema(context: object, raw_schema: JsonObject) -> None:
+    is_apart = os.environ["KEVA_PARAMETERS"] == "apart"
     operations = [
         (method, operation)
         for item in raw_schema["paths"].values()
@@ -61,9 +63,10 @@ def before_load_schema(context: object, raw_schema: JsonObject) -> None:
     for method, operation in operations:
         parameters = operation.get("parameters", [])
         if method == "get":
-            parameters = [
-                parameter for parameter in parameters if name_of(parameter) not in STREAM_PARAMETERS
-            ]
+            parameters = [parameter for parameter in parameters if name_of(parameter) not in ONLY_WITH_HEAD]
+        if operation["operationId"] == "postKey" and not is_apart:
+            # A renewal ignores Idempotency-Key, even a malformed one.
+            parameters = [parameter for parameter in parameters if name_of(parameter) != "Renew"]
         operation["parameters"] = parameters
     parameters = raw_schema["components"]["parameters"]
     for name in ("Wait", "WaitForAny", "WaitInLine"):
@@ -78,11 +81,14 @@ def before_load_schema(context: object, raw_schema: JsonObject) -> None:
     for operation in raw_schema["components"]["schemas"]["Operation"]["oneOf"]:
         if "ttl" in operation["properties"]:
             operation["properties"]["ttl"] = ttl
-    if os.environ["KEVA_PARAMETERS"] == "apart":
+    if is_apart:
         keep_apart(raw_schema, operations)
 
 
 def keep_only(raw_schema: JsonObject, operation: JsonObject, kept: set[str]) -> None:
+    if "Renew" in kept:
+        kept = kept - {"IdempotencyKey"}
+
     components = raw_schema["components"]["parameters"]
     required = {name for needing in kept for name in NEEDS.get(needing, ())}
     parameters = []
