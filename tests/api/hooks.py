@@ -17,6 +17,8 @@ import schemathesis
 JsonObject = dict[str, Any]
 
 ONLY_WITH_HEAD = {"Watch", "Since", "LastEventId", "UntilAbsent", "Waiters"}
+# Even a malformed header is ignored: Idempotency-Key with renew, and Last-Event-ID without watch.
+UNCHECKED = {"postKey": "Renew", "headKey": "LastEventId", "headKeys": "LastEventId"}
 
 # Of each of these lists one set of parameters stays.
 CHOICES: dict[str, list[list[str]]] = {
@@ -64,9 +66,9 @@ def before_load_schema(context: object, raw_schema: JsonObject) -> None:
         parameters = operation.get("parameters", [])
         if method == "get":
             parameters = [parameter for parameter in parameters if name_of(parameter) not in ONLY_WITH_HEAD]
-        if operation["operationId"] == "postKey" and not is_apart:
-            # A renewal ignores Idempotency-Key, even a malformed one.
-            parameters = [parameter for parameter in parameters if name_of(parameter) != "Renew"]
+        left_out = UNCHECKED.get(operation["operationId"])
+        if left_out and not is_apart:
+            parameters = [parameter for parameter in parameters if name_of(parameter) != left_out]
         operation["parameters"] = parameters
     parameters = raw_schema["components"]["parameters"]
     for name in ("Wait", "WaitForAny", "WaitInLine"):
