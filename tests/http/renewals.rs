@@ -1,5 +1,6 @@
 //! `?renew` of a key and of a prefix, and Patroni's renewals.
 
+use keva::limits::LEASE_HORIZON_MS;
 use serde_json::{Value, json};
 
 use support::http::{Answer, Client, get, request};
@@ -277,4 +278,18 @@ fn patronis_renewal_ends_only_patronis_waits() {
         assert!(body.contains(r#""modifiedIndex":2"#), "{way}: {body}");
     }
     assert_eq!((client.revision(), own_wait.output()), (3, String::new()));
+}
+
+/// Without such an entry, each full stop would give a dead holder's key its whole TTL again.
+#[test]
+fn the_time_is_logged_when_a_lease_is_no_longer_renewed() {
+    let mut client = Client::new();
+    client.tell("PUT", "/v1/storage/key/k?ttl=2d", "", "v");
+    client.tell("POST", "/v1/storage/key/k?renew&ttl=2d", "", "");
+    let renewed_at = client.store().logical_time();
+
+    client.pass(LEASE_HORIZON_MS);
+    assert_eq!(client.store().logical_time(), renewed_at);
+    client.pass(LEASE_HORIZON_MS / 5);
+    assert!(client.store().logical_time() - renewed_at > LEASE_HORIZON_MS);
 }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use keva::kv::command::{Acquisition, Command, Write};
+use keva::kv::command::{Acquisition, Command, Condition, Matcher, Write};
 use keva::raft::members::LEVEL;
 use keva::raft::message::Message;
 use keva::raft::types::{Index, NodeId};
@@ -215,14 +215,27 @@ fn only_joining_needs_space_and_memory() {
     }
 }
 
+fn with_short_log(seed: u64) -> (Cluster, [NodeId; 3]) {
+    Cluster::upgraded(seed, |cluster| {
+        cluster.snapshot_log_bytes = LOG_BYTES;
+        cluster.maintenance_budget = Some(500);
+    })
+}
+
+/// Writes until the leader's log has none of its present entries.
+fn compact_log(cluster: &mut Cluster, leader: NodeId) {
+    let last = cluster.status(leader).last_index;
+    while cluster.status(leader).log_start.index <= last {
+        assert!(cluster.status(leader).last_index.0 < 10_000, "the log is not compacted");
+        write_many(cluster, leader, 0..10);
+    }
+}
+
 /// The entry that ended the wait is in the snapshot, so the waiter's node never applies it.
 #[test]
 fn a_waiter_is_answered_after_its_node_installs_a_snapshot() {
     for is_granted in [false, true] {
-        let (mut cluster, [leader, follower, _]) = Cluster::upgraded(9, |cluster| {
-            cluster.snapshot_log_bytes = LOG_BYTES;
-            cluster.maintenance_budget = Some(500);
-        });
+        let (mut cluster, [leader, follower, _]) = with_short_log(9);
         cluster.write(leader, "lock", "holder");
         let waiter = join(&mut cluster, follower, "a");
         cluster.lose(move |envelope| {
@@ -233,11 +246,7 @@ fn a_waiter_is_answered_after_its_node_installs_a_snapshot() {
         }
         cluster.write(leader, "missed", "v");
         cluster.run_until("the line is empty", |cluster| line(cluster, leader).is_empty());
-        let ended_at = cluster.status(leader).last_index;
-        while cluster.status(leader).log_start.index <= ended_at {
-            assert!(cluster.status(leader).last_index.0 < 10_000, "the log is not compacted");
-            write_many(&mut cluster, leader, 0..10);
-        }
+        compact_log(&mut cluster, leader);
         assert_eq!(cluster.outcome(waiter), None);
 
         cluster.heal();
@@ -245,10 +254,8 @@ fn a_waiter_is_answered_after_its_node_installs_a_snapshot() {
         let outcome = cluster.await_reply(waiter).outcome;
         cluster.settle();
         let holder = cluster.read(leader, "lock");
-        let expected = match is_granted {
-            true => (WRITTEN, Some("a")),
-            false => (Outcome::OutcomeUnknown, Some("holder")),
-        };
+        let expected =
+            if is_granted { (WRITTEN, Some("a")) } else { (Outcome::OutcomeUnknown, Some("holder")) };
         assert_eq!((outcome, holder.as_deref()), expected);
     }
 }
@@ -282,4 +289,55 @@ fn a_power_cut_delays_the_next_live_waiter_by_one_ttl_and_the_election() {
         assert_eq!(live[0].statuses(), [200], "with a TTL of {ttl_ms} ms");
         assert!(world.now - renewed_at > ttl_ms, "the holder's key ended early");
     }
+}
+
+/// The release has waited for the election, so it is the first write that the new leader gets.
+#[test]
+fn a_new_leader_grants_nothing_to_a_waiter_of_the_dead_one() {
+    let (mut cluster, [leader, one, other]) = with_holder(10);
+    join(&mut cluster, leader, "dead");
+    let live = join(&mut cluster, one, "live");
+    cluster.isolate(leader);
+    for id in [one, other] {
+        let command = Command::Delete { key: "lock".into(), condition: if_revision(&cluster, id) };
+        cluster.submit(id, write_of(command), TIMEOUT_MS);
+    }
+
+    await_grant(&mut cluster, live);
+    assert_eq!(cluster.read(one, "lock").as_deref(), Some("live"));
+}
+
+/// The condition that `lock` is still as this node knows it.
+fn if_revision(cluster: &Cluster, id: NodeId) -> Condition {
+    let revision = cluster.replica(id).store().get("lock").expect("it is held").revision;
+    Condition { if_match: Some(Matcher::Revisions(vec![revision])), if_none_match: None }
+}
+
+/// Its clients may hold the same lock in the recovered cluster.
+#[test]
+fn a_cluster_that_was_given_up_ends_its_waits() {
+    let (mut cluster, [_, follower, lost]) = with_holder(11);
+    let waiter = join(&mut cluster, follower, "a");
+    cluster.isolate(lost);
+    let now = cluster.clock(follower);
+    cluster.replica_mut(follower).handle_separation(now, lost).expect("memory works");
+    cluster.run(20);
+    assert_eq!(cluster.outcome(waiter), Some(Outcome::OutcomeUnknown));
+}
+
+/// The write and its grant are both in the snapshot, so its client learns of neither.
+#[test]
+fn a_grant_that_its_node_never_saw_is_undone() {
+    let (mut cluster, [leader, follower, _]) = with_short_log(12);
+    cluster.lose(move |envelope| {
+        envelope.to == follower && !matches!(envelope.message, Message::Heartbeat { .. })
+    });
+    let waiter = join(&mut cluster, follower, "a");
+    assert_eq!(cluster.read(leader, "lock").as_deref(), Some("a"));
+    compact_log(&mut cluster, leader);
+
+    cluster.heal();
+    cluster.connect(leader, follower);
+    assert_eq!(cluster.await_reply(waiter).outcome, Outcome::OutcomeUnknown);
+    cluster.run_until("the lock is free", |cluster| cluster.replica(leader).store().get("lock").is_none());
 }

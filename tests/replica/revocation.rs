@@ -200,3 +200,25 @@ fn a_cluster_without_stored_tokens_needs_no_more_barriers() {
         );
     }
 }
+
+#[test]
+fn a_cluster_without_stored_tokens_serves_stale_reads_without_a_barrier() {
+    for level in [LEVEL_FIRST, LEVEL] {
+        let mut world = World::new(Setup { level, ..Setup::default() });
+        world.lose = Box::new(|_| true);
+        let read = with_token(&world.root, "GET /v1/storage/key/a?consistency=stale", "");
+        assert_eq!(world.connect(world.troubled, &read).statuses(), [204], "at level {level}");
+    }
+}
+
+#[test]
+fn a_waiter_keeps_its_place_when_its_token_loses_another_right() {
+    let mut world = World::with_web();
+    world.administer("PUT /v1/storage/key/a", "holder");
+    let wait = with_token("web", "PUT /v1/storage/key/a?if_absent&wait=1m", "web");
+    let waiter = [world.connect(world.troubled, &wait)];
+    world.store("web", "web", &["a"]);
+    world.administer("DELETE /v1/storage/key/a", "");
+    world.await_answers(&waiter, 1_000);
+    assert_eq!(waiter[0].statuses(), [200]);
+}
