@@ -108,9 +108,9 @@ pub(crate) fn outcome_unknown() -> Problem {
 
 /// A write that waits in line may still have its place, or its key.
 pub(crate) fn wait_outcome_unknown() -> Problem {
-    let detail = "this node is stopping or cannot reach a majority, so the wait has no outcome; repeat the \
-                  request, at another node if possible: with the same Idempotency-Key it may keep its place; \
-                  do not rely on the key until a request for it succeeds";
+    let detail = "this node is stopping, is behind, or cannot reach a majority, so the wait has no outcome; \
+                  repeat the request, at another node if possible: with the same Idempotency-Key it may keep \
+                  its place; do not rely on the key until a request for it succeeds";
     Problem::new(Status::GATEWAY_TIMEOUT, "outcome-unknown", detail)
 }
 

@@ -135,7 +135,15 @@ struct CoordinationResponder {
 
 impl Responder for CoordinationResponder {
     fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
-        self.write.respond(reply, node)
+        let mut answer = self.write.respond(reply, node);
+        if let Err(problem) = &mut answer
+            && problem.status == Status::PRECONDITION_FAILED
+            && self.awaited.is_some()
+        {
+            problem.detail =
+                format!("the wait is over, and the request has left the line: {}", problem.detail).into();
+        }
+        answer
     }
 
     fn fail(&self, reply: Reply, node: &dyn NodeState) -> Answer {
