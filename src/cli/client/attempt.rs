@@ -51,6 +51,11 @@ pub(crate) struct OpenAttempt {
 }
 
 impl OpenAttempt {
+    /// Whether its reply has begun or its time is up.
+    pub(crate) fn has_ended(&mut self) -> bool {
+        self.connection.has_input() || self.ends_at.has_passed()
+    }
+
     /// Reads the reply of an attempt that has ended. With `is_stream`, the body of a successful reply is left
     /// unread.
     pub(crate) fn receive(&mut self, is_stream: bool) -> io::Result<Reply> {
@@ -71,9 +76,8 @@ impl OpenAttempt {
     }
 }
 
-/// Takes an attempt whose reply has begun or whose time is up. Without one, waits a moment, but not beyond
-/// `until`.
-pub(crate) fn take_ended(open: &mut Vec<OpenAttempt>, until: Option<BootTime>) -> Option<OpenAttempt> {
+/// Waits a moment for input on one of the connections, but not beyond `until`.
+pub(crate) fn wait_for_input<'a>(open: impl Iterator<Item = &'a OpenAttempt>, until: Option<BootTime>) {
     let wait = match until {
         Some(until) => until.time_left().min(LOOK_INTERVAL),
         None => LOOK_INTERVAL,
@@ -81,12 +85,13 @@ pub(crate) fn take_ended(open: &mut Vec<OpenAttempt>, until: Option<BootTime>) -
     let timeout = Timespec::try_from(wait).expect("the wait is short");
 
     let mut sockets: Vec<PollFd<'_>> =
-        open.iter().map(|attempt| PollFd::new(attempt.connection.tcp(), PollFlags::IN)).collect();
+        open.map(|attempt| PollFd::new(attempt.connection.tcp(), PollFlags::IN)).collect();
     // After an error, such as an interruption, the caller comes back.
     let _ = poll(&mut sockets, Some(&timeout));
+}
 
-    let has_ended =
-        |attempt: &mut OpenAttempt| attempt.connection.has_input() || attempt.ends_at.has_passed();
-    let position = open.iter_mut().position(has_ended)?;
+/// Takes an attempt that has ended.
+pub(crate) fn take_ended(open: &mut Vec<OpenAttempt>) -> Option<OpenAttempt> {
+    let position = open.iter_mut().position(OpenAttempt::has_ended)?;
     Some(open.remove(position))
 }

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use crate::cli::client::attempt::{Attempt, AttemptError, OpenAttempt, take_ended};
+use crate::cli::client::attempt::{Attempt, AttemptError, OpenAttempt, take_ended, wait_for_input};
 use crate::cli::client::connection::{CONNECT_TIMEOUT, Connection};
 use crate::cli::client::reply::{Reply, UNAUTHORIZED};
 use crate::cli::client::request::Request;
@@ -22,15 +22,15 @@ pub(super) struct Exchange<'a> {
     pub(super) request: &'a Request,
     pub(super) retry: RetryState,
     /// The attempts that wait for a reply.
-    pub(super) open: Vec<OpenAttempt>,
+    open: Vec<OpenAttempt>,
     /// The latest attempt while it is open. Its end makes the next one due.
     pub(super) latest: Option<Attempt>,
     /// When the next attempt begins.
-    pub(super) next_at: BootTime,
+    next_at: BootTime,
     /// The first attempt has begun. It does so even if the timeout is zero.
     has_begun: bool,
     /// The next attempt goes to the next node, not to the current one.
-    pub(super) moves_on: bool,
+    moves_on: bool,
     /// Since when the nodes refuse a token that has worked before.
     token_refused_at: Option<BootTime>,
 }
@@ -54,6 +54,26 @@ impl<'a> Exchange<'a> {
         !self.open.is_empty()
     }
 
+    /// Lets the latest attempt wait for `pause` longer before the next one begins.
+    pub(super) fn delay_next_attempt(&mut self, pause: Duration) {
+        self.next_at = self.next_at + pause;
+    }
+
+    /// Gives the latest attempt its whole time again, counted from the end of `pause`.
+    pub(super) fn extend_latest(&mut self, pause: Duration, nodes: usize) {
+        let Some(open) = self.open.iter_mut().find(|open| Some(open.attempt) == self.latest) else { return };
+        let times = self.retry.times(self.request, nodes);
+        self.next_at = BootTime::now() + pause + times.patience;
+        open.ends_at = BootTime::now() + pause + times.reply;
+    }
+
+    /// Makes another attempt at the same node due now. The latest one stays open.
+    pub(super) fn overlap_latest(&mut self) {
+        self.latest = None;
+        self.moves_on = false;
+        self.next_at = BootTime::now();
+    }
+
     /// Puts the most useful error so far into the notice for the user.
     fn report_error(&self, notice: &PendingNotice) {
         notice.on_error(self.retry.reason_endpoint(), self.retry.reason(self.has_open()));
@@ -63,6 +83,8 @@ impl<'a> Exchange<'a> {
 /// The state of an [`Exchange`] after one step of the retry loop.
 pub(super) enum Progress {
     GoesOn,
+    /// It goes on, and another attempt of this write has a place in line.
+    TakenOver,
     Replied(Reply, Connection),
     /// The time is up, or the nodes have refused the request.
     Ended,
@@ -82,7 +104,7 @@ impl Client {
         let waiting = self.notice.wait(request.wait);
         while !is_cancelled() {
             match self.step(&mut exchange, &waiting, is_stream) {
-                Progress::GoesOn => {}
+                Progress::GoesOn | Progress::TakenOver => self.wait_for_step(&exchange, None, None),
                 Progress::Replied(reply, connection) => return Ok((reply, Some(connection))),
                 Progress::Ended => break,
             }
@@ -92,7 +114,22 @@ impl Client {
         Ok((refusal, None))
     }
 
-    /// Ends an attempt, begins one, or waits a moment.
+    /// Waits a moment, until the next step has something to do. Input for `other` and the time `until` end
+    /// the wait too.
+    pub(super) fn wait_for_step(
+        &self,
+        exchange: &Exchange<'_>,
+        other: Option<&OpenAttempt>,
+        until: Option<BootTime>,
+    ) {
+        let next_at = self.next_attempt_at(exchange);
+        if next_at.is_some() || exchange.has_open() {
+            let earliest = [next_at, until].into_iter().flatten().min();
+            wait_for_input(exchange.open.iter().chain(other), earliest);
+        }
+    }
+
+    /// Ends an attempt, or begins one that is due. It does not wait for a reply.
     pub(super) fn step(
         &mut self,
         exchange: &mut Exchange<'_>,
@@ -104,8 +141,9 @@ impl Client {
             return Progress::Ended;
         }
 
-        if let Some(mut ended) = take_ended(&mut exchange.open, next_at) {
+        if let Some(mut ended) = take_ended(&mut exchange.open) {
             let result = ended.receive(is_stream).map_err(AttemptError::Unknown);
+            let is_taken_over = result.as_ref().is_ok_and(Reply::is_taken_over);
             if let Some(reply) = self.end_attempt(exchange, ended.attempt, result) {
                 self.move_to(ended.attempt.node);
                 if reply.head.status != UNAUTHORIZED {
@@ -114,8 +152,11 @@ impl Client {
                 self.notice.on_reply();
                 return Progress::Replied(reply, ended.connection);
             }
+            if is_taken_over {
+                return Progress::TakenOver;
+            }
             exchange.report_error(waiting);
-        } else if self.next_attempt_at(exchange).is_some_and(BootTime::has_passed) {
+        } else if next_at.is_some_and(BootTime::has_passed) {
             self.choose_node(exchange);
             waiting.on_attempt(self.endpoint());
             let is_sent = self.begin_attempt(exchange);

@@ -1,8 +1,9 @@
 //! A write that waits in line.
 //!
 //! A node is silent while the write waits, and so is a node that has failed. So the client reads the line
-//! from time to time, on a second connection to the same node. Whenever it finds itself there, its time
-//! starts again. Otherwise the retry loop goes on as for any write: it sends the write to the next node,
+//! from time to time, on a second connection to the same node. Each sign that the wait goes on restarts its
+//! time: it is in the list, the node refuses only the read, or one of its attempts has taken the place over
+//! from another. Otherwise the retry loop goes on as for any write: it sends the write to the next node,
 //! where the idempotency key takes over the place, or fetches the grant.
 
 use std::time::Duration;
@@ -15,6 +16,7 @@ use crate::cli::client::exchange::{Exchange, Progress};
 use crate::cli::client::reply::{CONDITION_FAILED, Reply};
 use crate::cli::client::request::{Request, key_path};
 use crate::cli::client::retry::RetryState;
+use crate::cli::client::wait_notice::PendingNotice;
 use crate::cli::client::{Client, FOREVER, PAUSE};
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
@@ -47,11 +49,18 @@ struct WaiterJson {
 }
 
 impl Waiter<'_> {
+    fn is_overdue(&self) -> bool {
+        self.deadline.is_some_and(BootTime::has_passed)
+    }
+
     fn read_line(&self) -> Request {
         Request::get(&key_path(self.key)).flag("waiters").header("Accept", "application/json")
     }
 
     /// The place of this write in the reply to [`Waiter::read_line`].
+    ///
+    /// The list has no idempotency keys, so another `keva put` of the same value looks like this one. That
+    /// only prolongs the wait for a reply, and the overlapping attempt still fetches an outcome that was lost.
     fn place_in(&self, reply: &Reply) -> Option<usize> {
         let line: LineJson = reply.parse().ok()?;
         let value = str::from_utf8(&self.write.body).ok();
@@ -65,22 +74,32 @@ impl Waiter<'_> {
 struct Probe {
     attempt: Attempt,
     due_at: BootTime,
+    /// The pause after a read that has shown nothing.
+    short_pause: Duration,
     /// The read that waits for its reply.
     open: Option<OpenAttempt>,
 }
 
 impl Probe {
+    /// The probe for the latest attempt, if that is open. The next attempt leaves time for the first read.
+    fn of_latest(exchange: &mut Exchange<'_>, timeout: Duration) -> Option<Probe> {
+        let attempt = exchange.latest?;
+        let short_pause = FIRST_PROBE_PAUSE.min(timeout / 8);
+        exchange.delay_next_attempt(short_pause);
+        Some(Probe { attempt, due_at: BootTime::now() + short_pause, short_pause, open: None })
+    }
+
     /// Sends a read if one is due, and returns its reply once that has come. It does not wait for the reply,
     /// because the grant or a signal may come first.
     fn advance(&mut self, client: &Client, waiter: &Waiter<'_>, retry: &RetryState) -> Option<Reply> {
         let Some(open) = &mut self.open else {
             if self.due_at.has_passed() {
                 self.open = self.send(client, &waiter.read_line(), retry);
-                self.due_at = BootTime::now() + FIRST_PROBE_PAUSE;
+                self.due_at = BootTime::now() + self.short_pause;
             }
             return None;
         };
-        if !open.connection.has_input() && !open.ends_at.has_passed() {
+        if !open.has_ended() {
             return None;
         }
 
@@ -94,6 +113,11 @@ impl Probe {
         connection.send(client.endpoint(), read, times.node, times.silence).ok()?;
         Some(OpenAttempt { attempt: self.attempt, connection, ends_at: BootTime::now() + times.reply })
     }
+}
+
+/// Whether a node has refused to read the line for a reason that says nothing against its health.
+fn shows_life(reply: &Reply) -> bool {
+    reply.is_out_of_connections() || matches!(reply.head.status, 400..500)
 }
 
 impl Client {
@@ -143,8 +167,28 @@ impl Client {
         let mut waiting = self.notice.wait(FIRST_PROBE_PAUSE);
         let mut probe: Option<Probe> = None;
         while !is_cancelled() {
+            // This comes first, because a reply that has arrived makes the next attempt needless.
+            if let Some(probe) = &mut probe
+                && let Some(line) = probe.advance(self, waiter, &exchange.retry)
+            {
+                let place = waiter.place_in(&line);
+                if place.is_some() {
+                    self.was_accepted = true;
+                    exchange.retry.on_listed();
+                }
+                if place.is_some() || (shows_life(&line) && !waiter.is_overdue()) {
+                    probe.due_at = self.prolong(exchange, waiter, &mut waiting);
+                }
+                if let Some(place) = place {
+                    on_place(place);
+                }
+            }
+
             match self.step(exchange, &waiting, false) {
-                Progress::GoesOn => {}
+                Progress::TakenOver if !waiter.is_overdue() => {
+                    self.prolong(exchange, waiter, &mut waiting);
+                }
+                Progress::GoesOn | Progress::TakenOver => {}
                 Progress::Replied(reply, connection) => {
                     self.keep_connection(Some(connection));
                     return Ok(reply);
@@ -156,51 +200,38 @@ impl Client {
             }
 
             if probe.as_ref().map(|probe| probe.attempt) != exchange.latest {
-                let due_at = BootTime::now() + FIRST_PROBE_PAUSE.min(self.timeout / 8);
-                probe = exchange.latest.map(|attempt| Probe { attempt, due_at, open: None });
+                probe = Probe::of_latest(exchange, self.timeout);
             }
-            let Some(probe) = &mut probe else { continue };
-            let Some(line) = probe.advance(self, waiter, &exchange.retry) else { continue };
-            let Some(place) = waiter.place_in(&line) else { continue };
-
-            let pause = self.on_seen_in_line(exchange, probe.attempt, waiter.deadline);
-            probe.due_at = BootTime::now() + pause;
-            waiting = self.notice.wait(pause);
-            waiting.on_attempt(self.endpoint());
-            on_place(place);
+            match &probe {
+                Some(Probe { open: Some(read), .. }) => self.wait_for_step(exchange, Some(read), None),
+                Some(Probe { due_at, .. }) => self.wait_for_step(exchange, None, Some(*due_at)),
+                None => self.wait_for_step(exchange, None, None),
+            }
         }
         self.give_up(exchange)
     }
 
-    /// Gives the latest attempt more time. Returns the pause before the next read of the line.
-    fn on_seen_in_line(
+    /// Restarts the time after a sign that the wait goes on. Returns when the next sign is needed.
+    fn prolong(
         &mut self,
         exchange: &mut Exchange<'_>,
-        latest: Attempt,
-        deadline: Option<BootTime>,
-    ) -> Duration {
-        self.was_accepted = true;
-        self.notice.on_reply();
-        self.outlast_outages(deadline);
-
-        let left = deadline.map_or(FOREVER, BootTime::time_left);
+        waiter: &Waiter<'_>,
+        waiting: &mut PendingNotice,
+    ) -> BootTime {
+        let left = waiter.deadline.map_or(FOREVER, BootTime::time_left);
         let pause = PROBE_PAUSE_MAX.min(self.timeout / 3).min(left).max(PAUSE);
-        exchange.retry.restart(pause, self.retry_until);
-        let times = exchange.retry.times(exchange.request, self.node_count());
-        exchange.next_at = BootTime::now() + pause + times.patience;
-        for open in &mut exchange.open {
-            if open.attempt == latest {
-                open.ends_at = BootTime::now() + pause + times.reply;
-            }
-        }
+        self.notice.on_reply();
+        self.outlast_outages(waiter.deadline);
+        *waiting = self.notice.wait(pause);
+        waiting.on_attempt(self.endpoint());
 
+        exchange.retry.extend(pause, self.retry_until);
+        exchange.extend_latest(pause, self.node_count());
         // The first connection stays open meanwhile: closing it would give the place up.
-        if latest.begun.elapsed() >= self.overlap_after {
-            exchange.latest = None;
-            exchange.moves_on = false;
-            exchange.next_at = BootTime::now();
+        if exchange.latest.is_some_and(|latest| latest.begun.elapsed() >= self.overlap_after) {
+            exchange.overlap_latest();
         }
-        pause
+        BootTime::now() + pause
     }
 }
 
@@ -267,6 +298,36 @@ mod tests {
         answer(first, 409, r#"{"code":"taken-over"}"#);
         answer(second, 200, "");
         assert_eq!(waiting.join().expect("it ends"), (200, vec![2]));
+    }
+
+    /// A sign of life causes an overlapping request here. Without one, the read would be repeated.
+    #[test]
+    fn a_node_without_a_spare_connection_counts_as_alive() {
+        let (node, waiting) = start(Duration::ZERO);
+        let _first = next_request(&node, "PUT");
+        answer(next_request(&node, "GET").0, 503, r#"{"code":"too-many-connections"}"#);
+
+        let (second, target, _) = next_request(&node, "");
+        assert!(target.starts_with("PUT"), "{target}");
+        answer(second, 200, "");
+        assert_eq!(waiting.join().expect("it ends"), (200, Vec::new()));
+    }
+
+    #[test]
+    fn a_takeover_counts_as_being_in_line() {
+        let (node, waiting) = start(Duration::ZERO);
+        let (first, ..) = next_request(&node, "PUT");
+        answer(next_request(&node, "GET").0, 200, LISTED);
+        let _second = next_request(&node, "PUT");
+        let (read, ..) = next_request(&node, "GET");
+        answer(first, 409, r#"{"code":"taken-over"}"#);
+
+        // A sign of the line causes an overlapping request here. Without one, the read would be repeated.
+        drop(read);
+        let (third, target, _) = next_request(&node, "");
+        assert!(target.starts_with("PUT"), "{target}");
+        answer(third, 200, "");
+        assert_eq!(waiting.join().expect("it ends").0, 200);
     }
 
     #[test]

@@ -8,9 +8,9 @@ use crate::cli::failure::Failure;
 /// Longest plain-text error body that is shown to the user, in bytes.
 const TEXT_BYTES_MAX: usize = 500;
 
-/// Error codes for an unknown path or parameter. A node of the same version knows all that these commands
-/// send.
-const UNKNOWN: [&str; 2] = ["no-such-path", "unknown-parameter"];
+/// Error codes for an unknown path, method or parameter. A node of the same version knows all that these
+/// commands send.
+const UNKNOWN: [&str; 3] = ["no-such-path", "method-not-allowed", "unknown-parameter"];
 /// Error codes that another node, or the same one a moment earlier, may not have given.
 const PASSING: [&str; 4] = ["is-needed", "nodes-too-old", "authentication-off", "unknown-parameter"];
 /// The status for a missing or unknown token.
@@ -79,7 +79,17 @@ impl Reply {
     }
 
     fn is_from_older_release(&self) -> bool {
-        UNKNOWN.iter().any(|code| self.has_code(code)) || self.has_code("method-not-allowed")
+        UNKNOWN.iter().any(|code| self.has_code(code))
+    }
+
+    /// Whether another attempt of the same write has the place in line now.
+    pub(super) fn is_taken_over(&self) -> bool {
+        self.has_code("taken-over")
+    }
+
+    /// Whether the node has no connection to spare. Its other connections work.
+    pub(super) fn is_out_of_connections(&self) -> bool {
+        self.has_code("too-many-connections")
     }
 
     /// Whether this is an error with that code.
@@ -150,8 +160,7 @@ impl Reply {
         match self.head.status {
             400 if self.detail().is_none() => RetryClass::NotHere,
             400 | 409 if self.has_passing_code() => RetryClass::NotNow,
-            // Another attempt of the same write has the place in line now.
-            409 if self.has_code("taken-over") => RetryClass::NotDone,
+            409 if self.is_taken_over() => RetryClass::NotDone,
             status => RetryClass::of(status),
         }
     }

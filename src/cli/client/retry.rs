@@ -107,17 +107,21 @@ impl RetryState {
         RetryState { is_write: request.is_write(), is_for_line, timeout, deadline, ..RetryState::default() }
     }
 
-    /// Starts the time again after `pause`, because the latest attempt was seen to wait in line. So no
-    /// attempt has been applied yet.
-    pub(crate) fn restart(&mut self, pause: Duration, retry_until: BootTime) {
-        let now = BootTime::now();
+    /// Restarts the time after `pause`, and retries at least until `retry_until`.
+    pub(crate) fn extend(&mut self, pause: Duration, retry_until: BootTime) {
+        self.deadline = retry_until.max(BootTime::now() + pause + self.timeout);
+    }
+
+    /// Forgets the earlier attempts, because the latest one was seen to wait in line. So no attempt has been
+    /// applied yet.
+    pub(crate) fn on_listed(&mut self) {
         *self = RetryState {
             is_write: self.is_write,
             is_for_line: self.is_for_line,
             timeout: self.timeout,
-            deadline: retry_until.max(now + pause + self.timeout),
+            deadline: self.deadline,
             count: 1,
-            unapplied_at: now,
+            unapplied_at: BootTime::now(),
             ..RetryState::default()
         };
     }
@@ -185,11 +189,15 @@ impl RetryState {
             }
         };
         self.verdicts.insert(attempt.node, verdict);
+        if reply.is_taken_over() {
+            // The client has caused this itself, so it explains no failure.
+            return None;
+        }
         if status == FULL {
             self.full_count += 1;
         }
 
-        let text_in_doubt = if LEADERLESS.contains(&status) {
+        let text_in_doubt = if LEADERLESS.contains(&status) && !reply.is_out_of_connections() {
             String::from("no majority of the nodes answers")
         } else {
             format!("the last attempt got {}", reply.short_reason())
@@ -314,6 +322,8 @@ impl RetryState {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::client::connection::Connection;
+    use crate::cli::client::connection::fake_node::FakeNode;
 
     /// Otherwise the write could be applied twice.
     #[test]
@@ -330,6 +340,23 @@ mod tests {
         let mut read = RetryState::new(&Request::get("/"), day, begun);
         read.on_unknown(attempt);
         assert_eq!(read.end(), read.deadline);
+    }
+
+    #[test]
+    fn a_takeover_is_not_the_reason_for_a_failure() {
+        let body = r#"{"code":"taken-over"}"#;
+        let node = FakeNode::start(&[&format!("HTTP/1.1 409 x\r\n\r\n{body}")]);
+        let endpoint = node.endpoint();
+        let mut connection = Connection::open(&endpoint, ATTEMPT_MAX).expect("it listens");
+        let request = Request::write("PUT", "/x", Vec::new());
+        let head = connection.exchange(&endpoint, &request, ATTEMPT_MAX, ATTEMPT_MAX).expect("a reply");
+
+        let begun = BootTime::now();
+        let attempt = Attempt { node: NodePosition { endpoint: 0, address: 0 }, begun, is_reused: false };
+        let mut retry = RetryState::new(&request, ATTEMPT_MAX, begun);
+        retry.on_error(attempt, &endpoint, &AttemptError::Unknown(ErrorKind::WouldBlock.into()));
+        assert_eq!(retry.on_reply(attempt, &endpoint, Reply { head, body: body.into() }, true), None);
+        assert_eq!(retry.reason(true), format!("{endpoint}: the node does not answer"));
     }
 
     /// A slow cluster needs the time in one piece, however many nodes there are.
