@@ -208,6 +208,25 @@ fn a_grant_that_has_expired_is_not_used() {
     assert_eq!(sleeper.end(), (None, String::new(), "keva: ended by SIGTERM\n".into()));
 }
 
+#[test]
+fn put_joins_again_if_its_grant_has_expired() {
+    let (_cluster, caller) = start(1);
+    occupy(&caller, "slept");
+    let put = |value| ["put", "slept", value, "--if-absent", "--wait", "1h"];
+    let mut sleeper = join(&caller, "slept", &[&put("mine")[..], &["--ttl", "300ms"]].concat());
+    let next = join(&caller, "slept", &put("next"));
+
+    sleeper.send(Signal::STOP);
+    free(&caller, "slept");
+    check_end(next, 0, "", "");
+    sleeper.send(Signal::CONT);
+    wait_until("the waiter in line again", || !sleeper.is_running() || waiters(&caller, "slept").len() == 1);
+    assert!(sleeper.is_running(), "another client has the key");
+
+    free(&caller, "slept");
+    check_end(sleeper, 0, "", "");
+}
+
 /// Joining a line counts as growth, so it is refused.
 #[test]
 fn a_lock_waits_without_a_line_at_the_memory_limit() {

@@ -16,6 +16,10 @@ use crate::cli::process::input::{read_input, refuse_empty};
 use crate::cli::process::output::print;
 use crate::limits::SLOTS_MAX;
 
+/// A grant that comes sooner is not confirmed. Otherwise a key with a tiny TTL would be written again and
+/// again, and expire before each renewal.
+const CONFIRM_AFTER_MIN: Duration = Duration::from_millis(100);
+
 /// The arguments of `keva put`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(group = ArgGroup::new("turn").args(["if_absent", "slots"]).multiple(true))]
@@ -96,15 +100,31 @@ impl Put {
     ) -> Result<Reply, Failure> {
         loop {
             let waiter = Waiter { write: &write, key: &self.key, deadline: Some(deadline) };
-            let reply = client.wait_in_line(&waiter, &|| false, &mut |_| {})?;
+            let sent_at = BootTime::now();
+            let mut reply = client.wait_in_line(&waiter, &|| false, &mut |_| {})?;
+            if reply.is_success() {
+                reply = self.confirm(client, reply, sent_at)?;
+            }
             if reply.head.status != CONDITION_FAILED || deadline.has_passed() {
                 return Ok(reply);
             }
 
-            // The place was given up, for example while this host was suspended. The cluster would repeat
-            // that answer to the same idempotency key.
+            // The place or the key was lost, for example while this host was suspended. The cluster would
+            // repeat its answer to the same idempotency key.
             write.replace_idempotency_key();
         }
+    }
+
+    /// Renews the key after a long wait: its TTL began at the grant, which may have been long before the
+    /// reply was read. Returns the reply that tells whether this client has the key.
+    fn confirm(&self, client: &mut Client, grant: Reply, sent_at: BootTime) -> Result<Reply, Failure> {
+        let Some(ttl) = self.ttl else { return Ok(grant) };
+        if sent_at.elapsed() <= CONFIRM_AFTER_MIN.max(ttl / 3) {
+            return Ok(grant);
+        }
+
+        let revision = grant.head.etag().unwrap_or_default();
+        client.fetch(&Request::renew(&key_path(&self.key), ttl).parameter("if_rev", revision))
     }
 
     fn request(&self) -> Result<Request, Failure> {
