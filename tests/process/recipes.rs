@@ -178,13 +178,22 @@ fn the_next_script_leads_when_the_leader_dies_or_steps_down() {
 fn an_announcement_changes_the_key_only_if_it_is_gone() {
     const ENTRY: &str = "services/web/host1";
     let (cluster, caller) = start(1);
-    let script = recipe(&["entry=localhost", "announce() {"], caller.node) + "\nannounce > /dev/null";
+    let functions = recipe(&["entry=localhost", "register() {", "announce() {"], caller.node);
+    let script = format!("{functions}\nannounce > /dev/null");
     let announce = || {
         run(&caller, &script, "");
         let answer = cluster.client(0).ask("GET", &format!("{KEYS}/{ENTRY}"), &[], b"");
         assert_eq!(answer.text(), "192.0.2.7:80");
         answer.etag().expect("the key exists")
     };
+
+    // The server had another address before its restart. It starts with the calls of the example.
+    assert_eq!(caller.ask("PUT", &format!("{KEYS}/{ENTRY}?ttl=1h"), "192.0.2.6:80").0, 200);
+    let block = blocks("console").into_iter().find(|block| block[0].starts_with("$ entry="));
+    let commands = block.expect("the recipe has this example").into_iter();
+    let commands = commands.filter_map(|line| line.strip_prefix("$ "));
+    let calls: Vec<&str> = commands.filter(|command| !command.contains(['=', ' '])).collect();
+    run(&caller, &format!("exec > /dev/null\n{functions}\n{}", calls.join("\n")), "");
 
     let first = announce();
     assert_eq!(announce(), first);
