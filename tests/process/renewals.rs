@@ -102,9 +102,11 @@ fn a_held_key_exists_only_while_its_check_succeeds() {
         wait_until("the deletion", || value().is_empty());
     }
 
-    // A holder that comes back does not displace a newer one.
-    caller.check(&["put", "web/a", "new"], 0, "", "");
+    // The holder that became healthy last wins, but only once.
+    caller.check(&["put", "web/a", "other"], 0, "", "");
     write(&healthy, "");
+    wait_until("the key", || value() == "old");
+    caller.check(&["put", "web/a", "new"], 0, "", "");
     wait_checks();
     write(caller.directory.join("go"), "");
     let (code, output, errors) = hold.end();

@@ -1,7 +1,7 @@
 //! The key of `keva hold`. Its value need not be unique, so only the revision tells whose it is.
 //!
-//! The first write is unconditional, and all later ones require that the key is absent or this client's own.
-//! So among several holders of one key, the newest wins.
+//! The first write is unconditional, and so is the first after a deletion. All others require that the key is
+//! absent or this client's own. So among several holders of one key, the one that became healthy last wins.
 
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ pub(super) struct HeldKey {
     /// The time just before the last successful [`HeldKey::keep`] sent its request. `None`: the key is not
     /// being kept.
     since: Option<BootTime>,
+    /// A write has succeeded since the start or the last [`HeldKey::delete`].
     has_written: bool,
     /// The revision that this client last wrote. `None` if the key has been changed since.
     revision: Option<u64>,
@@ -145,12 +146,11 @@ impl HeldKey {
         timeout: Duration,
         is_cancelled: &dyn Fn() -> bool,
     ) -> Result<(), Failure> {
-        self.since = None;
         self.client.retry_for(timeout);
-        if self.client.is_in_doubt {
-            self.finish_write(is_cancelled)?;
-            self.since = None;
-        }
+        let finished = if self.client.is_in_doubt { self.finish_write(is_cancelled) } else { Ok(()) };
+        self.since = None;
+        self.has_written = false;
+        finished?;
 
         let Some(revision) = self.revision else { return Ok(()) };
         let request = Request::delete(&self.path).parameter("if_rev", revision);

@@ -38,7 +38,8 @@ process does not overwrite it, but writes its own value again if the key disappe
 
 With --check, the key exists only while the check succeeds. keva starts the command at once, writes the key \
 after the first success, and deletes it after a failure. A check that takes a third of --ttl has failed, and \
-is killed with its child processes. Its standard output is discarded.
+is killed with its child processes. Its standard output is discarded. Among several holders of one key, the \
+one that became healthy last wins.
 
   keva hold services/web/$(hostname) 192.0.2.7:80 --check 'curl -sf localhost' -- nginx -g 'daemon off;'
 
