@@ -6,6 +6,7 @@ use std::process::Command;
 
 use rustix::process::Signal;
 
+use crate::program::read_request;
 use crate::renewals::{key_revision, renewals};
 use support::caller::{Caller, Running, check_end, runs};
 use support::cluster::{Cluster, wait_for, wait_until};
@@ -123,6 +124,57 @@ fn a_write_that_a_signal_abandons_leaves_no_key() {
         assert_eq!(caller.ask("GET", "/v1/storage/key/job", "").0, 204, "{words:?}");
         assert_eq!(&status_line, b"HTTP/1.1 200");
     }
+}
+
+/// The next request that is not a read, with its connection.
+fn next_write(node: &TcpListener) -> Option<(BufReader<TcpStream>, String)> {
+    loop {
+        let mut stream = BufReader::new(node.accept().ok()?.0);
+        let Some(request) = read_request(&mut stream) else { continue };
+        if !request.starts_with("GET") {
+            return Some((stream, request));
+        }
+    }
+}
+
+/// Starts `keva lock` at a node that the test plays, and sends it SIGTERM while it waits.
+fn terminated_waiter(node: &TcpListener) -> (Running, BufReader<TcpStream>) {
+    let endpoints = node.local_addr().expect("it listens");
+    let caller = Caller { endpoints: endpoints.to_string(), node: endpoints, directory: ".".into() };
+    let waiter = caller.start(&["lock", "job", "--timeout", "4m", "--", "true"]);
+    let (connection, _) = wait_for("the write", || next_write(node));
+    waiter.send(Signal::TERM);
+    (waiter, connection)
+}
+
+#[test]
+fn a_waiter_withdraws_in_one_round() {
+    let node = hanging_node(([127, 0, 0, 1], 0).into());
+    let (mut waiter, _connection) = terminated_waiter(&node);
+
+    let mut withdrawals = 0;
+    wait_until("the end of the waiter", || {
+        if let Some((_, request)) = next_write(&node)
+            && request.starts_with("PUT")
+            && !request.contains("wait=")
+        {
+            withdrawals += 1;
+        }
+        !waiter.is_running()
+    });
+    assert_eq!(withdrawals, 1);
+}
+
+#[test]
+fn a_second_signal_ends_the_withdrawal() {
+    let node = hanging_node(([127, 0, 0, 1], 0).into());
+    let (waiter, _connection) = terminated_waiter(&node);
+    let _withdrawal =
+        wait_for("the withdrawal", || next_write(&node).filter(|(_, request)| !request.contains("wait=")));
+
+    waiter.send(Signal::TERM);
+    assert_eq!(waiter.end(), (None, String::new(), "keva: ended by SIGTERM\n".into()));
+    assert!(next_write(&node).is_none(), "it has gone on to release the lock");
 }
 
 #[test]

@@ -168,9 +168,9 @@ impl Client {
         }
     }
 
-    /// Whether [`Client::retry_forever`] or [`Client::outlast_outages`] is in effect.
+    /// Whether [`Client::retry_forever`] or [`Client::outlast_outages`] leaves time for another request.
     pub(crate) fn outlasts_outages(&self) -> bool {
-        !self.retry_until.has_passed()
+        self.retry_until.time_left() > self.timeout
     }
 
     /// Retries each request for `timeout`, and no longer.

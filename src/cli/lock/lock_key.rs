@@ -91,6 +91,13 @@ impl LockKey {
             result = self.send_until_signal(&write, signals);
         }
 
+        if result.is_err() {
+            // The user waits for the exit, and the cluster drops a waiter whose connection has ended. So the
+            // withdrawal does not wait for a node to return.
+            self.client.is_single_round = true;
+            signals.end_at_second();
+        }
+
         if self.slots.is_none() && result.as_ref().is_ok_and(has_no_line) {
             return Ok(Turn::NoLine);
         }
@@ -159,8 +166,8 @@ impl LockKey {
         }
     }
 
-    /// The client gives up when a repetition could be applied again. For the writes of a lock, that does no
-    /// harm.
+    /// Whether to send a failed request again. The client stops repeating a write after five minutes, because
+    /// it might then be applied twice. A lock's write has a condition that makes this harmless.
     fn should_retry(&self, signals: &Signals) -> bool {
         self.client.outlasts_outages() && !signals.is_pending()
     }

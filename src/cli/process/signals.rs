@@ -44,6 +44,8 @@ struct SignalState {
     pending: VecDeque<Signal>,
     /// Whether a signal ends the process immediately, because only the temporary file needs cleanup.
     ends_at_once: bool,
+    /// Whether a signal ends the process immediately if another one is pending.
+    ends_at_second: bool,
     /// A temporary file to remove in that case.
     temp: Option<PathBuf>,
 }
@@ -64,7 +66,8 @@ impl Signals {
         waker.set_nonblocking(true)?;
         wakes.set_nonblocking(true)?;
 
-        let state = SignalState { pending: VecDeque::new(), ends_at_once: true, temp: None };
+        let state =
+            SignalState { pending: VecDeque::new(), ends_at_once: true, ends_at_second: false, temp: None };
         Ok(Signals { state: Arc::new(Mutex::new(state)), wakes, waker })
     }
 
@@ -109,6 +112,11 @@ impl Signals {
         let mut state = lock(&self.state);
         state.ends_at_once = ends;
         state.maybe_end();
+    }
+
+    /// Lets a second signal end the process, for a cleanup that the user may not want to wait for.
+    pub(crate) fn end_at_second(&self) {
+        lock(&self.state).ends_at_second = true;
     }
 
     /// Creates a temporary file that is removed if a signal ends the process. No signal is handled between
@@ -163,6 +171,9 @@ impl SignalState {
             if self.ends_at_once {
                 let _ = low_level::emulate_default_handler(signal.as_raw());
             }
+        } else if self.ends_at_second && !self.pending.is_empty() {
+            self.ends_at_once = true;
+            self.maybe_end();
         } else if !self.pending.contains(&signal) {
             self.pending.push_back(signal);
             self.maybe_end();
