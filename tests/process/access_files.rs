@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use keva::secrets::AccessFile;
 
-use crate::access::succeed;
+use crate::access::{assert_fails, succeed};
 use crate::program::{keva, outcome, read, read_request, write};
 use crate::secrets::create;
 use support::cluster::{Cluster, ClusterOptions};
@@ -73,6 +73,14 @@ fn an_edited_file_is_read_as_curl_reads_it_and_keeps_its_lines() {
         let expected = [&content(&new)[..], b"proto-default = https\n"].concat();
         assert_eq!(std::fs::read(&path).expect("it exists"), expected, "{line}");
     }
+}
+
+#[test]
+fn hold_with_a_check_needs_the_right_to_write_before_it_starts() {
+    let cluster = start();
+    succeed(&cluster, "access add viewer --read app/");
+    assert_fails(&cluster, "hold app/a x --check false --access-file viewer.access -- true", 125, "write");
+    succeed(&cluster, "hold app/a x --check false --access-file web.access -- true");
 }
 
 #[test]

@@ -138,6 +138,23 @@ fn a_check_that_hangs_is_killed_with_its_children() {
     wait_until("the end of all children", || !caller.wait_file("children").lines().any(runs));
 }
 
+/// The command ends only after the check that was running at the signal, or a later one, has succeeded.
+#[test]
+fn a_signal_for_the_command_does_not_reach_the_check() {
+    let (_cluster, caller) = start();
+    let check = "test -e passed || exec touch passed; echo x > checking; \
+                 until test -e go; do sleep 0.01; done; touch checked";
+    let script =
+        "exec 2> /dev/null; trap 'touch go' TERM; echo x > begun; until test -e checked; do sleep 0.01; done";
+    let options = ["--ttl", "1h", "--check", check, "--check-interval", "10ms"];
+    let hold = caller.start(&[&["hold", "web/a", "x"], &options[..], &["--", "sh", "-c", script]].concat());
+    caller.wait_file("begun");
+    caller.wait_file("checking");
+
+    hold.send(Signal::TERM);
+    check_end(hold, 0, "", "");
+}
+
 #[test]
 fn hold_does_not_start_its_command_with_a_useless_check_or_endpoint() {
     let (_cluster, caller) = start();

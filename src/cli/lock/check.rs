@@ -75,10 +75,10 @@ impl<'a> Check<'a> {
         self.due_at.time_left()
     }
 
-    /// Kills a run that takes too long, or starts one that is due.
-    pub(super) fn advance(&mut self) {
+    /// Kills a run that takes too long, or starts one that is due. Returns the process that it has started.
+    pub(super) fn advance(&mut self) -> Option<Pid> {
         if !self.due_at.has_passed() {
-            return;
+            return None;
         }
 
         if self.run.is_some() {
@@ -86,6 +86,7 @@ impl<'a> Check<'a> {
         } else {
             self.start();
         }
+        self.run.as_ref().map(|run| run.pid)
     }
 
     /// Takes note of a child process that has exited. It need not be the check.

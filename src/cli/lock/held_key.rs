@@ -87,8 +87,20 @@ impl HeldKey {
         Ok(())
     }
 
+    /// Fails if the key could not be written. It changes nothing, because no key has this revision.
+    pub(super) fn try_write(&mut self) -> Result<(), Failure> {
+        let request = self.write_value().parameter("if_rev", i64::MAX);
+        self.client.fetch(&request)?.condition_held()?;
+        Ok(())
+    }
+
+    /// Whether the key was this client's own at the last reply.
+    pub(super) fn is_held(&self) -> bool {
+        self.has_written && self.revision.is_some()
+    }
+
     /// Whether any client has the key.
-    pub(super) fn exists(&mut self, is_cancelled: &dyn Fn() -> bool) -> Result<bool, Failure> {
+    fn exists(&mut self, is_cancelled: &dyn Fn() -> bool) -> Result<bool, Failure> {
         let reply = self.client.fetch_unless(&Request::get(&self.path), is_cancelled)?;
         match reply.head.status {
             200 => Ok(true),

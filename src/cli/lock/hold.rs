@@ -141,8 +141,8 @@ impl Hold {
         if state.is_healthy() {
             key.keep(&|| false)?;
         } else {
-            // Wrong endpoints and an invalid key show before the command starts.
-            key.exists(&|| false)?;
+            // Wrong endpoints, an invalid key and a missing right show before the command starts.
+            key.try_write()?;
         }
 
         signals.end_at_once(false);
@@ -181,7 +181,9 @@ impl Hold {
                 return;
             }
 
-            check.advance();
+            if let Some(pid) = check.advance() {
+                command.exclude(pid);
+            }
             state.set_healthy(check.is_passing());
             signals.pause(check.time_left());
         }
@@ -206,7 +208,11 @@ impl Hold {
             if let Err(reason) = &result
                 && !has_failed
             {
-                let verb = if is_healthy { "renew" } else { "delete" };
+                let verb = match (is_healthy, key.is_held()) {
+                    (true, true) => "renew",
+                    (true, false) => "write",
+                    (false, _) => "delete",
+                };
                 warn(&format!("cannot {verb} \"{}\", still trying: {reason}", self.key));
             }
 

@@ -48,7 +48,7 @@ pub(crate) struct RunningCommand {
     stop_signal: Option<Signal>,
     /// Processes that were already sent SIGTERM. Many programs skip their cleanup on a second one.
     terminated: Vec<Pid>,
-    /// Descendants that existed before the command, such as a daemon that an earlier command started.
+    /// Descendants that are not the command's: a health check, or a daemon that an earlier command started.
     unrelated: Vec<Pid>,
 }
 
@@ -143,6 +143,11 @@ impl RunningCommand {
             }
             signals.pause(time_left);
         }
+    }
+
+    /// Keeps the command's signals away from another child of this process, and from its descendants.
+    pub(crate) fn exclude(&mut self, pid: Pid) {
+        self.unrelated.push(pid);
     }
 
     /// Forwards signals, and returns whether the command has exited. It does not wait. Only one place may
