@@ -36,7 +36,7 @@ pub enum ClientCommand {
     /// Delete a key, or all keys with a prefix
     #[command(visible_alias = "rm")]
     Delete(WithOptions<Delete>),
-    /// Start the time to live of a key, or of all keys with a prefix, again
+    /// Restart the time to live of a key, or of all keys with a prefix
     Renew(WithOptions<Renew>),
     /// List keys
     #[command(visible_alias = "ls")]

@@ -95,7 +95,7 @@ fn slots_admit_as_many_commands_as_they_say() {
         &["lock", "pool", "--slots", "2", "--wait", "0s", "--", "true"],
         124,
         "",
-        "have the lock \"pool/\"",
+        "all slots of \"pool/\" are taken, by \"",
     );
     let third = join(&caller, "pool/", &lock("pool", "third"));
     caller.check(&["lock", "pool", "--slots", "3", "--", "true"], 125, "", "slots");

@@ -28,12 +28,12 @@ pub(super) fn take(lock: &mut LockKey, wait: Option<Duration>, signals: &Signals
 
     loop {
         signals.end_at_once(false);
-        let turn = lock.wait_in_line(deadline, signals, &mut |place| holders.announce(Some(place)))?;
-        let mut is_held = match turn {
-            Turn::Granted => true,
-            Turn::NotGranted => false,
-            Turn::NoLine => race(lock, deadline, signals, &mut holders)?,
-        };
+        let mut on_place = |place| holders.announce(Position::InLine(place));
+        let mut turn = lock.wait_in_line(deadline, signals, &mut on_place)?;
+        if turn == Turn::NoLine {
+            turn = race(lock, deadline, signals, &mut holders)?;
+        }
+        let mut is_held = turn == Turn::Granted;
         // The TTL began at the grant, which may have been long before its reply came.
         if is_held && lock.until_renewal().is_zero() {
             is_held = lock.confirm(signals)?;
@@ -53,30 +53,31 @@ pub(super) fn take(lock: &mut LockKey, wait: Option<Duration>, signals: &Signals
     }
 }
 
-/// Waits a while for the key to go, and then tries to write it. Returns whether it did. Otherwise the caller
-/// tries the line again: once other clients wait in one, the key passes between them and is never gone.
+/// Waits a while for the key to go, and then tries to write it. If that fails, the caller tries the line
+/// again: once other clients wait in one, the key passes between them and is never gone.
 fn race(
     lock: &mut LockKey,
     deadline: Option<BootTime>,
     signals: &Signals,
     holders: &mut Holders,
-) -> Result<bool, Failure> {
+) -> Result<Turn, Failure> {
     signals.end_at_once(true);
     // With a full disk, a write would be refused before its condition is looked at.
     let mut is_gone = wait_until_gone(lock, BootTime::now())?;
     lock.client.outlast_outages(deadline);
 
     if !is_gone && !deadline.is_some_and(BootTime::has_passed) {
-        holders.announce(None);
+        holders.announce(Position::Racing);
         let soon = BootTime::now() + WAIT_MAX;
         is_gone = wait_until_gone(lock, deadline.map_or(soon, |deadline| deadline.min(soon)))?;
     }
     if !is_gone {
-        return Ok(false);
+        return Ok(Turn::NotGranted);
     }
 
     signals.end_at_once(false);
-    lock.try_take(signals)
+    let is_taken = lock.try_take(signals)?;
+    Ok(if is_taken { Turn::Granted } else { Turn::NotGranted })
 }
 
 /// Returns whether the key has gone by the time `until`.
@@ -95,6 +96,13 @@ struct KeyJson {
     key: String,
 }
 
+/// Where this client waits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Position {
+    InLine(usize),
+    Racing,
+}
+
 /// Tells the user who holds the lock.
 struct Holders {
     /// The lock's own client is busy with the wait.
@@ -102,9 +110,8 @@ struct Holders {
     /// The key of the lock, or the prefix of its slots.
     name: String,
     has_slots: bool,
-    has_announced: bool,
-    /// The place in line that was announced last.
-    place: Option<usize>,
+    /// What was announced last.
+    announced: Option<Position>,
 }
 
 impl Holders {
@@ -116,49 +123,50 @@ impl Holders {
         if has_slots {
             name.truncate(lock.key.len() - lock.value.len());
         }
-        Holders { client, name, has_slots, has_announced: false, place: None }
+        Holders { client, name, has_slots, announced: None }
     }
 
     /// At a terminal, says why the command waits, and again whenever its place has changed.
-    fn announce(&mut self, place: Option<usize>) {
-        let is_known = self.has_announced && self.place == place;
-        if is_known || !stderr().is_terminal() {
+    fn announce(&mut self, position: Position) {
+        if self.announced == Some(position) || !stderr().is_terminal() {
             return;
         }
-        self.has_announced = true;
-        self.place = place;
+        self.announced = Some(position);
 
         let holders = self.describe(NOTICE_TIMEOUT);
-        match place {
-            Some(place) => warn(&format!("{holders}; waiting for it at place {place}")),
-            None => warn(&format!("{holders}; waiting for it")),
+        let wanted = if self.has_slots { "a slot" } else { "it" };
+        match position {
+            Position::InLine(place) => warn(&format!("{holders}; waiting for {wanted} at place {place}")),
+            Position::Racing => warn(&format!("{holders}; waiting for {wanted}")),
         }
     }
 
     /// A sentence such as `"host1" has the lock "printer"`.
     fn describe(&mut self, timeout: Duration) -> String {
         self.client.retry_for(timeout);
-        let names = if self.has_slots { self.slot_holders() } else { self.lock_holder() };
-        let names = names.unwrap_or_default();
-        let lock = &self.name;
+        if !self.has_slots {
+            let holder = self.lock_holder().map_or(String::from("another client"), |name| quoted(&name));
+            return format!("{holder} has the lock \"{}\"", self.name);
+        }
 
+        let names = self.slot_holders().unwrap_or_default();
         let shown: Vec<String> = names.iter().take(HOLDERS_SHOWN_MAX).map(|name| quoted(name)).collect();
         let shown = shown.join(", ");
+        let taken = format!("all slots of \"{}\" are taken", self.name);
         match names.len() {
-            0 => format!("another client has the lock \"{lock}\""),
-            1 => format!("{shown} has the lock \"{lock}\""),
-            2..=HOLDERS_SHOWN_MAX => format!("{shown} have the lock \"{lock}\""),
-            count => format!("{shown} and {} more have the lock \"{lock}\"", count - HOLDERS_SHOWN_MAX),
+            0 => taken,
+            1..=HOLDERS_SHOWN_MAX => format!("{taken}, by {shown}"),
+            count => format!("{taken}, by {shown} and {} more", count - HOLDERS_SHOWN_MAX),
         }
     }
 
     /// The value of the key.
-    fn lock_holder(&mut self) -> Option<Vec<String>> {
+    fn lock_holder(&mut self) -> Option<String> {
         let reply = self.client.fetch(&Request::get(&key_path(&self.name))).ok()?;
         if reply.head.status != 200 {
             return None;
         }
-        Some(vec![String::from_utf8_lossy(&reply.body).into_owned()])
+        Some(String::from_utf8_lossy(&reply.body).into_owned())
     }
 
     /// The keys of the slots, without their prefix.
