@@ -42,7 +42,10 @@ impl Drop for CheckRun {
     fn drop(&mut self) {
         // Programs such as `timeout` leave the process group. Any of these may have just exited.
         if !self.has_exited {
-            for pid in descendants(self.pid, &[]) {
+            let children = descendants(self.pid, &[]);
+            // The shell goes first, or it would report the end of its children.
+            let _ = kill_process(self.pid, Signal::KILL);
+            for pid in children {
                 let _ = kill_process(pid, Signal::KILL);
             }
         }
