@@ -60,7 +60,7 @@ impl Waiter<'_> {
     /// The place of this write in the reply to [`Waiter::read_line`].
     ///
     /// The list has no idempotency keys, so another `keva put` of the same value looks like this one. That
-    /// only prolongs the wait for a reply, and the overlapping attempt still fetches an outcome that was lost.
+    /// only prolongs the wait for a reply: the overlapping attempt still fetches an outcome that was lost.
     fn place_in(&self, reply: &Reply) -> Option<usize> {
         let line: LineJson = reply.parse().ok()?;
         let value = str::from_utf8(&self.write.body).ok();
