@@ -24,7 +24,7 @@ Options:
   --seed N     run this seed only, with one bug
   --trace      with --seed: print all that happens
   --shrink     with --seed: look for fewer faults, operations, users, keys and nodes that fail too
-  --with KIND, --without KIND, --nodes N, --users N, --keys N, --operations N
+  --with KIND, --without KIND, --nodes N, --users N, --keys N, --operations N, --election-ms N
                as for scripts/sim.sh, instead of the bug's options in rules.toml
   -h, --help   print this
 TEXT
@@ -76,7 +76,7 @@ while (($# > 0)); do
         plan+=("$1" "$2")
         shift
         ;;
-    --seeds | --start | --jobs | --seed | --nodes | --users | --keys | --operations)
+    --seeds | --start | --jobs | --seed | --nodes | --users | --keys | --operations | --election-ms)
         (($# > 1)) || usage_error "$1 takes a value"
         [[ $2 =~ ^[0-9]{1,18}$ ]] || usage_error "$1 takes a number, not $2"
         case $1 in

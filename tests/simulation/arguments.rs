@@ -49,6 +49,8 @@ pub(crate) struct Options {
     keys: Option<u32>,
     #[arg(long)]
     operations: Option<u32>,
+    #[arg(long, value_parser = clap::value_parser!(u64).range(50..=400))]
+    election_ms: Option<u64>,
 }
 
 impl Options {
@@ -60,6 +62,7 @@ impl Options {
             users: self.users,
             keys: self.keys,
             operations: self.operations,
+            election_ms: self.election_ms,
         }
     }
 }

@@ -116,13 +116,19 @@ pub(crate) enum Class {
     Scripts,
     /// Memory limits are lowered to about the size of the data, and buffers come and go.
     Memory,
+    /// Load: holders renew keys and prefixes. At the end, a lease must last for minutes, and end by its horizon.
+    Leases,
+    /// Load: holders wait in line for locks and slots, and renew them.
+    Lines,
+    /// The cluster is founded at format level 1, as with nodes of an earlier release. Holders may upgrade it.
+    Upgrade,
 }
 
 /// What operators do.
 pub(crate) const DUTIES: [Class; 3] = [Class::Backups, Class::HandOvers, Class::Removals];
 
 /// All kinds, in the order of their bits.
-pub(crate) const CLASSES: [Class; 53] = [
+pub(crate) const CLASSES: [Class; 56] = [
     Class::Delay,
     Class::Loss,
     Class::Reset,
@@ -176,6 +182,9 @@ pub(crate) const CLASSES: [Class; 53] = [
     Class::OneLine,
     Class::Scripts,
     Class::Memory,
+    Class::Leases,
+    Class::Lines,
+    Class::Upgrade,
 ];
 
 impl Class {
@@ -192,6 +201,7 @@ impl Class {
             Class::DiskFull | Class::Rot | Class::Wipe | Class::OneLine => 14,
             class if LONG.contains(&class) => 14,
             Class::Stop | Class::CrashAll | Class::Leap | Class::Freeze | Class::Copy | Class::Memory => 20,
+            Class::Leases | Class::Lines => 25,
             Class::Torn => 70,
             Class::Rich | Class::Lives | Class::Repeats | Class::Lists | Class::Follow => 50,
             Class::Backups | Class::HandOvers | Class::Scripts => 50,

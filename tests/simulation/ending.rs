@@ -28,7 +28,17 @@ impl World {
         self.fill_a_disk(&core);
         self.measure_outages(&core);
         self.trouble_one_node(&core);
+        self.run_errands(&core);
         self.check_history();
+    }
+
+    /// Their requests have a short timeout, so that a wait soon outlasts it.
+    fn run_errands(&mut self, core: &[usize]) {
+        let timeout_ms = self.env.plan.timeout_ms;
+        self.env.plan.timeout_ms = timeout_ms.min(2 * self.env.plan.election_ms);
+        self.try_lines(core);
+        self.try_long_leases(core);
+        self.env.plan.timeout_ms = timeout_ms;
     }
 
     /// Ends the faults within a majority, and returns that majority. The nodes outside it stay down or cut off.
@@ -85,6 +95,9 @@ impl World {
             operator.start_final(&mut self.env, &self.load);
         }
         self.script.start_final();
+        for holder in &mut self.holders {
+            holder.start_final(&mut self.env);
+        }
         self.settle_network();
         core
     }
@@ -142,6 +155,9 @@ impl World {
         if let Some((key, ttl_ms)) = env.checks.record.model.expiring(ttl_ms_max(&env.plan)) {
             return Some(format!("{key} outlives its {ttl_ms} ms"));
         }
+        if let Some(waiter) = env.checks.record.model.lines.waiters.first() {
+            return Some(format!("the client of {waiter:?} is gone"));
+        }
         let mut leaders = 0;
         let mut places = Vec::new();
         for node in core {
@@ -180,6 +196,8 @@ impl World {
         for tracked in &self.load.rich_requests {
             tracked.settle(&self.env.checks.record);
         }
+        self.env.checks.record.check_promises(&mut self.env.marks);
+        self.env.checks.record.check_outcomes();
         order::check(&self.load.spans);
         if let Err(error) = witness::check(history) {
             panic!("the history is not what the revisions say: {error}");

@@ -22,7 +22,7 @@ pub(crate) enum Event {
     Turn { node: usize },
     /// The disk completes this batch of work.
     Disk { node: usize, batch: u64 },
-    /// A user, watcher or operator wakes up.
+    /// A client wakes up.
     User { user: usize },
     /// A node's host starts its process.
     Start { node: usize },
@@ -88,7 +88,7 @@ impl Env {
         self.now = at;
         self.events += 1;
         self.network.borrow_mut().now = at;
-        self.checks.record.ttls.now = at;
+        self.checks.record.ttls.advance_to(at);
         self.note(at ^ sequence.rotate_left(32));
         Some(event)
     }

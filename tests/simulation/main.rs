@@ -17,8 +17,10 @@
 //! | `faults`, `storms`, `damage`, `visits` | random faults; faults aimed at elections; disk damage; foreign directories |
 //! | `users`, `requests`, `retries`, `listings`, `answer` | clients that read and write, and the checks of their responses |
 //! | `watchers`, `operators` | watches and long polls; backups, leadership transfers and removals |
+//! | `holders`, `claims`, `call` | clients that renew keys and wait in line, and the checks of their responses |
 //! | `script`, `troubles` | a client that tries the nodes in turn; it must get through while one node is in trouble |
 //! | `full_disk`, `outages`, `survivor` | final phases of some runs: a full disk, long outages, `keva recover` |
+//! | `quiet_lines`, `long_leases`, `errands` | more final phases: a line without faults, leases of minutes; their requests |
 //! | `marks` | counters of rare events, which show what the runs have covered |
 //!
 //! # What is checked
@@ -30,6 +32,8 @@
 //! | `safety`, `members`, `leadership` | Raft's safety properties, and the rules for membership changes and transfers |
 //! | `promises`, `durable` | a vote or an acknowledgement is on the disk before it is sent |
 //! | `record`, `model`, `stream`, `backup` | responses, watches and backups match a second state machine |
+//! | `leases`, `lines` | the part of that state machine that renews keys and hands them over |
+//! | `renewals`, `locks` | no renewed key expires early; slots are not exceeded, and no waiter is overtaken |
 //! | `order` | at the end: the order of the log agrees with real time |
 //! | `ttl`, `late_writes` | no key expires early, and no abandoned write overwrites a much newer one |
 //! | `snapshots` | snapshots are the same on all nodes, and disk usage is bounded |
@@ -55,21 +59,27 @@
 
 mod answer;
 mod arguments;
+mod call;
 mod checks;
+mod claims;
 mod classes;
 mod damage;
 mod ending;
 mod env;
+mod errands;
 mod faults;
 mod full_disk;
+mod holders;
 mod hosts;
 mod listings;
+mod long_leases;
 mod marks;
 mod network;
 mod node;
 mod operators;
 mod outages;
 mod plan;
+mod quiet_lines;
 mod requests;
 mod retries;
 mod runner;

@@ -133,6 +133,8 @@ pub(crate) struct Network {
     /// The same for those from `operators` on.
     operator_capacity: usize,
     operators: usize,
+    /// Those from `holders` on have the usual capacity again.
+    holders: usize,
     /// This node accepts connections only from other nodes.
     pub(crate) closed_to_users: Option<usize>,
     /// How often each node got another address.
@@ -147,8 +149,7 @@ impl Network {
             rng: stream(plan.seed, 2),
             pipes: Vec::new(),
             ends: Vec::new(),
-            // The last host is the script's.
-            hosts: (0..=plan.nodes + plan.users + plan.watchers + plan.operators).map(|_| host()).collect(),
+            hosts: (0..plan.nodes + plan.first_holder() + plan.holders).map(|_| host()).collect(),
             nodes: plan.nodes,
             blocked: vec![false; plan.nodes * plan.nodes],
             scheduled: Vec::new(),
@@ -169,6 +170,7 @@ impl Network {
             watchers: plan.nodes + plan.users,
             operator_capacity: plan.capacity.min(plan.operator_capacity),
             operators: plan.nodes + plan.users + plan.watchers,
+            holders: plan.nodes + plan.first_holder(),
             closed_to_users: None,
             moves: vec![0; plan.nodes],
         }
@@ -201,6 +203,7 @@ impl Network {
         }
         let held = self.pipes[socket].bytes + self.ends[socket ^ 1].received.len();
         let capacity = match self.ends[socket ^ 1].host {
+            host if host >= self.holders => self.capacity,
             host if host >= self.operators => self.operator_capacity,
             host if host >= self.watchers => self.watcher_capacity,
             _ => self.capacity,

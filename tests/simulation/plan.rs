@@ -23,6 +23,7 @@ pub(crate) struct Overrides {
     pub(crate) users: Option<usize>,
     pub(crate) keys: Option<u32>,
     pub(crate) operations: Option<u32>,
+    pub(crate) election_ms: Option<u64>,
 }
 
 impl fmt::Display for Overrides {
@@ -44,6 +45,9 @@ impl fmt::Display for Overrides {
         }
         if let Some(operations) = self.operations {
             write!(f, " --operations {operations}")?;
+        }
+        if let Some(election_ms) = self.election_ms {
+            write!(f, " --election-ms {election_ms}")?;
         }
         Ok(())
     }
@@ -112,6 +116,18 @@ pub(crate) struct Plan {
     pub(crate) operator_capacity: usize,
     /// Bytes of a backup that are written at once.
     pub(crate) backup_piece_bytes: usize,
+    /// Clients that renew keys and wait in line.
+    pub(crate) holders: usize,
+    /// Requests of each holder, at most.
+    pub(crate) holder_requests: u32,
+    /// The mean time between two requests of a holder that has no key.
+    pub(crate) holder_pause: u64,
+    /// The usual TTL of their keys.
+    pub(crate) lease_ms: u64,
+    /// The most slots that they ask for.
+    pub(crate) slots: u32,
+    /// The percentage of their acquisitions that are for a slot, not for a lock.
+    pub(crate) slot_requests: u32,
 }
 
 /// An independent random stream for each pair of seed and purpose.
@@ -145,6 +161,7 @@ impl Plan {
         let keys = [1, 2, 3, 5, 10, 20, 50][rng.usize(..7)];
         let operations = rng.u32(60..=500);
         let election_ms = [50, 100, 100, 150, 300][rng.usize(..5)];
+        let election_ms = overrides.election_ms.unwrap_or(election_ms);
         let mut classes = Classes::default();
         // Some seeds have hardly any fault, most a handful, some nearly all.
         let density = rng.u32(20..=180);
@@ -219,6 +236,12 @@ impl Plan {
             operators: 0,
             operator_capacity: 0,
             backup_piece_bytes: 0,
+            holders: 0,
+            holder_requests: 0,
+            holder_pause: 0,
+            lease_ms: 0,
+            slots: 0,
+            slot_requests: 0,
         };
         plan.think = duration * plan.users as u64 / u64::from(plan.operations.max(1)) * 3 / 4;
         // Some runs have faster users.
@@ -235,6 +258,7 @@ impl Plan {
         plan.draw_snapshots();
         plan.draw_load();
         plan.draw_operators();
+        plan.draw_holders();
         plan
     }
 
@@ -244,6 +268,12 @@ impl Plan {
         self.founders = if self.classes.has(Class::Growth) { founders } else { self.nodes };
         // The first node must vote, because it may found the cluster alone.
         self.read_only = Some(read_only).filter(|read_only| *read_only > 0 && self.classes.has(Class::Copy));
+
+        // A node that founds a cluster alone meets no node of an earlier release.
+        let voters = (0..self.founders).filter(|node| self.read_only != Some(*node));
+        if voters.count() < 2 {
+            self.classes = self.classes.without(Class::Upgrade);
+        }
     }
 
     /// More than half of the nodes that are to vote.
@@ -272,6 +302,26 @@ impl Plan {
         if self.classes.has(Class::Bulk) {
             self.operator_capacity = self.operator_capacity.max(64 << 10);
         }
+    }
+
+    fn draw_holders(&mut self) {
+        let mut rng = stream(self.seed, 14);
+        let holders = rng.usize(2..=7);
+        if self.classes.has(Class::Leases) || self.classes.has(Class::Lines) {
+            self.holders = holders;
+        }
+        self.holder_requests = (self.operations / 4).max(rng.u32(30..=80).min(self.operations));
+        self.holder_pause =
+            self.duration / u64::from(self.holder_requests.max(1)) / [1, 3, 10][rng.usize(..3)];
+        // Some leases are shorter than an election, and some outlast it.
+        self.lease_ms = self.election_ms * [2, 5, 10, 15, 30, 60][rng.usize(..6)] / 10;
+        self.slots = rng.u32(1..=3);
+        self.slot_requests = [10, 50, 90][rng.usize(..3)];
+    }
+
+    /// The number of the first holder among the clients. Users, watchers, operators and the script come before it.
+    pub(crate) fn first_holder(&self) -> usize {
+        self.users + self.watchers + self.operators + 1
     }
 
     fn draw_load(&mut self) {

@@ -237,7 +237,7 @@ pub(crate) struct Request {
     path: String,
     pub(crate) query: Vec<String>,
     pub(crate) headers: Vec<String>,
-    body: Option<Vec<u8>>,
+    pub(crate) body: Option<Vec<u8>>,
 }
 
 impl RichRequest {
@@ -335,6 +335,7 @@ fn check_write(record: &Record, write: &Write, revision: u64, answer: &Answer) -
         Decision::Refused(code) => matches!(head.status, 409 | 413) && answer.code() == *code,
         Decision::KeyReused => head.status == 422 && answer.code() == "idempotency-key-reused",
         Decision::NoOp | Decision::Internal | Decision::Skipped | Decision::Repeated(_) => false,
+        Decision::Renewed | Decision::Waiting => false,
     };
     if is_right { Ok(()) } else { Err(format!("the entry did {:?}", entry.decision)) }
 }
@@ -344,11 +345,11 @@ impl Request {
         Request { method, path: path.to_owned(), query: Vec::new(), headers: Vec::new(), body: None }
     }
 
-    fn on_key(method: &'static str, key: &str) -> Request {
+    pub(crate) fn on_key(method: &'static str, key: &str) -> Request {
         Request::new(method, &format!("/v1/storage/key/{}", encode_percent(key)))
     }
 
-    fn encode(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let Request { method, path, query, headers, body } = self;
         write!(out, "{method} {path}?{} HTTP/1.1\r\nHost: localhost\r\n", query.join("&")).expect("memory");
         for header in headers {
@@ -362,7 +363,7 @@ impl Request {
     }
 }
 
-fn write_command(rng: &mut Rng, command: &Command) -> Request {
+pub(crate) fn write_command(rng: &mut Rng, command: &Command) -> Request {
     match command {
         Command::Put { key, value, content_type, condition, ttl_ms } => {
             let mut request = Request::on_key(if rng.bool() { "PUT" } else { "POST" }, key);
@@ -402,11 +403,16 @@ fn write_command(rng: &mut Rng, command: &Command) -> Request {
             request.body = Some(transaction_json(transaction).to_string().into_bytes());
             request
         }
-        Command::Expire { .. } | Command::Tick | Command::Token(_) => unreachable!("users do not ask for it"),
+        _ => unreachable!("users do not ask for it"),
     }
 }
 
-fn with_options(rng: &mut Rng, mut request: Request, condition: &Condition, ttl_ms: Option<u64>) -> Request {
+pub(crate) fn with_options(
+    rng: &mut Rng,
+    mut request: Request,
+    condition: &Condition,
+    ttl_ms: Option<u64>,
+) -> Request {
     let is_short = rng.bool();
     match &condition.if_match {
         None => {}

@@ -8,7 +8,7 @@ use keva::peer::PeerEvent;
 use keva::raft::message::{AppendOutcome, Envelope, Message, SnapshotOutcome};
 use keva::raft::raft::Raft;
 use keva::raft::storage::Storage;
-use keva::replica::io::{Applied, NotApplied, Outcome, TransferError};
+use keva::replica::io::{Applied, NotApplied, Outcome, TOKENS_LEVEL, TransferError};
 use keva::server::node::Step;
 use keva::util::time::Millis;
 
@@ -79,7 +79,10 @@ impl Node {
     fn look_ahead(&mut self, env: &mut Env, disks: &[SimDisk], step: Step) -> bool {
         match step {
             Step::Read => self.receive(env),
-            Step::Input => self.look_at_input(env),
+            Step::Input => {
+                self.pretend_earlier_release(env);
+                self.look_at_input(env);
+            }
             Step::Send | Step::Write => return self.look_at_messages(env, disks),
             Step::Answer => self.look_at_replies(env),
             Step::Collect => self.process().now = self.clock.read(env.now),
@@ -131,6 +134,14 @@ impl Node {
         }
     }
 
+    /// [`Class::Upgrade`]: until there is a cluster, each node takes the others for nodes that lack level 3.
+    fn pretend_earlier_release(&mut self, env: &Env) {
+        let is_founding = env.plan.classes.has(Class::Upgrade) && env.checks.record.len() == 0;
+        if is_founding && let Some(PeerEvent::Greeted(other)) = self.process().node.peers.events.front_mut() {
+            other.member.level_max = TOKENS_LEVEL;
+        }
+    }
+
     fn look_at_input(&mut self, env: &mut Env) {
         let index = self.index;
         let process = self.process();
@@ -179,7 +190,7 @@ impl Node {
         }
     }
 
-    /// Records the deadlines of new requests. Watches, long polls and backups have none.
+    /// Records the deadlines of new requests. Watches, long polls, backups and waiters have none.
     fn note_requests(&mut self, env: &mut Env) {
         let (index, now) = (self.index, self.clock.read(env.now));
         let timeout_ms = env.plan.timeout_ms;
@@ -188,7 +199,8 @@ impl Node {
         for (ticket, pending) in process.node.clients.waiting() {
             process.asked.entry(ticket).or_insert_with(|| {
                 env.trace(|| format!("node{} is asked: {ticket:?}, {:?}", index + 1, pending.delivery));
-                let may_wait = matches!(pending.delivery, Some(Delivery::Stream(_) | Delivery::Wait(_)));
+                let follows = matches!(pending.delivery, Some(Delivery::Stream(_) | Delivery::Wait(_)));
+                let may_wait = follows || pending.effect == Effect::Wait;
                 (term, if may_wait { Millis::NEVER } else { now.after(timeout_ms) })
             });
         }
@@ -226,12 +238,7 @@ impl Node {
             if envelope.message == Message::RolledBack && env.checks.harms.on_told_of_rollback(envelope.to) {
                 env.mark(Mark::SetBackNoticed);
             }
-            if env.plan.classes.has(Class::Scripts) {
-                // Tokens need level 2.
-                level_1::check_header(envelope);
-            } else {
-                level_1::check_message(envelope);
-            }
+            check_format(env, envelope);
             note_sent(env, index, envelope, raft, node.is_stopping());
             env.trace(|| format!("node{} sends {}", index + 1, describe(envelope)));
         }
@@ -332,6 +339,19 @@ impl Node {
     }
 }
 
+/// Until a client asks for the upgrade, nodes of an earlier release can read every message.
+fn check_format(env: &Env, envelope: &Envelope) {
+    if env.checks.may_be_upgraded {
+        return;
+    }
+    if env.plan.classes.has(Class::Scripts) {
+        // Tokens need level 2.
+        level_1::check_header(envelope);
+    } else {
+        level_1::check_message(envelope);
+    }
+}
+
 fn note_message(env: &mut Env, envelope: &Envelope, raft: &Raft<SimStorage>) {
     match &envelope.message {
         Message::AppendEntriesResponse { outcome: AppendOutcome::Rejected { .. } } => {
@@ -388,10 +408,12 @@ fn note_reply(env: &mut Env, outcome: &Outcome, is_later_term: bool, is_leader: 
         Outcome::NotApplied(NotApplied::OutOfMemory) => env.mark(Mark::WriteRefusedMemory),
         Outcome::NotApplied(NotApplied::NotReady) => env.mark(Mark::RefusedNotReady),
         Outcome::NotApplied(NotApplied::Behind) => env.mark(Mark::RefusedBehind),
+        Outcome::NotApplied(NotApplied::LostPlace) => env.mark(Mark::PlaceLost),
         Outcome::NotApplied(_) => env.mark(Mark::WriteNotApplied),
         Outcome::OutcomeUnknown => env.mark(Mark::WriteUnknown),
         Outcome::Applied(_) | Outcome::Page(_) | Outcome::Count(_) | Outcome::Reached => {}
         Outcome::Removed | Outcome::NotRemoved(_) | Outcome::NodesTooOld(_) => {}
+        Outcome::Waiters(_) | Outcome::UpgradeNeeded => {}
         Outcome::Transferred(_) => env.mark(Mark::TransferDone),
         Outcome::NotTransferred(_, TransferError::NoSuccessor) => env.mark(Mark::TransferImpossible),
         Outcome::NotTransferred(_, TransferError::Busy) => env.mark(Mark::TransferBusy),

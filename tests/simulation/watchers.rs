@@ -6,6 +6,7 @@ use keva::limits::WATCH_READ_BARRIER_ELECTIONS;
 use serde_json::Value;
 
 use crate::answer::{Answer, Head, encode_percent, take_chunks};
+use crate::checks::locks::{HOLDERS_PREFIX, LOCKS};
 use crate::checks::order::Span;
 use crate::checks::stream::{Event as WatchEvent, Stream, Subject};
 use crate::env::{Env, Event};
@@ -469,6 +470,10 @@ impl Watcher {
 }
 
 fn draw_subject(rng: &mut Rng, plan: &Plan) -> Subject {
+    if plan.holders > 0 && rng.bool() {
+        let lock = Subject::Key(LOCKS[0].to_owned());
+        return if rng.u32(..3) == 0 { lock } else { Subject::Prefix(HOLDERS_PREFIX.to_owned()) };
+    }
     match rng.u32(..7) {
         0 => Subject::Key(format!("k{}", rng.u32(..plan.keys))),
         1 => Subject::Key(rich_key(rng.usize(..plan.rich_keys))),

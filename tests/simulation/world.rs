@@ -8,6 +8,7 @@ use keva::storage::LogStorage;
 use crate::checks::Harm;
 use crate::env::{Env, Event};
 use crate::faults::{Death, Faults, Order};
+use crate::holders::Holder;
 use crate::marks::{Mark, Marks};
 use crate::node::{Halt, Node, name_of};
 use crate::operators::Operator;
@@ -48,6 +49,7 @@ pub(crate) struct World {
     pub(crate) watchers: Vec<Watcher>,
     pub(crate) operators: Vec<Operator>,
     pub(crate) script: Script,
+    pub(crate) holders: Vec<Holder>,
     pub(crate) load: Load,
     pub(crate) faults: Faults,
     pub(crate) orders: Vec<Order>,
@@ -62,7 +64,8 @@ pub(crate) fn run(plan: Plan, is_tracing: bool) -> Report {
     let mut world = World::new(plan, is_tracing);
     // Clients may use up their requests before a `--join` list has a cluster.
     let is_one_line = world.env.plan.classes.has(Class::OneLine);
-    let has_work = |world: &World| !world.load.is_done() || is_one_line && world.env.checks.record.len() == 0;
+    let has_requests = |world: &World| !world.load.is_done() || !world.holders.iter().all(Holder::is_done);
+    let has_work = |world: &World| has_requests(world) || is_one_line && world.env.checks.record.len() == 0;
     while world.env.now < world.env.plan.duration && has_work(&world) && world.env.events < EVENTS_MAX {
         world.do_next();
     }
@@ -108,8 +111,13 @@ impl World {
         }
         let mut script = Script::new(&plan);
         script.wake(&mut env, 1);
+        let mut holders: Vec<Holder> = (0..plan.holders).map(|number| Holder::new(number, &plan)).collect();
+        for holder in &mut holders {
+            holder.wake(&mut env, 1);
+        }
         World {
             script,
+            holders,
             nodes: (0..plan.nodes).map(|node| Node::new(node, &plan)).collect(),
             disks: (0..plan.nodes).map(|_| SimDisk::default()).collect(),
             copies: vec![Vec::new(); plan.nodes],
@@ -135,6 +143,13 @@ impl World {
             Event::Silence { pipe, since } => env.network.borrow_mut().handle_silence(pipe, since),
             Event::Turn { node } => self.take_event(node, World::take_turn),
             Event::Disk { node, batch } => self.take_event(node, |world, node| world.work_disk(node, batch)),
+            Event::User { user } if user >= env.plan.first_holder() => {
+                let holder = &mut self.holders[user - env.plan.first_holder()];
+                if holder.wake_at == Some(env.now) {
+                    holder.wake_at = None;
+                    holder.act(env, &mut self.load);
+                }
+            }
             Event::User { user } if user == self.script.index => {
                 if self.script.wake_at.take_if(|at| *at == env.now).is_some() {
                     self.script.act(env);
@@ -173,6 +188,9 @@ impl World {
                 for user in &mut self.users {
                     user.speed_up(env);
                 }
+                for holder in &mut self.holders {
+                    holder.speed_up(env);
+                }
             }
             Event::Heal { number } => self.faults.heal(env, number),
             Event::Awake => env.network.borrow_mut().send_again(),
@@ -192,6 +210,9 @@ impl World {
             let now = env.now;
             match host.checked_sub(env.plan.nodes) {
                 None => self.nodes[host].wake(env, now),
+                Some(user) if user >= env.plan.first_holder() => {
+                    self.holders[user - env.plan.first_holder()].wake(env, now);
+                }
                 Some(user) if user == self.script.index => self.script.wake(env, now),
                 Some(user) if user >= self.users.len() + self.watchers.len() => {
                     self.operators[user - self.users.len() - self.watchers.len()].wake(env, now);

@@ -37,8 +37,10 @@ pub(crate) fn check(record: &Record, file: &[u8], revision: u64, begun_at: u64) 
         let left = line["ttl"].as_str().and_then(|left| left.strip_suffix("ms")?.parse::<u64>().ok());
         match (content.ttl_ms, left) {
             (None, None) => {}
-            (Some(ttl_ms), Some(left)) if (1..=ttl_ms).contains(&left) => {
-                record.check_spent(content.revision, ttl_ms - left, begun_at);
+            // Only the leader knows how much of a lease is left, and no backup is taken near a horizon.
+            (Some(ttl_ms), Some(left)) if content.lease.is_some() && left == ttl_ms => {}
+            (Some(ttl_ms), Some(left)) if content.lease.is_none() && (1..=ttl_ms).contains(&left) => {
+                record.check_spent(content, ttl_ms - left, begun_at);
             }
             _ => panic!("a backup of revision {revision} has {line} where {key} holds {content:?}"),
         }

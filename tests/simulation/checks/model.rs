@@ -3,13 +3,17 @@
 //! It shares only the command types with the product. It keeps all history, so that every response, listing and watch
 //! can be compared with the state at its revision.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::rc::Rc;
 
 use keva::kv::command::{Command, Condition, Matcher, Operation, Requirement, Transaction, Write};
+use keva::kv::session::WriteId;
 use keva::limits::IDEMPOTENCY_MS_MIN;
 use serde_json::{Value, json};
+
+use super::lines::{Lines, fingerprint};
+use crate::marks::Mark;
 
 /// What an entry did.
 #[derive(Clone, PartialEq, Debug)]
@@ -34,6 +38,9 @@ pub(crate) enum Decision {
     /// The index of the entry that ran the same command with the same idempotency key.
     Repeated(u64),
     KeyReused,
+    Renewed,
+    /// The request has a place in a line.
+    Waiting,
 }
 
 /// What is in a key.
@@ -46,6 +53,10 @@ pub(crate) struct Content {
     pub(crate) ttl_ms: Option<u64>,
     /// In logical time.
     pub(crate) ends_at: Option<u64>,
+    /// The entry that has last renewed it. `ends_at` is then the horizon.
+    pub(crate) lease: Option<u64>,
+    /// It is the value of a waiter, not of the entry's own command.
+    pub(crate) is_granted: bool,
 }
 
 /// How a key changed.
@@ -72,7 +83,7 @@ impl fmt::Debug for Change {
     }
 }
 
-type Staged = BTreeMap<String, (Option<Content>, Kind)>;
+pub(super) type Staged = BTreeMap<String, (Option<Content>, Kind)>;
 
 /// See the module documentation.
 #[derive(Debug, Default)]
@@ -85,8 +96,13 @@ pub(crate) struct Model {
     pub(crate) time: u64,
     /// The keys that have a TTL, with that TTL in milliseconds.
     expiring: BTreeMap<Rc<str>, u64>,
-    remembered: BTreeMap<String, (Command, u64)>,
-    in_order: VecDeque<(String, u64)>,
+    /// By idempotency key: the command's fingerprint, the index of its outcome, and the time of that entry.
+    pub(super) remembered: BTreeMap<String, (Command, u64, u64)>,
+    pub(crate) lines: Lines,
+    /// Every expiry, by revision and key. A watcher sees none if the same entry hands the key over.
+    pub(super) expiries: BTreeSet<(u64, String)>,
+    /// The rare things that the last entry did.
+    pub(crate) marks: Vec<Mark>,
     /// The contents that the last entry has expired.
     pub(crate) expired: Vec<Content>,
     /// How many keys were due to expire, but were written or deleted first.
@@ -122,7 +138,14 @@ impl Model {
         self.expiring.iter().map(|(key, ttl_ms)| (key, *ttl_ms)).find(|(_, ttl_ms)| *ttl_ms <= ttl_ms_max)
     }
 
-    fn current(&self, staged: &Staged, key: &str) -> Option<Content> {
+    /// The versions of a key, from the one at `revision` on.
+    pub(super) fn versions_from(&self, key: &str, revision: u64) -> &[(u64, Option<Content>)] {
+        let versions = self.keys.get(key).map_or(&[][..], Vec::as_slice);
+        let count = versions.partition_point(|(since, _)| *since <= revision);
+        &versions[count.saturating_sub(1)..]
+    }
+
+    pub(super) fn current(&self, staged: &Staged, key: &str) -> Option<Content> {
         match staged.get(key) {
             Some((content, _)) => content.clone(),
             None => self.keys.get(key)?.last()?.1.clone(),
@@ -130,36 +153,60 @@ impl Model {
     }
 
     /// Applies a write that is not skipped.
-    pub(crate) fn apply(&mut self, revision: u64, write: &Write) -> Decision {
-        while let Some((key, time)) = self.in_order.front()
-            && self.time - time > IDEMPOTENCY_MS_MIN
-        {
-            self.remembered.remove(key);
-            self.in_order.pop_front();
+    pub(crate) fn apply(&mut self, revision: u64, id: WriteId, write: &Write) -> Decision {
+        if self.time > IDEMPOTENCY_MS_MIN {
+            let now = self.time;
+            self.remembered.retain(|_, (_, _, time)| now - *time <= IDEMPOTENCY_MS_MIN);
         }
-        let Some(key) = &write.idempotency_key else { return self.execute(revision, &write.command) };
-        match self.remembered.get(key) {
-            Some((command, first)) if *command == write.command => return Decision::Repeated(*first),
-            Some(_) => return Decision::KeyReused,
-            None => {}
-        }
-        self.remembered.insert(key.clone(), (write.command.clone(), revision));
-        self.in_order.push_back((key.clone(), self.time));
-        self.execute(revision, &write.command)
+
+        let mut staged = Staged::new();
+        let decision = match self.repeat(id, write) {
+            Some(decision) => decision,
+            None => {
+                let decision = self.execute(&mut staged, revision, id, write);
+                if decision != Decision::Waiting {
+                    self.remember(revision, write.idempotency_key.as_ref(), &write.command);
+                    self.lines.note_decision(&write.command, &decision);
+                }
+                decision
+            }
+        };
+
+        self.grant(&mut staged, revision);
+        self.commit(revision, staged);
+        self.lines.record(revision);
+        decision
     }
 
-    fn execute(&mut self, revision: u64, command: &Command) -> Decision {
-        let mut staged = Staged::new();
-        let current = command.key().and_then(|key| self.current(&staged, key));
+    /// The decision about a write whose idempotency key is known. `None`: the write must be executed.
+    fn repeat(&mut self, id: WriteId, write: &Write) -> Option<Decision> {
+        let key = write.idempotency_key.as_ref()?;
+        let Some((command, first, _)) = self.remembered.get(key) else { return self.take_over(id, write) };
+        if *command != fingerprint(&write.command) {
+            return Some(Decision::KeyReused);
+        }
+        self.lines.on_fetched(key);
+        Some(Decision::Repeated(*first))
+    }
+
+    pub(super) fn remember(&mut self, revision: u64, idempotency_key: Option<&String>, command: &Command) {
+        if let Some(key) = idempotency_key {
+            self.remembered.insert(key.clone(), (fingerprint(command), revision, self.time));
+        }
+    }
+
+    fn execute(&mut self, staged: &mut Staged, revision: u64, id: WriteId, write: &Write) -> Decision {
+        let command = &write.command;
+        let current = command.key().and_then(|key| self.current(staged, key));
         if let Some(condition) = condition_of(command)
             && !holds(condition, current.as_ref().map(|content| content.revision))
         {
             return Decision::Failed(current.map(|content| content.revision));
         }
-        let decision = match command {
+        match command {
             Command::Put { key, value, content_type, ttl_ms, .. } => {
                 let content_type = content_type.as_deref().map(Rc::from);
-                self.put(&mut staged, revision, key, value.as_slice().into(), content_type, *ttl_ms);
+                self.put(staged, revision, key, value.as_slice().into(), content_type, *ttl_ms);
                 Decision::Written
             }
             Command::Delete { key, .. } => {
@@ -174,30 +221,31 @@ impl Model {
                 if whole.len() as u64 > *bytes_max {
                     return Decision::Refused("value-too-large");
                 }
-                self.put(&mut staged, revision, key, whole.into(), content_type, *ttl_ms);
+                self.put(staged, revision, key, whole.into(), content_type, *ttl_ms);
                 Decision::Written
             }
-            Command::Add { key, by, ttl_ms, .. } => {
-                match self.add(&mut staged, revision, key, *by, *ttl_ms) {
-                    Ok(sum) => Decision::Counted(sum),
-                    Err(code) => return Decision::Refused(code),
-                }
-            }
+            Command::Add { key, by, ttl_ms, .. } => match self.add(staged, revision, key, *by, *ttl_ms) {
+                Ok(sum) => Decision::Counted(sum),
+                Err(code) => return Decision::Refused(code),
+            },
             Command::DeletePrefix { prefix } => {
                 let gone =
                     self.range(prefix, u64::MAX).map(|(key, _)| (key.to_string(), (None, Kind::Delete)));
                 staged.extend(gone);
                 Decision::Deleted(staged.len() as u64)
             }
-            Command::Transaction(transaction) => match self.transact(&mut staged, revision, transaction) {
+            Command::Transaction(transaction) => match self.transact(staged, revision, transaction) {
                 Ok(decision) => decision,
-                Err(decision) => return decision,
+                Err(decision) => {
+                    staged.clear();
+                    decision
+                }
             },
             Command::Expire { keys } => {
                 for (key, named) in keys {
-                    let current = self.current(&staged, key).filter(|content| content.revision == named.0);
+                    let current = self.current(staged, key).filter(|content| content.revision == named.0);
                     if current.is_some_and(|content| content.ends_at.is_some_and(|end| end <= self.time)) {
-                        staged.insert(key.clone(), (None, Kind::Expire));
+                        self.expire(staged, revision, key);
                     } else {
                         self.overtaken += 1;
                     }
@@ -206,13 +254,26 @@ impl Model {
             }
             Command::Tick => Decision::Internal,
             // The script checks what tokens do.
-            Command::Token(_) => Decision::Written,
-        };
-        self.commit(revision, staged);
-        decision
+            Command::Token(_) | Command::Upgrade => Decision::Written,
+            Command::Renew(renewal) => self.renew(staged, revision, renewal),
+            Command::ExpireLeases { keys } => self.expire_leases(staged, revision, keys),
+            Command::Acquire(request) => {
+                self.acquire(staged, revision, id, request, write.idempotency_key.clone())
+            }
+            Command::Leave { seq, is_client_gone } => {
+                self.leave(staged, revision, WriteId { seq: *seq, ..id }, *is_client_gone)
+            }
+            Command::DropWaiters { origin, incarnation } => self.drop_waiters(*origin, *incarnation),
+        }
     }
 
-    fn put(
+    pub(super) fn expire(&mut self, staged: &mut Staged, revision: u64, key: &str) {
+        self.expired.extend(self.current(staged, key));
+        self.expiries.insert((revision, key.to_owned()));
+        staged.insert(key.to_owned(), (None, Kind::Expire));
+    }
+
+    pub(super) fn put(
         &self,
         staged: &mut Staged,
         revision: u64,
@@ -222,7 +283,8 @@ impl Model {
         ttl_ms: Option<u64>,
     ) {
         let ends_at = ttl_ms.map(|ttl_ms| self.time + ttl_ms);
-        let content = Content { value, content_type, revision, ttl_ms, ends_at };
+        let content =
+            Content { value, content_type, revision, ttl_ms, ends_at, lease: None, is_granted: false };
         staged.insert(key.to_owned(), (Some(content), Kind::Put));
     }
 
@@ -254,15 +316,9 @@ impl Model {
         revision: u64,
         transaction: &Transaction,
     ) -> Result<Decision, Decision> {
-        let failed = transaction.conditions.iter().position(|(key, requirement)| {
-            let current = self.current(staged, key);
-            !match requirement {
-                Requirement::Absent => current.is_none(),
-                Requirement::Exists => current.is_some(),
-                Requirement::Revision(wanted) => current.is_some_and(|content| content.revision == wanted.0),
-                Requirement::Value(wanted) => current.is_some_and(|content| *content.value == **wanted),
-            }
-        });
+        let mut conditions = transaction.conditions.iter();
+        let failed =
+            conditions.position(|(key, requirement)| !meets(requirement, self.current(staged, key).as_ref()));
         let operations = match (failed, &transaction.otherwise) {
             (None, _) => &transaction.then,
             (Some(_), Some(otherwise)) => otherwise,
@@ -319,11 +375,11 @@ impl Model {
                 Some(ttl_ms) => drop(self.expiring.insert(Rc::clone(&key), ttl_ms)),
                 None => drop(self.expiring.remove(&key)),
             }
-            if kind == Kind::Expire {
-                self.expired.extend(before);
+            // A renewal keeps the revision, and watchers do not see it.
+            if content.as_ref().is_none_or(|content| content.revision == revision) {
+                let value = content.as_ref().map(|content| Rc::clone(&content.value));
+                self.changes.push(Change { revision, key, kind, value });
             }
-            let value = content.as_ref().map(|content| Rc::clone(&content.value));
-            self.changes.push(Change { revision, key, kind, value });
             versions.push((revision, content));
         }
     }
@@ -339,7 +395,16 @@ fn condition_of(command: &Command) -> Option<&Condition> {
     }
 }
 
-fn holds(condition: &Condition, current: Option<u64>) -> bool {
+pub(super) fn meets(requirement: &Requirement, current: Option<&Content>) -> bool {
+    match requirement {
+        Requirement::Absent => current.is_none(),
+        Requirement::Exists => current.is_some(),
+        Requirement::Revision(wanted) => current.is_some_and(|content| content.revision == wanted.0),
+        Requirement::Value(wanted) => current.is_some_and(|content| *content.value == **wanted),
+    }
+}
+
+pub(super) fn holds(condition: &Condition, current: Option<u64>) -> bool {
     let matches = |matcher: &Matcher| match (matcher, current) {
         (_, None) => false,
         (Matcher::Any, Some(_)) => true,

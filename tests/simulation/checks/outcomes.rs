@@ -16,8 +16,11 @@ pub(crate) fn note(marks: &mut Marks, record: &mut Record) {
     if std::mem::take(&mut record.model.overtaken) > 0 {
         marks.hit(Mark::ExpiryOvertaken);
     }
-    for _ in 0..record.model.expired.len() {
-        marks.hit(Mark::Expired);
+    for content in &record.model.expired {
+        marks.hit(if content.lease.is_some() { Mark::LeaseExpired } else { Mark::Expired });
+    }
+    for mark in record.model.marks.drain(..) {
+        marks.hit(mark);
     }
 }
 
@@ -31,6 +34,10 @@ fn note_decision(marks: &mut Marks, decision: &Decision) {
         Decision::RequirementFailed(_) => Mark::TransactionFailed,
         Decision::Refused("not-a-number") => Mark::NotANumber,
         Decision::Refused("overflow") => Mark::Overflow,
+        Decision::Refused("other-slots") => Mark::OtherSlots,
+        Decision::Refused("no-ttl") => return,
+        Decision::Renewed => Mark::RenewalLogged,
+        Decision::Waiting => Mark::Joined,
         Decision::Refused(_) => Mark::TooLong,
         Decision::Repeated(_) => Mark::Repeated,
         Decision::KeyReused => Mark::KeyReused,

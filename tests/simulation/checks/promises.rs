@@ -36,6 +36,9 @@ impl Checks {
             | Message::ReadIndexResponse { .. }
             | Message::TimeoutNow
             | Message::Forward { .. }
+            | Message::Renew { .. }
+            | Message::RenewResponse { .. }
+            | Message::Renewed { .. }
             | Message::TransferLeader { .. }
             | Message::TransferLeaderResponse { .. } => false,
         };

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use keva::kv::command::{Command, Operation, Write};
+use keva::kv::command::{Command, Operation, RenewalTarget, Write};
 use keva::kv::payload::Payload;
 use keva::raft::entry::{Entry, EntryKind};
 use keva::raft::types::{NodeId, Term};
 
 use super::late_writes::LateWrites;
+use super::locks;
 pub(crate) use super::model::Decision;
-use super::model::Model;
+use super::model::{Content, Model};
+use super::renewals::Promise;
 use super::ttl::Ttls;
 use crate::plan::Plan;
 use support::history::{Action, History, Outcome};
@@ -25,6 +27,10 @@ pub(crate) struct Committed {
     pub(crate) tick: u64,
     /// The same in virtual microseconds.
     pub(crate) at: u64,
+    /// The sum of all clock leaps by then.
+    pub(crate) leapt: u64,
+    /// The logical time after it.
+    pub(crate) time: u64,
     pub(crate) decision: Decision,
     pub(crate) write: Option<Write>,
 }
@@ -38,6 +44,12 @@ pub(crate) struct Record {
     pub(crate) late: LateWrites,
     newest: BTreeMap<NodeId, (u64, u64)>,
     executed: BTreeMap<u64, u64>,
+    /// By tag: the first entry that was not skipped.
+    pub(super) arrivals: BTreeMap<u64, u64>,
+    pub(super) promises: Vec<Promise>,
+    pub(super) outcomes: Vec<locks::Outcome>,
+    /// No request asks for more slots.
+    pub(super) slots: u32,
 }
 
 /// The number that a value begins with.
@@ -57,17 +69,32 @@ fn tag_of(command: &Command) -> Option<u64> {
             Operation::Add { by, .. } => of_sum(*by),
             Operation::Delete { .. } | Operation::Get { .. } => None,
         }),
+        Command::Acquire(acquisition) => value_number(&acquisition.value),
+        Command::Renew(renewal) => match &renewal.target {
+            RenewalTarget::Value { value, .. } => value_number(value),
+            RenewalTarget::Key { .. } | RenewalTarget::Prefix { .. } => None,
+        },
         Command::Delete { .. }
         | Command::DeletePrefix { .. }
         | Command::Expire { .. }
         | Command::Tick
-        | Command::Token(_) => None,
+        | Command::Token(_)
+        | Command::Upgrade
+        | Command::ExpireLeases { .. }
+        | Command::Leave { .. }
+        | Command::DropWaiters { .. } => None,
     }
+}
+
+/// Whether a client may have this value written again: Patroni sends the same one each time, and a grant that was
+/// taken back can be made again.
+fn may_repeat(command: &Command) -> bool {
+    matches!(command, Command::Renew(_) | Command::Acquire(_))
 }
 
 impl Record {
     pub(crate) fn new(plan: &Plan) -> Record {
-        Record { ttls: Ttls::new(plan), late: LateWrites::new(plan), ..Record::default() }
+        Record { ttls: Ttls::new(plan), late: LateWrites::new(plan), slots: plan.slots, ..Record::default() }
     }
 
     pub(crate) fn len(&self) -> u64 {
@@ -95,14 +122,22 @@ impl Record {
         }
         let (term, crc) = (entry.term(), entry.crc());
         let at = self.ttls.now;
-        self.log.push(Committed { term, crc, seen_in, tick, at, decision, write });
+        let leapt = self.ttls.leapt;
+        let time = self.model.time;
+        self.log.push(Committed { term, crc, seen_in, tick, at, leapt, time, decision, write });
     }
 
     fn carry_out(&mut self, index: u64, payload: &Payload) -> Decision {
         let id = payload.id;
         assert!(payload.time.0 > 0, "entry {index} has no time");
         self.model.time = self.model.time.max(payload.time.0);
-        let is_internal = matches!(payload.write.command, Command::Expire { .. } | Command::Tick);
+        let is_internal = matches!(
+            payload.write.command,
+            Command::Expire { .. }
+                | Command::Tick
+                | Command::ExpireLeases { .. }
+                | Command::DropWaiters { .. }
+        );
         assert_eq!(
             id.seq == 0,
             is_internal,
@@ -115,24 +150,35 @@ impl Record {
             }
             self.newest.insert(id.origin, number);
         }
-        let decision = self.model.apply(index, &payload.write);
-        if matches!(decision, Decision::Written | Decision::Counted(_) | Decision::Transaction(..))
-            && let Some(tag) = tag_of(&payload.write.command)
-        {
-            let earlier = self.executed.insert(tag, index);
-            assert_eq!(earlier, None, "the write of {tag} took effect twice, the second time at {index}");
-            self.late.on_executed(tag, self.ttls.leapt);
+        let decision = self.model.apply(index, id, &payload.write);
+        if let Some(tag) = tag_of(&payload.write.command) {
+            self.note_tag(index, tag, &payload.write.command, &decision);
         }
-        for gone in &self.model.expired {
+        // Leases are checked against what their clients were told.
+        for gone in self.model.expired.iter().filter(|gone| gone.lease.is_none()) {
             let ttl_ms = gone.ttl_ms.expect("an expired key had a TTL");
-            self.ttls.check_expired(tag_at(&self.log, gone.revision), ttl_ms, seen_terms(&self.log));
+            self.ttls.check_expired(writer_of(&self.log, gone), ttl_ms, seen_terms(&self.log));
         }
+        self.check_expired_together(index);
         decision
     }
 
-    /// By `until`, a client was told that `spent_ms` of the TTL from the entry at `revision` have passed.
-    pub(crate) fn check_spent(&self, revision: u64, spent_ms: u64, until: u64) {
-        self.ttls.check_spent(tag_at(&self.log, revision), spent_ms, until, seen_terms(&self.log));
+    fn note_tag(&mut self, index: u64, tag: u64, command: &Command, decision: &Decision) {
+        self.arrivals.entry(tag).or_insert(index);
+        if !matches!(decision, Decision::Written | Decision::Counted(_) | Decision::Transaction(..)) {
+            return;
+        }
+
+        if !may_repeat(command) {
+            let earlier = self.executed.insert(tag, index);
+            assert_eq!(earlier, None, "the write of {tag} took effect twice, the second time at {index}");
+        }
+        self.late.on_executed(tag, self.ttls.leapt);
+    }
+
+    /// By `until`, a client was told that `spent_ms` of the TTL of this content have passed.
+    pub(crate) fn check_spent(&self, content: &Content, spent_ms: u64, until: u64) {
+        self.ttls.check_spent(writer_of(&self.log, content), spent_ms, until, seen_terms(&self.log));
     }
 
     /// Compares every response with the log. Also fills in unknown outcomes from the log, which keeps the search for a
@@ -178,9 +224,12 @@ impl Record {
     }
 }
 
-/// The tag of the write at `revision`, which gave a key a TTL.
-fn tag_at(log: &[Committed], revision: u64) -> u64 {
-    let write = log[usize::try_from(revision - 1).expect("short logs")].write.as_ref();
+/// The tag of the request that gave a key its TTL.
+fn writer_of(log: &[Committed], content: &Content) -> u64 {
+    if content.is_granted {
+        return value_number(&content.value).expect("holders write their tags");
+    }
+    let write = log[usize::try_from(content.revision - 1).expect("short logs")].write.as_ref();
     write.and_then(|write| tag_of(&write.command)).expect("only tagged writes set a TTL")
 }
 

@@ -19,7 +19,7 @@ use super::record::Record;
 use super::snapshots::Snapshots;
 use crate::marks::{Mark, Marks};
 use crate::node::host_index;
-use crate::plan::Plan;
+use crate::plan::{Class, Plan};
 use support::sim_disk::SimDisk;
 use support::storage_fixture::SimStorage;
 
@@ -67,6 +67,10 @@ pub(crate) struct Checks {
     pub(crate) forwarded: BTreeSet<(usize, u64)>,
     /// No more faults happen.
     pub(crate) is_calm: bool,
+    /// The cluster was founded at level 3, or a client has asked for that level.
+    pub(crate) may_be_upgraded: bool,
+    /// When a client was first told that the upgrade is done, in ticks.
+    pub(crate) upgraded_at: u64,
 }
 
 impl Checks {
@@ -87,6 +91,8 @@ impl Checks {
             tick: 0,
             forwarded: BTreeSet::new(),
             is_calm: false,
+            may_be_upgraded: !plan.classes.has(Class::Upgrade),
+            upgraded_at: u64::MAX,
         }
     }
 
@@ -326,6 +332,9 @@ impl Checks {
         // During a removal that takes several turns, the state is compared at a later entry.
         if applied > seen.applied && replica.store().is_settled() {
             seen.applied = applied;
+            if !self.hashes.contains_key(&applied) {
+                self.record.check_locks(replica.store());
+            }
             let hash = replica.store().state_hash();
             let first = *self.hashes.entry(applied).or_insert(hash);
             assert_eq!(first, hash, "node {node} differs from its peers in the state at {applied}");

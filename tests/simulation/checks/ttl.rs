@@ -12,9 +12,11 @@ use crate::plan::{Class, Plan};
 #[derive(Debug, Default)]
 pub(crate) struct Ttls {
     pub(crate) now: u64,
+    /// Time that has passed for all clocks at once, without any event. `now` includes it.
+    skipped: u64,
     /// The sum of all clock leaps. A clock that stops counts as a leap of the others.
     pub(crate) leapt: u64,
-    drifts: bool,
+    pub(super) drifts: bool,
     /// By tag: when each request was first sent.
     asked: BTreeMap<u64, u64>,
     /// How many keys have expired.
@@ -24,6 +26,17 @@ pub(crate) struct Ttls {
 impl Ttls {
     pub(crate) fn new(plan: &Plan) -> Ttls {
         Ttls { drifts: plan.classes.has(Class::Drift), ..Ttls::default() }
+    }
+
+    /// The next event is at this virtual time.
+    pub(crate) fn advance_to(&mut self, at: u64) {
+        self.now = at + self.skipped;
+    }
+
+    /// True time passes, and all clocks leap by the same amount.
+    pub(crate) fn skip(&mut self, micros: u64) {
+        self.skipped += micros;
+        self.now += micros;
     }
 
     /// An upper bound for all clocks, in milliseconds.
@@ -45,13 +58,18 @@ impl Ttls {
     /// By `until`, a client was told that `spent_ms` of the TTL from this request have passed.
     pub(crate) fn check_spent(&self, tag: u64, spent_ms: u64, until: u64, terms: u64) {
         let asked = self.asked.get(&tag).expect("a user sent this request");
-        // One clock may have been slow up to here, and another one fast.
-        let fast = if self.drifts { until * 2 / 5 } else { 0 };
         let lived = until - asked;
-        let granted = fast + self.leapt + (terms + 1) * 1000;
+        let granted = self.tolerance_us(until, terms);
         assert!(
             lived + granted >= spent_ms * 1000,
             "{spent_ms} ms of a TTL were used up after {lived} us; the tolerance is {granted} us"
         );
+    }
+
+    /// By how much logical time may have gained on true time by `until`.
+    pub(super) fn tolerance_us(&self, until: u64, terms: u64) -> u64 {
+        // One clock may have been slow up to here, and another one fast.
+        let fast = if self.drifts { until * 2 / 5 } else { 0 };
+        fast + self.leapt + (terms + 1) * 1000
     }
 }

@@ -1,0 +1,144 @@
+//! Requests of the final phases, which are sent one at a time from the first holder's host.
+
+use keva::kv::command::{Acquisition, COORDINATION_LEVEL};
+use keva::limits::STANDSTILL_ECHO_MS;
+
+use crate::answer::Answer;
+use crate::call::{Call, Progress};
+use crate::claims::{Attempt, Claim, Told};
+use crate::plan::stream;
+use crate::requests::Request;
+use crate::world::World;
+
+/// How long their client waits for a response, in election timeouts.
+const CALL_TIMEOUTS: u64 = 50;
+/// How often it is tried.
+const ATTEMPTS_MAX: u32 = 20;
+
+impl World {
+    /// Whether all nodes are healthy and will stay so, and the cluster has leases and lines.
+    pub(crate) fn is_quiet_at_level_3(&mut self, core: &[usize]) -> bool {
+        if core.len() < self.nodes.len() || self.env.checks.is_removing() {
+            return false;
+        }
+
+        self.await_fresh_input(core);
+        self.nodes.iter().all(|node| {
+            let Some(process) = &node.process else { return false };
+            let has_level = process.node.replica.cluster_level() >= COORDINATION_LEVEL;
+            has_level && !process.node.is_stopping() && self.env.checks.harms.is_sound(node.index)
+        })
+    }
+
+    /// After a standstill, a node takes requests for late ones for a while.
+    pub(crate) fn await_fresh_input(&mut self, core: &[usize]) {
+        self.run_for(STANDSTILL_ECHO_MS * 1000 + self.env.plan.unit());
+        self.await_recovery(core);
+    }
+
+    /// Sends a request to any node. `token` may be empty.
+    pub(crate) fn begin_request(
+        &mut self,
+        method: &'static str,
+        target: &str,
+        token: &str,
+        body: &str,
+    ) -> Call {
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let mut request = Request::new(method, path);
+        request.query.extend(query.split_terminator('&').map(str::to_owned));
+        request.query.push(format!("timeout={}ms", self.env.plan.timeout_ms));
+        if !token.is_empty() {
+            request.headers.push(format!("Authorization: Bearer {token}"));
+        }
+        if !body.is_empty() {
+            request.body = Some(body.into());
+        }
+
+        let mut bytes = Vec::new();
+        request.encode(&mut bytes);
+        self.begin_call(bytes)
+    }
+
+    fn begin_call(&mut self, request: Vec<u8>) -> Call {
+        let node = stream(self.env.plan.seed, self.env.events).usize(..self.nodes.len());
+        let call =
+            Call::begin(&self.env, self.holders[0].host, node, request, CALL_TIMEOUTS * self.env.plan.unit());
+        self.settle_network();
+        call
+    }
+
+    pub(crate) fn begin_claim(&mut self, claim: Claim) -> (Call, Attempt) {
+        self.env.trace(|| format!("a client asks: {claim:?}"));
+        let mut rng = stream(self.env.plan.seed, self.env.events);
+        let request = claim.encode(&mut rng, self.env.plan.timeout_ms);
+        (self.begin_call(request), Attempt::begin(&mut self.env, claim))
+    }
+
+    /// Runs until a request that must wait is on its way.
+    pub(crate) fn send_all(&mut self, call: &mut Call) {
+        while !call.is_sent() {
+            self.keep_waiting(call);
+        }
+    }
+
+    /// Runs one event, during which the call must not end.
+    pub(crate) fn keep_waiting(&mut self, call: &mut Call) {
+        self.do_next();
+        let progress = call.advance(&self.env);
+        assert!(matches!(progress, Progress::Pending), "a request does not wait: {progress:?}");
+        self.settle_network();
+    }
+
+    /// `None`: there is none.
+    pub(crate) fn await_answer(&mut self, mut call: Call) -> Option<Answer> {
+        loop {
+            let progress = call.advance(&self.env);
+            self.settle_network();
+            match progress {
+                Progress::Pending => self.do_next(),
+                Progress::Answered(answer) => return Some(answer),
+                Progress::Lost => return None,
+            }
+        }
+    }
+
+    /// Repeats a request until it has an outcome.
+    pub(crate) fn claim(&mut self, claim: &Claim) -> Told {
+        for _ in 0..ATTEMPTS_MAX {
+            let (call, attempt) = self.begin_claim(claim.clone());
+            let answer = self.await_answer(call);
+            attempt.on_awaited(&mut self.env);
+
+            let told = answer.map(|answer| attempt.check(&mut self.env, &mut self.load, &answer));
+            match told {
+                None | Some(Told::Nothing) => self.run_for(self.env.plan.unit()),
+                Some(told) => return told,
+            }
+        }
+        panic!("a healthy cluster does not answer {claim:?}");
+    }
+
+    /// A put with `if_absent` and a new tag.
+    pub(crate) fn new_acquisition(&mut self, key: &str, ttl_ms: Option<u64>) -> Acquisition {
+        self.load.next_value += 1;
+        let value = self.load.next_value.to_string().into_bytes();
+        Acquisition {
+            key: key.into(),
+            value,
+            content_type: None,
+            ttl_ms,
+            if_absent: true,
+            slots: None,
+            wait_ms: None,
+        }
+    }
+
+    /// Writes a key that does not exist.
+    pub(crate) fn take_key(&mut self, key: &str, ttl_ms: Option<u64>) {
+        let acquisition = self.new_acquisition(key, ttl_ms);
+        let idempotency_key = Some(format!("h{}", self.load.next_value));
+        let told = self.claim(&Claim::Acquire { acquisition, idempotency_key });
+        assert_ne!(told, Told::Refused, "{key} is still there");
+    }
+}
