@@ -74,19 +74,23 @@ impl Waits {
         applied: &Applied,
         take_client: impl FnOnce() -> Option<WriteClient>,
     ) {
-        match (step, applied) {
-            (LineStep::Join { wait_ms, can_return }, Applied::Waiting | Applied::Written) => {
-                match take_client() {
-                    Some(client) => self.add(now, seq, client, wait_ms, can_return),
-                    None => self.add_without_client(now, seq),
-                }
-            }
-            (LineStep::Abandon { seq: abandoned }, Applied::Written) => {
-                if self.waiting.get(&abandoned).is_some_and(|wait| wait.client.is_none()) {
-                    self.remove(abandoned);
-                }
-            }
-            _ => {}
+        if !matches!(applied, Applied::Waiting | Applied::Written) {
+            return;
+        }
+
+        match step {
+            LineStep::Join { wait_ms, can_return } => match take_client() {
+                Some(client) => self.add(now, seq, client, wait_ms, can_return),
+                None => self.add_without_client(now, seq),
+            },
+            LineStep::Abandon { seq: abandoned } => self.forget(abandoned),
+        }
+    }
+
+    /// Ends the wait of a waiter whose client is gone.
+    fn forget(&mut self, seq: u64) {
+        if self.waiting.get(&seq).is_some_and(|wait| wait.client.is_none()) {
+            self.remove(seq);
         }
     }
 
