@@ -117,7 +117,7 @@ fn check_action(action: &Action) {
             assert!(command.command.value_len() <= bytes_max);
         }
         Request::Read { key, .. } | Request::Waiters { key, .. } => {
-            assert_eq!(keva::kv::command::check_key(key), Ok(()))
+            assert_eq!(keva::kv::command::check_key(key), Ok(()));
         }
         Request::List { range, listing, .. } => {
             let bounds =
