@@ -180,7 +180,7 @@ impl Holder {
 
         match told {
             Told::Holds { key, tag, revision, ttl_ms } => {
-                self.held = Some(Held { key, tag, revision, ttl_ms })
+                self.held = Some(Held { key, tag, revision, ttl_ms });
             }
             Told::Refused => self.held = None,
             Told::NeedsUpgrade => self.needs_upgrade = true,

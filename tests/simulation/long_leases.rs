@@ -29,6 +29,7 @@ impl World {
         }
 
         let ttl_ms = TTLS_MS[rng.usize(..TTLS_MS.len())];
+        self.renew_during_entry(core);
         self.replace_long_lease(core, ttl_ms);
         self.take_key(KEY, Some(ttl_ms));
         self.renew_long_lease(ttl_ms);
@@ -45,6 +46,29 @@ impl World {
         let target = RenewalTarget::Key { key: KEY.into(), condition: Condition::default() };
         let told = self.claim(&Claim::renew(target, ttl_ms));
         assert_ne!(told, Told::Refused, "a key that was renewed in time has expired");
+    }
+
+    /// A key is renewed in memory while an earlier renewal of its prefix waits for the disks. The later one counts,
+    /// which the checks of all renewals verify at the end.
+    fn renew_during_entry(&mut self, core: &[usize]) {
+        let unit = self.env.plan.unit();
+        let ttl_ms = 5 * self.env.plan.election_ms;
+        let target = RenewalTarget::Key { key: "l/pair/a".into(), condition: Condition::default() };
+        let renewal = Claim::renew(target, ttl_ms);
+        self.take_key("l/pair/a", Some(ttl_ms));
+        self.claim(&renewal);
+        self.take_key("l/pair/b", Some(ttl_ms));
+
+        let sync_mean = std::mem::replace(&mut self.env.plan.sync_mean, unit / 4);
+        let target = RenewalTarget::Prefix { prefix: "l/pair/".into() };
+        let (mut logged, _) = self.begin_claim(Claim::renew(target, ttl_ms));
+        self.send_all(&mut logged);
+        self.run_for(unit / 10);
+        self.claim(&renewal);
+        self.env.plan.sync_mean = sync_mean;
+
+        self.await_answer(logged);
+        self.await_recovery(core);
     }
 
     /// A put through `/v1/` is a write even if it changes nothing, and a shorter TTL replaces a longer one.

@@ -100,6 +100,8 @@ impl World {
     fn revoke_a_waiter(&mut self) {
         let token = format!(r#"{{"sha256":"{}"}}"#, TokenHash::of(b"waiter"));
         self.administer("PUT", &token);
+        // A node that has not applied the token yet sends its client on.
+        self.run_for(self.env.plan.unit());
 
         let count = self.waiter_count();
         let target = format!("/v1/storage/key/{LOCK}?if_absent&wait=5m");

@@ -226,7 +226,7 @@ impl Model {
             }
             Command::Add { key, by, ttl_ms, .. } => match self.add(staged, revision, key, *by, *ttl_ms) {
                 Ok(sum) => Decision::Counted(sum),
-                Err(code) => return Decision::Refused(code),
+                Err(code) => Decision::Refused(code),
             },
             Command::DeletePrefix { prefix } => {
                 let gone =
