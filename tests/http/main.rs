@@ -12,6 +12,7 @@ mod pages;
 mod renewals;
 mod rights;
 mod rules;
+mod secrecy;
 mod summary;
 mod tokens;
 mod tools;

@@ -11,12 +11,11 @@ use keva::replica::io::Request;
 use keva::secrets::{AccessFile, Token};
 use keva::server::client::{Call, ClientConnection, ClientContext};
 use keva::util::time::Millis;
-use proptest::prelude::*;
 
 use support::http::{Client, request};
 use support::http_connection::{BareConnection, understood};
 
-fn rights(read: &[&str], write: &[&str]) -> Rights {
+pub(crate) fn rights(read: &[&str], write: &[&str]) -> Rights {
     let list = |keys: &[&str]| keys.iter().map(ToString::to_string).collect();
     Rights { read: list(read), write: list(write) }
 }
@@ -49,7 +48,7 @@ enum Needs {
     Root,
 }
 
-const TXN: &str = "/v1/storage/txn";
+pub(crate) const TXN: &str = "/v1/storage/txn";
 const STATE: &str = "/v1/terraform/{name}";
 const TOKEN_BODY: &str = r#"{"sha256":"0707070707070707070707070707070707070707070707070707070707070707"}"#;
 
@@ -502,71 +501,5 @@ fn browsers_are_redirected_to_the_same_url() {
         let expected = place.map(|place| format!("https://{place}/v1/storage/keys?prefix=a%2F&limit=2"));
         assert_eq!(answer.header("location"), expected.as_deref(), "{target} {host}");
         assert_eq!(answer.status == 307, expected.is_some(), "{target} {host}");
-    }
-}
-
-const KEYS: [&str; 6] = ["a", "a/b", "a/c", "ab", "b", "b/c"];
-
-fn requests() -> impl Strategy<Value = (&'static str, String, String, String)> {
-    let key = proptest::sample::select(&KEYS[..]);
-    let condition =
-        proptest::sample::select(&["", "If-Match: *\r\n", "If-None-Match: *\r\n", "If-Match: \"3\"\r\n"][..]);
-    let json = "Accept: application/json\r\n";
-    (0..17, key.clone(), key, condition).prop_map(move |(kind, key, other, condition)| {
-        let at = |query: &str| format!("/v1/storage/key/{key}{query}");
-        let list = |query: &str| format!("/v1/storage/keys?prefix={key}{query}");
-        let txn = |body: String| ("POST", TXN.to_owned(), "", body);
-        let (method, target, headers, body) = match kind {
-            0 => ("GET", at(""), condition, String::new()),
-            1 => ("HEAD", at(""), condition, String::new()),
-            2 => ("PUT", at(""), condition, "1".into()),
-            3 => ("POST", at("?append"), condition, "1".into()),
-            4 => ("POST", at("?add=1"), condition, String::new()),
-            5 => ("DELETE", at(""), condition, String::new()),
-            6 => ("GET", list("&values"), json, String::new()),
-            7 => ("GET", list("&count"), "", String::new()),
-            8 => ("GET", format!("/v1/storage/keys?start={key}&end={other}"), "", String::new()),
-            9 => ("GET", list(&format!("&after={other}")), "", String::new()),
-            10 => ("DELETE", list(""), "", String::new()),
-            11 => ("GET", at("?wait=1s"), condition, String::new()),
-            12 => txn(format!(r#"{{"if":[{{"key":"{key}","value":"1"}}],"then":[{{"get":"{other}"}}]}}"#)),
-            13 => ("PUT", at("?slots=1"), "", "1".into()),
-            14 => ("POST", at("?renew&ttl=1h"), "", String::new()),
-            15 => ("POST", list("&renew&ttl=1h"), "", String::new()),
-            _ => txn(format!(r#"{{"then":[{{"put":"{key}","value":"2"}}],"else":[{{"get":"{other}"}}]}}"#)),
-        };
-        (method, target, headers.to_owned(), body)
-    })
-}
-
-proptest! {
-    // For any request and any rights, the response does not depend on keys that the client may not read.
-    #[test]
-    fn answers_tell_nothing_of_other_keys(
-        read in proptest::collection::vec(proptest::sample::select(&["a", "a/", "ab", "b/c", "c"][..]), 0..3),
-        write in proptest::collection::vec(proptest::sample::select(&["a/b", "b", "a/"][..]), 0..2),
-        there in proptest::collection::vec(any::<bool>(), KEYS.len()),
-        elsewhere in proptest::collection::vec(any::<bool>(), KEYS.len()),
-        requests in proptest::collection::vec(requests(), 1..12),
-    ) {
-        let (token, root) = (Token::random(), Token::random());
-        let rights = rights(&read, &write);
-        let world = |is_other: bool| {
-            let mut client = client(&[(&token, rights.clone()), (&root, Rights::all())], None);
-            for (position, key) in KEYS.iter().enumerate() {
-                let is_hidden = !rights.may_read(key);
-                let is_there = if is_other && is_hidden { elsewhere[position] } else { there[position] };
-                let (method, value) = if is_there { ("PUT", "1") } else { ("DELETE", "") };
-                let value = if is_other && is_hidden && is_there { "other" } else { value };
-                client.tell(method, &format!("/v1/storage/key/{key}"), &bearer(&root), value);
-            }
-            client
-        };
-        let (mut one, mut other) = (world(false), world(true));
-        for (method, target, headers, body) in requests {
-            let headers = headers + &bearer(&token);
-            let answers = [&mut one, &mut other].map(|client| client.tell(method, &target, &headers, &body));
-            prop_assert_eq!(&answers[0], &answers[1], "{} {} {} by {:?}", method, target, body, rights);
-        }
     }
 }

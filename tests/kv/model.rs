@@ -1,17 +1,17 @@
 //! Random commands against a simple model. Snapshots begin at random points, and are written while the state keeps
 //! changing. Replaying the changes must give the same state.
 
+mod checks;
 mod coordination;
 
 use std::collections::BTreeMap;
 
 use keva::kv::command::{Command, Operation, Requirement, Transaction, Write};
-use keva::kv::history::{Change, ChangeKind, History};
+use keva::kv::history::{Change, History};
 use keva::kv::items::Item;
 use keva::kv::outcome::{Applied, WaitEnd};
 use keva::kv::payload::Payload;
 use keva::kv::range::KeyRange;
-use keva::kv::restore::Restore;
 use keva::kv::session::WriteId;
 use keva::kv::store::Store;
 use keva::kv::tokens::{StoredToken, TokenChange};
@@ -20,8 +20,9 @@ use keva::raft::types::Index;
 use keva::util::time::LogicalTime;
 use proptest::prelude::*;
 
+use self::checks::{assert_same_but_for_renewals, check_whole, largest_part, replay};
 use self::coordination::{Attempt, Grant, Waiter, without_wait};
-use crate::snapshots::{HEADER_BYTES, ITEM_HEADER_BYTES, RECORD_HEADER_BYTES, SESSION_BYTES, snapshot};
+use crate::snapshots::{HEADER_BYTES, SESSION_BYTES};
 use crate::strategies::{Inputs, command};
 use crate::writes::id;
 use support::commands::{acquire, delete, expire, expire_leases, takes_idempotency_key};
@@ -507,55 +508,6 @@ impl Run {
         assert_same_but_for_renewals(keys, &all(&frozen));
         self.newest = (frozen, later);
     }
-}
-
-/// A renewal is not a change, so the changes tell nothing of leases and horizons.
-fn assert_same_but_for_renewals(mut replayed: Keys, actual: &Keys) {
-    for (name, key) in actual.iter().filter(|(_, key)| key.lease.is_some()) {
-        let known = replayed.get_mut(name).expect("a renewal creates no key");
-        known.end = key.end;
-        known.lease = key.lease;
-    }
-    assert_eq!(&replayed, actual);
-}
-
-fn replay(keys: &mut Keys, change: &Change) {
-    let key = change.key.to_string();
-    match &change.kind {
-        ChangeKind::Put(item) => {
-            assert_eq!(item.revision, change.revision);
-            keys.extend(keys_of([(key, item.clone())]));
-        }
-        ChangeKind::Delete => assert!(keys.remove(&key).is_some(), "only what is there is deleted"),
-        ChangeKind::Expire => {
-            let gone = keys.remove(&key).expect("only what is there expires");
-            assert!(gone.end.is_some());
-        }
-    }
-}
-
-/// The longest item with such a value, or outcome of a transaction that has read it in each of its operations.
-fn largest_part(longest_value: usize) -> usize {
-    ITEM_HEADER_BYTES.max(RECORD_HEADER_BYTES) + 4 * (64 + longest_value)
-}
-
-fn check_whole(frozen: &Store, bytes: &[u8]) {
-    assert_eq!(bytes.len() as u64, frozen.snapshot_bytes());
-    let restored = Store::restore(bytes).expect("just written");
-    assert_eq!(&restored, frozen);
-    assert_eq!(restored.state_hash(), frozen.state_hash());
-    assert_eq!(restored.snapshot_bytes(), frozen.snapshot_bytes());
-    assert_eq!(restored.next_expiry(), frozen.next_expiry());
-    // Another node, which took its snapshot in one go, has written the same bytes.
-    assert_eq!(snapshot(&mut frozen.clone()), bytes);
-    // Restoring in pieces gives the same state.
-    let mut restore = Restore::new(bytes.len() as u64);
-    for piece in bytes.chunks(7) {
-        restore.push(piece);
-        while restore.advance(frozen, 1).expect("just written") > 0 {}
-        restore.build();
-    }
-    assert_eq!(restore.finish().as_ref(), Ok(frozen));
 }
 
 fn run(steps: Vec<Step>) {
