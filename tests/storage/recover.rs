@@ -6,7 +6,7 @@ use keva::cli::{SavedToken, StoppedNodes as _};
 use keva::kv::payload::Payload;
 use keva::kv::session::WriteId;
 use keva::raft::entry::{Entry, EntryKind, encode_entry};
-use keva::raft::members::{Configuration, configuration_entry};
+use keva::raft::members::{Configuration, LEVEL, configuration_entry};
 use keva::raft::storage::{NodeStorage as _, Storage, StorageError};
 use keva::raft::types::{ClusterId, EntryId, HardState, Incarnation, Index, NodeId, Term};
 use keva::replica::recover::{RECOVERY_LEAP, RemainingData, look, recover};
@@ -108,10 +108,10 @@ fn a_removal_is_remembered() {
     assert!(!storage.is_removed());
 }
 
-/// The level keeps nodes that do not know tokens out of the cluster. Without tokens, they may join.
+/// It is a new cluster, and the level keeps nodes that do not know its tokens out of it.
 #[test]
-fn a_cluster_from_a_backup_has_the_level_that_its_tokens_need() {
-    for (count, level) in [(0, 1), (1, 2), (2, 2)] {
+fn a_cluster_from_a_backup_has_the_newest_level() {
+    for count in [0, 2] {
         let token = |number: u8| SavedToken {
             name: format!("token{number}"),
             sha256: format!("{number:064}"),
@@ -124,6 +124,6 @@ fn a_cluster_from_a_backup_has_the_level_that_its_tokens_need() {
 
         let storage = open_single_node(directory.path()).unwrap();
         let entry = configuration_entry(&storage, storage.last_index()).unwrap().unwrap();
-        assert_eq!(Configuration::decode(entry.payload()).unwrap().level, level, "{count} tokens");
+        assert_eq!(Configuration::decode(entry.payload()).unwrap().level, LEVEL, "{count} tokens");
     }
 }
