@@ -284,7 +284,11 @@ impl Node {
             env.trace(|| format!("node{} answers {:?}: {:?}", index + 1, reply.ticket, reply.outcome));
             let is_later_term = process.asked.get(&reply.ticket).is_some_and(|(term, _)| *term < raft.term());
             note_reply(env, &reply.outcome, is_later_term, raft.is_leader());
-            let is_write_done = matches!(reply.outcome, Outcome::Applied(_));
+            // The leader may decide a renewal while this node installs a snapshot from before it joined.
+            let mut requests = process.node.clients.waiting();
+            let is_renewal =
+                requests.any(|(ticket, request)| ticket == reply.ticket && request.effect == Effect::Renewal);
+            let is_write_done = matches!(reply.outcome, Outcome::Applied(_)) && !is_renewal;
             let serves = raft.is_member() || !is_write_done;
             assert!(serves, "node{} carries out a write and belongs to no cluster: {reply:?}", index + 1);
         }
