@@ -3,11 +3,12 @@
 
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::api::keys::backup::BackupWriter;
 use crate::cli::{Failure, Founded, SavedKey, SavedToken, StoppedNodes, StoredKeys};
 use crate::config::{NodeConfig, check_identity, host_name};
-use crate::kv::command::{Command, Condition, Write};
+use crate::kv::command::{Attribution, Command, Condition, Write};
 use crate::kv::payload::Payload;
 use crate::kv::session::WriteId;
 use crate::kv::store::Store;
@@ -152,6 +153,9 @@ fn describe(storage: &impl Storage, votes_alone: bool) -> Result<String, Storage
     Ok(text)
 }
 
+/// The writer of the keys that are restored into a working directory. No token has a space in its name.
+const RESTORER: &str = "keva restore";
+
 /// Builds a state from these tokens and keys, with revisions after `revision`.
 fn state_of(
     tokens: &[SavedToken],
@@ -163,11 +167,14 @@ fn state_of(
 
     for token in tokens {
         let command = put_token(token.clone())?;
-        apply(&mut state, command)?;
+        apply(&mut state, command.into())?;
     }
+
+    let time_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let attribution = Attribution { writer: RESTORER.to_owned(), time_s };
     for key in keys {
-        let command = put_key(key?);
-        apply(&mut state, command)?;
+        let write = Write { attribution: Some(attribution.clone()), ..put_key(key?).into() };
+        apply(&mut state, write)?;
     }
     Ok(state)
 }
@@ -186,9 +193,8 @@ fn put_key(saved: SavedKey) -> Command {
     Command::Put { key, value, content_type, condition: Condition::default(), ttl_ms }
 }
 
-/// Checks a command from a backup file, and applies it at the next revision.
-fn apply(state: &mut Store, command: Command) -> Result<(), Failure> {
-    let write = Write::from(command);
+/// Checks a write from a backup file, and applies it at the next revision.
+fn apply(state: &mut Store, write: Write) -> Result<(), Failure> {
     write.check().map_err(Failure::usage)?;
 
     // No client will retry this write, so it needs no unique ID.

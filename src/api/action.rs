@@ -238,6 +238,8 @@ impl Action {
             Request::Read { .. }
             | Request::List { .. }
             | Request::Waiters { .. }
+            | Request::ReadAt { .. }
+            | Request::History { .. }
             | Request::Barrier
             | Request::OwnBarrier => Effect::None,
         }
@@ -289,8 +291,8 @@ impl Submission {
                     options.value_bytes = write.command.value_len();
                     options.reads_many = reads_values(&write.command);
                 }
-                Request::Read { .. } => options.work = Some(Work::Read),
-                Request::List { .. } | Request::Waiters { .. } => {
+                Request::Read { .. } | Request::ReadAt { .. } => options.work = Some(Work::Read),
+                Request::List { .. } | Request::Waiters { .. } | Request::History { .. } => {
                     options.work = Some(Work::Read);
                     options.reads_many = true;
                 }

@@ -1,8 +1,10 @@
 //! The part of a route that the server calls back: it turns the replica's reply into a response.
 
 use std::fmt::Debug;
+use std::rc::Rc;
 
 use crate::api::auth::access::Access;
+use crate::api::auth::grant::Grant;
 use crate::api::failure::{behind, nodes_too_old, not_applied, outcome_unknown, upgrade_needed};
 use crate::api::status::problems::given_up;
 use crate::api::status::view::NodeView;
@@ -11,7 +13,7 @@ use crate::http::response::Response;
 use crate::kv::command::Acquisition;
 use crate::raft::members::Member;
 use crate::raft::types::Index;
-use crate::replica::io::{Item, NotApplied, Outcome, Reply, Request, Store, Tokens};
+use crate::replica::io::{Item, NotApplied, Outcome, Reply, Request, Store, Ticket, Tokens};
 use crate::util::time::LogicalTime;
 
 /// The end of a request. The connection writes a [`Problem`] in the request's [`ErrorForm`].
@@ -44,6 +46,9 @@ pub trait NodeState {
     /// The tokens that this node accepts.
     fn access(&self) -> &Access;
 
+    /// The rights that the client of this request has now.
+    fn grant(&self, ticket: Ticket) -> Rc<Grant>;
+
     /// The whole status. It is too slow to build for each read or write.
     fn view(&self) -> NodeView<'_>;
 }
@@ -66,8 +71,8 @@ pub trait Responder: Debug {
         Err(failure(&reply.outcome, node))
     }
 
-    /// Whether [`Responder::resolve`] needs an up-to-date state. A change then waits for a read barrier; a
-    /// read never does.
+    /// Whether [`Responder::resolve`] needs an up-to-date state. A change then waits for a read barrier, as
+    /// it does if it needs a higher format level. A read never waits.
     fn depends_on_state(&self, _node: &dyn NodeState) -> bool {
         false
     }

@@ -4,7 +4,7 @@ use crate::api::action::{Action, BodyReader, Routed};
 use crate::api::auth::access::Access;
 use crate::api::auth::grant::Grant;
 use crate::api::auth::tokens;
-use crate::api::keys::{backup, key, listing, transaction};
+use crate::api::keys::{backup, history, key, listing, transaction};
 use crate::api::request::HttpRequest;
 use crate::api::request::headers::method_not_allowed;
 use crate::api::request::hosts::HostNames;
@@ -23,7 +23,7 @@ fn find(request: &HttpRequest<'_>, target: Target<'_>) -> Result<Routed, Problem
     let head = request.head;
     let action = match path {
         _ if let Some(key) = path.strip_prefix("/v1/storage/key/") => return key::route(request, key, query),
-        "/v1/storage/keys" => listing::route(head, query),
+        "/v1/storage/keys" => listing::route(request, query),
         "/v1/storage/txn" => return transaction::route(request, query),
         "/v1/snapshot" => backup::route(head, query),
         "/v1/access" => tokens::route_list(head, query),
@@ -32,6 +32,7 @@ fn find(request: &HttpRequest<'_>, target: Target<'_>) -> Result<Routed, Problem
         }
         "/v1/cluster" => status::cluster(head, query),
         "/v1/cluster/upgrade" => status::upgrade(head, query),
+        "/v1/cluster/history" => history::keep(head, query),
         "/v1/cluster/leader" => status::leader(head, query),
         _ if let Some(name) = path.strip_prefix("/v1/cluster/members/") => status::remove(head, name, query),
         "/v1/version" => status::version(head, query),

@@ -3,6 +3,8 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
+use crate::http::time::write_time;
+
 /// Why `write!` into a response cannot fail.
 pub(crate) const WRITE_TO_MEMORY: &str = "writing to memory cannot fail";
 
@@ -34,6 +36,18 @@ pub(crate) fn write_value(value: &[u8], out: &mut Vec<u8>) {
         out.extend_from_slice(BASE64.encode(value).as_bytes());
         out.push(b'"');
     }
+}
+
+/// Appends the fields `writer` and `written`, each after a comma. `writer` is `None` if the client may not see
+/// it.
+pub(crate) fn write_attribution(writer: Option<&str>, time_s: u64, out: &mut Vec<u8>) {
+    if let Some(writer) = writer {
+        out.extend_from_slice(b",\"writer\":");
+        write_string(writer, out);
+    }
+    out.extend_from_slice(b",\"written\":\"");
+    write_time(time_s, out);
+    out.push(b'"');
 }
 
 #[cfg(test)]

@@ -13,3 +13,4 @@ pub(crate) mod json;
 pub mod problem;
 pub mod response;
 pub mod status;
+pub mod time;

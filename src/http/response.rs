@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::http::status::Status;
+use crate::http::time::write_time;
 use crate::raft::types::Index;
 
 /// JSON that Keva itself wrote.
@@ -45,6 +46,10 @@ pub struct Response {
     pub other_header: Option<Box<(&'static str, String)>>,
     /// `Keva-TTL`: the key's remaining time to live, in seconds.
     pub ttl_s: Option<u64>,
+    /// `Keva-Writer`: who wrote the key.
+    pub writer: Option<String>,
+    /// `Keva-Written`: when that was, in seconds since 1970.
+    pub written_s: Option<u64>,
     /// `Keva-Next`: the last key of the page, percent-encoded, if another page follows.
     pub next: Option<String>,
     /// `Location`, with 307.
@@ -102,6 +107,8 @@ impl Response {
             revision: None,
             other_header: None,
             ttl_s: None,
+            writer: None,
+            written_s: None,
             next: None,
             location: None,
             allow: None,
@@ -143,6 +150,14 @@ impl Response {
         }
         if let Some(seconds) = self.ttl_s {
             write_header("Keva-TTL", digits.format(seconds), out);
+        }
+        if let Some(writer) = &self.writer {
+            write_header("Keva-Writer", writer, out);
+        }
+        if let Some(time_s) = self.written_s {
+            out.extend_from_slice(b"Keva-Written: ");
+            write_time(time_s, out);
+            out.extend_from_slice(b"\r\n");
         }
         if let Some(next) = &self.next {
             write_header("Keva-Next", next, out);

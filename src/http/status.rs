@@ -22,6 +22,7 @@ impl Status {
     pub const METHOD_NOT_ALLOWED: Status = Status::new(405, "Method Not Allowed");
     pub const REQUEST_TIMEOUT: Status = Status::new(408, "Request Timeout");
     pub const CONFLICT: Status = Status::new(409, "Conflict");
+    pub const GONE: Status = Status::new(410, "Gone");
     pub const LENGTH_REQUIRED: Status = Status::new(411, "Length Required");
     pub const PRECONDITION_FAILED: Status = Status::new(412, "Precondition Failed");
     pub const CONTENT_TOO_LARGE: Status = Status::new(413, "Content Too Large");

@@ -1,19 +1,22 @@
 //! The commands of the state machine, and their validation.
 
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 
+pub use crate::kv::attribution::{Attribution, HISTORY_LEVEL};
 pub use crate::kv::condition::{Condition, Matcher, Requirement};
 pub use crate::kv::coordination::{Acquisition, COORDINATION_LEVEL, Renewal, RenewalTarget, slot_prefix};
+pub use crate::kv::rules::{CommandError, check_key};
+pub(super) use crate::kv::rules::{OPERATION_OVERHEAD_BYTES, check_acquisition, ensure};
+use crate::kv::rules::{check_condition, check_renewal, check_ttl, check_value, renewal_bytes};
 use crate::kv::tokens::{TOKENS_LEVEL, TokenChange};
+use crate::kv::version::VersionLimits;
 use crate::limits::{
-    CONDITION_REVISIONS_MAX, CONTENT_TYPE_BYTES_MAX, EXPIRIES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, KEY_BYTES_MAX,
-    SLOTS_MAX, TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX, TRANSACTION_OPERATIONS_MAX, TTL_MS_MAX,
-    VALUE_BYTES_MAX,
+    EXPIRIES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX,
+    VERSIONS_BYTES_MAX,
 };
 use crate::raft::types::{Incarnation, Index, NodeId};
 
-/// A command with its optional idempotency key.
+/// A command with its optional idempotency key and attribution.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Write {
     /// The command.
@@ -21,11 +24,14 @@ pub struct Write {
     /// The client's ID for this request: 1 to `IDEMPOTENCY_KEY_BYTES_MAX` bytes. Only the first write with
     /// this key is executed. Later ones get its outcome.
     pub idempotency_key: Option<String>,
+    /// Who writes, and when. The client's node names the writer, and the leader sets the time. A write without
+    /// an attribution leaves no versions.
+    pub attribution: Option<Attribution>,
 }
 
 impl From<Command> for Write {
     fn from(command: Command) -> Write {
-        Write { command, idempotency_key: None }
+        Write { command, idempotency_key: None, attribution: None }
     }
 }
 
@@ -126,6 +132,25 @@ pub enum Command {
         /// Its process.
         incarnation: Incarnation,
     },
+    /// Like [`Command::Delete`], but no version keeps a value of the key afterwards.
+    Forget {
+        /// The key.
+        key: String,
+        /// Apply only if this holds.
+        condition: Condition,
+    },
+    /// Like [`Command::DeletePrefix`], but no version keeps a value of such a key afterwards.
+    ForgetPrefix {
+        /// At most `KEY_BYTES_MAX` bytes.
+        prefix: String,
+    },
+    /// Set the budget of the versions.
+    KeepVersions {
+        /// At most `VERSIONS_BYTES_MAX`. 0 keeps none.
+        bytes: u64,
+    },
+    /// Fit the versions to the memory and the disks of the nodes. Only the leader proposes this.
+    LimitVersions(VersionLimits),
 }
 
 /// Runs `then` if all `conditions` hold, and `otherwise` if not. It is atomic: if one operation is refused,
@@ -177,56 +202,20 @@ pub enum Operation {
     },
 }
 
-/// Why a command is rejected before it is proposed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-pub enum CommandError {
-    /// The key is empty.
-    #[error("the key is empty; it needs at least one byte")]
-    KeyEmpty,
-    /// The key has more than [`KEY_BYTES_MAX`] bytes.
-    #[error("the key is longer than {KEY_BYTES_MAX} bytes")]
-    KeyTooLong,
-    /// The value has more than [`VALUE_BYTES_MAX`] bytes.
-    #[error("the value is longer than {VALUE_BYTES_MAX} bytes")]
-    ValueTooLong,
-    /// The content type has more than [`CONTENT_TYPE_BYTES_MAX`] bytes.
-    #[error("the content type is longer than {CONTENT_TYPE_BYTES_MAX} bytes")]
-    ContentTypeTooLong,
-    /// A condition lists more than [`CONDITION_REVISIONS_MAX`] revisions.
-    #[error("a condition lists more than {CONDITION_REVISIONS_MAX} revisions")]
-    TooManyRevisions,
-    /// The idempotency key is empty or has more than [`IDEMPOTENCY_KEY_BYTES_MAX`] bytes.
-    #[error("an idempotency key must have 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes")]
-    IdempotencyKey,
-    /// A time to live is 0, or longer than [`TTL_MS_MAX`].
-    #[error("a time to live must be from 1 ms to {TTL_MS_MAX} ms (ten years)")]
-    Ttl,
-    /// A transaction has more than [`TRANSACTION_OPERATIONS_MAX`] conditions or operations.
-    #[error("a transaction has at most {TRANSACTION_OPERATIONS_MAX} conditions and as many operations")]
-    TooManyOperations,
-    /// The keys and values of a transaction total more than [`VALUE_BYTES_MAX`] bytes.
-    #[error("the keys and values of the transaction are longer than {VALUE_BYTES_MAX} bytes")]
-    TransactionTooLong,
-    /// An `Expire` command has no keys, or more than [`EXPIRIES_MAX`].
-    #[error("an entry must expire 1 to {EXPIRIES_MAX} keys")]
-    Expiries,
-    /// A token's name or rights are too long, or the root token is to be limited or removed.
-    #[error(
-        "a token has a name and at most {TOKEN_PREFIXES_MAX} prefixes of {TOKEN_PREFIX_BYTES_MAX} bytes in \
-         total; root takes no prefixes, because it has all rights"
-    )]
-    Token,
-    /// The number of slots is out of range, or the key has no slash. Or a lock does not wait for a missing
-    /// key.
-    #[error("slots must be from 1 to {SLOTS_MAX}, and need a key with a slash, like reboot/host1")]
-    Slots,
-}
-
-/// An upper bound on the encoded size of an operation or requirement, without its key, content type and
-/// value. It must be the same on all nodes: see `limits`.
-pub(super) const OPERATION_OVERHEAD_BYTES: usize = 64;
-
 impl Write {
+    /// A write of a client. Its node adds the attribution.
+    #[must_use]
+    pub fn new(command: Command, idempotency_key: Option<String>) -> Write {
+        Write { command, idempotency_key, attribution: None }
+    }
+
+    /// The format level that a cluster needs for this write.
+    #[must_use]
+    pub fn level(&self) -> u16 {
+        let level = self.command.level();
+        if self.attribution.is_some() { level.max(HISTORY_LEVEL) } else { level }
+    }
+
     /// Checks every rule that the types do not express. Only a write that passes may be proposed.
     ///
     /// # Errors
@@ -237,6 +226,7 @@ impl Write {
             // A stored outcome would confirm a renewal without renewing.
             ensure(!matches!(self.command, Command::Renew(_)), CommandError::IdempotencyKey)?;
         }
+        ensure(self.attribution.as_ref().is_none_or(Attribution::is_valid), CommandError::Attribution)?;
         self.command.check()
     }
 }
@@ -247,6 +237,7 @@ impl Command {
         match self {
             Command::Put { key, condition, .. }
             | Command::Delete { key, condition }
+            | Command::Forget { key, condition }
             | Command::Append { key, condition, .. }
             | Command::Add { key, condition, .. } => Some((key, condition)),
             Command::DeletePrefix { .. }
@@ -259,7 +250,10 @@ impl Command {
             | Command::ExpireLeases { .. }
             | Command::Acquire(_)
             | Command::Leave { .. }
-            | Command::DropWaiters { .. } => None,
+            | Command::DropWaiters { .. }
+            | Command::ForgetPrefix { .. }
+            | Command::KeepVersions { .. }
+            | Command::LimitVersions(_) => None,
         }
     }
 
@@ -282,7 +276,8 @@ impl Command {
             Command::Expire { .. }
             | Command::Tick
             | Command::ExpireLeases { .. }
-            | Command::DropWaiters { .. } => true,
+            | Command::DropWaiters { .. }
+            | Command::LimitVersions(_) => true,
             Command::Put { .. }
             | Command::Delete { .. }
             | Command::Append { .. }
@@ -293,7 +288,10 @@ impl Command {
             | Command::Upgrade
             | Command::Renew(_)
             | Command::Acquire(_)
-            | Command::Leave { .. } => false,
+            | Command::Leave { .. }
+            | Command::Forget { .. }
+            | Command::ForgetPrefix { .. }
+            | Command::KeepVersions { .. } => false,
         }
     }
 
@@ -333,6 +331,10 @@ impl Command {
             | Command::Acquire(_)
             | Command::Leave { .. }
             | Command::DropWaiters { .. } => COORDINATION_LEVEL,
+            Command::Forget { .. }
+            | Command::ForgetPrefix { .. }
+            | Command::KeepVersions { .. }
+            | Command::LimitVersions(_) => HISTORY_LEVEL,
         }
     }
 
@@ -354,7 +356,11 @@ impl Command {
             | Command::Upgrade
             | Command::ExpireLeases { .. }
             | Command::Leave { .. }
-            | Command::DropWaiters { .. } => 0,
+            | Command::DropWaiters { .. }
+            | Command::Forget { .. }
+            | Command::ForgetPrefix { .. }
+            | Command::KeepVersions { .. }
+            | Command::LimitVersions(_) => 0,
         }
     }
 
@@ -377,7 +383,7 @@ impl Command {
                 check_value(value, content_type.as_deref(), *ttl_ms)
             }
             Command::Add { ttl_ms, .. } => check_ttl(*ttl_ms),
-            Command::DeletePrefix { prefix } => {
+            Command::DeletePrefix { prefix } | Command::ForgetPrefix { prefix } => {
                 ensure(prefix.len() <= KEY_BYTES_MAX, CommandError::KeyTooLong)
             }
             Command::Transaction(transaction) => transaction.check(),
@@ -388,11 +394,14 @@ impl Command {
             Command::Token(change) => ensure(change.is_valid(), CommandError::Token),
             Command::Renew(renewal) => check_renewal(renewal),
             Command::Acquire(acquisition) => check_acquisition(acquisition),
+            Command::KeepVersions { bytes } => ensure(*bytes <= VERSIONS_BYTES_MAX, CommandError::Keep),
             Command::Delete { .. }
             | Command::Tick
             | Command::Upgrade
             | Command::Leave { .. }
-            | Command::DropWaiters { .. } => Ok(()),
+            | Command::DropWaiters { .. }
+            | Command::Forget { .. }
+            | Command::LimitVersions(_) => Ok(()),
         }
     }
 }
@@ -449,68 +458,4 @@ impl Operation {
             Operation::Delete { .. } | Operation::Get { .. } => Ok(()),
         }
     }
-}
-
-/// Returns `error` unless `holds` is true.
-pub(super) fn ensure<E>(holds: bool, error: E) -> Result<(), E> {
-    if holds { Ok(()) } else { Err(error) }
-}
-
-fn check_value(value: &[u8], content_type: Option<&str>, ttl_ms: Option<u64>) -> Result<(), CommandError> {
-    check_ttl(ttl_ms)?;
-    ensure(value.len() <= VALUE_BYTES_MAX, CommandError::ValueTooLong)?;
-    let type_len = content_type.map_or(0, str::len);
-    ensure(type_len <= CONTENT_TYPE_BYTES_MAX, CommandError::ContentTypeTooLong)
-}
-
-fn check_ttl(ttl_ms: Option<u64>) -> Result<(), CommandError> {
-    let Some(ttl_ms) = ttl_ms else { return Ok(()) };
-    ensure((1..=TTL_MS_MAX).contains(&ttl_ms), CommandError::Ttl)
-}
-
-/// Checks that a key has 1 to [`KEY_BYTES_MAX`] bytes.
-///
-/// # Errors
-/// When it is empty or too long.
-pub fn check_key(key: &str) -> Result<(), CommandError> {
-    ensure(!key.is_empty(), CommandError::KeyEmpty)?;
-    ensure(key.len() <= KEY_BYTES_MAX, CommandError::KeyTooLong)
-}
-
-fn check_condition(condition: &Condition) -> Result<(), CommandError> {
-    for matcher in [&condition.if_match, &condition.if_none_match] {
-        if let Some(Matcher::Revisions(revisions)) = matcher {
-            ensure(revisions.len() <= CONDITION_REVISIONS_MAX, CommandError::TooManyRevisions)?;
-        }
-    }
-    Ok(())
-}
-
-/// An upper bound on the encoded size of a renewal's value and requirements, in bytes.
-fn renewal_bytes(renewal: &Renewal) -> usize {
-    let RenewalTarget::Value { value, requirements, .. } = &renewal.target else { return 0 };
-    let expected = requirements.iter().map(|requirement| requirement.value_len() + OPERATION_OVERHEAD_BYTES);
-    value.len() + expected.sum::<usize>()
-}
-
-fn check_renewal(renewal: &Renewal) -> Result<(), CommandError> {
-    check_key(renewal.name())?;
-    check_ttl(renewal.ttl_ms)?;
-    ensure(renewal.ttl_ms.is_some() || renewal.is_rewrite(), CommandError::Ttl)?;
-    if let RenewalTarget::Key { condition, .. } = &renewal.target {
-        check_condition(condition)?;
-    }
-    ensure(renewal_bytes(renewal) <= VALUE_BYTES_MAX, CommandError::ValueTooLong)
-}
-
-pub(super) fn check_acquisition(acquisition: &Acquisition) -> Result<(), CommandError> {
-    let Acquisition { key, value, content_type, ttl_ms, if_absent, slots, wait_ms } = acquisition;
-    check_key(key)?;
-    check_value(value, content_type.as_deref(), *ttl_ms)?;
-
-    let is_valid = match slots {
-        Some(slots) => (1..=SLOTS_MAX).contains(slots) && slot_prefix(key).is_some(),
-        None => *if_absent && wait_ms.is_some(),
-    };
-    ensure(is_valid, CommandError::Slots)
 }

@@ -3,20 +3,21 @@
 use std::sync::Arc;
 
 use crate::kv::command::{Command, Condition, Write, ensure};
-use crate::kv::history::{Change, ChangeKind};
+use crate::kv::history::ChangeKind;
 use crate::kv::idempotency::{Record, RetryId, StoredOutcome, decode_outcome, fingerprint};
+use crate::kv::item_builder::ItemBuilder;
 use crate::kv::items::Item;
+use crate::kv::key_changes::OldValue;
 use crate::kv::lines::Waiter;
 use crate::kv::outcome::{Applied, Refusal};
 use crate::kv::session::WriteId;
 use crate::kv::store::Store;
 use crate::kv::transaction::{Overlay, Writes};
-use crate::kv::writer::Writer;
 use crate::raft::types::Index;
 
 impl Store {
     /// Executes the write of the entry at `index`, unless its idempotency key was used before. Returns `None`
-    /// if a prefix deletion has deleted `removals_max` keys in this call; repeat the call to continue.
+    /// if it has removed `removals_max` keys or versions in this call; repeat the call to continue.
     pub(super) fn execute(
         &mut self,
         index: Index,
@@ -24,7 +25,7 @@ impl Store {
         write: Write,
         removals_max: usize,
     ) -> Option<Applied> {
-        let Write { mut command, idempotency_key } = write;
+        let Write { mut command, idempotency_key, attribution } = write;
         let retry_id = idempotency_key.map(|key| RetryId { key, fingerprint: fingerprint(&mut command) });
         if let Some(retry_id) = &retry_id
             && let Some(outcome) = self.handle_retry(id, retry_id, &command)
@@ -32,12 +33,28 @@ impl Store {
             return Some(outcome);
         }
 
+        self.attribution = attribution.map(|attribution| self.shared_attributions.share(attribution));
         let result = match command {
-            Command::DeletePrefix { prefix } => Ok(self.remove_prefix(index, &prefix, removals_max)?),
-            Command::Acquire(acquisition) => {
-                let retry_id = retry_id.clone();
-                self.acquire(Waiter { joined: index, owner: id, retry_id, acquisition: *acquisition })
+            Command::DeletePrefix { prefix } => {
+                Ok(self.remove_prefix(index, &prefix, OldValue::Keep, removals_max)?)
             }
+            Command::ForgetPrefix { prefix } => Ok(self.forget_prefix(index, &prefix, removals_max)?),
+            Command::KeepVersions { bytes } => {
+                self.versions.keep_bytes = bytes;
+                Ok(self.fit_versions(index, removals_max)?)
+            }
+            Command::LimitVersions(limits) => {
+                self.versions.limits = limits;
+                Ok(self.fit_versions(index, removals_max)?)
+            }
+            Command::Acquire(acquisition) => self.acquire(Waiter {
+                joined: index,
+                owner: id,
+                retry_id: retry_id.clone(),
+                acquisition: *acquisition,
+                attribution: self.attribution.as_deref().cloned(),
+                joined_time: self.logical_time,
+            }),
             _ => self.run_command(index, id, command, retry_id.is_some()),
         };
         let outcome = result.unwrap_or_else(Applied::Refused);
@@ -93,28 +110,29 @@ impl Store {
             return Ok(Applied::ConditionFailed { current: revision });
         }
 
-        let writer = self.writer(index);
+        let builder = self.item_builder(index);
         match command {
             Command::Put { key, value, content_type, ttl_ms, .. } => {
-                let item = writer.item(value, content_type.map(Arc::from), ttl_ms);
+                let item = builder.item(value, content_type.map(Arc::from), ttl_ms);
                 self.put(key, item);
             }
             Command::Delete { key, .. } => self.remove(index, &key, ChangeKind::Delete),
+            Command::Forget { key, .. } => self.forget(index, &key),
             Command::Append { key, value, content_type, ttl_ms, bytes_max, .. } => {
                 let value = appended(current, &value, bytes_max)?;
                 let content_type = match content_type {
                     Some(content_type) => Some(Arc::from(content_type)),
                     None => current.and_then(|item| item.content_type.clone()),
                 };
-                self.put(key, writer.item(value, content_type, ttl_ms));
+                self.put(key, builder.item(value, content_type, ttl_ms));
             }
             Command::Add { key, by, ttl_ms, .. } => {
-                let (number, item) = writer.add(&key, current, by, ttl_ms)?;
+                let (number, item) = builder.add(&key, current, by, ttl_ms)?;
                 self.put(key, item);
                 return Ok(Applied::Counted(number));
             }
             Command::Transaction(transaction) => {
-                let overlay = Overlay::new(&self.items, writer, is_stored);
+                let overlay = Overlay::new(&self.items, builder, is_stored);
                 let (outcome, writes) = overlay.run(transaction)?;
                 self.apply_writes(index, writes);
                 return Ok(outcome);
@@ -127,14 +145,18 @@ impl Store {
             Command::Leave { seq, is_client_gone: true } => self.abandon(index, WriteId { seq, ..id }),
             Command::Leave { seq, is_client_gone: false } => self.time_out(index, WriteId { seq, ..id }),
             Command::DropWaiters { origin, incarnation } => self.drop_waiters(origin, incarnation),
-            Command::DeletePrefix { .. } | Command::Acquire(_) => unreachable!("`execute` handles these"),
+            Command::DeletePrefix { .. }
+            | Command::ForgetPrefix { .. }
+            | Command::KeepVersions { .. }
+            | Command::LimitVersions(_)
+            | Command::Acquire(_) => unreachable!("`execute` handles these"),
         }
         Ok(Applied::Written)
     }
 
     /// Builds the items of the entry at `index`.
-    pub(super) fn writer(&self, index: Index) -> Writer {
-        Writer { revision: index, now: self.logical_time }
+    pub(super) fn item_builder(&self, index: Index) -> ItemBuilder {
+        ItemBuilder { revision: index, now: self.logical_time, attribution: self.attribution.clone() }
     }
 
     /// Applies what a transaction has written.
@@ -147,38 +169,6 @@ impl Store {
         }
     }
 
-    pub(super) fn put(&mut self, key: String, item: Item) {
-        let revision = item.revision;
-        let shared_key = Arc::from(key.as_str());
-        let kind = ChangeKind::Put(item.clone());
-        let old = self.items.put(key, item);
-        self.on_change(revision, shared_key, kind, old.as_ref());
-    }
-
-    /// Deleting a missing key is not recorded as a change.
-    pub(super) fn remove(&mut self, revision: Index, key: &str, kind: ChangeKind) {
-        if let Some(old) = self.items.remove(key) {
-            self.on_change(revision, key.into(), kind, Some(&old));
-        }
-    }
-
-    /// Deletes up to `max` keys with the prefix. Returns `None` if there may be more.
-    fn remove_prefix(&mut self, revision: Index, prefix: &str, max: usize) -> Option<Applied> {
-        let removed = self.items.remove_prefix(prefix, max);
-        let is_complete = removed.len() < max;
-        let count = self.deleted_so_far.unwrap_or(0) + removed.len() as u64;
-        for (key, old) in removed {
-            self.on_change(revision, key.into(), ChangeKind::Delete, Some(&old));
-        }
-
-        if is_complete {
-            self.deleted_so_far = None;
-            return Some(Applied::Deleted(count));
-        }
-        self.deleted_so_far = Some(count);
-        None
-    }
-
     /// Deletes those of `keys` that have expired and still have the revision that the leader saw.
     fn expire(&mut self, index: Index, keys: Vec<(String, Index)>) {
         for (key, revision) in keys {
@@ -188,18 +178,6 @@ impl Store {
                 self.remove(index, &key, ChangeKind::Expire);
             }
         }
-    }
-
-    /// Records a change for watches, lines and the leader's deadlines. Passes the old item to the snapshot,
-    /// backup and count in progress.
-    fn on_change(&mut self, revision: Index, key: Arc<str>, kind: ChangeKind, old: Option<&Item>) {
-        let exists = matches!(kind, ChangeKind::Put(_));
-        self.views.on_change(&key, old, exists);
-        self.lines.find_affected(&key, &mut self.due_lines);
-        if old.is_some_and(|old| old.lease.is_some()) {
-            self.lease_changes.push(Arc::clone(&key));
-        }
-        self.changes.push(Change { revision, key, kind, is_last: false });
     }
 }
 

@@ -9,7 +9,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::vec::Drain;
 
+use crate::kv::attribution::Attribution;
 use crate::kv::items::Item;
+use crate::kv::range::KeyRange;
 use crate::raft::types::Index;
 
 /// A change to one key.
@@ -21,6 +23,8 @@ pub struct Change {
     pub key: Arc<str>,
     /// What happened.
     pub kind: ChangeKind,
+    /// Who made the change, and when. An expiry has no attribution.
+    pub attribution: Option<Arc<Attribution>>,
     /// Whether this is the entry's last change.
     pub is_last: bool,
 }
@@ -144,6 +148,21 @@ impl History {
         }
         self.bytes += bytes;
         self.changes.extend(changes);
+    }
+
+    /// Drops the changes up to the last one that has a value of a key in the range. Returns how many changes
+    /// it has looked at.
+    pub fn forget(&mut self, range: &KeyRange) -> usize {
+        let count = self.changes.len();
+        let has_value =
+            |change: &&Change| matches!(change.kind, ChangeKind::Put(_)) && range.contains(&change.key);
+        let Some(last) = self.changes.iter().rfind(has_value) else { return count };
+
+        let revision = last.revision;
+        while self.floor < revision {
+            self.drop_oldest();
+        }
+        count
     }
 
     /// Drops the changes of the oldest entry.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use crate::kv::attribution::Attribution;
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
 
@@ -50,6 +51,8 @@ pub struct Item {
     pub expires_at: Option<LogicalTime>,
     /// Set if the key was renewed since its last write. Keys that were renewed together share it.
     pub lease: Option<Arc<Lease>>,
+    /// Who wrote the key, and when. `None` if that happened below format level 3.
+    pub attribution: Option<Arc<Attribution>>,
 }
 
 /// What the log knows of a renewed key. Only the leader knows when exactly it expires.
@@ -101,8 +104,14 @@ impl Item {
 
 /// The size of an item in a snapshot, in bytes.
 pub(super) fn item_bytes(key: &str, item: &Item) -> u64 {
+    (ITEM_HEADER_BYTES + key.len() + item.bytes()) as u64 + extra_bytes(item)
+}
+
+/// The size of an item's lease and attribution in a snapshot, in bytes.
+fn extra_bytes(item: &Item) -> u64 {
     let lease_bytes = if item.lease.is_some() { LEASE_BYTES } else { 0 };
-    (ITEM_HEADER_BYTES + lease_bytes + key.len() + item.bytes()) as u64
+    let attribution_bytes = item.attribution.as_deref().map_or(0, Attribution::encoded_len);
+    (lease_bytes + attribution_bytes) as u64
 }
 
 /// All items, sorted by key. Every method keeps `derived` consistent with `map`.
@@ -115,6 +124,7 @@ pub(super) struct Items {
 #[derive(Clone, PartialEq, Default, Debug)]
 struct Derived {
     bytes: u64,
+    extra_bytes: u64,
     memory_bytes: u64,
     /// The keys that have a time to live and no lease, sorted by expiry time.
     by_expiry: BTreeSet<(LogicalTime, Box<str>)>,
@@ -125,6 +135,7 @@ struct Derived {
 impl Derived {
     fn add(&mut self, key: &str, item: &Item) {
         self.bytes += item_bytes(key, item);
+        self.extra_bytes += extra_bytes(item);
         self.memory_bytes += item.memory_bytes(key);
         if item.lease.is_some() {
             self.leased.insert(key.into());
@@ -135,6 +146,7 @@ impl Derived {
 
     fn remove(&mut self, key: &str, item: &Item) {
         self.bytes -= item_bytes(key, item);
+        self.extra_bytes -= extra_bytes(item);
         self.memory_bytes -= item.memory_bytes(key);
         if item.lease.is_some() {
             self.leased.remove(key);
@@ -179,6 +191,11 @@ impl Items {
     /// The size of all items in a snapshot, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.derived.bytes
+    }
+
+    /// The part of [`Items::bytes`] that is leases and attributions.
+    pub(super) fn extra_bytes(&self) -> u64 {
+        self.derived.extra_bytes
     }
 
     /// The approximate memory of all items, in bytes.
@@ -233,19 +250,6 @@ impl Items {
         let old = self.map.remove(key)?;
         self.derived.remove(key, &old);
         Some(old)
-    }
-
-    /// Removes the first `max` keys that start with `prefix`. The cost is proportional to the number of keys
-    /// removed.
-    pub(super) fn remove_prefix(&mut self, prefix: &str, max: usize) -> Vec<(Box<str>, Item)> {
-        let Some((last, _)) = self.with_prefix(prefix).take(max).last() else { return Vec::new() };
-
-        let range = Box::from(prefix)..=Box::from(last);
-        let removed: Vec<_> = self.map.extract_if(range, |_, _| true).collect();
-        for (key, old) in &removed {
-            self.derived.remove(key, old);
-        }
-        removed
     }
 
     /// The earliest expiry time of any key without a lease.

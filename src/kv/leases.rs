@@ -102,7 +102,7 @@ impl Store {
                 let RenewalTarget::Value { key, value, .. } = renewal.target else {
                     unreachable!("only a renewal with a value writes")
                 };
-                let item = self.writer(index).item(value, None, renewal.ttl_ms);
+                let item = self.item_builder(index).item(value, None, renewal.ttl_ms);
                 self.put(key, item);
                 return Applied::Written;
             }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::kv::command::{Acquisition, check_acquisition, check_key, slot_prefix};
+use crate::kv::command::{Acquisition, Attribution, check_acquisition, check_key, slot_prefix};
 use crate::kv::idempotency::RetryId;
 use crate::kv::items::memory_bytes;
 use crate::kv::outcome::Refusal;
@@ -14,6 +14,7 @@ use crate::kv::session::WriteId;
 use crate::limits::{IDEMPOTENCY_KEY_BYTES_MAX, LINE_WAITERS_MAX, LINES_BYTES_MAX, RECENT_GRANTS_MAX};
 use crate::raft::types::{Incarnation, Index, NodeId};
 use crate::util::pack::{element_len, pack_elements, unpack_elements};
+use crate::util::time::LogicalTime;
 
 /// Bytes of memory that a waiter needs in addition to its future item: its line, and its indexes.
 const WAITER_OVERHEAD_BYTES: usize = 512;
@@ -53,6 +54,9 @@ pub(super) struct Waiter {
     pub(super) owner: WriteId,
     pub(super) retry_id: Option<RetryId>,
     pub(super) acquisition: Acquisition,
+    /// That of the write with which it joined. The entry that grants the key may have none.
+    pub(super) attribution: Option<Attribution>,
+    pub(super) joined_time: LogicalTime,
 }
 
 /// A grant that its client may not have received.
@@ -300,7 +304,7 @@ impl Lines {
 
     /// Whether the waiter can have joined after all present ones.
     fn may_follow(&self, waiter: &Waiter) -> bool {
-        let Waiter { joined, owner, retry_id, acquisition } = waiter;
+        let Waiter { joined, owner, retry_id, acquisition, attribution, .. } = waiter;
         if let Some(RetryId { key, .. }) = retry_id
             && (!is_idempotency_key(key) || self.by_idempotency_key.contains_key(key))
         {
@@ -310,6 +314,7 @@ impl Lines {
         let last = self.waiters.last_key_value().map_or(Index(0), |(last, _)| *last);
         *joined > last
             && !self.by_owner.contains_key(owner)
+            && attribution.as_ref().is_none_or(Attribution::is_valid)
             && check_acquisition(acquisition).is_ok()
             && self.check_slots(acquisition).is_ok()
             && self.check_room(acquisition).is_ok()

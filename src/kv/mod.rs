@@ -10,11 +10,12 @@
 //! | [`leases`] | renewals |
 //! | [`lines`] | the writes that wait for a lock or a slot; `waiting` has the rules |
 //! | [`tokens`] | the tokens that the cluster stores |
+//! | [`attribution`] | who has made a change, and when |
+//! | [`versions`] | replaced values, for `keva history` and `keva undo`; [`history_page`] reads them |
 //! | [`history`] | recent changes, for watches |
 //! | [`restore`] | loading the state from a snapshot |
-//!
-//! The store keeps only the current value of each key, and no older versions.
 
+pub mod attribution;
 mod capture;
 pub mod command;
 mod condition;
@@ -23,8 +24,12 @@ mod count;
 mod execute;
 mod frozen_view;
 pub mod history;
+pub mod history_page;
 pub(crate) mod idempotency;
+mod item_builder;
+mod item_format;
 pub mod items;
+mod key_changes;
 pub mod leases;
 pub mod lines;
 pub mod outcome;
@@ -32,6 +37,8 @@ pub mod page;
 pub mod payload;
 pub mod range;
 pub mod restore;
+mod restore_parts;
+mod rules;
 mod sections;
 pub mod session;
 mod snapshot;
@@ -39,6 +46,8 @@ mod state_hash;
 pub mod store;
 pub mod tokens;
 mod transaction;
+pub mod version;
+mod version_format;
+pub mod versions;
 pub(crate) mod views;
 mod waiting;
-mod writer;

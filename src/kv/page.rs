@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::kv::attribution::Attribution;
 use crate::kv::items::{Item, Lease, ms_left};
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
@@ -22,6 +23,8 @@ pub struct Listed<'a> {
     pub expires_at: Option<LogicalTime>,
     /// See [`Item::lease`].
     pub lease: Option<&'a Lease>,
+    /// See [`Item::attribution`].
+    pub attribution: Option<&'a Attribution>,
     /// The value, if values were requested.
     pub value: Option<&'a [u8]>,
 }
@@ -55,6 +58,7 @@ struct PageEntry {
     size: u64,
     expires_at: Option<LogicalTime>,
     lease: Option<Arc<Lease>>,
+    attribution: Option<Arc<Attribution>>,
     value: Option<Arc<[u8]>>,
 }
 
@@ -85,6 +89,7 @@ impl Page {
                 size: item.value.len() as u64,
                 expires_at: item.expires_at,
                 lease: item.lease.clone(),
+                attribution: item.attribution.clone(),
                 value,
             });
         }
@@ -128,6 +133,7 @@ impl Page {
                 size: entry.size,
                 expires_at: entry.expires_at,
                 lease: entry.lease.as_deref(),
+                attribution: entry.attribution.as_deref(),
                 value: entry.value.as_deref(),
             }
         })

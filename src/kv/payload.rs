@@ -2,19 +2,24 @@
 //!
 //! ```text
 //!  0        8             16    24     32        33           34
-//!  | origin | incarnation | seq | time | version | key length | idempotency key | command (MessagePack)
+//!  | origin | incarnation | seq | time | version | key length | idempotency key | attribution | command
 //! ```
 //!
-//! Numbers are little-endian. `time` is the logical time at which the leader proposed the write. While the
-//! write is being forwarded to the leader, the field may hold the client's deadline instead: see
-//! [`stamp_deadline`].
+//! Numbers are little-endian, and the command is MessagePack. `attribution` exists from version 3 on: the
+//! length of the writer in one byte, and unless that is 0, the wall-clock time and the writer.
+//!
+//! `time` is the logical time at which the leader proposed the write. While the write is being forwarded to
+//! the leader, the field may hold the client's deadline instead: see [`stamp_deadline`].
 //!
 //! The leader's internal commands have `seq` 0 and no idempotency key, and are never treated as duplicates.
 //! `version` identifies the encoding of the command. A node must not guess at an unknown version, because all
 //! nodes have to apply an entry in the same way.
 
+use std::ops::Range;
+
 use thiserror::Error;
 
+use crate::kv::attribution::{ATTRIBUTION_HEADER_BYTES, Attribution, HISTORY_LEVEL, TIME_S_MAX};
 use crate::kv::command::{Command, CommandError, Write, ensure};
 use crate::kv::session::WriteId;
 use crate::limits::{COUNTER_MAX, PAYLOAD_BYTES_MAX};
@@ -25,13 +30,13 @@ use crate::util::time::LogicalTime;
 
 /// The size of the fixed header, in bytes.
 const HEADER_BYTES: usize = 34;
-const TIME: std::ops::Range<usize> = 24..32;
+const TIME: Range<usize> = 24..32;
 /// Marks the time field as a deadline. The mark is needed because a former leader that runs Keva 0.1.0
 /// forwards its writes with their old proposal time. That release accepts times up to [`COUNTER_MAX`], which
 /// includes this bit.
 const IS_DEADLINE: u64 = 1 << 62;
 
-/// The highest version of a payload. A payload's version is the [`level`](Command::level) of its command. It
+/// The highest version of a payload. A payload's version is the [`level`](Write::level) of its write. It
 /// covers the encoding, the validation rules, and the limits that affect outcomes. All nodes must agree on
 /// these: see `limits`.
 const VERSION: u8 = 3;
@@ -42,8 +47,8 @@ pub enum PayloadError {
     /// Shorter than the header, or longer than any payload.
     #[error("a write cannot be {0} bytes long")]
     Length(usize),
-    /// The origin, incarnation, sequence number, time or version is invalid, or the idempotency key is not
-    /// UTF-8.
+    /// The origin, incarnation, sequence number, time or version is invalid, or the idempotency key or
+    /// the attribution is.
     #[error("the header or the idempotency key of the write is invalid")]
     Header,
     /// Written by a newer Keva.
@@ -89,13 +94,18 @@ impl Payload {
         for number in [id.origin.0, id.incarnation.0, id.seq, time.0] {
             out.extend_from_slice(&number.to_le_bytes());
         }
-        let version = u8::try_from(write.command.level()).expect("there are few levels");
+        let version = u8::try_from(write.level()).expect("there are few levels");
         out.push(version);
 
         let key = write.idempotency_key.as_deref().unwrap_or_default();
         let key_len = u8::try_from(key.len()).expect("an idempotency key is short");
         out.push(key_len);
         out.extend_from_slice(key.as_bytes());
+        if let Some(attribution) = &write.attribution {
+            attribution.encode(&mut out);
+        } else if write.level() >= HISTORY_LEVEL {
+            out.push(0);
+        }
         rmp_serde::encode::write(&mut out, &write.command).expect("encoding into memory cannot fail");
         assert!(out.len() <= PAYLOAD_BYTES_MAX, "a checked command has {} bytes: too long", out.len());
         out
@@ -124,24 +134,39 @@ impl Payload {
         ensure((1..=VERSION).contains(&version), PayloadError::Version(version))?;
         let (key, body) = rest.split_at_checked(key_len).ok_or_else(length_error)?;
         let key = std::str::from_utf8(key).map_err(|_| PayloadError::Header)?;
+        let (attribution, body) = split_attribution(body, version).ok_or(PayloadError::Header)?;
 
         let command = unpack::<Command>(body).map_err(|error| PayloadError::Command(error.to_string()))?;
         let command = command.ok_or(PayloadError::TrailingBytes)?;
-        ensure(command.level() == u16::from(version), PayloadError::Header)?;
 
         let idempotency_key = if key.is_empty() { None } else { Some(key.to_owned()) };
-        let write = Write { command, idempotency_key };
+        let write = Write { command, idempotency_key, attribution };
+        ensure(write.level() == u16::from(version), PayloadError::Header)?;
         write.check().map_err(PayloadError::Rule)?;
         ensure(has_valid_id(id, &write), PayloadError::Header)?;
         Ok(Payload { id, time, write })
     }
 }
 
-/// A client's write has a sequence number. An internal command has neither a sequence number nor an
-/// idempotency key.
+/// The attribution with which `bytes` begin, and the rest. `None` if it is invalid.
+fn split_attribution(bytes: &[u8], version: u8) -> Option<(Option<Attribution>, &[u8])> {
+    if u16::from(version) < HISTORY_LEVEL {
+        return Some((None, bytes));
+    }
+    let (&writer_len, rest) = bytes.split_first()?;
+    if writer_len == 0 {
+        return Some((None, rest));
+    }
+
+    let (encoded, rest) = rest.split_at_checked(ATTRIBUTION_HEADER_BYTES - 1 + usize::from(writer_len))?;
+    Some((Some(Attribution::decode(encoded)?), rest))
+}
+
+/// A client's write has a sequence number. An internal command has no sequence number, idempotency key or
+/// attribution.
 fn has_valid_id(id: WriteId, write: &Write) -> bool {
     if write.command.is_internal() {
-        return id.seq == 0 && write.idempotency_key.is_none();
+        return id.seq == 0 && write.idempotency_key.is_none() && write.attribution.is_none();
     }
     id.seq != 0
 }
@@ -153,6 +178,26 @@ fn has_valid_id(id: WriteId, write: &Write) -> bool {
 pub fn stamp(payload: &mut [u8], time: LogicalTime) {
     assert!(payload.len() >= HEADER_BYTES, "only what was encoded or decoded is stamped");
     payload[TIME].copy_from_slice(&time.0.to_le_bytes());
+}
+
+/// Writes the leader's wall-clock time into an encoded payload, if it has an attribution.
+///
+/// # Panics
+/// When the bytes are not a payload.
+pub fn stamp_wall_clock(payload: &mut [u8], time_s: u64) {
+    let field = wall_clock_field(payload);
+    if !field.is_empty() {
+        payload[field].copy_from_slice(&time_s.min(TIME_S_MAX).to_le_bytes());
+    }
+}
+
+/// Where the attribution's time is. Empty if the payload has none.
+fn wall_clock_field(payload: &[u8]) -> Range<usize> {
+    let start = HEADER_BYTES + idempotency_key_of(payload).len();
+    if level_of(payload) < HISTORY_LEVEL || payload[start] == 0 {
+        return start..start;
+    }
+    start + 1..start + ATTRIBUTION_HEADER_BYTES
 }
 
 /// Writes the client's deadline, if known, into an encoded payload. The leader replaces it with the proposal
@@ -181,7 +226,7 @@ pub fn deadline_of(payload: &[u8]) -> Option<LogicalTime> {
     Some(LogicalTime(time ^ IS_DEADLINE))
 }
 
-/// The [`level`](Command::level) of an encoded payload's command.
+/// The [`level`](Write::level) of an encoded payload's write.
 ///
 /// # Panics
 /// When the bytes are not a payload.
@@ -200,11 +245,15 @@ pub fn idempotency_key_of(payload: &[u8]) -> &[u8] {
     &payload[HEADER_BYTES..HEADER_BYTES + key_len]
 }
 
-/// Whether two encoded payloads are equal apart from their time.
+/// Whether two encoded payloads are equal apart from the times that the leader sets.
+///
+/// # Panics
+/// When `payload` is not a payload.
 #[must_use]
 pub fn is_same_write(payload: &[u8], other: &[u8]) -> bool {
-    let has_same_id = payload.get(..TIME.start) == other.get(..TIME.start);
-    has_same_id && payload.get(TIME.end..) == other.get(TIME.end..)
+    let wall_clock = wall_clock_field(payload);
+    let parts = [0..TIME.start, TIME.end..wall_clock.start, wall_clock.end..payload.len()];
+    payload.len() == other.len() && parts.into_iter().all(|part| payload[part.clone()] == other[part])
 }
 
 #[cfg(test)]
@@ -215,10 +264,11 @@ mod tests {
     use crate::limits::{
         COMMAND_OVERHEAD_BYTES_MAX, CONDITION_REVISIONS_MAX, CONTENT_TYPE_BYTES_MAX, EXPIRIES_MAX,
         IDEMPOTENCY_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_MS_MIN, IDEMPOTENCY_RECORDS_MAX,
-        IDEMPOTENT_OUTCOME_BYTES_MAX, KEY_BYTES_MAX, LEASE_HORIZON_MS, LINE_WAITERS_MAX, LINES_BYTES_MAX,
-        RECENT_GRANTS_MAX, RENEWED_KEYS_MAX, RENEWED_PREFIX_KEYS_MAX, SLOTS_MAX, TOKEN_PREFIX_BYTES_MAX,
-        TOKEN_PREFIXES_MAX, TOKENS_MAX, TRANSACTION_OPERATIONS_MAX, TRANSACTION_READ_BYTES_MAX, TTL_MS_MAX,
-        VALUE_BYTES_MAX,
+        IDEMPOTENT_OUTCOME_BYTES_MAX, KEY_BYTES_MAX, KEY_VERSIONS_MAX, LEASE_HORIZON_MS, LINE_WAITERS_MAX,
+        LINES_BYTES_MAX, RECENT_GRANTS_MAX, RENEWED_KEYS_MAX, RENEWED_PREFIX_KEYS_MAX, SLOTS_MAX,
+        TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX, TOKENS_MAX, TRANSACTION_OPERATIONS_MAX,
+        TRANSACTION_READ_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX, VERSION_OVERHEAD_BYTES,
+        VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_MAX, VERSIONS_BYTES_ON_FULL_DISK,
     };
 
     #[test]
@@ -241,6 +291,9 @@ mod tests {
         assert_eq!([RENEWED_KEYS_MAX, RENEWED_PREFIX_KEYS_MAX], [256, 10_000]);
         assert_eq!([LINE_WAITERS_MAX, RECENT_GRANTS_MAX], [1_024, 1_024]);
         assert_eq!([LEASE_HORIZON_MS, LINES_BYTES_MAX, SLOTS_MAX.into()], [600_000, 4_194_304, 1_000]);
+        let versions = [VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_MAX, VERSIONS_BYTES_ON_FULL_DISK];
+        assert_eq!(versions, [8_388_608, 268_435_456, 65_536]);
+        assert_eq!((KEY_VERSIONS_MAX, VERSION_OVERHEAD_BYTES), (10, 320));
         assert_eq!([TOKENS_MAX, TOKEN_PREFIXES_MAX, TOKEN_PREFIX_BYTES_MAX], [1_000, 64, 4_096]);
         let lengths = [KEY_BYTES_MAX, VALUE_BYTES_MAX, CONTENT_TYPE_BYTES_MAX];
         assert_eq!(lengths, [1_024, 16_777_216, 256]);

@@ -8,24 +8,18 @@ use std::sync::Arc;
 use thiserror::Error;
 
 use crate::kv::command::ensure;
-use crate::kv::idempotency::{RECORD_HEADER_BYTES, Record, StoredOutcome, decode_outcome};
-use crate::kv::items::{ITEM_HEADER_BYTES, Item, LEASE_BYTES, Lease};
+use crate::kv::item_format::hash_item;
+use crate::kv::items::Item;
 use crate::kv::sections::decode_sections;
-use crate::kv::session::{Sessions, WriteId};
 use crate::kv::snapshot::{
-    HAS_LEASE, HEADER_BYTES, Header, MAGIC, NO_TYPE, SECTIONS_HEADER_BYTES, SESSION_BYTES, TRAILER_BYTES,
-    VERSION, VERSION_WITH_TOKENS, VERSION_WITHOUT_TOKENS, hash_item, hash_record,
+    Header, TRAILER_BYTES, VERSION, VERSION_COUNT_BYTES, VERSION_WITH_TOKENS, hash_record,
 };
 use crate::kv::state_hash::StateHash;
 use crate::kv::store::Store;
 use crate::kv::tokens::Tokens;
-use crate::limits::{
-    CONTENT_TYPE_BYTES_MAX, COUNTER_MAX, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_MS_MIN,
-    IDEMPOTENT_OUTCOME_BYTES_MAX, KEY_BYTES_MAX, LEASE_HORIZON_MS, TTL_MS_MAX, VALUE_BYTES_MAX,
-};
-use crate::raft::types::{Incarnation, Index, NodeId};
-use crate::util::bytes::{u16_at, u32_at, u64_at};
-use crate::util::time::LogicalTime;
+use crate::kv::version::Before;
+use crate::kv::version_format::hash_version;
+use crate::util::bytes::u64_at;
 
 /// Why a snapshot cannot be loaded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
@@ -54,11 +48,14 @@ pub enum RestoreError {
     #[error("its tokens are invalid")]
     Tokens,
     /// A section is invalid.
-    #[error("its tokens or its waiters are invalid")]
+    #[error("its tokens, its waiters or the settings of its history are invalid")]
     Sections,
     /// An idempotency record is invalid: its position, from 1, and the reason.
     #[error("its idempotency record number {0} {1}")]
     Record(u64, &'static str),
+    /// A version of a key is invalid: its position, from 1, and the reason.
+    #[error("its history's entry number {0} {1}")]
+    KeyVersion(u64, &'static str),
     /// An item is invalid: its position, from 1, and the reason.
     #[error("its item number {0} {1}")]
     Item(u64, &'static str),
@@ -71,7 +68,7 @@ pub enum RestoreError {
 #[derive(Debug, Default)]
 pub struct Restore {
     /// The expected length of the snapshot, in bytes.
-    bytes: u64,
+    pub(super) bytes: u64,
     /// Received bytes. Those from `at` onwards are not parsed yet.
     buffer: Vec<u8>,
     at: usize,
@@ -81,7 +78,7 @@ pub struct Restore {
     needs_more: bool,
     /// Once it is parsed: the header, and the hash of everything parsed so far.
     header: Option<(Header, StateHash)>,
-    store: Store,
+    pub(super) store: Store,
     /// Parsed items that are not in `store` yet.
     items: Vec<(Box<str>, Item)>,
     is_complete: bool,
@@ -114,7 +111,7 @@ impl Restore {
         self.at = 0;
     }
 
-    /// Parses at most `parts_max` records and items from the bytes received, and returns how many it parsed.
+    /// Parses at most `parts_max` records, versions and items from the bytes received, and returns how many it parsed.
     /// Values that are unchanged from the earlier state `before` are shared with it, so two similar states
     /// need little more memory than one.
     ///
@@ -165,14 +162,17 @@ impl Restore {
         RestoreError::Length { expected: self.bytes, found }
     }
 
-    /// Parses the next part: the header, a record, an item or the trailer.
+    /// Parses the next part: the header, a record, a version, an item or the trailer.
     fn read_next(&mut self, before: &Store) -> Result<(), RestoreError> {
         let Some((header, mut hash)) = self.header.clone() else { return self.load_start() };
 
         let records = self.store.idempotency.records.len() as u64;
+        let versions = self.store.versions.count() as u64;
         let items = self.store.key_count() + self.items.len() as u64;
         if records < header.records {
             self.load_record(&header, records + 1, &mut hash)?;
+        } else if versions < header.versions {
+            self.load_version(&header, versions + 1, before, &mut hash)?;
         } else if items < header.items {
             self.load_item(&header, items + 1, before, &mut hash)?;
         } else {
@@ -180,6 +180,7 @@ impl Restore {
             let stored_hash = u64_at(trailer, 0);
             ensure(stored_hash == hash.get(), RestoreError::Hash)?;
             ensure(self.read == header.bytes, RestoreError::Header)?;
+            ensure(self.store.versions.is_consistent(), RestoreError::Sections)?;
             self.is_complete = true;
         }
 
@@ -189,14 +190,16 @@ impl Restore {
 
     /// Loads the header, the sessions and the sections.
     fn load_start(&mut self) -> Result<(), RestoreError> {
-        let header = self.read_header()?;
+        let mut header = self.read_header()?;
         self.store.sessions = self.read_sessions(&header)?;
         if header.version == VERSION {
             let encoded = self.take_sections(&header, RestoreError::Sections)?;
-            let (tokens, lines) =
+            let (tokens, lines, versions) =
                 decode_sections(encoded, header.applied_index).ok_or(RestoreError::Sections)?;
             self.store.tokens = tokens;
             self.store.lines = lines;
+            self.store.versions = versions;
+            header.versions = u64_at(self.take(VERSION_COUNT_BYTES)?, 0);
         } else if header.version == VERSION_WITH_TOKENS {
             let encoded = self.take_sections(&header, RestoreError::Tokens)?;
             self.store.tokens = Tokens::decode(encoded, header.applied_index).ok_or(RestoreError::Tokens)?;
@@ -224,6 +227,25 @@ impl Restore {
         ensure(!self.store.idempotency.is_over_limit(), broken("exceeds the limit on stored outcomes"))
     }
 
+    /// Loads the next version. `number` is its position, from 1.
+    fn load_version(
+        &mut self,
+        header: &Header,
+        number: u64,
+        before: &Store,
+        hash: &mut StateHash,
+    ) -> Result<(), RestoreError> {
+        let broken = |rule| RestoreError::KeyVersion(number, rule);
+        let mut version = self.read_version(header, broken)?;
+        hash_version(hash, &version);
+
+        if let Before::Kept(item) = &mut version.before {
+            share_value(item, before.item_at(&version.key, item.revision));
+        }
+        let fits = self.store.versions.load(version);
+        ensure(fits, broken("is out of order, or exceeds a limit"))
+    }
+
     /// Loads the next item. `number` is its position, from 1.
     fn load_item(
         &mut self,
@@ -243,17 +265,13 @@ impl Restore {
         }
         hash_item(hash, &key, &item);
 
-        if let Some(old) = before.get(&key)
-            && old.value == item.value
-        {
-            item.value = Arc::clone(&old.value);
-        }
+        share_value(&mut item, before.get(&key));
         self.items.push((key, item));
         Ok(())
     }
 
     /// Consumes the next `len` bytes.
-    fn take(&mut self, len: usize) -> Result<&[u8], RestoreError> {
+    pub(super) fn take(&mut self, len: usize) -> Result<&[u8], RestoreError> {
         self.needs_more = self.buffer.len() - self.at < len;
         if self.needs_more {
             return Err(self.missing());
@@ -262,161 +280,13 @@ impl Restore {
         self.read += len as u64;
         Ok(&self.buffer[self.at - len..self.at])
     }
+}
 
-    fn read_header(&mut self) -> Result<Header, RestoreError> {
-        let magic = self.take(MAGIC.len())?;
-        ensure(magic == MAGIC, RestoreError::NoSnapshot)?;
-
-        let numbers = self.take(HEADER_BYTES - MAGIC.len())?;
-        let version = u32_at(numbers, 0);
-        let header = Header {
-            version,
-            sessions: u32_at(numbers, 4),
-            applied_index: Index(u64_at(numbers, 8)),
-            items: u64_at(numbers, 16),
-            bytes: u64_at(numbers, 24),
-            logical_time: LogicalTime(u64_at(numbers, 32)),
-            records: u64_at(numbers, 40),
-        };
-
-        // Version 1 differs from version 3 only in its version number. Nodes neither send nor keep it, but
-        // `keva backup` reads it from old files.
-        let is_known = [1, VERSION_WITHOUT_TOKENS, VERSION_WITH_TOKENS, VERSION].contains(&version);
-        ensure(is_known, RestoreError::Version(version))?;
-        let other_length = RestoreError::Length { expected: header.bytes, found: self.bytes };
-        ensure(header.bytes == self.bytes, other_length)?;
-
-        let bytes_min = (HEADER_BYTES + TRAILER_BYTES) as u128
-            + u128::from(header.sessions) * SESSION_BYTES as u128
-            + u128::from(header.records) * (RECORD_HEADER_BYTES + 2) as u128
-            + u128::from(header.items) * (ITEM_HEADER_BYTES + 1) as u128;
-        ensure(bytes_min <= u128::from(header.bytes), RestoreError::Header)?;
-        ensure(header.applied_index.0 <= COUNTER_MAX, RestoreError::Header)?;
-        ensure(header.logical_time.0 <= COUNTER_MAX, RestoreError::Header)?;
-        Ok(header)
-    }
-
-    /// Consumes the length of the sections, and their bytes.
-    fn take_sections(&mut self, header: &Header, error: RestoreError) -> Result<&[u8], RestoreError> {
-        let numbers = self.take(SECTIONS_HEADER_BYTES)?;
-        let length = u64_at(numbers, 0);
-        ensure(length < header.bytes, error)?;
-        let length = usize::try_from(length).map_err(|_| error)?;
-        self.take(length)
-    }
-
-    fn read_sessions(&mut self, header: &Header) -> Result<Sessions, RestoreError> {
-        let mut sessions = Sessions::default();
-        let mut last_origin = NodeId(0);
-        for number in 1..=header.sessions {
-            let numbers = self.take(SESSION_BYTES)?;
-            let origin = NodeId(u64_at(numbers, 0));
-            let incarnation = Incarnation(u64_at(numbers, 8));
-            let id = WriteId { origin, incarnation, seq: u64_at(numbers, 16) };
-            let is_valid = (1..=COUNTER_MAX).contains(&incarnation.0) && id.seq > 0;
-            let is_in_order = origin > last_origin;
-            ensure(is_in_order && is_valid, RestoreError::Session(number))?;
-            sessions.advance(id);
-            last_origin = origin;
-        }
-        Ok(sessions)
-    }
-
-    fn read_record(
-        &mut self,
-        header: &Header,
-        broken: impl Fn(&'static str) -> RestoreError,
-    ) -> Result<Record, RestoreError> {
-        let last = self.store.idempotency.records.back();
-        let last_revision = last.map_or(Index(1), |last| last.revision);
-        let last_time = last.map_or(LogicalTime(0), |last| last.time);
-
-        let numbers = self.take(RECORD_HEADER_BYTES)?;
-        let revision = Index(u64_at(numbers, 0));
-        let time = LogicalTime(u64_at(numbers, 8));
-        let fingerprint = u64_at(numbers, 16);
-        let key_len = usize::from(numbers[24]);
-        let outcome_len = u32_at(numbers, 25) as usize;
-        let has_valid_lengths =
-            (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key_len) && outcome_len <= IDEMPOTENT_OUTCOME_BYTES_MAX;
-        ensure(has_valid_lengths, broken("has an invalid length"))?;
-
-        let body = self.take(key_len + outcome_len)?;
-        let (key, outcome) = body.split_at(key_len);
-        let key = std::str::from_utf8(key).map_err(|_| broken("has a key that is not UTF-8"))?;
-
-        // An entry has several records if it ends waits.
-        let has_valid_revision = revision >= last_revision && revision <= header.applied_index;
-        ensure(has_valid_revision, broken("has an invalid revision"))?;
-        let is_too_old = header.logical_time - time > IDEMPOTENCY_MS_MIN;
-        let is_in_order = time >= last_time && time <= header.logical_time;
-        ensure(is_in_order && !is_too_old, broken("has an invalid time"))?;
-        ensure(decode_outcome(outcome).is_some(), broken("has an invalid outcome"))?;
-
-        Ok(Record {
-            key: key.into(),
-            fingerprint,
-            time,
-            revision,
-            outcome: StoredOutcome::Encoded(outcome.into()),
-        })
-    }
-
-    fn read_item(
-        &mut self,
-        header: &Header,
-        broken: impl Fn(&'static str) -> RestoreError,
-    ) -> Result<(Box<str>, Item), RestoreError> {
-        let numbers = self.take(ITEM_HEADER_BYTES)?;
-        let revision = Index(u64_at(numbers, 0));
-        let end = u64_at(numbers, 8);
-        let key_len = u16_at(numbers, 16);
-        let has_lease = header.version == VERSION && key_len & HAS_LEASE != 0;
-        let key_len = usize::from(if has_lease { key_len ^ HAS_LEASE } else { key_len });
-        let type_len = u16_at(numbers, 18);
-        let value_len = u32_at(numbers, 20) as usize;
-        let has_type = type_len != NO_TYPE;
-        let type_len = if has_type { usize::from(type_len) } else { 0 };
-
-        let has_valid_revision = revision > Index(0) && revision <= header.applied_index;
-        ensure(has_valid_revision, broken("has an invalid revision"))?;
-        let lease = if has_lease { Some(self.read_lease(header, revision, &broken)?) } else { None };
-        // The TTL was set no later than the snapshot's time.
-        let valid_ends = match &lease {
-            Some(lease) => 1..=header.logical_time.0 + lease.ttl_ms + LEASE_HORIZON_MS,
-            None => 0..=header.logical_time.0 + TTL_MS_MAX,
-        };
-        ensure(valid_ends.contains(&end), broken("has an invalid expiry time"))?;
-        let has_valid_lengths = (1..=KEY_BYTES_MAX).contains(&key_len)
-            && type_len <= CONTENT_TYPE_BYTES_MAX
-            && value_len <= VALUE_BYTES_MAX;
-        ensure(has_valid_lengths, broken("has an invalid length"))?;
-
-        let body = self.take(key_len + type_len + value_len)?;
-        let (key, rest) = body.split_at(key_len);
-        let (content_type, value) = rest.split_at(type_len);
-        let key = std::str::from_utf8(key).map_err(|_| broken("has a key that is not UTF-8"))?;
-        let content_type =
-            std::str::from_utf8(content_type).map_err(|_| broken("has a type that is not UTF-8"))?;
-
-        let content_type = if has_type { Some(Arc::from(content_type)) } else { None };
-        let expires_at = if end > 0 { Some(LogicalTime(end)) } else { None };
-        Ok((key.into(), Item { value: value.into(), content_type, revision, expires_at, lease }))
-    }
-
-    /// Reads the lease of an item that has this revision.
-    fn read_lease(
-        &mut self,
-        header: &Header,
-        revision: Index,
-        broken: impl Fn(&'static str) -> RestoreError,
-    ) -> Result<Arc<Lease>, RestoreError> {
-        let numbers = self.take(LEASE_BYTES)?;
-        let ttl_ms = u64_at(numbers, 0);
-        let entry = Index(u64_at(numbers, 8));
-
-        let has_valid_entry = entry > revision && entry <= header.applied_index;
-        ensure((1..=TTL_MS_MAX).contains(&ttl_ms) && has_valid_entry, broken("has an invalid lease"))?;
-        Ok(Arc::new(Lease { ttl_ms, entry }))
+/// Lets a loaded item use the memory of an equal value in the earlier state.
+fn share_value(item: &mut Item, old: Option<&Item>) {
+    if let Some(old) = old
+        && old.value == item.value
+    {
+        item.value = Arc::clone(&old.value);
     }
 }

@@ -8,6 +8,7 @@
 
 use crate::kv::lines::Lines;
 use crate::kv::tokens::Tokens;
+use crate::kv::versions::Versions;
 use crate::raft::types::Index;
 use crate::util::bytes::u64_at;
 
@@ -20,15 +21,18 @@ pub(super) enum Section {
     Tokens = 1,
     Waiters = 2,
     Grants = 3,
+    /// The settings of the versions. The versions themselves are too many for a section.
+    History = 4,
 }
 
-const SECTIONS: [Section; 3] = [Section::Tokens, Section::Waiters, Section::Grants];
+const SECTIONS: [Section; 4] = [Section::Tokens, Section::Waiters, Section::Grants, Section::History];
 
 /// The state that is written as sections.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sections<'a> {
     pub(super) tokens: &'a Tokens,
     pub(super) lines: &'a Lines,
+    pub(super) versions: &'a Versions,
 }
 
 impl Sections<'_> {
@@ -37,6 +41,7 @@ impl Sections<'_> {
             Section::Tokens => self.tokens.encoded_len(),
             Section::Waiters => self.lines.waiters_len(),
             Section::Grants => self.lines.grants_len(),
+            Section::History => self.versions.section_len(),
         }
     }
 
@@ -45,6 +50,7 @@ impl Sections<'_> {
             Section::Tokens => self.tokens.encode(),
             Section::Waiters => self.lines.encode_waiters(),
             Section::Grants => self.lines.encode_grants(),
+            Section::History => self.versions.encode_section(),
         }
     }
 
@@ -71,9 +77,10 @@ impl Sections<'_> {
 }
 
 /// Decodes the sections of a snapshot up to `applied`. `None` if they are invalid.
-pub(super) fn decode_sections(mut bytes: &[u8], applied: Index) -> Option<(Tokens, Lines)> {
+pub(super) fn decode_sections(mut bytes: &[u8], applied: Index) -> Option<(Tokens, Lines, Versions)> {
     let mut tokens = Tokens::default();
     let mut lines = Lines::default();
+    let mut versions = Versions::default();
     for section in SECTIONS {
         let Some((content, rest)) = split_section(bytes, section) else { continue };
         bytes = rest;
@@ -85,12 +92,13 @@ pub(super) fn decode_sections(mut bytes: &[u8], applied: Index) -> Option<(Token
             }
             Section::Waiters => lines.load_waiters(content, applied),
             Section::Grants => lines.load_grants(content, applied),
+            Section::History => versions.load_section(content),
         };
         if !is_valid || content.is_empty() {
             return None;
         }
     }
-    if bytes.is_empty() { Some((tokens, lines)) } else { None }
+    if bytes.is_empty() { Some((tokens, lines, versions)) } else { None }
 }
 
 /// The content of the section and the bytes after it, if `bytes` begin with that section.

@@ -5,36 +5,31 @@
 //!  | magic  | version | sessions | applied index | items | bytes | logical time | records |   header
 //!  | origin | incarnation | seq |                                             one per session, by origin
 //!  | length | sections |                                                      not in version 3
+//!  | versions |                                                               only in version 5
 //!  | revision | time | fingerprint | key len | outcome len | key | outcome |  one per record, by revision
-//!  | revision | end | key len | type len | value len | lease | key | type | value |   one per item, by key
+//!  | see version_format.rs |                                                  one per version, oldest first
+//!  | see item_format.rs |                                                     one per item, by key
 //!  | state hash |                                                             trailer
 //! ```
 //!
-//! - Numbers are little-endian and have 64 bits, with these exceptions: 32 bits for `version`, `sessions`,
-//!   `outcome len` and `value len`; 16 bits for an item's `key len` and `type len`; 8 bits for a record's
-//!   `key len`.
+//! - Numbers are little-endian and have 64 bits, with these exceptions: 32 bits for `version`, `sessions`
+//!   and `outcome len`; 8 bits for `key len`.
 //! - `bytes` is the length of the whole snapshot.
 //! - `sections` has `length` bytes: see `sections.rs`. In version 4, it is only the content of the tokens'
 //!   section.
 //! - A state is written in the lowest version that can hold it, because older nodes may have to read it:
-//!   3 at format level 1, 4 with tokens, and 5 with leases or any other section.
+//!   3 at format level 1, 4 with tokens, and 5 with leases, attributions or any other section.
 //! - A record belongs to a write with an idempotency key. Its outcome is MessagePack.
-//! - `end` is the item's expiry time, or 0 if it never expires.
-//! - `lease` is present if the top bit of `key len` is set: the time to live, and the entry of the renewal.
-//! - An item without a content type has `type len` `0xffff`.
 //!
 //! The bytes depend only on the state, so snapshots that different nodes take at the same entry are
 //! identical.
 
 use crate::kv::idempotency::Record;
-use crate::kv::items::Item;
+use crate::kv::item_format::encode_numbers;
 use crate::kv::sections::{Section, Sections};
 use crate::kv::session::Sessions;
 use crate::kv::state_hash::StateHash;
-use crate::limits::{
-    CONTENT_TYPE_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENT_OUTCOME_BYTES_MAX, KEY_BYTES_MAX,
-    VALUE_BYTES_MAX,
-};
+use crate::limits::{IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENT_OUTCOME_BYTES_MAX};
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
 
@@ -43,17 +38,11 @@ pub(super) const VERSION: u32 = 5;
 pub(super) const VERSION_WITH_TOKENS: u32 = 4;
 pub(super) const VERSION_WITHOUT_TOKENS: u32 = 3;
 pub(super) const SECTIONS_HEADER_BYTES: usize = 8;
+pub(super) const VERSION_COUNT_BYTES: usize = 8;
 pub(super) const HEADER_BYTES: usize = 56;
 pub(super) const SESSION_BYTES: usize = 24;
 pub(super) const TRAILER_BYTES: usize = 8;
-/// The `type len` of an item without a content type.
-pub(super) const NO_TYPE: u16 = u16::MAX;
-/// Set in the `key len` of an item with a lease.
-pub(super) const HAS_LEASE: u16 = 1 << 15;
 
-const _: () = assert!(KEY_BYTES_MAX < HAS_LEASE as usize);
-const _: () = assert!(CONTENT_TYPE_BYTES_MAX < NO_TYPE as usize, "NO_TYPE must not be a valid length");
-const _: () = assert!(VALUE_BYTES_MAX <= u32::MAX as usize);
 const _: () = assert!(IDEMPOTENCY_KEY_BYTES_MAX <= u8::MAX as usize);
 const _: () = assert!(IDEMPOTENT_OUTCOME_BYTES_MAX <= u32::MAX as usize);
 
@@ -65,14 +54,17 @@ pub(super) struct Header {
     pub(super) logical_time: LogicalTime,
     pub(super) sessions: u32,
     pub(super) records: u64,
+    /// The number of versions of keys.
+    pub(super) versions: u64,
     pub(super) items: u64,
     /// The length of the snapshot, including header and trailer.
     pub(super) bytes: u64,
 }
 
-/// The lowest version that can hold a state.
-pub(super) fn version_for(sections: Sections<'_>, has_leases: bool) -> u32 {
-    if has_leases || sections.used().any(|section| section != Section::Tokens) {
+/// The lowest version that can hold a state. `has_new_items`: an item has a lease or an attribution.
+pub(super) fn version_for(sections: Sections<'_>, has_new_items: bool) -> u32 {
+    let has_versions = sections.versions.count() > 0;
+    if has_new_items || has_versions || sections.used().any(|section| section != Section::Tokens) {
         VERSION
     } else if sections.used().next().is_some() {
         VERSION_WITH_TOKENS
@@ -101,6 +93,9 @@ impl Header {
             encode_numbers([encoded.len() as u64], &mut out);
             out.extend_from_slice(&encoded);
         }
+        if self.version == VERSION {
+            encode_numbers([self.versions], &mut out);
+        }
         out
     }
 
@@ -115,6 +110,9 @@ impl Header {
         if let Some(encoded) = self.encode_sections(sections) {
             hash.number(encoded.len() as u64);
             hash.bytes(&encoded);
+        }
+        if self.version == VERSION {
+            hash.number(self.versions);
         }
         hash
     }
@@ -131,17 +129,11 @@ impl Header {
 /// The size of the header, the sessions, the sections and the trailer, in bytes.
 pub(super) fn frame_bytes(version: u32, sessions: &Sessions, sections: Sections<'_>) -> u64 {
     let sections_bytes = match version {
-        VERSION => SECTIONS_HEADER_BYTES + sections.encoded_len(),
+        VERSION => SECTIONS_HEADER_BYTES + sections.encoded_len() + VERSION_COUNT_BYTES,
         VERSION_WITH_TOKENS => SECTIONS_HEADER_BYTES + sections.tokens.encoded_len(),
         _ => 0,
     };
     (HEADER_BYTES + SESSION_BYTES * sessions.count() + sections_bytes + TRAILER_BYTES) as u64
-}
-
-fn encode_numbers(numbers: impl IntoIterator<Item = u64>, out: &mut Vec<u8>) {
-    for number in numbers {
-        out.extend_from_slice(&number.to_le_bytes());
-    }
 }
 
 pub(super) fn encode_record(record: &Record, out: &mut Vec<u8>) {
@@ -160,40 +152,4 @@ pub(super) fn hash_record(hash: &mut StateHash, record: &Record) {
     hash.numbers([record.revision.0, record.time.0, record.fingerprint, lengths]);
     hash.bytes(record.key.as_bytes());
     hash.bytes(&record.outcome.encoded());
-}
-
-/// An item's revision, its expiry time, its three lengths packed into one number, and its lease.
-fn item_numbers(key: &str, item: &Item) -> impl Iterator<Item = u64> {
-    let type_len = match &item.content_type {
-        Some(content_type) => content_type.len() as u64,
-        None => u64::from(NO_TYPE),
-    };
-    let mut lengths = key.len() as u64 | type_len << 16 | (item.value.len() as u64) << 32;
-    if item.lease.is_some() {
-        lengths |= u64::from(HAS_LEASE);
-    }
-    // 0 can stand for "never", because a TTL is at least one millisecond.
-    let end = item.expires_at.map_or(0, |end| end.0);
-    let lease_numbers = item.lease.iter().flat_map(|lease| [lease.ttl_ms, lease.entry.0]);
-    [item.revision.0, end, lengths].into_iter().chain(lease_numbers)
-}
-
-fn item_texts<'a>(key: &'a str, item: &'a Item) -> [&'a [u8]; 3] {
-    let content_type = item.content_type.as_deref().unwrap_or_default();
-    [key.as_bytes(), content_type.as_bytes(), &item.value]
-}
-
-pub(super) fn encode_item(key: &str, item: &Item, out: &mut Vec<u8>) {
-    encode_numbers(item_numbers(key, item), out);
-    for text in item_texts(key, item) {
-        out.extend_from_slice(text);
-    }
-}
-
-/// Adds an item to the hash. Items must be added in key order.
-pub(super) fn hash_item(hash: &mut StateHash, key: &str, item: &Item) {
-    hash.numbers(item_numbers(key, item));
-    for text in item_texts(key, item) {
-        hash.bytes(text);
-    }
 }

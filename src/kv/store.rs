@@ -5,12 +5,14 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::vec::Drain;
 
+use crate::kv::attribution::{Attribution, SharedAttributions};
 use crate::kv::capture::Capture;
 use crate::kv::count::Count;
 use crate::kv::frozen_view::FrozenView;
 use crate::kv::history::{Change, Changes};
 use crate::kv::idempotency::Idempotency;
-use crate::kv::items::{ITEM_HEADER_BYTES, Item, Items, LEASE_BYTES};
+use crate::kv::item_format::hash_item;
+use crate::kv::items::{ITEM_HEADER_BYTES, Item, Items};
 use crate::kv::lines::{LineName, Lines};
 use crate::kv::outcome::{Applied, WaitEnd};
 use crate::kv::page::Page;
@@ -18,8 +20,10 @@ use crate::kv::payload::Payload;
 use crate::kv::range::KeyRange;
 use crate::kv::sections::Sections;
 use crate::kv::session::{Sessions, WriteId};
-use crate::kv::snapshot::{Header, frame_bytes, hash_item, hash_record, version_for};
+use crate::kv::snapshot::{Header, frame_bytes, hash_record, version_for};
 use crate::kv::tokens::Tokens;
+use crate::kv::version_format::hash_version;
+use crate::kv::versions::Versions;
 use crate::kv::views::Views;
 use crate::limits::{PAGE_KEYS_MAX, WHOLE_RANGE_BYTES_MAX};
 use crate::raft::types::Index;
@@ -45,6 +49,7 @@ pub struct Store {
     pub(super) idempotency: Idempotency,
     pub(super) tokens: Tokens,
     pub(super) lines: Lines,
+    pub(super) versions: Versions,
     /// The lines in which a waiter may be able to pass. It may name others too, so it is not part of the
     /// state.
     pub(super) due_lines: BTreeSet<LineName>,
@@ -56,9 +61,21 @@ pub struct Store {
     pub(super) scanned: usize,
     /// See [`Store::ended_waits`].
     pub(super) ended_waits: Vec<(WriteId, WaitEnd)>,
-    /// Set while a prefix deletion is partly applied: the number of keys deleted so far.
-    pub(super) deleted_so_far: Option<u64>,
+    /// The attribution of the last write that was executed.
+    pub(super) attribution: Option<Arc<Attribution>>,
+    pub(super) shared_attributions: SharedAttributions,
+    /// Set while an entry is partly applied.
+    pub(super) progress: Option<Progress>,
     pub(super) views: Views,
+}
+
+/// How far an entry is applied.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Progress {
+    /// The number of keys that it has deleted.
+    pub(super) deleted: u64,
+    /// The last key whose versions have lost their values.
+    pub(super) forgotten: Option<Arc<str>>,
 }
 
 impl PartialEq for Store {
@@ -70,6 +87,7 @@ impl PartialEq for Store {
             && self.idempotency == other.idempotency
             && self.tokens == other.tokens
             && self.lines == other.lines
+            && self.versions == other.versions
     }
 }
 
@@ -83,8 +101,8 @@ impl Store {
         self.apply_some(index, payload, usize::MAX).expect("without a limit, an entry is applied in one step")
     }
 
-    /// Like [`Store::apply`], but a prefix deletion deletes at most `removals_max` keys. Returns `None` if it
-    /// is not finished; repeat the call to continue.
+    /// Like [`Store::apply`], but a command for a whole prefix or budget removes about `removals_max` keys or
+    /// versions at most. Returns `None` if it is not finished; repeat the call to continue.
     ///
     /// # Panics
     /// When `index` does not directly follow the applied index.
@@ -106,6 +124,9 @@ impl Store {
 
         let outcome = self.execute(index, id, write, removals_max)?;
         self.advance_lines(index);
+        // Waiters and leases take memory too.
+        self.trim_versions(index, usize::MAX);
+        self.versions.end_entry(index);
         self.applied_index = index;
         Some(outcome)
     }
@@ -113,7 +134,7 @@ impl Store {
     /// Whether no entry is partly applied. While one is, no key may be read and no snapshot may start.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        self.deleted_so_far.is_none()
+        self.progress.is_none()
     }
 
     /// Starts to apply a write. Returns `false` if it is a duplicate or was overtaken.
@@ -137,7 +158,8 @@ impl Store {
         self.changes.bytes
     }
 
-    /// About how many keys and waiters the last entry has looked at, beyond those that it has changed.
+    /// About how many keys, waiters and versions the last entry has handled, beyond the keys that it has
+    /// changed.
     #[must_use]
     pub fn scanned(&self) -> usize {
         self.scanned
@@ -256,16 +278,26 @@ impl Store {
     /// The total size of all keys, values and content types, in bytes.
     #[must_use]
     pub fn data_bytes(&self) -> u64 {
-        self.items.bytes()
-            - ITEM_HEADER_BYTES as u64 * self.key_count()
-            - LEASE_BYTES as u64 * self.items.lease_count()
+        self.items.bytes() - ITEM_HEADER_BYTES as u64 * self.key_count() - self.items.extra_bytes()
     }
 
     /// The approximate memory of all keys, values and waiters, in bytes. It is computed, and so is the same
-    /// on all nodes.
+    /// on all nodes. Versions do not count: they give way.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         self.items.memory_bytes() + self.lines.memory_bytes()
+    }
+
+    /// The recent changes of permanent keys, with the values that they have replaced.
+    #[must_use]
+    pub fn versions(&self) -> &Versions {
+        &self.versions
+    }
+
+    /// The bytes that the versions may cost now.
+    #[must_use]
+    pub fn versions_budget(&self) -> u64 {
+        self.versions.budget(self.memory_bytes())
     }
 
     /// The newest applied write of each origin.
@@ -288,6 +320,9 @@ impl Store {
         for record in &self.idempotency.records {
             hash_record(&mut hash, record);
         }
+        for version in self.versions.iter() {
+            hash_version(&mut hash, version);
+        }
         for (key, item) in self.items.iter_from(Bound::Unbounded) {
             hash_item(&mut hash, key, item);
         }
@@ -299,15 +334,16 @@ impl Store {
     pub fn snapshot_bytes(&self) -> u64 {
         frame_bytes(self.snapshot_version(), &self.sessions, self.sections())
             + self.idempotency.bytes
+            + self.versions.snapshot_bytes()
             + self.items.bytes()
     }
 
     pub(super) fn sections(&self) -> Sections<'_> {
-        Sections { tokens: &self.tokens, lines: &self.lines }
+        Sections { tokens: &self.tokens, lines: &self.lines, versions: &self.versions }
     }
 
     fn snapshot_version(&self) -> u32 {
-        version_for(self.sections(), self.items.lease_count() > 0)
+        version_for(self.sections(), self.items.extra_bytes() > 0)
     }
 
     fn header(&self) -> Header {
@@ -317,6 +353,7 @@ impl Store {
             logical_time: self.logical_time,
             sessions: u32::try_from(self.sessions.count()).expect("there are few origins"),
             records: self.idempotency.records.len() as u64,
+            versions: self.versions.count() as u64,
             items: self.key_count(),
             bytes: self.snapshot_bytes(),
         }
@@ -337,8 +374,8 @@ impl Store {
         header.bytes
     }
 
-    /// Appends about `budget` bytes of the snapshot to `out`, and at most one item or record more. Returns
-    /// whether the snapshot is complete.
+    /// Appends about `budget` bytes of the snapshot to `out`, and at most one item, record or version more.
+    /// Returns whether the snapshot is complete.
     ///
     /// # Panics
     /// When no snapshot is in progress.
@@ -394,10 +431,17 @@ impl Store {
         self.changes.bytes_max = earlier.changes.bytes_max;
         self.views.discarded = earlier.views.discarded;
         self.views.discarded.push(earlier.items.into_map());
+        self.views.discarded_versions = earlier.views.discarded_versions;
+        self.views.discarded_versions.push(earlier.versions);
     }
 
-    /// Frees at most `keys_max` keys of replaced states and ended backups.
+    /// Frees at most `keys_max` keys, and as many versions, of replaced states and ended backups.
     pub fn free_discarded(&mut self, keys_max: usize) {
+        if let Some(versions) = self.views.discarded_versions.last_mut() {
+            versions.free(keys_max);
+        }
+        self.views.discarded_versions.pop_if(|versions| versions.count() == 0);
+
         let Some(items) = self.views.discarded.last_mut() else { return };
         for _ in 0..keys_max {
             items.pop_first();
@@ -416,6 +460,6 @@ impl Store {
     /// Whether [`Store::free_discarded`] has something to do.
     #[must_use]
     pub fn has_discarded(&self) -> bool {
-        !self.views.discarded.is_empty()
+        !self.views.discarded.is_empty() || !self.views.discarded_versions.is_empty()
     }
 }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::kv::command::{Operation, Requirement, Transaction};
+use crate::kv::item_builder::ItemBuilder;
 use crate::kv::items::{Item, Items};
 use crate::kv::outcome::{Applied, OperationResult, Refusal, TransactionResult};
-use crate::kv::writer::Writer;
 use crate::limits::{
     IDEMPOTENT_OUTCOME_BYTES_MAX, KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, TRANSACTION_READ_BYTES_MAX,
 };
@@ -29,7 +29,7 @@ pub(super) type Writes = BTreeMap<String, Option<Item>>;
 #[derive(Debug)]
 pub(super) struct Overlay<'a> {
     items: &'a Items,
-    writer: Writer,
+    builder: ItemBuilder,
     writes: Writes,
     /// Whether the outcome will be stored under an idempotency key.
     is_stored: bool,
@@ -40,10 +40,10 @@ pub(super) struct Overlay<'a> {
 }
 
 impl<'a> Overlay<'a> {
-    pub(super) fn new(items: &'a Items, writer: Writer, is_stored: bool) -> Overlay<'a> {
+    pub(super) fn new(items: &'a Items, builder: ItemBuilder, is_stored: bool) -> Overlay<'a> {
         Overlay {
             items,
-            writer,
+            builder,
             writes: Writes::new(),
             is_stored,
             read_bytes: 0,
@@ -96,12 +96,12 @@ impl<'a> Overlay<'a> {
 
         Ok(match operation {
             Operation::Put { key, value, content_type, ttl_ms } => {
-                let item = self.writer.item(value, content_type.map(Arc::from), ttl_ms);
+                let item = self.builder.item(value, content_type.map(Arc::from), ttl_ms);
                 self.writes.insert(key.clone(), Some(item));
                 OperationResult::Put { key }
             }
             Operation::Add { key, by, ttl_ms } => {
-                let (value, item) = self.writer.add(&key, current, by, ttl_ms)?;
+                let (value, item) = self.builder.add(&key, current, by, ttl_ms)?;
                 self.writes.insert(key.clone(), Some(item));
                 OperationResult::Added { key, value }
             }

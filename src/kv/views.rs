@@ -6,6 +6,7 @@ use crate::kv::capture::Capture;
 use crate::kv::count::Count;
 use crate::kv::frozen_view::FrozenView;
 use crate::kv::items::Item;
+use crate::kv::versions::Versions;
 
 /// Most bytes of keys and values that are kept for a backup because they changed before its client received
 /// them. Above this, the backup is aborted: the client is too slow for the write rate.
@@ -20,6 +21,8 @@ pub(super) struct Views {
     /// The items of ended backups and replaced states. They are freed in steps, because freeing millions of
     /// keys at once would take too long.
     pub(super) discarded: Vec<BTreeMap<Box<str>, Item>>,
+    /// Likewise, the versions of replaced states.
+    pub(super) discarded_versions: Vec<Versions>,
 }
 
 impl Views {

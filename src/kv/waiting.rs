@@ -11,6 +11,7 @@ use std::sync::Arc;
 use crate::kv::command::Acquisition;
 use crate::kv::history::ChangeKind;
 use crate::kv::idempotency::RetryId;
+use crate::kv::item_builder::ItemBuilder;
 use crate::kv::lines::{Grant, LineName, Lines, ListedWaiter, Waiter};
 use crate::kv::outcome::{Applied, Refusal, WaitEnd};
 use crate::kv::session::WriteId;
@@ -195,7 +196,7 @@ impl Store {
     }
 
     fn write_for(&mut self, index: Index, waiter: Waiter) {
-        let Waiter { owner, retry_id, acquisition, .. } = waiter;
+        let Waiter { owner, retry_id, acquisition, attribution, joined_time, .. } = waiter;
         let Acquisition { key, value, content_type, ttl_ms, wait_ms, .. } = acquisition;
 
         // A slot that is taken again was in use before, and must stay if this client is gone.
@@ -203,7 +204,12 @@ impl Store {
             let idempotency_key = retry_id.map(|retry_id| retry_id.key);
             self.lines.push_grant(Grant { owner, key: key.clone(), revision: index, idempotency_key });
         }
-        let item = self.writer(index).item(value, content_type.map(Arc::from), ttl_ms);
+
+        let now = self.logical_time;
+        let attribution =
+            attribution.map(|joined| self.shared_attributions.share(joined.after(now - joined_time)));
+        let builder = ItemBuilder { revision: index, now, attribution };
+        let item = builder.item(value, content_type.map(Arc::from), ttl_ms);
         self.put(key, item);
     }
 }

@@ -69,6 +69,16 @@ pub const LINES_BYTES_MAX: u64 = 4 << 20;
 /// How many of the latest grants can be undone because their client is gone. The key of an older one stays
 /// until it expires.
 pub const RECENT_GRANTS_MAX: usize = 1_024;
+/// Bytes for the versions of all keys, until `keva history --keep` sets another size.
+pub const VERSIONS_BYTES_DEFAULT: u64 = 8 << 20;
+/// Largest size for `keva history --keep`. A snapshot copies the list of all versions in one step.
+pub const VERSIONS_BYTES_MAX: u64 = 256 << 20;
+/// Bytes for the versions while the leader's disk is full.
+pub const VERSIONS_BYTES_ON_FULL_DISK: u64 = 64 << 10;
+/// Bytes of memory that a version needs besides its key, value and content type.
+pub const VERSION_OVERHEAD_BYTES: u64 = 320;
+/// Most versions of one key.
+pub const KEY_VERSIONS_MAX: usize = 10;
 /// Most tokens that a cluster stores, not counting root.
 pub const TOKENS_MAX: usize = 1_000;
 /// Most prefixes in the rights of one stored token.
@@ -81,7 +91,7 @@ pub const TRANSACTION_OPERATIONS_MAX: usize = 1000;
 /// Most bytes of values that one transaction may read. The largest value fits.
 pub const TRANSACTION_READ_BYTES_MAX: usize = 16 << 20;
 /// Most bytes that a command adds to its key, value and content type: numbers, field names, conditions, the
-/// idempotency key.
+/// idempotency key, the attribution.
 pub const COMMAND_OVERHEAD_BYTES_MAX: usize = 1024;
 /// Largest payload of a log entry, in bytes: a write of the largest key and value.
 pub const PAYLOAD_BYTES_MAX: usize =

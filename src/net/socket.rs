@@ -5,7 +5,7 @@
 
 use std::fmt::Debug;
 use std::io::{self, Read, Write};
-use std::net::{IpAddr, Shutdown, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -57,6 +57,11 @@ pub trait Socket: Read + Debug {
     /// Whether the traffic is safe from eavesdropping: it is encrypted, or stays on this host.
     fn is_private(&self) -> bool {
         true
+    }
+
+    /// The address of the other side. Without a network, that is this host.
+    fn remote_ip(&self) -> IpAddr {
+        Ipv4Addr::LOCALHOST.into()
     }
 
     /// Whether the other side has begun a TLS session.
@@ -125,7 +130,16 @@ impl Tcp {
         let remote = canonical_ip(stream.peer_addr());
         let is_loopback = remote.is_some_and(|ip| ip.is_loopback());
         let is_local = is_loopback || remote == canonical_ip(stream.local_addr());
-        TcpSocket { stream, registry: Rc::clone(&self.0), is_local, is_drained: false, is_ending: false }
+        // The address is unknown if the connection is reset already, or not established yet.
+        let remote_ip = remote.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+        TcpSocket {
+            stream,
+            registry: Rc::clone(&self.0),
+            remote_ip,
+            is_local,
+            is_drained: false,
+            is_ending: false,
+        }
     }
 }
 
@@ -145,6 +159,7 @@ impl Network for Tcp {
 struct TcpSocket {
     stream: TcpStream,
     registry: Rc<Registry>,
+    remote_ip: IpAddr,
     /// The other end is on this host.
     is_local: bool,
     /// The last read did not fill its buffer, so the socket is empty and an event will announce more data
@@ -188,6 +203,10 @@ impl Socket for TcpSocket {
 
     fn is_private(&self) -> bool {
         self.is_local
+    }
+
+    fn remote_ip(&self) -> IpAddr {
+        self.remote_ip
     }
 
     fn handle_event(&mut self, readiness: Readiness) {

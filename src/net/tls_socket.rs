@@ -1,6 +1,7 @@
 //! A client socket that accepts both TLS and plaintext.
 
 use std::io::{self, ErrorKind, Read, Write};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::limits::CLIENTS_READ_BYTES_PER_TURN_MAX;
@@ -172,6 +173,10 @@ impl Socket for TlsSocket {
 
     fn is_private(&self) -> bool {
         self.is_tls() || self.socket.is_private()
+    }
+
+    fn remote_ip(&self) -> IpAddr {
+        self.socket.remote_ip()
     }
 
     fn is_tls(&self) -> bool {

@@ -4,6 +4,7 @@
 use crate::kv::command::{Command, Write};
 use crate::kv::outcome::Applied;
 use crate::kv::payload::Payload;
+use crate::kv::range::KeyRange;
 use crate::kv::store::Store;
 use crate::limits::APPLY_BYTES_PER_TURN_MAX;
 use crate::raft::entry::{Entry, EntryKind};
@@ -17,7 +18,7 @@ use crate::util::time::Millis;
 /// Each entry counts as at least this many bytes of [`APPLY_BYTES_PER_TURN_MAX`]. Applying a small entry
 /// takes about as long as copying them.
 pub const APPLY_BYTES_PER_ENTRY_MIN: usize = 4 << 10;
-/// Each key or waiter that an entry only looks at counts as this many bytes.
+/// Each key, waiter or change that an entry only looks at counts as this many bytes.
 const APPLY_BYTES_PER_SCANNED_KEY: usize = 128;
 
 /// The payload of a committed command. An error stops the node.
@@ -38,6 +39,8 @@ struct CommandTraits {
     /// A write that becomes a renewal if its value is unchanged.
     is_rewrite: bool,
     line_step: Option<LineStep>,
+    /// The keys whose values must be forgotten.
+    forgotten: Option<KeyRange>,
 }
 
 impl CommandTraits {
@@ -47,6 +50,11 @@ impl CommandTraits {
             is_token_change: matches!(command, Command::Token(_)),
             is_rewrite: matches!(command, Command::Renew(renewal) if renewal.is_rewrite()),
             line_step: LineStep::of(write),
+            forgotten: match command {
+                Command::Forget { key, .. } => Some(KeyRange::key(key)),
+                Command::ForgetPrefix { prefix } => Some(KeyRange::prefix(prefix)),
+                _ => None,
+            },
         }
     }
 }
@@ -109,7 +117,13 @@ impl<S: NodeStorage> Replica<S> {
         let Some(applied) = applied else { return Ok(None) };
 
         self.snapshots.on_applied(bytes);
-        let scan_bytes = self.store.scanned() * APPLY_BYTES_PER_SCANNED_KEY;
+        let mut scanned = self.store.scanned();
+        if let Some(range) = &traits.forgotten
+            && matches!(applied, Applied::Written | Applied::Deleted(_))
+        {
+            scanned += self.history.forget(range);
+        }
+        let scan_bytes = scanned * APPLY_BYTES_PER_SCANNED_KEY;
         let work = bytes.max(self.store.changes_bytes()) + applied.read_bytes() + scan_bytes;
         if traits.is_rewrite && applied.has_renewed() {
             self.renewed.extend(self.store.lease_changes().iter().map(ToString::to_string));

@@ -1,7 +1,9 @@
 //! The types that the server and the replica exchange: requests, replies and status.
 
+pub use crate::kv::attribution::Attribution;
 use crate::kv::command::Write;
 pub use crate::kv::history::{Change, ChangeKind, History};
+pub use crate::kv::history_page::{HistoryPage, HistoryQuery, HistoryScope, ListedChange};
 pub use crate::kv::items::Item;
 pub use crate::kv::lines::ListedWaiter;
 pub use crate::kv::outcome::{Applied, OperationResult, Refusal, TransactionResult};
@@ -9,6 +11,7 @@ pub use crate::kv::page::{Listed, Page};
 pub use crate::kv::range::KeyRange;
 pub use crate::kv::store::Store;
 pub use crate::kv::tokens::{AddedToken, StoredToken, TOKENS_LEVEL, TokenChange, Tokens};
+pub use crate::kv::version::{Before, Position};
 use crate::raft::members::Member;
 use crate::raft::message::{Envelope, JoinError};
 pub use crate::raft::message::{RemoveError, TransferError};
@@ -53,6 +56,22 @@ pub enum Request {
         /// How fresh the answer must be.
         consistency: Consistency,
     },
+    /// Read the value that a key had at a revision.
+    ReadAt {
+        /// The key.
+        key: String,
+        /// The revision.
+        revision: Index,
+        /// How fresh the answer must be.
+        consistency: Consistency,
+    },
+    /// List the changes of keys.
+    History {
+        /// Which changes.
+        query: Box<HistoryQuery>,
+        /// How fresh the answer must be.
+        consistency: Consistency,
+    },
     /// A read barrier: answer as soon as a linearizable read would be answered.
     Barrier,
     /// A barrier for the node's own use. It is never refused because too many reads wait.
@@ -78,6 +97,8 @@ impl Request {
             Request::Read { consistency: Consistency::Stale, .. }
                 | Request::List { consistency: Consistency::Stale, .. }
                 | Request::Waiters { consistency: Consistency::Stale, .. }
+                | Request::ReadAt { consistency: Consistency::Stale, .. }
+                | Request::History { consistency: Consistency::Stale, .. }
         )
     }
 }
@@ -127,7 +148,7 @@ pub enum Outcome {
     /// [`Applied::Skipped`], [`Applied::Waiting`] or [`Applied::Repeated`]: a retry gets the revision and
     /// outcome of the first attempt.
     Applied(Applied),
-    /// The key's value, `None` when it is absent.
+    /// The key's value, `None` when it is absent. For [`Request::ReadAt`]: when it is not known.
     Value(Option<Item>),
     /// A page of keys.
     Page(Page),
@@ -135,6 +156,8 @@ pub enum Outcome {
     Count(u64),
     /// The waiters, in order.
     Waiters(Vec<ListedWaiter>),
+    /// A page of changes.
+    History(HistoryPage),
     /// The [`Request::Barrier`] was passed.
     Reached,
     /// The given node leads: leadership was transferred to it, or it was the leader already.
@@ -281,8 +304,25 @@ pub struct ReplicaStatus {
     pub can_upgrade: bool,
     /// Leases, lines, and how this node's clients have used them.
     pub coordination: CoordinationStatus,
+    /// The versions of keys. `None` below format level 3.
+    pub history: Option<HistoryStatus>,
     /// On the leader: what it knows of each peer. Empty elsewhere.
     pub peers: Vec<PeerStatus>,
+}
+
+/// How much of the past the cluster keeps.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct HistoryStatus {
+    /// The number of versions.
+    pub versions: usize,
+    /// What they cost, in bytes.
+    pub bytes: u64,
+    /// The budget that the operator has set.
+    pub keep_bytes: u64,
+    /// The budget that memory and disk space allow.
+    pub budget_bytes: u64,
+    /// The revision of the oldest version, and its time in seconds since 1970.
+    pub oldest: Option<(Index, u64)>,
 }
 
 /// The leases and lines of the cluster, and what this process has done for its own clients.

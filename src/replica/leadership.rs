@@ -56,6 +56,8 @@ pub(crate) struct Leadership {
     pub(super) dropping: Index,
     /// The index of the last proposed entry that only has a time.
     pub(super) ticking: Index,
+    /// The index of the last proposed entry that limits the versions.
+    pub(super) limiting: Index,
     /// The leader proposes no entries of its own before this time. Set when the disk is full or too much is
     /// uncommitted.
     pub(super) retry_at: Millis,

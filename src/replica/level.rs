@@ -129,7 +129,9 @@ impl<S: NodeStorage> Replica<S> {
     ) -> Result<Proposal, StorageError> {
         let Payload { id, write, .. } = Payload::decode(payload).expect("it was checked on arrival");
         let refusal = self.level_refusal(&write);
-        if refusal.is_none() && self.store.sessions().is_newer(id) {
+        // The origin of an attribution may have seen an upgrade that was not committed.
+        let may_raise = write.level() == write.command.level();
+        if refusal.is_none() && may_raise && self.store.sessions().is_newer(id) {
             return self.raise_level_and_propose(now, write.command.level(), payload, time);
         }
 

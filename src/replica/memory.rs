@@ -3,7 +3,8 @@
 //! The rule: **a write is refused by what the keys need, never by what a process happens to use.** The memory
 //! of keys and values is computed, so it is the same on all nodes, and deleting keys always frees it. Each
 //! node derives from its memory limit how much the keys may have, and reports that in its heartbeat
-//! responses. The rest of its limit is a reserve for requests, the history and stored outcomes.
+//! responses. The rest of its limit is a reserve for requests, the history of watches and stored
+//! outcomes. Versions use what the keys leave: see `version_limits.rs`.
 
 use crate::kv::command::Command;
 use crate::kv::items::ITEM_MEMORY_OVERHEAD_BYTES_MAX;
@@ -41,32 +42,25 @@ impl<S: NodeStorage> Replica<S> {
         self.memory = Some(memory);
     }
 
-    /// The approximate memory of keys and values in bytes, including old ones that are still being freed.
+    /// The approximate memory of keys and versions in bytes, including old keys that are still being freed.
     #[must_use]
     pub fn held_bytes(&self) -> u64 {
-        self.store.memory_bytes() + ITEM_MEMORY_OVERHEAD_BYTES_MAX * self.store.discarded_count()
+        self.store.memory_bytes()
+            + self.store.versions().bytes()
+            + ITEM_MEMORY_OVERHEAD_BYTES_MAX * self.store.discarded_count()
+    }
+
+    /// On the leader: for each live voter that has said so, how much memory the keys may have.
+    pub(super) fn data_limits(&self, now: Millis) -> impl Iterator<Item = (NodeId, u64)> {
+        let reported = self.leadership.state_bytes_max.iter().map(|(id, limit)| (*id, *limit));
+        let live_peers = reported.filter(move |(id, _)| !self.raft.is_silent(now, *id));
+        let own = self.memory.map(|memory| (self.raft.id(), memory.data_bytes_max));
+        live_peers.chain(own).filter(|(id, _)| self.raft.configuration().is_voter(*id))
     }
 
     /// On the leader: for each live voter, by how many bytes the keys may still grow.
     fn rooms(&self, now: Millis) -> impl Iterator<Item = (NodeId, u64)> {
-        let reported = self.leadership.state_bytes_max.iter().map(|(id, limit)| (*id, *limit));
-        let live_peers = reported.filter(move |(id, _)| !self.raft.is_silent(now, *id));
-        let voting_peers = live_peers.filter(|(id, _)| self.raft.configuration().is_voter(*id));
-        let peer_rooms = voting_peers.map(|(id, limit)| (id, self.room_below(limit)));
-        peer_rooms.chain([(self.raft.id(), self.own_room())])
-    }
-
-    /// This node restricts the keys only if it votes and knows its limit.
-    fn own_room(&self) -> u64 {
-        let Some(memory) = self.memory else { return u64::MAX };
-        if !self.raft.configuration().is_voter(self.raft.id()) {
-            return u64::MAX;
-        }
-        self.room_below(memory.data_bytes_max)
-    }
-
-    fn room_below(&self, limit: u64) -> u64 {
-        limit.saturating_sub(self.store.memory_bytes())
+        self.data_limits(now).map(|(id, limit)| (id, limit.saturating_sub(self.store.memory_bytes())))
     }
 
     fn room(&self, now: Millis) -> u64 {

@@ -39,6 +39,7 @@ mod retries;
 pub(crate) mod snapshots;
 mod status;
 mod submission;
+mod version_limits;
 mod writes;
 
 pub use cluster::{bootstrap, join_list};

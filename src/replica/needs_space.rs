@@ -51,7 +51,11 @@ fn command_grows(store: &Store, command: &Command) -> bool {
         | Command::Upgrade
         | Command::ExpireLeases { .. }
         | Command::Leave { .. }
-        | Command::DropWaiters { .. } => false,
+        | Command::DropWaiters { .. }
+        | Command::Forget { .. }
+        | Command::ForgetPrefix { .. }
+        | Command::KeepVersions { .. }
+        | Command::LimitVersions(_) => false,
     }
 }
 
@@ -98,7 +102,11 @@ pub(super) fn memory_growth(store: &Store, command: &Command) -> u64 {
         | Command::Upgrade
         | Command::ExpireLeases { .. }
         | Command::Leave { .. }
-        | Command::DropWaiters { .. } => 0,
+        | Command::DropWaiters { .. }
+        | Command::Forget { .. }
+        | Command::ForgetPrefix { .. }
+        | Command::KeepVersions { .. }
+        | Command::LimitVersions(_) => 0,
     }
 }
 

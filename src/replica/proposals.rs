@@ -1,7 +1,7 @@
 //! How writes get into the log: the leader proposes them, and every other node forwards them to the leader.
 
 use crate::kv::command::Write;
-use crate::kv::payload::{Payload, deadline_of, idempotency_key_of, level_of, stamp};
+use crate::kv::payload::{Payload, deadline_of, idempotency_key_of, level_of, stamp, stamp_wall_clock};
 use crate::limits::STANDSTILL_MS;
 use crate::raft::message::Message;
 use crate::raft::raft::ProposeError;
@@ -23,6 +23,11 @@ pub(super) enum Proposal {
 }
 
 impl<S: NodeStorage> Replica<S> {
+    /// Sets the time for the attributions of the writes that this node proposes, in seconds since 1970.
+    pub fn set_wall_clock(&mut self, time_s: u64) {
+        self.wall_clock_s = time_s;
+    }
+
     /// Accepts writes that another node has forwarded. A follower drops them, because forwarding them again
     /// could create a loop. Their origin offers them again to the next leader that it learns of.
     pub(super) fn on_forward(&mut self, now: Millis, from: NodeId, payloads: Vec<Vec<u8>>) {
@@ -181,7 +186,7 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// On the leader: stamps a payload with the time and appends it. A full disk accepts only payloads that
+    /// On the leader: stamps a payload with the times and appends it. A full disk accepts only payloads that
     /// do not grow the data.
     pub(super) fn propose(
         &mut self,
@@ -193,6 +198,7 @@ impl<S: NodeStorage> Replica<S> {
         }
 
         stamp(payload, time);
+        stamp_wall_clock(payload, self.wall_clock_s);
         let mut result = self.raft.propose(payload, Purpose::Growth);
         if matches!(result, Err(ProposeError::DiskFull))
             && let Ok(Payload { write, .. }) = Payload::decode(payload)

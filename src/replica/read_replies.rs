@@ -1,9 +1,10 @@
 //! Answers the reads that are ready. Each turn has a budget, and a long count spans several turns, so no turn
 //! is long.
 
-use crate::kv::command::COORDINATION_LEVEL;
+use crate::kv::command::{COORDINATION_LEVEL, HISTORY_LEVEL};
+use crate::kv::history_page::SCANNED_VERSIONS_MAX;
 use crate::raft::storage::NodeStorage;
-use crate::replica::io::{Listing, Outcome, Request};
+use crate::replica::io::{HistoryQuery, Listing, Outcome, Request};
 use crate::replica::reads::Read;
 use crate::replica::replica::Replica;
 
@@ -13,6 +14,8 @@ pub const READ_BYTES_PER_TURN_MAX: usize = 2 << 20;
 
 /// Bytes that each reply counts for in addition to its content.
 const ANSWER_OVERHEAD_BYTES: usize = 256;
+/// Bytes that each version counts for that a page of changes may have looked at.
+const SCANNED_VERSION_BYTES: usize = 32;
 
 impl<S: NodeStorage> Replica<S> {
     /// Answers reads until the turn's budget is used up. The others follow in later turns.
@@ -54,6 +57,14 @@ impl<S: NodeStorage> Replica<S> {
                 let bytes = waiters.iter().map(|waiter| ANSWER_OVERHEAD_BYTES + waiter.value.len()).sum();
                 (Outcome::Waiters(waiters), bytes)
             }
+            Request::ReadAt { .. } | Request::History { .. } if self.level() < HISTORY_LEVEL => {
+                (Outcome::UpgradeNeeded, 0)
+            }
+            Request::ReadAt { key, revision, .. } => {
+                let item = self.store.item_at(&key, revision);
+                (Outcome::Value(item.cloned()), item.map_or(0, |item| item.value.len()))
+            }
+            Request::History { query, .. } => self.read_history(&query),
             Request::TransferLeader { to } => {
                 self.await_transfer(read.ticket, to, read.deadline);
                 return ANSWER_OVERHEAD_BYTES;
@@ -70,6 +81,14 @@ impl<S: NodeStorage> Replica<S> {
 
         self.answer(read.ticket, outcome);
         bytes + ANSWER_OVERHEAD_BYTES
+    }
+
+    /// A page of changes, and the work for it in bytes.
+    fn read_history(&self, query: &HistoryQuery) -> (Outcome, usize) {
+        let page = self.store.changes_page(query);
+        let bytes: usize = page.changes.iter().map(|change| change.bytes(query.with_values)).sum();
+        let scanned_max = self.store.versions().count().min(SCANNED_VERSIONS_MAX);
+        (Outcome::History(page), bytes + scanned_max * SCANNED_VERSION_BYTES)
     }
 
     /// Continues to count keys for the waiting count requests, one request at a time.

@@ -64,6 +64,8 @@ pub struct Replica<S: NodeStorage> {
     pub(super) history: History,
     /// The logical time by which keys expire.
     pub(super) clock: Clock,
+    /// See [`Replica::set_wall_clock`].
+    pub(super) wall_clock_s: u64,
     /// This node's own snapshots of `store`.
     pub(super) snapshots: Snapshots,
     /// See [`ReplicaConfig::keys_per_turn`].
@@ -160,6 +162,7 @@ impl<S: NodeStorage> Replica<S> {
             bootstrap: Bootstrap::new(config.bootstrap, config.digest, now),
             membership: MembershipState::default(),
             clock: Clock::starting_at(store.logical_time(), now),
+            wall_clock_s: 0,
             history: History::new(store.applied_index(), config.history_bytes),
             keys_per_turn: config.keys_per_turn,
             term_and_leader: (raft.term(), raft.leader()),
@@ -342,6 +345,7 @@ impl<S: NodeStorage> Replica<S> {
         match self.raft.leader() {
             Some(leader) if leader == self.raft.id() => {
                 self.propose_dropping_waiters(now)?;
+                self.propose_version_limits(now)?;
                 self.propose_waiting(now)?;
                 self.propose_leader_commands(now)?;
             }

@@ -1,10 +1,13 @@
 //! The status that a replica reports.
 
+use crate::kv::command::HISTORY_LEVEL;
 use crate::raft::message::Trouble;
 use crate::raft::progress::Progress;
 use crate::raft::storage::NodeStorage;
 use crate::raft::types::NodeId;
-use crate::replica::io::{CoordinationStatus, InFlight, MemberStatus, PeerStatus, ReplicaStatus};
+use crate::replica::io::{
+    CoordinationStatus, HistoryStatus, InFlight, MemberStatus, PeerStatus, ReplicaStatus,
+};
 use crate::replica::replica::Replica;
 use crate::util::time::Millis;
 
@@ -51,8 +54,25 @@ impl<S: NodeStorage> Replica<S> {
                 renewals: self.renewals.counts,
                 waits: self.waits.counts,
             },
+            history: self.history_status(),
             peers: self.raft.peers().map(|(id, progress)| peer_status(id, progress)).collect(),
         }
+    }
+
+    fn history_status(&self) -> Option<HistoryStatus> {
+        if self.level() < HISTORY_LEVEL {
+            return None;
+        }
+
+        let versions = self.store.versions();
+        let oldest = versions.iter().next();
+        Some(HistoryStatus {
+            versions: versions.count(),
+            bytes: versions.bytes(),
+            keep_bytes: versions.keep_bytes(),
+            budget_bytes: self.store.versions_budget(),
+            oldest: oldest.map(|version| (version.position.revision, version.attribution.time_s)),
+        })
     }
 
     /// The unhealthy members, as the leader sees them. A leader of an older version reports none.

@@ -1,6 +1,6 @@
 //! Where the requests of clients enter the replica: each is refused at once, or queued by its kind.
 
-use crate::kv::command::Command;
+use crate::kv::command::{Command, HISTORY_LEVEL};
 use crate::raft::storage::NodeStorage;
 use crate::replica::io::{NotApplied, Outcome, Request, Ticket};
 use crate::replica::replica::Replica;
@@ -14,7 +14,7 @@ impl<S: NodeStorage> Replica<S> {
     /// # Panics
     /// When a write breaks a rule of [`Command::check`], or the ticket is
     /// waiting already.
-    pub fn submit(&mut self, now: Millis, ticket: Ticket, request: Request, deadline: Millis) {
+    pub fn submit(&mut self, now: Millis, ticket: Ticket, mut request: Request, deadline: Millis) {
         assert!(!self.is_waiting(ticket), "{ticket:?} is waiting already; each request needs its own ticket");
 
         if let Some(reason) = self.refusal(now, &request, deadline) {
@@ -27,6 +27,13 @@ impl<S: NodeStorage> Replica<S> {
             && let Some(outcome) = self.level_refusal(write)
         {
             return self.answer(ticket, outcome);
+        }
+
+        // A node that is behind knows from its peers that the cluster was upgraded.
+        if let Request::Write(write) = &mut request
+            && self.cluster_level() < HISTORY_LEVEL
+        {
+            write.attribution = None;
         }
 
         let queued = match request {

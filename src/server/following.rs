@@ -1,7 +1,7 @@
 //! Requests that go on after the replica's reply: streams, and long polls (here called waits).
 
 use crate::api::action::{Delivery, Stream, StreamSource, Wait, WaitTarget};
-use crate::api::responder::{ListWaiter, failure};
+use crate::api::responder::{ListWaiter, NodeState as _, failure};
 use crate::http::problem::Problem;
 use crate::http::status::Status;
 use crate::raft::types::Index;
@@ -50,6 +50,8 @@ impl<S: NodeStorage> Node<S> {
         {
             subscription.since = Some(Index(0));
         }
+        // The stream ends if the token loses one of these.
+        subscription.writer_prefixes = self.grant(ticket).write_prefixes().to_vec();
         self.hub.follow(self.now, ticket, subscription, self.replica.history(), store);
         Ok(())
     }

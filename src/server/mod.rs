@@ -156,7 +156,7 @@ impl<S: NodeStorage> EventLoop<S> {
         }
 
         self.node.turns.begin(self.clock.elapsed());
-        // Only the Date header uses the wall clock, so a wrong one does no harm.
+        // The wall clock is only shown to people, so a wrong one does no harm.
         if let Ok(since_epoch) = SystemTime::now().duration_since(UNIX_EPOCH) {
             self.node.context.set_date(since_epoch.as_secs());
         }

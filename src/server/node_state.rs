@@ -1,8 +1,10 @@
 //! What the routes see of a node.
 
-use crate::api::{Access, Member, NodeState, NodeView};
+use std::rc::Rc;
+
+use crate::api::{Access, Grant, Member, NodeState, NodeView};
 use crate::raft::members;
-use crate::replica::io::{NodeStorage, Tokens};
+use crate::replica::io::{NodeStorage, Ticket, Tokens};
 use crate::server::node::Node;
 use crate::util::time::LogicalTime;
 
@@ -33,6 +35,14 @@ impl<S: NodeStorage> NodeState for Node<S> {
 
     fn access(&self) -> &Access {
         &self.context.access
+    }
+
+    fn grant(&self, ticket: Ticket) -> Rc<Grant> {
+        let pending = self.clients.waiting.get(&ticket);
+        match pending.and_then(|pending| pending.grant.as_ref()) {
+            Some(grant) => self.context.access.renewed(grant),
+            None => Rc::default(),
+        }
     }
 
     fn view(&self) -> NodeView<'_> {

@@ -4,7 +4,7 @@
 use crate::api::action::{Action, Delivery, Effect, Submission};
 use crate::api::responder::{Answer, NodeState as _, failure, is_failure, render};
 use crate::http::problem::Problem;
-use crate::replica::io::{NodeStorage, NotApplied, Outcome, Reply, Request, Ticket};
+use crate::replica::io::{Attribution, NodeStorage, NotApplied, Outcome, Reply, Request, Ticket};
 use crate::server::node::Node;
 use crate::util::time::Millis;
 
@@ -53,7 +53,12 @@ impl<S: NodeStorage> Node<S> {
         let deadline = self.deadline(submission.timeout_ms, standstill_ms);
         let immediate_outcome = self.immediate_outcome(&submission, deadline);
 
-        let Submission { request, mut delivery, .. } = submission;
+        let Submission { mut request, mut delivery, .. } = submission;
+        if let Request::Write(write) = &mut request {
+            // The leader sets the time.
+            write.attribution =
+                Some(Attribution { writer: self.clients.waiting[&ticket].writer(), time_s: 0 });
+        }
         if let Delivery::Wait(wait) = &mut delivery {
             wait.subscription.until = self.now.after(wait.wait_ms);
         }

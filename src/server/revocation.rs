@@ -111,6 +111,12 @@ impl<S: NodeStorage> Node<S> {
     /// Whether this node interprets or refuses the change by its own state, which must then be up to date.
     fn depends_on_state(&self, action: &Action) -> bool {
         match action {
+            // The cluster may just have been upgraded.
+            Action::Submit(Submission { request: Request::Write(write), .. })
+                if write.command.level() > self.replica.level() =>
+            {
+                true
+            }
             Action::Submit(Submission { delivery: Delivery::Once(responder), .. }) => {
                 responder.depends_on_state(self)
             }

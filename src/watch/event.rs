@@ -15,9 +15,9 @@ use std::collections::HashMap;
 use std::io::Write as _;
 use std::sync::Arc;
 
-use crate::http::json::{write_string, write_value};
+use crate::http::json::{write_attribution, write_string, write_value};
 use crate::raft::types::Index;
-use crate::replica::io::{Change, ChangeKind, Item};
+use crate::replica::io::{Attribution, Change, ChangeKind, Item};
 
 /// Most bytes of encoded events that are cached for other lagging watchers.
 pub const WATCH_SHARED_BYTES_MAX: usize = 1 << 20;
@@ -40,6 +40,22 @@ pub(super) enum Resume {
     Later,
 }
 
+/// Whether a client may see who has changed a key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
+pub(super) enum Writer {
+    Shown,
+    Hidden,
+}
+
+/// What an event says about a key.
+#[derive(Clone, Copy)]
+struct KeyFields<'a> {
+    key: &'a str,
+    attribution: Option<&'a Attribution>,
+    writer: Writer,
+    value: Option<&'a [u8]>,
+}
+
 const WRITE_TO_MEMORY: &str = "writing to a Vec cannot fail";
 
 impl Format {
@@ -53,50 +69,48 @@ impl Format {
     }
 
     /// The event for a change.
-    pub(super) fn change(self, change: &Change, resume: Resume) -> Arc<[u8]> {
-        let (name, item) = match &change.kind {
-            ChangeKind::Put(item) => ("put", Some(item)),
+    pub(super) fn change(self, change: &Change, writer: Writer, resume: Resume) -> Arc<[u8]> {
+        let (name, value) = match &change.kind {
+            ChangeKind::Put(item) => ("put", Some(&*item.value)),
             ChangeKind::Delete => ("delete", None),
             ChangeKind::Expire => ("expire", None),
         };
-        let value = item.map(|item| &*item.value);
-        self.event(name, Some(&change.key), change.revision, value, resume)
+        let fields =
+            KeyFields { key: &change.key, attribution: change.attribution.as_deref(), writer, value };
+        self.event(name, Some(fields), change.revision, resume)
     }
 
     /// The event for an existing key in a dump.
-    pub(super) fn item(self, key: &str, item: &Item, resume: Resume) -> Arc<[u8]> {
-        self.event("put", Some(key), item.revision, Some(&item.value), resume)
+    pub(super) fn item(self, key: &str, item: &Item, writer: Writer, resume: Resume) -> Arc<[u8]> {
+        let fields =
+            KeyFields { key, attribution: item.attribution.as_deref(), writer, value: Some(&item.value) };
+        self.event("put", Some(fields), item.revision, resume)
     }
 
     /// Tells the client to discard its keys. A dump of all keys follows.
     pub(super) fn reset(self, revision: Index) -> Arc<[u8]> {
-        self.event("reset", None, revision, None, Resume::Later)
+        self.event("reset", None, revision, Resume::Later)
     }
 
     /// Marks the end of a dump.
     pub(super) fn sync(self, revision: Index) -> Arc<[u8]> {
-        self.event("sync", None, revision, None, Resume::Here)
+        self.event("sync", None, revision, Resume::Here)
     }
 
     /// Tells the client that everything up to `revision` was sent.
     pub(super) fn bookmark(self, revision: Index) -> Arc<[u8]> {
         match self {
             Format::ServerSentEvents => format!(": {revision}\n\n").into_bytes().into(),
-            Format::JsonLines => self.event("bookmark", None, revision, None, Resume::Here),
+            Format::JsonLines => self.event("bookmark", None, revision, Resume::Here),
         }
     }
 
-    fn event(
-        self,
-        name: &str,
-        key: Option<&str>,
-        revision: Index,
-        value: Option<&[u8]>,
-        resume: Resume,
-    ) -> Arc<[u8]> {
+    fn event(self, name: &str, fields: Option<KeyFields<'_>>, revision: Index, resume: Resume) -> Arc<[u8]> {
+        let key = fields.map(|fields| fields.key);
+        let value = fields.and_then(|fields| fields.value);
         let key_len = key.map_or(0, str::len);
         let value_len = value.map_or(0, <[u8]>::len);
-        let mut out = Vec::with_capacity(96 + key_len + value_len + value_len / 2);
+        let mut out = Vec::with_capacity(160 + key_len + value_len + value_len / 2);
 
         match self {
             Format::ServerSentEvents => {
@@ -114,6 +128,10 @@ impl Format {
             out.push(b',');
         }
         write!(out, "\"revision\":{revision}").expect(WRITE_TO_MEMORY);
+        if let Some(KeyFields { attribution: Some(attribution), writer, .. }) = fields {
+            let name = if writer == Writer::Shown { Some(attribution.writer.as_str()) } else { None };
+            write_attribution(name, attribution.time_s, &mut out);
+        }
         if let Some(value) = value {
             write_value(value, &mut out);
         }
@@ -133,23 +151,30 @@ impl Format {
 /// event above the size limit is cached alone, because a copy for each watcher would cost the most memory.
 #[derive(Default, Debug)]
 pub(super) struct SharedEvents {
-    events: HashMap<(u64, Format, Resume), Arc<[u8]>>,
+    events: HashMap<(u64, Format, Writer, Resume), Arc<[u8]>>,
     bytes: usize,
 }
 
 impl SharedEvents {
     /// The event for a change, from the cache if possible.
-    pub(super) fn get(&mut self, number: u64, change: &Change, format: Format, resume: Resume) -> Arc<[u8]> {
-        if let Some(event) = self.events.get(&(number, format, resume)) {
+    pub(super) fn get(
+        &mut self,
+        number: u64,
+        change: &Change,
+        format: Format,
+        writer: Writer,
+        resume: Resume,
+    ) -> Arc<[u8]> {
+        if let Some(event) = self.events.get(&(number, format, writer, resume)) {
             return Arc::clone(event);
         }
 
-        let event = format.change(change, resume);
+        let event = format.change(change, writer, resume);
         if self.bytes + event.len() > WATCH_SHARED_BYTES_MAX {
             self.clear();
         }
         self.bytes += event.len();
-        self.events.insert((number, format, resume), Arc::clone(&event));
+        self.events.insert((number, format, writer, resume), Arc::clone(&event));
         event
     }
 
@@ -171,8 +196,15 @@ mod tests {
             revision: Index(revision),
             expires_at: None,
             lease: None,
+            attribution: None,
         };
-        Change { revision: Index(revision), key: key.into(), kind: ChangeKind::Put(item), is_last: true }
+        Change {
+            revision: Index(revision),
+            key: key.into(),
+            kind: ChangeKind::Put(item),
+            attribution: None,
+            is_last: true,
+        }
     }
 
     fn text(bytes: &[u8]) -> &str {
@@ -184,14 +216,20 @@ mod tests {
         let format = Format::ServerSentEvents;
         let change = put("app/x", 8421, b"text");
         let data = "event: put\ndata: {\"key\":\"app/x\",\"revision\":8421,\"value\":\"text\"}\n\n";
-        assert_eq!(text(&format.change(&change, Resume::Later)), data);
-        assert_eq!(text(&format.change(&change, Resume::Here)), format!("id: 8421\n{data}"));
+        assert_eq!(text(&format.change(&change, Writer::Shown, Resume::Later)), data);
+        assert_eq!(text(&format.change(&change, Writer::Shown, Resume::Here)), format!("id: 8421\n{data}"));
 
         let deleted = Change { kind: ChangeKind::Delete, ..change.clone() };
         let data = "{\"key\":\"app/x\",\"revision\":8421}\n\n";
-        assert_eq!(text(&format.change(&deleted, Resume::Later)), format!("event: delete\ndata: {data}"));
+        assert_eq!(
+            text(&format.change(&deleted, Writer::Shown, Resume::Later)),
+            format!("event: delete\ndata: {data}")
+        );
         let expired = Change { kind: ChangeKind::Expire, ..change };
-        assert_eq!(text(&format.change(&expired, Resume::Later)), format!("event: expire\ndata: {data}"));
+        assert_eq!(
+            text(&format.change(&expired, Writer::Shown, Resume::Later)),
+            format!("event: expire\ndata: {data}")
+        );
 
         assert_eq!(text(&format.reset(Index(7))), "event: reset\ndata: {\"revision\":7}\n\n");
         assert_eq!(text(&format.sync(Index(7))), "id: 7\nevent: sync\ndata: {\"revision\":7}\n\n");
@@ -203,8 +241,11 @@ mod tests {
         let format = Format::JsonLines;
         let change = put("app/x", 8421, b"text");
         let line = "{\"event\":\"put\",\"key\":\"app/x\",\"revision\":8421,\"value\":\"text\"";
-        assert_eq!(text(&format.change(&change, Resume::Here)), format!("{line}}}\n"));
-        assert_eq!(text(&format.change(&change, Resume::Later)), format!("{line},\"more\":true}}\n"));
+        assert_eq!(text(&format.change(&change, Writer::Shown, Resume::Here)), format!("{line}}}\n"));
+        assert_eq!(
+            text(&format.change(&change, Writer::Shown, Resume::Later)),
+            format!("{line},\"more\":true}}\n")
+        );
         assert_eq!(text(&format.reset(Index(7))), "{\"event\":\"reset\",\"revision\":7,\"more\":true}\n");
         assert_eq!(text(&format.sync(Index(7))), "{\"event\":\"sync\",\"revision\":7}\n");
         assert_eq!(text(&format.bookmark(Index(7))), "{\"event\":\"bookmark\",\"revision\":7}\n");
@@ -218,12 +259,12 @@ mod tests {
         for value in values {
             let key = "k\n\"\r\n: 1\n\nid: 3";
             let change = put(key, 5, value);
-            let event = Format::ServerSentEvents.change(&change, Resume::Here);
+            let event = Format::ServerSentEvents.change(&change, Writer::Shown, Resume::Here);
             let lines: Vec<&str> = text(&event).split(['\n', '\r']).collect();
             assert_eq!((lines.len(), lines[0], lines[1]), (5, "id: 5", "event: put"), "{lines:?}");
 
             let data = lines[2].strip_prefix("data: ").expect("a line of data");
-            let line = Format::JsonLines.change(&change, Resume::Here);
+            let line = Format::JsonLines.change(&change, Writer::Shown, Resume::Here);
             for json in [data, text(&line)] {
                 let json: serde_json::Value = serde_json::from_str(json).expect("JSON");
                 assert_eq!(json["key"], key);

@@ -95,7 +95,8 @@ impl Hub {
             }
             WatchKind::Stream(format) => {
                 let resume = watcher.resume(number, change, turn.history);
-                let event = self.shared.get(number, change, format, resume);
+                let writer = watcher.subscription.writer_of(&change.key);
+                let event = self.shared.get(number, change, format, writer, resume);
                 if !turn.send(id, watcher, &event) {
                     watcher.behind = Some(number);
                     return Slice::Stuck;
@@ -195,7 +196,7 @@ impl Hub {
                 if turn.budget == 0 || count == WATCH_CHANGES_PER_SLICE_MAX {
                     return Slice::More;
                 }
-                let put = format.item(key, item, Resume::Later);
+                let put = format.item(key, item, watcher.subscription.writer_of(key), Resume::Later);
                 if !turn.send(id, watcher, &put) {
                     return Slice::Stuck;
                 }

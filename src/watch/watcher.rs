@@ -6,7 +6,7 @@ use crate::limits::{WATCH_BUFFER_BYTES_MAX, WATCH_COMMENT_GRID_MS, WATCH_COMMENT
 use crate::raft::types::Index;
 use crate::replica::io::{Change, ChangeKind, Consistency, History, KeyRange};
 use crate::util::time::Millis;
-use crate::watch::event::{Format, Resume};
+use crate::watch::event::{Format, Resume, Writer};
 
 /// What a long poll waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -74,6 +74,8 @@ pub struct Subscription {
     pub until: Millis,
     /// Whether the watcher accepts that this node may be out of date.
     pub consistency: Consistency,
+    /// A stream names the writers of the keys that have one of these prefixes.
+    pub writer_prefixes: Vec<String>,
 }
 
 impl Subscription {
@@ -85,7 +87,20 @@ impl Subscription {
         since: Option<Index>,
         consistency: Consistency,
     ) -> Subscription {
-        Subscription { range: Rc::new(range), kind, since, until: Millis::NEVER, consistency }
+        Subscription {
+            range: Rc::new(range),
+            kind,
+            since,
+            until: Millis::NEVER,
+            consistency,
+            writer_prefixes: Vec::new(),
+        }
+    }
+
+    /// Whether the events of this key name its writer.
+    pub(super) fn writer_of(&self, key: &str) -> Writer {
+        let is_shown = self.writer_prefixes.iter().any(|prefix| key.starts_with(prefix));
+        if is_shown { Writer::Shown } else { Writer::Hidden }
     }
 }
 

@@ -142,7 +142,7 @@ pub(crate) fn valid(rng: &mut Rng) -> Vec<u8> {
         seq: if is_internal { 0 } else { 1 + rng.range(0, 99) },
     };
     let time = LogicalTime(number(rng) % COUNTER_MAX);
-    Payload { id, time, write: Write { command, idempotency_key } }.encode()
+    Payload { id, time, write: Write::new(command, idempotency_key) }.encode()
 }
 
 /// Bytes in front of the idempotency key and the command.

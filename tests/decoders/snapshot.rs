@@ -34,7 +34,7 @@ pub(crate) fn valid(rng: &mut Rng) -> Vec<u8> {
         };
         let named = takes_idempotency_key(&command) && one_in(rng, 2);
         let idempotency_key = named.then(|| format!("name {}", rng.range(0, 20)));
-        let write = Write { command, idempotency_key };
+        let write = Write::new(command, idempotency_key);
         let time = LogicalTime(rng.range(0, 100));
         let _ = store.apply(Index(index), Payload { id, time, write });
     }
@@ -57,7 +57,7 @@ pub(crate) fn with_every_section() -> Vec<u8> {
     let mut store = Store::default();
     for ((command, name), seq) in commands.into_iter().zip(1..) {
         let id = WriteId { origin: NodeId(1), incarnation: Incarnation(1), seq };
-        let write = Write { command, idempotency_key: name.map(String::from) };
+        let write = Write::new(command, name.map(String::from));
         let _ = store.apply(Index(seq), Payload { id, time: LogicalTime(seq), write });
     }
     assert_eq!((store.lease_count(), store.lines().waiter_count()), (1, 2));

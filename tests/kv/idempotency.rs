@@ -55,7 +55,7 @@ fn settings_do_not_make_another_write() {
 #[test]
 fn an_entry_that_is_in_the_log_twice_is_skipped() {
     let mut store = Store::default();
-    let write = || Write { command: put("k", "1"), idempotency_key: Some("name".into()) };
+    let write = || Write::new(put("k", "1"), Some("name".into()));
     let payload = |seq| Payload { id: id(1, 1, seq), time: LogicalTime(0), write: write() };
     assert_eq!(store.apply(Index(1), payload(1)), Applied::Written);
     assert_eq!(store.apply(Index(2), payload(1)), Applied::Skipped);

@@ -156,7 +156,7 @@ fn a_takeover_changes_the_owner_and_keeps_the_place() {
     let mut state = with_named_waiter();
     let _ = state.run(wait_for_lock("b"));
     let command = acquire(Acquisition { wait_ms: Some(1), ..lock("k", "a") });
-    let write = Write { command, idempotency_key: Some("once".into()) };
+    let write = Write::new(command, Some("once".into()));
     let takeover = Payload { id: id(2, 1, 77), time: LogicalTime(0), write };
     assert_eq!(state.store.apply(Index(4), takeover), Applied::Waiting);
     let taken_over = WaitEnd::Applied(Applied::Refused(Refusal::TakenOver));

@@ -400,7 +400,7 @@ impl Run {
                 };
                 let command = acquire(acquisition);
                 let command = if waits { command } else { without_wait(&command) };
-                self.apply(n, Write { command, idempotency_key: name });
+                self.apply(n, Write::new(command, name));
             }
             Step::Leave(pick, is_client_gone) => {
                 let Some(owner) = self.attempts.get(pick).map(|attempt| attempt.owner) else { return };

@@ -22,7 +22,7 @@ fn filled<'a>(keys: impl Iterator<Item = &'a String>) -> Store {
 }
 
 fn removal(store: &Store, prefix: &str, name: Option<&str>) -> Payload {
-    let write = Write { command: delete_prefix(prefix), idempotency_key: name.map(str::to_owned) };
+    let write = Write::new(delete_prefix(prefix), name.map(str::to_owned));
     let seq = store.applied_index().0 + 1;
     Payload { id: id(1, 1, seq), time: LogicalTime(7), write }
 }

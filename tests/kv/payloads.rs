@@ -25,7 +25,7 @@ use support::commands::{
 const HEADER_BYTES: usize = 34;
 
 fn with_key(command: Command, key: &str) -> Payload {
-    let write = Write { command, idempotency_key: Some(key.into()) };
+    let write = Write::new(command, Some(key.into()));
     Payload { id: id(1, 1, 1), time: LogicalTime(0), write }
 }
 
@@ -83,7 +83,7 @@ fn the_largest_commands_fit_in_a_payload() {
         let payload = Payload {
             id: id(u64::MAX, COUNTER_MAX, if is_internal { 0 } else { u64::MAX }),
             time: LogicalTime(COUNTER_MAX),
-            write: Write { command, idempotency_key },
+            write: Write::new(command, idempotency_key),
         };
         let bytes = payload.encode();
         assert!(bytes.len() <= PAYLOAD_BYTES_MAX);
@@ -197,7 +197,7 @@ fn payloads_that_break_a_rule_are_refused() {
         assert!(!error.to_string().is_empty());
     }
     for key in [String::new(), "i".repeat(IDEMPOTENCY_KEY_BYTES_MAX + 1)] {
-        let write = Write { command: delete("k"), idempotency_key: Some(key) };
+        let write = Write::new(delete("k"), Some(key));
         assert_eq!(write.check(), Err(CommandError::IdempotencyKey));
     }
     assert_eq!(with_key(renew("k", 1), "once").write.check(), Err(CommandError::IdempotencyKey));
@@ -286,7 +286,7 @@ prop_compose! {
         Payload {
             id: id(origin, incarnation, seq),
             time: LogicalTime(time),
-            write: Write { command, idempotency_key },
+            write: Write::new(command, idempotency_key),
         }
     }
 }

@@ -64,7 +64,7 @@ impl Machine {
 
     /// Applies a command with an idempotency key.
     pub(crate) fn run_once(&mut self, time: u64, key: &str, command: Command) -> Applied {
-        self.write(time, Write { command, idempotency_key: Some(key.into()) })
+        self.write(time, Write::new(command, Some(key.into())))
     }
 
     fn write(&mut self, time: u64, write: Write) -> Applied {

@@ -81,7 +81,7 @@ fn the_leader_checks_the_members_again() {
 #[test]
 fn a_write_that_fails_raises_nothing() {
     let (mut cluster, leader) = Cluster::with_leader(1, 4);
-    let once = |command| Request::Write(Write { command, idempotency_key: Some("once".into()) });
+    let once = |command| Request::Write(Write::new(command, Some("once".into())));
     let token = || once(put_token("web", "token", &[], false));
     // Only the leader's check can see the first use of the idempotency key.
     cluster.submit(leader, once(put("k", "v")), TIMEOUT_MS);

@@ -75,7 +75,7 @@ fn the_line_survives_its_leader() {
 fn a_place_is_taken_over_at_another_node() {
     for does_first_node_fail in [false, true] {
         let (mut cluster, [leader, first_node, second_node]) = with_holder(2);
-        let named = || Write { command: acquire(lock("lock", "a")), idempotency_key: Some("once".into()) };
+        let named = || Write::new(acquire(lock("lock", "a")), Some("once".into()));
         let first = join_with(&mut cluster, first_node, named());
         join(&mut cluster, leader, "b");
         if does_first_node_fail {

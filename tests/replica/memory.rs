@@ -31,7 +31,7 @@ fn the_voter_with_the_least_memory_decides() {
     let (ids, small, value) = (cluster.ids(), cluster.others(leader)[0], "v".repeat(1_000_000));
     cluster.limit_memory(small, 1_000_300);
     cluster.run(ELECTION_TIMEOUT_MS);
-    let named = || Request::Write(Write { command: put("k", &value), idempotency_key: Some("once".into()) });
+    let named = || Request::Write(Write::new(put("k", &value), Some("once".into())));
     for ticket in [named(), named()].map(|request| cluster.submit(leader, request, TIMEOUT_MS)) {
         assert_eq!(cluster.await_reply(ticket).outcome, WRITTEN);
     }

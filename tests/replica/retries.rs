@@ -10,7 +10,7 @@ use keva::replica::io::{NotApplied, Outcome, Request};
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, not_applied, put};
 
 fn named(key: &str) -> Request {
-    Request::Write(Write { command: put("k", "v"), idempotency_key: Some(key.into()) })
+    Request::Write(Write::new(put("k", "v"), Some(key.into())))
 }
 
 /// The node has no leader. It tells a retry of `first` from a new write.

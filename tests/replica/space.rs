@@ -35,7 +35,7 @@ fn full_disks_refuse_growth_and_nothing_else() {
     let ids = cluster.ids();
     let append = || {
         let command = commands::append("log", b"x", 9);
-        Request::Write(Write { command, idempotency_key: Some("once".into()) })
+        Request::Write(Write::new(command, Some("once".into())))
     };
     let first = cluster.submit(leader, append(), TIMEOUT_MS);
     let appended = cluster.await_reply(first).outcome;

@@ -279,7 +279,7 @@ fn a_late_forward_of_an_earlier_incarnation_is_dropped() {
 #[test]
 fn a_repeated_write_has_its_own_deadline() {
     let (mut cluster, [leader, writer, _]) = Cluster::of_three(2);
-    let write = || Request::Write(Write { command: put("k", "v"), idempotency_key: Some("a".into()) });
+    let write = || Request::Write(Write::new(put("k", "v"), Some("a".into())));
     cluster.lose(is_forward);
     let [first, repeat] = [TIMEOUT_MS, 10].map(|timeout_ms| cluster.submit(writer, write(), timeout_ms));
     cluster.run(9);

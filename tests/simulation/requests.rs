@@ -79,7 +79,7 @@ impl Chooser<'_> {
             }
             _ => Command::Transaction(self.transaction()),
         };
-        RichRequest::Write(Write { command, idempotency_key: None })
+        RichRequest::Write(Write::new(command, None))
     }
 
     fn key(&mut self) -> (usize, String) {

@@ -213,6 +213,15 @@ impl Access {
         self.grant_of(hash).map(Some)
     }
 
+    /// The grant that the token of `grant` has now. That of a removed token allows nothing.
+    pub(crate) fn renewed(&self, grant: &Rc<Grant>) -> Rc<Grant> {
+        match self.current(grant) {
+            Ok(Some(current)) => current,
+            Ok(None) => Rc::clone(grant),
+            Err(_) => Rc::default(),
+        }
+    }
+
     /// Authenticates a request. `is_private`: the connection cannot be read by others on the network.
     ///
     /// # Errors

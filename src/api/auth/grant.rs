@@ -6,6 +6,7 @@ use crate::config::Rights;
 use crate::http::problem::Problem;
 use crate::http::status::Status;
 use crate::raft::types::Index;
+use crate::replica::io::Attribution;
 use crate::secrets::TokenHash;
 
 /// The code of the error for a token that lacks a right.
@@ -55,7 +56,24 @@ impl Grant {
     /// Whether the request carried a valid token.
     #[must_use]
     pub fn has_token(&self) -> bool {
-        self.name.as_ref().is_some_and(|name| !name.is_empty())
+        self.token_name().is_some()
+    }
+
+    /// The name of the token, if there is one.
+    pub(crate) fn token_name(&self) -> Option<&str> {
+        self.name.as_deref().filter(|name| !name.is_empty())
+    }
+
+    /// The prefixes that the client may write.
+    pub(crate) fn write_prefixes(&self) -> &[String] {
+        self.rights.as_ref().map_or(&[], |rights| &rights.write)
+    }
+
+    /// The writer of a key, if the client may see it. A client that only reads learns no names of tokens, and
+    /// no addresses.
+    pub(crate) fn visible_writer<'a>(&self, key: &str, attribution: &'a Attribution) -> Option<&'a str> {
+        let may_write = self.rights.as_ref().is_some_and(|rights| rights.may_write(key));
+        if may_write { Some(&attribution.writer) } else { None }
     }
 
     /// The hash of the token, if there is one.
@@ -113,14 +131,15 @@ impl Grant {
         }
     }
 
-    /// An upgrade cannot be undone, so it needs the administrator, unless authentication is off.
-    pub(crate) fn may_upgrade(&self) -> Result<(), Problem> {
+    /// A change of the whole cluster that cannot be undone needs the administrator, unless authentication is
+    /// off. `action` names it in the error.
+    pub(crate) fn may_administer(&self, action: &str) -> Result<(), Problem> {
         match self.name.as_deref() {
             _ if self.is_administrator => Ok(()),
             None => self.check_known(),
             Some("") => Err(self.token_needed()),
             Some(name) => {
-                let detail = format!("the token {name} may not upgrade the cluster; use the root token");
+                let detail = format!("the token {name} may not {action}; use the root token");
                 Err(Problem::new(Status::FORBIDDEN, NOT_ALLOWED, detail))
             }
         }

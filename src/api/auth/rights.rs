@@ -10,7 +10,7 @@ use crate::api::auth::grant::{Grant, Source};
 use crate::config::ROOT;
 use crate::http::problem::Problem;
 use crate::kv::command::{Acquisition, Command, Operation, Transaction, slot_prefix};
-use crate::replica::io::Request;
+use crate::replica::io::{HistoryScope, Request};
 use crate::secrets::TokenHash;
 
 /// The prefix that every key has.
@@ -90,6 +90,14 @@ impl Grant {
             Request::Write(write) => self.check_command(&write.command),
             Request::Read { key, .. } | Request::Waiters { key, .. } => self.may_read(key),
             Request::List { range, .. } => self.may_read(&range.prefix),
+            // A client that only reads must not find a secret that was replaced or deleted.
+            Request::ReadAt { key, .. } => self.may_write(key),
+            Request::History { query, .. } => match &query.scope {
+                HistoryScope::Key(key) => self.may_write(key),
+                HistoryScope::Prefixes(prefixes) => {
+                    prefixes.iter().try_for_each(|prefix| self.may_write(prefix))
+                }
+            },
             Request::TransferLeader { .. } | Request::Remove { .. } => self.may_write(ALL_KEYS),
             // A barrier reveals nothing.
             Request::Barrier | Request::OwnBarrier => Ok(()),
@@ -101,19 +109,22 @@ impl Grant {
             Command::Put { key, .. }
             | Command::Append { key, .. }
             | Command::Add { key, .. }
-            | Command::Delete { key, .. } => self.may_write(key),
-            Command::DeletePrefix { prefix } => self.may_write(prefix),
+            | Command::Delete { key, .. }
+            | Command::Forget { key, .. } => self.may_write(key),
+            Command::DeletePrefix { prefix } | Command::ForgetPrefix { prefix } => self.may_write(prefix),
             Command::Transaction(transaction) => self.check_transaction(transaction),
             Command::Token(_) => self.check_administrator(),
             Command::Renew(renewal) => self.may_write(renewal.name()),
             Command::Acquire(acquisition) => self.check_acquisition(acquisition),
-            Command::Upgrade => self.may_upgrade(),
+            Command::Upgrade => self.may_administer("upgrade the cluster"),
+            Command::KeepVersions { .. } => self.may_administer("change the size of the history"),
             // Only nodes send these.
             Command::Expire { .. }
             | Command::Tick
             | Command::ExpireLeases { .. }
             | Command::Leave { .. }
-            | Command::DropWaiters { .. } => self.may_write(ALL_KEYS),
+            | Command::DropWaiters { .. }
+            | Command::LimitVersions(_) => self.may_write(ALL_KEYS),
         }
     }
 

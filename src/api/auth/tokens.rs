@@ -87,7 +87,7 @@ pub(crate) fn route_change(request: &HttpRequest<'_>, name: &str, query: &str) -
         let change = if is_put { parse_put(name, replace, &body)? } else { removal(name)? };
         let command = Command::Token(Box::new(change));
         command.check().map_err(|error| bad_token(error.to_string()))?;
-        let write = Write { command, idempotency_key };
+        let write = Write::new(command, idempotency_key);
         Ok(Action::once(Request::Write(write), timeout_ms, ChangeResponder))
     }))
 }

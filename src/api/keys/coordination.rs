@@ -18,7 +18,7 @@ use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, SANDBOX, TEXT};
 use crate::http::status::Status;
 use crate::kv::command::{
-    Acquisition, COORDINATION_LEVEL, Command, Condition, Matcher, Renewal, RenewalTarget, Write, slot_prefix,
+    Acquisition, Command, Condition, Matcher, Renewal, RenewalTarget, Write, slot_prefix,
 };
 use crate::limits::SLOTS_MAX;
 use crate::raft::types::Index;
@@ -67,8 +67,7 @@ fn renew(
     }
 
     let command = Command::Renew(Box::new(Renewal { target, ttl_ms }));
-    let write = WriteResponder { is_put: false, precondition: precondition.map(Box::new) };
-    let responder = CoordinationResponder { write, awaited: None };
+    let responder = WriteResponder { is_put: false, precondition: precondition.map(Box::new) };
     Ok(Action::once(Request::Write(command.into()), query.timeout_ms()?, responder))
 }
 
@@ -102,11 +101,11 @@ pub(super) fn acquire(request: &HttpRequest<'_>, key: String, query: &Query<'_>)
     let without_value =
         Acquisition { key, value: Vec::new(), content_type, ttl_ms, if_absent, slots, wait_ms };
     let awaited = if wait_ms.is_some() { Some(without_value.clone()) } else { None };
-    let responder = CoordinationResponder { write, awaited };
+    let responder = AcquisitionResponder { write, awaited };
     Ok(Routed::needs_body(value_bytes_max, move |value| {
         refuse_form(without_value.content_type.as_deref(), &value)?;
         let acquisition = Acquisition { value, ..without_value };
-        let write = Write { command: Command::Acquire(Box::new(acquisition)), idempotency_key };
+        let write = Write::new(Command::Acquire(Box::new(acquisition)), idempotency_key);
         Ok(Action::once(Request::Write(write), timeout_ms, responder))
     }))
 }
@@ -126,14 +125,14 @@ fn slots(query: &Query<'_>, key: &str) -> Result<Option<u32>, Problem> {
     Ok(Some(slots))
 }
 
-/// Answers a write that needs the format level of leases and lines.
+/// Answers a write that takes a slot or waits in line.
 #[derive(Debug)]
-struct CoordinationResponder {
+struct AcquisitionResponder {
     write: WriteResponder,
     awaited: Option<Acquisition>,
 }
 
-impl Responder for CoordinationResponder {
+impl Responder for AcquisitionResponder {
     fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
         let mut answer = self.write.respond(reply, node);
         if let Err(problem) = &mut answer
@@ -155,11 +154,6 @@ impl Responder for CoordinationResponder {
 
     fn awaited(&self) -> Option<&Acquisition> {
         self.awaited.as_ref()
-    }
-
-    /// The cluster may just have been upgraded.
-    fn depends_on_state(&self, node: &dyn NodeState) -> bool {
-        node.level() < COORDINATION_LEVEL
     }
 }
 

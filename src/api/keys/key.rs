@@ -1,25 +1,22 @@
 //! `/v1/storage/key/KEY`: reads and writes of one key.
 
-use std::borrow::Cow;
-
 use crate::api::action::{Action, Routed, Wait, WaitTarget};
 use crate::api::keys::coordination::{acquire, list_waiters, renew_key};
 use crate::api::keys::follow::watch;
+use crate::api::keys::history::{key_history, read_at};
+use crate::api::keys::value::ValueResponder;
 use crate::api::keys::write::{Precondition, WriteResponder};
 use crate::api::request::HttpRequest;
-use crate::api::request::condition::{check_read_conditions, condition, read_condition};
+use crate::api::request::condition::{condition, read_condition};
 use crate::api::request::headers::{
-    check_body, check_method, guessed_content_type, idempotency_key, refuse_form, stored_content_type,
+    check_body, check_method, idempotency_key, refuse_form, stored_content_type,
 };
 use crate::api::request::query::{Query, bad_parameter, shortened};
 use crate::api::request::target::parse_key;
-use crate::api::responder::{Answer, KeyWaiter, NodeState, Responder};
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
-use crate::http::response::{Body, Response, SANDBOX};
-use crate::http::status::Status;
 use crate::kv::command::{Command, Condition, Matcher, Write};
-use crate::replica::io::{Item, KeyRange, Outcome, Reply, Request};
+use crate::replica::io::{KeyRange, Request};
 use crate::watch::{Subscription, WaitFor, WatchKind};
 
 /// All methods that the API uses.
@@ -36,10 +33,25 @@ pub(crate) fn route(request: &HttpRequest<'_>, key: &str, query: &str) -> Result
 
     let known: &[&str] = match head.method {
         "PUT" => &["if_absent", "if_rev", "slots", "timeout", "ttl", "wait"],
-        "DELETE" => &["if_absent", "if_rev", "timeout"],
-        _ => &["add", "append", "delete", "if_absent", "if_rev", "renew", "slots", "timeout", "ttl", "wait"],
+        "DELETE" => &["forget", "if_absent", "if_rev", "timeout"],
+        _ => &[
+            "add",
+            "append",
+            "delete",
+            "forget",
+            "if_absent",
+            "if_rev",
+            "renew",
+            "slots",
+            "timeout",
+            "ttl",
+            "wait",
+        ],
     };
     let query = Query::parse(query, known)?;
+    if query.flag("forget")? {
+        query.refuse_with("forget", &["add", "append", "renew", "slots", "wait"])?;
+    }
     if query.flag("renew")? {
         return renew_key(head, parse_key(key)?, &query).map(Routed::Ready);
     }
@@ -50,22 +62,43 @@ pub(crate) fn route(request: &HttpRequest<'_>, key: &str, query: &str) -> Result
 }
 
 fn read(head: &RequestHead<'_, '_>, key: String, query: &str) -> Result<Action, Problem> {
-    let known = ["consistency", "if_absent", "missing", "since", "timeout", "wait", "waiters", "watch"];
+    let known = [
+        "after",
+        "consistency",
+        "history",
+        "if_absent",
+        "limit",
+        "missing",
+        "rev",
+        "since",
+        "timeout",
+        "values",
+        "wait",
+        "waiters",
+        "watch",
+    ];
     let query = Query::parse(query, &known)?;
+    if query.flag("history")? {
+        return key_history(head, key, &query);
+    }
+    query.refuse_without("history", &["after", "limit", "values"])?;
+    if query.get("rev").is_some() {
+        return read_at(head, key, &query);
+    }
     if query.flag("waiters")? {
         return list_waiters(head, key, &query);
     }
 
-    let mut missing_is_error = None;
-    if let Some(status) = query.get("missing") {
-        if status != "404" {
-            return Err(bad_parameter(format!("missing must be 404, not \"{}\"", shortened(status))));
-        }
-        missing_is_error = Some(key.clone());
+    if let Some(status) = query.get("missing")
+        && status != "404"
+    {
+        return Err(bad_parameter(format!("missing must be 404, not \"{}\"", shortened(status))));
     }
+    let missing_is_error = query.get("missing").is_some();
     let consistency = query.consistency()?;
     let timeout_ms = query.timeout_ms()?;
-    let responder = ValueResponder { missing_is_error, condition: read_condition(head, &query)? };
+    let responder =
+        ValueResponder { key: key.clone(), missing_is_error, condition: read_condition(head, &query)? };
 
     if query.flag("watch")? {
         query.refuse_with("watch", &["if_absent", "missing", "wait"])?;
@@ -114,6 +147,10 @@ fn write_kind(head: &RequestHead<'_, '_>, query: &Query<'_>) -> Result<WriteKind
         return Err(bad_parameter("a key that is deleted has no time to live; leave ttl out"));
     }
 
+    if !deletes && query.flag("forget")? {
+        return Err(bad_parameter("forget belongs to a deletion; use DELETE, or add ?delete"));
+    }
+
     if let Some(increment) = increment {
         Ok(WriteKind::Add(parse_increment(increment)?))
     } else if deletes {
@@ -156,7 +193,7 @@ fn write(request: &HttpRequest<'_>, key: &str, query: &Query<'_>) -> Result<Rout
         responder.precondition = Some(Box::new(precondition));
     }
     let submit = move |command| {
-        let write = Write { command, idempotency_key };
+        let write = Write::new(command, idempotency_key);
         Action::once(Request::Write(write), timeout_ms, responder)
     };
 
@@ -164,6 +201,9 @@ fn write(request: &HttpRequest<'_>, key: &str, query: &Query<'_>) -> Result<Rout
         return Ok(submit(Command::Add { key, by, condition, ttl_ms }).into());
     }
     if kind == WriteKind::Delete {
+        if query.flag("forget")? {
+            return Ok(submit(Command::Forget { key, condition }).into());
+        }
         return Ok(submit(Command::Delete { key, condition }).into());
     }
 
@@ -177,70 +217,4 @@ fn write(request: &HttpRequest<'_>, key: &str, query: &Query<'_>) -> Result<Rout
         }
         Ok(submit(Command::Put { key, value, content_type, condition, ttl_ms }))
     }))
-}
-
-/// Answers a read: with the value, 204 or 404 for a missing key, or 304 or 412 from the conditions.
-#[derive(Debug, Default)]
-pub(crate) struct ValueResponder {
-    /// The key, if a missing key is to be answered with 404 instead of 204.
-    missing_is_error: Option<String>,
-    /// `If-Match`: 412 when it does not match. `If-None-Match`: 304 when it matches.
-    condition: Condition,
-}
-
-impl Responder for ValueResponder {
-    fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
-        let Outcome::Value(item) = reply.outcome else { unreachable!("{reply:?} is not of a read") };
-        // Conditions apply only to a request that would succeed without them (RFC 9110, section 13.2.1).
-        if item.is_none()
-            && let Some(key) = &self.missing_is_error
-        {
-            let detail = format!("key \"{key}\" does not exist");
-            return Err(Problem::new(Status::NOT_FOUND, "key-not-found", detail).at(reply.revision));
-        }
-
-        let current = item.as_ref().map(|item| item.revision);
-        let ttl_s = item.as_ref().and_then(|item| ttl_s(item.ms_left(node.time())));
-        let response = if let Some(refusal) = check_read_conditions(&self.condition, current, "key") {
-            refusal
-        } else if let Some(item) = item {
-            found(item)
-        } else {
-            Response::empty(Status::NO_CONTENT)
-        };
-        Ok(Response { etag: current, ttl_s, ..response.at(reply.revision) })
-    }
-}
-
-impl KeyWaiter for ValueResponder {
-    fn is_answer(&self, item: Option<&Item>) -> bool {
-        let current = item.map(|item| item.revision);
-        if let Some(required) = &self.condition.if_match
-            && !required.matches(current)
-        {
-            return true;
-        }
-        match &self.condition.if_none_match {
-            Some(known) => !known.matches(current),
-            None => current.is_some(),
-        }
-    }
-}
-
-/// The remaining time to live in seconds. It is rounded up, so it is never 0 before the key expires.
-pub(crate) fn ttl_s(ms_left: Option<u64>) -> Option<u64> {
-    ms_left.map(|ms_left| ms_left.div_ceil(1000))
-}
-
-fn found(item: Item) -> Response {
-    let content_type = match item.content_type {
-        Some(name) => Cow::Owned(name.to_string()),
-        None => Cow::Borrowed(guessed_content_type(&item.value)),
-    };
-    Response {
-        content_type,
-        body: Body::Value(item.value),
-        policy: Some(SANDBOX),
-        ..Response::empty(Status::OK)
-    }
 }

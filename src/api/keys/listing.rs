@@ -3,21 +3,24 @@
 use std::io::Write as _;
 
 use crate::api::action::{Action, Wait, WaitTarget};
+use crate::api::auth::grant::Grant;
 use crate::api::keys::coordination::renew_prefix;
 use crate::api::keys::follow::watch;
-use crate::api::keys::key::ttl_s;
+use crate::api::keys::history::prefix_history;
+use crate::api::keys::value::ttl_s;
 use crate::api::keys::write::WriteResponder;
+use crate::api::request::HttpRequest;
 use crate::api::request::condition::{check_read_conditions, read_condition, refuse_conditions};
 use crate::api::request::headers::{check_method, idempotency_key, preferred};
-use crate::api::request::query::{Query, bad_parameter, shortened};
+use crate::api::request::query::{Query, bad_parameter};
 use crate::api::responder::{Answer, ListWaiter, NodeState, Responder};
 use crate::http::head::RequestHead;
-use crate::http::json::{WRITE_TO_MEMORY, write_string, write_value};
+use crate::http::json::{WRITE_TO_MEMORY, write_attribution, write_string, write_value};
 use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, SANDBOX, TEXT};
 use crate::http::status::Status;
 use crate::kv::command::{Command, Condition, Matcher, Write};
-use crate::limits::{KEY_BYTES_MAX, PAGE_KEYS_DEFAULT, PAGE_KEYS_MAX};
+use crate::limits::KEY_BYTES_MAX;
 use crate::raft::types::Index;
 use crate::replica::io::{KeyRange, Listing, Outcome, Page, Reply, Request};
 use crate::util::percent::{percent_encode, percent_encoded};
@@ -32,8 +35,10 @@ const PARAMETERS: &[&str] = &[
     "consistency",
     "count",
     "end",
+    "history",
     "limit",
     "prefix",
+    "rev",
     "since",
     "start",
     "timeout",
@@ -52,17 +57,24 @@ pub enum ListingForm {
 }
 
 /// Parses a request to list, renew or delete keys. `query` is still percent-encoded.
-pub(crate) fn route(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
+pub(crate) fn route(request: &HttpRequest<'_>, query: &str) -> Result<Action, Problem> {
+    let head = request.head;
     check_method(head, ALLOW)?;
     match head.method {
         "POST" => renew(head, query),
         "DELETE" => delete(head, query),
-        _ => list(head, query),
+        _ => list(request, query),
     }
 }
 
-fn list(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
+fn list(request: &HttpRequest<'_>, query: &str) -> Result<Action, Problem> {
+    let head = request.head;
     let query = Query::parse(query, PARAMETERS)?;
+    if query.flag("history")? {
+        return prefix_history(request, bound(&query, "prefix")?, &query);
+    }
+    query.refuse_without("history", &["rev"])?;
+
     let range = KeyRange {
         prefix: bound(&query, "prefix")?.unwrap_or_default(),
         start: bound(&query, "start")?,
@@ -98,7 +110,7 @@ fn list(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
 fn listing(query: &Query<'_>) -> Result<Listing, Problem> {
     let with_values = query.flag("values")?;
     if !query.flag("count")? {
-        return Ok(Listing::Page { limit: limit(query)?, with_values });
+        return Ok(Listing::Page { limit: query.limit()?, with_values });
     }
     if with_values || query.get("limit").is_some() {
         return Err(bad_parameter("count gives a number and no keys; leave limit and values out"));
@@ -143,20 +155,6 @@ fn bound(query: &Query<'_>, name: &'static str) -> Result<Option<String>, Proble
     Ok(Some(text.to_owned()))
 }
 
-fn limit(query: &Query<'_>) -> Result<usize, Problem> {
-    let Some(text) = query.get("limit") else { return Ok(PAGE_KEYS_DEFAULT) };
-    if let Ok(limit) = text.parse::<usize>()
-        && (1..=PAGE_KEYS_MAX).contains(&limit)
-    {
-        return Ok(limit);
-    }
-
-    let text = shortened(text);
-    Err(bad_parameter(format!(
-        "limit must be a number from 1 to {PAGE_KEYS_MAX}, not \"{text}\"; get the next page with after"
-    )))
-}
-
 fn renew(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     let query = Query::parse(query, &["prefix", "renew", "timeout", "ttl"])?;
     if !query.flag("renew")? {
@@ -169,10 +167,15 @@ fn renew(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
 }
 
 fn delete(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
-    let query = Query::parse(query, &["all", "prefix", "timeout"])?;
+    let query = Query::parse(query, &["all", "forget", "prefix", "timeout"])?;
     refuse_conditions(head, "to delete several keys under conditions use POST /v1/storage/txn")?;
-    let command = Command::DeletePrefix { prefix: deleted_prefix(&query)? };
-    let write = Write { command, idempotency_key: idempotency_key(head)? };
+    let prefix = deleted_prefix(&query)?;
+    let command = if query.flag("forget")? {
+        Command::ForgetPrefix { prefix }
+    } else {
+        Command::DeletePrefix { prefix }
+    };
+    let write = Write::new(command, idempotency_key(head)?);
     let timeout_ms = query.timeout_ms()?;
     Ok(Action::once(Request::Write(write), timeout_ms, WriteResponder::default()))
 }
@@ -205,7 +208,9 @@ impl Responder for ListingResponder {
         }
         let response = match (&reply.outcome, self.form) {
             (Outcome::Page(page), ListingForm::Text) => text(page),
-            (Outcome::Page(page), ListingForm::Json) => json(page, revision, node.time()),
+            (Outcome::Page(page), ListingForm::Json) => {
+                json(page, revision, node.time(), &node.grant(reply.ticket))
+            }
             (Outcome::Count(keys), form) => count(*keys, form, revision),
             _ => unreachable!("{reply:?} is not of a listing"),
         };
@@ -246,7 +251,7 @@ fn text(page: &Page) -> Response {
 }
 
 /// `time` is the logical time, from which the remaining TTLs are computed.
-fn json(page: &Page, revision: Index, time: LogicalTime) -> Response {
+fn json(page: &Page, revision: Index, time: LogicalTime, grant: &Grant) -> Response {
     let mut body = format!("{{\"revision\":{revision},\"keys\":[").into_bytes();
     for (position, listed) in page.iter().enumerate() {
         if position > 0 {
@@ -257,6 +262,9 @@ fn json(page: &Page, revision: Index, time: LogicalTime) -> Response {
         write!(body, ",\"revision\":{},\"size\":{}", listed.revision, listed.size).expect(WRITE_TO_MEMORY);
         if let Some(seconds) = ttl_s(listed.ms_left(time)) {
             write!(body, ",\"ttl\":{seconds}").expect(WRITE_TO_MEMORY);
+        }
+        if let Some(attribution) = listed.attribution {
+            write_attribution(grant.visible_writer(listed.key, attribution), attribution.time_s, &mut body);
         }
         if let Some(value) = listed.value {
             write_value(value, &mut body);

@@ -3,8 +3,10 @@
 pub mod backup;
 mod coordination;
 pub mod follow;
+pub(crate) mod history;
 pub(crate) mod key;
 pub(crate) mod listing;
 pub(crate) mod transaction;
 pub mod transaction_json;
+pub(crate) mod value;
 pub(crate) mod write;

@@ -27,7 +27,7 @@ pub(crate) fn route(request: &HttpRequest<'_>, query: &str) -> Result<Routed, Pr
         let responder = WriteResponder { is_put: false, precondition: precondition(&transaction) };
         let command = Command::Transaction(transaction);
         check_transaction(&command)?;
-        let write = Write { command, idempotency_key };
+        let write = Write::new(command, idempotency_key);
         Ok(Action::once(Request::Write(write), timeout_ms, responder))
     }))
 }

@@ -6,7 +6,7 @@ use crate::api::request::target::percent_decode;
 pub use crate::api::request::target::shortened;
 use crate::config::units;
 use crate::http::problem::Problem;
-use crate::limits::{REQUEST_TIMEOUT_MS_MAX, TTL_MS_MAX, WAIT_MS_MAX};
+use crate::limits::{PAGE_KEYS_DEFAULT, PAGE_KEYS_MAX, REQUEST_TIMEOUT_MS_MAX, TTL_MS_MAX, WAIT_MS_MAX};
 use crate::replica::io::Consistency;
 
 /// The parameters of one request: names and values.
@@ -72,6 +72,21 @@ impl<'a> Query<'a> {
         }
     }
 
+    /// Refuses the parameters `others`, which mean something only with the parameter `name`.
+    ///
+    /// # Errors
+    /// One of them is given.
+    pub fn refuse_without(&self, name: &str, others: &[&str]) -> Result<(), Problem> {
+        match others.iter().find(|other| self.get(other).is_some()) {
+            Some(other) => {
+                let detail =
+                    format!("unknown query parameter \"{other}\" for this request; it needs ?{name}");
+                Err(Problem::bad_request("unknown-parameter", detail))
+            }
+            None => Ok(()),
+        }
+    }
+
     /// `timeout` in milliseconds, `None` when it is not given.
     ///
     /// # Errors
@@ -99,6 +114,24 @@ impl<'a> Query<'a> {
         let max = ms_max / 60_000;
         Err(bad_parameter(format!(
             "{name} must be like 500ms, {example} or 2m, from 1ms to {max}m, not \"{text}\""
+        )))
+    }
+
+    /// `limit`: the most lines of a page.
+    ///
+    /// # Errors
+    /// It is not a number or out of bounds.
+    pub fn limit(&self) -> Result<usize, Problem> {
+        let Some(text) = self.get("limit") else { return Ok(PAGE_KEYS_DEFAULT) };
+        if let Ok(limit) = text.parse::<usize>()
+            && (1..=PAGE_KEYS_MAX).contains(&limit)
+        {
+            return Ok(limit);
+        }
+
+        let text = shortened(text);
+        Err(bad_parameter(format!(
+            "limit must be a number from 1 to {PAGE_KEYS_MAX}, not \"{text}\"; get the next page with after"
         )))
     }
 

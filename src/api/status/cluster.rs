@@ -11,13 +11,38 @@ use crate::api::status::view::{Member, NodeView};
 use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, TEXT};
 use crate::http::status::Status;
-use crate::replica::io::{MemberStatus, Outcome, RemoveError, TransferError};
+use crate::http::time::time_text;
+use crate::replica::io::{HistoryStatus, MemberStatus, Outcome, RemoveError, TransferError};
 
 /// The newest snapshot.
 #[derive(Serialize)]
 struct SnapshotJson {
     index: u64,
     bytes: u64,
+}
+
+/// How much of the past the cluster keeps.
+#[derive(Serialize)]
+struct HistoryJson {
+    versions: usize,
+    bytes: u64,
+    keep: u64,
+    budget: u64,
+    oldest_revision: Option<u64>,
+    oldest_written: Option<String>,
+}
+
+impl HistoryJson {
+    fn of(history: HistoryStatus) -> HistoryJson {
+        HistoryJson {
+            versions: history.versions,
+            bytes: history.bytes,
+            keep: history.keep_bytes,
+            budget: history.budget_bytes,
+            oldest_revision: history.oldest.map(|(revision, _)| revision.0),
+            oldest_written: history.oldest.map(|(_, time_s)| time_text(time_s)),
+        }
+    }
 }
 
 /// The cluster as JSON.
@@ -64,6 +89,7 @@ fn write<S: Serializer>(view: &NodeView<'_>, out: S) -> Result<S::Ok, S::Error> 
     json.serialize_entry("disk_full", &status.is_full)?;
     json.serialize_entry("leader_disk_full", &status.leader_is_full)?;
     json.serialize_entry("keys", &status.keys)?;
+    json.serialize_entry("history", &status.history.map(HistoryJson::of))?;
     json.serialize_entry("quorum", &view.quorum())?;
     json.serialize_entry("failures_tolerated", &failures_tolerated.unwrap_or_default())?;
     json.serialize_entry("members", &view.members)?;

@@ -14,7 +14,7 @@ use crate::http::response::Response;
 use crate::http::status::Status;
 use crate::metrics::process::ProcessUse;
 use crate::metrics::{Histogram, TurnTimes};
-use crate::replica::io::{CoordinationStatus, MemberStatus, RoleName};
+use crate::replica::io::{CoordinationStatus, HistoryStatus, MemberStatus, RoleName};
 
 /// The media type of the format.
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -28,6 +28,7 @@ pub(crate) fn metrics(view: &NodeView<'_>) -> Response {
     describe_node(&mut page, view);
     describe_store(&mut page, view);
     describe_coordination(&mut page, &view.status.coordination);
+    describe_history(&mut page, view.status.history.unwrap_or_default());
     describe_log(&mut page, view);
     describe_peers(&mut page, view);
     describe_requests(&mut page, view);
@@ -90,6 +91,17 @@ fn describe_store(page: &mut Page, view: &NodeView<'_>) {
         let help = "The lowest of memory_max and the system's limits for this process.";
         page.gauge("keva_memory_limit_bytes", help, memory.process_bytes_max);
     }
+}
+
+fn describe_history(page: &mut Page, history: HistoryStatus) {
+    page.gauge("keva_history_versions", "Changes of keys that the history keeps.", history.versions);
+    page.gauge(
+        "keva_history_bytes",
+        "Memory that these changes and their replaced values need.",
+        history.bytes,
+    );
+    let help = "Memory that they may need: keva history --keep, or less if memory or disk space is short.";
+    page.gauge("keva_history_budget_bytes", help, history.budget_bytes);
 }
 
 fn describe_coordination(page: &mut Page, status: &CoordinationStatus) {

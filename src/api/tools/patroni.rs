@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 
 use crate::api::action::{Action, Routed, StreamHead, Wait, WaitTarget};
 use crate::api::failure::{DISK_FULL, not_applied};
-use crate::api::keys::key::ttl_s;
 use crate::api::keys::transaction::body_bytes_max;
 use crate::api::keys::transaction_json::check_transaction;
+use crate::api::keys::value::ttl_s;
 use crate::api::keys::write::WriteResponder;
 use crate::api::request::HttpRequest;
 use crate::api::request::condition::refuse_conditions;

@@ -14,8 +14,8 @@ use serde::Deserialize;
 
 use crate::api::action::{Action, DONE, Routed};
 use crate::api::auth::grant::Grant;
-use crate::api::keys::key::ValueResponder;
 use crate::api::keys::transaction_json::check_transaction;
+use crate::api::keys::value::ValueResponder;
 use crate::api::keys::write::WriteResponder;
 use crate::api::request::HttpRequest;
 use crate::api::request::condition::refuse_conditions;
@@ -89,8 +89,10 @@ pub(super) fn route(request: &HttpRequest<'_>, target: Target<'_>) -> Result<Rou
 
     if matches!(head.method, "GET" | "HEAD") {
         let timeout_ms = query.timeout_ms()?;
-        let read = Request::Read { key: prefix + "state", consistency: Consistency::Linearizable };
-        return Ok(Action::once(read, timeout_ms, ValueResponder::default()).into());
+        let key = prefix + "state";
+        let responder = ValueResponder::new(&key);
+        let read = Request::Read { key, consistency: Consistency::Linearizable };
+        return Ok(Action::once(read, timeout_ms, responder).into());
     }
 
     let verb = match head.method {
@@ -126,7 +128,7 @@ fn route_change(request: &HttpRequest<'_>, query: &Query<'_>, mut change: Change
         let command = Command::Transaction(transaction(&change, body));
         check_transaction(&command)?;
         let idempotency_key = if change.verb == Verb::Store { save_key } else { None };
-        let write = Write { command, idempotency_key };
+        let write = Write::new(command, idempotency_key);
         Ok(Action::once(Request::Write(write), timeout_ms, change))
     }))
 }
@@ -286,7 +288,8 @@ impl Responder for Change {
         _node: &dyn NodeState,
     ) -> Result<(), Problem> {
         let Some(parent) = self.parent.take() else { return Ok(()) };
-        let Request::Write(Write { command: Command::Transaction(transaction), idempotency_key }) = request
+        let Request::Write(Write { command: Command::Transaction(transaction), idempotency_key, .. }) =
+            request
         else {
             unreachable!("{request:?} is not of `route_change`");
         };

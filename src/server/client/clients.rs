@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
-use crate::api::action::Effect;
-use crate::api::{Action, Answer, Delivery, Grant};
+use crate::api::{Action, Answer, Delivery};
 use crate::http::response::Response;
 use crate::limits::{
     CLIENT_WRITE_BYTES_PER_TURN_MAX, CLIENTS_READ_BYTES_PER_TURN_MAX, CLIENTS_REFUSED_MAX,
@@ -18,8 +17,9 @@ use crate::net::socket::{Readiness, Socket};
 use crate::net::source::Source;
 use crate::net::throttle::Throttle;
 use crate::replica::io::Ticket;
+pub use crate::server::client::pending::PendingRequest;
 use crate::server::client::socket::ClientSocket;
-use crate::server::client::{Call, CallId, ClientConnection, ClientContext};
+use crate::server::client::{Call, ClientConnection, ClientContext};
 use crate::server::system::clock::Standstill;
 use crate::util::time::Millis;
 use crate::watch::Outlets;
@@ -70,34 +70,12 @@ pub struct Clients {
     scratch: Vec<u8>,
 }
 
-/// A request that has no response yet, or whose response is an open stream.
-#[derive(Debug)]
-pub struct PendingRequest {
-    client: Key,
-    call: CallId,
-    /// How long the request may have waited unread during a standstill. The time in a hold is added.
-    pub(crate) standstill_ms: u64,
-    /// What the request changes.
-    pub effect: Effect,
-    /// What becomes of the replica's reply. `None`: the replica was not asked, or the stream has started.
-    pub delivery: Option<Delivery>,
-    /// See [`Call::grant`].
-    pub(crate) grant: Option<Rc<Grant>>,
-}
-
 /// The order in which connections are closed for new ones: see [`Clients::close_least_valuable`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum ClosingRank {
     Unauthenticated,
     Idle,
     NewUnauthenticated,
-}
-
-impl PendingRequest {
-    /// The client's rights, if a change to the stored tokens can end them.
-    pub(crate) fn revocable(&self) -> Option<&Grant> {
-        self.grant.as_deref().filter(|grant| grant.is_revocable())
-    }
 }
 
 impl Clients {
@@ -277,6 +255,7 @@ impl Clients {
             let pending = PendingRequest {
                 client: key,
                 call,
+                address: Rc::clone(&client.address),
                 standstill_ms: self.standstill.standstill_ms(read_at),
                 effect: action.effect(),
                 delivery: None,

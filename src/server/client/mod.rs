@@ -6,6 +6,7 @@ mod context;
 pub(crate) mod inbox;
 pub(crate) mod outbox;
 pub(crate) mod pace;
+mod pending;
 pub(crate) mod socket;
 
 pub use connection::{Call, ClientConnection};

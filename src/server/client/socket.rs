@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
+use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::api::Answer;
@@ -22,6 +23,8 @@ use crate::watch::DrainNotice;
 pub(crate) struct ClientSocket {
     pub(crate) socket: Box<dyn Socket>,
     pub(crate) connection: ClientConnection,
+    /// The client's IP address, as text.
+    pub(crate) address: Rc<str>,
     /// Complete requests that have not started yet, each with the time at which it was read.
     calls: VecDeque<(Millis, Call)>,
     /// The time of the last read.
@@ -78,6 +81,7 @@ struct Stream {
 impl ClientSocket {
     pub(crate) fn new(socket: Box<dyn Socket>, connection: ClientConnection) -> ClientSocket {
         ClientSocket {
+            address: socket.remote_ip().to_string().into(),
             socket,
             connection,
             calls: VecDeque::new(),
@@ -351,10 +355,22 @@ mod tests {
         fn put(&mut self, bytes: usize) {
             let revision = self.store.applied_index().next();
             let value = vec![b'x'; bytes].into();
-            let kind =
-                ChangeKind::Put(Item { value, content_type: None, revision, expires_at: None, lease: None });
+            let kind = ChangeKind::Put(Item {
+                value,
+                content_type: None,
+                revision,
+                expires_at: None,
+                lease: None,
+                attribution: None,
+            });
             self.store.apply_empty(revision);
-            self.history.push(vec![Change { revision, key: "k".into(), kind, is_last: true }]);
+            self.history.push(vec![Change {
+                revision,
+                key: "k".into(),
+                kind,
+                attribution: None,
+                is_last: true,
+            }]);
         }
 
         /// One turn, in which the socket accepts either all output or none.

@@ -2,29 +2,39 @@
 
 use std::sync::Arc;
 
+use crate::kv::attribution::Attribution;
 use crate::kv::items::Item;
 use crate::kv::outcome::Refusal;
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
 
-/// The revision and time of the entry that is being applied.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Writer {
+/// The revision, time and attribution of the entry that is being applied.
+#[derive(Debug)]
+pub(super) struct ItemBuilder {
     pub(super) revision: Index,
     pub(super) now: LogicalTime,
+    pub(super) attribution: Option<Arc<Attribution>>,
 }
 
-impl Writer {
+impl ItemBuilder {
     /// A new item. Without `ttl_ms`, it never expires.
-    pub(super) fn item(self, value: Vec<u8>, content_type: Option<Arc<str>>, ttl_ms: Option<u64>) -> Item {
+    pub(super) fn item(&self, value: Vec<u8>, content_type: Option<Arc<str>>, ttl_ms: Option<u64>) -> Item {
         let expires_at = ttl_ms.map(|ttl_ms| self.now.after(ttl_ms));
-        Item { value: value.into(), content_type, revision: self.revision, expires_at, lease: None }
+        let attribution = self.attribution.clone();
+        Item {
+            value: value.into(),
+            content_type,
+            revision: self.revision,
+            expires_at,
+            lease: None,
+            attribution,
+        }
     }
 
     /// Adds `by` to the key's number, and returns the sum and the new item. A missing key counts as 0.
     /// Whitespace around the number is ignored, because `echo 5` in a shell ends with a newline.
     pub(super) fn add(
-        self,
+        &self,
         key: &str,
         current: Option<&Item>,
         by: i64,

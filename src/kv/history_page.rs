@@ -1,0 +1,216 @@
+//! Reads the versions: pages of changes, and the item that a key had at a revision.
+
+use std::cmp::Reverse;
+use std::ops::{Bound, RangeBounds as _};
+use std::sync::Arc;
+
+use crate::kv::attribution::Attribution;
+use crate::kv::items::Item;
+use crate::kv::store::{PAGE_BYTES_MAX, Store};
+use crate::kv::version::{Before, Position, Version};
+use crate::raft::types::Index;
+
+/// Most versions that one page looks at. That is more than the default budget holds.
+pub const SCANNED_VERSIONS_MAX: usize = 32 << 10;
+/// Estimated bytes of metadata for each listed change.
+const CHANGE_OVERHEAD_BYTES: usize = 128;
+
+/// The keys whose changes are listed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum HistoryScope {
+    /// One key. Its list also has the puts that have no version, but whose item is known.
+    Key(String),
+    /// The keys that have one of these prefixes.
+    Prefixes(Vec<String>),
+}
+
+/// Which changes a client wants.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct HistoryQuery {
+    /// The keys.
+    pub scope: HistoryScope,
+    /// Only the changes of this entry.
+    pub revision: Option<Index>,
+    /// Only the changes that are older than this: [`HistoryPage::next`] of the previous page.
+    pub after: Option<Position>,
+    /// The maximum number of changes.
+    pub limit: usize,
+    /// Whether the replaced values are sent too. They then count towards the size of the page.
+    pub with_values: bool,
+}
+
+/// Changes, newest first.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct HistoryPage {
+    /// The changes. There may be none, although another page follows.
+    pub changes: Vec<ListedChange>,
+    /// Where the next page starts, if there is one.
+    pub next: Option<Position>,
+    /// For a query with a revision that has found changes: how many versions of that entry are gone.
+    pub dropped: u64,
+}
+
+/// A change as a client sees it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ListedChange {
+    /// The key.
+    pub key: Arc<str>,
+    /// The revision of the change, and its place in the list.
+    pub position: Position,
+    /// Who made the change, and when.
+    pub attribution: Option<Arc<Attribution>>,
+    /// The length of the new value in bytes. `None`: the key was deleted.
+    pub size: Option<u32>,
+    /// The new value can be read.
+    pub is_kept: bool,
+    /// No later change of the key is known.
+    pub is_latest: bool,
+    /// What the change has replaced. `None`: that is not known.
+    pub before: Option<Before>,
+}
+
+impl HistoryQuery {
+    /// The positions that are wanted. `None`: no position is.
+    fn positions(&self) -> Option<(Bound<Position>, Bound<Position>)> {
+        let oldest = Position::first_of(self.revision.unwrap_or(Index(0)));
+        let newest = Position::last_of(self.revision.unwrap_or(Index(u64::MAX)));
+        match self.after {
+            Some(after) if after <= oldest => None,
+            Some(after) if after <= newest => Some((Bound::Included(oldest), Bound::Excluded(after))),
+            _ => Some((Bound::Included(oldest), Bound::Included(newest))),
+        }
+    }
+}
+
+impl ListedChange {
+    /// The put that has written an item.
+    fn of_item(key: &str, item: &Item, is_latest: bool) -> ListedChange {
+        ListedChange {
+            key: key.into(),
+            position: Position::first_of(item.revision),
+            attribution: item.attribution.clone(),
+            size: Some(u32::try_from(item.value.len()).expect("values are short enough")),
+            is_kept: true,
+            is_latest,
+            before: None,
+        }
+    }
+
+    /// The approximate size in a response, in bytes.
+    #[must_use]
+    pub fn bytes(&self, with_values: bool) -> usize {
+        let value_len = match &self.before {
+            Some(Before::Kept(item)) if with_values => item.value.len(),
+            _ => 0,
+        };
+        CHANGE_OVERHEAD_BYTES + self.key.len() + value_len
+    }
+}
+
+impl HistoryPage {
+    /// The first of `candidates` that fit. Each has its position, and its change if the query wants it.
+    fn of(
+        candidates: impl Iterator<Item = (Position, Option<ListedChange>)>,
+        query: &HistoryQuery,
+    ) -> HistoryPage {
+        let mut page = HistoryPage::default();
+        let mut bytes = 0;
+        let mut passed = None;
+        for (scanned, (position, change)) in candidates.enumerate() {
+            let mut is_full = scanned == SCANNED_VERSIONS_MAX;
+            if let Some(change) = &change {
+                bytes += change.bytes(query.with_values);
+                let fits = page.changes.len() < query.limit && bytes <= PAGE_BYTES_MAX;
+                is_full |= !fits && !page.changes.is_empty();
+            }
+            if is_full {
+                page.next = passed;
+                break;
+            }
+
+            page.changes.extend(change);
+            passed = Some(position);
+        }
+        page
+    }
+}
+
+impl Store {
+    /// The item that the key had at a revision, if that is known and kept.
+    #[must_use]
+    pub fn item_at(&self, key: &str, revision: Index) -> Option<&Item> {
+        if revision > self.applied_index {
+            return None;
+        }
+
+        let first_later_change = self.versions.of(key).find(|version| version.position.revision > revision);
+        let item = match first_later_change {
+            Some(version) => version.kept()?,
+            None => self.items.get(key)?,
+        };
+        // The versions in between may have been dropped.
+        if item.revision <= revision { Some(item) } else { None }
+    }
+
+    /// One page of changes, newest first.
+    #[must_use]
+    pub fn changes_page(&self, query: &HistoryQuery) -> HistoryPage {
+        let Some(positions) = query.positions() else { return HistoryPage::default() };
+        let mut page = match &query.scope {
+            HistoryScope::Key(key) => {
+                let mut changes = self.changes_of(key);
+                changes.retain(|change| positions.contains(&change.position));
+                HistoryPage::of(changes.into_iter().map(|change| (change.position, Some(change))), query)
+            }
+            HistoryScope::Prefixes(prefixes) => {
+                let candidates = self.versions.within(positions).rev().map(|version| {
+                    let is_wanted = prefixes.iter().any(|prefix| version.key.starts_with(prefix));
+                    let change = if is_wanted { Some(self.listed_change(version)) } else { None };
+                    (version.position, change)
+                });
+                HistoryPage::of(candidates, query)
+            }
+        };
+
+        if let Some(revision) = query.revision
+            && !page.changes.is_empty()
+        {
+            page.dropped = self.versions.dropped_of(revision);
+        }
+        page
+    }
+
+    /// All that is known of a key's changes, newest first.
+    fn changes_of(&self, key: &str) -> Vec<ListedChange> {
+        let mut changes: Vec<ListedChange> =
+            self.versions.of(key).map(|version| self.listed_change(version)).collect();
+        let replaced = self.versions.of(key).filter_map(Version::kept);
+        changes.extend(replaced.map(|item| ListedChange::of_item(key, item, false)));
+        changes.extend(self.items.get(key).map(|item| ListedChange::of_item(key, item, true)));
+
+        // The sort is stable, so a change that has a version is listed by that.
+        changes.sort_by_key(|change| Reverse(change.position.revision));
+        changes.dedup_by_key(|change| change.position.revision);
+        changes
+    }
+
+    fn listed_change(&self, version: &Version) -> ListedChange {
+        let Version { key, position, attribution, size, before } = version.clone();
+        let revision = position.revision;
+
+        let current = self.items.get(&key).map(|item| item.revision);
+        let left_behind = if size.is_some() { Some(revision) } else { None };
+        let is_newest = self.versions.of(&key).next_back().is_some_and(|newest| newest.position == position);
+        let is_latest = is_newest && current == left_behind;
+        let is_kept = self.item_at(&key, revision).is_some();
+        ListedChange {
+            key,
+            position,
+            attribution: Some(attribution),
+            size,
+            is_kept,
+            is_latest,
+            before: Some(before),
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Every write and deletion of a key goes through this file. It tells all that follows the keys: watches,
+//! lines, the leader's deadlines, the readers in progress, and the versions.
+//!
+//! The versions are trimmed after each single key. So they never exceed their budget, and the result does not
+//! depend on the size of the steps in which a node applies an entry.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use crate::kv::history::{Change, ChangeKind};
+use crate::kv::items::Item;
+use crate::kv::outcome::Applied;
+use crate::kv::store::Store;
+use crate::kv::version::{Before, Version};
+use crate::raft::types::Index;
+
+/// Whether a version may keep the value that a change replaces.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum OldValue {
+    Keep,
+    Forget,
+}
+
+impl Store {
+    pub(super) fn put(&mut self, key: String, item: Item) {
+        let change = Change {
+            revision: item.revision,
+            key: Arc::from(key.as_str()),
+            attribution: item.attribution.clone(),
+            kind: ChangeKind::Put(item.clone()),
+            is_last: false,
+        };
+        let old = self.items.put(key, item);
+        self.on_change(change, old, OldValue::Keep);
+    }
+
+    pub(super) fn remove(&mut self, revision: Index, key: &str, kind: ChangeKind) {
+        self.remove_key(revision, key.into(), kind, OldValue::Keep);
+    }
+
+    /// Deletes a key, and the values in its versions.
+    pub(super) fn forget(&mut self, revision: Index, key: &str) {
+        self.versions.forget(key);
+        self.remove_key(revision, key.into(), ChangeKind::Delete, OldValue::Forget);
+    }
+
+    /// Deleting a missing key is no change.
+    fn remove_key(&mut self, revision: Index, key: Arc<str>, kind: ChangeKind, old_value: OldValue) {
+        let Some(old) = self.items.remove(&key) else { return };
+        let change = Change { revision, key, kind, attribution: self.attribution.clone(), is_last: false };
+        self.on_change(change, Some(old), old_value);
+    }
+
+    /// Deletes up to `max` keys with the prefix. Returns `None` if there may be more.
+    pub(super) fn remove_prefix(
+        &mut self,
+        revision: Index,
+        prefix: &str,
+        old_value: OldValue,
+        max: usize,
+    ) -> Option<Applied> {
+        let mut progress = self.progress.take().unwrap_or_default();
+        for _ in 0..max {
+            let Some(key) = self.items.with_prefix(prefix).next().map(|(key, _)| Arc::from(key)) else {
+                return Some(Applied::Deleted(progress.deleted));
+            };
+            self.remove_key(revision, key, ChangeKind::Delete, old_value);
+            progress.deleted += 1;
+        }
+
+        self.progress = Some(progress);
+        None
+    }
+
+    /// Removes the values from the versions of up to `max` keys with the prefix. When none is left, deletes up
+    /// to `max` such keys. Returns `None` if there may be more to do.
+    pub(super) fn forget_prefix(&mut self, revision: Index, prefix: &str, max: usize) -> Option<Applied> {
+        let progress = self.progress.get_or_insert_default();
+        let mut left = max;
+        while left > 0 {
+            let first = match &progress.forgotten {
+                Some(last) => Bound::Excluded(&**last),
+                None => Bound::Included(prefix),
+            };
+            let next = self.versions.keys_from(first).next().cloned();
+            let Some(key) = next.filter(|key| key.starts_with(prefix)) else { break };
+
+            let count = self.versions.forget(&key);
+            left = left.saturating_sub(count.max(1));
+            self.scanned += count.max(1);
+            progress.forgotten = Some(key);
+        }
+
+        if left == 0 {
+            return None;
+        }
+        self.remove_prefix(revision, prefix, OldValue::Forget, max)
+    }
+
+    /// Drops up to `max` versions that exceed a new budget. Returns `None` if there are more.
+    pub(super) fn fit_versions(&mut self, revision: Index, max: usize) -> Option<Applied> {
+        self.trim_versions(revision, max);
+        if self.versions.bytes() > self.versions_budget() {
+            self.progress.get_or_insert_default();
+            return None;
+        }
+
+        self.progress = None;
+        Some(Applied::Written)
+    }
+
+    pub(super) fn trim_versions(&mut self, revision: Index, max: usize) {
+        self.scanned += self.versions.trim(self.versions_budget(), revision, max);
+    }
+
+    fn on_change(&mut self, change: Change, old: Option<Item>, old_value: OldValue) {
+        let exists = matches!(change.kind, ChangeKind::Put(_));
+        self.views.on_change(&change.key, old.as_ref(), exists);
+        self.lines.find_affected(&change.key, &mut self.due_lines);
+        if old.as_ref().is_some_and(|old| old.lease.is_some()) {
+            self.lease_changes.push(Arc::clone(&change.key));
+        }
+
+        self.record_version(&change, old, old_value);
+        self.trim_versions(change.revision, usize::MAX);
+        self.changes.push(change);
+    }
+
+    fn record_version(&mut self, change: &Change, old: Option<Item>, old_value: OldValue) {
+        let Some(attribution) = change.attribution.clone() else { return };
+        let new = match &change.kind {
+            ChangeKind::Put(item) => Some(item),
+            ChangeKind::Delete | ChangeKind::Expire => None,
+        };
+
+        // A grant may follow the deletion that has freed its key. For clients, the two are one change.
+        let deletion = self.versions.take_back(&change.key, change.revision);
+        let before = match deletion {
+            Some(deletion) => deletion.before,
+            // Locks and heartbeats would push out all else.
+            None if !is_permanent(old.as_ref()) && !is_permanent(new) => return,
+            None => match old {
+                Some(item) if is_permanent(Some(&item)) => Before::Kept(item),
+                Some(item) => Before::NotKept(item.revision),
+                None => Before::Absent,
+            },
+        };
+
+        let size = new.map(|item| u32::try_from(item.value.len()).expect("values are short enough"));
+        let position = self.versions.next_position(change.revision);
+        let mut version = Version { key: Arc::clone(&change.key), position, attribution, size, before };
+        if old_value == OldValue::Forget || version.cost() > self.versions_budget() {
+            version = version.without_value();
+        }
+        self.versions.push(version);
+    }
+}
+
+/// Whether the key exists, and has no time to live.
+fn is_permanent(item: Option<&Item>) -> bool {
+    item.is_some_and(|item| item.expires_at.is_none())
+}

@@ -1,0 +1,100 @@
+//! A version: the record of one change of one key, with what the key was before.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::kv::attribution::Attribution;
+use crate::kv::items::Item;
+use crate::limits::VERSION_OVERHEAD_BYTES;
+use crate::raft::types::Index;
+
+/// One change of one key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Version {
+    /// The key.
+    pub key: Arc<str>,
+    /// The revision of the change, and its place among all versions.
+    pub position: Position,
+    /// Who made the change, and when.
+    pub attribution: Arc<Attribution>,
+    /// The length of the new value in bytes. `None`: the key was deleted.
+    pub size: Option<u32>,
+    /// What the change has replaced.
+    pub before: Before,
+}
+
+/// The order of versions, from the oldest to the newest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Position {
+    /// The entry that made the change.
+    pub revision: Index,
+    /// Orders the changes of one entry.
+    pub number: u32,
+}
+
+/// What a key was before a change.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Before {
+    /// The change has created the key.
+    Absent,
+    /// The key had this item, from the item's revision until the change.
+    Kept(Item),
+    /// The key had an item with this revision. It had a time to live, was too large, or was forgotten.
+    NotKept(Index),
+}
+
+/// What the leader has logged about the space that the nodes have for versions.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct VersionLimits {
+    /// The memory that keys, waiters and versions may use together. `None`: there is plenty.
+    pub memory_bytes: Option<u64>,
+    /// The cluster refuses writes for lack of disk space, or would with more versions.
+    pub is_disk_full: bool,
+}
+
+impl Position {
+    /// The lowest position of an entry.
+    #[must_use]
+    pub fn first_of(revision: Index) -> Position {
+        Position { revision, number: 0 }
+    }
+
+    /// The highest position of an entry.
+    #[must_use]
+    pub fn last_of(revision: Index) -> Position {
+        Position { revision, number: u32::MAX }
+    }
+}
+
+impl Version {
+    /// What the version takes of the budget: its approximate memory, in bytes.
+    #[must_use]
+    pub fn cost(&self) -> u64 {
+        let kept_bytes = self.kept().map_or(0, Item::bytes);
+        VERSION_OVERHEAD_BYTES + (self.key.len() + kept_bytes) as u64
+    }
+
+    /// The replaced item, if it is kept.
+    #[must_use]
+    pub fn kept(&self) -> Option<&Item> {
+        match &self.before {
+            Before::Kept(item) => Some(item),
+            Before::Absent | Before::NotKept(_) => None,
+        }
+    }
+
+    /// Whether the change has created its key.
+    #[must_use]
+    pub fn is_creation(&self) -> bool {
+        matches!(self.before, Before::Absent)
+    }
+
+    /// The same change without the replaced value.
+    pub(super) fn without_value(mut self) -> Version {
+        if let Before::Kept(item) = &self.before {
+            self.before = Before::NotKept(item.revision);
+        }
+        self
+    }
+}

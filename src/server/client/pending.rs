@@ -1,0 +1,38 @@
+//! What a node remembers of a request in progress.
+
+use std::rc::Rc;
+
+use crate::api::action::Effect;
+use crate::api::{Delivery, Grant};
+use crate::net::slab::Key;
+use crate::server::client::outbox::CallId;
+
+/// A request that has no response yet, or whose response is an open stream.
+#[derive(Debug)]
+pub struct PendingRequest {
+    pub(super) client: Key,
+    pub(super) call: CallId,
+    /// The client's IP address, as text.
+    pub(super) address: Rc<str>,
+    /// How long the request may have waited unread during a standstill. The time in a hold is added.
+    pub(crate) standstill_ms: u64,
+    /// What the request changes.
+    pub effect: Effect,
+    /// What becomes of the replica's reply. `None`: the replica was not asked, or the stream has started.
+    pub delivery: Option<Delivery>,
+    /// See [`Call::grant`](crate::server::client::Call::grant).
+    pub(crate) grant: Option<Rc<Grant>>,
+}
+
+impl PendingRequest {
+    /// The writer of the request's changes: the name of its token, or else the client's address.
+    pub(crate) fn writer(&self) -> String {
+        let token_name = self.grant.as_deref().and_then(Grant::token_name);
+        token_name.unwrap_or(&self.address).to_owned()
+    }
+
+    /// The client's rights, if a change to the stored tokens can end them.
+    pub(crate) fn revocable(&self) -> Option<&Grant> {
+        self.grant.as_deref().filter(|grant| grant.is_revocable())
+    }
+}
