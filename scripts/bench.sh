@@ -31,6 +31,7 @@ Options:
                                      and for three idle Patronis. Takes --wear-seconds
                        On Debian and Ubuntu, missing stores are installed. Their packages also start
                        services, which are not used here: sudo systemctl disable --now etcd redis-server
+  --beside-keva FILE   compare the throughput with that of another Keva program, in the same way
   --no-install         when programs are missing, print the command that installs them instead of running it
   --seconds N          seconds per measurement under load [default: 10]
   --idle-seconds N     seconds per measurement without requests [default: 60]
@@ -72,6 +73,11 @@ while (($# > 0)); do
         if [[ $2 == *etcd* ]]; then programs+=(etcd); fi
         if [[ $2 == *redis* ]]; then programs+=(redis-server); fi
         arguments+=("$1" "$2")
+        shift
+        ;;
+    --beside-keva)
+        [[ -f ${2:-} && -x $2 ]] || usage_error "$1 takes the path of a keva program"
+        arguments+=("$1" "$(realpath -- "$2")")
         shift
         ;;
     --no-install) install= ;;

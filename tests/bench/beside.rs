@@ -28,6 +28,11 @@ pub fn throughput(options: &Options) {
     let is_too_long = options.beside.contains(&Other::Etcd) && options.value_bytes > ETCD_VALUE_BYTES_MAX;
     assert!(!is_too_long, "beside etcd, --value-bytes is {ETCD_VALUE_BYTES_MAX} at most");
     let mut stores = vec![Store::keva(options.cluster(3, ""))];
+    if let Some(program) = &options.beside_keva {
+        let mut other = Store::keva(options.cluster_of(program));
+        other.name = "the other Keva";
+        stores.push(other);
+    }
     stores.extend(options.beside.iter().map(|other| Store::start(*other, options)));
     for store in &stores {
         let fill = options.plan(store.nodes.clone(), Kind::Write, Keys::Each(KEYS));

@@ -13,7 +13,7 @@ pub use super::protocol::Kind;
 use super::protocol::{Answer, Protocol};
 
 /// Different requests per connection.
-const REQUESTS_PER_CONNECTION: usize = 64;
+pub const REQUESTS_PER_CONNECTION: usize = 64;
 
 /// Which keys the requests of a run name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -10,9 +10,12 @@ use super::setup::{addresses, usages};
 use super::table::{Table, mebibytes, microseconds, seconds};
 use super::usage::{Usage, directory_bytes};
 use support::cluster::Cluster;
+use support::metrics::Metrics;
 
 /// The load runs in slices. The nodes are sampled between slices.
 const SLICE: Duration = Duration::from_secs(2);
+/// A node returns free memory to the system at least this often.
+const TRIM_PAUSE: Duration = Duration::from_secs(10);
 /// Rows of the series that is printed, however long it is.
 const SERIES_ROWS: usize = 12;
 /// No run here writes this much log, so no snapshot is taken.
@@ -97,7 +100,7 @@ fn sample(cluster: &mut Cluster, requests: usize) -> Sample {
     Sample { requests, directory_bytes, memory_bytes }
 }
 
-/// Many keys: a snapshot of all of them, and a restart from it.
+/// Many keys: a snapshot of all of them, a restart from it, and their deletion.
 pub fn keys(options: &Options) {
     let mut cluster = options.cluster(3, "");
     let leader = cluster.leader();
@@ -129,7 +132,30 @@ pub fn keys(options: &Options) {
     cluster.start_node(follower);
     cluster.wait_ready(follower);
     table.row(vec!["restart of a follower until it is ready".into(), seconds(start.elapsed())]);
+
+    delete_all(&mut cluster, leader, &mut table);
     table.print();
+}
+
+/// Deletes all keys with one request, and adds what that costs and what is left.
+fn delete_all(cluster: &mut Cluster, leader: usize, table: &mut Table) {
+    let address = cluster.client_address(leader);
+    let before = wait_while_making(address);
+    let snapshot = |page: &Metrics| mebibytes(page.value("keva_snapshot_bytes") as u64);
+    table.row(vec!["newest snapshot of the leader".into(), snapshot(&before)]);
+
+    let start = Instant::now();
+    let answer = cluster.client(leader).ask("DELETE", "/v1/storage/keys?all", &[], b"");
+    assert_eq!(answer.status, 200, "{}", answer.text());
+    table.row(vec!["deleting all keys at once".into(), seconds(start.elapsed())]);
+    table.row(vec!["longest turn in that time".into(), longest_turn(&before, &page(address), "none")]);
+
+    std::thread::sleep(TRIM_PAUSE);
+    let after = wait_while_making(address);
+    let memory = Usage::of(cluster.node(leader).pid());
+    table.row(vec!["afterwards: versions kept".into(), after.value("keva_history_versions").to_string()]);
+    table.row(vec!["afterwards: memory of the leader".into(), mebibytes(memory.anonymous_bytes)]);
+    table.row(vec!["afterwards: its newest snapshot".into(), snapshot(&after)]);
 }
 
 /// One write of every key. The run ends when all keys are written.

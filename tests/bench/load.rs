@@ -48,7 +48,7 @@ enum Part {
     Size,
     /// Overwrites for a long time: working directory and memory, and what snapshots cost.
     Growth,
-    /// Many keys: snapshot and the longest turns meanwhile, restart, memory.
+    /// Many keys: snapshot and the longest turns meanwhile, restart, memory, and deleting them all.
     Keys,
     /// A follower loses its disk under load.
     Rejoin,
@@ -81,6 +81,9 @@ struct Options {
     /// Instead of the report: Keva beside these stores
     #[arg(long, value_delimiter = ',', value_enum)]
     beside: Vec<Other>,
+    /// Instead of the report: Keva's throughput beside that of this program
+    #[arg(long)]
+    beside_keva: Option<PathBuf>,
     /// Seconds per measurement under load
     #[arg(long, default_value_t = 10)]
     seconds: u64,
@@ -125,6 +128,13 @@ struct Options {
     bench: bool,
 }
 
+impl Options {
+    /// Whether Keva is compared with another store or program.
+    fn is_beside(&self) -> bool {
+        !self.beside.is_empty() || self.beside_keva.is_some()
+    }
+}
+
 fn main() {
     if !std::env::args().any(|argument| argument == "--bench") {
         // `cargo test --all-targets` runs benchmarks too, to see that they start, and with options of its own.
@@ -139,7 +149,7 @@ fn main() {
 
     for part in parts {
         match part {
-            Part::Throughput if !options.beside.is_empty() => beside::throughput(&options),
+            Part::Throughput if options.is_beside() => beside::throughput(&options),
             Part::Throughput => scenarios::throughput(&options),
             Part::Latency => scenarios::latency(&options),
             Part::Idle => scenarios::idle(&options),
@@ -162,7 +172,7 @@ fn main() {
 
 /// The parts to run. Ends the program if one does not go with `--beside`.
 fn parts(options: &Options) -> Vec<Part> {
-    let is_beside = !options.beside.is_empty();
+    let is_beside = options.is_beside();
     let has_etcd = options.beside.contains(&Other::Etcd);
     if options.only.is_empty() {
         let mut parts = if is_beside { vec![Part::Throughput] } else { USUAL_PARTS.to_vec() };

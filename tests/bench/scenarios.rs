@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::Options;
 use super::disk::sync_times;
-use super::generator::{Keys, Kind, Outcome, Plan, percentile, run_without_errors};
+use super::generator::{Keys, Kind, Outcome, Plan, REQUESTS_PER_CONNECTION, percentile, run_without_errors};
 use super::setup::{Cost, addresses, measure, role, usages, used_since, warm_up};
 use super::table::{Table, mebibytes, microseconds, milliseconds};
 use super::usage::peer_segments;
@@ -46,10 +46,15 @@ pub fn throughput(options: &Options) {
         "dirtied bytes/request",
         "RSS per node",
     ];
+    // On a slow machine, the measured writes do not reach every key that is read.
+    let keys = options.connections * REQUESTS_PER_CONNECTION;
+    let fill = options.plan(addresses(&cluster), Kind::Write, Keys::Each(keys));
+    run_without_errors(&Plan { duration: Duration::MAX, ..fill });
+
     let mut table = Table::new(&title, &columns);
     for (name, nodes) in targets {
         for kind in [Kind::Write, Kind::Read] {
-            let plan = options.plan(nodes.clone(), kind, Keys::Own);
+            let plan = options.plan(nodes.clone(), kind, Keys::Shared(keys));
             warm_up(&plan, 1);
             let (outcome, cost) = measure(&mut cluster, &plan);
             let what = if kind == Kind::Write { "writes" } else { "reads" };

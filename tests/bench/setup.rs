@@ -1,6 +1,7 @@
 //! The clusters and loads that the parts of the report share.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use super::Options;
@@ -11,11 +12,22 @@ use support::cluster::{Cluster, ClusterOptions};
 impl Options {
     /// Starts a cluster in the directory that is measured.
     pub fn cluster(&self, nodes: usize, settings: &str) -> Cluster {
+        Cluster::start_with(&self.cluster_options(nodes, settings))
+    }
+
+    /// Likewise, three nodes of another program.
+    pub fn cluster_of(&self, program: &Path) -> Cluster {
+        let mut cluster = Cluster::create(&self.cluster_options(3, ""));
+        for position in 0..cluster.len() {
+            cluster.node(position).set_program(program);
+        }
+        cluster.start_all();
+        cluster
+    }
+
+    fn cluster_options(&self, nodes: usize, settings: &str) -> ClusterOptions {
         let parent_directory = self.directory.clone();
-        Cluster::start_with(&ClusterOptions {
-            parent_directory,
-            ..ClusterOptions::new(nodes).settings(settings)
-        })
+        ClusterOptions { parent_directory, ..ClusterOptions::new(nodes).settings(settings) }
     }
 
     /// A load with the connections, value size and duration from the command line.
