@@ -63,13 +63,18 @@ fn json_has_all_fields() {
     client.pass(1);
     let answer = list(&mut client, "", JSON);
     assert_eq!(answer.header("content-type"), Some("application/json; charset=utf-8"));
-    let expected = "{\"revision\":4,\"keys\":[{\"key\":\"a\",\"revision\":2,\"size\":1},\
-                    {\"key\":\"b\",\"revision\":3,\"size\":3,\"ttl\":30},\
-                    {\"key\":\"c\",\"revision\":4,\"size\":3}],\"next\":null}\n";
+    let by = r#""writer":"127.0.0.1","written":"1970-01-01T00:00:00Z""#;
+    let expected = format!(
+        "{{\"revision\":4,\"keys\":[{{\"key\":\"a\",\"revision\":2,\"size\":1,{by}}},\
+         {{\"key\":\"b\",\"revision\":3,\"size\":3,\"ttl\":30,{by}}},\
+         {{\"key\":\"c\",\"revision\":4,\"size\":3,{by}}}],\"next\":null}}\n"
+    );
     assert_eq!(answer.text(), expected);
-    let expected = "{\"revision\":4,\"keys\":[{\"key\":\"a\",\"revision\":2,\"size\":1,\"value\":\"1\"},\
-                    {\"key\":\"b\",\"revision\":3,\"size\":3,\"ttl\":30,\"value\":\"\u{e4}\\\"\"},\
-                    {\"key\":\"c\",\"revision\":4,\"size\":3,\"value_base64\":\"//4A\"}],\"next\":null}\n";
+    let expected = format!(
+        "{{\"revision\":4,\"keys\":[{{\"key\":\"a\",\"revision\":2,\"size\":1,{by},\"value\":\"1\"}},\
+         {{\"key\":\"b\",\"revision\":3,\"size\":3,\"ttl\":30,{by},\"value\":\"\u{e4}\\\"\"}},\
+         {{\"key\":\"c\",\"revision\":4,\"size\":3,{by},\"value_base64\":\"//4A\"}}],\"next\":null}}\n"
+    );
     assert_eq!(list(&mut client, "values", JSON).text(), expected);
     assert_eq!(list(&mut client, "limit=1", JSON).json()["next"], "a");
     assert_eq!(list(&mut client, "count", JSON).text(), "{\"revision\":4,\"count\":3}\n");

@@ -3,7 +3,11 @@
 
 mod access;
 mod api;
+mod attribution;
+mod callers;
 mod connection;
+mod history;
+mod history_rights;
 mod lines;
 mod listing;
 mod openapi;

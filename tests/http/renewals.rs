@@ -164,7 +164,10 @@ fn the_reported_time_to_live_is_at_most_that_of_the_renewal() {
     client.pass(5_000);
     assert_eq!(client.tell("GET", K, "", "").header("keva-ttl"), Some("20"));
     let listing = client.tell("GET", "/v1/storage/keys", "Accept: application/json\r\n", "").json();
-    assert_eq!(listing["keys"], json!([{"key": "k", "revision": 2, "size": 1, "ttl": 20}]));
+    let expected = json!([
+        {"key": "k", "revision": 2, "size": 1, "ttl": 20, "writer": "127.0.0.1", "written": "1970-01-01T00:00:00Z"},
+    ]);
+    assert_eq!(listing["keys"], expected);
     assert_eq!(client.tell("GET", "/v2/keys/k", "", "").json()["node"]["ttl"], 20);
     let backup = client.open(&request("GET", "/v1/snapshot", "", "")).output();
     assert!(backup.contains(r#""ttl":"20000ms""#), "{backup}");

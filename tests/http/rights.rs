@@ -6,6 +6,7 @@ use std::rc::Rc;
 use keva::api::{Access, Action, Grant, HostNames, Submission};
 use keva::config::{ROOT, Rights};
 use keva::kv::command::Command;
+use keva::kv::version::VersionLimits;
 use keva::raft::types::{Incarnation, NodeId};
 use keva::replica::io::Request;
 use keva::secrets::{AccessFile, Token};
@@ -69,6 +70,7 @@ const ROWS: &[(&str, &str, &str, &str, Needs)] = &[
     ("DELETE", "/v1/cluster/members/{name}", "/v1/cluster/members/host2", "", Needs::WriteAll),
     ("POST", "/v1/cluster/members/{name}", "/v1/cluster/members/host2?delete", "", Needs::WriteAll),
     ("POST", "/v1/cluster/upgrade", "/v1/cluster/upgrade", "", Needs::Root),
+    ("POST", "/v1/cluster/history", "/v1/cluster/history?keep=1MiB", "", Needs::Root),
     ("GET", "/v1/access", "/v1/access", "", Needs::Root),
     ("PUT", "/v1/access/{name}", "/v1/access/app", TOKEN_BODY, Needs::Root),
     ("DELETE", "/v1/access/{name}", "/v1/access/app", "", Needs::Root),
@@ -90,6 +92,10 @@ const ROWS: &[(&str, &str, &str, &str, Needs)] = &[
     ("GET", "/v1/storage/key/{key}", "/v1/storage/key/app/k?waiters", "", Needs::Read),
     ("GET", "/v1/storage/key/{key}", "/v1/storage/key/app/?waiters", "", Needs::Read),
     ("DELETE", "/v1/storage/key/{key}", "/v1/storage/key/app/k", "", Needs::Write),
+    ("GET", "/v1/storage/key/{key}", "/v1/storage/key/app/k?history", "", Needs::Write),
+    ("GET", "/v1/storage/key/{key}", "/v1/storage/key/app/k?rev=2", "", Needs::Write),
+    ("DELETE", "/v1/storage/key/{key}", "/v1/storage/key/app/k?forget", "", Needs::Write),
+    ("POST", "/v1/storage/key/{key}", "/v1/storage/key/app/k?delete&forget", "", Needs::Write),
     ("GET", "/v1/storage/keys", "/v1/storage/keys", "", Needs::ReadAll),
     ("GET", "/v1/storage/keys", "/v1/storage/keys?wait=1s&since=1", "", Needs::ReadAll),
     ("GET", "/v1/storage/keys", "/v1/storage/keys?wait=1s&since=1&prefix=app/", "", Needs::Read),
@@ -104,6 +110,10 @@ const ROWS: &[(&str, &str, &str, &str, Needs)] = &[
     ("POST", "/v1/storage/keys", "/v1/storage/keys?prefix=app&renew&ttl=1m", "", Needs::WriteAll),
     ("DELETE", "/v1/storage/keys", "/v1/storage/keys?prefix=app/", "", Needs::Write),
     ("DELETE", "/v1/storage/keys", "/v1/storage/keys?all", "", Needs::WriteAll),
+    ("GET", "/v1/storage/keys", "/v1/storage/keys?history&prefix=app/", "", Needs::Write),
+    ("GET", "/v1/storage/keys", "/v1/storage/keys?history&prefix=app", "", Needs::WriteAll),
+    ("DELETE", "/v1/storage/keys", "/v1/storage/keys?prefix=app/&forget", "", Needs::Write),
+    ("DELETE", "/v1/storage/keys", "/v1/storage/keys?all&forget", "", Needs::WriteAll),
     ("POST", TXN, TXN, r#"{"then":[]}"#, Needs::Token),
     ("POST", TXN, TXN, r#"{"then":[{"get":"app/k"}]}"#, Needs::Read),
     ("POST", TXN, TXN, r#"{"then":[],"else":[{"get":"db"}]}"#, Needs::ReadAll),
@@ -167,7 +177,7 @@ fn every_request_needs_its_right() {
                     client(&tokens, rights)
                 }
             };
-            if target.starts_with("/v2/keys/") || target.contains("renew") {
+            if target.starts_with("/v2/keys/") || target.contains("renew") || target.contains("?rev=") {
                 client.tell("PUT", "/v1/storage/key/app/k?ttl=1m", &bearer(&writer), "1");
                 client.calls.clear();
             }
@@ -403,6 +413,7 @@ fn a_token_takes_no_rights_away_and_adds_its_own() {
 fn a_client_without_rights_proposes_nothing_for_the_leader() {
     for command in [
         Command::Tick,
+        Command::LimitVersions(VersionLimits::default()),
         Command::Expire { keys: Vec::new() },
         Command::ExpireLeases { keys: Vec::new() },
         Command::Leave { seq: 1, is_client_gone: true },

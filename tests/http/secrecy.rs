@@ -13,7 +13,7 @@ fn requests() -> impl Strategy<Value = (&'static str, String, String, String)> {
     let condition =
         proptest::sample::select(&["", "If-Match: *\r\n", "If-None-Match: *\r\n", "If-Match: \"3\"\r\n"][..]);
     let json = "Accept: application/json\r\n";
-    (0..17, key.clone(), key, condition).prop_map(move |(kind, key, other, condition)| {
+    (0..21, key.clone(), key, condition).prop_map(move |(kind, key, other, condition)| {
         let at = |query: &str| format!("/v1/storage/key/{key}{query}");
         let list = |query: &str| format!("/v1/storage/keys?prefix={key}{query}");
         let txn = |body: String| ("POST", TXN.to_owned(), "", body);
@@ -34,6 +34,10 @@ fn requests() -> impl Strategy<Value = (&'static str, String, String, String)> {
             13 => ("PUT", at("?slots=1"), "", "1".into()),
             14 => ("POST", at("?renew&ttl=1h"), "", String::new()),
             15 => ("POST", list("&renew&ttl=1h"), "", String::new()),
+            16 => ("GET", at("?history&values"), json, String::new()),
+            17 => ("GET", at("?rev=7"), "", String::new()),
+            18 => ("GET", "/v1/storage/keys?history&values".to_owned(), json, String::new()),
+            19 => ("DELETE", at("?forget"), condition, String::new()),
             _ => txn(format!(r#"{{"then":[{{"put":"{key}","value":"2"}}],"else":[{{"get":"{other}"}}]}}"#)),
         };
         (method, target, headers.to_owned(), body)
