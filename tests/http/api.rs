@@ -28,7 +28,8 @@ fn answers_of_the_original() {
     client.feed(http::get("k"));
     let value = "HTTP/1.1 200 OK\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: 5\r\n\
                  X-Content-Type-Options: nosniff\r\nContent-Security-Policy: sandbox\r\n\
-                 ETag: \"2\"\r\nKeva-Revision: 2\r\nKeva-Node: host1\r\nKeva-Leader: host1\r\n\
+                 ETag: \"2\"\r\nKeva-Revision: 2\r\nKeva-Writer: 127.0.0.1\r\nKeva-Written: 1970-01-01T00:00:00Z\r\n\
+                 Keva-Node: host1\r\nKeva-Leader: host1\r\n\
                  Cache-Control: no-store, no-transform\r\n\r\nhello";
     assert_eq!(String::from_utf8_lossy(&client.sent), value);
 
