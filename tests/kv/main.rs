@@ -15,4 +15,6 @@ mod snapshots;
 mod strategies;
 mod tokens;
 mod transactions;
+mod version_snapshots;
+mod versions;
 mod writes;

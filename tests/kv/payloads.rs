@@ -1,20 +1,23 @@
 //! Payloads: their layout, their validation, and decoding of damaged bytes.
 
+use keva::kv::attribution::{Attribution, TIME_S_MAX};
 use keva::kv::command::{
     Acquisition, Command, CommandError, Condition, Matcher, Operation, RenewalTarget, Requirement,
     Transaction, Write,
 };
-use keva::kv::payload::{Payload, PayloadError, is_same_write, stamp};
+use keva::kv::payload::{Payload, PayloadError, is_same_write, stamp, stamp_wall_clock};
 use keva::kv::store::Store;
+use keva::kv::version::VersionLimits;
 use keva::limits::{
     CONDITION_REVISIONS_MAX, CONTENT_TYPE_BYTES_MAX, COUNTER_MAX, EXPIRIES_MAX, IDEMPOTENCY_KEY_BYTES_MAX,
-    KEY_BYTES_MAX, PAYLOAD_BYTES_MAX, SLOTS_MAX, TRANSACTION_OPERATIONS_MAX, TTL_MS_MAX, VALUE_BYTES_MAX,
+    IDENTITY_BYTES_MAX, KEY_BYTES_MAX, PAYLOAD_BYTES_MAX, SLOTS_MAX, TRANSACTION_OPERATIONS_MAX, TTL_MS_MAX,
+    VALUE_BYTES_MAX, VERSIONS_BYTES_MAX,
 };
 use keva::raft::types::{Incarnation, Index, NodeId};
 use keva::util::time::LogicalTime;
 use proptest::prelude::*;
 
-use crate::snapshots::snapshot;
+use crate::snapshots::{patched, snapshot};
 use crate::strategies::{Inputs, command};
 use crate::writes::{id, payload};
 use support::commands::{
@@ -25,8 +28,12 @@ use support::commands::{
 const HEADER_BYTES: usize = 34;
 
 fn with_key(command: Command, key: &str) -> Payload {
-    let write = Write::new(command, Some(key.into()));
-    Payload { id: id(1, 1, 1), time: LogicalTime(0), write }
+    Payload { id: id(1, 1, 1), time: LogicalTime(0), write: Write::new(command, Some(key.into())) }
+}
+
+fn attributed(mut payload: Payload, writer: &str, time_s: u64) -> Payload {
+    payload.write.attribution = Some(Attribution { writer: writer.into(), time_s });
+    payload
 }
 
 #[test]
@@ -62,6 +69,10 @@ fn the_largest_commands_fit_in_a_payload() {
         },
         Command::Add { key: key(), by: i64::MIN, condition: condition(), ttl_ms },
         delete_prefix(&key()),
+        Command::Forget { key: key(), condition: condition() },
+        Command::ForgetPrefix { prefix: key() },
+        Command::KeepVersions { bytes: VERSIONS_BYTES_MAX },
+        Command::LimitVersions(VersionLimits { memory_bytes: Some(u64::MAX), is_disk_full: true }),
         renewal(RenewalTarget::Value { key: key(), value: value(), requirements: Vec::new() }, TTL_MS_MAX),
         acquire(Acquisition {
             value: value(),
@@ -80,11 +91,14 @@ fn the_largest_commands_fit_in_a_payload() {
         let is_internal = command.is_internal();
         let idempotency_key =
             if takes_idempotency_key(&command) { Some("i".repeat(IDEMPOTENCY_KEY_BYTES_MAX)) } else { None };
-        let payload = Payload {
+        let mut payload = Payload {
             id: id(u64::MAX, COUNTER_MAX, if is_internal { 0 } else { u64::MAX }),
             time: LogicalTime(COUNTER_MAX),
             write: Write::new(command, idempotency_key),
         };
+        if !is_internal {
+            payload = attributed(payload, &"w".repeat(IDENTITY_BYTES_MAX), TIME_S_MAX);
+        }
         let bytes = payload.encode();
         assert!(bytes.len() <= PAYLOAD_BYTES_MAX);
         assert_eq!(Payload::decode(&bytes), Ok(payload));
@@ -101,6 +115,13 @@ fn the_layout_is_fixed() {
     expected.extend_from_slice(&[5, 0, 0, 0, 0, 0, 0, 0, 1, 2]);
     expected.extend_from_slice(b"ab\x81\xa6Delete\x92\xa1k\x92\xc0\xc0");
     assert_eq!(payload.encode(), expected);
+
+    // An attribution raises the version, and follows the idempotency key.
+    expected[32] = 3;
+    expected.splice(36..36, *b"\x03\x07\x06\0\0\0\0\0\0web");
+    assert_eq!(attributed(payload, "web", 0x0607).encode(), expected);
+    let without = with_key(Command::KeepVersions { bytes: 9 }, "ab").encode();
+    assert_eq!(&without[32..], b"\x03\x02ab\0\x81\xacKeepVersions\x91\x09");
 }
 
 /// The leader sets the time of an entry. That does not make it a different write.
@@ -120,11 +141,62 @@ fn a_payload_is_stamped_when_it_is_proposed() {
     assert!(!is_same_write(&bytes, &stamped[..bytes.len() - 1]));
 }
 
+#[test]
+fn the_wall_clock_is_stamped_into_an_attribution_only() {
+    let at = |time_s| attributed(with_key(put("k", "v"), "once"), "web", time_s).encode();
+    for (clock_s, time_s) in [(77, 77), (u64::MAX, TIME_S_MAX)] {
+        let mut stamped = at(0);
+        stamp_wall_clock(&mut stamped, clock_s);
+        assert_eq!(stamped, at(time_s));
+        assert!(is_same_write(&at(0), &stamped) && is_same_write(&stamped, &at(0)));
+    }
+    let of_another = attributed(with_key(put("k", "v"), "once"), "wet", 0).encode();
+    assert!(!is_same_write(&at(0), &of_another));
+
+    for command in [put("k", "v"), Command::ForgetPrefix { prefix: "a long prefix".into() }] {
+        let bytes = with_key(command, "once").encode();
+        let mut stamped = bytes.clone();
+        stamp_wall_clock(&mut stamped, 77);
+        assert_eq!(stamped, bytes);
+    }
+}
+
+#[test]
+fn broken_attributions_are_refused() {
+    let unattributed = || payload(id(1, 1, 1), put("k", "v"));
+    let long = "w".repeat(IDENTITY_BYTES_MAX + 1);
+    for (writer, time_s) in [("", 0), (long.as_str(), 0), ("web", TIME_S_MAX + 1)] {
+        assert_eq!(attributed(unattributed(), writer, time_s).write.check(), Err(CommandError::Attribution));
+    }
+
+    let good = attributed(unattributed(), "web", 7).encode();
+    for cut in 0..good.len() {
+        assert!(Payload::decode(&good[..cut]).is_err(), "cut at {cut}");
+    }
+    // A writer that is not there, a time after the year 9999, and a writer that is not UTF-8.
+    for at in [HEADER_BYTES, HEADER_BYTES + 8, HEADER_BYTES + 9] {
+        assert_eq!(Payload::decode(&patched(&good, at, &[0xff])), Err(PayloadError::Header), "at {at}");
+    }
+
+    // A write has only one encoding, and the leader's own commands have no writer.
+    let mut needlessly_new = patched(&raw(&put("k", "v"), 1), 32, &[3]);
+    needlessly_new.insert(HEADER_BYTES, 0);
+    let mut tick = patched(&raw(&Command::Tick, 0), 32, &[3]);
+    tick.splice(HEADER_BYTES..HEADER_BYTES, good[HEADER_BYTES..HEADER_BYTES + 12].iter().copied());
+    for bytes in [needlessly_new, tick] {
+        assert_eq!(Payload::decode(&bytes), Err(PayloadError::Header));
+    }
+}
+
 /// Encodes a payload without validation, as another program might.
 fn raw(command: &Command, seq: u64) -> Vec<u8> {
     let mut bytes = payload(id(1, 1, 1), delete("k")).encode()[..HEADER_BYTES].to_vec();
     bytes[16] = seq as u8;
     bytes[32] = command.level() as u8;
+    if command.level() == 3 {
+        // The length of a writer.
+        bytes.push(0);
+    }
     bytes.extend(rmp_serde::to_vec(command).expect("memory"));
     bytes
 }
@@ -182,6 +254,9 @@ fn payloads_that_break_a_rule_are_refused() {
         (acquire(slot("k", "v", 1)), CommandError::Slots),
         (acquire(slot("a/k", "v", 0)), CommandError::Slots),
         (acquire(slot("a/k", "v", SLOTS_MAX + 1)), CommandError::Slots),
+        (Command::Forget { key: String::new(), condition: Condition::default() }, CommandError::KeyEmpty),
+        (Command::ForgetPrefix { prefix: long_key.clone() }, CommandError::KeyTooLong),
+        (Command::KeepVersions { bytes: VERSIONS_BYTES_MAX + 1 }, CommandError::Keep),
         (expire_leases(&[]), CommandError::Expiries),
         (expire_leases(&[("k", 1); EXPIRIES_MAX + 1]), CommandError::Expiries),
         (expire(&[]), CommandError::Expiries),
@@ -261,7 +336,8 @@ fn payloads_that_are_cut_or_damaged_are_refused() {
 #[test]
 fn only_internal_commands_have_sequence_number_zero() {
     let drop_waiters = Command::DropWaiters { origin: NodeId(1), incarnation: Incarnation(1) };
-    for command in [Command::Tick, expire(&[("k", 1)]), expire_leases(&[("k", 1)]), drop_waiters] {
+    let limit = Command::LimitVersions(VersionLimits::default());
+    for command in [Command::Tick, expire(&[("k", 1)]), expire_leases(&[("k", 1)]), drop_waiters, limit] {
         assert!(command.is_internal());
         assert_eq!(Payload::decode(&raw(&command, 1)), Err(PayloadError::Header));
         assert!(Payload::decode(&raw(&command, 0)).is_ok());
@@ -280,13 +356,15 @@ prop_compose! {
         time in 0..=COUNTER_MAX,
         command in command(Inputs::Wide),
         key in prop::option::of("[!-~]{1,64}"),
+        attribution in prop::option::weighted(0.7, (".{1,40}", 0..=TIME_S_MAX)),
     ) -> Payload {
         let seq = if command.is_internal() { 0 } else { seq };
         let idempotency_key = if takes_idempotency_key(&command) { key } else { None };
-        Payload {
-            id: id(origin, incarnation, seq),
-            time: LogicalTime(time),
-            write: Write::new(command, idempotency_key),
+        let write = Write::new(command, idempotency_key);
+        let payload = Payload { id: id(origin, incarnation, seq), time: LogicalTime(time), write };
+        match attribution {
+            Some((writer, time_s)) if seq > 0 => attributed(payload, &writer, time_s),
+            _ => payload,
         }
     }
 }
@@ -298,9 +376,6 @@ fn edge() -> impl Strategy<Value = u64> {
 
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(500) })]
-
-
-
 
     /// Every payload that decodes can be applied, and the resulting state survives a snapshot. This includes numbers
     /// that no correct node uses.
@@ -324,5 +399,4 @@ proptest! {
             prop_assert_eq!(restored.as_ref(), Ok(&store));
         }
     }
-
 }

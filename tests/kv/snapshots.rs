@@ -142,20 +142,20 @@ fn two_snapshots_at_a_time_are_a_mistake() {
 }
 
 /// Puts the right length into the header.
-fn with_length(mut bytes: Vec<u8>) -> Vec<u8> {
+pub(crate) fn with_length(mut bytes: Vec<u8>) -> Vec<u8> {
     let length = (bytes.len() as u64).to_le_bytes();
     bytes[32..40].copy_from_slice(&length);
     bytes
 }
 
-fn patched(bytes: &[u8], at: usize, patch: &[u8]) -> Vec<u8> {
+pub(crate) fn patched(bytes: &[u8], at: usize, patch: &[u8]) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     bytes[at..at + patch.len()].copy_from_slice(patch);
     bytes
 }
 
 #[track_caller]
-fn refused(bytes: &[u8]) -> RestoreError {
+pub(crate) fn refused(bytes: &[u8]) -> RestoreError {
     let error = Store::restore(bytes).expect_err("it is damaged");
     assert!(!error.to_string().is_empty());
     error
@@ -167,7 +167,7 @@ fn every_damaged_or_missing_byte_is_noticed() {
     check_damage(varied_at_level_3());
 }
 
-fn check_damage(mut store: Store) {
+pub(crate) fn check_damage(mut store: Store) {
     let bytes = snapshot(&mut store);
     assert_eq!(Store::restore(&bytes), Ok(store));
     for at in 0..bytes.len() {
@@ -298,7 +298,8 @@ fn broken_records_are_refused() {
 #[test]
 fn broken_leases_are_refused() {
     let bytes = snapshot(&mut applied(vec![put_with_ttl("k", "v", 5), renew("k", 9)]));
-    let item = HEADER_BYTES + SESSION_BYTES + 8;
+    // The length of the sections and the number of versions come first.
+    let item = HEADER_BYTES + SESSION_BYTES + 16;
     let lease = item + ITEM_HEADER_BYTES;
     assert_eq!(bytes[lease..lease + 16], [9u64.to_le_bytes(), 2u64.to_le_bytes()].concat());
     for (at, number, rule) in [

@@ -3,7 +3,10 @@
 use keva::kv::command::{
     Acquisition, Command, Condition, Matcher, Operation, RenewalTarget, Requirement, Transaction,
 };
-use keva::limits::{CONDITION_REVISIONS_MAX, COUNTER_MAX, SLOTS_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
+use keva::kv::version::VersionLimits;
+use keva::limits::{
+    CONDITION_REVISIONS_MAX, COUNTER_MAX, SLOTS_MAX, TTL_MS_MAX, VALUE_BYTES_MAX, VERSIONS_BYTES_MAX,
+};
 use keva::raft::types::{Incarnation, Index, NodeId};
 use proptest::collection::vec;
 use proptest::option::weighted;
@@ -87,6 +90,17 @@ pub(crate) fn command(inputs: Inputs) -> BoxedStrategy<Command> {
             Command::DropWaiters { origin: NodeId(origin), incarnation: Incarnation(incarnation) }
         }),
     ];
+    let prefix = || inputs.pick("(|[0-2]|[0-2]/[0-9]?)", ".{0,40}");
+    // The colliding keys take some thousand bytes of memory, and so do their versions.
+    let memory_bytes = weighted(0.6, 0..=inputs.pick(12_000, u64::MAX));
+    let about_versions = prop_oneof![
+        2 => (key(), condition()).prop_map(|(key, condition)| Command::Forget { key, condition }),
+        1 => prefix().prop_map(|prefix| Command::ForgetPrefix { prefix }),
+        2 => (0..=inputs.pick(8_000, VERSIONS_BYTES_MAX)).prop_map(|bytes| Command::KeepVersions { bytes }),
+        1 => (memory_bytes, any::<bool>()).prop_map(|(memory_bytes, is_disk_full)| {
+            Command::LimitVersions(VersionLimits { memory_bytes, is_disk_full })
+        }),
+    ];
     let operations = vec(operation, 0..inputs.pick(5, 6));
     let conditions = vec((key(), requirement), 0..inputs.pick(2, 6));
     let transaction = (conditions, operations.clone(), prop::option::of(operations))
@@ -107,7 +121,7 @@ pub(crate) fn command(inputs: Inputs) -> BoxedStrategy<Command> {
         ),
         2 => (key(), by(), condition(), ttl())
             .prop_map(|(key, by, condition, ttl_ms)| Command::Add { key, by, condition, ttl_ms }),
-        1 => inputs.pick("(|[0-2]|[0-2]/[0-9]?)", ".{0,40}").prop_map(|prefix| Command::DeletePrefix { prefix }),
+        1 => prefix().prop_map(|prefix| Command::DeletePrefix { prefix }),
         4 => transaction.prop_map(Command::Transaction),
         1 => named_keys().prop_map(|keys| Command::Expire { keys }),
         1 => Just(Command::Tick),
@@ -117,6 +131,7 @@ pub(crate) fn command(inputs: Inputs) -> BoxedStrategy<Command> {
         4 => (target, 1..=inputs.pick(49, TTL_MS_MAX)).prop_map(|(target, ttl_ms)| renewal(target, ttl_ms)),
         8 => acquisition.prop_map(acquire),
         1 => rare,
+        2 => about_versions,
     ]
     .boxed()
 }

@@ -1,5 +1,6 @@
 //! A state machine that numbers its own entries.
 
+use keva::kv::attribution::Attribution;
 use keva::kv::command::{Command, Write};
 use keva::kv::history::{Change, ChangeKind};
 use keva::kv::outcome::Applied;
@@ -8,6 +9,9 @@ use keva::kv::session::WriteId;
 use keva::kv::store::Store;
 use keva::raft::types::{Incarnation, NodeId};
 use keva::util::time::LogicalTime;
+
+/// The time of the writes that have a writer.
+pub(crate) const WRITTEN_S: u64 = 1_798_272_000;
 
 pub(crate) fn id(origin: u64, incarnation: u64, seq: u64) -> WriteId {
     WriteId { origin: NodeId(origin), incarnation: Incarnation(incarnation), seq }
@@ -65,6 +69,12 @@ impl Machine {
     /// Applies a command with an idempotency key.
     pub(crate) fn run_once(&mut self, time: u64, key: &str, command: Command) -> Applied {
         self.write(time, Write::new(command, Some(key.into())))
+    }
+
+    /// Applies a command with an attribution.
+    pub(crate) fn run_as(&mut self, writer: &str, command: Command) -> Applied {
+        let attribution = Some(Attribution { writer: writer.into(), time_s: WRITTEN_S });
+        self.write(0, Write { command, idempotency_key: None, attribution })
     }
 
     fn write(&mut self, time: u64, write: Write) -> Applied {

@@ -21,7 +21,7 @@ pub(super) fn replay(keys: &mut Keys, change: &Change) {
     let key = change.key.to_string();
     match &change.kind {
         ChangeKind::Put(item) => {
-            assert_eq!(item.revision, change.revision);
+            assert_eq!((item.revision, &item.attribution), (change.revision, &change.attribution));
             keys.extend(keys_of([(key, item.clone())]));
         }
         ChangeKind::Delete => assert!(keys.remove(&key).is_some(), "only what is there is deleted"),

@@ -1,5 +1,6 @@
 //! The model's rules for renewals and lines. It looks at every waiter after every entry, and has no indexes.
 
+use keva::kv::attribution::Attribution;
 use keva::kv::command::{Acquisition, Command, Condition, Matcher, Renewal, RenewalTarget, Write};
 use keva::kv::outcome::{Applied, Refusal, WaitEnd};
 use keva::kv::session::WriteId;
@@ -21,7 +22,10 @@ pub(super) struct Attempt {
 #[derive(Clone)]
 pub(super) struct Waiter {
     joined: u64,
-    attempt: Attempt,
+    /// The logical time at which it joined.
+    since: u64,
+    attribution: Option<Attribution>,
+    pub(super) attempt: Attempt,
 }
 
 /// A grant that can still be undone.
@@ -123,9 +127,9 @@ impl Model {
         if wait_ms.is_some() && !self.keys.contains_key(&key) {
             self.grants.push(Grant { revision, attempt });
         }
-        let mut keys = std::mem::take(&mut self.keys);
-        self.set(&mut keys, revision, &key, value, content_type, ttl_ms);
-        self.keys = keys;
+        let mut written = Keys::new();
+        self.set(&mut written, revision, &key, value, content_type, ttl_ms);
+        self.change(revision, &key, written.remove(&key));
     }
 
     /// The waiter's write has this outcome.
@@ -148,7 +152,8 @@ impl Model {
         if acquisition.wait_ms.is_none() {
             return self.failure(acquisition);
         }
-        self.waiters.push(Waiter { joined: revision, attempt });
+        let attribution = self.attribution.clone();
+        self.waiters.push(Waiter { joined: revision, since: self.time, attribution, attempt });
         Applied::Waiting
     }
 
@@ -188,19 +193,19 @@ impl Model {
                 let outcome = self.failure(&attempt.acquisition);
                 self.end_wait(revision, &attempt, outcome);
             }
-            (None, true) => self.undo_grant(owner),
+            (None, true) => self.undo_grant(revision, owner),
             (None, false) => {}
         }
     }
 
-    fn undo_grant(&mut self, owner: WriteId) {
+    fn undo_grant(&mut self, entry: u64, owner: WriteId) {
         let Some(position) = self.grants.iter().position(|grant| grant.attempt.owner == owner) else {
             return;
         };
         let Grant { revision, attempt } = self.grants.remove(position);
         let key = self.keys.get(&attempt.acquisition.key);
         if key.is_some_and(|key| key.revision == revision && key.lease.is_none()) {
-            self.keys.remove(&attempt.acquisition.key);
+            self.change(entry, &attempt.acquisition.key, None);
             self.names.retain(|name, record| attempt.name.as_ref() != Some(name) || record.2 != revision);
         }
     }
@@ -221,8 +226,11 @@ impl Model {
         while let Some(first) = rest.first() {
             let line = self.line(&first.attempt.acquisition);
             rest.retain(|waiter| line.iter().all(|other| other.joined != waiter.joined));
-            for Waiter { attempt, .. } in line {
+            for Waiter { since, attribution, attempt, .. } in line {
                 if self.may_take(revision, &attempt.acquisition) {
+                    let waited_s = (self.time - since) / 1000;
+                    self.attribution =
+                        attribution.map(|joined| Attribution { time_s: joined.time_s + waited_s, ..joined });
                     self.end_wait(revision, &attempt, Applied::Written);
                     self.take(revision, attempt);
                 }
@@ -240,7 +248,7 @@ impl Model {
     pub(super) fn check_lines(&self, store: &Store) {
         assert_eq!(store.ended_waits(), self.ended_waits);
         assert_eq!(store.lines().waiter_count(), self.waiters.len());
-        for (position, Waiter { joined, attempt }) in self.waiters.iter().enumerate() {
+        for (position, Waiter { joined, attempt, .. }) in self.waiters.iter().enumerate() {
             let Acquisition { key, value, .. } = &attempt.acquisition;
             let is_ahead =
                 |other: &&Waiter| line_of(&other.attempt.acquisition) == line_of(&attempt.acquisition);

@@ -1,0 +1,166 @@
+//! What the history promises, by example. `model` checks its rules.
+
+use keva::kv::command::{Acquisition, Command, Condition};
+use keva::kv::history_page::{HistoryQuery, HistoryScope, SCANNED_VERSIONS_MAX};
+use keva::kv::outcome::Applied;
+use keva::kv::version::{Before, VersionLimits};
+use keva::limits::{KEY_VERSIONS_MAX, VERSION_OVERHEAD_BYTES, VERSIONS_BYTES_ON_FULL_DISK};
+use keva::raft::types::Index;
+
+use crate::writes::Machine;
+use support::commands::{acquire, delete, delete_prefix, lock, op_put, put, put_with_ttl, typed, when};
+
+const KEEP_BYTES: u64 = 64 << 10;
+
+/// The oldest version of this state has the value that `quiet` had at revision 2.
+fn with_quiet_key() -> Machine {
+    let mut state = Machine::after(vec![
+        Command::KeepVersions { bytes: KEEP_BYTES },
+        typed("quiet", b"precious", Some("text/csv")),
+    ]);
+    state.run_as("culprit", put("quiet", "wrong"));
+    state
+}
+
+#[track_caller]
+fn assert_quiet_key_can_be_undone(state: &Machine) {
+    let versions = state.store.versions();
+    assert!(versions.bytes() <= KEEP_BYTES);
+    let last = versions.of("quiet").next_back().expect("its last version is kept");
+    assert_eq!(last.attribution.writer, "culprit");
+
+    let item = state.store.item_at("quiet", Index(2)).expect("its value is kept");
+    assert_eq!((&*item.value, item.content_type.as_deref()), (&b"precious"[..], Some("text/csv")));
+}
+
+/// Creates keys below the prefix, in one entry.
+fn import(prefix: &str, count: usize) -> Command {
+    when(Vec::new(), (0..count).map(|number| op_put(&format!("{prefix}{number:03}"), "v")).collect())
+}
+
+#[test]
+fn busy_keys_do_not_push_out_the_last_version_of_a_quiet_key() {
+    let mut state = with_quiet_key();
+    for round in 0..2 * KEY_VERSIONS_MAX {
+        for number in 0..100 {
+            state.run_as("job", put(&format!("busy/{number}"), &round.to_string()));
+        }
+    }
+    assert!(state.store.versions().bytes() > KEEP_BYTES - 2 * VERSION_OVERHEAD_BYTES, "the budget is used");
+    assert_quiet_key_can_be_undone(&state);
+    for number in 0..100 {
+        assert!(state.store.versions().of(&format!("busy/{number}")).next().is_some(), "{number}");
+    }
+}
+
+#[test]
+fn a_large_busy_key_does_not_push_it_out() {
+    for value_bytes in [KEEP_BYTES / 10, KEEP_BYTES / 2, 2 * KEEP_BYTES] {
+        let mut state = with_quiet_key();
+        let value = "v".repeat(value_bytes as usize);
+        for _ in 0..2 * KEY_VERSIONS_MAX {
+            state.run_as("job", put("large", &value));
+        }
+        assert_quiet_key_can_be_undone(&state);
+
+        let last = state.store.versions().of("large").next_back().expect("its writer is known");
+        assert_eq!(last.kept().is_some(), value_bytes < KEEP_BYTES, "{value_bytes}");
+    }
+}
+
+#[test]
+fn a_large_import_does_not_push_it_out() {
+    let mut state = with_quiet_key();
+    state.run_as("importer", import("new/", 1_000));
+    assert_quiet_key_can_be_undone(&state);
+
+    let versions = state.store.versions();
+    let imported = versions.count() as u64 - 1;
+    assert!((1..1_000).contains(&imported));
+    assert_eq!(versions.dropped_of(state.store.applied_index()), 1_000 - imported);
+}
+
+#[test]
+fn locks_and_heartbeats_leave_no_versions() {
+    let mut state = with_quiet_key();
+    let before = state.store.versions().clone();
+    let with_ttl = || acquire(Acquisition { ttl_ms: Some(5), ..lock("lock", "holder") });
+    let beat = || put_with_ttl("alive", "yes", 5);
+    for command in [with_ttl(), with_ttl(), delete("lock"), delete("lock"), beat(), beat(), delete("missing")]
+    {
+        state.run_as("job", command);
+    }
+    assert_eq!(state.store.versions(), &before);
+}
+
+#[test]
+fn a_new_key_has_a_history_after_a_mass_deletion() {
+    let mut state = with_quiet_key();
+    let _ = state.run(import("old/", 1_000));
+    assert_eq!(state.run_as("culprit", delete_prefix("old/")), Applied::Deleted(1_000));
+    for value in ["1", "2", "3"] {
+        state.run_as("web", put("new", value));
+    }
+    assert_eq!(state.store.versions().of("new").count(), 3);
+}
+
+#[test]
+fn versions_give_way_to_keys() {
+    let mut state = with_quiet_key();
+    let mut without_versions =
+        Machine::after(vec![Command::KeepVersions { bytes: 0 }, put("quiet", "wrong")]);
+    let limit = 20_000;
+    let _ =
+        state.run(Command::LimitVersions(VersionLimits { memory_bytes: Some(limit), is_disk_full: false }));
+    while state.store.memory_bytes() <= limit {
+        assert!(state.store.memory_bytes() + state.store.versions().bytes() <= limit);
+        assert_eq!(state.store.memory_bytes(), without_versions.store.memory_bytes());
+
+        let command = put(&state.store.applied_index().to_string(), "v");
+        state.run_as("web", command.clone());
+        without_versions.run_as("web", command);
+    }
+    assert_eq!(state.store.versions().count(), 0);
+}
+
+#[test]
+fn a_full_disk_keeps_the_last_versions() {
+    let mut state = Machine::default();
+    let _ = state.run(import("key/", 1_000));
+    state.run_as("web", import("key/", 1_000));
+    assert!(state.store.versions().bytes() > VERSIONS_BYTES_ON_FULL_DISK);
+
+    let _ = state.run(Command::LimitVersions(VersionLimits { memory_bytes: None, is_disk_full: true }));
+    let cost = VERSION_OVERHEAD_BYTES + "key/000v".len() as u64;
+    assert_eq!(state.store.versions().count() as u64, VERSIONS_BYTES_ON_FULL_DISK / cost);
+    assert!(state.store.item_at("key/999", Index(1)).is_some());
+}
+
+#[test]
+fn a_grant_does_not_bring_back_a_forgotten_value() {
+    let mut state = Machine::default();
+    state.run_as("holder", put("lock", "secret"));
+    assert_eq!(state.run_as("waiter", acquire(lock("lock", "next"))), Applied::Waiting);
+    state.run_as("operator", Command::Forget { key: "lock".into(), condition: Condition::default() });
+
+    let last = state.store.versions().of("lock").next_back().expect("the grant is a change");
+    assert_eq!((last.attribution.writer.as_str(), last.size), ("waiter", Some(4)));
+    assert_eq!(last.before, Before::NotKept(Index(1)));
+}
+
+/// The work for one page is bounded, however many versions of other keys there are.
+#[test]
+fn a_page_may_be_empty_before_the_end() {
+    let mut state = Machine::after(vec![Command::KeepVersions { bytes: 32 << 20 }]);
+    state.run_as("web", put("wanted", "v"));
+    for batch in 0..SCANNED_VERSIONS_MAX.div_ceil(1_000) {
+        state.run_as("importer", import(&format!("{batch}/"), 1_000));
+    }
+
+    let scope = HistoryScope::Prefixes(vec!["wanted".into()]);
+    let query = HistoryQuery { scope, revision: None, after: None, limit: 10, with_values: false };
+    let first = state.store.changes_page(&query);
+    assert!(first.changes.is_empty() && first.next.is_some());
+    let second = state.store.changes_page(&HistoryQuery { after: first.next, ..query });
+    assert_eq!((second.changes.len(), second.next), (1, None));
+}
