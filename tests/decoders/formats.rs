@@ -13,6 +13,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use keva::config::NodeConfig;
+use keva::kv::command::Command;
 use keva::kv::payload::Payload;
 use keva::kv::store::Store;
 use keva::peer::frame::{FRAME_PREFIX_BYTES, decode_frame, encode_frame};
@@ -96,7 +97,7 @@ fn samples() -> Samples {
         secret: secret.to_text(),
         frames: (0..4 * frame::KINDS).map(|number| frame::frame(rng, number % frame::KINDS).into()).collect(),
         members: voters(3, 1_000).encode().into(),
-        payloads: (0..160).map(|_| payload::valid(rng).into()).collect(),
+        payloads: (0..320).map(|_| payload::valid(rng).into()).collect(),
         states: (0..5)
             .map(|_| snapshot::valid(rng))
             .chain([snapshot::with_every_section()])
@@ -210,7 +211,7 @@ fn check_contents(samples: &Samples) {
     assert_eq!(Configuration::decode(&newer), Ok(members));
     for old in &samples.payloads {
         let payload = Payload::decode(old).expect("commands stay");
-        if payload.write.command.level() == 1 {
+        if payload.write.level() == 1 {
             level_1::check_command(old);
         }
         assert_eq!(payload.encode(), old[..]);
@@ -243,6 +244,26 @@ fn formats_only_grow() {
         check_contents(&samples);
         check_files(&samples);
     }
+}
+
+/// Samples protect only the formats that they contain.
+#[test]
+fn the_kept_samples_have_writers_and_versions() {
+    let mut writes = Vec::new();
+    let mut states = Vec::new();
+    for file in files(&directory(), "level-3") {
+        let samples: Samples = rmp_serde::from_slice(&file).expect("it was written by keep");
+        writes.extend(samples.payloads.iter().map(|old| Payload::decode(old).expect("commands stay").write));
+        states.extend(samples.states.iter().map(|old| Store::restore(old).expect("states stay")));
+    }
+
+    let has = |is_wanted: fn(&Command) -> bool| writes.iter().any(|write| is_wanted(&write.command));
+    assert!(has(|command| matches!(command, Command::Forget { .. })));
+    assert!(has(|command| matches!(command, Command::ForgetPrefix { .. })));
+    assert!(has(|command| matches!(command, Command::KeepVersions { .. })));
+    assert!(has(|command| matches!(command, Command::LimitVersions(_))));
+    assert!(writes.iter().any(|write| write.attribution.is_some() && write.command.level() == 1));
+    assert!(states.iter().any(|state| state.versions().iter().any(|version| version.kept().is_some())));
 }
 
 /// A leader of level 1 raises the level as soon as every member's `level_max` allows it, and then cannot read its own entry.

@@ -1,11 +1,13 @@
 //! Commands as they are stored in the log.
 
+use keva::kv::attribution::{Attribution, TIME_S_MAX};
 use keva::kv::command::{
     Acquisition, Command, Condition, Matcher, Operation, RenewalTarget, Requirement, Transaction, Write,
 };
-use keva::kv::payload::{Payload, is_same_write, stamp};
+use keva::kv::payload::{Payload, is_same_write, stamp, stamp_wall_clock};
 use keva::kv::session::WriteId;
-use keva::limits::{COUNTER_MAX, TTL_MS_MAX};
+use keva::kv::version::VersionLimits;
+use keva::limits::{COUNTER_MAX, TTL_MS_MAX, VERSIONS_BYTES_MAX};
 use keva::raft::types::{Incarnation, Index, NodeId};
 use keva::util::rng::Rng;
 use keva::util::time::LogicalTime;
@@ -94,8 +96,21 @@ fn acquisition(rng: &mut Rng) -> Acquisition {
     acquisition
 }
 
+fn command_about_versions(rng: &mut Rng) -> Command {
+    match rng.range(0, 4) {
+        0 => Command::Forget { key: key(rng), condition: condition(rng) },
+        1 => Command::ForgetPrefix { prefix: key(rng) },
+        2 => Command::KeepVersions { bytes: number(rng).min(VERSIONS_BYTES_MAX) },
+        _ => {
+            let memory_bytes = if one_in(rng, 2) { Some(number(rng)) } else { None };
+            Command::LimitVersions(VersionLimits { memory_bytes, is_disk_full: one_in(rng, 2) })
+        }
+    }
+}
+
 fn command_of_level_3(rng: &mut Rng) -> Command {
-    match rng.range(0, 10) {
+    match rng.range(0, 14) {
+        10.. => command_about_versions(rng),
         0 => Command::Upgrade,
         1 => Command::ExpireLeases { keys: vec![(key(rng), Index(rng.range(0, 20))); 1 + below(rng, 4)] },
         2 => Command::Leave { seq: rng.range(0, 20), is_client_gone: one_in(rng, 2) },
@@ -130,6 +145,15 @@ pub(crate) fn command(rng: &mut Rng) -> Command {
     }
 }
 
+/// An attribution for most commands of clients.
+pub(crate) fn attribution(rng: &mut Rng, command: &Command) -> Option<Attribution> {
+    if command.is_internal() || one_in(rng, 3) {
+        return None;
+    }
+    let writer = *pick(rng, &["web", "w\u{e9}b", "10.0.0.7", "fd00::7"]);
+    Some(Attribution { writer: writer.into(), time_s: number(rng).min(TIME_S_MAX) })
+}
+
 /// A valid payload.
 pub(crate) fn valid(rng: &mut Rng) -> Vec<u8> {
     let command = command(rng);
@@ -142,7 +166,8 @@ pub(crate) fn valid(rng: &mut Rng) -> Vec<u8> {
         seq: if is_internal { 0 } else { 1 + rng.range(0, 99) },
     };
     let time = LogicalTime(number(rng) % COUNTER_MAX);
-    Payload { id, time, write: Write::new(command, idempotency_key) }.encode()
+    let attribution = attribution(rng, &command);
+    Payload { id, time, write: Write { command, idempotency_key, attribution } }.encode()
 }
 
 /// Bytes in front of the idempotency key and the command.
@@ -167,6 +192,10 @@ fn one(rng: &mut Rng, corpus: &[Vec<u8>]) -> bool {
         b"Acquire",
         b"Leave",
         b"DropWaiters",
+        b"Forget",
+        b"ForgetPrefix",
+        b"KeepVersions",
+        b"LimitVersions",
         b"Get",
         b"Value",
         b"Revisions",
@@ -192,7 +221,9 @@ fn one(rng: &mut Rng, corpus: &[Vec<u8>]) -> bool {
             let time = LogicalTime(rng.range(0, COUNTER_MAX));
             stamp(&mut again, time);
             assert!(is_same_write(&again, &payload.encode()));
-            assert_eq!(Payload::decode(&again), Ok(Payload { time, ..payload }));
+            assert_eq!(Payload::decode(&again), Ok(Payload { time, ..payload.clone() }));
+            stamp_wall_clock(&mut again, number(rng));
+            assert!(is_same_write(&again, &payload.encode()) && Payload::decode(&again).is_ok());
             true
         }
         Err(error) => {

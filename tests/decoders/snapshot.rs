@@ -1,17 +1,21 @@
 //! The state machine's snapshot, from the disk or from another node.
 
+use keva::kv::attribution::Attribution;
 use keva::kv::command::{Acquisition, Command, Write};
 use keva::kv::payload::Payload;
 use keva::kv::session::WriteId;
 use keva::kv::store::Store;
+use keva::kv::version::{Before, VersionLimits};
 use keva::raft::types::{Incarnation, Index, NodeId};
 use keva::util::rng::Rng;
 use keva::util::time::LogicalTime;
 
 use crate::bytes::{below, input, one_in};
 use crate::driver::{bounded, drive};
-use crate::payload::command;
-use support::commands::{acquire, lock, put_token, renew, slot, takes_idempotency_key};
+use crate::payload::{attribution, command};
+use support::commands::{
+    acquire, delete, lock, op_put, put, put_token, renew, slot, takes_idempotency_key, typed, when,
+};
 
 /// What an outcome may reserve for a length whose bytes are missing, once per input.
 const RESERVED_BYTES_MAX: usize = 1 << 20;
@@ -34,16 +38,27 @@ pub(crate) fn valid(rng: &mut Rng) -> Vec<u8> {
         };
         let named = takes_idempotency_key(&command) && one_in(rng, 2);
         let idempotency_key = named.then(|| format!("name {}", rng.range(0, 20)));
-        let write = Write::new(command, idempotency_key);
+        let attribution = attribution(rng, &command);
+        let write = Write { command, idempotency_key, attribution };
         let time = LogicalTime(rng.range(0, 100));
         let _ = store.apply(Index(index), Payload { id, time, write });
     }
     snapshot(&mut store)
 }
 
-/// A snapshot with a token, a lease, recent grants, and waiters for a lock and for a slot.
+/// A snapshot with a token, a lease, recent grants, waiters for a lock and for a slot, and versions of every kind
+/// with their settings.
 pub(crate) fn with_every_section() -> Vec<u8> {
+    let limits = VersionLimits { memory_bytes: Some(1 << 20), is_disk_full: true };
     let commands = [
+        (Command::KeepVersions { bytes: 400 }, None),
+        (when(Vec::new(), vec![op_put("dropped", ""), op_put("left", "")]), None),
+        (Command::KeepVersions { bytes: 1 << 16 }, None),
+        (Command::LimitVersions(limits), None),
+        (typed("replaced", b"old", Some("text/plain")), None),
+        (put("replaced", "new"), None),
+        (delete("replaced"), None),
+        (Command::ForgetPrefix { prefix: "left".into() }, None),
         (put_token("web", "token", &["app/"], false), None),
         (acquire(Acquisition { ttl_ms: Some(500), ..lock("lock", "holder") }), Some("granted")),
         (renew("lock", 900), None),
@@ -55,12 +70,23 @@ pub(crate) fn with_every_section() -> Vec<u8> {
         (acquire(slot("reboot/b", "", 1)), None),
     ];
     let mut store = Store::default();
-    for ((command, name), seq) in commands.into_iter().zip(1..) {
-        let id = WriteId { origin: NodeId(1), incarnation: Incarnation(1), seq };
-        let write = Write::new(command, name.map(String::from));
-        let _ = store.apply(Index(seq), Payload { id, time: LogicalTime(seq), write });
+    for ((command, name), index) in commands.into_iter().zip(1..) {
+        let mut id = WriteId { origin: NodeId(1), incarnation: Incarnation(1), seq: 0 };
+        let mut write = Write::new(command, name.map(String::from));
+        if !write.command.is_internal() {
+            id.seq = index;
+            write.attribution = Some(Attribution { writer: "web".into(), time_s: 1_798_272_000 + index });
+        }
+        let _ = store.apply(Index(index), Payload { id, time: LogicalTime(index), write });
     }
     assert_eq!((store.lease_count(), store.lines().waiter_count()), (1, 2));
+
+    let befores: Vec<&Before> = store.versions().iter().map(|version| &version.before).collect();
+    assert!(
+        matches!(befores[..], [Before::Absent, .., Before::Kept(_), Before::NotKept(_), _]),
+        "{befores:?}"
+    );
+    assert_eq!(store.versions().dropped_of(Index(2)), 1);
     snapshot(&mut store)
 }
 
