@@ -8,7 +8,7 @@ use keva::kv::command::{Command, CommandError};
 use keva::limits::{
     KEY_BYTES_MAX, PAGE_KEYS_MAX, REQUEST_HEAD_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN, UNSENT_BYTES_MAX,
 };
-use keva::replica::io::{Listing, Request};
+use keva::replica::io::{HistoryScope, Listing, Request};
 use keva::secrets::TokenHash;
 use keva::server::client::ClientContext;
 use keva::util::rng::Rng;
@@ -18,7 +18,7 @@ use crate::driver::drive;
 use support::http::{self, Answer, Client, VALUE_BYTES_MAX, parse};
 use support::http_connection::BareConnection;
 
-const REQUESTS: [&str; 34] = [
+const REQUESTS: [&str; 40] = [
     "GET /v1/storage/key/a HTTP/1.1\r\nHost: h\r\n\r\n",
     "GET /v1/storage/key/a?consistency=stale&timeout=2s HTTP/1.1\r\nHost: [::1]:80\r\nIf-None-Match: \"1\", W/\"2\"\r\n\r\n",
     "PUT /v1/storage/key/a HTTP/1.1\r\nHost: h\r\nContent-Length: 5\r\n\r\nhello",
@@ -50,6 +50,12 @@ const REQUESTS: [&str; 34] = [
     "PUT /v1/storage/key/a?if_absent&wait=5m&ttl=1s HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\nx",
     "PUT /v1/storage/key/a/b?slots=1000 HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n",
     "GET /v1/storage/key/a/?waiters HTTP/1.1\r\nHost: h\r\n\r\n",
+    "GET /v1/storage/key/a?history&values&limit=2 HTTP/1.1\r\nHost: h\r\nAccept: application/json\r\n\r\n",
+    "GET /v1/storage/keys?history&prefix=a&rev=2&after=2.1 HTTP/1.1\r\nHost: h\r\n\r\n",
+    "GET /v1/storage/key/a?rev=2 HTTP/1.1\r\nHost: h\r\n\r\n",
+    "DELETE /v1/storage/key/a?forget&if_rev=2 HTTP/1.1\r\nHost: h\r\n\r\n",
+    "DELETE /v1/storage/keys?all&forget HTTP/1.1\r\nHost: h\r\n\r\n",
+    "POST /v1/cluster/history?keep=256MiB HTTP/1.1\r\nHost: h\r\nAuthorization: Bearer t\r\n\r\n",
     "POST /v1/cluster/upgrade HTTP/1.1\r\nHost: h\r\n\r\n",
     "POST /v1/cluster/leader?to=host1 HTTP/1.1\r\nHost: h\r\n\r\n",
     "GET / HTTP/1.1\r\nHost: h\r\nAccept: text/html\r\n\r\n",
@@ -116,7 +122,7 @@ fn check_action(action: &Action) {
             let bytes_max = if is_transaction { 2 * TRANSACTION_BODY_BYTES_MIN } else { VALUE_BYTES_MAX };
             assert!(command.command.value_len() <= bytes_max);
         }
-        Request::Read { key, .. } | Request::Waiters { key, .. } => {
+        Request::Read { key, .. } | Request::ReadAt { key, .. } | Request::Waiters { key, .. } => {
             assert_eq!(keva::kv::command::check_key(key), Ok(()));
         }
         Request::List { range, listing, .. } => {
@@ -125,6 +131,17 @@ fn check_action(action: &Action) {
             assert!(bounds.into_iter().flatten().all(|bound| bound.len() <= KEY_BYTES_MAX));
             if let Listing::Page { limit, .. } = listing {
                 assert!((1..=PAGE_KEYS_MAX).contains(limit));
+            }
+        }
+        Request::History { query, .. } => {
+            assert!((1..=PAGE_KEYS_MAX).contains(&query.limit));
+            match &query.scope {
+                HistoryScope::Key(key) => assert_eq!(keva::kv::command::check_key(key), Ok(())),
+                HistoryScope::Prefixes(prefixes) => {
+                    assert!(
+                        !prefixes.is_empty() && prefixes.iter().all(|prefix| prefix.len() <= KEY_BYTES_MAX)
+                    );
+                }
             }
         }
         Request::Barrier | Request::OwnBarrier | Request::TransferLeader { .. } | Request::Remove { .. } => {}

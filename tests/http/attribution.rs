@@ -7,16 +7,9 @@ use crate::callers::{
     ADMIN, ANONYMOUS, AUDITOR, Caller, DBA, EIGHT, EIGHT_S, NINE, NINE_S, OPS, READER, WEB, attribution,
     columns, event_columns, events, guarded, unguarded,
 };
+use crate::lines::answer_of;
 use crate::rights::rights;
-use support::http::{Answer, Client, context, parse};
-use support::pipe::Pipe;
-
-#[track_caller]
-fn answer_of(waiter: &Pipe) -> Answer {
-    let mut answers = parse(&waiter.state().output, |_| false);
-    assert_eq!(answers.len(), 1, "{answers:?}");
-    answers.remove(0)
-}
+use support::http::{Client, context};
 
 #[test]
 fn every_kind_of_write_names_its_writer() {

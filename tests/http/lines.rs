@@ -29,7 +29,7 @@ fn join(client: &mut Client, target: &str, headers: &str, value: &str) -> Pipe {
 }
 
 #[track_caller]
-fn answer_of(waiter: &Pipe) -> Answer {
+pub(crate) fn answer_of(waiter: &Pipe) -> Answer {
     let mut answers = parse(&waiter.state().output, |_| false);
     assert_eq!(answers.len(), 1, "{answers:?}");
     answers.remove(0)

@@ -164,8 +164,14 @@ fn the_remaining_ttl_is_reported() {
     let now = Client::new().node.replica.logical_now(Client::new().now).0;
     for (expires_at, left) in [(0, 0), (now, 0), (u64::MAX, (u64::MAX - now).div_ceil(1000))] {
         let expires_at = Some(LogicalTime(expires_at));
-        let item =
-            Item { value: b"v"[..].into(), content_type: None, revision: Index(1), expires_at, lease: None };
+        let item = Item {
+            value: b"v"[..].into(),
+            content_type: None,
+            revision: Index(1),
+            expires_at,
+            lease: None,
+            attribution: None,
+        };
         let answer = Client::answer_to(Outcome::Value(Some(item)), "GET", K, "");
         assert_eq!(answer.header("keva-ttl"), Some(left.to_string().as_str()), "{expires_at:?}");
     }

@@ -38,8 +38,15 @@ fn pages_are_short() {
     let item = store.get("a").expect("it is there");
     for value in [None, Some(&*item.value)] {
         let page = store.page(&KeyRange::prefix("a"), 9, value.is_some());
-        let listed =
-            Listed { key: "a", revision: item.revision, size: 1, expires_at: None, lease: None, value };
+        let listed = Listed {
+            key: "a",
+            revision: item.revision,
+            size: 1,
+            expires_at: None,
+            lease: None,
+            attribution: None,
+            value,
+        };
         assert_eq!(page.iter().collect::<Vec<_>>(), [listed]);
     }
 }

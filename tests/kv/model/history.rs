@@ -198,7 +198,7 @@ fn run((bytes, steps, limit): (u64, Vec<Step>, usize)) -> BTreeSet<Rule> {
         if past.len() as u64 == run.store.applied_index().0 {
             past.push(run.model.keys.clone());
         }
-        if n % STEPS_BETWEEN_READS == 0 {
+        if n.is_multiple_of(STEPS_BETWEEN_READS) {
             check_reads(&run, &past, limit);
         }
     }
