@@ -175,7 +175,7 @@ const ACCESS_OPTIONS: [&str; 3] = ["--endpoint", "--timeout", "--access-file"];
 const RUNNERS: [&str; 3] = ["lock", "once", "hold"];
 
 /// Command names that users know from other tools, for "did you mean" hints.
-const OTHER_NAMES: [(&str, &[&str]); 14] = [
+const OTHER_NAMES: [(&str, &[&str]); 16] = [
     ("keva put", &["write", "create", "store", "add", "incr"]),
     ("keva get", &["read", "cat", "fetch", "show"]),
     ("keva delete", &["del", "unset"]),
@@ -183,6 +183,8 @@ const OTHER_NAMES: [(&str, &[&str]); 14] = [
     ("keva keys", &["list", "scan", "count"]),
     ("keva watch", &["subscribe", "follow", "tail"]),
     ("keva txn", &["transaction", "multi", "cas"]),
+    ("keva history", &["log", "blame", "diff", "versions", "audit"]),
+    ("keva undo", &["revert", "rollback", "undelete"]),
     ("keva status", &["health", "info", "cluster", "members", "nodes"]),
     ("keva access", &["auth", "acl", "user", "users", "tokens", "grant", "revoke"]),
     ("keva backup", &["snapshot", "save", "dump", "export"]),

@@ -12,6 +12,8 @@ use crate::cli::backup::restore::Restore;
 use crate::cli::backup::stopped_node::StoppedNodes;
 use crate::cli::client::{Client, ClientOptions};
 use crate::cli::failure::Failure;
+use crate::cli::history::list::History;
+use crate::cli::history::undo::Undo;
 use crate::cli::keys::delete::Delete;
 use crate::cli::keys::edit::Edit;
 use crate::cli::keys::get::Get;
@@ -47,11 +49,15 @@ pub enum ClientCommand {
     Watch(WithOptions<Watch>),
     /// Run a transaction: several reads and writes in one atomic step, with conditions
     Txn(WithOptions<Txn>),
+    /// Show who changed keys, when, and what was there before
+    History(WithOptions<History>),
+    /// Take back the last change of a key, or all that one write changed
+    Undo(WithOptions<Undo>),
     /// Show the state of the cluster
     Status(WithOptions<Status>),
     /// Remove a node from the cluster
     Remove(WithOptions<Remove>),
-    /// Allow renewals and waiting in line in a cluster from an older release; this cannot be undone
+    /// Allow history, renewals and waiting in line in a cluster from an older release; this cannot be undone
     Upgrade(WithOptions<Upgrade>),
     /// Add, list and remove the tokens of clients, while the cluster runs
     Access(Access),
@@ -106,6 +112,8 @@ impl ClientCommand {
             ClientCommand::Edit(arguments) => arguments.run_with(signals, Edit::run),
             ClientCommand::Watch(arguments) => arguments.run_with(signals, Watch::run),
             ClientCommand::Txn(arguments) => arguments.run(Txn::run),
+            ClientCommand::History(arguments) => arguments.run(History::run),
+            ClientCommand::Undo(arguments) => arguments.run(Undo::run),
             ClientCommand::Status(arguments) => arguments.run(Status::run),
             ClientCommand::Remove(arguments) => arguments.run(Remove::run),
             ClientCommand::Upgrade(arguments) => arguments.run(|_, client| Upgrade::run(client)),

@@ -3,6 +3,7 @@
 //! | folder | what it holds |
 //! |---|---|
 //! | `keys` | `get`, `put`, `delete`, `renew`, `keys`, `edit`, `watch` and `txn` |
+//! | `history` | `history` and `undo` |
 //! | `lock` | `lock`, `hold` and `once`, which tie a key to a running command |
 //! | `backup` | `backup` and `restore`, and the reader of a backup file |
 //! | `admin` | `status`, `remove`, `upgrade`, `access`, `token`, `secret` and `bench` |
@@ -25,6 +26,7 @@ mod client;
 mod command;
 pub(crate) mod duration;
 mod failure;
+mod history;
 pub(crate) mod keys;
 pub(crate) mod lock;
 mod manual;

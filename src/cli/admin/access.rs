@@ -15,6 +15,7 @@ use crate::cli::client::request::Request;
 use crate::cli::client::{Client, ClientOptions};
 use crate::cli::failure::Failure;
 use crate::cli::process::output::{print, print_json, print_line, warn};
+use crate::cli::process::table::{aligned, quoted};
 use crate::config::check::check_token_name;
 use crate::config::{Config, ROOT};
 use crate::secrets::{AccessFile, Keyring, Pin, Token};
@@ -479,16 +480,7 @@ fn table(tokens: &[TokenJson]) -> String {
         ]);
     }
 
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let name_width = width(0);
-    let source_width = width(1);
-    let read_width = width(2);
-
-    let mut text = String::new();
-    for [name, source, read, write] in &rows {
-        text += &format!("{name:name_width$}  {source:source_width$}  {read:read_width$}  {write}\n");
-    }
-    text
+    aligned(&rows)
 }
 
 fn prefixes(list: &[String]) -> String {
@@ -498,13 +490,6 @@ fn prefixes(list: &[String]) -> String {
 
     let show = |prefix: &String| if prefix.is_empty() { String::from("(all keys)") } else { quoted(prefix) };
     list.iter().map(show).collect::<Vec<_>>().join(", ")
-}
-
-/// Quotes and escapes text that could be misread in a list, or could control the terminal.
-fn quoted(text: &str) -> String {
-    let is_harmless = |character: char| character.is_alphanumeric() || "/._-:".contains(character);
-    let is_plain = text != "-" && text.chars().all(is_harmless);
-    if is_plain { text.to_owned() } else { format!("{text:?}") }
 }
 
 #[cfg(test)]

@@ -15,7 +15,9 @@ use crate::cli::client::request::Request;
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::output::{has_colours, print, print_json};
+use crate::cli::process::table::{BOLD, PLAIN, UNKNOWN, aligned_with_styles, counted, painted, quoted};
 use crate::config::host_and_port;
+use crate::config::units::show_bytes;
 
 /// Timeout of the first readiness check, so that a cluster without a majority is reported soon.
 const READY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -38,13 +40,9 @@ const JUDGED_BY_LEADER: [&str; 4] = ["node-silent", "node-behind", "disk-hangs",
 const GOOD: Style = AnsiColor::Green.on_default();
 const WARNING: Style = AnsiColor::Yellow.on_default();
 const BAD: Style = AnsiColor::Red.on_default();
-const BOLD: Style = Style::new().bold();
-const PLAIN: Style = Style::new();
 
 const COLUMNS: [&str; 10] =
     ["NODE", "ROLE", "STATE", "ADDRESS", "PEERS", "CLIENTS", "LINK", "LAG", "HEARD", "VERSION"];
-/// The cell for a value that the node does not know.
-const UNKNOWN: &str = "-";
 
 /// The arguments of `keva status`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -81,6 +79,8 @@ pub(crate) struct ClusterJson {
     leader: Option<String>,
     term: u64,
     keys: u64,
+    /// `None` below format level 3.
+    history: Option<HistoryJson>,
     pub(crate) quorum: usize,
     failures_tolerated: usize,
     pub(crate) members: Vec<MemberJson>,
@@ -119,6 +119,45 @@ impl ClusterJson {
             Some(details) => details.clone(),
             None => self.problems.iter().map(|text| ProblemJson::of_older_node(text)).collect(),
         }
+    }
+}
+
+/// What the history holds.
+#[derive(Deserialize, Debug)]
+struct HistoryJson {
+    versions: u64,
+    bytes: u64,
+    keep: u64,
+    /// Less than `keep` while memory or disk space is short.
+    budget: u64,
+    oldest_revision: Option<u64>,
+    oldest_written: Option<String>,
+}
+
+impl HistoryJson {
+    /// How far back the history reaches, and how full it is.
+    fn describe(&self) -> String {
+        if self.keep == 0 {
+            return String::from("off (keva history --keep 8MiB turns it on)");
+        }
+
+        let reach = match (&self.oldest_written, self.oldest_revision) {
+            (Some(time), Some(revision)) => {
+                format!(
+                    "back to {} (revision {revision}), {}",
+                    quoted(time),
+                    counted(self.versions, "change")
+                )
+            }
+            _ => String::from("empty"),
+        };
+        let percent = |bytes: u64| bytes.saturating_mul(100) / self.keep;
+        let mut text = format!("{reach}, {} % of {}", percent(self.bytes), show_bytes(self.keep));
+        if self.budget < self.keep {
+            text +=
+                &format!("; limited to {} %, because memory or disk space is short", percent(self.budget));
+        }
+        text
     }
 }
 
@@ -307,18 +346,18 @@ fn ask_leader(client: &Client, cluster: &ClusterJson, timeout: Duration) -> Opti
     Some((view, json))
 }
 
-fn painted(text: &str, style: Style, has_colours: bool) -> String {
-    if has_colours { format!("{style}{text}{style:#}") } else { text.to_owned() }
-}
-
 /// Formats the summary, the problems and notes, a few figures, and the member table.
 fn describe(cluster: &ClusterJson, has_colours: bool) -> String {
     let line = |text: &str, style| painted(text, style, has_colours) + "\n";
     let mut health = line(&cluster.summary, cluster.colour().bold());
     health.extend(cluster.problems.iter().map(|problem| line(problem, WARNING)));
     health.extend(cluster.notes.iter().map(|note| line(note, PLAIN)));
+    let history = match &cluster.history {
+        Some(history) => format!("history: {}\n", history.describe()),
+        None => String::new(),
+    };
     format!(
-        "{health}\nleader: {}\nterm: {}\nkeys: {}\nseen by: {}\n\n{}",
+        "{health}\nleader: {}\nterm: {}\nkeys: {}\n{history}seen by: {}\n\n{}",
         cluster.leader.as_deref().unwrap_or("none"),
         cluster.term,
         cluster.keys,
@@ -331,26 +370,7 @@ fn describe(cluster: &ClusterJson, has_colours: bool) -> String {
 fn table(members: &[MemberJson], has_colours: bool) -> String {
     let mut rows = vec![COLUMNS.map(|name| (name.to_owned(), BOLD))];
     rows.extend(members.iter().map(cells));
-
-    let mut widths = [0; COLUMNS.len()];
-    for row in &rows {
-        for (width, (cell, _)) in widths.iter_mut().zip(row) {
-            *width = cell.chars().count().max(*width);
-        }
-    }
-
-    let mut text = String::new();
-    for row in &rows {
-        let mut line = String::new();
-        for ((cell, style), width) in row.iter().zip(widths) {
-            let padding = width + 2 - cell.chars().count();
-            line += &painted(cell, *style, has_colours);
-            line += &" ".repeat(padding);
-        }
-        text += line.trim_end();
-        text.push('\n');
-    }
-    text
+    aligned_with_styles(&rows, has_colours)
 }
 
 /// A member's text and style in each of the [`COLUMNS`].
@@ -445,6 +465,17 @@ mod tests {
                 assert_eq!(leader.missing_problems(&first), ["the certificate of c has expired"]);
             }
         }
+    }
+
+    #[test]
+    fn a_history_that_is_cut_short_says_why() {
+        let json = json!({ "versions": 2, "bytes": 1 << 20, "keep": 8 << 20, "budget": 2 << 20,
+            "oldest_revision": 7, "oldest_written": "2026-12-26T08:00:00Z" });
+        assert_eq!(
+            HistoryJson::deserialize(&json).expect("a history").describe(),
+            "back to 2026-12-26T08:00:00Z (revision 7), 2 changes, 12 % of 8MiB; limited to 25 %, because \
+             memory or disk space is short"
+        );
     }
 
     #[test]

@@ -19,6 +19,8 @@ After the upgrade:
   - No node can go back to an older release. Older keva commands and scripts keep working.
   - Keys can be renewed without writing to the disk: keva renew, lock and hold, and Patroni.
   - Clients can wait in line and share slots: keva lock, and keva put with --wait or --slots.
+  - Each change has a writer and a time, and the value that it replaces is kept: keva history and keva undo.
+    To delete a secret with its earlier values, use keva rm --forget.
 
 The cluster keeps working meanwhile. A second run changes nothing. If the cluster checks tokens, this \
 command needs the root token:
@@ -34,19 +36,12 @@ impl Upgrade {
     /// Raises the format level, and prints what follows from that.
     pub(crate) fn run(mut client: Client) -> Result<(), Failure> {
         // It needs no idempotency key, because a repetition changes nothing.
-        let reply = client.fetch(&Request::new("POST", "/v1/cluster/upgrade", Vec::new()))?;
-        if reply.has_code("token-needed") || reply.has_code("https-needed") {
-            let advice = "create its file with keva access add root, then use --access-file FILE";
-            return Err(Failure::failed(format!("the upgrade needs the root token: {advice}")));
-        }
-        if !reply.is_success() {
-            return Err(reply.into_upgrade_failure());
-        }
-
-        let UpgradedJson { level } = reply.parse()?;
+        let request = Request::new("POST", "/v1/cluster/upgrade", Vec::new());
+        let UpgradedJson { level } = client.execute_as_root(&request, "the upgrade")?.parse()?;
         print_line(format!(
             "the cluster has format level {level}: its nodes cannot go back to an older release\n\
-             clients can renew keys without writing to the disk, wait in line for locks, and share slots"
+             clients can renew keys without writing to the disk, wait in line for locks, and share slots\n\
+             from now on, replaced and deleted values are kept: see keva history and keva undo"
         ))
     }
 }

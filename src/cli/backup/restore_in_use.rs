@@ -1,4 +1,4 @@
-//! The keys that a restore must not write into a cluster that is in use.
+//! The keys that a restore or an undo must not write into a cluster that is in use.
 //!
 //! Locks, leader keys and heartbeats describe the present. Their old values would hand a lock to a former
 //! holder, or make a standby of a database believe that it has all commits. [`LIVE_KEYS`] is all that a
@@ -14,7 +14,7 @@ use crate::cli::admin::founding::fetch_after_founding;
 use crate::cli::client::Client;
 use crate::cli::client::request::{KEYS_PATH, Request, key_path};
 use crate::cli::failure::Failure;
-use crate::cli::keys::list::each_page;
+use crate::cli::keys::list::{PageJson, each_page};
 use crate::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX};
 
 /// Why a key of the backup is not written.
@@ -29,10 +29,14 @@ pub(crate) enum Skip {
 }
 
 /// A key of a listing.
-#[derive(Deserialize)]
-struct ListedJson {
+#[derive(Deserialize, Debug)]
+pub(crate) struct ListedJson {
     key: String,
-    ttl: Option<u64>,
+    pub(crate) revision: u64,
+    pub(crate) size: u64,
+    pub(crate) ttl: Option<u64>,
+    pub(crate) writer: Option<String>,
+    pub(crate) written: Option<String>,
 }
 
 /// What uses the keys with a prefix, in a cluster that has keys.
@@ -52,7 +56,11 @@ impl InUse {
                 return Ok(None);
             }
         }
+        InUse::below(client, prefix).map(Some)
+    }
 
+    /// Asks the cluster, which counts as in use even without keys.
+    pub(crate) fn below(client: &mut Client, prefix: &str) -> Result<InUse, Failure> {
         let mut live_directories = BTreeMap::new();
         for tool in &LIVE_KEYS {
             if let ToolKeys::Directories(directories) = &tool.keys {
@@ -61,15 +69,15 @@ impl InUse {
                 }
             }
         }
-        Ok(Some(InUse { prefix: prefix.to_owned(), live_directories }))
+        Ok(InUse { prefix: prefix.to_owned(), live_directories })
     }
 
-    /// The keys among `keys` that exist now, each with whether it has a time to live.
+    /// The keys among `keys` that exist now.
     pub(crate) fn existing(
         &self,
         client: &mut Client,
         keys: &BTreeSet<&str>,
-    ) -> Result<BTreeMap<String, bool>, Failure> {
+    ) -> Result<BTreeMap<String, ListedJson>, Failure> {
         let mut existing = BTreeMap::new();
         let Some(first) = keys.first() else { return Ok(existing) };
         let last = keys.last().expect("there is a first key");
@@ -79,10 +87,10 @@ impl InUse {
         if last.len() < KEY_BYTES_MAX {
             request = request.parameter("end", format!("{last} "));
         }
-        each_page(client, request, |page| {
-            for ListedJson { key, ttl } in page.keys {
-                if keys.contains(key.as_str()) {
-                    existing.insert(key, ttl.is_some());
+        each_page(client, request, |page: PageJson<ListedJson>| {
+            for listed in page.keys {
+                if keys.contains(listed.key.as_str()) {
+                    existing.insert(listed.key.clone(), listed);
                 }
             }
             Ok(())
@@ -92,12 +100,8 @@ impl InUse {
 
     /// Why this key is never written, whether or not it exists now.
     pub(crate) fn reason_to_skip(&self, key: &str) -> Option<Skip> {
-        for tool in &LIVE_KEYS {
-            if let ToolKeys::Locks(locks) = &tool.keys
-                && locks.contains(key)
-            {
-                return Some(Skip::Lock { reason: tool.reason });
-            }
+        if let Some(reason) = lock_reason(key) {
+            return Some(Skip::Lock { reason });
         }
 
         for directory in directories_of(key) {
@@ -115,6 +119,37 @@ impl Locks {
         let Some((_, name)) = path.rsplit_once('/') else { return false };
         self.names.contains(&name)
     }
+
+    /// The lock in the directory of a key. The first of the names exists while the lock is held.
+    fn beside(&self, key: &str) -> Option<String> {
+        let (path, _) = key.strip_prefix(self.prefix)?.rsplit_once('/')?;
+        Some(format!("{}{path}/{}", self.prefix, self.names.first()?))
+    }
+}
+
+/// If the key is a lock of a tool: that tool's reason to skip it.
+pub(crate) fn lock_reason(key: &str) -> Option<&'static str> {
+    for tool in &LIVE_KEYS {
+        if let ToolKeys::Locks(locks) = &tool.keys
+            && locks.contains(key)
+        {
+            return Some(tool.reason);
+        }
+    }
+    None
+}
+
+/// The lock of a tool that protects this key while it is held, such as the lock of a Terraform state.
+pub(crate) fn guarding_lock(key: &str) -> Option<String> {
+    for tool in &LIVE_KEYS {
+        if let ToolKeys::Locks(locks) = &tool.keys
+            && let Some(lock) = locks.beside(key)
+            && lock.len() <= KEY_BYTES_MAX
+        {
+            return Some(lock);
+        }
+    }
+    None
 }
 
 impl Directories {
@@ -151,7 +186,7 @@ impl Directories {
     fn live_members(&self, client: &mut Client, prefix: &str) -> Result<BTreeMap<String, String>, Failure> {
         let mut members = BTreeMap::new();
         each_page(client, listing(prefix), |page| {
-            for ListedJson { key, ttl } in page.keys {
+            for ListedJson { key, ttl, .. } in page.keys {
                 let parent = key.trim_end_matches(|character| character != '/');
                 if let Some(directory) = parent.strip_suffix(self.members)
                     && directory.ends_with('/')
@@ -195,7 +230,7 @@ pub(crate) fn has_keys(client: &mut Client, prefix: &str) -> Result<(bool, u64),
     Ok((!reply.body.is_empty(), revision))
 }
 
-fn may_list(client: &mut Client, prefix: &str) -> Result<bool, Failure> {
+pub(crate) fn may_list(client: &mut Client, prefix: &str) -> Result<bool, Failure> {
     let reply = client.fetch(&first_key(prefix))?;
     Ok(!matches!(reply.head.status, 401 | 403))
 }

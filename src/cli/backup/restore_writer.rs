@@ -9,18 +9,13 @@ use crate::cli::backup::restore_in_use::{InUse, Skip};
 use crate::cli::backup::snapshot_file::decode_value;
 use crate::cli::backup::stopped_node::SavedKey;
 use crate::cli::client::Client;
+use crate::cli::client::batch::{Batch, OPERATION_BYTES_MAX, large_put, transaction};
 use crate::cli::client::reply::Reply;
-use crate::cli::client::request::{Request, TXN_PATH, key_path};
+use crate::cli::client::request::Request;
 use crate::cli::duration::ttl;
 use crate::cli::failure::Failure;
 use crate::cli::process::output::{print_line, warn};
-use crate::limits::{KEY_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN, TRANSACTION_OPERATIONS_MAX};
 
-/// Size at which a batch is sent, in bytes. It is small so that other clients' writes are not delayed.
-const BATCH_BYTES: usize = 256 << 10;
-/// Longest line that fits into a transaction with a condition on its key. JSON escapes a control character as
-/// six bytes.
-const LINE_BYTES_MAX: usize = TRANSACTION_BODY_BYTES_MIN - 6 * KEY_BYTES_MAX - 100;
 /// Most warnings that name skipped keys.
 const WARNINGS_MAX: u64 = 100;
 /// Most keys that are named because they return with a time to live.
@@ -74,8 +69,7 @@ pub(crate) struct KeyWriter<'a> {
     in_use: Option<InUse>,
     /// Print what would happen to each key, and write nothing.
     is_dry_run: bool,
-    batch: Vec<KeyLine>,
-    batch_bytes: usize,
+    batch: Batch<KeyLine>,
     written: u64,
     skipped: u64,
     warnings: u64,
@@ -91,8 +85,7 @@ impl KeyWriter<'_> {
             client,
             in_use,
             is_dry_run,
-            batch: Vec::new(),
-            batch_bytes: 0,
+            batch: Batch::new(),
             written: 0,
             skipped: 0,
             warnings: 0,
@@ -103,14 +96,12 @@ impl KeyWriter<'_> {
 
     /// Adds a key to the batch. Sends the batch first if it is full, so a large value is always sent alone.
     pub(crate) fn add(&mut self, line: KeyLine) -> Result<(), Failure> {
-        let is_full = self.batch.len() == TRANSACTION_OPERATIONS_MAX;
-        let would_overflow = self.batch_bytes + line.json.len() > BATCH_BYTES;
-        if is_full || would_overflow {
+        let bytes = line.json.len();
+        if !self.batch.has_room(bytes, 1) {
             self.flush()?;
         }
 
-        self.batch_bytes += line.json.len();
-        self.batch.push(line);
+        self.batch.push(line, bytes, 1);
         Ok(())
     }
 
@@ -129,8 +120,7 @@ impl KeyWriter<'_> {
     }
 
     fn flush(&mut self) -> Result<(), Failure> {
-        self.batch_bytes = 0;
-        let batch = std::mem::take(&mut self.batch);
+        let batch = self.batch.take();
         let lines = self.select(batch)?;
         if self.is_dry_run {
             self.count_written(&lines);
@@ -149,7 +139,7 @@ impl KeyWriter<'_> {
 
         let mut selected = Vec::new();
         for line in batch {
-            let has_ttl_now = existing.get(&line.key).copied();
+            let has_ttl_now = existing.get(&line.key).map(|listed| listed.ttl.is_some());
             let reason = self.reason_to_skip(&line, has_ttl_now);
 
             if self.is_dry_run {
@@ -192,7 +182,7 @@ impl KeyWriter<'_> {
 
         let is_guarded = self.in_use.is_some();
         let request = match lines {
-            [line] if line.json.len() > LINE_BYTES_MAX => write_alone(line, is_guarded)?,
+            [line] if line.json.len() > OPERATION_BYTES_MAX => write_alone(line, is_guarded)?,
             _ => write_together(lines, is_guarded),
         };
         let reply = self.client.fetch(&request).and_then(Reply::condition_held);
@@ -266,29 +256,17 @@ fn write_together(lines: &[KeyLine], is_guarded: bool) -> Request {
         }
         operations.push(line.json.trim_ascii_end());
     }
-
-    let mut body = format!("{{\"if\":{},\"then\":[", json!(conditions)).into_bytes();
-    body.extend(operations.join(&b","[..]));
-    body.extend(b"]}");
-    Request::write("POST", TXN_PATH, body)
+    transaction(conditions, &operations)
 }
 
-/// A PUT for a value that is too large for a transaction. Raw bytes are much shorter than JSON.
 fn write_alone(line: &KeyLine, is_guarded: bool) -> Result<Request, Failure> {
     let saved = line.decode().map_err(|reason| unfinished(&Failure::failed(reason)))?;
-    let mut request = Request::write("PUT", &key_path(&saved.key), saved.value);
+    let mut request = large_put(&saved.key, saved.value, saved.content_type.as_deref());
     if let Some(ttl_ms) = saved.ttl_ms {
         request = request.parameter("ttl", format!("{ttl_ms}ms"));
         if is_guarded {
             request = request.header("If-None-Match", "*");
         }
-    }
-
-    // Older versions stored forms unparsed. Dropping the content type keeps their bytes unchanged.
-    if let Some(content_type) = saved.content_type
-        && !content_type.to_ascii_lowercase().starts_with("multipart/form-data")
-    {
-        request = request.header("Content-Type", content_type);
     }
     Ok(request)
 }

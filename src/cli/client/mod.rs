@@ -13,6 +13,7 @@
 //! line.
 
 pub(crate) mod attempt;
+pub(crate) mod batch;
 pub(crate) mod connection;
 pub(crate) mod endpoint;
 mod exchange;
@@ -218,6 +219,23 @@ impl Client {
     pub(crate) fn execute(&mut self, request: &Request) -> Result<Reply, Failure> {
         let reply = self.fetch(request)?;
         if reply.is_success() { Ok(reply) } else { Err(reply.into_failure()) }
+    }
+
+    /// Like [`Client::execute`], for a request that needs format level 3.
+    pub(crate) fn execute_at_level_3(&mut self, request: &Request) -> Result<Reply, Failure> {
+        let reply = self.fetch(request)?;
+        if reply.is_success() { Ok(reply) } else { Err(reply.into_upgrade_failure()) }
+    }
+
+    /// Like [`Client::execute_at_level_3`], for a request that only the root token may send. `subject` names
+    /// it in the error.
+    pub(crate) fn execute_as_root(&mut self, request: &Request, subject: &str) -> Result<Reply, Failure> {
+        let reply = self.fetch(request)?;
+        if reply.has_code("token-needed") || reply.has_code("https-needed") {
+            let advice = "create its file with keva access add root, then use --access-file FILE";
+            return Err(Failure::failed(format!("{subject} needs the root token: {advice}")));
+        }
+        if reply.is_success() { Ok(reply) } else { Err(reply.into_upgrade_failure()) }
     }
 
     /// Repeats a long-poll request until the status differs from `unchanged`, or the deadline passes.

@@ -20,7 +20,8 @@ pub(crate) const CONDITION_FAILED: u16 = 412;
 /// The status for a full disk, and for the limit of memory.
 pub(crate) const FULL: u16 = 507;
 /// What to do about a node that does not know a request of format level 3.
-const OLDER_RELEASE: &str = "a node runs an older release of Keva: update all nodes, then run keva upgrade";
+pub(crate) const OLDER_RELEASE: &str =
+    "a node runs an older release of Keva: update all nodes, then run keva upgrade";
 const OTHER_VERSION: &str =
     "the node runs another version of Keva: update the nodes, or use the keva command of their version";
 
@@ -80,6 +81,11 @@ impl Reply {
 
     fn is_from_older_release(&self) -> bool {
         UNKNOWN.iter().any(|code| self.has_code(code))
+    }
+
+    /// Whether the history does not have the value that was asked for.
+    pub(crate) fn is_version_gone(&self) -> bool {
+        self.has_code("version-gone")
     }
 
     /// Whether another attempt of the same write has the place in line now.

@@ -4,6 +4,7 @@ use clap::Args;
 use serde::Deserialize;
 
 use crate::cli::client::Client;
+use crate::cli::client::reply::Reply;
 use crate::cli::client::request::{KEYS_PATH, Request, key_path};
 use crate::cli::failure::Failure;
 use crate::cli::process::output::print_line;
@@ -22,6 +23,11 @@ pub struct Delete {
     /// Delete only if the key still has this revision
     #[arg(long, value_name = "REVISION", conflicts_with = "prefix")]
     if_rev: Option<u64>,
+
+    /// Also drop the earlier values from the history, even of keys that are deleted already; this cannot be
+    /// undone
+    #[arg(long)]
+    forget: bool,
 }
 
 /// The reply to a delete by prefix.
@@ -35,12 +41,25 @@ impl Delete {
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         if let Some(key) = &self.key {
             let request = Request::delete(&key_path(key)).maybe_parameter("if_rev", self.if_rev);
-            client.execute(&request)?;
+            self.execute(&mut client, request)?;
             return Ok(());
         }
 
         let request = Request::delete(KEYS_PATH).prefix(self.prefix.as_ref());
-        let DeletedJson { deleted } = client.execute(&request)?.parse()?;
+        let DeletedJson { deleted } = self.execute(&mut client, request)?.parse()?;
         print_line(deleted)
+    }
+
+    fn execute(&self, client: &mut Client, request: Request) -> Result<Reply, Failure> {
+        if !self.forget {
+            return client.execute(&request);
+        }
+
+        let reply = client.fetch(&request.flag("forget"))?;
+        if reply.needs_upgrade() {
+            let reason = reply.into_upgrade_failure();
+            return Err(Failure::failed(format!("nothing was deleted, because of --forget: {reason}")));
+        }
+        if reply.is_success() { Ok(reply) } else { Err(reply.into_failure()) }
     }
 }

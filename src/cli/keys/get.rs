@@ -3,7 +3,7 @@
 use std::io::{IsTerminal as _, stdout};
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, value_parser};
 use serde_json::Value;
 
 use crate::cli::client::Client;
@@ -43,6 +43,11 @@ pub struct Get {
     /// How long to wait for the key to exist [default: do not wait]
     #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with = "stale")]
     wait: Option<Duration>,
+
+    /// Print the value that the key had at this revision; keva history shows the revisions
+    #[arg(long, value_name = "REVISION", value_parser = value_parser!(u64).range(1..))]
+    #[arg(conflicts_with_all = ["prefix", "default", "wait"])]
+    at: Option<u64>,
 }
 
 impl Get {
@@ -56,6 +61,11 @@ impl Get {
 
     fn print_one(&self, client: &mut Client, key: &str) -> Result<(), Failure> {
         let request = Request::get(&key_path(key)).consistency(self.stale);
+        if let Some(revision) = self.at {
+            let reply = client.execute_at_level_3(&request.parameter("rev", revision))?;
+            return self.print_found(&reply);
+        }
+
         let reply = match self.wait {
             Some(wait) => {
                 let deadline = BootTime::now() + wait;

@@ -11,9 +11,11 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::cli::client::Client;
+use crate::cli::client::reply::OLDER_RELEASE;
 use crate::cli::client::request::{KEYS_PATH, Request};
 use crate::cli::failure::Failure;
 use crate::cli::process::output::{print, print_json};
+use crate::cli::process::table::UNKNOWN;
 
 /// The arguments of `keva keys`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -31,15 +33,19 @@ pub struct Keys {
     null: bool,
 
     /// Print only the number of keys
-    #[arg(long, conflicts_with_all = ["null", "long"])]
+    #[arg(long, conflicts_with_all = ["null", "long", "writers"])]
     count: bool,
 
     /// Print revision, size in bytes, seconds to live (- if unlimited) and key, separated by tabs
     #[arg(short, long)]
     long: bool,
 
+    /// Print the time of the last write and the writer (- if unknown) before the key, separated by tabs
+    #[arg(long)]
+    writers: bool,
+
     /// Print the JSON from GET /v1/storage/keys, with all pages joined into one
-    #[arg(long, conflicts_with_all = ["null", "long"])]
+    #[arg(long, conflicts_with_all = ["null", "long", "writers"])]
     json: bool,
 }
 
@@ -59,6 +65,8 @@ struct KeyJson {
     size: u64,
     /// Remaining time to live, in seconds.
     ttl: Option<u64>,
+    writer: Option<String>,
+    written: Option<String>,
 }
 
 impl Keys {
@@ -71,6 +79,10 @@ impl Keys {
         }
         if self.json {
             return print_listing(&mut client, request);
+        }
+
+        if self.writers {
+            check_writers_are_known(&mut client, prefix)?;
         }
 
         let mut left_out = 0;
@@ -108,7 +120,7 @@ impl Keys {
 
         let mut text = Vec::new();
         let mut left_out = 0;
-        for KeyJson { key, revision, size, ttl } in keys {
+        for KeyJson { key, revision, size, ttl, writer, written } in keys {
             if key.contains(end) {
                 left_out += 1;
                 continue;
@@ -120,11 +132,37 @@ impl Keys {
                 };
                 write!(text, "{revision}\t{size}\t{ttl}\t").expect("writing to memory cannot fail");
             }
+            if self.writers {
+                for cell in [written, writer] {
+                    let cell = cell.as_deref().unwrap_or(UNKNOWN).replace(char::is_control, "?");
+                    write!(text, "{cell}\t").expect("writing to memory cannot fail");
+                }
+            }
             let key = if is_terminal { &key.replace(char::is_control, "?") } else { key };
             text.extend_from_slice(key.as_bytes());
             text.push(end as u8);
         }
         (text, left_out)
+    }
+}
+
+/// Fails if the cluster records no writers. Its listings would only lack the fields.
+fn check_writers_are_known(client: &mut Client, prefix: &str) -> Result<(), Failure> {
+    // After this read, the node has applied an upgrade that came before the command.
+    client.execute(&Request::get(KEYS_PATH).parameter("prefix", prefix).parameter("limit", 1))?;
+
+    let reply = client.fetch(&Request::get("/v1/cluster"))?;
+    if !reply.is_success() {
+        // A client without a token may be allowed to list keys, and nothing else.
+        return Ok(());
+    }
+    match reply.parse::<Value>()?.get("history") {
+        None => Err(Failure::failed(OLDER_RELEASE)),
+        Some(Value::Null) => Err(Failure::failed(
+            "this cluster still uses the format of an older Keva, which records no writers; when all nodes \
+             run this version, run keva upgrade",
+        )),
+        Some(_) => Ok(()),
     }
 }
 

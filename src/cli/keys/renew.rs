@@ -6,7 +6,6 @@ use clap::Args;
 use serde::Deserialize;
 
 use crate::cli::client::Client;
-use crate::cli::client::reply::Reply;
 use crate::cli::client::request::{KEYS_PATH, Request, key_path};
 use crate::cli::duration::ttl;
 use crate::cli::failure::Failure;
@@ -50,21 +49,16 @@ impl Renew {
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         if let Some(key) = &self.key {
             let request = Request::renew(&key_path(key), self.ttl).maybe_parameter("if_rev", self.if_rev);
-            execute(&mut client, &request)?;
+            client.execute_at_level_3(&request)?;
             return Ok(());
         }
 
         let request = Request::renew(KEYS_PATH, self.ttl).prefix(self.prefix.as_ref());
-        let RenewedJson { renewed } = execute(&mut client, &request)?.parse()?;
+        let RenewedJson { renewed } = client.execute_at_level_3(&request)?.parse()?;
         if renewed == 0 {
             let prefix = self.prefix.as_deref().unwrap_or_default();
             return Err(Failure::failed(format!("no key that begins with {prefix:?} has a time to live")));
         }
         print_line(renewed)
     }
-}
-
-fn execute(client: &mut Client, request: &Request) -> Result<Reply, Failure> {
-    let reply = client.fetch(request)?;
-    if reply.is_success() { Ok(reply) } else { Err(reply.into_upgrade_failure()) }
 }

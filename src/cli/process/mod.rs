@@ -8,3 +8,4 @@ pub(crate) mod progress;
 pub(crate) mod running_command;
 pub(crate) mod signals;
 pub(crate) mod system_signals;
+pub(crate) mod table;

@@ -1,0 +1,144 @@
+//! `keva history --diff`: what a change did to a value, as a unified diff.
+
+use std::time::Duration;
+
+use clap::builder::styling::{AnsiColor, Style};
+use similar::{ChangeTag, TextDiff};
+
+use crate::cli::client::Client;
+use crate::cli::client::request::{Request, key_path};
+use crate::cli::failure::Failure;
+use crate::cli::history::changes::{Change, Event, OldValue, Previous};
+use crate::cli::process::table::{BOLD, PLAIN, counted, painted, quoted};
+
+/// How long the search for the shortest diff of two values may take. After that, the diff is still correct,
+/// but longer.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(1);
+
+const REMOVED: Style = AnsiColor::Red.on_default();
+const ADDED: Style = AnsiColor::Green.on_default();
+const POSITION: Style = AnsiColor::Cyan.on_default();
+
+/// A heading for the change, and its diff or the reason why there is none.
+pub(super) fn describe(client: &mut Client, change: &Change, has_colours: bool) -> Result<String, Failure> {
+    let heading = format!("{}: {} {}", change.describe_write(), change.verb(), quoted(&change.key));
+    let heading = painted(&heading, BOLD, has_colours);
+
+    let old: &[u8] = match &change.previous {
+        Previous::Absent => b"",
+        Previous::Kept(OldValue { bytes: Some(bytes), .. }) => bytes,
+        _ => return Ok(format!("{heading}\n(the value before this change is not kept)\n")),
+    };
+    let Some(new) = value_after(client, change)? else {
+        return Ok(format!("{heading}\n(the value that this change wrote is not kept)\n"));
+    };
+    Ok(format!("{heading}\n{}", compare(old, &new, has_colours)))
+}
+
+/// The value after a change, if it is kept. A deleted key counts as empty.
+fn value_after(client: &mut Client, change: &Change) -> Result<Option<Vec<u8>>, Failure> {
+    if change.event == Event::Delete {
+        return Ok(Some(Vec::new()));
+    }
+    if !change.kept {
+        return Ok(None);
+    }
+
+    let reply = client.fetch(&Request::get(&key_path(&change.key)).parameter("rev", change.revision))?;
+    if reply.is_success() {
+        Ok(Some(reply.body))
+    } else if reply.is_version_gone() {
+        Ok(None)
+    } else {
+        Err(reply.into_failure())
+    }
+}
+
+fn compare(old: &[u8], new: &[u8], has_colours: bool) -> String {
+    if old == new {
+        return String::from(if old.is_empty() {
+            "(the value is empty)\n"
+        } else {
+            "(the value is the same)\n"
+        });
+    }
+
+    if let Some(old) = as_text(old)
+        && let Some(new) = as_text(new)
+    {
+        return unified_diff(old, new, has_colours);
+    }
+    format!("(binary: {} before, {} after)\n", counted(old.len() as u64, "byte"), new.len())
+}
+
+fn as_text(value: &[u8]) -> Option<&str> {
+    if value.contains(&0) {
+        return None;
+    }
+    str::from_utf8(value).ok()
+}
+
+fn unified_diff(old: &str, new: &str, has_colours: bool) -> String {
+    // Most values have no line end, so its absence is worth a line only if it is a difference.
+    let has_two_values = !old.is_empty() && !new.is_empty();
+    let endings_differ = has_two_values && old.ends_with('\n') != new.ends_with('\n');
+
+    let old_lines: Vec<&str> = old.split_inclusive('\n').collect();
+    let new_lines: Vec<&str> = new.split_inclusive('\n').collect();
+    let diff = TextDiff::configure().timeout(SEARCH_TIME_MAX).diff_slices(&old_lines, &new_lines);
+
+    let mut text = String::new();
+    for hunk in diff.unified_diff().iter_hunks() {
+        text += &painted(&hunk.header().to_string(), POSITION, has_colours);
+        text.push('\n');
+        for line in hunk.iter_changes() {
+            let (sign, style) = match line.tag() {
+                ChangeTag::Delete => ('-', REMOVED),
+                ChangeTag::Insert => ('+', ADDED),
+                ChangeTag::Equal => (' ', PLAIN),
+            };
+            let content = line.value();
+            text += &painted(&format!("{sign}{}", visible(content)), style, has_colours);
+            text.push('\n');
+            if endings_differ && !content.ends_with('\n') {
+                text += "\\ no newline at the end\n";
+            }
+        }
+    }
+    text
+}
+
+/// A line without its end, and with control characters escaped. Carriage returns are among them, because they
+/// may be the only difference.
+fn visible(line: &str) -> String {
+    let mut shown = String::with_capacity(line.len());
+    for character in line.trim_end_matches('\n').chars() {
+        if character.is_control() && character != '\t' {
+            shown.extend(character.escape_default());
+        } else {
+            shown.push(character);
+        }
+    }
+    shown
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_difference_is_visible() {
+        for (old, new, expected) in [
+            (&b"a"[..], &b"b"[..], "@@ -1 +1 @@\n-a\n+b\n"),
+            (b"", b"a\n", "@@ -0,0 +1 @@\n+a\n"),
+            (b"a\n", b"a", "@@ -1 +1 @@\n-a\n+a\n\\ no newline at the end\n"),
+            (b"a\nb\n", b"a\nb\r\n", "@@ -1,2 +1,2 @@\n a\n-b\n+b\\r\n"),
+            (b"a", "\x1b[2J\u{9b}\t".as_bytes(), "@@ -1 +1 @@\n-a\n+\\u{1b}[2J\\u{9b}\t\n"),
+            (b"a", b"\xff\xfe", "(binary: 1 byte before, 2 after)\n"),
+            (b"a\0", b"a", "(binary: 2 bytes before, 1 after)\n"),
+            (b"a", b"a", "(the value is the same)\n"),
+        ] {
+            assert_eq!(compare(old, new, false), expected);
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! `keva history`.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
+
+use clap::{Args, value_parser};
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::cli::client::Client;
+use crate::cli::client::request::Request;
+use crate::cli::failure::Failure;
+use crate::cli::history::changes::{Change, Changes, Previous, Query, Scope, warn_of_dropped};
+use crate::cli::history::{diff, next_command};
+use crate::cli::process::output::{has_colours, print, print_json, print_line};
+use crate::cli::process::table::{UNKNOWN, aligned, counted, quoted};
+use crate::config::units::{parse_bytes, show_bytes};
+
+const COLUMNS: [&str; 7] = ["REVISION", "TIME", "WRITER", "CHANGE", "SIZE", "BEFORE", "KEY"];
+
+/// The arguments of `keva history`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(after_help = "\
+The newest change comes first. The history of a key needs the right to write that key. Keys that always had \
+a time to live have none. keva status shows how far back the history reaches.
+
+Examples:
+  keva history app/db --diff
+  keva history --prefix app/ --limit 20
+  keva history --keep 32MiB --access-file root.access
+
+Exit codes:
+  0  at least one change was found, or the size was set
+  1  the history has no such change, or the command failed")]
+pub struct History {
+    /// The key [default: all keys that you may write]
+    #[arg(conflicts_with = "prefix")]
+    key: Option<String>,
+
+    /// Show the changes of all keys that begin with this prefix, even of deleted ones
+    #[arg(long, value_name = "PREFIX")]
+    prefix: Option<String>,
+
+    /// Show only what the write with this revision changed
+    #[arg(long, value_name = "REVISION", value_parser = value_parser!(u64).range(1..))]
+    rev: Option<u64>,
+
+    /// Show only the newest N changes
+    #[arg(long, value_name = "N")]
+    limit: Option<NonZeroUsize>,
+
+    /// Show the lines that each change removed and added
+    #[arg(long, conflicts_with = "json")]
+    diff: bool,
+
+    /// Print each change as one line of JSON
+    #[arg(long)]
+    json: bool,
+
+    /// Set how much history the cluster keeps: 8MiB at first, at most 256MiB; 0 drops all and keeps none
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    #[arg(conflicts_with_all = ["key", "prefix", "rev", "limit", "diff", "json"])]
+    keep: Option<u64>,
+}
+
+#[derive(Deserialize)]
+struct KeepJson {
+    keep: u64,
+}
+
+fn size(text: &str) -> Result<u64, String> {
+    parse_bytes(text).map_err(|error| format!("it {error}; write 512KiB, 32MiB or 0"))
+}
+
+impl History {
+    /// Prints changes, or sets how many of them the cluster keeps.
+    pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
+        if let Some(bytes) = self.keep {
+            return set_keep(&mut client, bytes);
+        }
+
+        let query = Query {
+            scope: Scope::of(self.key.as_deref(), self.prefix.as_deref()),
+            revision: self.rev,
+            limit: self.limit.map(NonZeroUsize::get),
+            with_values: self.diff,
+        };
+        let Printed { count, dropped } = if self.json {
+            print_json_lines(&mut client, &query)?
+        } else if self.diff {
+            print_diffs(&mut client, &query)?
+        } else {
+            print_table(&mut client, &query)?
+        };
+
+        if count == 0 {
+            return Err(query.nothing_found());
+        }
+        if let Some(revision) = self.rev
+            && self.key.is_none()
+            && dropped > 0
+        {
+            warn_of_dropped(revision, dropped);
+        }
+        Ok(())
+    }
+}
+
+fn set_keep(client: &mut Client, bytes: u64) -> Result<(), Failure> {
+    let request = Request::write("POST", "/v1/cluster/history", Vec::new()).parameter("keep", bytes);
+    let KeepJson { keep } = client.execute_as_root(&request, "--keep")?.parse()?;
+    if keep == 0 {
+        return print_line("the cluster keeps no history: changes cannot be undone");
+    }
+    print_line(format!("the cluster keeps up to {} of history", show_bytes(keep)))
+}
+
+/// The number of changes that were printed, and [`Changes::dropped`].
+struct Printed {
+    count: usize,
+    dropped: u64,
+}
+
+fn print_json_lines(client: &mut Client, query: &Query<'_>) -> Result<Printed, Failure> {
+    let mut count = 0;
+    let dropped = query.each_page(client, |_, changes: Vec<Value>| {
+        count += changes.len();
+        let lines: String = changes.iter().map(|change| format!("{change}\n")).collect();
+        print_json(lines.as_bytes())
+    })?;
+    Ok(Printed { count, dropped })
+}
+
+fn print_diffs(client: &mut Client, query: &Query<'_>) -> Result<Printed, Failure> {
+    let has_colours = has_colours();
+    let mut count = 0;
+    let dropped = query.each_page(client, |client, changes: Vec<Change>| {
+        for change in &changes {
+            let gap = if count == 0 { "" } else { "\n" };
+            let text = diff::describe(client, change, has_colours)?;
+            print(format!("{gap}{text}").as_bytes())?;
+            count += 1;
+        }
+        Ok(())
+    })?;
+    Ok(Printed { count, dropped })
+}
+
+/// Reads all pages first, because the widest cell decides the width of its column.
+fn print_table(client: &mut Client, query: &Query<'_>) -> Result<Printed, Failure> {
+    let Changes { changes, dropped } = query.read(client)?;
+    if changes.is_empty() {
+        return Ok(Printed { count: 0, dropped });
+    }
+
+    let mut rows = vec![COLUMNS.map(String::from)];
+    rows.extend(changes.iter().map(cells));
+    let mut text = aligned(&rows);
+
+    let suggestions = match query.scope {
+        Scope::Key(_) => suggest_for_key(&changes[0]),
+        Scope::Prefix(_) | Scope::All => suggest_for_writes(&changes, query.scope),
+    };
+    if !suggestions.is_empty() {
+        text.push('\n');
+        text += &aligned(&suggestions);
+    }
+    print(text.as_bytes())?;
+    Ok(Printed { count: changes.len(), dropped })
+}
+
+/// A change's text in each of the [`COLUMNS`].
+fn cells(change: &Change) -> [String; COLUMNS.len()] {
+    let or_unknown = |cell: Option<String>| cell.unwrap_or_else(|| UNKNOWN.to_owned());
+    let before = match &change.previous {
+        Previous::Unknown => String::from("unknown"),
+        Previous::Absent => UNKNOWN.to_owned(),
+        Previous::NotKept { revision } => format!("revision {revision}, not kept"),
+        Previous::Kept(old) => format!("revision {}, {}", old.revision, counted(old.size, "byte")),
+    };
+    [
+        change.revision.to_string(),
+        or_unknown(change.written.as_deref().map(quoted)),
+        or_unknown(change.writer.as_deref().map(quoted)),
+        change.verb().to_owned(),
+        or_unknown(change.size.map(|size| size.to_string())),
+        before,
+        quoted(&change.key),
+    ]
+}
+
+/// The commands that help with a change of one key, each after its purpose.
+fn suggest_for_key(change: &Change) -> Vec<[String; 2]> {
+    let mut suggestions = Vec::new();
+    if let Previous::Kept(old) = &change.previous {
+        let purpose = format!("to see the value before revision {}:", change.revision);
+        suggestions.push([purpose, next_command::get_at(old.revision, &change.key)]);
+    }
+    if change.can_be_undone() {
+        let purpose = format!("to undo revision {}:", change.revision);
+        suggestions.push([purpose, next_command::undo(change.revision, Scope::Key(&change.key))]);
+    }
+    suggestions
+}
+
+/// The commands that undo the newest write, and the largest one: an accident is usually one of these.
+fn suggest_for_writes(changes: &[Change], scope: Scope<'_>) -> Vec<[String; 2]> {
+    let mut keys_by_revision: BTreeMap<u64, u64> = BTreeMap::new();
+    for change in changes.iter().filter(|change| change.can_be_undone()) {
+        *keys_by_revision.entry(change.revision).or_default() += 1;
+    }
+    let Some((&newest, _)) = keys_by_revision.last_key_value() else { return Vec::new() };
+    let (&largest, _) = keys_by_revision.iter().max_by_key(|(_, keys)| **keys).expect("there is a newest");
+
+    let mut suggestions = vec![[format!("to undo revision {newest}:"), next_command::undo(newest, scope)]];
+    if largest != newest {
+        let purpose = format!("to undo revision {largest}, which changed the most keys:");
+        suggestions.push([purpose, next_command::undo(largest, scope)]);
+    }
+    suggestions
+}

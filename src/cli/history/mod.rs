@@ -1,0 +1,14 @@
+//! `keva history` and `keva undo`: who changed a key, what was there before, and the way back.
+//!
+//! An undo is the client's work. It reads the changes of one write with the values that they replaced, and
+//! writes those values again, each on the condition that its key has not changed since.
+
+mod changes;
+mod diff;
+pub(crate) mod list;
+mod next_command;
+pub(crate) mod undo;
+mod undo_file;
+mod undo_plan;
+mod undo_report;
+mod undo_writer;

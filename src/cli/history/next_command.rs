@@ -1,0 +1,50 @@
+//! Suggests commands that the user can paste into a shell.
+
+use crate::cli::history::changes::Scope;
+
+/// The command that undoes one write. With the revision, it does no harm when it runs twice, or late.
+pub(super) fn undo(revision: u64, scope: Scope<'_>) -> String {
+    match scope {
+        Scope::Key(key) => format!("keva undo --rev {revision} {}", key_argument(key)),
+        Scope::Prefix(prefix) => {
+            let separator = if prefix.starts_with('-') { '=' } else { ' ' };
+            format!("keva undo --rev {revision} --prefix{separator}{}", shell_word(prefix))
+        }
+        Scope::All => format!("keva undo --rev {revision}"),
+    }
+}
+
+pub(super) fn get_at(revision: u64, key: &str) -> String {
+    format!("keva get --at {revision} {}", key_argument(key))
+}
+
+pub(super) fn history(key: &str) -> String {
+    format!("keva history {}", key_argument(key))
+}
+
+/// A key as the last argument of a command.
+fn key_argument(key: &str) -> String {
+    let word = shell_word(key);
+    if key.starts_with('-') { format!("-- {word}") } else { word }
+}
+
+/// Quotes text so that a shell reads it as one word, and runs nothing in it.
+pub(super) fn shell_word(text: &str) -> String {
+    let is_harmless = |character: char| character.is_alphanumeric() || "/._-:".contains(character);
+    if text.chars().all(is_harmless) {
+        return text.to_owned();
+    }
+    if !text.contains(char::is_control) {
+        return format!("'{}'", text.replace('\'', r"'\''"));
+    }
+
+    let mut word = String::from("$'");
+    for byte in text.bytes() {
+        if is_harmless(char::from(byte)) && byte.is_ascii() {
+            word.push(char::from(byte));
+        } else {
+            word += &format!("\\x{byte:02x}");
+        }
+    }
+    word + "'"
+}

@@ -1,0 +1,183 @@
+//! Decides for each change of a write whether an undo takes it back, or leaves its key alone.
+
+use std::collections::BTreeSet;
+
+use crate::cli::backup::restore_in_use::{InUse, ListedJson, Skip, guarding_lock, may_list};
+use crate::cli::client::Client;
+use crate::cli::client::request::{Request, key_path};
+use crate::cli::failure::Failure;
+use crate::cli::history::changes::{Change, Event, OldValue, Previous};
+use crate::cli::process::output::warn;
+use crate::cli::process::table::quoted;
+
+/// Up to this many keys are examined one by one. Their common prefix may have a million other keys.
+const SINGLE_KEYS_MAX: usize = 8;
+
+/// One change, and what the undo does with it.
+#[derive(Debug)]
+pub(super) struct Step {
+    pub(super) change: Change,
+    pub(super) state: StepState,
+    /// A lock that must be free while the key is written.
+    pub(super) guard: Option<String>,
+}
+
+#[derive(Debug)]
+pub(super) enum StepState {
+    /// The key is still to be written.
+    Pending,
+    Written,
+    /// The key is as it was before the change, for example after an earlier undo.
+    AlreadyUndone,
+    LeftAlone(Obstacle),
+}
+
+/// Why a key is left alone.
+#[derive(Debug)]
+pub(super) enum Obstacle {
+    /// The key was changed again. This is what it is now, if it exists.
+    ChangedSince(Option<ListedJson>),
+    /// The key was changed while the undo ran.
+    ChangedMeanwhile,
+    ValueGone,
+    InUse(Skip),
+    /// This lock of a tool protects the key, and is held.
+    Locked(String),
+}
+
+impl Step {
+    pub(super) fn is_pending(&self) -> bool {
+        matches!(self.state, StepState::Pending)
+    }
+
+    /// The value that the undo writes, with its bytes. `None` if there is none to write.
+    pub(super) fn old_value(&self) -> Option<(&OldValue, &[u8])> {
+        let Previous::Kept(old) = &self.change.previous else { return None };
+        Some((old, old.bytes.as_deref()?))
+    }
+}
+
+/// Plans the undo of the changes of one write, which were read with their values. The steps have the order of
+/// the write: if the undo's own writes push changes out of the history, those are the ones that are done.
+pub(super) fn plan(client: &mut Client, changes: Vec<Change>) -> Result<Vec<Step>, Failure> {
+    let to_step = |change| Step { change, state: StepState::Pending, guard: None };
+    let mut steps: Vec<Step> = changes.into_iter().rev().map(to_step).collect();
+
+    let mut by_key: Vec<&mut Step> = steps.iter_mut().collect();
+    by_key.sort_by(|one, other| one.change.key.cmp(&other.change.key));
+    let mut groups = vec![by_key.as_mut_slice()];
+    while let Some(group) = groups.pop() {
+        let prefix = common_prefix(group);
+        let is_one_key = group.iter().all(|step| step.change.key == prefix);
+        if is_one_key || (group.len() > SINGLE_KEYS_MAX && may_list(client, &prefix)?) {
+            examine(client, &prefix, group)?;
+            continue;
+        }
+
+        // A token may have several prefixes, and no right to list what they have in common.
+        let branch = |step: &Step| step.change.key[prefix.len()..].chars().next();
+        groups.extend(group.chunk_by_mut(|one, other| branch(one) == branch(other)));
+    }
+    Ok(steps)
+}
+
+/// The longest prefix of all keys. They are sorted.
+fn common_prefix(steps: &[&mut Step]) -> String {
+    let (Some(first), Some(last)) = (steps.first(), steps.last()) else { return String::new() };
+    let pairs = first.change.key.chars().zip(last.change.key.chars());
+    pairs.take_while(|(one, other)| one == other).map(|(character, _)| character).collect()
+}
+
+/// Decides the steps whose keys all have this prefix.
+fn examine(client: &mut Client, prefix: &str, steps: &mut [&mut Step]) -> Result<(), Failure> {
+    let in_use = InUse::below(client, prefix)?;
+    let keys: BTreeSet<&str> = steps.iter().map(|step| step.change.key.as_str()).collect();
+    let mut existing = in_use.existing(client, &keys)?;
+
+    for step in steps {
+        let now = existing.remove(&step.change.key);
+        step.state = decide(client, &step.change, now, &in_use)?;
+        if step.is_pending() {
+            add_guard(client, step)?;
+        }
+    }
+    Ok(())
+}
+
+/// `now` is the key, if it exists.
+fn decide(
+    client: &mut Client,
+    change: &Change,
+    now: Option<ListedJson>,
+    in_use: &InUse,
+) -> Result<StepState, Failure> {
+    let is_unchanged = match (change.event, &now) {
+        (Event::Put, Some(now)) => now.revision == change.revision,
+        (Event::Delete, None) => true,
+        _ => false,
+    };
+    if !change.latest || !is_unchanged {
+        let is_undone = match &now {
+            Some(now) => has_previous_value(client, change, now)?,
+            None => matches!(change.previous, Previous::Absent),
+        };
+        return Ok(if is_undone {
+            StepState::AlreadyUndone
+        } else {
+            StepState::LeftAlone(Obstacle::ChangedSince(now))
+        });
+    }
+
+    let has_previous =
+        matches!(change.previous, Previous::Absent | Previous::Kept(OldValue { bytes: Some(_), .. }));
+    let obstacle = if let Some(skip) = in_use.reason_to_skip(&change.key) {
+        Obstacle::InUse(skip)
+    } else if !has_previous {
+        Obstacle::ValueGone
+    } else if now.is_some_and(|now| now.ttl.is_some()) {
+        Obstacle::InUse(Skip::HasTtl)
+    } else {
+        return Ok(StepState::Pending);
+    };
+    Ok(StepState::LeftAlone(obstacle))
+}
+
+/// Whether the key, which is `now` in a listing, has the value again that the change replaced.
+fn has_previous_value(client: &mut Client, change: &Change, now: &ListedJson) -> Result<bool, Failure> {
+    let Previous::Kept(old) = &change.previous else { return Ok(false) };
+    if now.size != old.size || now.ttl.is_some() {
+        return Ok(false);
+    }
+    has_value(client, &change.key, old)
+}
+
+/// Whether the key has this value now.
+pub(super) fn has_value(client: &mut Client, key: &str, value: &OldValue) -> Result<bool, Failure> {
+    let reply = client.execute(&Request::get(&key_path(key)))?;
+    // A value without a stored type is answered with a default.
+    let stored_type = value.content_type.as_deref();
+    let has_type = stored_type.is_none() || stored_type == reply.head.header("content-type");
+    Ok(reply.head.status == 200 && has_type && value.bytes.as_ref() == Some(&reply.body))
+}
+
+/// Makes the step depend on the lock that protects its key, if there is one. The holder has read the key, and
+/// will write it again.
+fn add_guard(client: &mut Client, step: &mut Step) -> Result<(), Failure> {
+    let Some(lock) = guarding_lock(&step.change.key) else { return Ok(()) };
+    if !may_list(client, &lock)? {
+        warn(&format!(
+            "this token may not read {}, so the undo cannot see whether it is held",
+            quoted(&lock)
+        ));
+    } else if is_held(client, &lock)? {
+        step.state = StepState::LeftAlone(Obstacle::Locked(lock));
+    } else {
+        step.guard = Some(lock);
+    }
+    Ok(())
+}
+
+pub(super) fn is_held(client: &mut Client, lock: &str) -> Result<bool, Failure> {
+    let reply = client.execute(&Request::get(&key_path(lock)))?;
+    Ok(reply.head.status == 200)
+}

@@ -1,0 +1,129 @@
+//! Says what an undo has done to each key, and why it has left some alone.
+
+use crate::cli::backup::restore_in_use::Skip;
+use crate::cli::history::changes::{Previous, describe_write};
+use crate::cli::history::next_command;
+use crate::cli::history::undo_plan::{Obstacle, Step, StepState};
+use crate::cli::process::table::{aligned, counted, quoted};
+
+/// Most keys that are named because they are undone. A dry run names all.
+const UNDONE_NAMES_MAX: usize = 10;
+/// Most keys that are named because they are left alone. A dry run names all.
+const LEFT_ALONE_NAMES_MAX: usize = 100;
+
+/// The number of keys with each outcome.
+#[derive(Default, Debug)]
+pub(super) struct Counts {
+    pub(super) restored: u64,
+    pub(super) deleted: u64,
+    pub(super) already_undone: u64,
+    pub(super) left_alone: u64,
+    pub(super) pending: u64,
+}
+
+impl Counts {
+    /// In a dry run, pending steps count as written.
+    pub(super) fn of(steps: &[Step], is_dry_run: bool) -> Counts {
+        let mut counts = Counts::default();
+        for step in steps {
+            match step.state {
+                StepState::Pending if !is_dry_run => counts.pending += 1,
+                StepState::Pending | StepState::Written if step.old_value().is_some() => counts.restored += 1,
+                StepState::Pending | StepState::Written => counts.deleted += 1,
+                StepState::AlreadyUndone => counts.already_undone += 1,
+                StepState::LeftAlone(_) => counts.left_alone += 1,
+            }
+        }
+        counts
+    }
+
+    /// As in `5000 keys: 4997 restored, 3 left alone`.
+    fn summary(&self, total: usize, is_dry_run: bool) -> String {
+        let outcomes = [
+            (self.restored, if is_dry_run { "to restore" } else { "restored" }),
+            (self.deleted, if is_dry_run { "to delete" } else { "deleted" }),
+            (self.already_undone, "already undone"),
+            (self.left_alone, "left alone"),
+            (self.pending, "not done yet"),
+        ];
+        let occurring = outcomes.iter().filter(|(count, _)| *count > 0);
+        let parts: Vec<String> = occurring.map(|(count, outcome)| format!("{count} {outcome}")).collect();
+        format!("{}: {}\n", counted(total as u64, "key"), parts.join(", "))
+    }
+}
+
+/// Names the write, and says what became of its keys. Those that are left alone come last, where they are
+/// seen.
+pub(super) fn describe(steps: &[Step], is_dry_run: bool) -> String {
+    let mut undone = Vec::new();
+    let mut left_alone = Vec::new();
+    for step in steps {
+        match step.state {
+            StepState::Pending if !is_dry_run => {}
+            StepState::LeftAlone(_) => left_alone.push(step),
+            _ => undone.push(step),
+        }
+    }
+
+    let mut rows = Vec::new();
+    for (group, names_max) in [(undone, UNDONE_NAMES_MAX), (left_alone, LEFT_ALONE_NAMES_MAX)] {
+        let named = if is_dry_run { group.len() } else { group.len().min(names_max) };
+        rows.extend(group[..named].iter().map(|step| cells(step)));
+        if named < group.len() {
+            rows.push([String::from("..."), format!("and {} more", group.len() - named), String::new()]);
+        }
+    }
+
+    let title = if is_dry_run { "dry run, nothing is changed: undo of" } else { "undo of" };
+    let mut text = format!("{title} {}\n{}", steps[0].change.describe_write(), aligned(&rows));
+    if steps.len() > 1 {
+        text += &Counts::of(steps, is_dry_run).summary(steps.len(), is_dry_run);
+    }
+    text
+}
+
+/// The action, the key and the details.
+fn cells(step: &Step) -> [String; 3] {
+    let (action, detail) = match (&step.state, step.old_value()) {
+        (StepState::LeftAlone(obstacle), _) => ("left alone", explain(step, obstacle)),
+        (StepState::AlreadyUndone, _) => ("already undone", String::from("it is as it was before")),
+        (_, Some((old, _))) => {
+            let action = if step.is_pending() { "would restore" } else { "restored" };
+            (action, format!("the value of revision {}, {}", old.revision, counted(old.size, "byte")))
+        }
+        (_, None) => {
+            let action = if step.is_pending() { "would delete" } else { "deleted" };
+            (action, String::from("it did not exist before"))
+        }
+    };
+    [action.to_owned(), quoted(&step.change.key), detail]
+}
+
+/// Why a key is left alone, and what the user can do.
+pub(super) fn explain(step: &Step, obstacle: &Obstacle) -> String {
+    let reason = match obstacle {
+        Obstacle::ChangedSince(Some(now)) => {
+            let write = describe_write(now.revision, now.writer.as_deref(), now.written.as_deref());
+            format!("it was written again at {write}")
+        }
+        Obstacle::ChangedSince(None) => String::from("it was changed again, and does not exist now"),
+        Obstacle::ChangedMeanwhile => String::from("another client changed it during the undo"),
+        Obstacle::InUse(Skip::HasTtl) => String::from("it has a time to live now, as locks do"),
+        Obstacle::InUse(Skip::Lock { reason }) => return (*reason).to_owned(),
+        Obstacle::InUse(Skip::LiveDirectory { directory, reason }) => {
+            return format!("it is one of the keys in {}: {reason}", quoted(directory));
+        }
+        Obstacle::Locked(lock) => {
+            let lock = next_command::shell_word(lock);
+            return format!("its lock is held; try again when that run has ended (keva get {lock} shows it)");
+        }
+        Obstacle::ValueGone => return String::from("the history does not have what it was before"),
+    };
+
+    match &step.change.previous {
+        Previous::Kept(old) => {
+            format!("{reason}; for the old value: {}", next_command::get_at(old.revision, &step.change.key))
+        }
+        _ => reason,
+    }
+}
