@@ -104,6 +104,22 @@ case_other_tokens_are_refused() {
     settled fifth
 }
 
+# The token of Terraform is enough for the undo.
+case_wrong_state_is_undone() {
+    local undo=(keva undo terraform/home/state --access-file terraform.access)
+    apply right
+    echo '{"version": 4, "serial": 1, "lineage": "another", "outputs": {}, "resources": []}' >wrong.tfstate
+    tool state push -force wrong.tfstate
+    refused '1 to add' tool plan -detailed-exitcode -var word=right
+    "${undo[@]}" | grep '(by terraform at '
+    tool plan -detailed-exitcode -var word=right
+
+    begin_apply running
+    refused 'its lock is held' "${undo[@]}"
+    finish_apply
+    settled running
+}
+
 case_state_is_too_large() {
     local node
     apply small
@@ -179,7 +195,7 @@ output "padding" {
 TEXT
 # Each case starts with the state that the one before it has left.
 (($# > 0)) || set -- second_apply_is_refused force_unlock leader_is_killed own_node_restarts other_tokens_are_refused \
-    block_from_gitlab post_and_delete_at_the_state put_for_state_and_lock state_is_too_large
+    block_from_gitlab post_and_delete_at_the_state put_for_state_and_lock wrong_state_is_undone state_is_too_large
 for name in apply "$@"; do
     "case_$name" >"$name.log"
     echo "$TOOL: ${name//_/ }"

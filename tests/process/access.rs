@@ -24,7 +24,7 @@ use support::http_client::Connection;
 const GUARDED: &str = "secret_file = 'keva.secret'\n[anonymous]\n";
 const KEY: &str = "/v1/storage/key/app/a";
 
-fn start(options: ClusterOptions) -> Cluster {
+pub(crate) fn start(options: ClusterOptions) -> Cluster {
     let mut cluster = create(&options.settings(GUARDED));
     cluster.start_all();
     cluster

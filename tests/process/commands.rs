@@ -21,7 +21,7 @@ pub(crate) struct Shell {
 pub(crate) struct Outcome {
     pub(crate) code: i32,
     pub(crate) stdout: Vec<u8>,
-    stderr: String,
+    pub(crate) stderr: String,
 }
 
 impl Shell {
@@ -73,7 +73,7 @@ impl Shell {
     }
 
     /// What a command shows in a terminal that has colours, unless `variables` say otherwise.
-    fn in_terminal(&self, words: &str, variables: &[(&str, &str)]) -> String {
+    pub(crate) fn in_terminal(&self, words: &str, variables: &[(&str, &str)]) -> String {
         let command = format!("'{}' {words}", NodeProcess::program().display());
         let mut terminal = Command::new("script");
         terminal

@@ -16,6 +16,7 @@ mod disks;
 mod faults;
 #[cfg(feature = "tls")]
 mod file_systems;
+mod history;
 #[cfg(feature = "tls")]
 mod input;
 mod jobs;

@@ -69,7 +69,7 @@ fn examples_in(lines: &[&str]) -> Vec<Example> {
 }
 
 /// Whether `line` is `pattern`, in which every `...` stands for anything.
-fn matches(pattern: &str, line: &str) -> bool {
+pub(crate) fn matches(pattern: &str, line: &str) -> bool {
     let Some((start, rest)) = pattern.split_once("...") else { return pattern == line };
     let Some(line) = line.strip_prefix(start) else { return false };
     line.char_indices().map(|(at, _)| at).chain([line.len()]).any(|at| matches(rest, &line[at..]))

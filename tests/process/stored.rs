@@ -54,6 +54,11 @@ impl Sample {
     }
 }
 
+/// Creates the working directory that an earlier version has left.
+pub(crate) fn unpack_sample(name: &str, directory: &Path) {
+    Sample::read(name).unpack(directory);
+}
+
 /// The parts of a file between long rows of zeros.
 fn parts(bytes: &[u8]) -> Vec<(usize, ByteBuf)> {
     let (mut parts, mut start) = (Vec::new(), 0);

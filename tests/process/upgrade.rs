@@ -13,6 +13,8 @@ use std::process::{Child, Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
 
+use crate::commands::Shell;
+use crate::history::assert_history_needs_upgrade;
 use support::cluster::{Cluster, ClusterOptions, wait_for};
 use support::disks::stop;
 use support::node_process::NodeProcess;
@@ -257,6 +259,18 @@ fn nodes_go_back_to_a_release_that_knows_their_formats() {
     } else {
         nodes_can_go_back_until_the_first_token_is_added();
     }
+}
+
+#[test]
+#[ignore = "scripts/check.sh upgrade builds the older program"]
+fn older_nodes_refuse_the_commands_of_the_history() {
+    let cluster = start_older_nodes(SETTINGS);
+    let shell = Shell::new(&[cluster.client_address(0)]);
+    shell.run(&["put", "key", "value"]);
+
+    let advice = "update all nodes, then run keva upgrade";
+    assert_history_needs_upgrade(&shell, "key", advice);
+    shell.fail(&["history", "--keep", "0"], 1, advice);
 }
 
 /// Each program manages tokens while either one leads, and reads the other's access files. Nodes of both programs get the
