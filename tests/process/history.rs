@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use crate::commands::Shell;
 use crate::program::{outcome, write};
 use crate::readme::matches;
+use crate::secrets::create;
 use crate::stored::unpack_sample;
 use support::cluster::{Cluster, ClusterOptions};
 use support::disks::{SMALL_FILES, empty_directory, file_names, get, put};
@@ -185,6 +186,8 @@ fn writers_of_keys(cluster: &Cluster, shell: &Shell) {
 
     assert_eq!(shell.run(&["keys", "who/", "--writers"]), format!("{time}\t{LOCAL}\twho/a\n"));
     assert_eq!(shell.run(&["keys", "who/", "--long"]), format!("{revision}\t3\t-\twho/a\n"));
+    let listed = shell.run(&["get", "--prefix", "who/"]);
+    assert!(listed.ends_with(&format!("\"written\":\"{time}\",\"value\":\"abc\"}}\n")), "{listed}");
     let both = shell.run(&["keys", "who/", "--long", "--writers", "-0"]);
     assert_eq!(both, format!("{revision}\t3\t-\t{time}\t{LOCAL}\twho/a\0"));
 }
@@ -228,7 +231,7 @@ fn forgotten_values(cluster: &Cluster, shell: &Shell) {
         &table,
         &["REVISION...", &format!("...{LOCAL} delete - revision {other}, not kept..."), "...create..."],
     );
-    shell.fail(&["undo", "secret/b"], 1, "the history does not have what it was before");
+    shell.fail(&["undo", "secret/b"], 1, &format!("its value of revision {other} is not kept"));
 }
 
 fn wrong_usage(shell: &Shell) {
@@ -248,7 +251,7 @@ fn wrong_usage(shell: &Shell) {
     ] {
         shell.fail(words, 2, &format!("see keva {} --help", words[0]));
     }
-    shell.fail(&["history", "--keep", "257MiB"], 2, "256");
+    shell.fail(&["history", "--keep", "257MiB"], 2, "257MiB");
 }
 
 fn size_of_the_history(cluster: &Cluster, shell: &Shell) {
@@ -261,7 +264,7 @@ fn size_of_the_history(cluster: &Cluster, shell: &Shell) {
     assert_lines(&shell.run(&["history", "--keep", "0"]), &["the cluster keeps no history..."]);
     assert_status("history: off ...");
     set(cluster, "who/a", "not recorded");
-    shell.fail(&["undo", "who/a"], 1, "the history does not have what it was before");
+    shell.fail(&["undo", "who/a"], 1, "the history has no record of that change");
 
     assert_eq!(shell.run(&["history", "--keep", "1.5MiB"]), "the cluster keeps up to 1536KiB of history\n");
     assert_status("history: empty, 0 % of 1536KiB");
@@ -331,17 +334,18 @@ fn restored_keys_have_the_restorer_as_their_writer() {
 
 #[test]
 fn the_first_overwrite_after_an_upgrade_can_be_undone() {
-    let mut cluster = Cluster::create(&ClusterOptions::new(1));
+    let settings = "secret_file = 'keva.secret'\n[anonymous]\nwrite = ['']\n";
+    let mut cluster = create(&ClusterOptions::new(1).settings(settings));
     let old = cluster.directory().join("old");
-    unpack_sample("c0db91e", &old);
+    unpack_sample("ecee644", &old);
     cluster.node(0).set_working_directory(&old);
     cluster.start_node(0);
     let shell = Shell::new(&[cluster.client_address(0)]);
     let written = send(&cluster, "PUT", "key/plan", &[("Content-Type", "text/csv")], b"a,b");
 
     assert_history_needs_upgrade(&shell, "plan", "run keva upgrade");
-    shell.fail(&["history", "--keep", "0"], 1, "run keva upgrade");
-    assert!(shell.run(&["upgrade"]).contains("replaced and deleted values are kept"));
+    let root = [("Authorization", "Bearer keva_root")];
+    assert_eq!(cluster.client(0).ask("POST", "/v1/cluster/upgrade", &root, b"").status, 200);
 
     let writers = shell.run(&["keys", "--writers", "-0"]);
     assert!(writers.split_terminator('\0').all(|line| line.starts_with("-\t-\t")), "{writers}");

@@ -107,7 +107,9 @@ impl History {
 }
 
 fn set_keep(client: &mut Client, bytes: u64) -> Result<(), Failure> {
-    let request = Request::write("POST", "/v1/cluster/history", Vec::new()).parameter("keep", bytes);
+    // The node quotes the size if it refuses it.
+    let size = show_bytes(bytes);
+    let request = Request::write("POST", "/v1/cluster/history", Vec::new()).parameter("keep", size);
     let KeepJson { keep } = client.execute_as_root(&request, "--keep")?.parse()?;
     if keep == 0 {
         return print_line("the cluster keeps no history: changes cannot be undone");

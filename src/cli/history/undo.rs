@@ -38,7 +38,7 @@ Examples:
 
 Exit codes (the same with --dry-run):
   0  all is as it was before the write
-  1  a key was left alone, the history has only a part of the write or none of it, or the command failed"
+  1  a key was left alone, the history lacks some or all of the write, or the command failed"
     )
 }
 
@@ -202,19 +202,27 @@ fn unfinished(client: &mut Client, scope: Scope<'_>, steps: &[Step], failure: &F
     let unwritten: Vec<&Step> =
         steps.iter().filter(|step| step.is_pending() && step.old_value().is_some()).collect();
     let advice = if are_still_kept(client, scope, revision, &unwritten) {
-        format!("When that is fixed, continue with: {}", next_command::undo(revision, scope))
+        format!(
+            "When the cluster accepts writes again, continue with: {}",
+            next_command::undo(revision, scope)
+        )
     } else {
-        save_rest(revision, &unwritten)
+        save_rest(revision, &unwritten, pending - unwritten.len() as u64)
     };
     Failure::failed(format!("{stopped}. {advice}"))
 }
 
-/// Saves the old values of these steps, and says how to go on.
-fn save_rest(revision: u64, steps: &[&Step]) -> String {
+/// Saves the old values of these steps, and says how to go on. A backup cannot hold the pending `deletions`.
+fn save_rest(revision: u64, steps: &[&Step], deletions: u64) -> String {
+    let mut caveat = String::new();
+    if deletions > 0 {
+        caveat = format!(" That does not delete the {} that the write created.", counted(deletions, "key"));
+    }
+
     match undo_file::save(revision, steps) {
         Ok(path) => format!(
-            "The history may no longer have the other old values, so they are saved in a file. When that is \
-             fixed, continue with: keva restore --merge {}",
+            "The history may no longer have the other old values, so they are saved in a file.{caveat} When \
+             the cluster accepts writes again, continue with: keva restore --merge {}",
             next_command::shell_word(&path.to_string_lossy())
         ),
         Err(error) => {

@@ -117,7 +117,7 @@ pub(super) fn explain(step: &Step, obstacle: &Obstacle) -> String {
             let lock = next_command::shell_word(lock);
             return format!("its lock is held; try again when that run has ended (keva get {lock} shows it)");
         }
-        Obstacle::ValueGone => return String::from("the history does not have what it was before"),
+        Obstacle::ValueGone => return explain_gone(&step.change.previous),
     };
 
     match &step.change.previous {
@@ -125,5 +125,17 @@ pub(super) fn explain(step: &Step, obstacle: &Obstacle) -> String {
             format!("{reason}; for the old value: {}", next_command::get_at(old.revision, &step.change.key))
         }
         _ => reason,
+    }
+}
+
+fn explain_gone(previous: &Previous) -> String {
+    match previous {
+        Previous::NotKept { revision } => format!(
+            "its value of revision {revision} is not kept: it was forgotten, was too large for the history, \
+             or had a time to live"
+        ),
+        _ => String::from(
+            "the history has no record of that change: the change is too old, or the key has a time to live",
+        ),
     }
 }

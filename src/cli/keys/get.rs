@@ -4,7 +4,7 @@ use std::io::{IsTerminal as _, stdout};
 use std::time::Duration;
 
 use clap::{Args, value_parser};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::cli::client::Client;
 use crate::cli::client::reply::Reply;
@@ -104,11 +104,22 @@ impl Get {
     fn print_all(&self, client: &mut Client) -> Result<(), Failure> {
         let request =
             Request::get(KEYS_PATH).prefix(self.prefix.as_ref()).flag("values").consistency(self.stale);
-        each_page(client, request, |page: PageJson<Value>| {
-            let lines: String = page.keys.iter().map(|key| format!("{key}\n")).collect();
+        each_page(client, request, |page: PageJson<Map<String, Value>>| {
+            let lines: String = page.keys.into_iter().map(json_line).collect();
             print_json(lines.as_bytes())
         })
     }
+}
+
+/// A key of a listing as one line. The value is the last field, because scripts cut it out with `sed`.
+fn json_line(mut fields: Map<String, Value>) -> String {
+    let name = if fields.contains_key("value") { "value" } else { "value_base64" };
+    let value = fields.remove(name);
+    let others = Value::Object(fields).to_string();
+    let Some(value) = value else { return others + "\n" };
+
+    let unclosed = others.strip_suffix('}').expect("it is an object");
+    format!("{unclosed},\"{name}\":{value}}}\n")
 }
 
 /// Prints a value unchanged. A terminal gets it without control characters, and with a newline so that the
