@@ -65,7 +65,12 @@ fn put(client: &mut HttpClient, key: &str, value: &[u8]) -> u64 {
 }
 
 fn expect_put(event: &str, key: &str, revision: u64, value: &str) {
-    let data = format!("{{\"key\":\"{key}\",\"revision\":{revision},\"value\":\"{value}\"}}");
+    let (_, json) = event.split_once("data: ").expect("an event has data");
+    let json: serde_json::Value = serde_json::from_str(json).expect("JSON");
+    let time = json["written"].as_str().expect("a put has its time");
+
+    let attribution = format!("\"writer\":\"127.0.0.1\",\"written\":\"{time}\"");
+    let data = format!("{{\"key\":\"{key}\",\"revision\":{revision},{attribution},\"value\":\"{value}\"}}");
     assert_eq!(event, format!("id: {revision}\nevent: put\ndata: {data}"));
 }
 
