@@ -1,8 +1,8 @@
 """Adapts the OpenAPI document before Schemathesis generates requests from it, for scripts/api.sh.
 
 A watch never ends, so it is tested with HEAD and not with GET. Parameters that only work with wait are left
-out. Waits are short, and timeouts are long enough never to expire. A list of waiters, too, is tested with
-HEAD: it excludes most parameters of GET.
+out. Waits are short, and timeouts are long enough never to expire. A list of waiters and the history of
+one key, too, are tested with HEAD: they exclude most parameters of GET.
 
 Some parameters exclude one another, which makes almost every random request invalid. With
 KEVA_PARAMETERS=apart, only a compatible set stays in the document, chosen with the seed KEVA_SEED.
@@ -16,7 +16,8 @@ import schemathesis
 
 JsonObject = dict[str, Any]
 
-ONLY_WITH_HEAD = {"Watch", "Since", "LastEventId", "UntilAbsent", "Waiters"}
+HISTORY_OF_KEY = {"KeyHistory", "RevOfKey", "AfterChange", "ChangeLimit", "PreviousValues"}
+ONLY_WITH_HEAD = {"Watch", "Since", "LastEventId", "UntilAbsent", "Waiters", *HISTORY_OF_KEY}
 # Even a malformed header is ignored: Idempotency-Key with renew, and Last-Event-ID without watch.
 UNCHECKED = {"postKey": "Renew", "headKey": "LastEventId", "headKeys": "LastEventId"}
 
@@ -33,15 +34,21 @@ CHOICES: dict[str, list[list[str]]] = {
         ["Renew", "Ttl", "IfRev"],
         ["Slots", "WaitInLine", "Ttl"],
     ],
-    "deleteKey": [["IfRev"], ["IfAbsent"], ["IfMatch"], ["IfNoneMatch"], []],
+    "deleteKey": [["IfRev"], ["IfAbsent"], ["IfMatch"], ["IfNoneMatch"], [], ["Forget", "IfRev"]],
     "headKey": [
         ["Watch"],
         ["Watch", "Consistency"],
         ["Wait", "IfNoneMatch", "Missing"],
         ["IfMatch", "Consistency"],
         ["Waiters", "Consistency"],
+        ["KeyHistory", "RevOfKey", "Consistency"],
     ],
-    "listKeys": [["Count", "IfMatch"], ["Limit", "IfNoneMatch"], ["Limit", "WaitForAny"]],
+    "listKeys": [
+        ["Count", "IfMatch"],
+        ["Limit", "IfNoneMatch"],
+        ["Limit", "WaitForAny"],
+        ["PrefixHistory", "Limit"],
+    ],
     "headKeys": [["Count", "IfMatch"], ["Limit", "IfNoneMatch"], ["Watch"]],
 }
 # If one of these parameters stays, every request has those of the others that stay, too.
@@ -76,6 +83,9 @@ def before_load_schema(context: object, raw_schema: JsonObject) -> None:
         parameters[name].pop("example", None)
     parameters["Timeout"]["schema"] = {"type": "string", "enum": ["4s", "5m"]}
     parameters["Timeout"].pop("example", None)
+    # The document says int64 for the sake of generated clients, but Keva accepts any 64 bits.
+    for name in ("RevOfKey", "RevOfWrite"):
+        parameters[name]["schema"] = {"type": "integer", "minimum": 0, "maximum": 2**64 - 1}
     # A schema cannot express the maximum duration.
     ttl = {"type": "string", "enum": ["1ms", "30s", "15m", "48h", "3650d"]}
     parameters["Ttl"]["schema"] = ttl
@@ -90,6 +100,8 @@ def before_load_schema(context: object, raw_schema: JsonObject) -> None:
 def keep_only(raw_schema: JsonObject, operation: JsonObject, kept: set[str]) -> None:
     if "Renew" in kept:
         kept = kept - {"IdempotencyKey"}
+    if "PrefixHistory" in kept:
+        kept = kept - {"Start", "End", "After"}
 
     components = raw_schema["components"]["parameters"]
     required = {name for needing in kept for name in NEEDS.get(needing, ())}
