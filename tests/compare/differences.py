@@ -75,10 +75,11 @@ def diff_of(old: str, new: str) -> list[str]:
 
 
 def without_new_fields(old: str, new: str, new_fields: set[str]) -> tuple[str, str]:
-    """Takes JSON, JSON lines or any text. Only JSON that has a new field loses its layout."""
+    """Takes JSON, JSON lines, events or any text. Only JSON that has a new field loses its layout."""
+    start = "data: " if old.startswith("data: ") and new.startswith("data: ") else ""
     try:
-        old_value = json.loads(old)
-        new_value = json.loads(new)
+        old_value = json.loads(old.removeprefix(start))
+        new_value = json.loads(new.removeprefix(start))
     except ValueError:
         old_lines = old.split("\n")
         new_lines = new.split("\n")

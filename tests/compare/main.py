@@ -40,6 +40,8 @@ SCENARIOS: dict[str, Callable[[Session], None]] = {
     "renewals": partial(one_node.requests, "renewals"),
     "lines": one_node.lines,
     "coordination": one_node.coordination_commands,
+    "history": partial(one_node.requests, "history"),
+    "undo": one_node.history_commands,
     "watches": one_node.watches,
     "shutdown": one_node.shutdown,
     "tokens": one_node.tokens,

@@ -224,6 +224,11 @@ def coordination_commands(session: Session) -> None:
     session.run_all("coordination")
 
 
+def history_commands(session: Session) -> None:
+    setups.single(session)
+    session.run_all("history")
+
+
 def access_commands(session: Session) -> None:
     setups.guarded(session)
     session.masks += masks.NEW_TOKENS
