@@ -44,7 +44,7 @@ impl Store {
                 Ok(self.fit_versions(index, removals_max)?)
             }
             Command::LimitVersions(limits) => {
-                self.versions.limits = limits;
+                self.versions.set_limits(limits);
                 Ok(self.fit_versions(index, removals_max)?)
             }
             Command::Acquire(acquisition) => self.acquire(Waiter {

@@ -11,7 +11,7 @@ use crate::kv::history::{Change, ChangeKind};
 use crate::kv::items::Item;
 use crate::kv::outcome::Applied;
 use crate::kv::store::Store;
-use crate::kv::version::{Before, Version};
+use crate::kv::version::{Before, Position, Version};
 use crate::raft::types::Index;
 
 /// Whether a version may keep the value that a change replaces.
@@ -40,7 +40,10 @@ impl Store {
 
     /// Deletes a key, and the values in its versions.
     pub(super) fn forget(&mut self, revision: Index, key: &str) {
-        self.versions.forget(key);
+        let positions: Vec<Position> = self.versions.of(key).map(|version| version.position).collect();
+        for position in positions {
+            self.versions.forget(position);
+        }
         self.remove_key(revision, key.into(), ChangeKind::Delete, OldValue::Forget);
     }
 
@@ -72,26 +75,26 @@ impl Store {
         None
     }
 
-    /// Removes the values from the versions of up to `max` keys with the prefix. When none is left, deletes up
-    /// to `max` such keys. Returns `None` if there may be more to do.
+    /// Searches up to `max` versions, and removes the values of keys with the prefix. When all are searched,
+    /// deletes up to `max` such keys. Returns `None` if there may be more to do.
     pub(super) fn forget_prefix(&mut self, revision: Index, prefix: &str, max: usize) -> Option<Applied> {
         let progress = self.progress.get_or_insert_default();
-        let mut left = max;
-        while left > 0 {
-            let first = match &progress.forgotten {
-                Some(last) => Bound::Excluded(&**last),
-                None => Bound::Included(prefix),
-            };
-            let next = self.versions.keys_from(first).next().cloned();
-            let Some(key) = next.filter(|key| key.starts_with(prefix)) else { break };
+        let first = progress.searched.map_or(Bound::Unbounded, Bound::Excluded);
+        let end = Bound::Excluded(Position::first_of(revision));
 
-            let count = self.versions.forget(&key);
-            left = left.saturating_sub(count.max(1));
-            self.scanned += count.max(1);
-            progress.forgotten = Some(key);
+        let mut found = Vec::new();
+        for version in self.versions.within((first, end)).take(max) {
+            if version.key.starts_with(prefix) {
+                found.push(version.position);
+            }
+            progress.searched = Some(version.position);
+            self.scanned += 1;
+        }
+        for position in found {
+            self.versions.forget(position);
         }
 
-        if left == 0 {
+        if self.scanned == max {
             return None;
         }
         self.remove_prefix(revision, prefix, OldValue::Forget, max)

@@ -22,6 +22,7 @@ use crate::kv::sections::Sections;
 use crate::kv::session::{Sessions, WriteId};
 use crate::kv::snapshot::{Header, frame_bytes, hash_record, version_for};
 use crate::kv::tokens::Tokens;
+use crate::kv::version::Position;
 use crate::kv::version_format::hash_version;
 use crate::kv::versions::Versions;
 use crate::kv::views::Views;
@@ -74,8 +75,8 @@ pub struct Store {
 pub(super) struct Progress {
     /// The number of keys that it has deleted.
     pub(super) deleted: u64,
-    /// The last key whose versions have lost their values.
-    pub(super) forgotten: Option<Arc<str>>,
+    /// The last version that it has searched for values to forget.
+    pub(super) searched: Option<Position>,
 }
 
 impl PartialEq for Store {

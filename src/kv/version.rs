@@ -49,8 +49,8 @@ pub enum Before {
 pub struct VersionLimits {
     /// The memory that keys, waiters and versions may use together. `None`: there is plenty.
     pub memory_bytes: Option<u64>,
-    /// The cluster refuses writes for lack of disk space, or would with more versions.
-    pub is_disk_full: bool,
+    /// What the versions may cost while a disk is full. `None`: no disk is.
+    pub disk_bytes: Option<u64>,
 }
 
 impl Position {

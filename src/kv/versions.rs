@@ -9,39 +9,35 @@
 use std::cmp::Reverse;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{Bound, RangeBounds};
+use std::ops::RangeBounds;
 use std::sync::Arc;
 
+use crate::kv::state_hash::StateHash;
 use crate::kv::version::{Position, Version, VersionLimits};
 use crate::kv::version_format::version_bytes;
-use crate::limits::{
-    KEY_VERSIONS_MAX, VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_MAX, VERSIONS_BYTES_ON_FULL_DISK,
-};
+use crate::limits::{KEY_VERSIONS_MAX, VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_MAX};
 use crate::raft::types::Index;
-use crate::util::bytes::u64_at;
 
 /// Creations and earlier versions each have the budget divided by this.
 const SHARES: u64 = 8;
-/// The size of a pair of numbers in the section of a snapshot, in bytes.
-const PAIR_BYTES: usize = 16;
-/// Set in the first number of that section, which is the size to keep.
-const IS_DISK_FULL: u64 = 1 << 63;
-/// Likewise: the second number is a limit of memory.
-const HAS_MEMORY_LIMIT: u64 = 1 << 62;
+/// How many numbers the settings have in the section of a snapshot.
+const SETTINGS_NUMBERS: usize = 3;
+/// Stands there for a limit that is not set. As a limit, it would have no effect.
+const NO_LIMIT: u64 = u64::MAX;
 
 /// All versions, with their settings.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Versions {
     /// The budget that the operator has set.
     pub(super) keep_bytes: u64,
-    pub(super) limits: VersionLimits,
+    limits: VersionLimits,
     /// The versions are shared with a snapshot in progress. The indexes below refer to this map.
     all: BTreeMap<Position, Arc<Version>>,
     /// For each entry that has lost some of its versions, but not all: how many.
     dropped: BTreeMap<Index, u64>,
 
     /// Oldest first. No list is empty.
-    by_key: BTreeMap<Arc<str>, Vec<Summary>>,
+    by_key: BTreeMap<HashedKey, Vec<Summary>>,
     creations: BTreeSet<Position>,
     /// One element for each key that has earlier versions.
     earlier: BTreeSet<Earlier>,
@@ -49,6 +45,22 @@ pub struct Versions {
     creation_bytes: u64,
     earlier_bytes: u64,
     snapshot_bytes: u64,
+}
+
+/// A key that is ordered by its hash. Each write searches for two keys, and comparing texts would read the
+/// memory of a dozen other keys each time.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct HashedKey {
+    hash: u64,
+    key: Arc<str>,
+}
+
+impl HashedKey {
+    fn new(key: Arc<str>) -> HashedKey {
+        let mut hash = StateHash::new();
+        hash.bytes(key.as_bytes());
+        HashedKey { hash: hash.get(), key }
+    }
 }
 
 /// What is needed of a version to choose which one goes.
@@ -142,8 +154,8 @@ impl Versions {
         if let Some(memory_bytes) = self.limits.memory_bytes {
             budget = budget.min(memory_bytes.saturating_sub(used_bytes));
         }
-        if self.limits.is_disk_full {
-            budget = budget.min(VERSIONS_BYTES_ON_FULL_DISK);
+        if let Some(disk_bytes) = self.limits.disk_bytes {
+            budget = budget.min(disk_bytes);
         }
         budget
     }
@@ -155,13 +167,8 @@ impl Versions {
         self.all.range(range).map(|(_, version)| &**version)
     }
 
-    /// The keys from `first` on that have versions, in order.
-    pub(super) fn keys_from(&self, first: Bound<&str>) -> impl Iterator<Item = &Arc<str>> {
-        self.by_key.range::<str, _>((first, Bound::Unbounded)).map(|(key, _)| key)
-    }
-
     fn summaries(&self, key: &str) -> &[Summary] {
-        self.by_key.get(key).map_or(&[], Vec::as_slice)
+        self.by_key.get(&HashedKey::new(key.into())).map_or(&[], Vec::as_slice)
     }
 
     fn newest(&self) -> Option<Position> {
@@ -173,6 +180,12 @@ impl Versions {
     }
 
     // ---- changes --------------------------------------------------------------------------------
+
+    pub(super) fn set_limits(&mut self, limits: VersionLimits) {
+        let is_limit = |bytes: &u64| *bytes != NO_LIMIT;
+        self.limits.memory_bytes = limits.memory_bytes.filter(is_limit);
+        self.limits.disk_bytes = limits.disk_bytes.filter(is_limit);
+    }
 
     /// The position for another version of the entry that is being applied.
     pub(super) fn next_position(&self, revision: Index) -> Position {
@@ -203,15 +216,10 @@ impl Versions {
         Some(Arc::unwrap_or_clone(self.remove(position)))
     }
 
-    /// Removes the replaced values from the versions of a key. Returns how many there were.
-    pub(super) fn forget(&mut self, key: &str) -> usize {
-        let kept = self.of(key).filter(|version| version.kept().is_some());
-        let positions: Vec<Position> = kept.map(|version| version.position).collect();
-        for position in &positions {
-            let version = Arc::unwrap_or_clone(self.remove(*position));
-            self.insert(version.without_value());
-        }
-        positions.len()
+    /// Removes the replaced value from a version.
+    pub(super) fn forget(&mut self, position: Position) {
+        let version = Arc::unwrap_or_clone(self.remove(position));
+        self.insert(version.without_value());
     }
 
     /// Drops versions until they fit in the budget, but at most `max`. Returns how many it has dropped.
@@ -307,7 +315,7 @@ impl Versions {
 
     /// Changes the list of a key, and keeps the index of earlier versions up to date.
     fn update_key(&mut self, key: &Arc<str>, change: impl FnOnce(&mut Vec<Summary>)) {
-        let mut slot = match self.by_key.entry(Arc::clone(key)) {
+        let mut slot = match self.by_key.entry(HashedKey::new(Arc::clone(key))) {
             Entry::Occupied(slot) => slot,
             Entry::Vacant(slot) => slot.insert_entry(Vec::new()),
         };
@@ -347,41 +355,34 @@ impl Versions {
         if has_defaults && self.dropped.is_empty() {
             return 0;
         }
-        PAIR_BYTES * (1 + self.dropped.len())
+        size_of::<u64>() * (SETTINGS_NUMBERS + 2 * self.dropped.len())
     }
 
-    /// All but the versions themselves, as pairs of numbers: first the settings, then each entry that has lost
-    /// versions with their number.
+    /// All but the versions themselves, as numbers: the size to keep, the two limits, and then each entry that
+    /// has lost versions with their number.
     pub(super) fn encode_section(&self) -> Vec<u8> {
-        let mut keep = self.keep_bytes;
-        if self.limits.is_disk_full {
-            keep |= IS_DISK_FULL;
-        }
-        if self.limits.memory_bytes.is_some() {
-            keep |= HAS_MEMORY_LIMIT;
-        }
-
-        let settings = [keep, self.limits.memory_bytes.unwrap_or(0)];
+        let VersionLimits { memory_bytes, disk_bytes } = self.limits;
+        let settings = [self.keep_bytes, memory_bytes.unwrap_or(NO_LIMIT), disk_bytes.unwrap_or(NO_LIMIT)];
         let dropped = self.dropped.iter().flat_map(|(revision, count)| [revision.0, *count]);
         settings.into_iter().chain(dropped).flat_map(u64::to_le_bytes).collect()
     }
 
     /// Takes the section of a snapshot. Returns whether it is valid.
     pub(super) fn load_section(&mut self, bytes: &[u8]) -> bool {
-        let (pairs, _) = bytes.as_chunks::<PAIR_BYTES>();
-        let Some((settings, dropped)) = pairs.split_first() else { return false };
+        let (words, _) = bytes.as_chunks();
+        let numbers: Vec<u64> = words.iter().copied().map(u64::from_le_bytes).collect();
+        let Some((&[keep_bytes, memory_bytes, disk_bytes], dropped)) = numbers.split_first_chunk() else {
+            return false;
+        };
 
-        let keep = u64_at(settings, 0);
-        self.keep_bytes = keep & !(IS_DISK_FULL | HAS_MEMORY_LIMIT);
-        self.limits.is_disk_full = keep & IS_DISK_FULL != 0;
-        if keep & HAS_MEMORY_LIMIT != 0 {
-            self.limits.memory_bytes = Some(u64_at(settings, 8));
-        }
-        self.dropped = dropped.iter().map(|pair| (Index(u64_at(pair, 0)), u64_at(pair, 8))).collect();
+        self.keep_bytes = keep_bytes;
+        self.set_limits(VersionLimits { memory_bytes: Some(memory_bytes), disk_bytes: Some(disk_bytes) });
+        let (pairs, _) = dropped.as_chunks();
+        self.dropped = pairs.iter().map(|&[revision, count]| (Index(revision), count)).collect();
 
         let has_valid_counts = self.dropped.values().all(|count| (1..=u64::from(u32::MAX)).contains(count));
         let is_canonical = self.section_len() > 0 && self.encode_section() == bytes;
-        self.keep_bytes <= VERSIONS_BYTES_MAX && has_valid_counts && is_canonical
+        keep_bytes <= VERSIONS_BYTES_MAX && has_valid_counts && is_canonical
     }
 
     /// Adds the next version of a snapshot. Returns whether it can follow the present ones.

@@ -73,7 +73,7 @@ pub const RECENT_GRANTS_MAX: usize = 1_024;
 pub const VERSIONS_BYTES_DEFAULT: u64 = 8 << 20;
 /// Largest size for `keva history --keep`. A snapshot copies the list of all versions in one step.
 pub const VERSIONS_BYTES_MAX: u64 = 256 << 20;
-/// Bytes for the versions while the leader's disk is full.
+/// Bytes that the versions may cost even while the disks are full.
 pub const VERSIONS_BYTES_ON_FULL_DISK: u64 = 64 << 10;
 /// Bytes of memory that a version needs besides its key, value and content type.
 pub const VERSION_OVERHEAD_BYTES: u64 = 320;

@@ -136,6 +136,12 @@ impl Progress {
         }
     }
 
+    /// Whether the peer's disk is full. `None` until it has answered a heartbeat.
+    #[must_use]
+    pub fn is_full(&self) -> Option<bool> {
+        self.is_full
+    }
+
     /// The last index up to which the peer's durable log is known to match the leader's.
     #[must_use]
     pub fn match_index(&self) -> Index {

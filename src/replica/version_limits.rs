@@ -4,6 +4,9 @@
 //! All nodes must drop the same versions, so they drop them only by the log. The leader logs the limit of
 //! memory well before it matters. From then on, the state machine shrinks the versions as the keys grow, and a
 //! deletion on a full cluster can still be undone.
+//!
+//! While any member's disk is full, the versions do not grow, so that deleting keys frees space there. They are
+//! dropped only if the whole cluster refuses writes: one host's full disk must not cost the history.
 
 use crate::kv::command::{Command, HISTORY_LEVEL};
 use crate::kv::version::VersionLimits;
@@ -24,7 +27,7 @@ impl<S: NodeStorage> Replica<S> {
         let logged = self.store.versions().limits();
         let limits = VersionLimits {
             memory_bytes: self.memory_limit_for_versions(now, logged.memory_bytes),
-            is_disk_full: self.is_disk_full_for_versions(now, logged.is_disk_full),
+            disk_bytes: self.disk_limit_for_versions(now, logged.disk_bytes),
         };
         if limits == logged {
             return Ok(());
@@ -33,8 +36,10 @@ impl<S: NodeStorage> Replica<S> {
         let proposed = self.propose_command(now, self.clock.read(now), Command::LimitVersions(limits))?;
         let Some(index) = proposed else { return Ok(()) };
         self.leadership.limiting = index;
-        if limits.is_disk_full && !logged.is_disk_full {
-            log::warn!("the disk is full, so most replaced values are dropped: free disk space");
+        if let Some(bytes) = limits.disk_bytes
+            && limits.disk_bytes != logged.disk_bytes
+        {
+            log::warn!("a disk is full, so the history is limited to {bytes} bytes: free disk space");
         }
         Ok(())
     }
@@ -57,20 +62,27 @@ impl<S: NodeStorage> Replica<S> {
         peers.all(|id| self.leadership.state_bytes_max.contains_key(&id) || self.raft.is_silent(now, id))
     }
 
-    /// One full disk among several costs no versions, because another voter takes over.
-    fn is_disk_full_for_versions(&self, now: Millis, logged: bool) -> bool {
+    fn disk_limit_for_versions(&self, now: Millis, logged: Option<u64>) -> Option<u64> {
         let storage = self.raft.storage();
-        let versions = self.store.versions();
-        if !logged {
-            let is_stuck = storage.is_full() && !self.raft.may_transfer_for_space(now);
-            return is_stuck && versions.bytes() > VERSIONS_BYTES_ON_FULL_DISK;
-        }
-        if storage.is_full() {
-            return true;
+        if storage.is_full() && !self.raft.may_transfer_for_space(now) {
+            return Some(VERSIONS_BYTES_ON_FULL_DISK);
         }
 
-        // The versions must not fill the disk again. They are in the newest snapshot, and in the next one.
-        let needed_bytes = self.store.snapshot_bytes() + 2 * versions.keep_bytes();
-        storage.usage().space.is_some_and(|space| space.free_bytes < needed_bytes)
+        let live_peers = || self.raft.peers().filter(|(id, _)| !self.raft.is_silent(now, *id));
+        if storage.is_full() || live_peers().any(|(_, progress)| progress.is_full() == Some(true)) {
+            let present_bytes = self.store.versions().bytes().max(VERSIONS_BYTES_ON_FULL_DISK);
+            return logged.or(Some(present_bytes));
+        }
+
+        let limit = logged?;
+        let have_all_reported = live_peers().all(|(_, progress)| progress.is_full().is_some());
+        if have_all_reported && self.has_space_for_versions() { None } else { Some(limit) }
+    }
+
+    /// Whether the versions can use their budget without filling this node's disk again. They are in the newest
+    /// snapshot, and in the next one.
+    fn has_space_for_versions(&self) -> bool {
+        let needed_bytes = self.store.snapshot_bytes() + 2 * self.store.versions().keep_bytes();
+        self.raft.storage().usage().space.is_none_or(|space| space.free_bytes >= needed_bytes)
     }
 }

@@ -103,7 +103,8 @@ fn command_about_versions(rng: &mut Rng) -> Command {
         2 => Command::KeepVersions { bytes: number(rng).min(VERSIONS_BYTES_MAX) },
         _ => {
             let memory_bytes = if one_in(rng, 2) { Some(number(rng)) } else { None };
-            Command::LimitVersions(VersionLimits { memory_bytes, is_disk_full: one_in(rng, 2) })
+            let disk_bytes = if one_in(rng, 2) { Some(number(rng)) } else { None };
+            Command::LimitVersions(VersionLimits { memory_bytes, disk_bytes })
         }
     }
 }

@@ -49,7 +49,7 @@ pub(crate) fn valid(rng: &mut Rng) -> Vec<u8> {
 /// A snapshot with a token, a lease, recent grants, waiters for a lock and for a slot, and versions of every kind
 /// with their settings.
 pub(crate) fn with_every_section() -> Vec<u8> {
-    let limits = VersionLimits { memory_bytes: Some(1 << 20), is_disk_full: true };
+    let limits = VersionLimits { memory_bytes: Some(1 << 20), disk_bytes: Some(64 << 10) };
     let commands = [
         (Command::KeepVersions { bytes: 400 }, None),
         (when(Vec::new(), vec![op_put("dropped", ""), op_put("left", "")]), None),

@@ -72,7 +72,7 @@ fn the_largest_commands_fit_in_a_payload() {
         Command::Forget { key: key(), condition: condition() },
         Command::ForgetPrefix { prefix: key() },
         Command::KeepVersions { bytes: VERSIONS_BYTES_MAX },
-        Command::LimitVersions(VersionLimits { memory_bytes: Some(u64::MAX), is_disk_full: true }),
+        Command::LimitVersions(VersionLimits { memory_bytes: Some(u64::MAX), disk_bytes: Some(64 << 10) }),
         renewal(RenewalTarget::Value { key: key(), value: value(), requirements: Vec::new() }, TTL_MS_MAX),
         acquire(Acquisition {
             value: value(),

@@ -97,8 +97,8 @@ pub(crate) fn command(inputs: Inputs) -> BoxedStrategy<Command> {
         2 => (key(), condition()).prop_map(|(key, condition)| Command::Forget { key, condition }),
         1 => prefix().prop_map(|prefix| Command::ForgetPrefix { prefix }),
         2 => (0..=inputs.pick(8_000, VERSIONS_BYTES_MAX)).prop_map(|bytes| Command::KeepVersions { bytes }),
-        1 => (memory_bytes, any::<bool>()).prop_map(|(memory_bytes, is_disk_full)| {
-            Command::LimitVersions(VersionLimits { memory_bytes, is_disk_full })
+        1 => (memory_bytes, proptest::option::weighted(0.3, 0..8_000_u64)).prop_map(|(memory_bytes, disk_bytes)| {
+            Command::LimitVersions(VersionLimits { memory_bytes, disk_bytes })
         }),
     ];
     let operations = vec(operation, 0..inputs.pick(5, 6));

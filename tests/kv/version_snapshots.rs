@@ -61,7 +61,7 @@ fn the_layout_is_fixed() {
 #[test]
 fn every_damaged_or_missing_byte_is_noticed() {
     let mut state = with_section();
-    let limits = VersionLimits { memory_bytes: Some(1 << 20), is_disk_full: true };
+    let limits = VersionLimits { memory_bytes: Some(1 << 20), disk_bytes: Some(64 << 10) };
     let _ = state.run(Command::LimitVersions(limits));
     let _ = state.run(Command::KeepVersions { bytes: 4_000 });
     state.run_as("\u{e9}", typed("k", &[0, 255], Some("text/plain")));
@@ -132,16 +132,17 @@ fn too_many_versions_of_a_key_are_refused() {
 #[test]
 fn broken_settings_are_refused() {
     let bytes = snapshot(&mut with_section().store);
-    let content = numbers(&[400, 0, 2, 1]);
+    let content = numbers(&[400, u64::MAX, u64::MAX, 2, 1]);
     let keep = bytes.windows(content.len()).position(|window| window == content).expect("the section");
     for (at, number, error) in [
         (keep, VERSIONS_BYTES_MAX + 1, RestoreError::Sections),
         (keep, 100, RestoreError::KeyVersion(1, "is out of order, or exceeds a limit")),
         (keep, 401, RestoreError::Hash),
-        // A limit of memory without its flag.
-        (keep + 8, 1, RestoreError::Sections),
-        (keep + 24, 0, RestoreError::Sections),
-        (keep + 24, u64::MAX, RestoreError::Sections),
+        (keep + 8, 1, RestoreError::Hash),
+        // An entry without versions has no count.
+        (keep + 24, 1, RestoreError::Sections),
+        (keep + 32, 0, RestoreError::Sections),
+        (keep + 32, u64::MAX, RestoreError::Sections),
     ] {
         assert_eq!(refused(&patched(&bytes, at, &numbers(&[number]))), error, "{number} at {at}");
     }

@@ -110,8 +110,7 @@ fn versions_give_way_to_keys() {
     let mut without_versions =
         Machine::after(vec![Command::KeepVersions { bytes: 0 }, put("quiet", "wrong")]);
     let limit = 20_000;
-    let _ =
-        state.run(Command::LimitVersions(VersionLimits { memory_bytes: Some(limit), is_disk_full: false }));
+    let _ = state.run(Command::LimitVersions(VersionLimits { memory_bytes: Some(limit), disk_bytes: None }));
     while state.store.memory_bytes() <= limit {
         assert!(state.store.memory_bytes() + state.store.versions().bytes() <= limit);
         assert_eq!(state.store.memory_bytes(), without_versions.store.memory_bytes());
@@ -130,7 +129,8 @@ fn a_full_disk_keeps_the_last_versions() {
     state.run_as("web", import("key/", 1_000));
     assert!(state.store.versions().bytes() > VERSIONS_BYTES_ON_FULL_DISK);
 
-    let _ = state.run(Command::LimitVersions(VersionLimits { memory_bytes: None, is_disk_full: true }));
+    let _ =
+        state.run(Command::LimitVersions(VersionLimits { memory_bytes: None, disk_bytes: Some(64 << 10) }));
     let cost = VERSION_OVERHEAD_BYTES + "key/000v".len() as u64;
     assert_eq!(state.store.versions().count() as u64, VERSIONS_BYTES_ON_FULL_DISK / cost);
     assert!(state.store.item_at("key/999", Index(1)).is_some());

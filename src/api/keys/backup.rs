@@ -137,6 +137,7 @@ mod tests {
             revision: Index(7),
             expires_at: end.map(LogicalTime),
             lease: None,
+            attribution: None,
         };
         writer.item("app/x", &item(b"a \"b\"\n", None, None), &mut out);
         writer.item("logo", &item(&[0xff, 0xd8], Some("image/jpeg"), Some(30_500)), &mut out);

@@ -199,8 +199,8 @@ impl Model {
         if let Some(limit) = self.versions.limits.memory_bytes {
             budget = budget.min(limit.saturating_sub(self.memory_bytes()));
         }
-        if self.versions.limits.is_disk_full {
-            budget = budget.min(64 << 10);
+        if let Some(limit) = self.versions.limits.disk_bytes {
+            budget = budget.min(limit);
         }
         budget
     }
