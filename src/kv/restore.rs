@@ -176,11 +176,11 @@ impl Restore {
         } else if items < header.items {
             self.load_item(&header, items + 1, before, &mut hash)?;
         } else {
+            ensure(self.store.versions.is_consistent(), RestoreError::Sections)?;
             let trailer = self.take(TRAILER_BYTES)?;
             let stored_hash = u64_at(trailer, 0);
             ensure(stored_hash == hash.get(), RestoreError::Hash)?;
             ensure(self.read == header.bytes, RestoreError::Header)?;
-            ensure(self.store.versions.is_consistent(), RestoreError::Sections)?;
             self.is_complete = true;
         }
 
