@@ -176,14 +176,10 @@ impl Attempt {
 
     /// Compares a response with the reference log.
     pub(crate) fn check(&self, env: &mut Env, load: &mut Load, answer: &Answer) -> Told {
-        if answer.code() == "upgrade-needed" {
-            let is_so = env.plan.classes.has(Class::Upgrade) && env.checks.upgraded_at > self.call;
-            assert!(is_so, "the cluster has level 3, and {self:?} is answered with {answer:?}");
-            env.mark(Mark::UpgradeNeeded);
-            return Told::NeedsUpgrade;
-        }
-
         let result = match (&self.claim, answer.head.status) {
+            _ if answer.code() == "upgrade-needed" => {
+                on_upgrade_needed(env, self.call).map(|()| Told::NeedsUpgrade)
+            }
             (Claim::Acquire { acquisition, .. }, _) => self.check_acquisition(env, acquisition, answer),
             (_, 408 | 503 | 504 | 507) | (Claim::Renew(_), 307) => Ok(Told::Nothing),
             (Claim::Write(command), _) => Ok(self.check_write(env, load, command, answer)),
@@ -199,7 +195,9 @@ impl Attempt {
 
     fn check_write(&self, env: &mut Env, load: &mut Load, command: &Command, answer: &Answer) -> Told {
         let request = RichRequest::Write(command.clone().into());
-        let Verdict::Placed(revision) = request.check(&env.checks.record, answer) else {
+        let Verdict::Placed(revision) =
+            request.check(&env.checks.record, env.checks.record.anonymous, answer)
+        else {
             return Told::Nothing;
         };
         load.spans.push(Span { call: self.call, end: env.checks.next_tick(), revision, is_logged: true });
@@ -342,7 +340,16 @@ impl Attempt {
     }
 }
 
-fn check_upgrade(env: &mut Env, answer: &Answer) -> Result<Told, String> {
+/// A request that was sent at the tick `call` is refused because the cluster lacks level 3.
+pub(crate) fn on_upgrade_needed(env: &mut Env, call: u64) -> Result<(), String> {
+    if !env.plan.classes.has(Class::Upgrade) || env.checks.upgraded_at <= call {
+        return Err("the cluster has level 3".to_owned());
+    }
+    env.mark(Mark::UpgradeNeeded);
+    Ok(())
+}
+
+pub(crate) fn check_upgrade(env: &mut Env, answer: &Answer) -> Result<Told, String> {
     match (answer.head.status, answer.code().as_str()) {
         (200, _) => {
             env.checks.upgraded_at = env.checks.upgraded_at.min(env.checks.next_tick());

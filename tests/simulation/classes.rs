@@ -122,13 +122,15 @@ pub(crate) enum Class {
     Lines,
     /// The cluster is founded at format level 1, as with nodes of an earlier release. Holders may upgrade it.
     Upgrade,
+    /// Load: auditors read the history, forget values, and keep few versions. Wall clocks are wrong, and jump.
+    History,
 }
 
 /// What operators do.
 pub(crate) const DUTIES: [Class; 3] = [Class::Backups, Class::HandOvers, Class::Removals];
 
 /// All kinds, in the order of their bits.
-pub(crate) const CLASSES: [Class; 56] = [
+pub(crate) const CLASSES: [Class; 57] = [
     Class::Delay,
     Class::Loss,
     Class::Reset,
@@ -185,6 +187,7 @@ pub(crate) const CLASSES: [Class; 56] = [
     Class::Leases,
     Class::Lines,
     Class::Upgrade,
+    Class::History,
 ];
 
 impl Class {
@@ -201,7 +204,7 @@ impl Class {
             Class::DiskFull | Class::Rot | Class::Wipe | Class::OneLine => 14,
             class if LONG.contains(&class) => 14,
             Class::Stop | Class::CrashAll | Class::Leap | Class::Freeze | Class::Copy | Class::Memory => 20,
-            Class::Leases | Class::Lines => 25,
+            Class::Leases | Class::Lines | Class::History => 25,
             Class::Torn => 70,
             Class::Rich | Class::Lives | Class::Repeats | Class::Lists | Class::Follow => 50,
             Class::Backups | Class::HandOvers | Class::Scripts => 50,

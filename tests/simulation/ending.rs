@@ -3,6 +3,7 @@
 use keva::limits::REPLACEMENT_SILENCE_MS;
 
 use crate::checks::order;
+use crate::checks::versions::hash_of;
 use crate::env::Event;
 use crate::faults::Death;
 use crate::marks::Mark;
@@ -29,6 +30,7 @@ impl World {
         self.measure_outages(&core);
         self.trouble_one_node(&core);
         self.run_errands(&core);
+        self.fill_all_disks(&core);
         self.check_history();
     }
 
@@ -97,6 +99,9 @@ impl World {
         self.script.start_final();
         for holder in &mut self.holders {
             holder.start_final(&mut self.env);
+        }
+        for auditor in &mut self.auditors {
+            auditor.start_final(&mut self.env);
         }
         self.settle_network();
         core
@@ -182,7 +187,7 @@ impl World {
             return Some(format!("{leaders} leaders; last, commit, applied: {places:?}"));
         }
         let processes = core.iter().filter_map(|node| self.nodes[*node].process.as_ref());
-        let mut hashes = processes.map(|process| process.node.replica.store().state_hash());
+        let mut hashes = processes.map(|process| hash_of(process.node.replica.store()));
         let first = hashes.next();
         (!hashes.all(|hash| Some(hash) == first)).then(|| "the nodes have different states".into())
     }

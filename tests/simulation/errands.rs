@@ -1,4 +1,4 @@
-//! Requests of the final phases, which are sent one at a time from the first holder's host.
+//! Requests of the final phases, which are sent one at a time from the host of the first holder or auditor.
 
 use keva::kv::command::{Acquisition, COORDINATION_LEVEL};
 use keva::limits::STANDSTILL_ECHO_MS;
@@ -62,8 +62,8 @@ impl World {
 
     fn begin_call(&mut self, request: Vec<u8>) -> Call {
         let node = stream(self.env.plan.seed, self.env.events).usize(..self.nodes.len());
-        let call =
-            Call::begin(&self.env, self.holders[0].host, node, request, CALL_TIMEOUTS * self.env.plan.unit());
+        let host = self.env.plan.nodes + self.env.plan.first_holder();
+        let call = Call::begin(&self.env, host, node, request, CALL_TIMEOUTS * self.env.plan.unit());
         self.settle_network();
         call
     }

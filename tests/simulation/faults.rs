@@ -6,7 +6,7 @@ use keva::limits::{IDEMPOTENCY_MS_MIN, TIME_CHECKPOINT_MS};
 use crate::checks::Harm;
 use crate::env::{Env, Event};
 use crate::marks::Mark;
-use crate::node::{Memory, Node};
+use crate::node::{Memory, Node, draw_wall_clock};
 use crate::plan::{CLASSES, Class, exponential, stream};
 use crate::storms::Storms;
 use support::sim_disk::SimDisk;
@@ -85,7 +85,8 @@ impl Faults {
             | Class::OneWay
             | Class::Pause
             | Class::CrashPoint
-            | Class::Reset => 1,
+            | Class::Reset
+            | Class::History => 1,
             Class::Kill | Class::PowerCut | Class::Leap | Class::Stop | Class::Freeze | Class::Memory => 2,
             Class::CrashAll
             | Class::SyncError
@@ -235,6 +236,10 @@ impl Faults {
                     nodes[node].process.as_ref().map_or(0, |process| process.node.replica.held_bytes());
                 let limit = if rng.bool() { held + rng.u64(..2_000) } else { Memory::PLENTY.limit };
                 nodes[node].set_memory(Memory { buffer_bytes: rng.u64(..1 << 20), limit });
+            }
+            Class::History => {
+                nodes[node].wall_clock_s = Some(draw_wall_clock(rng));
+                env.mark(Mark::WallClockJumped);
             }
             Class::Storm => self.storm(env, leader, nodes, orders),
             Class::Echo => self.hold_answers(env, leader),

@@ -15,6 +15,7 @@ use crate::env::{Env, Event};
 use crate::marks::Mark;
 use crate::plan::{Class, Plan, exponential, stream};
 use crate::script::attempt_us;
+use crate::sockets::client_address;
 use crate::users::Load;
 
 /// Keys below it are renewed one by one, and by their prefix.
@@ -35,7 +36,7 @@ struct Held {
 #[derive(Debug)]
 pub(crate) struct Holder {
     index: usize,
-    pub(crate) host: usize,
+    host: usize,
     rng: Rng,
     /// The requests in progress, oldest first. There are two while a place is taken over.
     calls: Vec<(Call, Attempt)>,
@@ -154,6 +155,9 @@ impl Holder {
 
         if claim.has_idempotency_key() {
             self.unsettled = Some(claim.clone());
+        }
+        if let Some(tag) = claim.tag() {
+            env.checks.record.writers.on_sent(tag, client_address(self.host).to_string());
         }
         self.requests_left -= 1;
         self.calls.push((call, Attempt::begin(env, claim)));

@@ -6,6 +6,7 @@ use serde_json::Value;
 use crate::answer::{Answer, decode_percent, encode_percent};
 use crate::checks::Record;
 use crate::checks::model::Content;
+use crate::checks::writers::{Caller, Shown};
 use crate::requests::Request;
 
 /// A listing.
@@ -47,7 +48,13 @@ impl List {
             && after.as_deref().is_none_or(|after| after < key)
     }
 
-    pub(crate) fn check(&self, record: &Record, revision: u64, answer: &Answer) -> Result<(), String> {
+    pub(crate) fn check(
+        &self,
+        record: &Record,
+        caller: Caller,
+        revision: u64,
+        answer: &Answer,
+    ) -> Result<(), String> {
         if answer.head.status != 200 {
             return Err("a listing is never refused".to_owned());
         }
@@ -60,7 +67,7 @@ impl List {
             if self.is_json { self.read_json(revision, answer)? } else { read_text(answer)? };
         let names = || all.iter().map(|(key, _)| *key).collect::<Vec<_>>();
         let is_prefix = listed.len() <= all.len().min(self.limit.unwrap_or(1000))
-            && listed.iter().zip(&all).all(|(listed, (key, content))| listed.agrees(key, content));
+            && listed.iter().zip(&all).all(|(listed, (key, content))| listed.agrees(caller, key, content));
         if !is_prefix {
             return Err(format!("there are {:?}", names()));
         }
@@ -93,6 +100,7 @@ impl List {
             revision: key["revision"].as_u64(),
             ttl: Some(key.get("ttl").map(|ttl| ttl.as_u64().expect("a TTL is a number"))),
             value: self.with_values.then(|| key["value"].as_str().unwrap_or_default().to_owned()),
+            attribution: Some(Shown::in_json(key)),
         });
         Ok((listed.collect(), body["next"].as_str().map(str::to_owned)))
     }
@@ -119,11 +127,14 @@ struct Listed {
     revision: Option<u64>,
     ttl: Option<Option<u64>>,
     value: Option<String>,
+    attribution: Option<Shown>,
 }
 
 impl Listed {
-    fn agrees(&self, key: &str, content: &Content) -> bool {
+    fn agrees(&self, caller: Caller, key: &str, content: &Content) -> bool {
+        let attribution = caller.view(key, content.attribution.as_deref());
         self.key == key
+            && self.attribution.as_ref().is_none_or(|shown| *shown == attribution)
             && self.size.is_none_or(|size| size == content.value.len() as u64)
             && self.revision.is_none_or(|revision| revision == content.revision)
             && self.value.as_ref().is_none_or(|value| *value.as_bytes() == *content.value)
@@ -143,6 +154,7 @@ fn read_text(answer: &Answer) -> Result<(Vec<Listed>, Option<String>), String> {
         revision: None,
         ttl: None,
         value: None,
+        attribution: None,
     });
     Ok((listed.collect(), answer.head.next.clone()))
 }

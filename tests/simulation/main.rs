@@ -12,15 +12,17 @@
 //! | `runner`, `arguments`, `shrink`, `corpus` | run seeds, reduce a failing one, repeat those that once found a bug |
 //! | `plan`, `classes` | what a seed decides: nodes, load, kinds of faults |
 //! | `world`, `env`, `ending` | the event loop of one run, its event queue, and its end; **start reading here** |
-//! | `node`, `turn`, `hosts` | a host and its clock; one turn of its process; starts, crashes and replaced disks |
+//! | `node`, `turn`, `hosts` | a host and its clocks; one turn of its process; starts, crashes and replaced disks |
 //! | `network`, `sockets` | TCP connections, and the sockets that the nodes get |
 //! | `faults`, `storms`, `damage`, `visits` | random faults; faults aimed at elections; disk damage; foreign directories |
 //! | `users`, `requests`, `retries`, `listings`, `answer` | clients that read and write, and the checks of their responses |
 //! | `watchers`, `operators` | watches and long polls; backups, leadership transfers and removals |
 //! | `holders`, `claims`, `call` | clients that renew keys and wait in line, and the checks of their responses |
+//! | `auditors`, `audits` | clients that read the history and forget values, and the checks of their responses |
 //! | `script`, `troubles` | a client that tries the nodes in turn; it must get through while one node is in trouble |
 //! | `full_disk`, `outages`, `survivor` | final phases of some runs: a full disk, long outages, `keva recover` |
 //! | `quiet_lines`, `long_leases`, `errands` | more final phases: a line without faults, leases of minutes; their requests |
+//! | `all_disks_full` | the last of them: the versions must shrink while no node has space |
 //! | `marks` | counters of rare events, which show what the runs have covered |
 //!
 //! # What is checked
@@ -33,6 +35,8 @@
 //! | `promises`, `durable` | a vote or an acknowledgement is on the disk before it is sent |
 //! | `record`, `model`, `stream`, `backup` | responses, watches and backups match a second state machine |
 //! | `leases`, `lines` | the part of that state machine that renews keys and hands them over |
+//! | `versions` | the part that keeps versions; those of the nodes are true, the same everywhere, and within the budget |
+//! | `writers` | a write names its client and its leader's time; a client sees only writers of keys that it may write |
 //! | `renewals`, `locks` | no renewed key expires early; slots are not exceeded, and no waiter is overtaken |
 //! | `order` | at the end: the order of the log agrees with real time |
 //! | `ttl`, `late_writes` | no key expires early, and no abandoned write overwrites a much newer one |
@@ -57,8 +61,11 @@
 //! 2. Compute its effect in `Model::execute`, without the product's code, and compare the response in `check_write`.
 //! 3. In `checks/record`, let `tag_of` find its tag, so that the check notices if it is applied twice.
 
+mod all_disks_full;
 mod answer;
 mod arguments;
+mod auditors;
+mod audits;
 mod call;
 mod checks;
 mod claims;

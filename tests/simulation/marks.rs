@@ -191,6 +191,23 @@ marks! {
     PlaceLost: "client told that it has lost its place",
     WaitersListed: "several waiters listed",
     WaiterRevoked: "waiter withdrawn because its token ended",
+    WallClockJumped: "wall clock jumped",
+    HistoryListed: "history listed",
+    HistoryContinued: "page of the history continued",
+    HistoryRefused: "auditor refused for lack of rights",
+    PastValueRead: "replaced value read",
+    VersionGone: "value at a revision not found",
+    ValueForgotten: "kept value forgotten",
+    WatchResumedBeforeForget: "watch resumed before a value that was forgotten",
+    ValueTooLargeToKeep: "version recorded without its large value",
+    VersionDroppedForItsKey: "version dropped because its key has too many",
+    CreationDropped: "version of a creation dropped",
+    EarlierVersionDropped: "earlier version of a busy key dropped",
+    OldestVersionDropped: "oldest version dropped",
+    WritePartlyDropped: "write listed that has lost some versions",
+    VersionsLimitedByMemory: "memory limit logged for the versions",
+    VersionsLimitedByDisk: "full disk logged for the versions",
+    VersionsInstalled: "snapshot with versions installed",
 }
 
 /// How often each was seen.

@@ -9,6 +9,7 @@ use fastrand::Rng;
 use keva::config::{
     AccessSettings, Config, LimitSettings, NodeConfig, Rights, StorageSettings, TokenSettings,
 };
+use keva::kv::attribution::TIME_S_MAX;
 use keva::raft::members::ADDRESS_UNKNOWN;
 use keva::raft::types::{NodeId, ProcessId, Term};
 use keva::replica::io::{NodeStorage, StorageError, Ticket};
@@ -17,9 +18,9 @@ use keva::server::{BatchSizes, NodeSetup};
 use keva::storage::{LogStorage, RecoveryReport, StorageOptions};
 use keva::util::time::Millis;
 
+use crate::checks::writers::{ADMINISTRATOR, OWNERS, PUBLIC_PREFIXES};
 use crate::env::Env;
 use crate::plan::{Class, Plan, stream};
-use crate::script::ADMINISTRATOR;
 use crate::sockets::HostNetwork;
 use support::memory_storage::memory_use;
 use support::sim_disk::SimDisk;
@@ -125,6 +126,8 @@ pub(crate) struct Node {
     pub(crate) index: usize,
     pub(crate) rng: Rng,
     pub(crate) clock: Clock,
+    /// What its wall clock would have shown at the start of the run, in seconds since 1970. `None`: it has none.
+    pub(crate) wall_clock_s: Option<u64>,
     pub(crate) process: Option<Process>,
     pub(crate) wake_at: Option<u64>,
     /// The process does not run before this time.
@@ -168,12 +171,24 @@ pub(crate) fn host_index(id: NodeId) -> usize {
     (id.0 % 16) as usize
 }
 
+/// A time in seconds since 1970: nearly right, never set, or wrong by up to thousands of years.
+pub(crate) fn draw_wall_clock(rng: &mut Rng) -> u64 {
+    match rng.u32(..8) {
+        0 => rng.u64(..100),
+        1 => rng.u64(..2 * TIME_S_MAX),
+        2 => TIME_S_MAX - rng.u64(..10),
+        _ => 1_800_000_000 + rng.u64(..100_000),
+    }
+}
+
 impl Node {
     pub(crate) fn new(index: usize, plan: &Plan) -> Node {
         let mut rng = stream(plan.seed, 1000 + index as u64);
+        let wall_clock_s = draw_wall_clock(&mut stream(plan.seed, 1500 + index as u64));
         Node {
             index,
             clock: Clock::new(0, &mut rng, plan, false),
+            wall_clock_s: if plan.classes.has(Class::History) { Some(wall_clock_s) } else { None },
             rng,
             process: None,
             wake_at: None,
@@ -353,16 +368,22 @@ fn table(plan: &Plan, node: usize, address: IpAddr) -> NodeConfig {
     }
 }
 
-/// Only the script sends tokens, so the other clients need all rights without one.
+/// Most clients send no token, and need the rights for their keys without one.
 fn access(plan: &Plan) -> AccessSettings {
     if !plan.classes.has(Class::Scripts) {
         return AccessSettings::default();
     }
-    let sha256 = TokenHash::of(ADMINISTRATOR.as_bytes());
-    let administrator = TokenSettings { name: ADMINISTRATOR.into(), sha256, rights: Rights::all() };
-    AccessSettings {
-        anonymous: Some(Rights::all()),
-        tokens: vec![administrator],
-        ..AccessSettings::default()
+
+    let token = |name: &str, write: &str| TokenSettings {
+        name: name.into(),
+        sha256: TokenHash::of(name.as_bytes()),
+        rights: Rights { read: Vec::new(), write: vec![write.into()] },
+    };
+    let mut tokens = vec![token(ADMINISTRATOR, "")];
+    let mut anonymous = Rights::all();
+    if plan.has_private_keys() {
+        tokens.extend(OWNERS.map(|(name, prefix)| token(name, prefix)));
+        anonymous = Rights { read: vec![String::new()], write: PUBLIC_PREFIXES.map(String::from).into() };
     }
+    AccessSettings { anonymous: Some(anonymous), tokens, ..AccessSettings::default() }
 }

@@ -5,6 +5,7 @@ use fastrand::Rng;
 use crate::answer::{Answer, Head, take_chunks};
 use crate::checks::backup;
 use crate::checks::order::Span;
+use crate::checks::writers::ADMINISTRATOR;
 use crate::env::{Env, Event};
 use crate::marks::Mark;
 use crate::network::{ReadEnd, Socket, Status};
@@ -181,8 +182,11 @@ impl Operator {
             AdminRequest::Removal { of } => format!("DELETE /v1/cluster/members/{}?", name_of(of)),
         };
         let timeout_ms = env.plan.timeout_ms;
-        self.output =
-            format!("{line}timeout={timeout_ms}ms HTTP/1.1\r\nHost: localhost\r\n\r\n").into_bytes();
+        let mut head = format!("{line}timeout={timeout_ms}ms HTTP/1.1\r\nHost: localhost\r\n");
+        if env.plan.has_private_keys() {
+            head += &format!("Authorization: Bearer {ADMINISTRATOR}\r\n");
+        }
+        self.output = format!("{head}\r\n").into_bytes();
         self.closes_one_side = self.rng.u32(..6) == 0;
         self.call = env.checks.next_tick();
         self.request = Some(request);

@@ -128,6 +128,12 @@ pub(crate) struct Plan {
     pub(crate) slots: u32,
     /// The percentage of their acquisitions that are for a slot, not for a lock.
     pub(crate) slot_requests: u32,
+    /// Clients that read the history and forget values.
+    pub(crate) auditors: usize,
+    /// Requests of each auditor, at most.
+    pub(crate) auditor_requests: u32,
+    /// Their keys below each of their prefixes.
+    pub(crate) audited_keys: u32,
 }
 
 /// An independent random stream for each pair of seed and purpose.
@@ -242,6 +248,9 @@ impl Plan {
             lease_ms: 0,
             slots: 0,
             slot_requests: 0,
+            auditors: 0,
+            auditor_requests: 0,
+            audited_keys: 0,
         };
         plan.think = duration * plan.users as u64 / u64::from(plan.operations.max(1)) * 3 / 4;
         // Some runs have faster users.
@@ -259,6 +268,7 @@ impl Plan {
         plan.draw_load();
         plan.draw_operators();
         plan.draw_holders();
+        plan.draw_auditors();
         plan
     }
 
@@ -322,6 +332,26 @@ impl Plan {
     /// The number of the first holder among the clients. Users, watchers, operators and the script come before it.
     pub(crate) fn first_holder(&self) -> usize {
         self.users + self.watchers + self.operators + 1
+    }
+
+    fn draw_auditors(&mut self) {
+        let mut rng = stream(self.seed, 20);
+        let auditors = rng.usize(1..=4);
+        if self.classes.has(Class::History) {
+            self.auditors = auditors;
+        }
+        self.auditor_requests = rng.u32(40..=100).min(self.operations.max(1));
+        self.audited_keys = [1, 3, 10, 30][rng.usize(..4)];
+    }
+
+    /// The number of the first auditor among the clients. All other clients come before it.
+    pub(crate) fn first_auditor(&self) -> usize {
+        self.first_holder() + self.holders
+    }
+
+    /// Whether the keys of auditors can be written only with a token.
+    pub(crate) fn has_private_keys(&self) -> bool {
+        self.classes.has(Class::History) && self.classes.has(Class::Scripts)
     }
 
     fn draw_load(&mut self) {

@@ -7,11 +7,11 @@ use keva::secrets::TokenHash;
 
 use crate::call::Call;
 use crate::checks::locks::LOCKS;
+use crate::checks::writers::ADMINISTRATOR;
 use crate::claims::{Attempt, Claim};
 use crate::marks::Mark;
 use crate::node::Memory;
 use crate::plan::{Class, stream};
-use crate::script::ADMINISTRATOR;
 use crate::world::World;
 
 const LOCK: &str = LOCKS[0];

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use crate::answer::{Answer, encode_percent};
 use crate::checks::Record;
 use crate::checks::model::{Content, Decision};
+use crate::checks::writers::{Caller, Shown};
 use crate::listings::List;
 use crate::plan::{Class, Plan};
 
@@ -246,9 +247,9 @@ impl RichRequest {
         matches!(self, RichRequest::Write(_))
     }
 
-    /// Writes the request to `out`, in a random one of its equivalent forms.
-    pub(crate) fn write(&self, rng: &mut Rng, timeout_ms: u64, out: &mut Vec<u8>) {
-        let mut request = match self {
+    /// The request in a random one of its equivalent forms.
+    pub(crate) fn to_request(&self, rng: &mut Rng) -> Request {
+        match self {
             RichRequest::Write(write) => {
                 let mut request = write_command(rng, &write.command);
                 request
@@ -264,13 +265,18 @@ impl RichRequest {
                 request
             }
             RichRequest::List(list) => list.to_request(),
-        };
+        }
+    }
+
+    /// Writes the request to `out`.
+    pub(crate) fn write(&self, rng: &mut Rng, timeout_ms: u64, out: &mut Vec<u8>) {
+        let mut request = self.to_request(rng);
         request.query.push(format!("timeout={timeout_ms}ms"));
         request.encode(out);
     }
 
     /// Compares a response with the reference log.
-    pub(crate) fn check(&self, record: &Record, answer: &Answer) -> Verdict {
+    pub(crate) fn check(&self, record: &Record, caller: Caller, answer: &Answer) -> Verdict {
         let head = &answer.head;
         match (head.status, answer.code().as_str()) {
             (408 | 503 | 507, _) => return Verdict::NotApplied,
@@ -281,8 +287,8 @@ impl RichRequest {
         assert!(revision <= record.len(), "answered before it was committed: {answer:?} to {self:?}");
         let result = match self {
             RichRequest::Write(write) => check_write(record, write, revision, answer),
-            RichRequest::Read { key, .. } => check_read(record.model.at(key, revision), answer),
-            RichRequest::List(list) => list.check(record, revision, answer),
+            RichRequest::Read { key, .. } => check_read(caller, key, record.model.at(key, revision), answer),
+            RichRequest::List(list) => list.check(record, caller, revision, answer),
         };
         if let Err(complaint) = result {
             panic!("{complaint}: {self:?} was answered at revision {revision} with {answer:?}");
@@ -292,7 +298,12 @@ impl RichRequest {
 }
 
 /// A read must return the key's content at the response's revision.
-pub(crate) fn check_read(content: Option<&Content>, answer: &Answer) -> Result<(), String> {
+pub(crate) fn check_read(
+    caller: Caller,
+    key: &str,
+    content: Option<&Content>,
+    answer: &Answer,
+) -> Result<(), String> {
     let head = &answer.head;
     let Some(content) = content else {
         let is_absent = matches!(head.status, 204 | 404) && head.etag.is_none();
@@ -307,7 +318,11 @@ pub(crate) fn check_read(content: Option<&Content>, answer: &Answer) -> Result<(
         (Some(left), Some(most)) => left <= most,
         _ => false,
     };
-    if is_same && is_type_right && is_ttl_right { Ok(()) } else { Err(format!("the key holds {content:?}")) }
+    let is_writer_right = Shown::in_head(head) == caller.view(key, content.attribution.as_deref());
+    if is_same && is_type_right && is_ttl_right && is_writer_right {
+        return Ok(());
+    }
+    Err(format!("the key holds {content:?}"))
 }
 
 fn check_write(record: &Record, write: &Write, revision: u64, answer: &Answer) -> Result<(), String> {
@@ -396,6 +411,22 @@ pub(crate) fn write_command(rng: &mut Rng, command: &Command) -> Request {
         Command::DeletePrefix { prefix } => {
             let mut request = Request::new("DELETE", "/v1/storage/keys");
             request.query.push(format!("prefix={}", encode_percent(prefix)));
+            request
+        }
+        Command::Forget { key, condition } => {
+            let mut request =
+                write_command(rng, &Command::Delete { key: key.clone(), condition: condition.clone() });
+            request.query.push("forget".to_owned());
+            request
+        }
+        Command::ForgetPrefix { prefix } => {
+            let mut request = write_command(rng, &Command::DeletePrefix { prefix: prefix.clone() });
+            request.query.push("forget".to_owned());
+            request
+        }
+        Command::KeepVersions { bytes } => {
+            let mut request = Request::new("POST", "/v1/cluster/history");
+            request.query.push(if *bytes == 0 { "keep=0".to_owned() } else { format!("keep={bytes}B") });
             request
         }
         Command::Transaction(transaction) => {

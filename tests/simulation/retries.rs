@@ -156,7 +156,7 @@ impl User {
         answer: &Answer,
     ) {
         let tracked = &mut load.rich_requests[number];
-        let verdict = tracked.ask.check(&env.checks.record, answer);
+        let verdict = tracked.ask.check(&env.checks.record, env.checks.record.anonymous, answer);
         env.trace(|| {
             format!(
                 "user{} is told {verdict:?}, {}, for {:?}",

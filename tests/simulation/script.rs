@@ -5,14 +5,13 @@ use fastrand::Rng;
 use keva::secrets::TokenHash;
 
 use crate::answer::Answer;
+use crate::checks::writers::ADMINISTRATOR;
 use crate::env::{Env, Event};
 use crate::marks::Mark;
 use crate::network::{ReadEnd, Socket, Status};
 use crate::plan::{Class, Plan, exponential, stream};
 use support::http::request;
 
-/// The administrator's token, from keva.toml.
-pub(crate) const ADMINISTRATOR: &str = "administrator";
 const LOCK: &str = r#"{"ID":"s","Who":"s"}"#;
 
 /// Whose token a request has.

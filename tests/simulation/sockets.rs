@@ -12,6 +12,12 @@ use crate::network::{Network, ReadEnd, Socket, Status};
 
 /// All hosts have loopback addresses. That lets a majority found a cluster without a long wait for the other nodes.
 const FIRST_HOST: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 1);
+const FIRST_CLIENT: Ipv4Addr = Ipv4Addr::new(127, 200, 0, 0);
+
+/// The address from which a client's host connects.
+pub(crate) fn client_address(host: usize) -> IpAddr {
+    IpAddr::V4(Ipv4Addr::from_bits(FIRST_CLIENT.to_bits() + host as u32))
+}
 
 impl Network {
     /// A node's current IP address.
@@ -78,6 +84,10 @@ impl socket::Socket for Connection {
     fn expect_reader(&self, silence_ms: u64) -> io::Result<()> {
         self.network.borrow_mut().set_silence_timeout(self.socket, silence_ms);
         Ok(())
+    }
+
+    fn remote_ip(&self) -> IpAddr {
+        client_address(self.network.borrow().host_of(self.socket ^ 1))
     }
 
     fn is_connected(&self) -> io::Result<bool> {

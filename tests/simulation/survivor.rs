@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use fastrand::Rng;
 use keva::kv::items::Item;
 use keva::kv::range::KeyRange;
+use keva::kv::version::Version;
 use keva::raft::storage::StorageError;
 use keva::raft::types::{ClusterId, Index};
 use keva::replica::recover::{RECOVERY_LEAP, look, recover};
@@ -96,11 +97,12 @@ impl World {
         &self.nodes[node].process.as_ref().expect("it runs").node.replica
     }
 
-    fn items(&self, node: usize) -> BTreeMap<String, Item> {
+    /// Its keys, and their versions.
+    fn items(&self, node: usize) -> (BTreeMap<String, Item>, Vec<Version>) {
         let range = KeyRange::default();
         let items =
             self.replica(node).store().range(&range).map(|(key, item)| (key.to_owned(), item.clone()));
-        items.collect()
+        (items.collect(), self.replica(node).store().versions().iter().cloned().collect())
     }
 
     fn stop_at_once(&mut self, node: usize) {

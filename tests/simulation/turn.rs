@@ -112,9 +112,15 @@ impl Node {
     /// What the poll does in a real node.
     pub(crate) fn receive(&mut self, env: &mut Env) {
         let (index, now) = (self.index, self.clock.read(env.now));
+        let wall_clock_s = self.wall_clock_s;
         let host = HostNetwork { network: std::rc::Rc::clone(&env.network), host: index };
         let process = self.process();
         process.has_promised = false;
+        if let Some(at_start) = wall_clock_s {
+            let time_s = at_start + env.now / 1_000_000;
+            process.node.context.set_date(time_s);
+            env.checks.record.writers.on_wall_clock(index, time_s);
+        }
         let accepted = env.network.borrow_mut().take_accepted(index);
         for (socket, dialled_by) in accepted {
             let socket = host.connection(socket);
@@ -417,7 +423,7 @@ fn note_reply(env: &mut Env, outcome: &Outcome, is_later_term: bool, is_leader: 
         Outcome::OutcomeUnknown => env.mark(Mark::WriteUnknown),
         Outcome::Applied(_) | Outcome::Page(_) | Outcome::Count(_) | Outcome::Reached => {}
         Outcome::Removed | Outcome::NotRemoved(_) | Outcome::NodesTooOld(_) => {}
-        Outcome::Waiters(_) | Outcome::UpgradeNeeded => {}
+        Outcome::Waiters(_) | Outcome::History(_) | Outcome::UpgradeNeeded => {}
         Outcome::Transferred(_) => env.mark(Mark::TransferDone),
         Outcome::NotTransferred(_, TransferError::NoSuccessor) => env.mark(Mark::TransferImpossible),
         Outcome::NotTransferred(_, TransferError::Busy) => env.mark(Mark::TransferBusy),

@@ -14,6 +14,7 @@ use crate::network::{ReadEnd, Socket, Status};
 use crate::plan::{Class, Plan, exponential, stream};
 use crate::requests::check_read;
 use crate::retries::{Rich, TrackedRequest};
+use crate::sockets::client_address;
 use support::history::{Action, History, Operation, Outcome, Version};
 
 /// Most concurrent operations on one key. More would make the search for a linearization too slow.
@@ -74,6 +75,16 @@ pub(crate) struct User {
     pub(crate) wake_at: Option<u64>,
     pub(crate) owed: u32,
     pub(crate) rich: Rich,
+}
+
+impl What {
+    /// The request's tag, if it is a write that has one.
+    fn tag(self, load: &Load) -> Option<u64> {
+        match self {
+            What::Plain(_, action) => action.value(),
+            What::Rich(tracked) => load.rich_requests[tracked].write_number(),
+        }
+    }
 }
 
 impl Load {
@@ -220,6 +231,9 @@ impl User {
         let call = env.checks.next_tick();
         let timeout_us = env.plan.timeout_ms * 1500 + env.plan.unit() * 2;
         await_write(env, load, what);
+        if let Some(tag) = what.tag(load) {
+            env.checks.record.writers.on_sent(tag, client_address(self.host).to_string());
+        }
         self.pending.push_back(Pending { what, call, asked_at: env.now, give_up_at: env.now + timeout_us });
     }
 
@@ -332,8 +346,11 @@ impl User {
         let head = &answer.head;
         if action == Action::Get && matches!(head.status, 200 | 204) {
             let revision = head.revision.expect("an answer has a revision");
-            let content = env.checks.record.model.at(&format!("k{key}"), revision);
-            if let Err(complaint) = check_read(content, answer) {
+            let record = &env.checks.record;
+            let name = format!("k{key}");
+            if let Err(complaint) =
+                check_read(record.anonymous, &name, record.model.at(&name, revision), answer)
+            {
                 panic!("{complaint}: k{key} was read at {revision} as {answer:?}");
             }
         }
@@ -434,11 +451,7 @@ impl User {
 
 /// Records that a user is still waiting for this request, if it is a write.
 fn await_write(env: &mut Env, load: &Load, what: What) {
-    let tag = match what {
-        What::Plain(_, action) => action.value(),
-        What::Rich(tracked) => load.rich_requests[tracked].write_number(),
-    };
-    if let Some(tag) = tag {
+    if let Some(tag) = what.tag(load) {
         env.checks.record.late.on_awaited(tag, env.now);
     }
 }

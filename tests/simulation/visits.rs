@@ -57,6 +57,7 @@ impl World {
         (plan.seed, plan.classes) = (rng.u64(..), Classes::default());
         (plan.rich, plan.watchers, plan.operators) = (0, 0, 0);
         plan.holders = 0;
+        plan.auditors = 0;
         plan.founders = plan.nodes;
         let events = rng.u64(100..8_000);
         let mut home = Box::new(World::new(plan, self.env.is_tracing));

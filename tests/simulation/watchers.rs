@@ -9,6 +9,7 @@ use crate::answer::{Answer, Head, encode_percent, take_chunks};
 use crate::checks::locks::{HOLDERS_PREFIX, LOCKS};
 use crate::checks::order::Span;
 use crate::checks::stream::{Event as WatchEvent, Stream, Subject};
+use crate::checks::writers::{AUDITED_PREFIX, Caller};
 use crate::env::{Env, Event};
 use crate::marks::Mark;
 use crate::network::{ReadEnd, Socket, Status};
@@ -74,7 +75,7 @@ pub(crate) struct Watcher {
 impl Watcher {
     pub(crate) fn new(number: usize, plan: &Plan) -> Watcher {
         let mut rng = stream(plan.seed, 5000 + number as u64);
-        let stream = Stream::new(draw_subject(&mut rng, plan));
+        let stream = Stream::new(draw_subject(&mut rng, plan), Caller::new(plan, None));
         Watcher {
             index: plan.users + number,
             host: plan.nodes + plan.users + number,
@@ -178,7 +179,7 @@ impl Watcher {
 
     fn ask(&mut self, env: &mut Env) {
         if self.rng.u32(..12) == 0 && !self.is_final {
-            self.stream = Stream::new(draw_subject(&mut self.rng, &env.plan));
+            self.stream = Stream::new(draw_subject(&mut self.rng, &env.plan), env.checks.record.anonymous);
             (self.last_node, self.known) = (None, 0);
         }
         let wait_ms = self.rng.u64(1..env.plan.election_ms * 6);
@@ -218,6 +219,11 @@ impl Watcher {
                 if self.rng.u32(..20) == 0 {
                     // Ask for all changes from the beginning.
                     self.stream.since = Some(0);
+                }
+                if env.plan.auditors > 0 && self.rng.bool() {
+                    // Ask again for recent changes, whose values may have been forgotten since.
+                    self.stream.since =
+                        self.stream.since.map(|since| since.saturating_sub(self.rng.u64(..30)));
                 }
                 match self.stream.since {
                     Some(since) if self.rng.bool() => {
@@ -356,6 +362,9 @@ impl Watcher {
             load.spans.push(Span { call: self.call, end, revision: applied, is_logged: false });
         }
         self.stream.begin(&env.checks.record.model, applied);
+        if self.stream.has_forgotten_ahead(&env.checks.record.model) {
+            env.mark(Mark::WatchResumedBeforeForget);
+        }
         self.is_streaming = true;
         self.give_up_at = env.now + SILENCE_US;
     }
@@ -406,7 +415,7 @@ impl Watcher {
                 match head.status {
                     304 => assert_eq!(current, *known, "{key} was said to be unchanged: {answer:?}"),
                     _ => {
-                        if let Err(complaint) = check_read(content, answer) {
+                        if let Err(complaint) = check_read(record.anonymous, key, content, answer) {
                             panic!("{complaint}: {key}, at {revision}: {answer:?}");
                         }
                         let is_news = current != *known;
@@ -470,6 +479,9 @@ impl Watcher {
 }
 
 fn draw_subject(rng: &mut Rng, plan: &Plan) -> Subject {
+    if plan.auditors > 0 && rng.bool() {
+        return Subject::Prefix(AUDITED_PREFIX.to_owned());
+    }
     if plan.holders > 0 && rng.bool() {
         let lock = Subject::Key(LOCKS[0].to_owned());
         return if rng.u32(..3) == 0 { lock } else { Subject::Prefix(HOLDERS_PREFIX.to_owned()) };

@@ -5,6 +5,7 @@ use keva::raft::types::{Incarnation, NodeId};
 use keva::server::node::Step;
 use keva::storage::LogStorage;
 
+use crate::auditors::Auditor;
 use crate::checks::Harm;
 use crate::env::{Env, Event};
 use crate::faults::{Death, Faults, Order};
@@ -50,6 +51,7 @@ pub(crate) struct World {
     pub(crate) operators: Vec<Operator>,
     pub(crate) script: Script,
     pub(crate) holders: Vec<Holder>,
+    pub(crate) auditors: Vec<Auditor>,
     pub(crate) load: Load,
     pub(crate) faults: Faults,
     pub(crate) orders: Vec<Order>,
@@ -64,8 +66,7 @@ pub(crate) fn run(plan: Plan, is_tracing: bool) -> Report {
     let mut world = World::new(plan, is_tracing);
     // Clients may use up their requests before a `--join` list has a cluster.
     let is_one_line = world.env.plan.classes.has(Class::OneLine);
-    let has_requests = |world: &World| !world.load.is_done() || !world.holders.iter().all(Holder::is_done);
-    let has_work = |world: &World| has_requests(world) || is_one_line && world.env.checks.record.len() == 0;
+    let has_work = |world: &World| world.has_requests() || is_one_line && world.env.checks.record.len() == 0;
     while world.env.now < world.env.plan.duration && has_work(&world) && world.env.events < EVENTS_MAX {
         world.do_next();
     }
@@ -115,9 +116,15 @@ impl World {
         for holder in &mut holders {
             holder.wake(&mut env, 1);
         }
+        let mut auditors: Vec<Auditor> =
+            (0..plan.auditors).map(|number| Auditor::new(number, &plan)).collect();
+        for auditor in &mut auditors {
+            auditor.wake(&mut env, 1);
+        }
         World {
             script,
             holders,
+            auditors,
             nodes: (0..plan.nodes).map(|node| Node::new(node, &plan)).collect(),
             disks: (0..plan.nodes).map(|_| SimDisk::default()).collect(),
             copies: vec![Vec::new(); plan.nodes],
@@ -135,6 +142,12 @@ impl World {
         }
     }
 
+    fn has_requests(&self) -> bool {
+        !self.load.is_done()
+            || !self.holders.iter().all(Holder::is_done)
+            || !self.auditors.iter().all(Auditor::is_done)
+    }
+
     pub(crate) fn do_next(&mut self) {
         let env = &mut self.env;
         let Some(event) = env.next() else { panic!("the event queue is empty") };
@@ -143,6 +156,13 @@ impl World {
             Event::Silence { pipe, since } => env.network.borrow_mut().handle_silence(pipe, since),
             Event::Turn { node } => self.take_event(node, World::take_turn),
             Event::Disk { node, batch } => self.take_event(node, |world, node| world.work_disk(node, batch)),
+            Event::User { user } if user >= env.plan.first_auditor() => {
+                let auditor = &mut self.auditors[user - env.plan.first_auditor()];
+                if auditor.wake_at == Some(env.now) {
+                    auditor.wake_at = None;
+                    auditor.act(env, &mut self.load);
+                }
+            }
             Event::User { user } if user >= env.plan.first_holder() => {
                 let holder = &mut self.holders[user - env.plan.first_holder()];
                 if holder.wake_at == Some(env.now) {
@@ -210,6 +230,9 @@ impl World {
             let now = env.now;
             match host.checked_sub(env.plan.nodes) {
                 None => self.nodes[host].wake(env, now),
+                Some(user) if user >= env.plan.first_auditor() => {
+                    self.auditors[user - env.plan.first_auditor()].wake(env, now);
+                }
                 Some(user) if user >= env.plan.first_holder() => {
                     self.holders[user - env.plan.first_holder()].wake(env, now);
                 }

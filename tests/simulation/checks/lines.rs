@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use keva::kv::attribution::{Attribution, TIME_S_MAX};
 use keva::kv::command::{Acquisition, Command, Condition, Matcher, Write};
 use keva::kv::session::WriteId;
 use keva::raft::types::{Incarnation, NodeId};
@@ -20,6 +21,9 @@ pub(crate) struct Waiter {
     pub(crate) joined: u64,
     pub(crate) request: Rc<Acquisition>,
     idempotency_key: Option<String>,
+    /// That of the entry that gave it its place, and the logical time of that entry.
+    attribution: Option<Rc<Attribution>>,
+    joined_ms: u64,
 }
 
 /// How a request has ended without a grant.
@@ -75,6 +79,13 @@ fn line_of(request: &Acquisition) -> &str {
 impl Waiter {
     fn tag(&self) -> u64 {
         value_number(&self.request.value).expect("holders write their tags")
+    }
+
+    /// The attribution of a grant at this logical time.
+    fn attribution_at(&self, time_ms: u64) -> Option<Attribution> {
+        let Attribution { writer, time_s } = self.attribution.as_deref()?.clone();
+        let waited_s = (time_ms - self.joined_ms) / 1000;
+        Some(Attribution { writer, time_s: TIME_S_MAX.min(time_s + waited_s) })
     }
 
     fn command(&self) -> Command {
@@ -151,7 +162,14 @@ impl Model {
             return Decision::Refused("other-slots");
         }
 
-        let waiter = Waiter { owner, joined: revision, request: Rc::new(request.clone()), idempotency_key };
+        let waiter = Waiter {
+            owner,
+            joined: revision,
+            request: Rc::new(request.clone()),
+            idempotency_key,
+            attribution: self.attribution.clone(),
+            joined_ms: self.time,
+        };
         if self.may_have(staged, revision, request) {
             self.write_grant(staged, revision, waiter);
             return Decision::Written;
@@ -184,6 +202,7 @@ impl Model {
         self.put(staged, revision, key, value.as_slice().into(), content_type, *ttl_ms);
         if let Some((Some(content), _)) = staged.get_mut(key) {
             content.is_granted = true;
+            content.attribution = waiter.attribution_at(self.time).map(Rc::new);
         }
         if can_be_taken_back {
             self.lines.grants.push((waiter, revision));
@@ -202,7 +221,10 @@ impl Model {
             granted += 1;
             self.note_grant(staged, &waiter.request);
             self.remember(revision, waiter.idempotency_key.as_ref(), &waiter.command());
+            let key = waiter.request.key.clone();
+            let old = self.current(staged, &key);
             self.write_grant(staged, revision, waiter);
+            self.record_version(&key, revision, old, staged[&key].0.as_ref());
         }
         if granted > 1 {
             self.marks.push(Mark::GrantedSeveral);

@@ -19,6 +19,8 @@ mod safety;
 mod snapshots;
 pub(crate) mod stream;
 mod ttl;
+pub(crate) mod versions;
+pub(crate) mod writers;
 
 pub(crate) use harm::Harm;
 pub(crate) use record::Record;

@@ -7,12 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::rc::Rc;
 
+use keva::kv::attribution::Attribution;
 use keva::kv::command::{Command, Condition, Matcher, Operation, Requirement, Transaction, Write};
 use keva::kv::session::WriteId;
 use keva::limits::IDEMPOTENCY_MS_MIN;
 use serde_json::{Value, json};
 
 use super::lines::{Lines, fingerprint};
+use super::versions::Versions;
 use crate::marks::Mark;
 
 /// What an entry did.
@@ -57,6 +59,7 @@ pub(crate) struct Content {
     pub(crate) lease: Option<u64>,
     /// It is the value of a waiter, not of the entry's own command.
     pub(crate) is_granted: bool,
+    pub(crate) attribution: Option<Rc<Attribution>>,
 }
 
 /// How a key changed.
@@ -74,6 +77,7 @@ pub(crate) struct Change {
     pub(crate) key: Rc<str>,
     pub(crate) kind: Kind,
     pub(crate) value: Option<Rc<[u8]>>,
+    pub(crate) attribution: Option<Rc<Attribution>>,
 }
 
 impl fmt::Debug for Change {
@@ -99,6 +103,9 @@ pub(crate) struct Model {
     /// By idempotency key: the command's fingerprint, the index of its outcome, and the time of that entry.
     pub(super) remembered: BTreeMap<String, (Command, u64, u64)>,
     pub(crate) lines: Lines,
+    pub(crate) versions: Versions,
+    /// That of the entry that is being applied.
+    pub(super) attribution: Option<Rc<Attribution>>,
     /// Every expiry, by revision and key. A watcher sees none if the same entry hands the key over.
     pub(super) expiries: BTreeSet<(u64, String)>,
     /// The rare things that the last entry did.
@@ -133,6 +140,12 @@ impl Model {
         self.changes.partition_point(|change| change.revision <= revision)
     }
 
+    /// What entry `revision` has done to a key.
+    pub(crate) fn change_of(&self, key: &str, revision: u64) -> Option<&Change> {
+        let from = &self.changes[self.change_after(revision.checked_sub(1)?)..];
+        from.iter().take_while(|change| change.revision == revision).find(|change| *change.key == *key)
+    }
+
     /// Any key that has a TTL of at most `ttl_ms_max`, with that TTL.
     pub(crate) fn expiring(&self, ttl_ms_max: u64) -> Option<(&Rc<str>, u64)> {
         self.expiring.iter().map(|(key, ttl_ms)| (key, *ttl_ms)).find(|(_, ttl_ms)| *ttl_ms <= ttl_ms_max)
@@ -159,6 +172,7 @@ impl Model {
             self.remembered.retain(|_, (_, _, time)| now - *time <= IDEMPOTENCY_MS_MIN);
         }
 
+        self.attribution = write.attribution.clone().map(Rc::new);
         let mut staged = Staged::new();
         let decision = match self.repeat(id, write) {
             Some(decision) => decision,
@@ -172,10 +186,31 @@ impl Model {
             }
         };
 
+        for (key, (content, _)) in &staged {
+            self.record_version(key, revision, self.current(&Staged::new(), key), content.as_ref());
+        }
         self.grant(&mut staged, revision);
         self.commit(revision, staged);
         self.lines.record(revision);
+        self.versions.finish(revision, &mut self.marks);
         decision
+    }
+
+    /// Passes a change on to the versions, if it has an attribution. A renewal is no change.
+    pub(super) fn record_version(
+        &mut self,
+        key: &str,
+        revision: u64,
+        old: Option<Content>,
+        new: Option<&Content>,
+    ) {
+        let is_attributed = match new {
+            Some(new) => new.revision == revision && new.attribution.is_some(),
+            None => old.is_some() && self.attribution.is_some(),
+        };
+        if is_attributed {
+            self.versions.record(&key.into(), revision, (old.as_ref(), new), &mut self.marks);
+        }
     }
 
     /// The decision about a write whose idempotency key is known. `None`: the write must be executed.
@@ -213,6 +248,11 @@ impl Model {
                 staged.insert(key.clone(), (None, Kind::Delete));
                 Decision::Written
             }
+            Command::Forget { key, .. } => {
+                self.versions.forget(&key.as_str().into(), revision, &mut self.marks);
+                staged.insert(key.clone(), (None, Kind::Delete));
+                Decision::Written
+            }
             Command::Append { key, value, content_type, ttl_ms, bytes_max, .. } => {
                 let old_type = current.as_ref().and_then(|content| content.content_type.clone());
                 let content_type = content_type.as_deref().map(Rc::from).or(old_type);
@@ -228,11 +268,20 @@ impl Model {
                 Ok(sum) => Decision::Counted(sum),
                 Err(code) => Decision::Refused(code),
             },
-            Command::DeletePrefix { prefix } => {
-                let gone =
-                    self.range(prefix, u64::MAX).map(|(key, _)| (key.to_string(), (None, Kind::Delete)));
-                staged.extend(gone);
-                Decision::Deleted(staged.len() as u64)
+            Command::DeletePrefix { prefix } => self.delete_prefix(staged, prefix),
+            Command::ForgetPrefix { prefix } => {
+                for key in self.keys.keys().filter(|key| key.starts_with(prefix.as_str())) {
+                    self.versions.forget(key, revision, &mut self.marks);
+                }
+                self.delete_prefix(staged, prefix)
+            }
+            Command::KeepVersions { .. } => {
+                self.versions.configure(command, &mut self.marks);
+                Decision::Written
+            }
+            Command::LimitVersions(_) => {
+                self.versions.configure(command, &mut self.marks);
+                Decision::Internal
             }
             Command::Transaction(transaction) => match self.transact(staged, revision, transaction) {
                 Ok(decision) => decision,
@@ -267,6 +316,11 @@ impl Model {
         }
     }
 
+    fn delete_prefix(&self, staged: &mut Staged, prefix: &str) -> Decision {
+        staged.extend(self.range(prefix, u64::MAX).map(|(key, _)| (key.to_string(), (None, Kind::Delete))));
+        Decision::Deleted(staged.len() as u64)
+    }
+
     pub(super) fn expire(&mut self, staged: &mut Staged, revision: u64, key: &str) {
         self.expired.extend(self.current(staged, key));
         self.expiries.insert((revision, key.to_owned()));
@@ -283,8 +337,16 @@ impl Model {
         ttl_ms: Option<u64>,
     ) {
         let ends_at = ttl_ms.map(|ttl_ms| self.time + ttl_ms);
-        let content =
-            Content { value, content_type, revision, ttl_ms, ends_at, lease: None, is_granted: false };
+        let content = Content {
+            value,
+            content_type,
+            revision,
+            ttl_ms,
+            ends_at,
+            lease: None,
+            is_granted: false,
+            attribution: self.attribution.clone(),
+        };
         staged.insert(key.to_owned(), (Some(content), Kind::Put));
     }
 
@@ -378,7 +440,11 @@ impl Model {
             // A renewal keeps the revision, and watchers do not see it.
             if content.as_ref().is_none_or(|content| content.revision == revision) {
                 let value = content.as_ref().map(|content| Rc::clone(&content.value));
-                self.changes.push(Change { revision, key, kind, value });
+                let attribution = match &content {
+                    Some(content) => content.attribution.clone(),
+                    None => self.attribution.clone(),
+                };
+                self.changes.push(Change { revision, key, kind, value, attribution });
             }
             versions.push((revision, content));
         }
@@ -389,6 +455,7 @@ fn condition_of(command: &Command) -> Option<&Condition> {
     match command {
         Command::Put { condition, .. }
         | Command::Delete { condition, .. }
+        | Command::Forget { condition, .. }
         | Command::Append { condition, .. }
         | Command::Add { condition, .. } => Some(condition),
         _ => None,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use keva::kv::command::{Command, Operation, RenewalTarget, Write};
 use keva::kv::payload::Payload;
 use keva::raft::entry::{Entry, EntryKind};
-use keva::raft::types::{NodeId, Term};
+use keva::raft::types::{Index, NodeId, Term};
 
 use super::late_writes::LateWrites;
 use super::locks;
@@ -13,6 +13,7 @@ pub(crate) use super::model::Decision;
 use super::model::{Content, Model};
 use super::renewals::Promise;
 use super::ttl::Ttls;
+use super::writers::{Caller, Writers};
 use crate::plan::Plan;
 use support::history::{Action, History, Outcome};
 
@@ -42,6 +43,9 @@ pub(crate) struct Record {
     pub(crate) model: Model,
     pub(crate) ttls: Ttls,
     pub(crate) late: LateWrites,
+    pub(crate) writers: Writers,
+    /// A client without a token.
+    pub(crate) anonymous: Caller,
     newest: BTreeMap<NodeId, (u64, u64)>,
     executed: BTreeMap<u64, u64>,
     /// By tag: the first entry that was not skipped.
@@ -59,7 +63,7 @@ pub(crate) fn value_number(value: &[u8]) -> Option<u64> {
 }
 
 /// The tag that identifies a write. Every request that writes a value has a unique one.
-fn tag_of(command: &Command) -> Option<u64> {
+pub(crate) fn tag_of(command: &Command) -> Option<u64> {
     let of_sum = |by: i64| Some(if by > i64::MAX / 2 { i64::MAX.abs_diff(by) } else { by.unsigned_abs() });
     match command {
         Command::Put { value, .. } | Command::Append { value, .. } => value_number(value),
@@ -76,6 +80,10 @@ fn tag_of(command: &Command) -> Option<u64> {
         },
         Command::Delete { .. }
         | Command::DeletePrefix { .. }
+        | Command::Forget { .. }
+        | Command::ForgetPrefix { .. }
+        | Command::KeepVersions { .. }
+        | Command::LimitVersions(_)
         | Command::Expire { .. }
         | Command::Tick
         | Command::Token(_)
@@ -94,7 +102,14 @@ fn may_repeat(command: &Command) -> bool {
 
 impl Record {
     pub(crate) fn new(plan: &Plan) -> Record {
-        Record { ttls: Ttls::new(plan), late: LateWrites::new(plan), slots: plan.slots, ..Record::default() }
+        Record {
+            ttls: Ttls::new(plan),
+            late: LateWrites::new(plan),
+            writers: Writers::new(plan),
+            anonymous: Caller::new(plan, None),
+            slots: plan.slots,
+            ..Record::default()
+        }
     }
 
     pub(crate) fn len(&self) -> u64 {
@@ -137,6 +152,7 @@ impl Record {
                 | Command::Tick
                 | Command::ExpireLeases { .. }
                 | Command::DropWaiters { .. }
+                | Command::LimitVersions(_)
         );
         assert_eq!(
             id.seq == 0,
@@ -150,8 +166,12 @@ impl Record {
             }
             self.newest.insert(id.origin, number);
         }
+        if payload.write.command == Command::Upgrade {
+            self.writers.upgrade.get_or_insert(Index(index));
+        }
         let decision = self.model.apply(index, id, &payload.write);
         if let Some(tag) = tag_of(&payload.write.command) {
+            self.writers.check_writer(index, tag, payload);
             self.note_tag(index, tag, &payload.write.command, &decision);
         }
         // Leases are checked against what their clients were told.

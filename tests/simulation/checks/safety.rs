@@ -17,6 +17,7 @@ use super::members::Members;
 use super::outcomes::note;
 use super::record::Record;
 use super::snapshots::Snapshots;
+use super::versions::hash_of;
 use crate::marks::{Mark, Marks};
 use crate::node::host_index;
 use crate::plan::{Class, Plan};
@@ -61,6 +62,8 @@ pub(crate) struct Checks {
     pub(crate) members: Members,
     /// The state's hash at an applied index.
     hashes: BTreeMap<Index, u64>,
+    /// The versions of the entries up to this one were compared with the model.
+    versions_checked: u64,
     /// A counter that orders the calls, responses and commits of the history.
     pub(crate) tick: u64,
     /// The writes that each node has forwarded to a leader.
@@ -88,6 +91,7 @@ impl Checks {
             bytes: BTreeMap::new(),
             record: Record::new(plan),
             hashes: BTreeMap::new(),
+            versions_checked: 0,
             tick: 0,
             forwarded: BTreeSet::new(),
             is_calm: false,
@@ -163,6 +167,9 @@ impl Checks {
             let entry = storage.entry(index).expect("the disk is sound");
             let before = seen.log.last().map_or(Term(0), |(term, _)| *term);
             let this = (entry.crc(), before);
+            if !self.entries.contains_key(&(index, entry.term())) {
+                self.record.writers.check_time(node, &entry);
+            }
             let first = *self.entries.entry((index, entry.term())).or_insert(this);
             assert_eq!(first, this, "node {node} differs from its peers at entry {}", entry.id());
             self.members.on_written(&entry);
@@ -326,6 +333,7 @@ impl Checks {
         if applied < replica.raft().storage().log_start().index {
             marks.hit(Mark::RestoredInParts);
         }
+        self.record.writers.on_applied(replica.raft().id(), applied);
         let seen = &mut self.seen[node];
         assert!(applied >= seen.applied, "node {node} un-applied entries");
         assert!(applied <= replica.raft().commit_index(), "node {node} applied what is not committed");
@@ -334,8 +342,10 @@ impl Checks {
             seen.applied = applied;
             if !self.hashes.contains_key(&applied) {
                 self.record.check_locks(replica.store());
+                self.record.model.check_versions(replica.store(), self.versions_checked);
+                self.versions_checked = self.versions_checked.max(applied.0);
             }
-            let hash = replica.store().state_hash();
+            let hash = hash_of(replica.store());
             let first = *self.hashes.entry(applied).or_insert(hash);
             assert_eq!(first, hash, "node {node} differs from its peers in the state at {applied}");
         }
@@ -442,6 +452,7 @@ impl Checks {
             self.harms.clear_rot(node);
         }
         self.harms.on_start(node, raft.id(), process_id);
+        self.record.writers.on_applied(raft.id(), replica.store().applied_index());
         let before = &mut self.seen[node];
         (before.is_leader, before.role, before.applied) = (false, None, Index(0));
         before.owner = Some(raft.id());

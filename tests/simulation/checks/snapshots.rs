@@ -8,6 +8,7 @@ use keva::raft::storage::{SnapshotMeta, Storage, StorageError, snapshot_id};
 use keva::raft::types::{EntryId, Index};
 use keva::replica::replica::Replica;
 
+use super::versions::hash_of;
 use crate::marks::{Mark, Marks};
 use crate::plan::{Class, Plan};
 use support::members::state_bytes;
@@ -104,7 +105,10 @@ impl Snapshots {
         assert_eq!(crc32c::crc32c(&bytes), newest.crc, "node {node}: snapshot {}", newest.last);
         let store = Store::restore(state_bytes(&bytes)).expect("a whole snapshot can be read");
         assert_eq!(store.applied_index(), newest.last.index, "node {node}: snapshot {}", newest.last);
-        let hash = store.state_hash();
+        if !is_own && store.versions().count() > 0 {
+            marks.hit(Mark::VersionsInstalled);
+        }
+        let hash = hash_of(&store);
         let known = *hashes.entry(newest.last.index).or_insert(hash);
         assert_eq!(known, hash, "node {node}: snapshot {} is not the state at that entry", newest.last);
     }

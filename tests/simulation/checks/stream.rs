@@ -7,6 +7,7 @@ use std::fmt;
 use serde_json::Value;
 
 use super::model::{Change, Kind, Model};
+use super::writers::{Caller, Shown};
 
 /// The keys that a watch follows.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -33,6 +34,9 @@ impl fmt::Debug for Event {
 /// See the module documentation.
 pub(crate) struct Stream {
     subject: Subject,
+    caller: Caller,
+    /// What its node had applied when the connection began.
+    begun_at: u64,
     /// The position of the first change in the model that the watch has not passed yet.
     next: usize,
     /// After a reset: keys with their revisions and values.
@@ -54,15 +58,15 @@ impl Subject {
 
 impl fmt::Debug for Stream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Stream { subject, next, shown, open, since } = self;
+        let Stream { subject, next, shown, open, since, .. } = self;
         let shown = shown.as_ref().map(|shown| shown.keys().collect::<Vec<_>>());
         write!(f, "stream of {subject:?} at change {next} (shown {shown:?}, open {open:?}, since {since:?})")
     }
 }
 
 impl Stream {
-    pub(crate) fn new(subject: Subject) -> Stream {
-        Stream { subject, next: 0, shown: None, open: None, since: None }
+    pub(crate) fn new(subject: Subject, caller: Caller) -> Stream {
+        Stream { subject, caller, begun_at: 0, next: 0, shown: None, open: None, since: None }
     }
 
     pub(crate) fn subject(&self) -> &Subject {
@@ -76,6 +80,26 @@ impl Stream {
         self.next = model.change_after(from);
         (self.shown, self.open) = (None, None);
         self.since = Some(from);
+        self.begun_at = applied;
+    }
+
+    /// Whether the watch resumes before a value that was forgotten when the connection began.
+    pub(crate) fn has_forgotten_ahead(&self, model: &Model) -> bool {
+        model.changes[self.next..].iter().any(|change| {
+            change.value.is_some()
+                && self.subject.contains(&change.key)
+                && model.versions.is_forgotten(&change.key, change.revision, self.begun_at)
+        })
+    }
+
+    /// The event of a put or a deletion names its true writer, and has no value that was forgotten.
+    fn check_attribution(&self, model: &Model, event: &Event, revision: u64) {
+        let key = event.data["key"].as_str().unwrap_or_default();
+        let attribution = model.change_of(key, revision).and_then(|change| change.attribution.as_deref());
+        assert_eq!(Shown::in_json(&event.data), self.caller.view(key, attribution), "{event:?}");
+
+        let is_forgotten = event.name == "put" && model.versions.is_forgotten(key, revision, self.begun_at);
+        assert!(!is_forgotten, "{event:?} was forgotten before the watch began at {}", self.begun_at);
     }
 
     /// The next expected change of the watched keys.
@@ -159,6 +183,9 @@ impl Stream {
         assert_eq!(event.id, None, "{event:?} while keys are shown on {self:?}");
         let key = event.data["key"].as_str().unwrap_or_default().to_owned();
         assert!(self.subject.contains(&key), "{event:?} on {self:?}");
+        if event.name == "put" {
+            self.check_attribution(model, event, revision);
+        }
         let shown = self.shown.as_mut().expect("the caller has checked");
         if event.name != "put" {
             shown.remove(&key).unwrap_or_else(|| panic!("{event:?} of a key that was not shown"));
@@ -187,6 +214,7 @@ impl Stream {
             && event.data.get("value").and_then(Value::as_str).map(str::as_bytes)
                 == expected.value.as_deref();
         assert!(is_same, "{event:?} instead of {expected:?} on {self:?}");
+        self.check_attribution(model, event, revision);
         self.next += 1;
         let is_last = self.skip_others(model).is_none_or(|next| next.revision > revision);
         assert_eq!(event.id.is_some(), is_last, "{event:?} is the last of its entry or is not: {self:?}");

@@ -1,0 +1,317 @@
+//! The part of the model that keeps versions. It has one list of them, and searches all of it for each one that must go.
+//!
+//! The model does not know how much memory the keys need. So after a leader has logged a memory limit, it no longer knows
+//! which versions are left. Those of the nodes must still be true, the same everywhere, and within the budget.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::rc::Rc;
+
+use keva::kv::command::Command;
+use keva::kv::store::Store;
+use keva::kv::version::{Before, Version, VersionLimits};
+use keva::limits::{
+    KEY_VERSIONS_MAX, VERSION_OVERHEAD_BYTES, VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_ON_FULL_DISK,
+};
+
+use super::model::{Content, Model};
+use crate::marks::Mark;
+
+/// A memory limit of at least this many bytes is never reached in a run.
+const DISTANT_LIMIT_BYTES: u64 = 1 << 30;
+
+/// One change of one key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Recorded {
+    pub(crate) key: Rc<str>,
+    pub(crate) revision: u64,
+    /// The revision of what the key held before. `None`: the change has created the key.
+    pub(crate) replaced: Option<u64>,
+    /// The size of that value and its content type, if they are kept.
+    pub(crate) kept_bytes: Option<u64>,
+}
+
+impl Recorded {
+    fn of(version: &Version) -> Recorded {
+        let (replaced, kept_bytes) = match &version.before {
+            Before::Absent => (None, None),
+            Before::NotKept(revision) => (Some(revision.0), None),
+            Before::Kept(item) => {
+                (Some(item.revision.0), Some(content_bytes(&item.value, item.content_type.as_deref())))
+            }
+        };
+        Recorded { key: Rc::from(&*version.key), revision: version.position.revision.0, replaced, kept_bytes }
+    }
+
+    fn cost(&self) -> u64 {
+        VERSION_OVERHEAD_BYTES + self.key.len() as u64 + self.kept_bytes.unwrap_or(0)
+    }
+}
+
+fn content_bytes(value: &[u8], content_type: Option<&str>) -> u64 {
+    (value.len() + content_type.map_or(0, str::len)) as u64
+}
+
+/// The versions and their settings after one entry.
+#[derive(Clone, PartialEq, Debug)]
+struct State {
+    /// Oldest first. `None`: the model does not know them.
+    list: Option<Vec<Recorded>>,
+    keep_bytes: u64,
+    limits: VersionLimits,
+}
+
+impl State {
+    /// The budget while the keys need `memory_bytes`.
+    fn budget(&self, memory_bytes: u64) -> u64 {
+        let memory = self.limits.memory_bytes.map_or(u64::MAX, |limit| limit.saturating_sub(memory_bytes));
+        let disk = if self.limits.is_disk_full { VERSIONS_BYTES_ON_FULL_DISK } else { u64::MAX };
+        self.keep_bytes.min(memory).min(disk)
+    }
+}
+
+/// See the module documentation.
+#[derive(Debug)]
+pub(crate) struct Versions {
+    state: State,
+    /// The state after each entry that has changed it.
+    states: Vec<(u64, State)>,
+    /// By revision: how many versions the entry has made.
+    made: BTreeMap<u64, usize>,
+    /// For each key: the entries that have forgotten its values.
+    forgets: BTreeMap<Rc<str>, Vec<u64>>,
+}
+
+impl Default for Versions {
+    fn default() -> Versions {
+        let state = State {
+            list: Some(Vec::new()),
+            keep_bytes: VERSIONS_BYTES_DEFAULT,
+            limits: VersionLimits::default(),
+        };
+        Versions { states: vec![(0, state.clone())], state, made: BTreeMap::new(), forgets: BTreeMap::new() }
+    }
+}
+
+impl Versions {
+    fn state_at(&self, revision: u64) -> &State {
+        let count = self.states.partition_point(|(since, _)| *since <= revision);
+        &self.states[count - 1].1
+    }
+
+    /// The versions when entry `revision` was the last one, oldest first. `None`: the model does not know them.
+    pub(crate) fn at(&self, revision: u64) -> Option<&[Recorded]> {
+        self.state_at(revision).list.as_deref()
+    }
+
+    pub(crate) fn limits(&self) -> VersionLimits {
+        self.state.limits
+    }
+
+    /// How many versions this entry has made.
+    pub(crate) fn made_by(&self, revision: u64) -> usize {
+        self.made.get(&revision).copied().unwrap_or(0)
+    }
+
+    /// Whether the value that was written at `written` had been forgotten when entry `revision` was the last one.
+    pub(crate) fn is_forgotten(&self, key: &str, written: u64, revision: u64) -> bool {
+        let mut forgets = self.forgets.get(key).into_iter().flatten();
+        forgets.any(|forget| written < *forget && *forget <= revision)
+    }
+
+    /// Follows `KeepVersions` and `LimitVersions`.
+    pub(super) fn configure(&mut self, command: &Command, marks: &mut Vec<Mark>) {
+        match command {
+            Command::KeepVersions { bytes } => self.state.keep_bytes = *bytes,
+            Command::LimitVersions(limits) => self.state.limits = *limits,
+            _ => unreachable!("no other command has settings"),
+        }
+
+        let limits = self.state.limits;
+        if limits.memory_bytes.is_some_and(|bytes| bytes < DISTANT_LIMIT_BYTES) {
+            self.state.list = None;
+            marks.push(Mark::VersionsLimitedByMemory);
+        }
+        if limits.is_disk_full {
+            marks.push(Mark::VersionsLimitedByDisk);
+        }
+    }
+
+    /// From this entry on, no earlier value of the key is kept.
+    pub(super) fn forget(&mut self, key: &Rc<str>, revision: u64, marks: &mut Vec<Mark>) {
+        self.forgets.entry(Rc::clone(key)).or_default().push(revision);
+        for version in self.state.list.iter_mut().flatten() {
+            if version.key == *key && version.kept_bytes.is_some() {
+                version.kept_bytes = None;
+                marks.push(Mark::ValueForgotten);
+            }
+        }
+    }
+
+    /// A write with an attribution has changed a key from `old` to `new`.
+    pub(super) fn record(
+        &mut self,
+        key: &Rc<str>,
+        revision: u64,
+        (old, new): (Option<&Content>, Option<&Content>),
+        marks: &mut Vec<Mark>,
+    ) {
+        let budget = self.state.budget(0);
+        let is_forgotten = old.is_some_and(|old| self.is_forgotten(key, old.revision, revision));
+        let Some(list) = &mut self.state.list else { return };
+
+        // A grant after a deletion in the same entry.
+        if let Some(place) = list.iter().position(|same| same.revision == revision && same.key == *key) {
+            let version = list.remove(place);
+            list.push(version);
+            return;
+        }
+        if [old, new].into_iter().flatten().all(|content| content.ttl_ms.is_some()) {
+            return;
+        }
+
+        let mut version = Recorded {
+            key: Rc::clone(key),
+            revision,
+            replaced: old.map(|old| old.revision),
+            kept_bytes: None,
+        };
+        if let Some(old) = old
+            && old.ttl_ms.is_none()
+            && !is_forgotten
+        {
+            let bytes = content_bytes(&old.value, old.content_type.as_deref());
+            if version.cost() + bytes <= budget {
+                version.kept_bytes = Some(bytes);
+            } else if version.cost() <= budget {
+                marks.push(Mark::ValueTooLargeToKeep);
+            }
+        }
+        list.push(version);
+        *self.made.entry(revision).or_default() += 1;
+
+        let own: Vec<usize> = (0..list.len()).filter(|place| list[*place].key == *key).collect();
+        if own.len() > KEY_VERSIONS_MAX {
+            list.remove(own[0]);
+            marks.push(Mark::VersionDroppedForItsKey);
+        }
+        self.shrink(marks);
+    }
+
+    /// Completes an entry.
+    pub(super) fn finish(&mut self, revision: u64, marks: &mut Vec<Mark>) {
+        self.shrink(marks);
+        if self.state != *self.state_at(revision) {
+            self.states.push((revision, self.state.clone()));
+        }
+    }
+
+    fn shrink(&mut self, marks: &mut Vec<Mark>) {
+        let budget = self.state.budget(0);
+        let Some(list) = &mut self.state.list else { return };
+        while list.iter().map(Recorded::cost).sum::<u64>() > budget {
+            let (place, mark) = next_to_go(list, budget);
+            list.remove(place);
+            marks.push(mark);
+        }
+    }
+}
+
+/// The place of the version that goes next, and the rule that has chosen it.
+fn next_to_go(list: &[Recorded], budget: u64) -> (usize, Mark) {
+    let creations: Vec<usize> = (0..list.len()).filter(|place| list[*place].replaced.is_none()).collect();
+    if creations.iter().map(|place| list[*place].cost()).sum::<u64>() > budget / 8 {
+        return (creations[0], Mark::CreationDropped);
+    }
+
+    let mut replacements: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+    for (place, version) in list.iter().enumerate() {
+        if version.replaced.is_some() {
+            replacements.entry(&version.key).or_default().push(place);
+        }
+    }
+
+    // For each key: the cost of its earlier versions, and the place of the oldest.
+    let mut earlier = Vec::new();
+    for places in replacements.values() {
+        let cost: u64 = places[..places.len() - 1].iter().map(|place| list[*place].cost()).sum();
+        earlier.push((cost, places[0]));
+    }
+    if earlier.iter().map(|(cost, _)| cost).sum::<u64>() > budget / 8 {
+        earlier.sort_by_key(|(cost, place)| (std::cmp::Reverse(*cost), *place));
+        return (earlier[0].1, Mark::EarlierVersionDropped);
+    }
+    (0, Mark::OldestVersionDropped)
+}
+
+/// The same for stores that have the same state. It does not rely on the product's hash to cover the versions.
+pub(crate) fn hash_of(store: &Store) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    store.state_hash().hash(&mut hasher);
+    for Version { key, position, attribution, size, before } in store.versions().iter() {
+        (key, position.revision.0, position.number, &attribution.writer, attribution.time_s, size)
+            .hash(&mut hasher);
+        match before {
+            Before::Absent => {}
+            Before::NotKept(revision) => revision.0.hash(&mut hasher),
+            Before::Kept(item) => (item.revision.0, item.value.len()).hash(&mut hasher),
+        }
+    }
+    hasher.finish()
+}
+
+impl Model {
+    /// Compares a node's versions with the model. Those of entries up to `checked` were found true before.
+    pub(super) fn check_versions(&self, store: &Store, checked: u64) {
+        let index = store.applied_index().0;
+        let versions = store.versions();
+        let state = self.versions.state_at(index);
+        let found: Vec<Recorded> = versions.iter().map(Recorded::of).collect();
+
+        let bytes: u64 = found.iter().map(Recorded::cost).sum();
+        let budget = state.budget(store.memory_bytes());
+        assert!(bytes <= budget, "after entry {index}, the versions cost {bytes} bytes of {budget}");
+        assert_eq!((versions.bytes(), store.versions_budget()), (bytes, budget), "after entry {index}");
+
+        for version in versions.iter() {
+            if let Before::Kept(item) = &version.before {
+                let is_forgotten = self.versions.is_forgotten(&version.key, item.revision.0, index);
+                assert!(!is_forgotten, "after entry {index}, a forgotten value is kept: {version:?}");
+            }
+            if version.position.revision.0 > checked {
+                assert!(self.is_true(version), "after entry {index}, a node has a false {version:?}");
+            }
+        }
+
+        if let Some(expected) = &state.list {
+            assert!(found == *expected, "after entry {index}, the versions are {found:?}, not {expected:?}");
+        }
+    }
+
+    fn is_true(&self, version: &Version) -> bool {
+        let revision = version.position.revision.0;
+        let Some(change) = self.change_of(&version.key, revision) else { return false };
+        let size = change.value.as_ref().map(|value| value.len() as u32);
+        let is_same_change =
+            version.size == size && change.attribution.as_deref() == Some(&*version.attribution);
+
+        let is_same_before = match (&version.before, self.at(&version.key, revision - 1)) {
+            (Before::Absent, old) => old.is_none() || self.is_handed_over(&version.key, revision),
+            (Before::NotKept(replaced), Some(old)) => replaced.0 == old.revision,
+            (Before::Kept(item), Some(old)) => {
+                item.revision.0 == old.revision
+                    && *item.value == *old.value
+                    && item.content_type.as_deref() == old.content_type.as_deref()
+                    && item.attribution.as_deref() == old.attribution.as_deref()
+                    && old.ttl_ms.is_none()
+            }
+            (Before::NotKept(_) | Before::Kept(_), None) => false,
+        };
+        is_same_change && is_same_before
+    }
+
+    /// Whether this entry has granted the key. If it has also freed it, the version may be that of a creation.
+    pub(crate) fn is_handed_over(&self, key: &str, revision: u64) -> bool {
+        self.at(key, revision).is_some_and(|content| content.is_granted && content.revision == revision)
+    }
+}
