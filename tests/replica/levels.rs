@@ -3,20 +3,26 @@
 
 use std::sync::atomic::Ordering;
 
-use keva::kv::command::{Command, Write};
-use keva::kv::payload::Payload;
+use keva::kv::command::{Command, Condition, Write};
+use keva::kv::payload::{Payload, level_of};
 use keva::kv::session::WriteId;
+use keva::raft::entry::{Entry, EntryKind};
 use keva::raft::members::{LEVEL_FIRST, Member};
 use keva::raft::message::{Envelope, JoinError, Message};
 use keva::raft::plan::{PeerHealth, check_applicant};
-use keva::raft::types::{NodeId, ProcessId};
-use keva::replica::io::{Applied, Consistency, Outcome, Refusal, Request};
+use keva::raft::types::{Index, NodeId, ProcessId};
+use keva::replica::bootstrap::PeerInfo;
+use keva::replica::io::{
+    Applied, Attribution, Consistency, HistoryQuery, HistoryScope, Outcome, Refusal, Request,
+};
 use keva::util::time::LogicalTime;
 
-use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, is_forward, put, write_of};
+use crate::cluster::{
+    Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITER, WRITTEN, attributed, is_forward, put, write_of,
+};
 use crate::whole_nodes::{Setup, World, is_entries};
 use support::commands::{acquire, lock, put_token, remove_token, renew, renew_prefix, slot};
-use support::members::{member, peer_info};
+use support::members::{member, peer_info, state_bytes};
 
 fn add_token() -> Request {
     write_of(put_token("web", "token", &["app/"], false))
@@ -146,12 +152,19 @@ fn an_upgrade_waits_for_the_last_old_member() {
 #[test]
 fn no_other_request_raises_the_level_to_3() {
     let (mut cluster, ids) = Cluster::of_three(7);
+    let scope = HistoryScope::Key("k".into());
+    let query = HistoryQuery { scope, revision: None, after: None, limit: 1, with_values: false };
     let requests = [
         write_of(renew("k", 100)),
         write_of(renew_prefix("k", 100)),
         write_of(acquire(lock("k", "v"))),
         write_of(acquire(slot("a/k", "v", 2))),
         Request::Waiters { key: "k".into(), consistency: Consistency::Linearizable },
+        write_of(Command::Forget { key: "k".into(), condition: Condition::default() }),
+        write_of(Command::ForgetPrefix { prefix: "k".into() }),
+        write_of(Command::KeepVersions { bytes: 0 }),
+        Request::ReadAt { key: "k".into(), revision: Index(1), consistency: Consistency::Linearizable },
+        Request::History { query: Box::new(query), consistency: Consistency::Linearizable },
     ];
     for expected in [(1, false), (2, true)] {
         for id in ids {
@@ -194,4 +207,79 @@ fn a_node_that_missed_the_upgrade_does_not_ask_for_it() {
     world.lose = Box::new(|_| false);
     world.await_answers(&pipes, 1_000);
     assert_eq!(pipes.map(|pipe| pipe.statuses()), [[200]; 3]);
+}
+
+/// At level 1, the cluster of this test also checks that every message is readable at that level.
+#[test]
+fn nothing_of_the_history_is_stored_or_sent_below_level_3() {
+    for (level, snapshot_format) in [(1, 3), (2, 4)] {
+        let (mut cluster, leader) = Cluster::with_snapshots(3, 9, 2_000, 1 << 20);
+        if level == 2 {
+            assert_eq!(cluster.ask(leader, add_token()), WRITTEN);
+        }
+        // At level 3, the leader would log this limit.
+        cluster.limit_memory(leader, 1 << 20);
+        for id in cluster.ids().repeat(20) {
+            assert_eq!(cluster.ask(id, Request::Write(attributed(put("k", "v")))), WRITTEN);
+        }
+        cluster.settle();
+
+        let mut payloads = Vec::new();
+        for envelope in &cluster.sent {
+            match &envelope.message {
+                Message::Forward { payloads: forwarded } => {
+                    payloads.extend(forwarded.iter().map(Vec::as_slice));
+                }
+                Message::AppendEntries { entries, .. } => {
+                    let commands = entries.iter().filter(|entry| entry.kind() == EntryKind::Command);
+                    payloads.extend(commands.map(Entry::payload));
+                }
+                _ => {}
+            }
+        }
+        assert_eq!(payloads.into_iter().map(level_of).max(), Some(level));
+
+        for id in cluster.ids() {
+            let replica = cluster.replica(id);
+            assert_eq!(replica.store().get("k").expect("it was written").attribution, None);
+            assert_eq!((replica.store().versions().count(), replica.status().history), (0, None));
+            let snapshot = replica.raft().storage().snapshot_bytes().expect("the log has grown enough");
+            assert_eq!(state_bytes(snapshot)[8..12], u32::to_le_bytes(snapshot_format), "at level {level}");
+        }
+    }
+}
+
+/// Its own log is still at level 1, but the greeting of a peer tells it of the upgrade.
+#[test]
+fn a_node_that_was_down_during_the_upgrade_attributes_its_writes() {
+    let (mut cluster, [leader, _, late]) = Cluster::of_three(10);
+    cluster.may_forward_tokens = true;
+    cluster.write(leader, "k", "old");
+    cluster.settle();
+    cluster.crash(late);
+    assert_eq!(cluster.ask(leader, write_of(Command::Upgrade)), WRITTEN);
+    cluster.replica_mut(leader).set_wall_clock(1_000);
+
+    cluster.lose(move |envelope| envelope.to == late && is_entries(envelope));
+    cluster.start(late);
+    cluster.replica_mut(late).set_wall_clock(2_000);
+    let process_id = ProcessId { incarnation: cluster.incarnation(leader), process: 1 };
+    let greeter = peer_info(Member { process_id, ..member(leader, ELECTION_TIMEOUT_MS) });
+    let greeting = PeerInfo { membership: cluster.replica(leader).membership(), ..greeter };
+    let now = cluster.clock(late);
+    cluster.replica_mut(late).handle_peer_info(now, greeting).expect("memory works");
+
+    let ticket = cluster.submit(late, Request::Write(attributed(put("k", "new"))), TIMEOUT_MS);
+    cluster.run_until("the write is in the leader's log", |cluster| cluster.copies_in_log(leader, "k") == 2);
+    assert_eq!(cluster.replica(late).level(), 1);
+    cluster.heal();
+    assert_eq!(cluster.await_reply(ticket).outcome, WRITTEN);
+    cluster.settle();
+
+    for id in cluster.ids() {
+        let versions: Vec<_> = cluster.replica(id).store().versions().of("k").collect();
+        let [version] = versions[..] else { panic!("{id} has {versions:?}") };
+        assert_eq!(*version.attribution, Attribution { writer: WRITER.into(), time_s: 1_000 });
+        assert_eq!(version.kept().map(|item| &*item.value), Some(&b"old"[..]));
+    }
 }

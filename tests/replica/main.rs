@@ -23,5 +23,6 @@ mod snapshots;
 mod space;
 mod transfer_leader;
 mod turns;
+mod versions;
 mod whole_nodes;
 mod writes;

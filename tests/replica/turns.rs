@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use keva::kv::command::{Command, Write};
+use keva::kv::version::VersionLimits;
 use keva::limits::{APPLY_BYTES_PER_TURN_MAX, HISTORY_BYTES_DEFAULT, READ_BYTES_PER_TURN_MAX};
 use keva::replica::io::{Consistency, KeyRange, Listing, NotApplied, Outcome, Reply, Request, Ticket};
 use keva::replica::replica::Replica;
 use keva::util::time::Millis;
 
-use crate::cluster::{TIMEOUT_MS, not_applied, put, read_of};
+use crate::cluster::{TIMEOUT_MS, attributed, not_applied, put, read_of};
 use crate::limits::{payload_of, restarted_on};
-use support::commands::{append, op_get, when};
+use support::commands::{append, delete_prefix, op_get, when};
 use support::memory_storage::MemoryStorage;
 
 const MEBIBYTE: usize = 1 << 20;
@@ -133,6 +134,42 @@ fn a_backup_is_forgotten_in_turns() {
         assert_eq!(kept(), left);
     }
     assert!(replica.next_deadline() > Millis(0));
+}
+
+/// The number of keys, of versions, and of values in versions.
+fn sizes(replica: &Replica<MemoryStorage>) -> [usize; 3] {
+    let versions = replica.store().versions();
+    let values = versions.iter().filter(|version| version.kept().is_some()).count();
+    [replica.store().key_count() as usize, versions.count(), values]
+}
+
+/// Each of 50 keys was created and overwritten. A turn of this replica may handle one key or version.
+#[test]
+fn versions_are_made_and_dropped_in_turns() {
+    let no_memory = VersionLimits { memory_bytes: Some(0), is_disk_full: false };
+    for (last, expected) in [
+        (attributed(delete_prefix("k")), [0, 150, 100]),
+        (attributed(Command::ForgetPrefix { prefix: "k".into() }), [0, 150, 0]),
+        (attributed(Command::KeepVersions { bytes: 0 }), [50, 0, 0]),
+        (Command::LimitVersions(no_memory).into(), [50, 0, 0]),
+    ] {
+        let write = |seq: u64| payload_of(seq, attributed(put(&format!("k{}", seq % 50), "v")));
+        let mut payloads: Vec<_> = (1..=100).map(write).collect();
+        let seq = if last.command.is_internal() { 0 } else { 101 };
+        payloads.push(payload_of(seq, last.clone()));
+
+        let mut replica = restarted_on(&payloads);
+        let mut before: [usize; 3] = [50, 100, 50];
+        while replica.status().applied_index.0 < 101 {
+            assert_eq!(replica.next_deadline(), Millis(0), "{last:?} is left unfinished");
+            assert_eq!(sync(&mut replica), []);
+            let after = sizes(&replica);
+            let is_bounded = before.into_iter().zip(after).all(|(before, after)| before.abs_diff(after) <= 1);
+            assert!(is_bounded, "{last:?} goes from {before:?} to {after:?} in one turn");
+            before = after;
+        }
+        assert_eq!(before, expected, "{last:?}");
+    }
 }
 
 #[test]

@@ -60,7 +60,10 @@ impl Caller {
     fn rows(self) -> Vec<&'static Row> {
         let applies = |row: &&Row| match self {
             Caller::Open => !row.path.starts_with("/v1/access"),
-            Caller::Stored => !row.path.starts_with("/v1/access") && row.path != "/v1/cluster/upgrade",
+            Caller::Stored => {
+                let is_for_administrator = ["/v1/cluster/upgrade", "/v1/cluster/history"].contains(&row.path);
+                !row.path.starts_with("/v1/access") && !is_for_administrator
+            }
             // In these clusters, a client without a token may see the status.
             Caller::NoToken => row.path.starts_with("/v1/storage/key") || row.kind == Kind::Public,
             Caller::Root | Caller::WrongToken => true,

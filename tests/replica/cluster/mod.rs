@@ -22,7 +22,9 @@ use support::level_1;
 use support::members::{bootstrap, voters};
 use support::memory_storage::MemoryStorage;
 
-pub(crate) use requests::{WRITTEN, not_applied, put, put_with_ttl, read_of, value_in, write_of};
+pub(crate) use requests::{
+    WRITER, WRITTEN, attributed, not_applied, put, put_with_ttl, read_of, value_in, write_of,
+};
 
 /// Election timeout of every node.
 pub(crate) const ELECTION_TIMEOUT_MS: u64 = 100;

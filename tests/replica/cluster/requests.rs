@@ -1,15 +1,23 @@
 //! Client requests to a [`Cluster`], and their replies.
 
-use keva::kv::command::Command;
+use keva::kv::command::{Command, Write};
 use keva::kv::outcome::Applied;
 use keva::raft::types::{Index, NodeId};
-use keva::replica::io::{Consistency, NotApplied, Outcome, Reply, Request, Ticket};
+use keva::replica::io::{Attribution, Consistency, NotApplied, Outcome, Reply, Request, Ticket};
 
 use super::{Cluster, TIMEOUT_MS};
 pub(crate) use support::commands::{put, put_with_ttl};
 
 pub(crate) fn write_of(command: Command) -> Request {
     Request::Write(command.into())
+}
+
+/// The writer of [`attributed`] writes.
+pub(crate) const WRITER: &str = "web";
+
+/// A write as the server submits it for a client. The leader sets the time.
+pub(crate) fn attributed(command: Command) -> Write {
+    Write { attribution: Some(Attribution { writer: WRITER.into(), time_s: 0 }), ..command.into() }
 }
 
 pub(crate) fn read_of(key: &str, consistency: Consistency) -> Request {
