@@ -146,7 +146,7 @@ fn sizes(replica: &Replica<MemoryStorage>) -> [usize; 3] {
 /// Each of 50 keys was created and overwritten. A turn of this replica may handle one key or version.
 #[test]
 fn versions_are_made_and_dropped_in_turns() {
-    let no_memory = VersionLimits { memory_bytes: Some(0), is_disk_full: false };
+    let no_memory = VersionLimits { memory_bytes: Some(0), disk_bytes: None };
     for (last, expected) in [
         (attributed(delete_prefix("k")), [0, 150, 100]),
         (attributed(Command::ForgetPrefix { prefix: "k".into() }), [0, 150, 0]),

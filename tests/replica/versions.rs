@@ -87,7 +87,11 @@ fn logged_limits(cluster: &Cluster, id: NodeId) -> Vec<VersionLimits> {
 }
 
 fn memory_limit(bytes: u64) -> VersionLimits {
-    VersionLimits { memory_bytes: Some(bytes), is_disk_full: false }
+    VersionLimits { memory_bytes: Some(bytes), disk_bytes: None }
+}
+
+fn disk_limit(bytes: u64) -> VersionLimits {
+    VersionLimits { memory_bytes: None, disk_bytes: Some(bytes) }
 }
 
 fn budgets(cluster: &Cluster) -> Vec<u64> {
@@ -224,11 +228,14 @@ fn versions_shrink_while_no_voter_has_disk_space() {
 
         set_full(&mut cluster, &ids, false);
         assert_eq!(budgets(&cluster), vec![VERSIONS_BYTES_DEFAULT; size]);
-        let full = VersionLimits { memory_bytes: None, is_disk_full: true };
-        assert_eq!(logged_limits(&cluster, leader), [full, VersionLimits::default()]);
+        let logged = logged_limits(&cluster, leader);
+        let end = [disk_limit(VERSIONS_BYTES_ON_FULL_DISK), VersionLimits::default()];
+        // A leader first hopes that another voter has space, and only stops the growth.
+        assert!(logged.ends_with(&end) && logged.len() <= 3, "{logged:?}");
     }
 }
 
+/// The versions only stop growing, so that deletions free space on that disk.
 #[test]
 fn one_full_disk_of_three_costs_no_version() {
     for full in 0..2 {
@@ -247,7 +254,10 @@ fn one_full_disk_of_three_costs_no_version() {
 
         for id in ids {
             assert_eq!(cluster.replica(id).store().versions().bytes(), bytes, "at {id}");
-            assert_eq!(logged_limits(&cluster, id), []);
         }
+        assert_eq!(budgets(&cluster), [bytes; 3]);
+
+        set_full(&mut cluster, &[ids[full]], false);
+        assert_eq!(logged_limits(&cluster, ids[0]), [disk_limit(bytes), VersionLimits::default()]);
     }
 }

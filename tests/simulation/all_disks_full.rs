@@ -7,6 +7,7 @@ use keva::raft::storage::Storage;
 use serde_json::{Value, json};
 
 use crate::checks::writers::ADMINISTRATOR;
+use crate::marks::Mark;
 use crate::plan::Class;
 use crate::world::World;
 use support::storage_fixture::SimStorage;
@@ -37,14 +38,15 @@ impl World {
         self.run_for(10 * self.env.plan.unit());
         // Followers that have run out of space before their leader can store no entry at all.
         if self.are_all_full() && !self.is_any_behind() {
-            assert!(self.is_full_disk_logged(), "all disks are full, and the versions do not shrink");
+            assert_eq!(self.disk_limit(), Some(VERSIONS_BYTES_ON_FULL_DISK), "all disks are full");
+            self.env.mark(Mark::AllDisksFull);
         }
 
         self.env.trace(|| "there is space on all disks again".into());
         self.set_all_disks_full(false);
         self.await_recovery(core);
         let until = self.env.now + 100 * self.env.plan.unit();
-        while self.is_full_disk_logged() {
+        while self.disk_limit().is_some() {
             self.do_next();
             assert!(self.env.now < until, "there is space, and the versions do not get their budget back");
         }
@@ -53,7 +55,7 @@ impl World {
 
     fn use_up_space(&mut self) {
         for transaction in 0..TRANSACTIONS_MAX {
-            if self.is_full_disk_logged() || self.are_all_full() || self.is_any_behind() {
+            if self.are_all_full() || self.is_any_behind() {
                 return;
             }
             self.put_many(|_| format!("r/many/{transaction}"));
@@ -72,8 +74,9 @@ impl World {
         self.rafts().any(Raft::falls_behind)
     }
 
-    fn is_full_disk_logged(&self) -> bool {
-        self.env.checks.record.model.versions.limits().is_disk_full
+    /// What the log allows the versions because of full disks, in bytes.
+    fn disk_limit(&self) -> Option<u64> {
+        self.env.checks.record.model.versions.limits().disk_bytes
     }
 
     fn set_all_disks_full(&mut self, is_full: bool) {

@@ -207,6 +207,7 @@ marks! {
     WritePartlyDropped: "write listed that has lost some versions",
     VersionsLimitedByMemory: "memory limit logged for the versions",
     VersionsLimitedByDisk: "full disk logged for the versions",
+    AllDisksFull: "versions shrunk because all disks were full",
     VersionsInstalled: "snapshot with versions installed",
 }
 

@@ -10,9 +10,7 @@ use std::rc::Rc;
 use keva::kv::command::Command;
 use keva::kv::store::Store;
 use keva::kv::version::{Before, Version, VersionLimits};
-use keva::limits::{
-    KEY_VERSIONS_MAX, VERSION_OVERHEAD_BYTES, VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_ON_FULL_DISK,
-};
+use keva::limits::{KEY_VERSIONS_MAX, VERSION_OVERHEAD_BYTES, VERSIONS_BYTES_DEFAULT};
 
 use super::model::{Content, Model};
 use crate::marks::Mark;
@@ -65,8 +63,7 @@ impl State {
     /// The budget while the keys need `memory_bytes`.
     fn budget(&self, memory_bytes: u64) -> u64 {
         let memory = self.limits.memory_bytes.map_or(u64::MAX, |limit| limit.saturating_sub(memory_bytes));
-        let disk = if self.limits.is_disk_full { VERSIONS_BYTES_ON_FULL_DISK } else { u64::MAX };
-        self.keep_bytes.min(memory).min(disk)
+        self.keep_bytes.min(memory).min(self.limits.disk_bytes.unwrap_or(u64::MAX))
     }
 }
 
@@ -132,7 +129,7 @@ impl Versions {
             self.state.list = None;
             marks.push(Mark::VersionsLimitedByMemory);
         }
-        if limits.is_disk_full {
+        if limits.disk_bytes.is_some() {
             marks.push(Mark::VersionsLimitedByDisk);
         }
     }
