@@ -171,7 +171,7 @@ fn state_of(
     }
 
     let time_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let attribution = Attribution { writer: RESTORER.to_owned(), time_s };
+    let attribution = Attribution { writer: RESTORER.into(), time_s };
     for key in keys {
         let write = Write { attribution: Some(attribution.clone()), ..put_key(key?).into() };
         apply(&mut state, write)?;

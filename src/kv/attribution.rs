@@ -1,6 +1,7 @@
 //! Who has made a change, and when.
 
 use std::collections::BTreeSet;
+use std::ops::Deref;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -14,18 +15,49 @@ pub const HISTORY_LEVEL: u16 = 3;
 pub const TIME_S_MAX: u64 = 253_402_207_200;
 /// The encoded size of an attribution without its writer: the writer's length, and the time.
 pub(super) const ATTRIBUTION_HEADER_BYTES: usize = 9;
-/// How many attributions [`SharedAttributions`] remembers.
-const SHARED_MAX: usize = 1_024;
+/// How many writers [`SharedWriters`] remembers: several times as many as a cluster has tokens.
+const SHARED_WRITERS_MAX: usize = 4_096;
 
 const _: () = assert!(IDENTITY_BYTES_MAX <= u8::MAX as usize, "the writer's length has one byte");
 
 /// The writer and the time of a change. They are for people: nothing is decided by them.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Attribution {
     /// The leader's wall clock, in seconds since 1970. At most [`TIME_S_MAX`].
     pub time_s: u64,
     /// The name of the client's token, or else its address: 1 to `IDENTITY_BYTES_MAX` bytes.
-    pub writer: String,
+    pub writer: Writer,
+}
+
+/// The name of a writer. Each key has one, so it is a single pointer.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub struct Writer(Arc<String>);
+
+impl Deref for Writer {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
+    }
+}
+
+impl From<String> for Writer {
+    fn from(name: String) -> Writer {
+        Writer(Arc::new(name))
+    }
+}
+
+impl From<&str> for Writer {
+    fn from(name: &str) -> Writer {
+        Writer::from(name.to_owned())
+    }
+}
+
+impl From<Writer> for String {
+    fn from(writer: Writer) -> String {
+        Arc::unwrap_or_clone(writer.0)
+    }
 }
 
 impl Attribution {
@@ -54,27 +86,26 @@ impl Attribution {
     /// Decodes what [`Attribution::encode`] has written after the length. `None` if it is invalid.
     pub(super) fn decode(time_and_writer: &[u8]) -> Option<Attribution> {
         let (time, writer) = time_and_writer.split_at_checked(size_of::<u64>())?;
-        let writer = std::str::from_utf8(writer).ok()?.to_owned();
+        let writer = std::str::from_utf8(writer).ok()?.into();
         let attribution = Attribution { time_s: u64_at(time, 0), writer };
         if attribution.is_valid() { Some(attribution) } else { None }
     }
 }
 
-/// Recent attributions. The keys that a client writes within one second share one, and its memory.
+/// Recent writers. All keys of one writer share its name, so an attribution needs no memory of its own.
 #[derive(Clone, Default, Debug)]
-pub(super) struct SharedAttributions(BTreeSet<Arc<Attribution>>);
+pub(super) struct SharedWriters(BTreeSet<Writer>);
 
-impl SharedAttributions {
-    pub(super) fn share(&mut self, attribution: Attribution) -> Arc<Attribution> {
-        if let Some(shared) = self.0.get(&attribution) {
-            return Arc::clone(shared);
+impl SharedWriters {
+    pub(super) fn share(&mut self, attribution: Attribution) -> Attribution {
+        if let Some(writer) = self.0.get(&attribution.writer) {
+            return Attribution { writer: writer.clone(), ..attribution };
         }
 
-        if self.0.len() == SHARED_MAX {
+        if self.0.len() == SHARED_WRITERS_MAX {
             self.0.clear();
         }
-        let shared = Arc::new(attribution);
-        self.0.insert(Arc::clone(&shared));
-        shared
+        self.0.insert(attribution.writer.clone());
+        attribution
     }
 }

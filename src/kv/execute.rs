@@ -33,7 +33,7 @@ impl Store {
             return Some(outcome);
         }
 
-        self.attribution = attribution.map(|attribution| self.shared_attributions.share(attribution));
+        self.attribution = attribution.map(|attribution| self.shared_writers.share(attribution));
         let result = match command {
             Command::DeletePrefix { prefix } => {
                 Ok(self.remove_prefix(index, &prefix, OldValue::Keep, removals_max)?)
@@ -52,7 +52,7 @@ impl Store {
                 owner: id,
                 retry_id: retry_id.clone(),
                 acquisition: *acquisition,
-                attribution: self.attribution.as_deref().cloned(),
+                attribution: self.attribution.clone(),
                 joined_time: self.logical_time,
             }),
             _ => self.run_command(index, id, command, retry_id.is_some()),

@@ -24,7 +24,7 @@ pub struct Change {
     /// What happened.
     pub kind: ChangeKind,
     /// Who made the change, and when. An expiry has no attribution.
-    pub attribution: Option<Arc<Attribution>>,
+    pub attribution: Option<Attribution>,
     /// Whether this is the entry's last change.
     pub is_last: bool,
 }

@@ -58,7 +58,7 @@ pub struct ListedChange {
     /// The revision of the change, and its place in the list.
     pub position: Position,
     /// Who made the change, and when.
-    pub attribution: Option<Arc<Attribution>>,
+    pub attribution: Option<Attribution>,
     /// The length of the new value in bytes. `None`: the key was deleted.
     pub size: Option<u32>,
     /// The new value can be read.
@@ -89,7 +89,7 @@ impl ListedChange {
             key: key.into(),
             position: Position::first_of(item.revision),
             attribution: item.attribution.clone(),
-            size: Some(u32::try_from(item.value.len()).expect("values are short enough")),
+            size: Some(item.size()),
             is_kept: true,
             is_latest,
             before: None,

@@ -13,7 +13,7 @@ use crate::util::time::LogicalTime;
 pub(super) struct ItemBuilder {
     pub(super) revision: Index,
     pub(super) now: LogicalTime,
-    pub(super) attribution: Option<Arc<Attribution>>,
+    pub(super) attribution: Option<Attribution>,
 }
 
 impl ItemBuilder {

@@ -52,7 +52,7 @@ pub struct Item {
     /// Set if the key was renewed since its last write. Keys that were renewed together share it.
     pub lease: Option<Arc<Lease>>,
     /// Who wrote the key, and when. `None` if that happened below format level 3.
-    pub attribution: Option<Arc<Attribution>>,
+    pub attribution: Option<Attribution>,
 }
 
 /// What the log knows of a renewed key. Only the leader knows when exactly it expires.
@@ -85,6 +85,11 @@ impl Item {
         self.value.len() + type_len
     }
 
+    /// The length of the value, in bytes.
+    pub(super) fn size(&self) -> u32 {
+        u32::try_from(self.value.len()).expect("values are short enough")
+    }
+
     /// The remaining time to live in milliseconds. For a key with a lease, this is an upper bound.
     #[must_use]
     pub fn ms_left(&self, now: LogicalTime) -> Option<u64> {
@@ -110,7 +115,7 @@ pub(super) fn item_bytes(key: &str, item: &Item) -> u64 {
 /// The size of an item's lease and attribution in a snapshot, in bytes.
 fn extra_bytes(item: &Item) -> u64 {
     let lease_bytes = if item.lease.is_some() { LEASE_BYTES } else { 0 };
-    let attribution_bytes = item.attribution.as_deref().map_or(0, Attribution::encoded_len);
+    let attribution_bytes = item.attribution.as_ref().map_or(0, Attribution::encoded_len);
     (lease_bytes + attribution_bytes) as u64
 }
 

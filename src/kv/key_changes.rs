@@ -54,7 +54,8 @@ impl Store {
         self.on_change(change, Some(old), old_value);
     }
 
-    /// Deletes up to `max` keys with the prefix. Returns `None` if there may be more.
+    /// Deletes keys with the prefix, until `max` keys or versions are gone. Returns `None` if there may be
+    /// more.
     pub(super) fn remove_prefix(
         &mut self,
         revision: Index,
@@ -69,6 +70,10 @@ impl Store {
             };
             self.remove_key(revision, key, ChangeKind::Delete, old_value);
             progress.deleted += 1;
+            // One large value can push out thousands of versions.
+            if self.scanned >= max {
+                break;
+            }
         }
 
         self.progress = Some(progress);
@@ -83,18 +88,20 @@ impl Store {
         let end = Bound::Excluded(Position::first_of(revision));
 
         let mut found = Vec::new();
+        let mut searched = 0;
         for version in self.versions.within((first, end)).take(max) {
             if version.key.starts_with(prefix) {
                 found.push(version.position);
             }
             progress.searched = Some(version.position);
-            self.scanned += 1;
+            searched += 1;
         }
         for position in found {
             self.versions.forget(position);
         }
 
-        if self.scanned == max {
+        self.scanned += searched;
+        if searched == max {
             return None;
         }
         self.remove_prefix(revision, prefix, OldValue::Forget, max)
@@ -138,18 +145,18 @@ impl Store {
 
         // A grant may follow the deletion that has freed its key. For clients, the two are one change.
         let deletion = self.versions.take_back(&change.key, change.revision);
-        let before = match deletion {
-            Some(deletion) => deletion.before,
-            // Locks and heartbeats would push out all else.
-            None if !is_permanent(old.as_ref()) && !is_permanent(new) => return,
-            None => match old {
-                Some(item) if is_permanent(Some(&item)) => Before::Kept(item),
-                Some(item) => Before::NotKept(item.revision),
-                None => Before::Absent,
-            },
+        // Locks and heartbeats would push out all else.
+        if deletion.is_none() && !is_permanent(old.as_ref()) && !is_permanent(new) {
+            return;
+        }
+        let before = match (deletion, old) {
+            (Some(deletion), _) => deletion.before,
+            (None, Some(item)) if item.expires_at.is_none() => Before::Kept(item),
+            (None, Some(item)) => Before::NotKept(item.revision),
+            (None, None) => Before::Absent,
         };
 
-        let size = new.map(|item| u32::try_from(item.value.len()).expect("values are short enough"));
+        let size = new.map(Item::size);
         let position = self.versions.next_position(change.revision);
         let mut version = Version { key: Arc::clone(&change.key), position, attribution, size, before };
         if old_value == OldValue::Forget || version.cost() > self.versions_budget() {

@@ -58,7 +58,7 @@ struct PageEntry {
     size: u64,
     expires_at: Option<LogicalTime>,
     lease: Option<Arc<Lease>>,
-    attribution: Option<Arc<Attribution>>,
+    attribution: Option<Attribution>,
     value: Option<Arc<[u8]>>,
 }
 
@@ -133,7 +133,7 @@ impl Page {
                 size: entry.size,
                 expires_at: entry.expires_at,
                 lease: entry.lease.as_deref(),
-                attribution: entry.attribution.as_deref(),
+                attribution: entry.attribution.as_ref(),
                 value: entry.value.as_deref(),
             }
         })

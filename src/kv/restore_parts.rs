@@ -177,11 +177,11 @@ impl Restore {
     fn read_attribution(
         &mut self,
         broken: impl Fn(&'static str) -> RestoreError,
-    ) -> Result<Arc<Attribution>, RestoreError> {
+    ) -> Result<Attribution, RestoreError> {
         let writer_len = usize::from(self.take(1)?[0]);
         let rest = self.take(ATTRIBUTION_HEADER_BYTES - 1 + writer_len)?;
         let attribution = Attribution::decode(rest).ok_or(broken("has an invalid writer or time"))?;
-        Ok(self.store.shared_attributions.share(attribution))
+        Ok(self.store.shared_writers.share(attribution))
     }
 
     pub(super) fn read_version(

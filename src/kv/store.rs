@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::vec::Drain;
 
-use crate::kv::attribution::{Attribution, SharedAttributions};
+use crate::kv::attribution::{Attribution, SharedWriters};
 use crate::kv::capture::Capture;
 use crate::kv::count::Count;
 use crate::kv::frozen_view::FrozenView;
@@ -63,8 +63,8 @@ pub struct Store {
     /// See [`Store::ended_waits`].
     pub(super) ended_waits: Vec<(WriteId, WaitEnd)>,
     /// The attribution of the last write that was executed.
-    pub(super) attribution: Option<Arc<Attribution>>,
-    pub(super) shared_attributions: SharedAttributions,
+    pub(super) attribution: Option<Attribution>,
+    pub(super) shared_writers: SharedWriters,
     /// Set while an entry is partly applied.
     pub(super) progress: Option<Progress>,
     pub(super) views: Views,

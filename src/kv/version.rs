@@ -17,7 +17,7 @@ pub struct Version {
     /// The revision of the change, and its place among all versions.
     pub position: Position,
     /// Who made the change, and when.
-    pub attribution: Arc<Attribution>,
+    pub attribution: Attribution,
     /// The length of the new value in bytes. `None`: the key was deleted.
     pub size: Option<u32>,
     /// What the change has replaced.

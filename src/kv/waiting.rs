@@ -206,8 +206,7 @@ impl Store {
         }
 
         let now = self.logical_time;
-        let attribution =
-            attribution.map(|joined| self.shared_attributions.share(joined.after(now - joined_time)));
+        let attribution = attribution.map(|joined| joined.after(now - joined_time));
         let builder = ItemBuilder { revision: index, now, attribution };
         let item = builder.item(value, content_type.map(Arc::from), ttl_ms);
         self.put(key, item);

@@ -36,10 +36,13 @@ impl<S: NodeStorage> Replica<S> {
         let proposed = self.propose_command(now, self.clock.read(now), Command::LimitVersions(limits))?;
         let Some(index) = proposed else { return Ok(()) };
         self.leadership.limiting = index;
-        if let Some(bytes) = limits.disk_bytes
-            && limits.disk_bytes != logged.disk_bytes
-        {
-            log::warn!("a disk is full, so the history is limited to {bytes} bytes: free disk space");
+        if limits.disk_bytes != logged.disk_bytes {
+            match limits.disk_bytes {
+                Some(bytes) => {
+                    log::warn!("a disk is full, so the history is limited to {bytes} bytes: free disk space")
+                }
+                None => log::info!("the disks have space again, so the history can grow"),
+            }
         }
         Ok(())
     }

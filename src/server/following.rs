@@ -50,8 +50,10 @@ impl<S: NodeStorage> Node<S> {
         {
             subscription.since = Some(Index(0));
         }
-        // The stream ends if the token loses one of these.
-        subscription.writer_prefixes = self.grant(ticket).write_prefixes().to_vec();
+        let grant = self.grant(ticket);
+        subscription.writer_prefixes = grant.write_prefixes().to_vec();
+        // The token may have gained rights since the request arrived. The stream must end if it loses them.
+        self.clients.waiting.get_mut(&ticket).expect("the request is pending").grant = Some(grant);
         self.hub.follow(self.now, ticket, subscription, self.replica.history(), store);
         Ok(())
     }

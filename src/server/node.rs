@@ -200,7 +200,7 @@ impl<S: NodeStorage> Node<S> {
                 // The process may have been suspended since it read the clock. Read it again, so that the
                 // input does not seem older than it is: a key's TTL starts at this time.
                 self.now = clock();
-                self.replica.set_wall_clock(self.context.date.borrow().0);
+                self.replica.set_wall_clock(self.context.wall_clock_s());
                 self.replica.drain_immediate(self.now, &mut self.messages)?;
                 Step::Send
             }

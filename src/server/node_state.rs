@@ -72,7 +72,7 @@ impl<S: NodeStorage> NodeState for Node<S> {
             responses: &self.context.responses,
             client_traffic: &self.context.traffic,
             certificate: self.context.certificate.get(),
-            second: self.context.date.borrow().0,
+            second: self.context.wall_clock_s(),
             peer_traffic: &self.peers.traffic,
             storage: raft.storage().usage(),
             turns: &self.turns,

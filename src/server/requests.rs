@@ -55,9 +55,9 @@ impl<S: NodeStorage> Node<S> {
 
         let Submission { mut request, mut delivery, .. } = submission;
         if let Request::Write(write) = &mut request {
+            let writer = self.clients.waiting[&ticket].writer().into();
             // The leader sets the time.
-            write.attribution =
-                Some(Attribution { writer: self.clients.waiting[&ticket].writer(), time_s: 0 });
+            write.attribution = Some(Attribution { writer, time_s: 0 });
         }
         if let Delivery::Wait(wait) = &mut delivery {
             wait.subscription.until = self.now.after(wait.wait_ms);

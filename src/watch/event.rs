@@ -42,7 +42,7 @@ pub(super) enum Resume {
 
 /// Whether a client may see who has changed a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
-pub(super) enum Writer {
+pub(super) enum WriterVisibility {
     Shown,
     Hidden,
 }
@@ -52,7 +52,7 @@ pub(super) enum Writer {
 struct KeyFields<'a> {
     key: &'a str,
     attribution: Option<&'a Attribution>,
-    writer: Writer,
+    visibility: WriterVisibility,
     value: Option<&'a [u8]>,
 }
 
@@ -69,21 +69,27 @@ impl Format {
     }
 
     /// The event for a change.
-    pub(super) fn change(self, change: &Change, writer: Writer, resume: Resume) -> Arc<[u8]> {
+    pub(super) fn change(self, change: &Change, visibility: WriterVisibility, resume: Resume) -> Arc<[u8]> {
         let (name, value) = match &change.kind {
             ChangeKind::Put(item) => ("put", Some(&*item.value)),
             ChangeKind::Delete => ("delete", None),
             ChangeKind::Expire => ("expire", None),
         };
         let fields =
-            KeyFields { key: &change.key, attribution: change.attribution.as_deref(), writer, value };
+            KeyFields { key: &change.key, attribution: change.attribution.as_ref(), visibility, value };
         self.event(name, Some(fields), change.revision, resume)
     }
 
     /// The event for an existing key in a dump.
-    pub(super) fn item(self, key: &str, item: &Item, writer: Writer, resume: Resume) -> Arc<[u8]> {
+    pub(super) fn item(
+        self,
+        key: &str,
+        item: &Item,
+        visibility: WriterVisibility,
+        resume: Resume,
+    ) -> Arc<[u8]> {
         let fields =
-            KeyFields { key, attribution: item.attribution.as_deref(), writer, value: Some(&item.value) };
+            KeyFields { key, attribution: item.attribution.as_ref(), visibility, value: Some(&item.value) };
         self.event("put", Some(fields), item.revision, resume)
     }
 
@@ -128,8 +134,8 @@ impl Format {
             out.push(b',');
         }
         write!(out, "\"revision\":{revision}").expect(WRITE_TO_MEMORY);
-        if let Some(KeyFields { attribution: Some(attribution), writer, .. }) = fields {
-            let name = if writer == Writer::Shown { Some(attribution.writer.as_str()) } else { None };
+        if let Some(KeyFields { attribution: Some(attribution), visibility, .. }) = fields {
+            let name = if visibility == WriterVisibility::Shown { Some(&*attribution.writer) } else { None };
             write_attribution(name, attribution.time_s, &mut out);
         }
         if let Some(value) = value {
@@ -151,7 +157,7 @@ impl Format {
 /// event above the size limit is cached alone, because a copy for each watcher would cost the most memory.
 #[derive(Default, Debug)]
 pub(super) struct SharedEvents {
-    events: HashMap<(u64, Format, Writer, Resume), Arc<[u8]>>,
+    events: HashMap<(u64, Format, WriterVisibility, Resume), Arc<[u8]>>,
     bytes: usize,
 }
 
@@ -162,19 +168,19 @@ impl SharedEvents {
         number: u64,
         change: &Change,
         format: Format,
-        writer: Writer,
+        visibility: WriterVisibility,
         resume: Resume,
     ) -> Arc<[u8]> {
-        if let Some(event) = self.events.get(&(number, format, writer, resume)) {
+        if let Some(event) = self.events.get(&(number, format, visibility, resume)) {
             return Arc::clone(event);
         }
 
-        let event = format.change(change, writer, resume);
+        let event = format.change(change, visibility, resume);
         if self.bytes + event.len() > WATCH_SHARED_BYTES_MAX {
             self.clear();
         }
         self.bytes += event.len();
-        self.events.insert((number, format, writer, resume), Arc::clone(&event));
+        self.events.insert((number, format, visibility, resume), Arc::clone(&event));
         event
     }
 
@@ -216,18 +222,21 @@ mod tests {
         let format = Format::ServerSentEvents;
         let change = put("app/x", 8421, b"text");
         let data = "event: put\ndata: {\"key\":\"app/x\",\"revision\":8421,\"value\":\"text\"}\n\n";
-        assert_eq!(text(&format.change(&change, Writer::Shown, Resume::Later)), data);
-        assert_eq!(text(&format.change(&change, Writer::Shown, Resume::Here)), format!("id: 8421\n{data}"));
+        assert_eq!(text(&format.change(&change, WriterVisibility::Shown, Resume::Later)), data);
+        assert_eq!(
+            text(&format.change(&change, WriterVisibility::Shown, Resume::Here)),
+            format!("id: 8421\n{data}")
+        );
 
         let deleted = Change { kind: ChangeKind::Delete, ..change.clone() };
         let data = "{\"key\":\"app/x\",\"revision\":8421}\n\n";
         assert_eq!(
-            text(&format.change(&deleted, Writer::Shown, Resume::Later)),
+            text(&format.change(&deleted, WriterVisibility::Shown, Resume::Later)),
             format!("event: delete\ndata: {data}")
         );
         let expired = Change { kind: ChangeKind::Expire, ..change };
         assert_eq!(
-            text(&format.change(&expired, Writer::Shown, Resume::Later)),
+            text(&format.change(&expired, WriterVisibility::Shown, Resume::Later)),
             format!("event: expire\ndata: {data}")
         );
 
@@ -241,9 +250,12 @@ mod tests {
         let format = Format::JsonLines;
         let change = put("app/x", 8421, b"text");
         let line = "{\"event\":\"put\",\"key\":\"app/x\",\"revision\":8421,\"value\":\"text\"";
-        assert_eq!(text(&format.change(&change, Writer::Shown, Resume::Here)), format!("{line}}}\n"));
         assert_eq!(
-            text(&format.change(&change, Writer::Shown, Resume::Later)),
+            text(&format.change(&change, WriterVisibility::Shown, Resume::Here)),
+            format!("{line}}}\n")
+        );
+        assert_eq!(
+            text(&format.change(&change, WriterVisibility::Shown, Resume::Later)),
             format!("{line},\"more\":true}}\n")
         );
         assert_eq!(text(&format.reset(Index(7))), "{\"event\":\"reset\",\"revision\":7,\"more\":true}\n");
@@ -259,12 +271,12 @@ mod tests {
         for value in values {
             let key = "k\n\"\r\n: 1\n\nid: 3";
             let change = put(key, 5, value);
-            let event = Format::ServerSentEvents.change(&change, Writer::Shown, Resume::Here);
+            let event = Format::ServerSentEvents.change(&change, WriterVisibility::Shown, Resume::Here);
             let lines: Vec<&str> = text(&event).split(['\n', '\r']).collect();
             assert_eq!((lines.len(), lines[0], lines[1]), (5, "id: 5", "event: put"), "{lines:?}");
 
             let data = lines[2].strip_prefix("data: ").expect("a line of data");
-            let line = Format::JsonLines.change(&change, Writer::Shown, Resume::Here);
+            let line = Format::JsonLines.change(&change, WriterVisibility::Shown, Resume::Here);
             for json in [data, text(&line)] {
                 let json: serde_json::Value = serde_json::from_str(json).expect("JSON");
                 assert_eq!(json["key"], key);

@@ -95,8 +95,8 @@ impl Hub {
             }
             WatchKind::Stream(format) => {
                 let resume = watcher.resume(number, change, turn.history);
-                let writer = watcher.subscription.writer_of(&change.key);
-                let event = self.shared.get(number, change, format, writer, resume);
+                let visibility = watcher.subscription.writer_visibility(&change.key);
+                let event = self.shared.get(number, change, format, visibility, resume);
                 if !turn.send(id, watcher, &event) {
                     watcher.behind = Some(number);
                     return Slice::Stuck;
@@ -196,7 +196,7 @@ impl Hub {
                 if turn.budget == 0 || count == WATCH_CHANGES_PER_SLICE_MAX {
                     return Slice::More;
                 }
-                let put = format.item(key, item, watcher.subscription.writer_of(key), Resume::Later);
+                let put = format.item(key, item, watcher.subscription.writer_visibility(key), Resume::Later);
                 if !turn.send(id, watcher, &put) {
                     return Slice::Stuck;
                 }

@@ -6,7 +6,7 @@ use crate::limits::{WATCH_BUFFER_BYTES_MAX, WATCH_COMMENT_GRID_MS, WATCH_COMMENT
 use crate::raft::types::Index;
 use crate::replica::io::{Change, ChangeKind, Consistency, History, KeyRange};
 use crate::util::time::Millis;
-use crate::watch::event::{Format, Resume, Writer};
+use crate::watch::event::{Format, Resume, WriterVisibility};
 
 /// What a long poll waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -98,9 +98,9 @@ impl Subscription {
     }
 
     /// Whether the events of this key name its writer.
-    pub(super) fn writer_of(&self, key: &str) -> Writer {
+    pub(super) fn writer_visibility(&self, key: &str) -> WriterVisibility {
         let is_shown = self.writer_prefixes.iter().any(|prefix| key.starts_with(prefix));
-        if is_shown { Writer::Shown } else { Writer::Hidden }
+        if is_shown { WriterVisibility::Shown } else { WriterVisibility::Hidden }
     }
 }
 

@@ -350,6 +350,7 @@ fn bad_requests_do_not_reach_the_replica() {
         ("POST /v1/cluster/history?keep=much", "", 400),
         ("POST /v1/cluster/history?keep=-1MiB", "", 400),
         ("POST /v1/cluster/history?keep=257MiB", "", 400),
+        ("POST /v1/cluster/history?keep=20", "", 400),
         ("GET /v1/cluster/history?keep=0", "", 405),
         ("DELETE /v1/cluster/history", "", 405),
     ] {

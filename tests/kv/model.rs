@@ -310,7 +310,7 @@ fn key_of(item: &Item) -> Key {
         revision: item.revision.0,
         end: item.expires_at.map(|end| end.0),
         lease: item.lease.as_ref().map(|lease| (lease.ttl_ms, lease.entry.0)),
-        attribution: item.attribution.as_deref().cloned(),
+        attribution: item.attribution.clone(),
     }
 }
 

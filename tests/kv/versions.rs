@@ -1,13 +1,15 @@
 //! What the history promises, by example. `model` checks its rules.
 
-use keva::kv::command::{Acquisition, Command, Condition};
+use keva::kv::command::{Acquisition, Attribution, Command, Condition};
 use keva::kv::history_page::{HistoryQuery, HistoryScope, SCANNED_VERSIONS_MAX};
 use keva::kv::outcome::Applied;
+use keva::kv::store::Store;
 use keva::kv::version::{Before, VersionLimits};
 use keva::limits::{KEY_VERSIONS_MAX, VERSION_OVERHEAD_BYTES, VERSIONS_BYTES_ON_FULL_DISK};
 use keva::raft::types::Index;
 
-use crate::writes::Machine;
+use crate::snapshots::snapshot;
+use crate::writes::{Machine, WRITTEN_S, id, payload};
 use support::commands::{acquire, delete, delete_prefix, lock, op_put, put, put_with_ttl, typed, when};
 
 const KEEP_BYTES: u64 = 64 << 10;
@@ -27,7 +29,7 @@ fn assert_quiet_key_can_be_undone(state: &Machine) {
     let versions = state.store.versions();
     assert!(versions.bytes() <= KEEP_BYTES);
     let last = versions.of("quiet").next_back().expect("its last version is kept");
-    assert_eq!(last.attribution.writer, "culprit");
+    assert_eq!(&*last.attribution.writer, "culprit");
 
     let item = state.store.item_at("quiet", Index(2)).expect("its value is kept");
     assert_eq!((&*item.value, item.content_type.as_deref()), (&b"precious"[..], Some("text/csv")));
@@ -137,6 +139,43 @@ fn a_full_disk_keeps_the_last_versions() {
 }
 
 #[test]
+fn a_step_of_a_deletion_ends_when_it_has_dropped_many_versions() {
+    const STEP: usize = 20;
+    let mut state = with_quiet_key();
+    let large = "v".repeat(KEEP_BYTES as usize / 4);
+    let _ = state
+        .run(when(Vec::new(), (0..4).map(|number| op_put(&format!("large/{number}"), &large)).collect()));
+    let _ = state.run(import("small/", 200));
+    state.run_as("web", import("small/", 200));
+
+    let index = state.store.applied_index().next();
+    let mut deletion = payload(id(1, 1, index.0), delete_prefix("large/"));
+    deletion.write.attribution = Some(Attribution { writer: "web".into(), time_s: WRITTEN_S });
+    assert_eq!(state.store.apply_some(index, deletion, STEP), None);
+    assert_eq!(state.store.key_count(), 1 + 200 + 3, "one large value has pushed out more than a step");
+}
+
+/// The memory of a key is computed without its writer.
+#[test]
+fn the_keys_of_a_writer_share_its_name_even_after_a_snapshot() {
+    let mut state = Machine::default();
+    for (key, time_s) in [("a", 1), ("b", 2)] {
+        let index = state.store.applied_index().next();
+        let mut write = payload(id(1, 1, index.0), put(key, "v"));
+        write.write.attribution = Some(Attribution { writer: "web".into(), time_s });
+        let _ = state.store.apply(index, write);
+    }
+
+    let restored = Store::restore(&snapshot(&mut state.store)).expect("a valid snapshot");
+    for store in [&state.store, &restored] {
+        let name = |key| {
+            store.get(key).and_then(|item| item.attribution.as_ref()).expect("it has one").writer.as_ptr()
+        };
+        assert_eq!(name("a"), name("b"));
+    }
+}
+
+#[test]
 fn a_grant_does_not_bring_back_a_forgotten_value() {
     let mut state = Machine::default();
     state.run_as("holder", put("lock", "secret"));
@@ -144,7 +183,7 @@ fn a_grant_does_not_bring_back_a_forgotten_value() {
     state.run_as("operator", Command::Forget { key: "lock".into(), condition: Condition::default() });
 
     let last = state.store.versions().of("lock").next_back().expect("the grant is a change");
-    assert_eq!((last.attribution.writer.as_str(), last.size), ("waiter", Some(4)));
+    assert_eq!((&*last.attribution.writer, last.size), ("waiter", Some(4)));
     assert_eq!(last.before, Before::NotKept(Index(1)));
 }
 

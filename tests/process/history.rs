@@ -163,9 +163,11 @@ fn changes_below_a_prefix(cluster: &Cluster, shell: &Shell) {
     assert_eq!(table.lines().filter(|row| row.contains(LOCAL)).count(), 1201);
     let (_, suggestions) = table.split_once("\n\n").expect("they follow the table");
     let expected = [
-        &*format!("to undo revision {newest}: keva undo --rev {newest} --prefix many/"),
+        &*format!(
+            "to preview an undo of revision {newest}: keva undo --rev {newest} --prefix many/ --dry-run"
+        ),
         &format!(
-            "to undo revision {deleted}, which changed the most keys: keva undo --rev {deleted} --prefix many/"
+            "and of revision {deleted}, which changed the most keys: keva undo --rev {deleted} ... --dry-run"
         ),
     ];
     assert_lines(suggestions, &expected);
@@ -204,7 +206,9 @@ fn odd_keys_and_values(cluster: &Cluster, shell: &Shell) {
         let below = shell.run(&["history", &format!("--prefix={key}")]);
         let undone = paste(cluster, &table, &format!("to undo revision {revision}:"));
         assert_eq!(shell.run(&["get", "--", key]), "old\x1b[2J\r");
-        assert!(paste(cluster, &below, &format!("to undo revision {revision}:")).contains("already undone"));
+        assert!(
+            paste(cluster, &below, &format!("an undo of revision {revision}:")).contains("already undone")
+        );
         for text in [&table, &diff, &json, &below, &undone] {
             assert!(!text.replace('\n', "").contains(char::is_control), "{text:?}");
         }
@@ -241,6 +245,7 @@ fn wrong_usage(shell: &Shell) {
         &["history", "a", "--limit", "0"],
         &["history", "a", "--keep", "1MiB"],
         &["history", "--keep", "1MB"],
+        &["history", "--keep", "20"],
         &["undo"],
         &["undo", "--prefix", "a"],
         &["undo", "a", "--rev", "1", "--prefix", "a"],

@@ -279,7 +279,7 @@ fn a_node_that_was_down_during_the_upgrade_attributes_its_writes() {
     for id in cluster.ids() {
         let versions: Vec<_> = cluster.replica(id).store().versions().of("k").collect();
         let [version] = versions[..] else { panic!("{id} has {versions:?}") };
-        assert_eq!(*version.attribution, Attribution { writer: WRITER.into(), time_s: 1_000 });
+        assert_eq!(version.attribution, Attribution { writer: WRITER.into(), time_s: 1_000 });
         assert_eq!(version.kept().map(|item| &*item.value), Some(&b"old"[..]));
     }
 }

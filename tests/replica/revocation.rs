@@ -55,6 +55,23 @@ fn open_requests_end_with_any_right_of_their_token() {
     }
 }
 
+/// A stream names the writers that its token may see when the stream begins.
+#[test]
+fn a_watch_ends_with_a_right_that_its_token_got_just_before_it_began() {
+    let mut world = World::with_web();
+    world.lose = Box::new(is_entries);
+    world.store("web", "web", &["a", "b", "c"]);
+    let watch = world.connect(world.troubled, &with_token("web", "GET /v1/storage/key/a?watch", ""));
+    assert!(watch.statuses().is_empty(), "the node lacks the new right, and waits for it");
+    world.lose = Box::new(|_| false);
+    world.run(500);
+    assert_eq!((watch.statuses(), watch.is_open()), (vec![200], true));
+
+    world.store("web", "web", &["a", "b"]);
+    world.run(100);
+    assert!(!watch.is_open());
+}
+
 #[test]
 fn a_node_that_lags_does_not_trust_its_tokens() {
     let mut world = World::with_web();

@@ -244,7 +244,7 @@ impl Auditor {
     fn check_writer(&self, env: &Env, caller: Caller, revision: u64) -> Result<(), String> {
         let logged = env.checks.record.get(revision).write.as_ref();
         match logged.and_then(|write| write.attribution.as_ref()) {
-            Some(attribution) if attribution.writer != self.name(caller) => {
+            Some(attribution) if *attribution.writer != self.name(caller) => {
                 Err(format!("the entry has {attribution:?}"))
             }
             _ => Ok(()),

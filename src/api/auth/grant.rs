@@ -160,6 +160,14 @@ impl Grant {
         self.may("write", prefix, Rights::may_write)
     }
 
+    /// A client that only reads must not find a secret that was replaced or deleted.
+    pub(crate) fn may_see_history(&self, prefix: &str) -> Result<(), Problem> {
+        self.may_write(prefix).map_err(|problem| {
+            let detail = format!("the history of a key needs the right to write it: {}", problem.detail);
+            Problem { detail: detail.into(), ..problem }
+        })
+    }
+
     fn may(&self, verb: &str, prefix: &str, is_allowed: fn(&Rights, &str) -> bool) -> Result<(), Problem> {
         let Some(rights) = &self.rights else { return Err(self.token_needed()) };
         if is_allowed(rights, prefix) {

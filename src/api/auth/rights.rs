@@ -90,12 +90,11 @@ impl Grant {
             Request::Write(write) => self.check_command(&write.command),
             Request::Read { key, .. } | Request::Waiters { key, .. } => self.may_read(key),
             Request::List { range, .. } => self.may_read(&range.prefix),
-            // A client that only reads must not find a secret that was replaced or deleted.
-            Request::ReadAt { key, .. } => self.may_write(key),
+            Request::ReadAt { key, .. } => self.may_see_history(key),
             Request::History { query, .. } => match &query.scope {
-                HistoryScope::Key(key) => self.may_write(key),
+                HistoryScope::Key(key) => self.may_see_history(key),
                 HistoryScope::Prefixes(prefixes) => {
-                    prefixes.iter().try_for_each(|prefix| self.may_write(prefix))
+                    prefixes.iter().try_for_each(|prefix| self.may_see_history(prefix))
                 }
             },
             Request::TransferLeader { .. } | Request::Remove { .. } => self.may_write(ALL_KEYS),

@@ -263,7 +263,7 @@ pub(crate) fn keep(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Pr
     let Some(text) = query.get("keep") else {
         return Err(bad_parameter("the size is missing; add keep=32MiB, for example"));
     };
-    let Ok(bytes @ 0..=VERSIONS_BYTES_MAX) = parse_bytes(text) else {
+    let Some(bytes) = parse_keep(text) else {
         let max = show_bytes(VERSIONS_BYTES_MAX);
         let text = shortened(text);
         return Err(bad_parameter(format!(
@@ -273,6 +273,13 @@ pub(crate) fn keep(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Pr
 
     let request = Request::Write(Command::KeepVersions { bytes }.into());
     Ok(Action::once(request, query.timeout_ms()?, KeepResponder { bytes }))
+}
+
+/// A size needs its unit. A bare 20 is meant as a number of changes, and would drop the whole history.
+fn parse_keep(text: &str) -> Option<u64> {
+    let bytes = parse_bytes(text).ok()?;
+    let has_unit = text.contains(char::is_alphabetic);
+    if bytes == 0 || (has_unit && bytes <= VERSIONS_BYTES_MAX) { Some(bytes) } else { None }
 }
 
 #[derive(Debug)]

@@ -131,8 +131,8 @@ fn notes(view: &NodeView<'_>) -> Vec<String> {
 
     if view.status.can_upgrade {
         notes.push(String::from(
-            "all nodes support renewals and waiting in line; `keva upgrade` turns them on, with no way back \
-             to an older Keva",
+            "all nodes support history, renewals and waiting in line; `keva upgrade` turns them on, with no \
+             way back to an older Keva",
         ));
     }
     notes

@@ -190,11 +190,17 @@ impl Query<'_> {
         let mut left = self.limit.unwrap_or(usize::MAX);
         let mut after = None;
         let mut dropped = 0;
+        let mut has_pages = false;
         loop {
             let limit = left.min(PAGE_KEYS_DEFAULT);
             let request = self.request().parameter("limit", limit).maybe_parameter("after", after);
             let page: PageJson<C> = client.execute_at_level_3(&request)?.parse()?;
 
+            if self.revision.is_some() && has_pages && page.changes.is_empty() && page.next.is_none() {
+                dropped = dropped.max(self.count_dropped(client)?);
+            }
+
+            has_pages = true;
             left = left.saturating_sub(page.changes.len());
             after = page.next;
             dropped = dropped.max(page.dropped);
@@ -203,6 +209,18 @@ impl Query<'_> {
                 return Ok(dropped);
             }
         }
+    }
+
+    /// How many changes of the write are gone, at least. Other writes may push the rest of it out between two
+    /// pages, and the empty page that follows does not say so.
+    fn count_dropped(&self, client: &mut Client) -> Result<u64, Failure> {
+        let first_page = Query { with_values: false, ..*self }.request().parameter("limit", 1);
+        let page: PageJson<Change> = client.execute_at_level_3(&first_page)?.parse()?;
+        if page.changes.is_empty() && page.next.is_none() {
+            // Even the count is gone, but the cursor has promised another change.
+            return Ok(1);
+        }
+        Ok(page.dropped)
     }
 
     fn request(&self) -> Request {
@@ -229,8 +247,14 @@ impl Query<'_> {
             Some(revision) => format!(" at revision {revision}"),
             None => String::new(),
         };
+        let hint = match self.scope {
+            Scope::Key(_) => {
+                "for the keys below a prefix use keva history --prefix, and for a revision --rev; "
+            }
+            Scope::Prefix(_) | Scope::All => "",
+        };
         Failure::failed(format!(
-            "the history has no change{keys}{write}; keva status shows how far back it reaches"
+            "the history has no change{keys}{write}; {hint}keva status shows how far back it reaches"
         ))
     }
 }
@@ -239,6 +263,7 @@ impl Query<'_> {
 pub(super) fn warn_of_dropped(revision: u64, dropped: u64) {
     warn(&format!(
         "the history has only a part of revision {revision}: it has dropped {dropped} of the changes, and \
-         does not know their keys. Only a backup has those values: see keva restore --help"
+         does not know their keys. Unless an earlier undo has restored them, only a backup has those \
+         values: see keva restore --help"
     ));
 }

@@ -69,7 +69,11 @@ struct KeepJson {
 }
 
 fn size(text: &str) -> Result<u64, String> {
-    parse_bytes(text).map_err(|error| format!("it {error}; write 512KiB, 32MiB or 0"))
+    let bytes = parse_bytes(text).map_err(|error| format!("it {error}; write 512KiB, 32MiB or 0"))?;
+    if bytes > 0 && !text.contains(char::is_alphabetic) {
+        return Err(String::from("it is a size, not a number of changes; write 512KiB, 32MiB or 0"));
+    }
+    Ok(bytes)
 }
 
 impl History {
@@ -205,7 +209,8 @@ fn suggest_for_key(change: &Change) -> Vec<[String; 2]> {
     suggestions
 }
 
-/// The commands that undo the newest write, and the largest one: an accident is usually one of these.
+/// The commands that preview an undo of the newest write, and of the largest one: an accident is usually one
+/// of these.
 fn suggest_for_writes(changes: &[Change], scope: Scope<'_>) -> Vec<[String; 2]> {
     let mut keys_by_revision: BTreeMap<u64, u64> = BTreeMap::new();
     for change in changes.iter().filter(|change| change.can_be_undone()) {
@@ -214,10 +219,12 @@ fn suggest_for_writes(changes: &[Change], scope: Scope<'_>) -> Vec<[String; 2]> 
     let Some((&newest, _)) = keys_by_revision.last_key_value() else { return Vec::new() };
     let (&largest, _) = keys_by_revision.iter().max_by_key(|(_, keys)| **keys).expect("there is a newest");
 
-    let mut suggestions = vec![[format!("to undo revision {newest}:"), next_command::undo(newest, scope)]];
+    // The table may show only a part of a write, and the write may itself be an undo.
+    let preview = |revision| next_command::undo(revision, scope) + " --dry-run";
+    let mut suggestions = vec![[format!("to preview an undo of revision {newest}:"), preview(newest)]];
     if largest != newest {
-        let purpose = format!("to undo revision {largest}, which changed the most keys:");
-        suggestions.push([purpose, next_command::undo(largest, scope)]);
+        suggestions
+            .push([format!("and of revision {largest}, which changed the most keys:"), preview(largest)]);
     }
     suggestions
 }

@@ -24,7 +24,7 @@ fn after_help() -> String {
         "\
 An undo writes the old values again, with their content types, and deletes the keys that the write created. \
 It is a write like any other, so a second keva undo KEY takes back the first. With --rev, a second run only \
-does what is left to do.
+does what is left to do. The undone value stays in the history: for a secret, see keva help security.
 
 It leaves alone, and names:
   - keys that were changed again, and keys whose old value is no longer kept
@@ -37,7 +37,7 @@ Examples:
   keva undo --rev 345 --dry-run
 
 Exit codes (the same with --dry-run):
-  0  all is as it was before the write
+  0  all selected keys that you may write are as they were before the write
   1  a key was left alone, the history lacks some or all of the write, or the command failed"
     )
 }
@@ -47,7 +47,7 @@ Exit codes (the same with --dry-run):
 #[command(after_help = after_help())]
 pub struct Undo {
     /// The key whose last change is undone; with --rev: the only key to undo
-    #[arg(required_unless_present = "rev")]
+    #[arg(required_unless_present_any = ["rev", "prefix"])]
     key: Option<String>,
 
     /// Undo all that the write with this revision changed; keva history shows the revisions
@@ -90,7 +90,7 @@ impl Undo {
         let written = if self.dry_run { Ok(()) } else { write_all(&mut client, &mut steps, &mut revisions) };
 
         // A closed output must not hide a failure.
-        let report = describe(&steps, self.dry_run) + &remarks + &ways_on(scope, &revisions);
+        let report = describe(&steps, self.dry_run) + &remarks + &next_commands(scope, &revisions);
         let printed = print(report.as_bytes());
         if let Err(failure) = written {
             return Err(unfinished(&mut client, scope, &steps, &failure));
@@ -124,7 +124,11 @@ impl Undo {
         }
 
         let revision = change.revision;
-        if let Some(earlier) = undone_by(client, change)? {
+        if has_kept_value(client, change)? {
+            let command = next_command::history(&change.key);
+            remarks +=
+                &format!("note: revision {revision} did not change the value; for earlier ones: {command}\n");
+        } else if let Some(earlier) = undone_by(client, change)? {
             remarks += &format!(
                 "note: revision {revision} had itself taken back revision {earlier}. Undoing it again and \
                  again only switches between these two\n"
@@ -140,6 +144,12 @@ impl Undo {
     }
 }
 
+/// Whether the key's last change has written the same value again.
+fn has_kept_value(client: &mut Client, change: &Change) -> Result<bool, Failure> {
+    let Previous::Kept(old) = &change.previous else { return Ok(false) };
+    Ok(change.latest && change.size == Some(old.size) && has_value(client, &change.key, old)?)
+}
+
 /// The revision of the change before this one, if the key is now as it was before both.
 fn undone_by(client: &mut Client, change: &Change) -> Result<Option<u64>, Failure> {
     let query = Query { scope: Scope::Key(&change.key), revision: None, limit: Some(2), with_values: true };
@@ -147,16 +157,16 @@ fn undone_by(client: &mut Client, change: &Change) -> Result<Option<u64>, Failur
     let [last, earlier] = &changes[..] else { return Ok(None) };
 
     let is_as_before = match &earlier.previous {
-        Previous::Absent => last.size.is_none(),
         Previous::Kept(old) => last.size == Some(old.size) && has_value(client, &change.key, old)?,
-        Previous::Unknown | Previous::NotKept { .. } => false,
+        // Deleting a new key is usually no undo.
+        Previous::Absent | Previous::Unknown | Previous::NotKept { .. } => false,
     };
     let is_same_change = last.revision == change.revision;
     Ok(if is_same_change && is_as_before { Some(earlier.revision) } else { None })
 }
 
 /// The commands that may follow an undo which has written these revisions.
-fn ways_on(scope: Scope<'_>, revisions: &[u64]) -> String {
+fn next_commands(scope: Scope<'_>, revisions: &[u64]) -> String {
     let command = match revisions {
         [] => return String::new(),
         [revision] => next_command::undo(*revision, scope),
@@ -196,33 +206,34 @@ fn unfinished(client: &mut Client, scope: Scope<'_>, steps: &[Step], failure: &F
     let revision = steps[0].change.revision;
     let Counts { restored, deleted, pending, .. } = Counts::of(steps, false);
     let written = restored + deleted;
-    let stopped =
-        format!("the undo stopped after {written} of {}: {failure}", counted(written + pending, "key"));
+    let stopped = format!(
+        "the undo stopped after {written} of {} were confirmed: {failure}",
+        counted(written + pending, "key")
+    );
 
     let unwritten: Vec<&Step> =
         steps.iter().filter(|step| step.is_pending() && step.old_value().is_some()).collect();
-    let advice = if are_still_kept(client, scope, revision, &unwritten) {
-        format!(
-            "When the cluster accepts writes again, continue with: {}",
-            next_command::undo(revision, scope)
-        )
-    } else {
-        save_rest(revision, &unwritten, pending - unwritten.len() as u64)
-    };
+    let command = next_command::undo(revision, scope);
+    let mut advice = format!("When the cluster accepts writes again, continue with: {command}");
+    if !are_still_kept(client, scope, revision, &unwritten) {
+        advice += "\n";
+        advice += &save_rest(revision, &unwritten, pending - unwritten.len() as u64);
+    }
     Failure::failed(format!("{stopped}. {advice}"))
 }
 
-/// Saves the old values of these steps, and says how to go on. A backup cannot hold the pending `deletions`.
+/// Saves the old values of these steps, and says how to use them. A backup cannot hold the pending `deletions`.
 fn save_rest(revision: u64, steps: &[&Step], deletions: u64) -> String {
     let mut caveat = String::new();
     if deletions > 0 {
-        caveat = format!(" That does not delete the {} that the write created.", counted(deletions, "key"));
+        caveat = format!(", and does not delete the {} that the write created", counted(deletions, "key"));
     }
 
     match undo_file::save(revision, steps) {
         Ok(path) => format!(
-            "The history may no longer have the other old values, so they are saved in a file.{caveat} When \
-             the cluster accepts writes again, continue with: keva restore --merge {}",
+            "The history may no longer have the other old values, so they are saved in a file; delete it \
+             afterwards. Use it only if the undo cannot continue, because a restore overwrites newer \
+             values{caveat}. The last resort is: keva restore --merge {}",
             next_command::shell_word(&path.to_string_lossy())
         ),
         Err(error) => {

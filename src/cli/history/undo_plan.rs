@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::api::request::headers::guessed_content_type;
 use crate::cli::backup::restore_in_use::{InUse, ListedJson, Skip, guarding_lock, may_list};
 use crate::cli::client::Client;
 use crate::cli::client::request::{Request, key_path};
@@ -154,9 +155,8 @@ fn has_previous_value(client: &mut Client, change: &Change, now: &ListedJson) ->
 /// Whether the key has this value now.
 pub(super) fn has_value(client: &mut Client, key: &str, value: &OldValue) -> Result<bool, Failure> {
     let reply = client.execute(&Request::get(&key_path(key)))?;
-    // A value without a stored type is answered with a default.
-    let stored_type = value.content_type.as_deref();
-    let has_type = stored_type.is_none() || stored_type == reply.head.header("content-type");
+    let expected_type = value.content_type.as_deref().unwrap_or(guessed_content_type(&reply.body));
+    let has_type = reply.head.header("content-type") == Some(expected_type);
     Ok(reply.head.status == 200 && has_type && value.bytes.as_ref() == Some(&reply.body))
 }
 

@@ -28,8 +28,10 @@ impl Counts {
         for step in steps {
             match step.state {
                 StepState::Pending if !is_dry_run => counts.pending += 1,
-                StepState::Pending | StepState::Written if step.old_value().is_some() => counts.restored += 1,
-                StepState::Pending | StepState::Written => counts.deleted += 1,
+                StepState::Pending | StepState::Written => match step.old_value() {
+                    Some(_) => counts.restored += 1,
+                    None => counts.deleted += 1,
+                },
                 StepState::AlreadyUndone => counts.already_undone += 1,
                 StepState::LeftAlone(_) => counts.left_alone += 1,
             }
@@ -106,7 +108,7 @@ pub(super) fn explain(step: &Step, obstacle: &Obstacle) -> String {
             let write = describe_write(now.revision, now.writer.as_deref(), now.written.as_deref());
             format!("it was written again at {write}")
         }
-        Obstacle::ChangedSince(None) => String::from("it was changed again, and does not exist now"),
+        Obstacle::ChangedSince(None) => String::from("it has expired or was deleted since"),
         Obstacle::ChangedMeanwhile => String::from("another client changed it during the undo"),
         Obstacle::InUse(Skip::HasTtl) => String::from("it has a time to live now, as locks do"),
         Obstacle::InUse(Skip::Lock { reason }) => return (*reason).to_owned(),

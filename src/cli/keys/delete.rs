@@ -25,7 +25,7 @@ pub struct Delete {
     if_rev: Option<u64>,
 
     /// Also drop the earlier values from the history, even of keys that are deleted already; this cannot be
-    /// undone
+    /// undone. Copies remain in files for a while: see keva help security
     #[arg(long)]
     forget: bool,
 }

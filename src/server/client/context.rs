@@ -55,6 +55,13 @@ impl ClientContext {
         }
     }
 
+    /// The wall-clock time in seconds since 1970, or 0 if it was never set.
+    #[must_use]
+    pub fn wall_clock_s(&self) -> u64 {
+        let (second, _) = *self.date.borrow();
+        second
+    }
+
     /// Sets the names in the headers of all later responses.
     pub fn set_names(&self, node: &str, leader: Option<&str>) {
         let lines = match leader {

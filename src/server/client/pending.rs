@@ -26,9 +26,9 @@ pub struct PendingRequest {
 
 impl PendingRequest {
     /// The writer of the request's changes: the name of its token, or else the client's address.
-    pub(crate) fn writer(&self) -> String {
+    pub(crate) fn writer(&self) -> &str {
         let token_name = self.grant.as_deref().and_then(Grant::token_name);
-        token_name.unwrap_or(&self.address).to_owned()
+        token_name.unwrap_or(&self.address)
     }
 
     /// The client's rights, if a change to the stored tokens can end them.

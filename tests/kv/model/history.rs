@@ -34,7 +34,7 @@ impl Row {
         Row {
             name: change.key.to_string(),
             revision: change.position.revision.0,
-            attribution: change.attribution.as_deref().cloned(),
+            attribution: change.attribution.clone(),
             size: change.size,
             is_kept: change.is_kept,
             is_latest: change.is_latest,

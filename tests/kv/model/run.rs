@@ -174,7 +174,8 @@ impl Run {
         let seq = if write.command.is_internal() { 0 } else { n };
         if !write.command.is_internal() {
             // Several writes of a writer may have the same time.
-            write.attribution = self.writer.clone().map(|writer| Attribution { writer, time_s: n / 3 });
+            write.attribution =
+                self.writer.clone().map(|writer| Attribution { writer: writer.into(), time_s: n / 3 });
         }
         // A leader's clock may be behind the log by a little.
         let time = self.time.saturating_sub(n % 3);

@@ -40,7 +40,7 @@ fn a_token_is_the_writer_and_undoes_what_it_may_write() {
     run("root", "rm --prefix app/");
     let table = run("web", "history");
     let (_, command) = table.split_once("keva ").expect("an undo is suggested");
-    let report = run("web", command.trim_end());
+    let report = run("web", command.trim_end().trim_end_matches(" --dry-run"));
     assert!(report.contains("21 keys: 21 restored\n"), "{report}");
     assert!(!table.contains("hidden") && !report.contains("hidden"), "{table}{report}");
     assert_eq!(run("root", "keys --count"), "21\n");

@@ -10,6 +10,7 @@ use support::cluster::Cluster;
 fn an_undo_takes_back_one_write_and_nothing_else() {
     let (cluster, shell) = start();
     last_change_of_a_key(&cluster, &shell);
+    notes_that_must_be_true(&cluster, &shell);
     all_of_a_transaction(&cluster, &shell);
     large_and_binary_values(&cluster, &shell);
     keys_that_are_in_use(&cluster, &shell);
@@ -48,6 +49,21 @@ fn last_change_of_a_key(cluster: &Cluster, shell: &Shell) {
     assert_eq!(read(cluster, "db").text(), "bad");
     shell.fail(&["undo", "db", "--rev", &bad.to_string()], 1, &format!("keva get --at {good} db"));
     shell.fail(&["undo", "never"], 1, "no change of \"never\"");
+}
+
+fn notes_that_must_be_true(cluster: &Cluster, shell: &Shell) {
+    set(cluster, "new", "1");
+    shell.run(&["rm", "new"]);
+    let report = shell.run(&["undo", "new"]);
+    assert!(!report.contains("note:"), "{report}");
+
+    set(cluster, "new", "1");
+    assert!(shell.run(&["undo", "new"]).contains("did not change the value"));
+
+    // The same bytes with another content type are another value.
+    let revision = set(cluster, "new", "2").to_string();
+    send(cluster, "PUT", "key/new", &[("Content-Type", "text/html")], b"1");
+    shell.fail(&["undo", "new", "--rev", &revision], 1, "it was written again");
 }
 
 fn all_of_a_transaction(cluster: &Cluster, shell: &Shell) {
@@ -139,7 +155,8 @@ fn state_of_terraform(cluster: &Cluster, shell: &Shell) {
     let table = shell.run(&["history", "--prefix", "terraform/home/"]);
     let pushed = read(cluster, "terraform/home/state").etag().expect("it exists");
     assert_eq!(table.matches("keva undo").count(), 1, "{table}");
-    paste(cluster, &table, &format!("to undo revision {pushed}:"));
+    assert!(paste(cluster, &table, &format!("an undo of revision {pushed}:")).contains("would restore"));
+    shell.run(&["undo", "--rev", &pushed.to_string()]);
     assert_eq!(read(cluster, "terraform/home/state").text(), r#"{"serial":1}"#);
 }
 

@@ -18,6 +18,22 @@ fn run_through_proxy(
     words: &[&str],
     mut before_write: impl FnMut(usize) -> Option<String>,
 ) -> (i32, String, String) {
+    let mut writes = 0;
+    run_intercepted(cluster, words, |request| {
+        if request.starts_with("GET") {
+            return None;
+        }
+        writes += 1;
+        before_write(writes)
+    })
+}
+
+/// The same with a function that sees every request.
+fn run_intercepted(
+    cluster: &Cluster,
+    words: &[&str],
+    mut before_request: impl FnMut(&str) -> Option<String>,
+) -> (i32, String, String) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("it listens");
     let mut command = keva(cluster.directory());
@@ -30,7 +46,6 @@ fn run_through_proxy(
         ended
     });
 
-    let mut writes = 0;
     loop {
         let (mut client, _) = listener.accept().expect("a client");
         let mut node = TcpStream::connect(cluster.client_address(0)).expect("the node listens");
@@ -43,12 +58,9 @@ fn run_through_proxy(
             if request.starts_with("END") {
                 return running.join().expect("the command has ended");
             }
-            if !request.starts_with("GET") {
-                writes += 1;
-                if let Some(answer) = before_write(writes) {
-                    client.write_all(answer.as_bytes()).expect("the client reads");
-                    continue;
-                }
+            if let Some(answer) = before_request(&request) {
+                client.write_all(answer.as_bytes()).expect("the client reads");
+                continue;
             }
             node.write_all(request.as_bytes()).expect("the node reads");
         }
@@ -105,6 +117,23 @@ fn assert_large_keys_are_back(cluster: &Cluster) {
 }
 
 #[test]
+fn an_undo_says_that_the_history_has_dropped_the_rest_between_two_pages() {
+    // The history has room for one of the large values, or for none.
+    for (keep, dropped) in [("300KiB", 2), ("0", 1)] {
+        let (cluster, shell) = start();
+        let revision = delete_large_keys(&cluster);
+        let (code, report, errors) = run_intercepted(&cluster, &["undo", "--rev", &revision], |request| {
+            if request.contains("history") && request.contains("after=") {
+                shell.run(&["history", "--keep", keep]);
+            }
+            None
+        });
+        assert!(report.contains("large/2") && !report.contains("large/1"), "{report}");
+        assert!(code == 1 && errors.contains(&format!("it has dropped {dropped} of")), "{errors}");
+    }
+}
+
+#[test]
 fn an_undo_that_is_refused_halfway_continues_where_it_stopped() {
     let (cluster, _) = start();
     let revision = delete_large_keys(&cluster);
@@ -115,7 +144,7 @@ fn an_undo_that_is_refused_halfway_continues_where_it_stopped() {
         Some(String::from("HTTP/1.1 507 x\r\nContent-Length: 17\r\n\r\n{\"detail\":\"full\"}"))
     });
     assert!(report.contains("3 keys: 1 restored, 2 not done yet\n"), "{report}");
-    assert!(code == 1 && errors.contains("stopped after 1 of 3 keys: full."), "{errors}");
+    assert!(code == 1 && errors.contains("stopped after 1 of 3 keys were confirmed: full."), "{errors}");
 
     let report = paste(&cluster, &errors, "continue with:");
     assert!(report.contains("3 keys: 2 restored, 1 already undone\n"), "{report}");
@@ -147,6 +176,6 @@ fn an_undo_that_runs_out_of_memory_saves_the_values_that_it_has_read() {
     shell.fail(&["undo", "--rev", &revision], 1, "the history has no change");
 
     delete_prefix(&cluster, "filler/");
-    assert_eq!(paste(&cluster, &errors, "continue with:"), "2\n");
+    assert_eq!(paste(&cluster, &errors, "The last resort is:"), "2\n");
     assert_large_keys_are_back(&cluster);
 }

@@ -246,7 +246,7 @@ pub(crate) fn hash_of(store: &Store) -> u64 {
     let mut hasher = DefaultHasher::new();
     store.state_hash().hash(&mut hasher);
     for Version { key, position, attribution, size, before } in store.versions().iter() {
-        (key, position.revision.0, position.number, &attribution.writer, attribution.time_s, size)
+        (key, position.revision.0, position.number, &*attribution.writer, attribution.time_s, size)
             .hash(&mut hasher);
         match before {
             Before::Absent => {}
@@ -290,7 +290,7 @@ impl Model {
         let Some(change) = self.change_of(&version.key, revision) else { return false };
         let size = change.value.as_ref().map(|value| value.len() as u32);
         let is_same_change =
-            version.size == size && change.attribution.as_deref() == Some(&*version.attribution);
+            version.size == size && change.attribution.as_deref() == Some(&version.attribution);
 
         let is_same_before = match (&version.before, self.at(&version.key, revision - 1)) {
             (Before::Absent, old) => old.is_none() || self.is_handed_over(&version.key, revision),
@@ -299,7 +299,7 @@ impl Model {
                 item.revision.0 == old.revision
                     && *item.value == *old.value
                     && item.content_type.as_deref() == old.content_type.as_deref()
-                    && item.attribution.as_deref() == old.attribution.as_deref()
+                    && item.attribution.as_ref() == old.attribution.as_deref()
                     && old.ttl_ms.is_none()
             }
             (Before::NotKept(_) | Before::Kept(_), None) => false,

@@ -72,7 +72,7 @@ impl Caller {
         let Some(Attribution { writer, time_s }) = attribution else {
             return Shown { writer: None, time_s: None };
         };
-        let writer = if self.may_write(key) { Some(writer.clone()) } else { None };
+        let writer = if self.may_write(key) { Some(writer.to_string()) } else { None };
         Shown { writer, time_s: Some(*time_s) }
     }
 }
@@ -149,7 +149,7 @@ impl Writers {
         let attribution = &payload.write.attribution;
         let knew_upgrade = self.upgraded.get(&payload.id.origin).is_some_and(|sent| *sent <= sender.number);
         let is_right = match attribution {
-            Some(attribution) => attribution.writer == sender.name,
+            Some(attribution) => *attribution.writer == sender.name,
             None => !self.is_founded_at_level_3 && !knew_upgrade,
         };
         assert!(is_right, "entry {index} is from {sender:?}, and has {attribution:?}");
