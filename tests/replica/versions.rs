@@ -7,13 +7,13 @@ use keva::kv::version::VersionLimits;
 use keva::limits::{VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_ON_FULL_DISK};
 use keva::raft::members::LEVEL;
 use keva::raft::types::{Index, NodeId};
-use keva::replica::io::{Consistency, NotApplied, Outcome, Request};
+use keva::replica::io::{Consistency, HistoryQuery, HistoryScope, NotApplied, Outcome, Request};
 
 use crate::cluster::{
     Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, attributed, not_applied, put, value_in,
 };
 use crate::whole_nodes::is_entries;
-use support::commands::delete;
+use support::commands::{delete, op_put, when};
 use support::memory_storage::MemoryStorage;
 
 const VALUE_BYTES: usize = 10_000;
@@ -260,4 +260,23 @@ fn one_full_disk_of_three_costs_no_version() {
         set_full(&mut cluster, &[ids[full]], false);
         assert_eq!(logged_limits(&cluster, ids[0]), [disk_limit(bytes), VersionLimits::default()]);
     }
+}
+
+/// Without its version, a change is still known from the key's item.
+#[test]
+fn a_change_whose_version_goes_between_two_pages_is_listed_once() {
+    let (mut cluster, [leader, ..]) = Cluster::upgraded(8, |_| {});
+    ask(&mut cluster, leader, put("second", "old"));
+    ask(&mut cluster, leader, when(vec![], vec![op_put("first", "new"), op_put("second", "new")]));
+    let page_after = |cluster: &mut Cluster, after| {
+        let scope = HistoryScope::Key("second".into());
+        let query = Box::new(HistoryQuery { scope, revision: None, after, limit: 1, with_values: false });
+        let outcome = cluster.ask(leader, Request::History { query, consistency: Consistency::Linearizable });
+        let Outcome::History(page) = outcome else { panic!("{outcome:?}") };
+        page
+    };
+
+    let next = page_after(&mut cluster, None).next.expect("the key has an older change");
+    assert_eq!(ask(&mut cluster, leader, Command::KeepVersions { bytes: 0 }), WRITTEN);
+    assert_eq!(page_after(&mut cluster, Some(next)).changes, []);
 }
