@@ -87,7 +87,8 @@ impl ListedChange {
     fn of_item(key: &str, item: &Item, is_latest: bool) -> ListedChange {
         ListedChange {
             key: key.into(),
-            position: Position::first_of(item.revision),
+            // Its version may have been listed on an earlier page, and dropped since.
+            position: Position::last_of(item.revision),
             attribution: item.attribution.clone(),
             size: Some(item.size()),
             is_kept: true,

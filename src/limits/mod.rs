@@ -73,8 +73,6 @@ pub const RECENT_GRANTS_MAX: usize = 1_024;
 pub const VERSIONS_BYTES_DEFAULT: u64 = 8 << 20;
 /// Largest size for `keva history --keep`. A snapshot copies the list of all versions in one step.
 pub const VERSIONS_BYTES_MAX: u64 = 256 << 20;
-/// Bytes that the versions may cost even while the disks are full.
-pub const VERSIONS_BYTES_ON_FULL_DISK: u64 = 64 << 10;
 /// Bytes of memory that a version needs besides its key, value and content type.
 pub const VERSION_OVERHEAD_BYTES: u64 = 320;
 /// Most versions of one key.
@@ -114,6 +112,10 @@ pub const PAGE_KEYS_MAX: usize = 10_000;
 /// Most bytes of a range that must be read at one revision, counted as for a page, and of its response. The
 /// largest value fits, and the response is no larger than the reserve of memory.
 pub const WHOLE_RANGE_BYTES_MAX: usize = VALUE_BYTES_MAX + (1 << 20);
+/// Bytes for the versions while a member's disk is full.
+pub const VERSIONS_BYTES_ON_ONE_FULL_DISK: u64 = 1 << 20;
+/// Bytes for the versions while no voter with disk space can lead.
+pub const VERSIONS_BYTES_ON_FULL_DISK: u64 = 64 << 10;
 /// Default of `history_size`: bytes of past changes that a node keeps for watches.
 pub const HISTORY_BYTES_DEFAULT: usize = 8 << 20;
 /// Smallest `history_size`, in bytes.

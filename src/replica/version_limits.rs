@@ -1,16 +1,15 @@
 //! The leader fits the versions to the memory and the disks of the cluster, so that they never take the place
-//! of keys.
+//! of keys. All nodes must drop the same versions, so they drop them only by the log.
 //!
-//! All nodes must drop the same versions, so they drop them only by the log. The leader logs the limit of
-//! memory well before it matters. From then on, the state machine shrinks the versions as the keys grow, and a
-//! deletion on a full cluster can still be undone.
+//! The leader logs the limit of memory well before it matters. From then on, the state machine shrinks the
+//! versions as the keys grow.
 //!
-//! While any member's disk is full, the versions do not grow, so that deleting keys frees space there. They are
-//! dropped only if the whole cluster refuses writes: one host's full disk must not cost the history.
+//! A full disk is known only when it happens. The versions may be its cause, and deleting keys must free space
+//! there, so they shrink. The newest stay, because more often another program has filled the disk.
 
 use crate::kv::command::{Command, HISTORY_LEVEL};
 use crate::kv::version::VersionLimits;
-use crate::limits::VERSIONS_BYTES_ON_FULL_DISK;
+use crate::limits::{VERSIONS_BYTES_ON_FULL_DISK, VERSIONS_BYTES_ON_ONE_FULL_DISK};
 use crate::raft::storage::{NodeStorage, StorageError};
 use crate::replica::replica::Replica;
 use crate::util::time::Millis;
@@ -39,7 +38,7 @@ impl<S: NodeStorage> Replica<S> {
         if limits.disk_bytes != logged.disk_bytes {
             match limits.disk_bytes {
                 Some(bytes) => {
-                    log::warn!("a disk is full, so the history is limited to {bytes} bytes: free disk space")
+                    log::warn!("disk space is short, so the history is limited to {bytes} bytes")
                 }
                 None => log::info!("the disks have space again, so the history can grow"),
             }
@@ -73,19 +72,39 @@ impl<S: NodeStorage> Replica<S> {
 
         let live_peers = || self.raft.peers().filter(|(id, _)| !self.raft.is_silent(now, *id));
         if storage.is_full() || live_peers().any(|(_, progress)| progress.is_full() == Some(true)) {
-            let present_bytes = self.store.versions().bytes().max(VERSIONS_BYTES_ON_FULL_DISK);
-            return logged.or(Some(present_bytes));
+            let limit = logged.unwrap_or(u64::MAX);
+            return Some(limit.min(VERSIONS_BYTES_ON_ONE_FULL_DISK));
         }
 
         let limit = logged?;
-        let have_all_reported = live_peers().all(|(_, progress)| progress.is_full().is_some());
-        if have_all_reported && self.has_space_for_versions() { None } else { Some(limit) }
+        if live_peers().any(|(_, progress)| progress.is_full().is_none()) {
+            return logged;
+        }
+        let free_bytes = storage.usage().space.map_or(u64::MAX, |space| space.free_bytes);
+        let spare_bytes = free_bytes.saturating_sub(self.store.snapshot_bytes());
+        raised(limit, self.store.versions().keep_bytes(), spare_bytes)
+    }
+}
+
+/// The limit for the versions after a disk was full, if the leader's disk has this much space beyond that for a
+/// snapshot. They must not fill it again, and they are in two snapshots: the newest, and the next.
+fn raised(limit: u64, keep_bytes: u64, spare_bytes: u64) -> Option<u64> {
+    if spare_bytes / 2 >= keep_bytes {
+        return None;
     }
 
-    /// Whether the versions can use their budget without filling this node's disk again. They are in the newest
-    /// snapshot, and in the next one.
-    fn has_space_for_versions(&self) -> bool {
-        let needed_bytes = self.store.snapshot_bytes() + 2 * self.store.versions().keep_bytes();
-        self.raft.storage().usage().space.is_none_or(|space| space.free_bytes >= needed_bytes)
+    // Half of the space is left for the keys. Each step costs an entry, so it doubles the limit at least.
+    let affordable = spare_bytes / 4;
+    Some(if affordable >= limit.saturating_mul(2) { affordable } else { limit })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_limit_rises_in_large_steps_as_far_as_the_disk_allows() {
+        let after = |spare_bytes| raised(10, 1_000, spare_bytes);
+        assert_eq!([0, 79, 80, 1_999, 2_000].map(after), [Some(10), Some(10), Some(20), Some(499), None]);
     }
 }

@@ -205,6 +205,27 @@ fn deletions_free_space_on_a_full_follower() {
     cluster.kill_at_once(&[0, 1, 2]);
 }
 
+/// No key is left that the operator could delete.
+#[test]
+fn the_history_does_not_keep_a_follower_full() {
+    let mut cluster = Cluster::create(&ClusterOptions::new(3).wait_time("0.5"));
+    let Some(_disk) = SmallDisk::start(&mut cluster, "70m") else { return };
+    let caller = Caller::new(&cluster, "history");
+    caller.check(&["history", "--keep", "64MiB"], 0, "the cluster keeps up to 64MiB of history\n", "");
+
+    let mut client = cluster.client(1);
+    let value = "v".repeat(1_000_000);
+    for number in 0..60 {
+        // A write may be refused while leadership is transferred to a node with space.
+        let _ = put(&mut client, &format!("big/{number}"), &value);
+        let _ = client.ask("DELETE", &format!("/v1/storage/key/big/{number}"), &[], b"");
+    }
+
+    let mut small = cluster.client(0);
+    wait_until("host1 to accept writes", || put(&mut small, "last", "small").status == 200);
+    cluster.kill_at_once(&[0, 1, 2]);
+}
+
 /// As on a 32-bit host: the disk has space, but the process has no address space left to map its files.
 #[test]
 fn a_full_address_space_is_like_a_full_disk() {

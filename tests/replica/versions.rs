@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use keva::kv::command::Command;
 use keva::kv::version::VersionLimits;
-use keva::limits::{VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_ON_FULL_DISK};
+use keva::limits::{VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_ON_FULL_DISK, VERSIONS_BYTES_ON_ONE_FULL_DISK};
 use keva::raft::members::LEVEL;
 use keva::raft::types::{Index, NodeId};
 use keva::replica::io::{Consistency, HistoryQuery, HistoryScope, NotApplied, Outcome, Request};
@@ -230,14 +230,14 @@ fn versions_shrink_while_no_voter_has_disk_space() {
         assert_eq!(budgets(&cluster), vec![VERSIONS_BYTES_DEFAULT; size]);
         let logged = logged_limits(&cluster, leader);
         let end = [disk_limit(VERSIONS_BYTES_ON_FULL_DISK), VersionLimits::default()];
-        // A leader first hopes that another voter has space, and only stops the growth.
+        // A leader first hopes that another voter has space, and keeps more.
         assert!(logged.ends_with(&end) && logged.len() <= 3, "{logged:?}");
     }
 }
 
-/// The versions only stop growing, so that deletions free space on that disk.
+/// The versions must not keep deletions from freeing space on that disk.
 #[test]
-fn one_full_disk_of_three_costs_no_version() {
+fn one_full_disk_of_three_limits_the_versions_but_keeps_the_newest() {
     for full in 0..2 {
         let (mut cluster, ids) = Cluster::upgraded(7, |_| {});
         let bytes = write_versions(&mut cluster, ids[0]);
@@ -255,10 +255,11 @@ fn one_full_disk_of_three_costs_no_version() {
         for id in ids {
             assert_eq!(cluster.replica(id).store().versions().bytes(), bytes, "at {id}");
         }
-        assert_eq!(budgets(&cluster), [bytes; 3]);
+        assert_eq!(budgets(&cluster), [VERSIONS_BYTES_ON_ONE_FULL_DISK; 3]);
 
         set_full(&mut cluster, &[ids[full]], false);
-        assert_eq!(logged_limits(&cluster, ids[0]), [disk_limit(bytes), VersionLimits::default()]);
+        let expected = [disk_limit(VERSIONS_BYTES_ON_ONE_FULL_DISK), VersionLimits::default()];
+        assert_eq!(logged_limits(&cluster, ids[0]), expected);
     }
 }
 

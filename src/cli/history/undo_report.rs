@@ -137,7 +137,8 @@ fn explain_gone(previous: &Previous) -> String {
              or had a time to live"
         ),
         _ => String::from(
-            "the history has no record of that change: the change is too old, or the key has a time to live",
+            "the history has no record of that change: the key has a time to live, the change is too old, or \
+             the history had no room for it; see keva status",
         ),
     }
 }
