@@ -1,7 +1,7 @@
 //! Keeps the public paths of limits that stand beside their only user. A new limit needs no line here.
 
 pub use crate::api::auth::tokens::TOKEN_BODY_BYTES_MAX;
-pub use crate::api::request::headers::CONTENT_SNIFF_BYTES_MAX;
+pub use crate::api::keys::content_type::CONTENT_SNIFF_BYTES_MAX;
 pub use crate::api::status::routes::READY_TIMEOUT_MS_DEFAULT;
 pub use crate::api::tools::terraform::{TERRAFORM_LOCK_BYTES_MAX, TERRAFORM_NAME_BYTES_MAX};
 pub use crate::cli::duration::LOCK_TTL_MS_MIN;

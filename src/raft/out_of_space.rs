@@ -8,6 +8,7 @@
 //! outcome of a write. It does not need space for data that was deleted in the meantime: see
 //! [`Raft::maybe_snapshot_full_peer`].
 
+use crate::limits::VERSIONS_BYTES_ON_ONE_FULL_DISK;
 use crate::raft::raft::Raft;
 use crate::raft::storage::{Purpose, Result, Storage};
 use crate::raft::types::{Index, NodeId};
@@ -83,9 +84,9 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// On the leader: switches a peer that is out of space to the newest snapshot if that is smaller than the
-    /// missing entries that it covers, for example after many deletions. Does the same if those entries are
-    /// compacted.
+    /// On the leader: switches a peer that is out of space to the newest snapshot if that is hardly larger than
+    /// the missing entries that it covers, for example after many deletions. Does the same if those entries
+    /// are compacted.
     pub(super) fn maybe_snapshot_full_peer(&mut self, peer: NodeId) -> Result<()> {
         let Some(progress) = self.role.progress_mut(peer) else { return Ok(()) };
         let is_out_of_space = progress.is_full == Some(true) && progress.is_backing_off();
@@ -106,13 +107,16 @@ impl<S: Storage> Raft<S> {
             return Ok(());
         }
 
+        // The history keeps some of the deleted values. They must not keep the peer from getting the snapshot,
+        // which frees the space of its log and of its old snapshot.
+        let keys_bytes = snapshot.bytes.saturating_sub(VERSIONS_BYTES_ON_ONE_FULL_DISK);
         let mut bytes = 0;
-        while index <= snapshot.last.index && bytes <= snapshot.bytes {
+        while index <= snapshot.last.index && bytes <= keys_bytes {
             bytes += self.storage.entry(index)?.bytes().len() as u64;
             index = index.next();
         }
 
-        if bytes > snapshot.bytes {
+        if bytes > keys_bytes {
             progress.start_snapshot(snapshot);
         } else {
             progress.smaller_than_snapshot = compared;

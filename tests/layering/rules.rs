@@ -124,7 +124,18 @@ const IMPORTS: &[(&str, &[&str])] = &[
             "limits",
         ],
     ),
-    ("cli", &["api::tools::live_keys", "config", "secrets", "logging", "util", "limits"]),
+    (
+        "cli",
+        &[
+            "api::keys::content_type",
+            "api::tools::live_keys",
+            "config",
+            "secrets",
+            "logging",
+            "util",
+            "limits",
+        ],
+    ),
     (
         "stopped",
         &[

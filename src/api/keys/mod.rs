@@ -1,6 +1,7 @@
 //! The routes that read, write and follow keys.
 
 pub mod backup;
+pub(crate) mod content_type;
 mod coordination;
 pub mod follow;
 pub(crate) mod history;

@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
+use crate::api::keys::content_type::guessed_content_type;
 use crate::api::request::condition::check_read_conditions;
-use crate::api::request::headers::guessed_content_type;
 use crate::api::responder::{Answer, KeyWaiter, NodeState, Responder};
 use crate::http::problem::Problem;
 use crate::http::response::{Body, Response, SANDBOX};

@@ -1,19 +1,12 @@
 //! Parts of a request head that several routes use: the method, `Accept` (RFC 9110, section 12.5.1), and the
 //! headers that describe the body.
 
-use serde::de::IgnoredAny;
-
 use crate::api::request::query::shortened;
 use crate::http::framing::BodyLength;
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
-use crate::http::response::{JSON, TEXT};
 use crate::http::status::Status;
 use crate::limits::{CONTENT_TYPE_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX};
-
-/// Largest value without a content type that is parsed to detect JSON, in bytes. For a larger value, the
-/// first and last characters decide.
-pub const CONTENT_SNIFF_BYTES_MAX: usize = 64 << 10;
 
 /// The methods of a read-only resource.
 pub(crate) const ALLOW_READ: &str = "GET, HEAD";
@@ -168,29 +161,6 @@ pub(crate) fn is_storable(name: &[u8]) -> bool {
     (1..=CONTENT_TYPE_BYTES_MAX).contains(&name.len()) && name.iter().all(|byte| matches!(byte, b' '..=b'~'))
 }
 
-/// Guesses the type of a value that was stored without one: a JSON object or array, other text, or bytes.
-pub(crate) fn guessed_content_type(value: &[u8]) -> &'static str {
-    match std::str::from_utf8(value) {
-        Ok(text) if is_json_container(text) => JSON,
-        Ok(_) => TEXT,
-        Err(_) => "application/octet-stream",
-    }
-}
-
-/// Long values are not parsed, because this runs in the event loop for every read.
-fn is_json_container(text: &str) -> bool {
-    let trimmed = text.trim_ascii().as_bytes();
-    let has_brackets =
-        matches!((trimmed.first(), trimmed.last()), (Some(b'{'), Some(b'}')) | (Some(b'['), Some(b']')));
-    if !has_brackets {
-        return false;
-    }
-    if text.len() > CONTENT_SNIFF_BYTES_MAX {
-        return true;
-    }
-    serde_json::from_str::<IgnoredAny>(text).is_ok()
-}
-
 /// `Idempotency-Key`: the client's ID for a write. A retry with the same ID gets the first outcome and has no
 /// effect.
 ///
@@ -297,26 +267,5 @@ mod tests {
         ] {
             assert_eq!(parse_quality(text), expected, "{text}");
         }
-    }
-
-    #[test]
-    fn content_types_are_guessed() {
-        for json in ["{}", "[]", " {\"a\": [1, 2]}\n", "[1]"] {
-            assert_eq!(guessed_content_type(json.as_bytes()), JSON, "{json}");
-        }
-        for text in ["", "1", "\"s\"", "null", "{", "{a}", "[1]]", "{} {}", "hello", "[}", "{\"a\":1,}"] {
-            assert_eq!(guessed_content_type(text.as_bytes()), TEXT, "{text}");
-        }
-        for bytes in [&b"\xff"[..], b"{\"a\":\"\xff\"}", b"[\xc3]"] {
-            assert_eq!(guessed_content_type(bytes), "application/octet-stream", "{bytes:?}");
-        }
-
-        let mut long = vec![b' '; CONTENT_SNIFF_BYTES_MAX];
-        long.splice(0..0, *b"{");
-        long.push(b'}');
-        assert_eq!(guessed_content_type(&long), JSON);
-
-        let deep = "[".repeat(10_000) + &"]".repeat(10_000);
-        assert_eq!(guessed_content_type(deep.as_bytes()), JSON, "deep nesting does not overflow the stack");
     }
 }

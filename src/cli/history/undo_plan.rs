@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::api::request::headers::guessed_content_type;
+use crate::api::keys::content_type::guessed_content_type;
 use crate::cli::backup::restore_in_use::{InUse, ListedJson, Skip, guarding_lock, may_list};
 use crate::cli::client::Client;
 use crate::cli::client::request::{Request, key_path};
