@@ -28,12 +28,13 @@ Options:
                    Pause Kill PowerCut CrashPoint CrashAll RecoveryCrash Torn SyncError DiskFull Rot SlowDisk
                    Stop HangUp Large Storm Wipe Echo Falter Freeze Misdirect RollBack Bulk Lag
                    Foreign Growth Removals Copy Contacts Namesake Survivor
-                   Movement Suspend LongPause LongCut OneLine Memory Upgrade History;
+                   Movement Suspend LongPause LongCut OneLine Memory Upgrade;
                    or a kind of load: Rich (counters, appends, transactions, prefixes), Lives (keys that
                    expire), Repeats (idempotency keys), Lists (listings), Follow (watches, long polls),
                    Backups (snapshots for clients, content types), HandOvers (leadership transfers),
                    Scripts (changing tokens, Terraform, Patroni; must get through while one node is in trouble),
-                   Leases (renewals of keys and prefixes), Lines (waiting for locks and slots)
+                   Leases (renewals of keys and prefixes), Lines (waiting for locks and slots),
+                   History (writers, versions, forget)
   --nodes N, --users N, --keys N, --operations N, --election-ms N
                    override what the seed decides; the election timeout is from 50 to 400
   -h, --help       print this
