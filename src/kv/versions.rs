@@ -6,7 +6,6 @@
 //! the budget. Otherwise the oldest of all goes. The eighth keeps room for them, so that a new key has a
 //! history even after a mass deletion has filled the budget.
 
-use std::cmp::Reverse;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
@@ -71,10 +70,11 @@ struct Summary {
     is_creation: bool,
 }
 
-/// The earlier versions of one key. Those that cost the most come first.
+/// The earlier versions of one key. The greatest goes first: the most costly, and of those the newest. That is
+/// usually the key that was just written, whose memory is still in the processor's cache.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Earlier {
-    cost: Reverse<u64>,
+    cost: u64,
     oldest: Position,
 }
 
@@ -85,7 +85,7 @@ impl Earlier {
 
         let oldest = earlier.clone().next()?.position;
         let cost = earlier.map(|summary| u64::from(summary.cost)).sum();
-        Some(Earlier { cost: Reverse(cost), oldest })
+        Some(Earlier { cost, oldest })
     }
 }
 
@@ -238,7 +238,7 @@ impl Versions {
         if self.creation_bytes > share {
             self.creations.first().copied()
         } else if self.earlier_bytes > share {
-            self.earlier.first().map(|earlier| earlier.oldest)
+            self.earlier.last().map(|earlier| earlier.oldest)
         } else {
             self.all.first_key_value().map(|(position, _)| *position)
         }
@@ -272,12 +272,12 @@ impl Versions {
     }
 
     /// Returns the key's oldest version if the key has too many now.
-    fn insert(&mut self, version: Version) -> Option<Position> {
+    fn insert(&mut self, mut version: Version) -> Option<Position> {
         let position = version.position;
         let cost = u32::try_from(version.cost()).expect("values are short enough");
         let summary = Summary { position, cost, is_creation: version.is_creation() };
         let mut surplus = None;
-        self.update_key(&version.key, |summaries| {
+        version.key = self.update_key(&version.key, |summaries| {
             let place = summaries.partition_point(|other| other.position < position);
             // Most keys have one version, and a list would start with room for four.
             summaries.reserve_exact(1);
@@ -313,12 +313,14 @@ impl Versions {
         version
     }
 
-    /// Changes the list of a key, and keeps the index of earlier versions up to date.
-    fn update_key(&mut self, key: &Arc<str>, change: impl FnOnce(&mut Vec<Summary>)) {
+    /// Changes the list of a key, and keeps the index of earlier versions up to date. Returns the text of the key
+    /// that all its versions share.
+    fn update_key(&mut self, key: &Arc<str>, change: impl FnOnce(&mut Vec<Summary>)) -> Arc<str> {
         let mut slot = match self.by_key.entry(HashedKey::new(Arc::clone(key))) {
             Entry::Occupied(slot) => slot,
             Entry::Vacant(slot) => slot.insert_entry(Vec::new()),
         };
+        let shared_key = Arc::clone(&slot.key().key);
         let old = Earlier::of(slot.get());
         change(slot.get_mut());
         let new = Earlier::of(slot.get());
@@ -328,18 +330,20 @@ impl Versions {
 
         if let Some(old) = old {
             self.earlier.remove(&old);
-            self.earlier_bytes -= old.cost.0;
+            self.earlier_bytes -= old.cost;
         }
         if let Some(new) = new {
             self.earlier.insert(new);
-            self.earlier_bytes += new.cost.0;
+            self.earlier_bytes += new.cost;
         }
+        shared_key
     }
 
     // ---- snapshots ------------------------------------------------------------------------------
 
     /// The size of all versions in a snapshot, in bytes.
-    pub(super) fn snapshot_bytes(&self) -> u64 {
+    #[must_use]
+    pub fn snapshot_bytes(&self) -> u64 {
         self.snapshot_bytes
     }
 

@@ -130,6 +130,14 @@ impl Snapshots {
         failure.rounds < failure.backoff && !failure.has_log_grown(log_bytes)
     }
 
+    /// The size of the log at which a snapshot is due, in bytes. With few keys, versions are most of each
+    /// snapshot. The log may then be up to three times as long, so that the disk is not worn much more.
+    fn log_bytes_due(&self, data_bytes: u64, versions_bytes: u64) -> u64 {
+        let for_versions = 2 * versions_bytes.min(self.log_bytes_min);
+        let least = self.log_bytes_min.saturating_add(for_versions);
+        least.max(data_bytes / SNAPSHOT_DATA_BYTES_PER_LOG_BYTE)
+    }
+
     /// How large the log may get, in bytes, while a peer receives the newest snapshot and the entries after
     /// it. `bytes` is the size of the data. A newer snapshot would make the peer start again, so the limit is
     /// as high as the bound on disk use allows.
@@ -253,9 +261,11 @@ impl<S: NodeStorage> Replica<S> {
     fn is_log_long(&self, data_bytes: u64) -> bool {
         let storage = self.raft.storage();
         let log_bytes = storage.log_bytes();
-        let share = self.snapshots.log_bytes_min.max(data_bytes / SNAPSHOT_DATA_BYTES_PER_LOG_BYTE);
-        let wanted_at =
-            if self.raft.is_sending_snapshot() { self.snapshots.log_bytes_max(data_bytes) } else { share };
+        let share = self.snapshots.log_bytes_due(data_bytes, self.store.versions().snapshot_bytes());
+        let mut wanted_at = share;
+        if self.raft.is_sending_snapshot() {
+            wanted_at = wanted_at.max(self.snapshots.log_bytes_max(data_bytes));
+        }
         if log_bytes < wanted_at {
             return false;
         }

@@ -1,6 +1,5 @@
 //! The model's rules for versions. It has one list, and sums all costs again for each decision.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use keva::kv::attribution::Attribution;
@@ -142,8 +141,7 @@ impl Versions {
         let names: BTreeSet<&str> = self.records.iter().map(|record| record.name.as_str()).collect();
         let earlier: Vec<Vec<usize>> = names.into_iter().map(|name| self.earlier(name)).collect();
         if self.cost(&earlier.concat()) > budget / 8 {
-            let busiest =
-                earlier.iter().max_by_key(|places| (self.cost(places), Reverse(places.first().copied())));
+            let busiest = earlier.iter().max_by_key(|places| (self.cost(places), places.first().copied()));
             return (busiest.expect("they have a cost")[0], Rule::BusiestKey);
         }
         (0, Rule::OldestOfAll)

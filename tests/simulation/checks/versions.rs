@@ -235,8 +235,8 @@ fn next_to_go(list: &[Recorded], budget: u64) -> (usize, Mark) {
         earlier.push((cost, places[0]));
     }
     if earlier.iter().map(|(cost, _)| cost).sum::<u64>() > budget / 8 {
-        earlier.sort_by_key(|(cost, place)| (std::cmp::Reverse(*cost), *place));
-        return (earlier[0].1, Mark::EarlierVersionDropped);
+        let (_, place) = earlier.into_iter().max().expect("they have a cost");
+        return (place, Mark::EarlierVersionDropped);
     }
     (0, Mark::OldestVersionDropped)
 }
