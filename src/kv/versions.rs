@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
-use crate::kv::state_hash::StateHash;
 use crate::kv::version::{Position, Version, VersionLimits};
 use crate::kv::version_format::version_bytes;
 use crate::limits::{KEY_VERSIONS_MAX, VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_MAX};
@@ -36,7 +35,7 @@ pub struct Versions {
     dropped: BTreeMap<Index, u64>,
 
     /// Oldest first. No list is empty.
-    by_key: BTreeMap<HashedKey, Vec<Summary>>,
+    by_key: BTreeMap<Arc<str>, Vec<Summary>>,
     creations: BTreeSet<Position>,
     /// One element for each key that has earlier versions.
     earlier: BTreeSet<Earlier>,
@@ -44,22 +43,6 @@ pub struct Versions {
     creation_bytes: u64,
     earlier_bytes: u64,
     snapshot_bytes: u64,
-}
-
-/// A key that is ordered by its hash. Each write searches for two keys, and comparing texts would read the
-/// memory of a dozen other keys each time.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct HashedKey {
-    hash: u64,
-    key: Arc<str>,
-}
-
-impl HashedKey {
-    fn new(key: Arc<str>) -> HashedKey {
-        let mut hash = StateHash::new();
-        hash.bytes(key.as_bytes());
-        HashedKey { hash: hash.get(), key }
-    }
 }
 
 /// What is needed of a version to choose which one goes.
@@ -168,7 +151,7 @@ impl Versions {
     }
 
     fn summaries(&self, key: &str) -> &[Summary] {
-        self.by_key.get(&HashedKey::new(key.into())).map_or(&[], Vec::as_slice)
+        self.by_key.get(key).map_or(&[], Vec::as_slice)
     }
 
     fn newest(&self) -> Option<Position> {
@@ -316,11 +299,11 @@ impl Versions {
     /// Changes the list of a key, and keeps the index of earlier versions up to date. Returns the text of the key
     /// that all its versions share.
     fn update_key(&mut self, key: &Arc<str>, change: impl FnOnce(&mut Vec<Summary>)) -> Arc<str> {
-        let mut slot = match self.by_key.entry(HashedKey::new(Arc::clone(key))) {
+        let mut slot = match self.by_key.entry(Arc::clone(key)) {
             Entry::Occupied(slot) => slot,
             Entry::Vacant(slot) => slot.insert_entry(Vec::new()),
         };
-        let shared_key = Arc::clone(&slot.key().key);
+        let shared_key = Arc::clone(slot.key());
         let old = Earlier::of(slot.get());
         change(slot.get_mut());
         let new = Earlier::of(slot.get());
