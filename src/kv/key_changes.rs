@@ -162,7 +162,7 @@ impl Store {
         if old_value == OldValue::Forget || version.cost() > self.versions_budget() {
             version = version.without_value();
         }
-        self.versions.push(version);
+        self.versions.push(version, self.versions_budget());
     }
 }
 

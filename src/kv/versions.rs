@@ -154,6 +154,10 @@ impl Versions {
         self.by_key.get(key).map_or(&[], Vec::as_slice)
     }
 
+    fn oldest(&self) -> Option<Position> {
+        self.all.first_key_value().map(|(position, _)| *position)
+    }
+
     fn newest(&self) -> Option<Position> {
         self.all.last_key_value().map(|(position, _)| *position)
     }
@@ -179,8 +183,17 @@ impl Versions {
     }
 
     /// Adds the newest version. The key loses its oldest one if it has too many.
-    pub(super) fn push(&mut self, version: Version) {
+    ///
+    /// An entry that has filled the budget alone keeps its first versions. So the rest of a mass deletion is
+    /// quick, and what is kept is not scattered over the memory that it frees.
+    pub(super) fn push(&mut self, version: Version, budget: u64) {
         let applying = version.position.revision;
+        let has_only_own = self.oldest().is_some_and(|oldest| oldest.revision == applying);
+        if has_only_own && self.bytes + version.cost() > budget {
+            *self.dropped.entry(applying).or_default() += 1;
+            return;
+        }
+
         let surplus = self.insert(version);
         if let Some(position) = surplus {
             self.drop_at(position, applying);
@@ -223,7 +236,7 @@ impl Versions {
         } else if self.earlier_bytes > share {
             self.earlier.last().map(|earlier| earlier.oldest)
         } else {
-            self.all.first_key_value().map(|(position, _)| *position)
+            self.oldest()
         }
     }
 

@@ -68,7 +68,7 @@ pub use crate::server::system::memory::{
 pub use crate::server::system::tls_acceptor::{CERTIFICATE_NAMES_MAX, CERTIFICATE_PAUSE_MS};
 pub use crate::server::{ACCEPTS_PER_TURN_MAX, POLL_EVENTS_MAX};
 pub use crate::storage::disk::write_behind::DISK_QUEUE_BYTES_MAX;
-pub use crate::storage::log::spare::{RESERVE_TRIES_APART, REUSED_SEGMENTS_MIN};
+pub use crate::storage::log::spare::{RESERVE_TRIES_APART, REUSED_FOR_VERSIONS_MAX, REUSED_SEGMENTS_MIN};
 pub use crate::storage::scrub::SCRUB_PAUSE_CALLS;
 pub use crate::storage::snapshot::snapshots::SNAPSHOT_SLACK_BYTES;
 pub use crate::watch::event::WATCH_SHARED_BYTES_MAX;

@@ -1,7 +1,7 @@
 //! The storage next to a plain model of it, on a disk that crashes: what may be left after a crash, and what must.
 #![allow(clippy::unwrap_used, reason = "a test stops at the first surprise")]
 
-use keva::limits::REUSED_SEGMENTS_MIN;
+use keva::limits::{REUSED_FOR_VERSIONS_MAX, REUSED_SEGMENTS_MIN};
 use keva::raft::storage::{
     NodeStorage, SnapshotDraft, SnapshotMeta, SnapshotProgress, Storage, StorageError,
 };
@@ -372,7 +372,9 @@ impl Driver {
         let segments = names.iter().filter(|name| name.starts_with("seg-")).count();
         let spares = names.iter().filter(|name| name.starts_with("spare-")).count();
         let content = self.state().snapshot.as_ref().map_or(0, |(_, content)| content.len());
-        let spares_most = REUSED_SEGMENTS_MIN.max((content / 3).div_ceil(SMALL_SEGMENT_BYTES) + 1);
+        let longer_log_bytes = (3 * content).min(REUSED_FOR_VERSIONS_MAX * SMALL_SEGMENT_BYTES);
+        let log_bytes = longer_log_bytes.max(content / 3);
+        let spares_most = REUSED_SEGMENTS_MIN.max(log_bytes.div_ceil(SMALL_SEGMENT_BYTES) + 1);
         assert!(segments > 0 && spares <= spares_most, "{names:?}");
         let snapshots: Vec<_> = names.iter().filter(|name| name.starts_with("snap-")).collect();
         let expected = self

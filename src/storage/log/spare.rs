@@ -28,7 +28,7 @@ use crate::storage::log::segment::{SEGMENT_HEADER_BYTES, Segment, segment_name, 
 /// the log needs until the next snapshot.
 pub const REUSED_SEGMENTS_MIN: usize = 3;
 /// Versions of keys make the log up to three times as long as the default `snapshot_log_size`: this many files.
-const REUSED_FOR_VERSIONS_MAX: usize = 6;
+pub const REUSED_FOR_VERSIONS_MAX: usize = 6;
 /// While the disk is full, only one in this many calls that need space tries to allocate it again.
 pub const RESERVE_TRIES_APART: u32 = 100;
 
@@ -153,9 +153,8 @@ impl<D: Directory> SpareFiles<D> {
     /// that size, and the log keeps growing while it is written. That determines how many files to keep.
     pub(crate) fn retire(&mut self, old: Vec<Segment<D>>, snapshot_bytes: u64) -> Result<(), StorageError> {
         // If the snapshot is mostly versions of keys, the log grows longer. The retired files show that.
-        let retired_bytes =
-            old.len().saturating_sub(1).min(REUSED_FOR_VERSIONS_MAX) as u64 * self.usual as u64;
-        let longer_log_bytes = retired_bytes.min(3 * snapshot_bytes);
+        let retired = old.len().saturating_sub(1).min(REUSED_FOR_VERSIONS_MAX);
+        let longer_log_bytes = ((retired * self.usual) as u64).min(3 * snapshot_bytes);
         let log_bytes = longer_log_bytes.max(snapshot_bytes / SNAPSHOT_DATA_BYTES_PER_LOG_BYTE);
         let segments = log_bytes.div_ceil(self.usual as u64);
         let segments = usize::try_from(segments).unwrap_or(usize::MAX);

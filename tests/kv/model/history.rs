@@ -214,6 +214,7 @@ fn the_runs_reach_every_rule() {
         Rule::OldestCreation,
         Rule::BusiestKey,
         Rule::OldestOfAll,
+        Rule::RestOfOneWrite,
         Rule::TooLargeToKeep,
         Rule::ShortOfMemory,
         Rule::GrantAfterDeletion,

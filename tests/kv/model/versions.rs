@@ -76,6 +76,7 @@ pub(super) enum Rule {
     OldestCreation,
     BusiestKey,
     OldestOfAll,
+    RestOfOneWrite,
     TooLargeToKeep,
     ShortOfMemory,
     GrantAfterDeletion,
@@ -250,6 +251,13 @@ impl Model {
         if matches!(record.old, Old::Kept(_)) && record.cost() > self.budget() {
             record.old.drop_value();
             self.versions.reached.insert(Rule::TooLargeToKeep);
+        }
+
+        let has_only_own = self.versions.records.first().is_some_and(|oldest| oldest.revision == revision);
+        if has_only_own && self.versions.total_cost() + record.cost() > self.budget() {
+            self.versions.dropped.push(revision);
+            self.versions.reached.insert(Rule::RestOfOneWrite);
+            return;
         }
         self.versions.push(record);
     }

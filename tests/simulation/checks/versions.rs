@@ -184,8 +184,12 @@ impl Versions {
                 marks.push(Mark::ValueTooLargeToKeep);
             }
         }
-        list.push(version);
         *self.made.entry(revision).or_default() += 1;
+        let has_only_own = list.first().is_some_and(|oldest| oldest.revision == revision);
+        if has_only_own && list.iter().map(Recorded::cost).sum::<u64>() + version.cost() > budget {
+            return;
+        }
+        list.push(version);
 
         let own: Vec<usize> = (0..list.len()).filter(|place| list[*place].key == *key).collect();
         if own.len() > KEY_VERSIONS_MAX {
