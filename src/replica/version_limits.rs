@@ -38,7 +38,7 @@ impl<S: NodeStorage> Replica<S> {
         if limits.disk_bytes != logged.disk_bytes {
             match limits.disk_bytes {
                 Some(bytes) => {
-                    log::warn!("disk space is short, so the history is limited to {bytes} bytes")
+                    log::warn!("disk space is short, so the history is limited to {bytes} bytes");
                 }
                 None => log::info!("the disks have space again, so the history can grow"),
             }
