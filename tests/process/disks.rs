@@ -172,8 +172,8 @@ fn values_are_overwritten_on_a_full_disk() {
     let mut cluster = Cluster::create(&ClusterOptions::new(1).wait_time("0.5").settings(settings));
     let Some(disk) = SmallDisk::start(&mut cluster, "64m") else { return };
     let (mut client, value) = (cluster.client(0), "v".repeat(100_000));
-    // The first 345 writes cause two snapshots, the second one just before the disk is filled.
-    for (is_full, writes) in [(false, 345), (true, 200)] {
+    // The first 379 writes cause two snapshots, the second one just before the disk is filled.
+    for (is_full, writes) in [(false, 379), (true, 200)] {
         if is_full {
             disk.fill();
         }
