@@ -25,6 +25,7 @@ impl World {
             return;
         }
 
+        self.await_fresh_input(core);
         let token = if classes.has(Class::Scripts) { ADMINISTRATOR } else { "" };
         assert_eq!(self.post("/v1/cluster/history?keep=1MiB", token, ""), Some(200), "in a healthy cluster");
         for round in 0..=VERSIONS_BYTES_ON_FULL_DISK / VERSION_OVERHEAD_BYTES / PUTS {
