@@ -31,7 +31,7 @@ pub struct Write {
 
 impl From<Command> for Write {
     fn from(command: Command) -> Write {
-        Write { command, idempotency_key: None, attribution: None }
+        Write::new(command, None)
     }
 }
 

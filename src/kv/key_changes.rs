@@ -159,10 +159,11 @@ impl Store {
         let size = new.map(Item::size);
         let position = self.versions.next_position(change.revision);
         let mut version = Version { key: Arc::clone(&change.key), position, attribution, size, before };
-        if old_value == OldValue::Forget || version.cost() > self.versions_budget() {
+        let budget = self.versions_budget();
+        if old_value == OldValue::Forget || version.cost() > budget {
             version = version.without_value();
         }
-        self.versions.push(version, self.versions_budget());
+        self.versions.push(version, budget);
     }
 }
 

@@ -8,6 +8,7 @@ use keva::limits::VERSIONS_BYTES_DEFAULT;
 use keva::raft::types::Index;
 use serde_json::Value;
 
+use crate::alarm::Alarm;
 use crate::answer::Answer;
 use crate::audits::{Audit, check_past_read};
 use crate::call::{Call, Progress};
@@ -16,7 +17,7 @@ use crate::checks::record::tag_of;
 use crate::checks::stream::Subject;
 use crate::checks::writers::{ADMINISTRATOR, AUDITED_PREFIX, Caller, OWNERS};
 use crate::claims::{check_upgrade, on_upgrade_needed};
-use crate::env::{Env, Event};
+use crate::env::Env;
 use crate::listings::List;
 use crate::marks::Mark;
 use crate::plan::{Plan, exponential, stream};
@@ -55,7 +56,7 @@ pub(crate) struct Auditor {
     planned: Option<(Task, Caller)>,
     requests_left: u32,
     next_at: u64,
-    pub(crate) wake_at: Option<u64>,
+    pub(crate) alarm: Alarm,
 }
 
 impl Task {
@@ -113,14 +114,7 @@ impl Auditor {
             requests_left: plan.auditor_requests,
             next_at: rng.u64(..=plan.unit() * 4),
             rng,
-            wake_at: None,
-        }
-    }
-
-    pub(crate) fn wake(&mut self, env: &mut Env, at: u64) {
-        if self.wake_at.is_none_or(|wake| at < wake) {
-            self.wake_at = Some(at);
-            env.schedule(at, Event::User { user: self.index });
+            alarm: Alarm::new(index),
         }
     }
 
@@ -153,9 +147,9 @@ impl Auditor {
         }
 
         match &self.pending {
-            Some((call, _)) => self.wake(env, call.give_up_at.max(env.now + 1)),
+            Some((call, _)) => self.alarm.set(env, call.give_up_at.max(env.now + 1)),
             None if self.is_done() => {}
-            None => self.wake(env, self.next_at),
+            None => self.alarm.set(env, self.next_at),
         }
     }
 

@@ -6,12 +6,13 @@ use keva::kv::command::{Acquisition, Command, Condition, Matcher, RenewalTarget,
 use keva::limits::WAIT_MS_MAX;
 use keva::raft::types::Index;
 
+use crate::alarm::Alarm;
 use crate::answer::Answer;
 use crate::call::{Call, Progress};
 use crate::checks::locks::{CLOSED_LOCK, LOCKS, SLOTS_PREFIX};
 use crate::checks::renewals::GROUP_PREFIX;
 use crate::claims::{Attempt, Claim, Told};
-use crate::env::{Env, Event};
+use crate::env::Env;
 use crate::marks::Mark;
 use crate::plan::{Class, Plan, exponential, stream};
 use crate::script::attempt_us;
@@ -46,7 +47,7 @@ pub(crate) struct Holder {
     needs_upgrade: bool,
     requests_left: u32,
     next_at: u64,
-    pub(crate) wake_at: Option<u64>,
+    pub(crate) alarm: Alarm,
 }
 
 impl Holder {
@@ -63,14 +64,7 @@ impl Holder {
             requests_left: plan.holder_requests,
             next_at: rng.u64(..=plan.unit() * 4),
             rng,
-            wake_at: None,
-        }
-    }
-
-    pub(crate) fn wake(&mut self, env: &mut Env, at: u64) {
-        if self.wake_at.is_none_or(|wake| at < wake) {
-            self.wake_at = Some(at);
-            env.schedule(at, Event::User { user: self.index });
+            alarm: Alarm::new(index),
         }
     }
 
@@ -78,7 +72,7 @@ impl Holder {
     pub(crate) fn speed_up(&mut self, env: &mut Env) {
         if env.now < env.rush_until && self.held.is_some() {
             self.next_at = self.next_at.min(env.now + 1 + self.rng.u64(..env.plan.unit()));
-            self.wake(env, self.next_at);
+            self.alarm.set(env, self.next_at);
         }
     }
 
@@ -116,7 +110,7 @@ impl Holder {
         let next_at = if self.is_done() { u64::MAX } else { self.next_at };
         let at = self.calls.iter().map(|(call, _)| call.give_up_at).fold(next_at, u64::min);
         if at < u64::MAX {
-            self.wake(env, at.max(env.now + 1));
+            self.alarm.set(env, at.max(env.now + 1));
         }
     }
 

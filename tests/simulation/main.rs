@@ -19,6 +19,7 @@
 //! | `watchers`, `operators` | watches and long polls; backups, leadership transfers and removals |
 //! | `holders`, `claims`, `call` | clients that renew keys and wait in line, and the checks of their responses |
 //! | `auditors`, `audits` | clients that read the history and forget values, and the checks of their responses |
+//! | `alarm` | when a client acts next |
 //! | `script`, `troubles` | a client that tries the nodes in turn; it must get through while one node is in trouble |
 //! | `full_disk`, `outages`, `survivor` | final phases of some runs: a full disk, long outages, `keva recover` |
 //! | `quiet_lines`, `long_leases`, `errands` | more final phases: a line without faults, leases of minutes; their requests |
@@ -61,6 +62,7 @@
 //! 2. Compute its effect in `Model::execute`, without the product's code, and compare the response in `check_write`.
 //! 3. In `checks/record`, let `tag_of` find its tag, so that the check notices if it is applied twice.
 
+mod alarm;
 mod all_disks_full;
 mod answer;
 mod arguments;

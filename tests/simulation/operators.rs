@@ -2,11 +2,12 @@
 
 use fastrand::Rng;
 
+use crate::alarm::Alarm;
 use crate::answer::{Answer, Head, take_chunks};
 use crate::checks::backup;
 use crate::checks::order::Span;
 use crate::checks::writers::ADMINISTRATOR;
-use crate::env::{Env, Event};
+use crate::env::Env;
 use crate::marks::Mark;
 use crate::network::{ReadEnd, Socket, Status};
 use crate::node::name_of;
@@ -59,7 +60,7 @@ pub(crate) struct Operator {
     duties: Vec<Class>,
     /// In the final phase, each duty must succeed once more.
     is_final: bool,
-    pub(crate) wake_at: Option<u64>,
+    pub(crate) alarm: Alarm,
 }
 
 impl Operator {
@@ -83,14 +84,7 @@ impl Operator {
             asleep_until: 0,
             duties: duties.collect(),
             is_final: false,
-            wake_at: None,
-        }
-    }
-
-    pub(crate) fn wake(&mut self, env: &mut Env, at: u64) {
-        if self.wake_at.is_none_or(|wake| at < wake) {
-            self.wake_at = Some(at);
-            env.schedule(at, Event::User { user: self.index });
+            alarm: Alarm::new(index),
         }
     }
 
@@ -105,7 +99,7 @@ impl Operator {
             self.duties.retain(|duty| *duty != Class::HandOvers);
         }
         self.leave(env);
-        self.wake(env, env.now);
+        self.alarm.set(env, env.now);
     }
 
     pub(crate) fn is_satisfied(&self) -> bool {
@@ -116,7 +110,7 @@ impl Operator {
     pub(crate) fn act(&mut self, env: &mut Env, load: &mut Load) {
         drop(env.network.borrow_mut().take_ready(self.host));
         if env.now < self.asleep_until {
-            return self.wake(env, self.asleep_until);
+            return self.alarm.set(env, self.asleep_until);
         }
         self.receive(env, load);
         if self.give_up_at <= env.now {
@@ -136,7 +130,7 @@ impl Operator {
         }
         let at = self.give_up_at.min(self.next_at);
         if at < u64::MAX && !self.duties.is_empty() {
-            self.wake(env, at.max(env.now + 1));
+            self.alarm.set(env, at.max(env.now + 1));
         }
     }
 

@@ -4,9 +4,10 @@
 use fastrand::Rng;
 use keva::secrets::TokenHash;
 
+use crate::alarm::Alarm;
 use crate::answer::Answer;
 use crate::checks::writers::ADMINISTRATOR;
-use crate::env::{Env, Event};
+use crate::env::Env;
 use crate::marks::Mark;
 use crate::network::{ReadEnd, Socket, Status};
 use crate::plan::{Class, Plan, exponential, stream};
@@ -62,7 +63,7 @@ pub(crate) struct Script {
     input: Vec<u8>,
     /// When the next attempt begins, or the current one is given up.
     due_at: u64,
-    pub(crate) wake_at: Option<u64>,
+    pub(crate) alarm: Alarm,
 }
 
 /// How long the script waits for one node, in microseconds.
@@ -87,14 +88,13 @@ impl Script {
             output: Vec::new(),
             input: Vec::new(),
             due_at: 0,
-            wake_at: None,
+            alarm: Alarm::new(index),
         }
     }
 
     pub(crate) fn wake(&mut self, env: &mut Env, at: u64) {
-        if !self.is_satisfied() && self.wake_at.is_none_or(|wake| at < wake) {
-            self.wake_at = Some(at);
-            env.schedule(at, Event::User { user: self.index });
+        if !self.is_satisfied() {
+            self.alarm.set(env, at);
         }
     }
 

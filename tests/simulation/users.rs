@@ -5,10 +5,11 @@ use std::collections::VecDeque;
 
 use fastrand::Rng;
 
+use crate::alarm::Alarm;
 use crate::answer::Answer;
 use crate::checks::order::Span;
 use crate::checks::record::value_number;
-use crate::env::{Env, Event};
+use crate::env::Env;
 use crate::marks::Mark;
 use crate::network::{ReadEnd, Socket, Status};
 use crate::plan::{Class, Plan, exponential, stream};
@@ -72,7 +73,7 @@ pub(crate) struct User {
     seen: (u64, u64),
     versions: Vec<Option<Version>>,
     next_at: u64,
-    pub(crate) wake_at: Option<u64>,
+    pub(crate) alarm: Alarm,
     pub(crate) owed: u32,
     pub(crate) rich: Rich,
 }
@@ -126,16 +127,9 @@ impl User {
             pending: VecDeque::new(),
             seen: (0, 0),
             versions: vec![None; plan.keys as usize],
-            wake_at: None,
+            alarm: Alarm::new(index),
             owed: 0,
             rich: Rich::new(index, plan),
-        }
-    }
-
-    pub(crate) fn wake(&mut self, env: &mut Env, at: u64) {
-        if self.wake_at.is_none_or(|wake| at < wake) {
-            self.wake_at = Some(at);
-            env.schedule(at, Event::User { user: self.index });
         }
     }
 
@@ -151,7 +145,7 @@ impl User {
             self.give_up(env, load);
         }
         self.next_at = env.now;
-        self.wake(env, env.now);
+        self.alarm.set(env, env.now);
     }
 
     /// Sends the next request sooner while an aimed fault is in progress.
@@ -159,7 +153,7 @@ impl User {
         if env.now < env.rush_until {
             let soon = env.now + 1 + exponential(&mut self.rng, env.plan.unit() / 10);
             self.next_at = self.next_at.min(soon);
-            self.wake(env, soon);
+            self.alarm.set(env, soon);
         }
     }
 
@@ -183,7 +177,7 @@ impl User {
         let next_at = if wants_more { self.next_at } else { u64::MAX };
         let at = give_up_at.min(next_at);
         if at < u64::MAX {
-            self.wake(env, at.max(env.now + 1));
+            self.alarm.set(env, at.max(env.now + 1));
         }
     }
 

@@ -5,12 +5,13 @@ use fastrand::Rng;
 use keva::limits::WATCH_READ_BARRIER_ELECTIONS;
 use serde_json::Value;
 
+use crate::alarm::Alarm;
 use crate::answer::{Answer, Head, encode_percent, take_chunks};
 use crate::checks::locks::{HOLDERS_PREFIX, LOCKS};
 use crate::checks::order::Span;
 use crate::checks::stream::{Event as WatchEvent, Stream, Subject};
 use crate::checks::writers::{AUDITED_PREFIX, Caller};
-use crate::env::{Env, Event};
+use crate::env::Env;
 use crate::marks::Mark;
 use crate::network::{ReadEnd, Socket, Status};
 use crate::plan::{Plan, exponential, stream};
@@ -69,15 +70,16 @@ pub(crate) struct Watcher {
     is_final: bool,
     /// Its node has permanently lost the majority, and so must end the watch.
     is_stranded: bool,
-    pub(crate) wake_at: Option<u64>,
+    pub(crate) alarm: Alarm,
 }
 
 impl Watcher {
     pub(crate) fn new(number: usize, plan: &Plan) -> Watcher {
         let mut rng = stream(plan.seed, 5000 + number as u64);
         let stream = Stream::new(draw_subject(&mut rng, plan), Caller::new(plan, None));
+        let index = plan.users + number;
         Watcher {
-            index: plan.users + number,
+            index,
             host: plan.nodes + plan.users + number,
             next_at: rng.u64(..=plan.unit() * 2),
             rng,
@@ -97,14 +99,7 @@ impl Watcher {
             leapt: 0,
             is_final: false,
             is_stranded: false,
-            wake_at: None,
-        }
-    }
-
-    pub(crate) fn wake(&mut self, env: &mut Env, at: u64) {
-        if self.wake_at.is_none_or(|wake| at < wake) {
-            self.wake_at = Some(at);
-            env.schedule(at, Event::User { user: self.index });
+            alarm: Alarm::new(index),
         }
     }
 
@@ -123,7 +118,7 @@ impl Watcher {
             self.leave(env);
         }
         self.next_at = self.next_at.min(env.now);
-        self.wake(env, env.now);
+        self.alarm.set(env, env.now);
     }
 
     pub(crate) fn is_satisfied(&mut self, env: &Env) -> bool {
@@ -137,7 +132,7 @@ impl Watcher {
     pub(crate) fn act(&mut self, env: &mut Env, load: &mut Load) {
         drop(env.network.borrow_mut().take_ready(self.host));
         if env.now < self.asleep_until {
-            return self.wake(env, self.asleep_until);
+            return self.alarm.set(env, self.asleep_until);
         }
         self.receive(env, load);
         if self.give_up_at <= env.now {
@@ -155,7 +150,7 @@ impl Watcher {
         }
         let at = self.give_up_at.min(self.next_at);
         if at < u64::MAX {
-            self.wake(env, at.max(env.now + 1));
+            self.alarm.set(env, at.max(env.now + 1));
         }
     }
 

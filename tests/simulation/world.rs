@@ -98,28 +98,28 @@ impl World {
         }
         let mut users: Vec<User> = (0..plan.users).map(|user| User::new(user, &plan)).collect();
         for user in &mut users {
-            user.wake(&mut env, 1);
+            user.alarm.set(&mut env, 1);
         }
         let mut watchers: Vec<Watcher> =
             (0..plan.watchers).map(|number| Watcher::new(number, &plan)).collect();
         for watcher in &mut watchers {
-            watcher.wake(&mut env, 1);
+            watcher.alarm.set(&mut env, 1);
         }
         let mut operators: Vec<Operator> =
             (0..plan.operators).map(|number| Operator::new(number, &plan)).collect();
         for operator in &mut operators {
-            operator.wake(&mut env, 1);
+            operator.alarm.set(&mut env, 1);
         }
         let mut script = Script::new(&plan);
         script.wake(&mut env, 1);
         let mut holders: Vec<Holder> = (0..plan.holders).map(|number| Holder::new(number, &plan)).collect();
         for holder in &mut holders {
-            holder.wake(&mut env, 1);
+            holder.alarm.set(&mut env, 1);
         }
         let mut auditors: Vec<Auditor> =
             (0..plan.auditors).map(|number| Auditor::new(number, &plan)).collect();
         for auditor in &mut auditors {
-            auditor.wake(&mut env, 1);
+            auditor.alarm.set(&mut env, 1);
         }
         World {
             script,
@@ -158,40 +158,35 @@ impl World {
             Event::Disk { node, batch } => self.take_event(node, |world, node| world.work_disk(node, batch)),
             Event::User { user } if user >= env.plan.first_auditor() => {
                 let auditor = &mut self.auditors[user - env.plan.first_auditor()];
-                if auditor.wake_at == Some(env.now) {
-                    auditor.wake_at = None;
+                if auditor.alarm.take_due(env.now) {
                     auditor.act(env, &mut self.load);
                 }
             }
             Event::User { user } if user >= env.plan.first_holder() => {
                 let holder = &mut self.holders[user - env.plan.first_holder()];
-                if holder.wake_at == Some(env.now) {
-                    holder.wake_at = None;
+                if holder.alarm.take_due(env.now) {
                     holder.act(env, &mut self.load);
                 }
             }
             Event::User { user } if user == self.script.index => {
-                if self.script.wake_at.take_if(|at| *at == env.now).is_some() {
+                if self.script.alarm.take_due(env.now) {
                     self.script.act(env);
                 }
             }
             Event::User { user } if user >= self.users.len() + self.watchers.len() => {
                 let operator = &mut self.operators[user - self.users.len() - self.watchers.len()];
-                if operator.wake_at == Some(env.now) {
-                    operator.wake_at = None;
+                if operator.alarm.take_due(env.now) {
                     operator.act(env, &mut self.load);
                 }
             }
             Event::User { user } if user >= self.users.len() => {
                 let watcher = &mut self.watchers[user - self.users.len()];
-                if watcher.wake_at == Some(env.now) {
-                    watcher.wake_at = None;
+                if watcher.alarm.take_due(env.now) {
                     watcher.act(env, &mut self.load);
                 }
             }
             Event::User { user } => {
-                if self.users[user].wake_at == Some(env.now) {
-                    self.users[user].wake_at = None;
+                if self.users[user].alarm.take_due(env.now) {
                     self.users[user].act(env, &mut self.load);
                 }
             }
@@ -231,19 +226,19 @@ impl World {
             match host.checked_sub(env.plan.nodes) {
                 None => self.nodes[host].wake(env, now),
                 Some(user) if user >= env.plan.first_auditor() => {
-                    self.auditors[user - env.plan.first_auditor()].wake(env, now);
+                    self.auditors[user - env.plan.first_auditor()].alarm.set(env, now);
                 }
                 Some(user) if user >= env.plan.first_holder() => {
-                    self.holders[user - env.plan.first_holder()].wake(env, now);
+                    self.holders[user - env.plan.first_holder()].alarm.set(env, now);
                 }
                 Some(user) if user == self.script.index => self.script.wake(env, now),
                 Some(user) if user >= self.users.len() + self.watchers.len() => {
-                    self.operators[user - self.users.len() - self.watchers.len()].wake(env, now);
+                    self.operators[user - self.users.len() - self.watchers.len()].alarm.set(env, now);
                 }
                 Some(user) if user >= self.users.len() => {
-                    self.watchers[user - self.users.len()].wake(env, now);
+                    self.watchers[user - self.users.len()].alarm.set(env, now);
                 }
-                Some(user) => self.users[user].wake(env, now),
+                Some(user) => self.users[user].alarm.set(env, now),
             }
         }
     }

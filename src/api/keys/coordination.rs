@@ -8,7 +8,7 @@ use crate::api::keys::write::{Precondition, WriteResponder};
 use crate::api::request::HttpRequest;
 use crate::api::request::condition::{condition, refuse_conditions};
 use crate::api::request::headers::{
-    check_body, idempotency_key, preferred, refuse_form, stored_content_type,
+    check_body, idempotency_key, prefers_json, refuse_form, stored_content_type,
 };
 use crate::api::request::query::{Query, bad_parameter, shortened};
 use crate::api::responder::{Answer, NodeState, Responder, failure};
@@ -24,9 +24,6 @@ use crate::limits::SLOTS_MAX;
 use crate::raft::types::Index;
 use crate::replica::io::{ListedWaiter, Outcome, Reply, Request};
 use crate::util::percent::{percent_encode, percent_encode_value};
-
-/// The media types of a list of waiters. The default comes first.
-const MEDIA_TYPES: [&str; 2] = ["text/plain", "application/json"];
 
 /// `POST /v1/storage/key/KEY?renew`.
 pub(super) fn renew_key(
@@ -166,7 +163,7 @@ pub(super) fn list_waiters(
     query.refuse_with("waiters", &["if_absent", "missing", "since", "wait", "watch"])?;
     refuse_conditions(head, "leave them out to list the waiters")?;
     let request = Request::Waiters { key, consistency: query.consistency()? };
-    let responder = WaitersResponder { is_json: preferred(head, &MEDIA_TYPES) > 0 };
+    let responder = WaitersResponder { is_json: prefers_json(head) };
     Ok(Action::once(request, query.timeout_ms()?, responder))
 }
 

@@ -6,7 +6,7 @@ use crate::api::action::Action;
 use crate::api::keys::value::ValueResponder;
 use crate::api::request::HttpRequest;
 use crate::api::request::condition::{parse_since, refuse_conditions};
-use crate::api::request::headers::{check_method, preferred};
+use crate::api::request::headers::{check_method, prefers_json};
 use crate::api::request::query::{Query, bad_parameter, shortened};
 use crate::api::responder::{Answer, NodeState, Responder};
 use crate::config::units::{parse_bytes, show_bytes};
@@ -24,8 +24,6 @@ use crate::replica::io::{
 };
 use crate::util::percent::{percent_encode, percent_encode_value};
 
-/// The media types of a list of changes. The default comes first.
-const MEDIA_TYPES: [&str; 2] = ["text/plain", "application/json"];
 /// The parameters of other reads, which mean nothing for the past.
 const OF_THE_PRESENT: [&str; 9] =
     ["count", "end", "if_absent", "missing", "since", "start", "wait", "waiters", "watch"];
@@ -57,7 +55,7 @@ pub(super) fn prefix_history(
 fn list(head: &RequestHead<'_, '_>, scope: HistoryScope, query: &Query<'_>) -> Result<Action, Problem> {
     query.refuse_with("history", &OF_THE_PRESENT)?;
     refuse_conditions(head, "leave them out to list the history")?;
-    let is_json = preferred(head, &MEDIA_TYPES) > 0;
+    let is_json = prefers_json(head);
     let with_values = query.flag("values")?;
     if with_values && !is_json {
         return Err(bad_parameter("values are listed as JSON only; send Accept: application/json"));

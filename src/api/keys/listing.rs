@@ -11,7 +11,7 @@ use crate::api::keys::value::ttl_s;
 use crate::api::keys::write::WriteResponder;
 use crate::api::request::HttpRequest;
 use crate::api::request::condition::{check_read_conditions, read_condition, refuse_conditions};
-use crate::api::request::headers::{check_method, idempotency_key, preferred};
+use crate::api::request::headers::{check_method, idempotency_key, prefers_json};
 use crate::api::request::query::{Query, bad_parameter};
 use crate::api::responder::{Answer, ListWaiter, NodeState, Responder};
 use crate::http::head::RequestHead;
@@ -28,8 +28,6 @@ use crate::util::time::LogicalTime;
 use crate::watch::{Subscription, WaitFor, WatchKind};
 
 const ALLOW: &str = "GET, HEAD, POST, DELETE";
-/// The media types of a listing. The default comes first.
-const MEDIA_TYPES: [&str; 2] = ["text/plain", "application/json"];
 const PARAMETERS: &[&str] = &[
     "after",
     "consistency",
@@ -119,7 +117,7 @@ fn listing(query: &Query<'_>) -> Result<Listing, Problem> {
 }
 
 fn form(head: &RequestHead<'_, '_>, query: &Query<'_>) -> Result<ListingForm, Problem> {
-    if preferred(head, &MEDIA_TYPES) > 0 {
+    if prefers_json(head) {
         return Ok(ListingForm::Json);
     }
     // With `watch`, `values` is refused in every format, for another reason.

@@ -55,6 +55,11 @@ pub(crate) fn preferred(head: &RequestHead<'_, '_>, offered: &[&str]) -> usize {
     best_position
 }
 
+/// Whether the client prefers JSON to plain text, which is the default.
+pub(crate) fn prefers_json(head: &RequestHead<'_, '_>) -> bool {
+    preferred(head, &["text/plain", "application/json"]) > 0
+}
+
 /// Whether `Accept` names this exact type with a weight above 0.
 pub(crate) fn is_named(head: &RequestHead<'_, '_>, offer: &str) -> bool {
     best_fit(head, offer).is_some_and(|(fit, quality)| fit == Specificity::Exact && quality > 0)

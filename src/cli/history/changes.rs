@@ -190,17 +190,16 @@ impl Query<'_> {
         let mut left = self.limit.unwrap_or(usize::MAX);
         let mut after = None;
         let mut dropped = 0;
-        let mut has_pages = false;
         loop {
+            let is_later_page = after.is_some();
             let limit = left.min(PAGE_KEYS_DEFAULT);
             let request = self.request().parameter("limit", limit).maybe_parameter("after", after);
             let page: PageJson<C> = client.execute_at_level_3(&request)?.parse()?;
 
-            if self.revision.is_some() && has_pages && page.changes.is_empty() && page.next.is_none() {
+            if self.revision.is_some() && is_later_page && page.changes.is_empty() && page.next.is_none() {
                 dropped = dropped.max(self.count_dropped(client)?);
             }
 
-            has_pages = true;
             left = left.saturating_sub(page.changes.len());
             after = page.next;
             dropped = dropped.max(page.dropped);
