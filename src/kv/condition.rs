@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::kv::items::Item;
+use crate::kv::item::Item;
 use crate::raft::types::Index;
 
 /// What must be true of a key for a command to take effect: RFC 9110, section 13.1. Both parts must hold.

@@ -36,7 +36,7 @@ impl Count {
             Some(cursor) => Bound::Excluded(cursor),
             None => self.range.first(),
         };
-        let keys = items.iter_from(first).map(|(key, _)| key).take_while(|key| self.range.contains(key));
+        let keys = items.keys_from(first).take_while(|key| self.range.contains(key));
         let mut last = None;
         for key in keys.take(*left) {
             last = Some(key);

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use crate::kv::command::{Command, Condition, Write, ensure};
 use crate::kv::history::ChangeKind;
 use crate::kv::idempotency::{Record, RetryId, StoredOutcome, decode_outcome, fingerprint};
+use crate::kv::item::Item;
 use crate::kv::item_builder::ItemBuilder;
-use crate::kv::items::Item;
 use crate::kv::key_changes::OldValue;
 use crate::kv::lines::Waiter;
 use crate::kv::outcome::{Applied, Refusal};
@@ -104,6 +104,7 @@ impl Store {
             Some(key) if !is_unconditional_put => self.items.get(key),
             _ => None,
         };
+        let current = current.as_ref();
         let revision = current.map(|item| item.revision);
         let holds = command.condition().is_none_or(|condition| condition.holds(revision));
         if !holds {
@@ -114,7 +115,7 @@ impl Store {
         match command {
             Command::Put { key, value, content_type, ttl_ms, .. } => {
                 let item = builder.item(value, content_type.map(Arc::from), ttl_ms);
-                self.put(key, item);
+                self.put(&key, item);
             }
             Command::Delete { key, .. } => self.remove(index, &key, ChangeKind::Delete),
             Command::Forget { key, .. } => self.forget(index, &key),
@@ -124,11 +125,11 @@ impl Store {
                     Some(content_type) => Some(Arc::from(content_type)),
                     None => current.and_then(|item| item.content_type.clone()),
                 };
-                self.put(key, builder.item(value, content_type, ttl_ms));
+                self.put(&key, builder.item(value, content_type, ttl_ms));
             }
             Command::Add { key, by, ttl_ms, .. } => {
                 let (number, item) = builder.add(&key, current, by, ttl_ms)?;
-                self.put(key, item);
+                self.put(&key, item);
                 return Ok(Applied::Counted(number));
             }
             Command::Transaction(transaction) => {
@@ -163,7 +164,7 @@ impl Store {
     fn apply_writes(&mut self, index: Index, writes: Writes) {
         for (key, item) in writes {
             match item {
-                Some(item) => self.put(key, item),
+                Some(item) => self.put(&key, item),
                 None => self.remove(index, &key, ChangeKind::Delete),
             }
         }

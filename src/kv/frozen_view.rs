@@ -2,8 +2,7 @@
 //! are applied.
 //!
 //! Creating the view copies nothing. When an entry changes or deletes an item that was not visited yet, the
-//! view saves the old item until the cursor reaches it. Values are shared, so this costs a key and a few
-//! words, and keeps the old value in memory.
+//! view saves the old item until the cursor reaches it. This keeps the old value in memory.
 //!
 //! ```text
 //!            cursor
@@ -13,10 +12,10 @@
 //! ```
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use crate::kv::items::{Item, Items, item_bytes};
+use crate::kv::item::Item;
+use crate::kv::items::Items;
 use crate::raft::types::Index;
 
 /// The cost of skipping an item that is newer than the view, in bytes of the budget.
@@ -30,14 +29,13 @@ pub(super) struct FrozenView {
     /// The last key that was visited. `None` before the first.
     cursor: Option<Box<str>>,
     /// The old items of the keys after the cursor that were changed or deleted since `index`.
-    pub(super) saved: BTreeMap<Box<str>, Item>,
-    pub(super) saved_bytes: u64,
+    pub(super) saved: Items,
 }
 
 impl FrozenView {
     /// A view of the current state, whose last applied entry is `index`.
     pub(super) fn new(index: Index) -> FrozenView {
-        FrozenView { index, cursor: None, saved: BTreeMap::new(), saved_bytes: 0 }
+        FrozenView { index, cursor: None, saved: Items::default() }
     }
 
     /// Saves an item that an entry has replaced, renewed or deleted, if the view still needs it.
@@ -45,12 +43,11 @@ impl FrozenView {
         let is_newer = old.revision > self.index;
         let is_visited = self.cursor.as_deref().is_some_and(|cursor| key <= cursor);
         // A renewal keeps the revision, so the revision does not show that the item has changed before.
-        if is_newer || is_visited || self.saved.contains_key(key) {
+        if is_newer || is_visited || self.saved.contains(key) {
             return;
         }
 
-        self.saved_bytes += item_bytes(key, old);
-        self.saved.insert(key.into(), old.clone());
+        self.saved.put(key, old);
     }
 
     /// Passes the next items to `visit` until `budget` bytes are used. `visit` returns the cost of each item,
@@ -80,9 +77,9 @@ impl FrozenView {
                 }
                 let cost = visit(&key, &old);
                 left = left.saturating_sub(cost);
-                reached = Some(Cow::Owned(key.into_string()));
+                reached = Some(Cow::Owned(key));
             } else if let Some((key, item)) = items.next() {
-                let cost = if item.revision <= self.index { visit(key, item) } else { SKIPPED_ITEM_BYTES };
+                let cost = if item.revision <= self.index { visit(key, &item) } else { SKIPPED_ITEM_BYTES };
                 left = left.saturating_sub(cost);
                 reached = Some(Cow::Borrowed(key));
             } else {
@@ -98,17 +95,11 @@ impl FrozenView {
     }
 
     /// Removes and returns the first saved item, unless its key is after `limit`.
-    fn pop_saved_up_to(&mut self, limit: Option<&str>) -> Option<(Box<str>, Item)> {
-        let first = self.saved.first_entry()?;
-        let first_key: &str = first.key();
-        if let Some(limit) = limit
-            && first_key > limit
-        {
+    fn pop_saved_up_to(&mut self, limit: Option<&str>) -> Option<(String, Item)> {
+        let first_key = self.saved.first_key()?;
+        if limit.is_some_and(|limit| first_key > limit) {
             return None;
         }
-
-        let (key, old) = first.remove_entry();
-        self.saved_bytes -= item_bytes(&key, &old);
-        Some((key, old))
+        self.saved.pop_first()
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::vec::Drain;
 
 use crate::kv::attribution::Attribution;
-use crate::kv::items::Item;
+use crate::kv::item::Item;
 use crate::kv::range::KeyRange;
 use crate::raft::types::Index;
 

@@ -5,7 +5,7 @@ use std::ops::{Bound, RangeBounds as _};
 use std::sync::Arc;
 
 use crate::kv::attribution::Attribution;
-use crate::kv::items::Item;
+use crate::kv::item::Item;
 use crate::kv::store::{PAGE_BYTES_MAX, Store};
 use crate::kv::version::{Before, Position, Version};
 use crate::raft::types::Index;
@@ -139,14 +139,14 @@ impl HistoryPage {
 impl Store {
     /// The item that the key had at a revision, if that is known and kept.
     #[must_use]
-    pub fn item_at(&self, key: &str, revision: Index) -> Option<&Item> {
+    pub fn item_at(&self, key: &str, revision: Index) -> Option<Item> {
         if revision > self.applied_index {
             return None;
         }
 
         let first_later_change = self.versions.of(key).find(|version| version.position.revision > revision);
         let item = match first_later_change {
-            Some(version) => version.kept()?,
+            Some(version) => version.kept()?.clone(),
             None => self.items.get(key)?,
         };
         // The versions in between may have been dropped.
@@ -187,7 +187,7 @@ impl Store {
             self.versions.of(key).map(|version| self.listed_change(version)).collect();
         let replaced = self.versions.of(key).filter_map(Version::kept);
         changes.extend(replaced.map(|item| ListedChange::of_item(key, item, false)));
-        changes.extend(self.items.get(key).map(|item| ListedChange::of_item(key, item, true)));
+        changes.extend(self.items.get(key).map(|item| ListedChange::of_item(key, &item, true)));
 
         // The sort is stable, so a change that has a version is listed by that.
         changes.sort_by_key(|change| Reverse(change.position.revision));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::kv::attribution::Attribution;
-use crate::kv::items::Item;
+use crate::kv::item::Item;
 use crate::kv::outcome::Refusal;
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;

@@ -11,7 +11,7 @@
 //! - An item without a content type has `type len` `0xffff`.
 
 use crate::kv::attribution::Attribution;
-use crate::kv::items::Item;
+use crate::kv::item::Item;
 use crate::kv::state_hash::StateHash;
 use crate::limits::{CONTENT_TYPE_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 

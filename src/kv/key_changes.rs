@@ -8,7 +8,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::kv::history::{Change, ChangeKind};
-use crate::kv::items::Item;
+use crate::kv::item::Item;
 use crate::kv::outcome::Applied;
 use crate::kv::store::Store;
 use crate::kv::version::{Before, Position, Version};
@@ -22,15 +22,15 @@ pub(super) enum OldValue {
 }
 
 impl Store {
-    pub(super) fn put(&mut self, key: String, item: Item) {
+    pub(super) fn put(&mut self, key: &str, item: Item) {
+        let old = self.items.put(key, &item);
         let change = Change {
             revision: item.revision,
-            key: Arc::from(key.as_str()),
+            key: Arc::from(key),
             attribution: item.attribution.clone(),
-            kind: ChangeKind::Put(item.clone()),
+            kind: ChangeKind::Put(item),
             is_last: false,
         };
-        let old = self.items.put(key, item);
         self.on_change(change, old, OldValue::Keep);
     }
 
@@ -65,7 +65,7 @@ impl Store {
     ) -> Option<Applied> {
         let mut progress = self.progress.take().unwrap_or_default();
         for _ in 0..max {
-            let Some(key) = self.items.with_prefix(prefix).next().map(|(key, _)| Arc::from(key)) else {
+            let Some(key) = self.items.keys_with_prefix(prefix).next().map(Arc::from) else {
                 return Some(Applied::Deleted(progress.deleted));
             };
             self.remove_key(revision, key, ChangeKind::Delete, old_value);

@@ -1,11 +1,12 @@
 //! Renewals in the state machine. A logged renewal gives its keys a [`Lease`] and a horizon. Up to that
 //! horizon, the leader renews them without the log: see `replica/renewal`.
 
+use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::kv::command::{Condition, Renewal, RenewalTarget, Requirement};
 use crate::kv::history::ChangeKind;
-use crate::kv::items::{Item, Lease};
+use crate::kv::item::{Item, Lease};
 use crate::kv::outcome::{Applied, Refusal};
 use crate::kv::store::Store;
 use crate::limits::{LEASE_HORIZON_MS, RENEWED_KEYS_MAX, RENEWED_PREFIX_KEYS_MAX};
@@ -15,11 +16,18 @@ use crate::raft::types::Index;
 #[derive(Debug)]
 pub enum RenewalPlan<'a> {
     /// It renews these keys, at least one, and has this outcome.
-    Renew(Vec<(&'a str, &'a Item)>, Applied),
+    Renew(Vec<(&'a str, Item)>, Applied),
     /// It writes its value.
     Write,
     /// It changes nothing, and has this outcome.
     Nothing(Applied),
+}
+
+impl RenewalPlan<'_> {
+    fn of_key(key: &str, item: Item) -> RenewalPlan<'_> {
+        let outcome = Applied::Renewed(item.revision);
+        RenewalPlan::Renew(vec![(key, item)], outcome)
+    }
 }
 
 impl Store {
@@ -46,12 +54,14 @@ impl Store {
         if item.expires_at.is_none() {
             return RenewalPlan::Nothing(Applied::Refused(Refusal::NoTtl { key: key.to_owned() }));
         }
-        RenewalPlan::Renew(vec![(key, item)], Applied::Renewed(item.revision))
+        RenewalPlan::of_key(key, item)
     }
 
     fn plan_for_prefix(&self, prefix: &str) -> RenewalPlan<'_> {
         let mut keys = Vec::new();
-        for (position, (key, item)) in self.items.with_prefix(prefix).enumerate() {
+        let items =
+            self.items.iter_from(Bound::Included(prefix)).take_while(|(key, _)| key.starts_with(prefix));
+        for (position, (key, item)) in items.enumerate() {
             if item.expires_at.is_some() {
                 keys.push((key, item));
             }
@@ -72,7 +82,8 @@ impl Store {
         has_ttl: bool,
     ) -> RenewalPlan<'a> {
         let item = self.items.get(key);
-        if let Some(position) = requirements.iter().position(|requirement| !requirement.holds(item)) {
+        if let Some(position) = requirements.iter().position(|requirement| !requirement.holds(item.as_ref()))
+        {
             let position = u32::try_from(position).expect("the number of requirements is limited");
             let current = item.map(|item| item.revision);
             return RenewalPlan::Nothing(Applied::RequirementFailed { position, current });
@@ -86,13 +97,13 @@ impl Store {
         if !has_ttl {
             return RenewalPlan::Nothing(Applied::Renewed(item.revision));
         }
-        RenewalPlan::Renew(vec![(key, item)], Applied::Renewed(item.revision))
+        RenewalPlan::of_key(key, item)
     }
 
     /// Executes the renewal of the entry at `index`.
     pub(super) fn renew(&mut self, index: Index, renewal: Renewal) -> Applied {
         if let RenewalTarget::Prefix { prefix } = &renewal.target {
-            self.scanned += self.items.with_prefix(prefix).take(RENEWED_PREFIX_KEYS_MAX).count();
+            self.scanned += self.items.keys_with_prefix(prefix).take(RENEWED_PREFIX_KEYS_MAX).count();
         }
 
         let (keys, outcome) = match self.plan_renewal(&renewal) {
@@ -103,7 +114,7 @@ impl Store {
                     unreachable!("only a renewal with a value writes")
                 };
                 let item = self.item_builder(index).item(value, None, renewal.ttl_ms);
-                self.put(key, item);
+                self.put(&key, item);
                 return Applied::Written;
             }
         };
@@ -113,12 +124,12 @@ impl Store {
         let expires_at = Some(self.logical_time.after(ttl_ms + LEASE_HORIZON_MS));
         let mut renewed = Vec::new();
         for (key, item) in keys {
-            let item = Item { expires_at, lease: Some(Arc::clone(&lease)), ..item.clone() };
+            let item = Item { expires_at, lease: Some(Arc::clone(&lease)), ..item };
             renewed.push((Arc::<str>::from(key), item));
         }
 
         for (key, item) in renewed {
-            let old = self.items.put(key.to_string(), item);
+            let old = self.items.put(&key, &item);
             self.views.on_change(&key, old.as_ref(), true);
             self.lease_changes.push(key);
         }
@@ -135,8 +146,8 @@ impl Store {
         }
     }
 
-    fn lease(&self, key: &str) -> Option<&Lease> {
-        self.items.get(key)?.lease.as_deref()
+    fn lease(&self, key: &str) -> Option<Arc<Lease>> {
+        self.items.get(key)?.lease
     }
 
     /// The number of keys that have a lease.

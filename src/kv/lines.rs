@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::kv::command::{Acquisition, Attribution, check_acquisition, check_key, slot_prefix};
 use crate::kv::idempotency::RetryId;
-use crate::kv::items::memory_bytes;
+use crate::kv::item::memory_bytes;
 use crate::kv::outcome::Refusal;
 use crate::kv::session::WriteId;
 use crate::limits::{IDEMPOTENCY_KEY_BYTES_MAX, LINE_WAITERS_MAX, LINES_BYTES_MAX, RECENT_GRANTS_MAX};
@@ -17,7 +17,7 @@ use crate::util::pack::{element_len, pack_elements, unpack_elements};
 use crate::util::time::LogicalTime;
 
 /// Bytes of memory that a waiter needs in addition to its future item: its line, and its indexes.
-const WAITER_OVERHEAD_BYTES: usize = 512;
+const WAITER_OVERHEAD_BYTES: usize = 640;
 
 /// The approximate memory of a waiter, in bytes. It covers the item that the waiter becomes, so a grant needs
 /// no more memory.

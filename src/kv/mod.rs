@@ -5,6 +5,7 @@
 //! | [`command`] | the commands |
 //! | [`payload`] | their encoding in a log entry |
 //! | [`store`] | the state, and how commands are applied to it |
+//! | [`item`] | a value with its metadata; `items` packs them into the pages of `packed_map` |
 //! | [`outcome`] | the results of commands |
 //! | [`session`] | why a write that is sent twice is applied only once |
 //! | [`leases`] | renewals |
@@ -26,13 +27,17 @@ mod frozen_view;
 pub mod history;
 pub mod history_page;
 pub(crate) mod idempotency;
+mod interner;
+pub mod item;
 mod item_builder;
 mod item_format;
-pub mod items;
+mod item_packer;
+mod items;
 mod key_changes;
 pub mod leases;
 pub mod lines;
 pub mod outcome;
+mod packed_map;
 pub mod page;
 pub mod payload;
 pub mod range;
@@ -48,6 +53,7 @@ pub mod tokens;
 mod transaction;
 pub mod version;
 mod version_format;
+mod version_index;
 pub mod versions;
 pub(crate) mod views;
 mod waiting;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::kv::attribution::Attribution;
-use crate::kv::items::{Item, Lease, ms_left};
+use crate::kv::item::{Item, Lease, ms_left};
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
 
@@ -37,8 +37,7 @@ impl Listed<'_> {
     }
 }
 
-/// Keys in order, with their metadata. A page shares only the requested values with the store. Building it
-/// reads no value and needs no allocation per key.
+/// Keys in order, with their metadata. It holds their values only if those were requested.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Page {
     /// All keys, concatenated.
@@ -65,7 +64,7 @@ struct PageEntry {
 impl Page {
     /// The first of `items` that fit within `keys_max` and `bytes_max`. The first key always fits.
     pub(super) fn of<'a>(
-        items: impl Iterator<Item = (&'a str, &'a Item)>,
+        items: impl Iterator<Item = (&'a str, Item)>,
         keys_max: usize,
         bytes_max: usize,
         with_values: bool,
@@ -80,16 +79,17 @@ impl Page {
                 break;
             }
 
-            let value = if with_values { Some(Arc::clone(&item.value)) } else { None };
+            let size = item.value.len() as u64;
+            let value = if with_values { Some(item.value) } else { None };
             page.bytes = bytes;
             page.keys.push_str(key);
             page.entries.push(PageEntry {
                 end: page.keys.len(),
                 revision: item.revision,
-                size: item.value.len() as u64,
+                size,
                 expires_at: item.expires_at,
-                lease: item.lease.clone(),
-                attribution: item.attribution.clone(),
+                lease: item.lease,
+                attribution: item.attribution,
                 value,
             });
         }

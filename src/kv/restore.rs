@@ -3,13 +3,11 @@
 //! Everything is validated, so the result is always a valid state. Memory is allocated only for data that is
 //! present, never on the basis of a length field alone.
 
-use std::sync::Arc;
-
 use thiserror::Error;
 
 use crate::kv::command::ensure;
+use crate::kv::item::Item;
 use crate::kv::item_format::hash_item;
-use crate::kv::items::Item;
 use crate::kv::sections::decode_sections;
 use crate::kv::snapshot::{
     Header, TRAILER_BYTES, VERSION, VERSION_COUNT_BYTES, VERSION_WITH_TOKENS, hash_record,
@@ -79,8 +77,8 @@ pub struct Restore {
     /// Once it is parsed: the header, and the hash of everything parsed so far.
     header: Option<(Header, StateHash)>,
     pub(super) store: Store,
-    /// Parsed items that are not in `store` yet.
-    items: Vec<(Box<str>, Item)>,
+    /// The key of the last item. No key is empty.
+    last_key: Box<str>,
     is_complete: bool,
 }
 
@@ -112,8 +110,7 @@ impl Restore {
     }
 
     /// Parses at most `parts_max` records, versions and items from the bytes received, and returns how many it parsed.
-    /// Values that are unchanged from the earlier state `before` are shared with it, so two similar states
-    /// need little more memory than one.
+    /// Long values that are unchanged from the earlier state `before` are shared with it.
     ///
     /// # Errors
     /// When the snapshot is invalid. Never panics, whatever the input.
@@ -137,11 +134,10 @@ impl Restore {
         Ok(parts_max)
     }
 
-    /// Inserts the items parsed so far into the state. Without this, [`Restore::finish`] inserts them all at
-    /// once, which is faster overall.
-    pub fn build(&mut self) {
-        let items = std::mem::take(&mut self.items);
-        self.store.items.append(items);
+    /// The approximate memory of what is loaded so far, in bytes.
+    #[must_use]
+    pub fn memory_bytes(&self) -> u64 {
+        self.store.total_memory_bytes()
     }
 
     /// Returns the state, after all bytes were parsed.
@@ -152,7 +148,6 @@ impl Restore {
         ensure(self.is_complete, self.missing())?;
         let (header, _) = self.header.take().expect("a complete snapshot has a header");
         let Header { applied_index, logical_time, .. } = header;
-        self.build();
         let due_lines = self.store.lines.names().cloned().collect();
         Ok(Store { applied_index, logical_time, due_lines, ..self.store })
     }
@@ -168,7 +163,7 @@ impl Restore {
 
         let records = self.store.idempotency.records.len() as u64;
         let versions = self.store.versions.count() as u64;
-        let items = self.store.key_count() + self.items.len() as u64;
+        let items = self.store.key_count();
         if records < header.records {
             self.load_record(&header, records + 1, &mut hash)?;
         } else if versions < header.versions {
@@ -256,17 +251,12 @@ impl Restore {
     ) -> Result<(), RestoreError> {
         let broken = |rule| RestoreError::Item(number, rule);
         let (key, mut item) = self.read_item(header, broken)?;
-        let last_key: Option<&str> = match self.items.last() {
-            Some((last_key, _)) => Some(last_key.as_ref()),
-            None => self.store.items.last_key(),
-        };
-        if let Some(last_key) = last_key {
-            ensure(*last_key < *key, broken("is out of order"))?;
-        }
+        ensure(self.last_key < key, broken("is out of order"))?;
         hash_item(hash, &key, &item);
 
         share_value(&mut item, before.get(&key));
-        self.items.push((key, item));
+        self.store.items.put(&key, &item);
+        self.last_key = key;
         Ok(())
     }
 
@@ -283,10 +273,10 @@ impl Restore {
 }
 
 /// Lets a loaded item use the memory of an equal value in the earlier state.
-fn share_value(item: &mut Item, old: Option<&Item>) {
+fn share_value(item: &mut Item, old: Option<Item>) {
     if let Some(old) = old
         && old.value == item.value
     {
-        item.value = Arc::clone(&old.value);
+        item.value = old.value;
     }
 }

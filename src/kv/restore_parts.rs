@@ -5,8 +5,8 @@ use std::sync::Arc;
 use crate::kv::attribution::{ATTRIBUTION_HEADER_BYTES, Attribution};
 use crate::kv::command::ensure;
 use crate::kv::idempotency::{RECORD_HEADER_BYTES, Record, StoredOutcome, decode_outcome};
+use crate::kv::item::{ITEM_HEADER_BYTES, Item, LEASE_BYTES, Lease};
 use crate::kv::item_format::{HAS_ATTRIBUTION, HAS_LEASE, NO_TYPE};
-use crate::kv::items::{ITEM_HEADER_BYTES, Item, LEASE_BYTES, Lease};
 use crate::kv::restore::{Restore, RestoreError};
 use crate::kv::session::{Sessions, WriteId};
 use crate::kv::snapshot::{

@@ -11,8 +11,9 @@ use crate::kv::count::Count;
 use crate::kv::frozen_view::FrozenView;
 use crate::kv::history::{Change, Changes};
 use crate::kv::idempotency::Idempotency;
+use crate::kv::item::{ITEM_HEADER_BYTES, Item};
 use crate::kv::item_format::hash_item;
-use crate::kv::items::{ITEM_HEADER_BYTES, Item, Items};
+use crate::kv::items::Items;
 use crate::kv::lines::{LineName, Lines};
 use crate::kv::outcome::{Applied, WaitEnd};
 use crate::kv::page::Page;
@@ -65,7 +66,7 @@ pub struct Store {
     /// The attribution of the last write that was executed.
     pub(super) attribution: Option<Attribution>,
     pub(super) shared_writers: SharedWriters,
-    /// Set while an entry is partly applied.
+    /// Set while the state is not settled.
     pub(super) progress: Option<Progress>,
     pub(super) views: Views,
 }
@@ -132,7 +133,8 @@ impl Store {
         Some(outcome)
     }
 
-    /// Whether no entry is partly applied. While one is, no key may be read and no snapshot may start.
+    /// Whether the keys are those of the applied index: no entry is partly applied, and they are not discarded.
+    /// Otherwise no key may be read, and no snapshot may start.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.progress.is_none()
@@ -198,7 +200,7 @@ impl Store {
     }
 
     /// The keys of a range with their items, in order.
-    pub fn range(&self, range: &KeyRange) -> impl Iterator<Item = (&str, &Item)> {
+    pub fn range(&self, range: &KeyRange) -> impl Iterator<Item = (&str, Item)> {
         self.items.iter_from(range.first()).take_while(|(key, _)| range.contains(key))
     }
 
@@ -266,7 +268,7 @@ impl Store {
 
     /// The key's item, if the key exists.
     #[must_use]
-    pub fn get(&self, key: &str) -> Option<&Item> {
+    pub fn get(&self, key: &str) -> Option<Item> {
         self.items.get(key)
     }
 
@@ -287,6 +289,12 @@ impl Store {
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         self.items.memory_bytes() + self.lines.memory_bytes()
+    }
+
+    /// The approximate memory of keys, waiters and versions, in bytes.
+    #[must_use]
+    pub fn total_memory_bytes(&self) -> u64 {
+        self.memory_bytes() + self.versions.bytes()
     }
 
     /// The recent changes of permanent keys, with the values that they have replaced.
@@ -325,7 +333,7 @@ impl Store {
             hash_version(&mut hash, version);
         }
         for (key, item) in self.items.iter_from(Bound::Unbounded) {
-            hash_item(&mut hash, key, item);
+            hash_item(&mut hash, key, &item);
         }
         hash.get()
     }
@@ -425,15 +433,23 @@ impl Store {
         self.views.end_backup();
     }
 
-    /// Replaces this state with a later one. Any snapshot, backup or count in progress is cancelled.
+    /// Gives up the keys and versions, to make room for a later state. Any snapshot, backup or count in
+    /// progress is cancelled. The state is not settled until [`Store::replace`].
+    pub fn discard_keys(&mut self) {
+        self.progress = Some(Progress::default());
+        self.abandon_snapshot();
+        self.stop_counting();
+        self.views.end_backup();
+        self.views.discarded.push(std::mem::take(&mut self.items));
+        self.views.discarded_versions.push(std::mem::take(&mut self.versions));
+    }
+
+    /// Replaces this state with a later one.
     pub fn replace(&mut self, later: Store) {
-        let mut earlier = std::mem::replace(self, later);
-        earlier.views.end_backup();
+        self.discard_keys();
+        let earlier = std::mem::replace(self, later);
         self.changes.bytes_max = earlier.changes.bytes_max;
-        self.views.discarded = earlier.views.discarded;
-        self.views.discarded.push(earlier.items.into_map());
-        self.views.discarded_versions = earlier.views.discarded_versions;
-        self.views.discarded_versions.push(earlier.versions);
+        self.views = earlier.views;
     }
 
     /// Frees at most `keys_max` keys, and as many versions, of replaced states and ended backups.
@@ -447,7 +463,7 @@ impl Store {
         for _ in 0..keys_max {
             items.pop_first();
         }
-        if items.is_empty() {
+        if items.count() == 0 {
             self.views.discarded.pop();
         }
     }
@@ -455,7 +471,7 @@ impl Store {
     /// The number of keys that [`Store::free_discarded`] has yet to free.
     #[must_use]
     pub fn discarded_count(&self) -> u64 {
-        self.views.discarded.iter().map(|items| items.len() as u64).sum()
+        self.views.discarded.iter().map(Items::count).sum()
     }
 
     /// Whether [`Store::free_discarded`] has something to do.

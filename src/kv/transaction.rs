@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::kv::command::{Operation, Requirement, Transaction};
+use crate::kv::item::Item;
 use crate::kv::item_builder::ItemBuilder;
-use crate::kv::items::{Item, Items};
+use crate::kv::items::Items;
 use crate::kv::outcome::{Applied, OperationResult, Refusal, TransactionResult};
 use crate::limits::{
     IDEMPOTENT_OUTCOME_BYTES_MAX, KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, TRANSACTION_READ_BYTES_MAX,
@@ -53,7 +54,8 @@ impl<'a> Overlay<'a> {
 
     /// Executes the transaction. Returns its outcome and the writes to apply.
     pub(super) fn run(mut self, transaction: Transaction) -> Result<(Applied, Writes), Refusal> {
-        let fails = |(key, requirement): &(String, Requirement)| !requirement.holds(self.items.get(key));
+        let fails =
+            |(key, requirement): &(String, Requirement)| !requirement.holds(self.items.get(key).as_ref());
         let failed = transaction.conditions.iter().position(fails);
 
         let mut operations = transaction.then;
@@ -78,12 +80,12 @@ impl<'a> Overlay<'a> {
     fn step(&mut self, operation: Operation) -> Result<OperationResult, Refusal> {
         // Earlier operations of this transaction take precedence over the state.
         let current = match self.writes.get(operation.key()) {
-            Some(write) => write.as_ref(),
+            Some(write) => write.clone(),
             None => self.items.get(operation.key()),
         };
 
         let is_read = matches!(operation, Operation::Get { .. });
-        let read_bytes = match current {
+        let read_bytes = match &current {
             Some(item) if is_read => item.value.len(),
             _ => 0,
         };
@@ -101,7 +103,7 @@ impl<'a> Overlay<'a> {
                 OperationResult::Put { key }
             }
             Operation::Add { key, by, ttl_ms } => {
-                let (value, item) = self.builder.add(&key, current, by, ttl_ms)?;
+                let (value, item) = self.builder.add(&key, current.as_ref(), by, ttl_ms)?;
                 self.writes.insert(key.clone(), Some(item));
                 OperationResult::Added { key, value }
             }
@@ -111,7 +113,7 @@ impl<'a> Overlay<'a> {
                 OperationResult::Deleted { key, existed }
             }
             Operation::Get { key } => {
-                let found = current.map(|item| (item.revision, Arc::clone(&item.value)));
+                let found = current.map(|item| (item.revision, item.value));
                 OperationResult::Got { key, found }
             }
         })

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::kv::attribution::Attribution;
-use crate::kv::items::Item;
+use crate::kv::item::Item;
 use crate::limits::VERSION_OVERHEAD_BYTES;
 use crate::raft::types::Index;
 
@@ -72,7 +72,8 @@ impl Version {
     #[must_use]
     pub fn cost(&self) -> u64 {
         let kept_bytes = self.kept().map_or(0, Item::bytes);
-        VERSION_OVERHEAD_BYTES + (self.key.len() + kept_bytes) as u64
+        // The index of the versions has a copy of the key.
+        VERSION_OVERHEAD_BYTES + (2 * self.key.len() + kept_bytes) as u64
     }
 
     /// The replaced item, if it is kept.

@@ -8,8 +8,8 @@
 //! `number` and `size` have 32 bits, the other numbers 64. `before` is the revision of the replaced item, or 0
 //! for a creation. An item is encoded as in `item_format.rs`, with the key.
 
+use crate::kv::item::item_bytes;
 use crate::kv::item_format::{encode_item, encode_numbers, hash_attribution, hash_item};
-use crate::kv::items::item_bytes;
 use crate::kv::state_hash::StateHash;
 use crate::kv::version::{Before, Version};
 

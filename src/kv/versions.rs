@@ -6,13 +6,13 @@
 //! the budget. Otherwise the oldest of all goes. The eighth keeps room for them, so that a new key has a
 //! history even after a mass deletion has filled the budget.
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
 use crate::kv::version::{Position, Version, VersionLimits};
 use crate::kv::version_format::version_bytes;
+use crate::kv::version_index::{Summaries, Summary, VersionIndex};
 use crate::limits::{KEY_VERSIONS_MAX, VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_MAX};
 use crate::raft::types::Index;
 
@@ -34,8 +34,7 @@ pub struct Versions {
     /// For each entry that has lost some of its versions, but not all: how many.
     dropped: BTreeMap<Index, u64>,
 
-    /// Oldest first. No list is empty.
-    by_key: BTreeMap<Arc<str>, Vec<Summary>>,
+    by_key: VersionIndex,
     creations: BTreeSet<Position>,
     /// One element for each key that has earlier versions.
     earlier: BTreeSet<Earlier>,
@@ -43,14 +42,6 @@ pub struct Versions {
     creation_bytes: u64,
     earlier_bytes: u64,
     snapshot_bytes: u64,
-}
-
-/// What is needed of a version to choose which one goes.
-#[derive(Clone, Copy, PartialEq, Debug)]
-struct Summary {
-    position: Position,
-    cost: u32,
-    is_creation: bool,
 }
 
 /// The earlier versions of one key. The greatest goes first: the most costly, and of those the newest. That is
@@ -79,7 +70,7 @@ impl Default for Versions {
             limits: VersionLimits::default(),
             all: BTreeMap::new(),
             dropped: BTreeMap::new(),
-            by_key: BTreeMap::new(),
+            by_key: VersionIndex::default(),
             creations: BTreeSet::new(),
             earlier: BTreeSet::new(),
             bytes: 0,
@@ -98,7 +89,7 @@ impl Versions {
 
     /// The versions of one key, oldest first.
     pub fn of(&self, key: &str) -> impl DoubleEndedIterator<Item = &Version> {
-        self.summaries(key).iter().map(|summary| &*self.all[&summary.position])
+        self.by_key.get(key).into_iter().map(|summary| &*self.all[&summary.position])
     }
 
     /// The number of versions.
@@ -148,10 +139,6 @@ impl Versions {
         range: impl RangeBounds<Position>,
     ) -> impl DoubleEndedIterator<Item = &Version> {
         self.all.range(range).map(|(_, version)| &**version)
-    }
-
-    fn summaries(&self, key: &str) -> &[Summary] {
-        self.by_key.get(key).map_or(&[], Vec::as_slice)
     }
 
     fn oldest(&self) -> Option<Position> {
@@ -205,7 +192,7 @@ impl Versions {
         if self.newest()?.revision != applying {
             return None;
         }
-        let position = self.summaries(key).last()?.position;
+        let position = self.by_key.get(key).last()?.position;
         if position.revision != applying {
             return None;
         }
@@ -268,15 +255,13 @@ impl Versions {
     }
 
     /// Returns the key's oldest version if the key has too many now.
-    fn insert(&mut self, mut version: Version) -> Option<Position> {
+    fn insert(&mut self, version: Version) -> Option<Position> {
         let position = version.position;
         let cost = u32::try_from(version.cost()).expect("values are short enough");
         let summary = Summary { position, cost, is_creation: version.is_creation() };
         let mut surplus = None;
-        version.key = self.update_key(&version.key, |summaries| {
+        self.update_key(&version.key, |summaries| {
             let place = summaries.partition_point(|other| other.position < position);
-            // Most keys have one version, and a list would start with room for four.
-            summaries.reserve_exact(1);
             summaries.insert(place, summary);
             if summaries.len() > KEY_VERSIONS_MAX {
                 surplus = Some(summaries[0].position);
@@ -297,7 +282,6 @@ impl Versions {
         let version = self.all.remove(&position).expect("the indexes name only existing versions");
         self.update_key(&version.key, |summaries| {
             summaries.retain(|summary| summary.position != position);
-            summaries.shrink_to(summaries.len() + 1);
         });
 
         if version.is_creation() {
@@ -309,20 +293,15 @@ impl Versions {
         version
     }
 
-    /// Changes the list of a key, and keeps the index of earlier versions up to date. Returns the text of the key
-    /// that all its versions share.
-    fn update_key(&mut self, key: &Arc<str>, change: impl FnOnce(&mut Vec<Summary>)) -> Arc<str> {
-        let mut slot = match self.by_key.entry(Arc::clone(key)) {
-            Entry::Occupied(slot) => slot,
-            Entry::Vacant(slot) => slot.insert_entry(Vec::new()),
-        };
-        let shared_key = Arc::clone(slot.key());
-        let old = Earlier::of(slot.get());
-        change(slot.get_mut());
-        let new = Earlier::of(slot.get());
-        if slot.get().is_empty() {
-            slot.remove();
-        }
+    /// Changes the list of a key, and keeps the index of earlier versions up to date.
+    fn update_key(&mut self, key: &str, change: impl FnOnce(&mut Summaries)) {
+        let mut old = None;
+        let mut new = None;
+        self.by_key.update(key, |summaries| {
+            old = Earlier::of(summaries);
+            change(summaries);
+            new = Earlier::of(summaries);
+        });
 
         if let Some(old) = old {
             self.earlier.remove(&old);
@@ -332,7 +311,6 @@ impl Versions {
             self.earlier.insert(new);
             self.earlier_bytes += new.cost;
         }
-        shared_key
     }
 
     // ---- snapshots ------------------------------------------------------------------------------
@@ -389,7 +367,7 @@ impl Versions {
     pub(super) fn load(&mut self, version: Version) -> bool {
         let position = version.position;
         let is_newest = self.newest().is_none_or(|newest| newest < position);
-        let last_of_key = self.summaries(&version.key).last();
+        let last_of_key = self.by_key.get(&version.key).pop();
         let is_of_new_entry = last_of_key.is_none_or(|last| last.position.revision < position.revision);
         if !is_newest || !is_of_new_entry {
             return false;

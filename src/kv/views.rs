@@ -1,11 +1,10 @@
 //! The readers that scan the keys incrementally while entries are applied: a snapshot, a backup and a count.
 
-use std::collections::BTreeMap;
-
 use crate::kv::capture::Capture;
 use crate::kv::count::Count;
 use crate::kv::frozen_view::FrozenView;
-use crate::kv::items::Item;
+use crate::kv::item::Item;
+use crate::kv::items::Items;
 use crate::kv::versions::Versions;
 
 /// Most bytes of keys and values that are kept for a backup because they changed before its client received
@@ -20,7 +19,7 @@ pub(super) struct Views {
     pub(super) count: Option<Count>,
     /// The items of ended backups and replaced states. They are freed in steps, because freeing millions of
     /// keys at once would take too long.
-    pub(super) discarded: Vec<BTreeMap<Box<str>, Item>>,
+    pub(super) discarded: Vec<Items>,
     /// Likewise, the versions of replaced states.
     pub(super) discarded_versions: Vec<Versions>,
 }
@@ -40,7 +39,7 @@ impl Views {
         if let Some(backup) = &mut self.backup {
             backup.save_old(key, old);
             // A slow client must not make the node keep two copies of all data.
-            if backup.saved_bytes > BACKUP_ASIDE_BYTES_MAX {
+            if backup.saved.bytes() > BACKUP_ASIDE_BYTES_MAX {
                 self.end_backup();
             }
         }

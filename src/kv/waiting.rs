@@ -175,10 +175,10 @@ impl Store {
     /// How many more keys may be created in the line of this acquisition.
     fn vacancies(&self, acquisition: &Acquisition) -> usize {
         let LineName::Slots(prefix) = LineName::of(acquisition) else {
-            return if self.items.get(&acquisition.key).is_some() { 0 } else { 1 };
+            return if self.items.contains(&acquisition.key) { 0 } else { 1 };
         };
         let slots = acquisition.slots.expect("its line has slots") as usize;
-        slots - self.items.with_prefix(&prefix).take(slots).count()
+        slots - self.items.keys_with_prefix(&prefix).take(slots).count()
     }
 
     fn why_not_granted(&self, acquisition: &Acquisition) -> Applied {
@@ -200,7 +200,7 @@ impl Store {
         let Acquisition { key, value, content_type, ttl_ms, wait_ms, .. } = acquisition;
 
         // A slot that is taken again was in use before, and must stay if this client is gone.
-        if wait_ms.is_some() && self.items.get(&key).is_none() {
+        if wait_ms.is_some() && !self.items.contains(&key) {
             let idempotency_key = retry_id.map(|retry_id| retry_id.key);
             self.lines.push_grant(Grant { owner, key: key.clone(), revision: index, idempotency_key });
         }
@@ -209,6 +209,6 @@ impl Store {
         let attribution = attribution.map(|joined| joined.after(now - joined_time));
         let builder = ItemBuilder { revision: index, now, attribution };
         let item = builder.item(value, content_type.map(Arc::from), ttl_ms);
-        self.put(key, item);
+        self.put(&key, item);
     }
 }

@@ -169,13 +169,22 @@ impl<S: NodeStorage> Replica<S> {
         self.end_waits();
     }
 
-    /// Continues to load an installed snapshot of the leader. Until it is loaded, the old state stays in use
-    /// and no entry is applied.
+    /// Continues to load an installed snapshot of the leader. Until it is loaded, no entry is applied. The old
+    /// state serves stale reads as long as there is memory for both. After that, they wait for the new one.
     pub(super) fn advance_restore(&mut self, now: Millis) -> Result<(), StorageError> {
         let Some(restoring) = &mut self.restoring else { return Ok(()) };
-        let is_read = restoring.advance(self.raft.storage(), &self.store, self.keys_per_turn)?;
+        let both_bytes = self.store.total_memory_bytes() + restoring.memory_bytes();
+        let lacks_memory = self.memory.is_some_and(|memory| both_bytes > memory.data_bytes_max);
+        if lacks_memory && self.store.key_count() > 0 {
+            self.store.discard_keys();
+        }
+        // The memory must be free before it is used again.
+        if self.store.has_discarded() {
+            return Ok(());
+        }
+
         // The new state is built in parts, one in each turn, because a million keys take a second.
-        restoring.build();
+        let is_read = restoring.advance(self.raft.storage(), &self.store, self.keys_per_turn)?;
         if is_read {
             let restoring = self.restoring.take().expect("checked above");
             let snapshot = restoring.snapshot;

@@ -4,7 +4,7 @@ pub use crate::kv::attribution::Attribution;
 use crate::kv::command::Write;
 pub use crate::kv::history::{Change, ChangeKind, History};
 pub use crate::kv::history_page::{HistoryPage, HistoryQuery, HistoryScope, ListedChange};
-pub use crate::kv::items::Item;
+pub use crate::kv::item::Item;
 pub use crate::kv::lines::ListedWaiter;
 pub use crate::kv::outcome::{Applied, OperationResult, Refusal, TransactionResult};
 pub use crate::kv::page::{Listed, Page};

@@ -6,8 +6,8 @@
 //! responses. The rest of its limit is a reserve for requests, the history of watches and stored
 //! outcomes. Versions use what the keys leave: see `version_limits.rs`.
 
-use crate::kv::command::Command;
-use crate::kv::items::ITEM_MEMORY_OVERHEAD_BYTES_MAX;
+use crate::kv::command::{Command, HISTORY_LEVEL};
+use crate::kv::item::ITEM_MEMORY_OVERHEAD_BYTES_MAX;
 use crate::limits::TRANSACTION_OPERATIONS_MAX;
 use crate::raft::storage::NodeStorage;
 use crate::raft::types::NodeId;
@@ -20,6 +20,9 @@ use crate::util::time::Millis;
 const ROOM_BYTES_MIN: u64 = 1 << 20;
 /// Most bytes of memory that one byte of a payload can need, as a part of the shortest operation.
 const MEMORY_BYTES_PER_PAYLOAD_BYTE: u64 = 32;
+/// Below format level 3, a voter may run a release that does not pack its keys, and needs this much more for
+/// each.
+const UNPACKED_KEY_EXTRA_BYTES: u64 = 96;
 
 /// Whether the voters have memory for a write.
 pub(super) enum Fit {
@@ -45,9 +48,7 @@ impl<S: NodeStorage> Replica<S> {
     /// The approximate memory of keys and versions in bytes, including old keys that are still being freed.
     #[must_use]
     pub fn held_bytes(&self) -> u64 {
-        self.store.memory_bytes()
-            + self.store.versions().bytes()
-            + ITEM_MEMORY_OVERHEAD_BYTES_MAX * self.store.discarded_count()
+        self.store.total_memory_bytes() + ITEM_MEMORY_OVERHEAD_BYTES_MAX * self.store.discarded_count()
     }
 
     /// On the leader: for each live voter that has said so, how much memory the keys may have.
@@ -60,7 +61,11 @@ impl<S: NodeStorage> Replica<S> {
 
     /// On the leader: for each live voter, by how many bytes the keys may still grow.
     fn rooms(&self, now: Millis) -> impl Iterator<Item = (NodeId, u64)> {
-        self.data_limits(now).map(|(id, limit)| (id, limit.saturating_sub(self.store.memory_bytes())))
+        let mut used_bytes = self.store.memory_bytes();
+        if self.level() < HISTORY_LEVEL {
+            used_bytes += UNPACKED_KEY_EXTRA_BYTES * self.store.key_count();
+        }
+        self.data_limits(now).map(move |(id, limit)| (id, limit.saturating_sub(used_bytes)))
     }
 
     fn room(&self, now: Millis) -> u64 {

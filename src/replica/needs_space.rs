@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::kv::command::{Acquisition, Command, Operation, RenewalTarget, Transaction, Write};
-use crate::kv::items::memory_bytes;
+use crate::kv::item::memory_bytes;
 use crate::kv::lines::waiter_memory_bytes;
 use crate::kv::store::Store;
 
@@ -73,6 +73,7 @@ pub(super) fn memory_growth(store: &Store, command: &Command) -> u64 {
         }
         Command::Append { key, value, content_type, ttl_ms, .. } => {
             let current = store.get(key);
+            let current = current.as_ref();
             let value_len = current.map_or(0, |item| item.value.len()) + value.len();
             let current_type = current.and_then(|item| item.content_type.as_deref());
             let content_type = content_type.as_deref().or(current_type);

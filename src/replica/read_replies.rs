@@ -4,7 +4,7 @@
 use crate::kv::command::{COORDINATION_LEVEL, HISTORY_LEVEL};
 use crate::kv::history_page::SCANNED_VERSIONS_MAX;
 use crate::raft::storage::NodeStorage;
-use crate::replica::io::{HistoryQuery, Listing, Outcome, Request};
+use crate::replica::io::{HistoryQuery, Item, Listing, Outcome, Request};
 use crate::replica::reads::Read;
 use crate::replica::replica::Replica;
 
@@ -16,6 +16,12 @@ pub const READ_BYTES_PER_TURN_MAX: usize = 2 << 20;
 const ANSWER_OVERHEAD_BYTES: usize = 256;
 /// Bytes that each version counts for that a page of changes may have looked at.
 const SCANNED_VERSION_BYTES: usize = 32;
+
+/// The outcome of a read of one key, and its size in bytes.
+fn value_reply(item: Option<Item>) -> (Outcome, usize) {
+    let bytes = item.as_ref().map_or(0, |item| item.value.len());
+    (Outcome::Value(item), bytes)
+}
 
 impl<S: NodeStorage> Replica<S> {
     /// Answers reads until the turn's budget is used up. The others follow in later turns.
@@ -37,10 +43,7 @@ impl<S: NodeStorage> Replica<S> {
     fn answer_read(&mut self, read: Read) -> usize {
         let (outcome, bytes) = match read.request {
             Request::Barrier | Request::OwnBarrier => (Outcome::Reached, 0),
-            Request::Read { key, .. } => {
-                let item = self.store.get(&key);
-                (Outcome::Value(item.cloned()), item.map_or(0, |item| item.value.len()))
-            }
+            Request::Read { key, .. } => value_reply(self.store.get(&key)),
             Request::List { range, listing: Listing::Page { limit, with_values }, .. } => {
                 let page = self.store.page(&range, limit, with_values);
                 let bytes = page.bytes();
@@ -60,10 +63,7 @@ impl<S: NodeStorage> Replica<S> {
             Request::ReadAt { .. } | Request::History { .. } if self.level() < HISTORY_LEVEL => {
                 (Outcome::UpgradeNeeded, 0)
             }
-            Request::ReadAt { key, revision, .. } => {
-                let item = self.store.item_at(&key, revision);
-                (Outcome::Value(item.cloned()), item.map_or(0, |item| item.value.len()))
-            }
+            Request::ReadAt { key, revision, .. } => value_reply(self.store.item_at(&key, revision)),
             Request::History { query, .. } => self.read_history(&query),
             Request::TransferLeader { to } => {
                 self.await_transfer(read.ticket, to, read.deadline);

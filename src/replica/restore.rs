@@ -72,9 +72,9 @@ impl Restoring {
         }
     }
 
-    /// See [`Restore::build`].
-    pub(crate) fn build(&mut self) {
-        self.state.build();
+    /// See [`Restore::memory_bytes`].
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.state.memory_bytes()
     }
 
     /// Returns the state. Call it after the end is reached.

@@ -171,7 +171,7 @@ impl<S: NodeStorage> Node<S> {
 
     fn current_value(&self, ticket: Ticket, key: &str) -> Reply {
         let store = self.replica.store();
-        Reply { ticket, revision: store.applied_index(), outcome: Outcome::Value(store.get(key).cloned()) }
+        Reply { ticket, revision: store.applied_index(), outcome: Outcome::Value(store.get(key)) }
     }
 
     /// Why this node cannot tell whether anything has changed.

@@ -196,7 +196,7 @@ impl Hub {
                 if turn.budget == 0 || count == WATCH_CHANGES_PER_SLICE_MAX {
                     return Slice::More;
                 }
-                let put = format.item(key, item, watcher.subscription.writer_visibility(key), Resume::Later);
+                let put = format.item(key, &item, watcher.subscription.writer_visibility(key), Resume::Later);
                 if !turn.send(id, watcher, &put) {
                     return Slice::Stuck;
                 }

@@ -188,7 +188,7 @@ fn a_write_that_has_lost_versions_says_how_many() {
         WEB.write(&mut client, &format!("PUT key/app/{number}"), "v");
     }
     let revision = WEB.write(&mut client, "DELETE keys?prefix=app/", "");
-    let three_versions = 3 * (VERSION_OVERHEAD_BYTES + "app/0v".len() as u64);
+    let three_versions = 3 * (VERSION_OVERHEAD_BYTES + (2 * "app/0".len() + "v".len()) as u64);
     ADMIN.write(&mut client, &format!("POST /v1/cluster/history?keep={three_versions}B"), "");
 
     let page = ADMIN.json(&mut client, &format!("keys?history&rev={revision}"));
@@ -286,7 +286,7 @@ fn status_and_metrics_show_how_far_the_history_reaches() {
     ANONYMOUS.write(&mut client, "PUT key/k", "newer");
     let answer = ANONYMOUS.ask(&mut client, "POST /v1/cluster/history?keep=1MiB", "", "");
     assert_eq!((answer.status, answer.json()), (200, json!({"keep": 1 << 20})));
-    let bytes = 2 * VERSION_OVERHEAD_BYTES + "kkold".len() as u64;
+    let bytes = 2 * (VERSION_OVERHEAD_BYTES + 2 * "k".len() as u64) + "old".len() as u64;
     let expected = json!({
         "versions": 2, "bytes": bytes, "keep": 1 << 20, "budget": 1 << 20, "oldest_revision": 2, "oldest_written": EIGHT,
     });

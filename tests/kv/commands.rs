@@ -33,7 +33,7 @@ fn conditions_are_judged_when_applied() {
         for (key, current, holds) in [("absent", None, absent), ("present", Some(Index(1)), present)] {
             for deletes in [false, true] {
                 let mut store = applied(vec![put("present", "")]);
-                let before = store.get(key).cloned();
+                let before = store.get(key);
                 let command = match deletes {
                     true => Command::Delete { key: key.into(), condition: condition.clone() },
                     false => put_if(key, "new", condition.clone()),
@@ -45,7 +45,7 @@ fn conditions_are_judged_when_applied() {
                     assert_eq!(store.get(key).map(|item| item.revision), revision, "{key} {condition:?}");
                 } else {
                     assert_eq!(outcome, Applied::ConditionFailed { current }, "{key} {condition:?}");
-                    assert_eq!(store.get(key).cloned(), before, "a failed condition changes nothing");
+                    assert_eq!(store.get(key), before, "a failed condition changes nothing");
                 }
             }
         }
@@ -67,11 +67,11 @@ fn only_newer_writes_of_an_origin_run() {
         (id(1, 2, 2), true),
     ];
     for ((id, runs), index) in steps.into_iter().zip(1..) {
-        let before = store.get("k").cloned();
+        let before = store.get("k");
         let outcome = store.apply(Index(index), payload(id, put("k", &index.to_string())));
         assert_eq!(outcome == Applied::Written, runs, "{id:?}");
         assert_eq!(outcome == Applied::Skipped, !runs, "{id:?}");
-        assert_eq!(store.get("k").cloned() == before, !runs, "{id:?}");
+        assert_eq!(store.get("k") == before, !runs, "{id:?}");
     }
 }
 
@@ -140,7 +140,7 @@ fn bytes_are_appended() {
         match whole {
             Ok(whole) => {
                 revision = Some(Index(index));
-                assert_eq!((outcome, state.value("k")), (Applied::Written, Some(whole)));
+                assert_eq!((outcome, state.value("k")), (Applied::Written, Some(whole.to_vec())));
             }
             Err(bytes) => {
                 let refusal = Refusal::ValueTooLong { bytes, bytes_max };
@@ -193,7 +193,7 @@ fn numbers_are_added() {
             Applied::Counted(number) => Some(number.to_string().into_bytes()),
             _ => before.map(<[u8]>::to_vec),
         };
-        assert_eq!(state.value("k").map(<[u8]>::to_vec), after, "{before:?} + {by}");
+        assert_eq!(state.value("k"), after, "{before:?} + {by}");
     }
 }
 

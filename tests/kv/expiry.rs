@@ -36,7 +36,7 @@ fn only_what_is_over_and_unchanged_expires() {
     let changes = state.changes();
     assert_eq!(summary(&changes), [("a", "expire", false), ("e", "expire", true)]);
     assert!(changes.iter().all(|change| change.revision == Index(10)));
-    assert_eq!(["b", "c", "d"].map(|key| state.value(key)), [Some(&b"2"[..]); 3]);
+    assert_eq!(["b", "c", "d"].map(|key| state.value(key)), ["2"; 3].map(|value| Some(value.into())));
     assert_eq!(times(&state), (20, Some(20)));
     assert_eq!(expired(&state, 20, 9), [("b".to_owned(), 6)]);
 }

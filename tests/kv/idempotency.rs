@@ -36,7 +36,7 @@ fn a_key_is_for_one_write() {
     for other in others {
         assert_eq!(state.run_once(0, "name", other.clone()), Applied::KeyReused, "{other:?}");
         assert_eq!(state.changes(), []);
-        assert_eq!(state.value("k"), Some(&b"1"[..]));
+        assert_eq!(state.value("k"), Some("1".into()));
     }
     assert_eq!(state.run_once(0, "name", put("k", "1")), repeated(1, Applied::Written));
     assert_eq!(state.run_once(0, "Name", put("k", "1")), Applied::Written);

@@ -38,7 +38,7 @@ fn an_expiry_must_name_the_last_renewal() {
     let _ = state.run_at(200, expire(&[("k", 1)]));
     assert_eq!(state.run_at(200, renew("k", 500)), Applied::Renewed(Index(1)));
     let _ = state.run_at(200, expire_leases(&[("k", 1), ("k", 2), ("absent", 4)]));
-    assert_eq!(state.value("k"), Some(&b"1"[..]));
+    assert_eq!(state.value("k"), Some("1".into()));
 
     // Only the leader knows the deadline, so the time does not matter.
     let _ = state.run_at(200, expire_leases(&[("k", 4)]));
@@ -85,10 +85,10 @@ fn a_prefix_with_too_many_keys_is_refused_as_a_whole() {
         put_many(&mut state, 0..RENEWED_KEYS_MAX, Some(5));
         put_many(&mut state, RENEWED_KEYS_MAX..count, None);
         assert_eq!(state.run(renew_prefix("p/", 7)), Applied::RenewedPrefix(RENEWED_KEYS_MAX as u64));
-        let before = state.store.get("p/0").cloned();
+        let before = state.store.get("p/0");
 
         let _ = state.run(write);
         assert_eq!(state.run(renew_prefix("p/", 9)), Applied::Refused(Refusal::TooManyToRenew));
-        assert_eq!(state.store.get("p/0").cloned(), before);
+        assert_eq!(state.store.get("p/0"), before);
     }
 }

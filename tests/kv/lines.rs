@@ -77,7 +77,7 @@ fn whatever_frees_a_lock_grants_it_in_the_same_change() {
 fn a_key_that_a_transaction_deletes_and_writes_was_never_free() {
     let mut state = with_named_waiter();
     let _ = state.run(when(vec![], vec![op_delete("k"), op_put("k", "again")]));
-    assert_eq!((state.value("k"), places(&state, "k")), (Some(&b"again"[..]), vec![2]));
+    assert_eq!((state.value("k"), places(&state, "k")), (Some("again".into()), vec![2]));
 }
 
 /// An earlier grant would be deleted by a later step.

@@ -8,6 +8,7 @@ mod idempotency;
 mod leases;
 mod lines;
 mod listing;
+mod memory;
 mod model;
 mod parts;
 mod payloads;

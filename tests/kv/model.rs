@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keva::kv::attribution::Attribution;
 use keva::kv::command::{Command, Operation, Requirement, Transaction, Write};
-use keva::kv::items::Item;
+use keva::kv::item::Item;
 use keva::kv::outcome::{Applied, WaitEnd};
 use keva::kv::session::WriteId;
 use keva::kv::tokens::{StoredToken, TokenChange};

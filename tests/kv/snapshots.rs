@@ -1,7 +1,7 @@
 //! Snapshots of the state machine: their format, and how damaged ones are refused. Also the memory bound of backups.
 
 use keva::kv::command::{Command, Condition};
-use keva::kv::items::Item;
+use keva::kv::item::Item;
 use keva::kv::outcome::{Applied, Refusal};
 use keva::kv::restore::RestoreError;
 use keva::kv::store::Store;

@@ -133,7 +133,7 @@ fn a_full_disk_keeps_the_last_versions() {
 
     let _ =
         state.run(Command::LimitVersions(VersionLimits { memory_bytes: None, disk_bytes: Some(64 << 10) }));
-    let cost = VERSION_OVERHEAD_BYTES + "key/000v".len() as u64;
+    let cost = VERSION_OVERHEAD_BYTES + (2 * "key/000".len() + "v".len()) as u64;
     assert_eq!(state.store.versions().count() as u64, VERSIONS_BYTES_ON_FULL_DISK / cost);
     assert!(state.store.item_at("key/999", Index(1)).is_some());
 }
@@ -168,9 +168,8 @@ fn the_keys_of_a_writer_share_its_name_even_after_a_snapshot() {
 
     let restored = Store::restore(&snapshot(&mut state.store)).expect("a valid snapshot");
     for store in [&state.store, &restored] {
-        let name = |key| {
-            store.get(key).and_then(|item| item.attribution.as_ref()).expect("it has one").writer.as_ptr()
-        };
+        let name =
+            |key| store.get(key).and_then(|item| item.attribution).expect("it has one").writer.as_ptr();
         assert_eq!(name("a"), name("b"));
     }
 }

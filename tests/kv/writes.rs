@@ -84,7 +84,7 @@ impl Machine {
         self.store.apply(index, Payload { id: id(1, 1, seq), time: LogicalTime(time), write })
     }
 
-    pub(crate) fn value(&self, key: &str) -> Option<&[u8]> {
-        self.store.get(key).map(|item| &*item.value)
+    pub(crate) fn value(&self, key: &str) -> Option<Vec<u8>> {
+        self.store.get(key).map(|item| item.value.to_vec())
     }
 }

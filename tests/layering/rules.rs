@@ -13,7 +13,8 @@ const UNSAFE_FILES: [&str; 3] =
 /// Modules that must give the same results for the same calls.
 const CORE: &[&str] = &["raft", "kv", "replica"];
 /// Packages that the core may use: they compute, and do nothing else.
-const CORE_PACKAGES: &[&str] = &["serde", "serde_bytes", "rmp_serde", "thiserror", "crc32c", "log"];
+const CORE_PACKAGES: &[&str] =
+    &["serde", "serde_bytes", "rmp_serde", "thiserror", "crc32c", "arrayvec", "log"];
 /// Packages that are not dependencies yet, and that the core must not use if they are added.
 const FOREIGN_PACKAGES: &[&str] = &["rand", "getrandom", "libc", "tokio"];
 /// Parts of the standard library that read clocks, ask the system, or iterate in random order.

@@ -29,7 +29,7 @@ fn the_voter_with_the_least_memory_decides() {
     let (mut cluster, leader) = Cluster::with_leader(3, 1);
     cluster.settle();
     let (ids, small, value) = (cluster.ids(), cluster.others(leader)[0], "v".repeat(1_000_000));
-    cluster.limit_memory(small, 1_000_300);
+    cluster.limit_memory(small, 1_000_250);
     cluster.run(ELECTION_TIMEOUT_MS);
     let named = || Request::Write(Write::new(put("k", &value), Some("once".into())));
     for ticket in [named(), named()].map(|request| cluster.submit(leader, request, TIMEOUT_MS)) {
@@ -106,4 +106,17 @@ fn what_fits_in_one_order_fits_in_every_order() {
         }
         assert_eq!(put_bytes(&mut cluster, leader, "more", 1_000), not_applied(NotApplied::OutOfMemory));
     }
+}
+
+/// A voter of an earlier release needs more memory for each key.
+#[test]
+fn keys_count_as_packed_only_after_the_upgrade() {
+    let keys_that_fit = |(mut cluster, [leader, ..]): (Cluster, [NodeId; 3])| {
+        cluster.limit_memory(leader, 2_000);
+        (0..)
+            .take_while(|number| put_bytes(&mut cluster, leader, &format!("{number:03}"), 1) == WRITTEN)
+            .count()
+    };
+    assert_eq!(keys_that_fit(Cluster::of_three(1)), 10);
+    assert_eq!(keys_that_fit(Cluster::upgraded(1, |_| {})), 20);
 }

@@ -177,6 +177,22 @@ fn keys_that_were_renewed_together_expire_together() {
     assert_eq!(counts, [[0, 200], [200, 0]]);
 }
 
+/// One key is renewed in memory while the renewal of its prefix is on its way.
+#[test]
+fn a_renewal_that_overtakes_that_of_its_prefix_does_not_part_the_keys() {
+    let (mut cluster, [leader, ..]) = with_lease(7, 300);
+    write_with_ttl(&mut cluster, leader, "k2", 60_000);
+    cluster.lose(is_append_response);
+    let ticket = cluster.submit(leader, write_of(renew_prefix("k", 300)), TIMEOUT_MS);
+    cluster.run(20);
+    renew_at(&mut cluster, leader, 300);
+    cluster.heal();
+    assert_eq!(cluster.await_reply(ticket).outcome, Outcome::Applied(Applied::RenewedPrefix(2)));
+
+    cluster.run_until("a key has expired", |cluster| cluster.replica(leader).store().key_count() < 2);
+    assert_eq!(cluster.replica(leader).store().key_count(), 0);
+}
+
 #[test]
 fn a_renewal_in_the_log_needs_neither_space_nor_memory() {
     let (mut cluster, ids) = Cluster::upgraded(7, |_| {});

@@ -8,11 +8,11 @@ use keva::limits::{SNAPSHOT_BYTES_PER_LOG_BYTE, SNAPSHOT_SLICE_BYTES};
 use keva::raft::message::{Envelope, Message};
 use keva::raft::storage::{NodeStorage, Storage};
 use keva::raft::types::{EntryId, HardState, Index, NodeId, Term};
-use keva::replica::io::Outcome;
+use keva::replica::io::{Consistency, Outcome};
 use keva::replica::replica::Replica;
 use keva::util::time::Millis;
 
-use crate::cluster::{Cluster, TIMEOUT_MS, WRITTEN, config, node};
+use crate::cluster::{Cluster, TIMEOUT_MS, WRITTEN, config, node, read_of};
 use support::memory_storage::MemoryStorage;
 
 pub(crate) const LOG_BYTES: u64 = 4_000;
@@ -78,6 +78,51 @@ fn writes_under_an_installed_snapshot_are_unknown() {
     let revision = cluster.replica(writer).store().get("covered").map(|item| item.revision);
     assert_eq!(revision, cluster.replica(leader).store().get("covered").map(|item| item.revision));
     cluster.settle();
+}
+
+/// Lets a follower catch up from a snapshot, with memory for this many times its keys. It gets a stale read in
+/// each turn. Returns how many of them had to wait.
+fn catch_up_with_memory_for(states: f64) -> usize {
+    let (mut cluster, leader) = Cluster::with_snapshots(3, 4, LOG_BYTES, 500);
+    let behind = cluster.others(leader)[0];
+    write_many(&mut cluster, leader, 0..40);
+    cluster.settle();
+    cluster.isolate(behind);
+    let before = cluster.status(behind).last_index;
+    while cluster.status(leader).log_start.index <= before {
+        write_many(&mut cluster, leader, 0..40);
+    }
+
+    let state_bytes = cluster.replica(behind).store().total_memory_bytes();
+    cluster.limit_memory(behind, (state_bytes as f64 * states) as u64);
+    cluster.heal();
+    let mut reads = Vec::new();
+    let mut waited = 0;
+    while cluster.replica(behind).store().applied_index() <= before {
+        cluster.pause(behind);
+        cluster.run(1);
+        cluster.unpause();
+        let read = cluster.submit(behind, read_of("k0", Consistency::Stale), TIMEOUT_MS);
+        assert!(cluster.turn_if_due(behind));
+        if cluster.reply(read).is_none() {
+            waited += 1;
+        }
+        reads.push(read);
+    }
+
+    for read in reads {
+        assert!(matches!(cluster.await_reply(read).outcome, Outcome::Value(Some(_))));
+    }
+    cluster.settle();
+    assert_eq!(cluster.replica(behind).store(), cluster.replica(leader).store());
+    waited
+}
+
+/// The old keys are freed in time, and a read never finds them missing.
+#[test]
+fn stale_reads_wait_for_a_snapshot_only_if_two_states_do_not_fit() {
+    assert_eq!(catch_up_with_memory_for(2.5), 0);
+    assert!(catch_up_with_memory_for(1.2) > 0);
 }
 
 /// A follower catches up over a link that is only a little faster than the writes: the leader takes no newer snapshot

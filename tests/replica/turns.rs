@@ -114,7 +114,9 @@ fn counts_take_turns() {
 /// Values that were kept for a backup are freed over several turns when the backup ends.
 #[test]
 fn a_backup_is_forgotten_in_turns() {
-    let mut writes: Vec<Write> = (1..=6).map(|number| put(&format!("k{number}"), "v").into()).collect();
+    // Only long values are shared, which shows who still holds them.
+    let value = "v".repeat(200);
+    let mut writes: Vec<Write> = (1..=6).map(|number| put(&format!("k{number}"), &value).into()).collect();
     // This value uses up the first turn. It also pushes the other values out of the history of changes.
     writes.push(put("long", &"v".repeat(HISTORY_BYTES_DEFAULT)).into());
     writes.push(Command::DeletePrefix { prefix: "k".into() }.into());

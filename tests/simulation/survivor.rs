@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
-use keva::kv::items::Item;
+use keva::kv::item::Item;
 use keva::kv::range::KeyRange;
 use keva::kv::version::Version;
 use keva::raft::storage::StorageError;

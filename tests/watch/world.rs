@@ -44,10 +44,10 @@ pub(crate) struct Truth {
 
 impl Truth {
     fn note(&mut self, store: &Store, is_expiry: bool) {
-        let item = |item: &keva::kv::items::Item| (item.revision.0, item.value.to_vec());
+        let item = |item: &keva::kv::item::Item| (item.revision.0, item.value.to_vec());
         let state: State = store
             .range(&keva::kv::range::KeyRange::default())
-            .map(|(key, value)| (key.to_owned(), item(value)))
+            .map(|(key, value)| (key.to_owned(), item(&value)))
             .collect();
         let revision = store.applied_index().0;
         let empty = State::new();

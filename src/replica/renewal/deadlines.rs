@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::kv::items::{Item, Lease};
+use crate::kv::item::{Item, Lease};
 use crate::kv::store::Store;
 use crate::limits::EXPIRIES_MAX;
 use crate::raft::types::Index;
@@ -48,7 +48,7 @@ impl Deadlines {
 
         let keys: Vec<&str> = store.leased_after(&after).take(keys_max).collect();
         for &key in &keys {
-            let (lease, horizon) = store.get(key).and_then(lease_of).expect("the key has a lease");
+            let (lease, horizon) = store.get(key).as_ref().and_then(lease_of).expect("the key has a lease");
             // A key that is known already was renewed in this term.
             if !self.by_key.contains_key(key) {
                 self.set(key, horizon.min(since.after(lease.ttl_ms)), lease);
@@ -65,22 +65,29 @@ impl Deadlines {
             return;
         }
 
+        // The keys of one renewal get the same deadline, so that they expire together.
+        let mut at = LogicalTime(0);
+        let mut renewed = Vec::new();
         for key in store.lease_changes() {
             let earlier = self.remove(key);
-            let Some((lease, _)) = store.get(key).and_then(lease_of) else { continue };
-            let mut at = store.logical_time().after(lease.ttl_ms);
+            let Some((lease, _)) = store.get(key).as_ref().and_then(lease_of) else { continue };
+            at = at.max(store.logical_time().after(lease.ttl_ms));
             // The key may have been renewed in memory while the entry was on its way.
             if let Some(earlier) = earlier
                 && earlier.lease.ttl_ms == lease.ttl_ms
             {
                 at = at.max(earlier.at);
             }
+            renewed.push((key, lease));
+        }
+
+        for (key, lease) in renewed {
             self.set(key, at, lease);
         }
     }
 
     /// Renews all `keys` at `time`, or none if that needs an entry. Returns whether it did.
-    pub(crate) fn extend(&mut self, keys: &[(&str, &Item)], ttl_ms: u64, time: LogicalTime) -> bool {
+    pub(crate) fn extend(&mut self, keys: &[(&str, Item)], ttl_ms: u64, time: LogicalTime) -> bool {
         let at = time.after(ttl_ms);
         let Some((lease, horizon)) = keys.first().and_then(|(_, item)| lease_of(item)) else { return false };
         if lease.ttl_ms != ttl_ms || at > horizon {

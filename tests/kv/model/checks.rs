@@ -51,7 +51,6 @@ pub(super) fn check_whole(frozen: &Store, bytes: &[u8]) {
     for piece in bytes.chunks(7) {
         restore.push(piece);
         while restore.advance(frozen, 1).expect("just written") > 0 {}
-        restore.build();
     }
     assert_eq!(restore.finish().as_ref(), Ok(frozen));
 }

@@ -106,7 +106,7 @@ impl Model {
 fn check_reads_at(store: &Store, model: &Model, past: &[Keys], name: &str) {
     let values = model.values_of(name);
     for (keys, revision) in past.iter().zip(0..) {
-        let found = store.item_at(name, Index(revision)).map(key_of);
+        let found = store.item_at(name, Index(revision)).as_ref().map(key_of);
         let expected = values.iter().find(|(key, replaced)| (key.revision..*replaced).contains(&revision));
         assert_eq!(found.as_ref(), expected.map(|(key, _)| *key), "{name} at {revision}");
 

@@ -273,7 +273,8 @@ impl Cluster {
         replica.prepare(budget).and_then(|()| replica.maintain()).expect("memory works");
     }
 
-    fn turn_if_due(&mut self, id: NodeId) -> bool {
+    /// Runs one turn of a node if it has something to do. Returns whether it had.
+    pub(crate) fn turn_if_due(&mut self, id: NodeId) -> bool {
         let now = self.now;
         let node = &self.nodes[&id];
         let Some(replica) = &node.replica else { return false };

@@ -36,8 +36,8 @@ impl Record {
         let mut items = store.range(&range);
         for (key, content) in self.model.range(HOLDERS_PREFIX, index) {
             let found = items.next();
-            let is_same = found.is_some_and(|(found, item)| {
-                found == &**key
+            let is_same = found.as_ref().is_some_and(|(found, item)| {
+                *found == &**key
                     && *item.value == *content.value
                     && item.revision.0 == content.revision
                     && item.expires_at.map(|end| end.0) == content.ends_at

@@ -42,7 +42,7 @@ impl Recorded {
     }
 
     fn cost(&self) -> u64 {
-        VERSION_OVERHEAD_BYTES + self.key.len() as u64 + self.kept_bytes.unwrap_or(0)
+        VERSION_OVERHEAD_BYTES + 2 * self.key.len() as u64 + self.kept_bytes.unwrap_or(0)
     }
 }
 

@@ -1,0 +1,142 @@
+//! An item in memory: a record of a [`PackedMap`](crate::kv::packed_map::PackedMap).
+//!
+//! ```text
+//!  | flags | revision | expiry time | TTL and entry of the lease | content type | writer and time | value |
+//! ```
+//!
+//! The flags say which of the parts between the revision and the value are present. Each number takes one byte
+//! for seven bits. A long value is the record's attachment.
+
+use std::sync::Arc;
+
+use crate::kv::attribution::{Attribution, Writer};
+use crate::kv::interner::Interner;
+use crate::kv::item::{Item, Lease};
+use crate::kv::packed_map::{BODY_BYTES_MAX, Body, Record};
+use crate::raft::types::Index;
+use crate::util::time::LogicalTime;
+
+/// A value up to this length stands in the record. Copying it costs about as much as sharing it.
+const INLINE_BYTES_MAX: usize = 176;
+const NUMBERS_MAX: usize = 7;
+const NUMBER_BYTES_MAX: usize = 10;
+
+const _: () = assert!(1 + NUMBERS_MAX * NUMBER_BYTES_MAX + INLINE_BYTES_MAX <= BODY_BYTES_MAX);
+
+const EXPIRES: u8 = 1;
+const HAS_LEASE: u8 = 1 << 1;
+const HAS_TYPE: u8 = 1 << 2;
+const HAS_ATTRIBUTION: u8 = 1 << 3;
+/// Set in each byte of a number but the last.
+const CONTINUES: u8 = 1 << 7;
+
+/// Converts between items and records. It holds the texts that the records name by number.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ItemPacker {
+    content_types: Interner<Arc<str>>,
+    writers: Interner<Writer>,
+}
+
+impl ItemPacker {
+    /// The record can be unpacked until it is passed to [`ItemPacker::release`].
+    pub(super) fn pack(&mut self, item: &Item) -> Record {
+        let mut flags = 0;
+        let mut body = Body::new();
+        body.push(flags);
+        push_number(&mut body, item.revision.0);
+
+        if let Some(expires_at) = item.expires_at {
+            flags |= EXPIRES;
+            push_number(&mut body, expires_at.0);
+        }
+        if let Some(lease) = &item.lease {
+            flags |= HAS_LEASE;
+            push_number(&mut body, lease.ttl_ms);
+            push_number(&mut body, lease.entry.0);
+        }
+        if let Some(content_type) = &item.content_type {
+            flags |= HAS_TYPE;
+            push_number(&mut body, self.content_types.acquire(content_type) as u64);
+        }
+        if let Some(attribution) = &item.attribution {
+            flags |= HAS_ATTRIBUTION;
+            push_number(&mut body, self.writers.acquire(&attribution.writer) as u64);
+            push_number(&mut body, attribution.time_s);
+        }
+        body[0] = flags;
+
+        if item.value.len() > INLINE_BYTES_MAX {
+            return Record { body, attachment: Some(Arc::clone(&item.value)) };
+        }
+        body.try_extend_from_slice(&item.value).expect("a short value fits");
+        Record { body, attachment: None }
+    }
+
+    pub(super) fn unpack(&self, body: &[u8], attachment: Option<Arc<[u8]>>) -> Item {
+        let flags = body[0];
+        let mut rest = &body[1..];
+        let revision = Index(take_number(&mut rest));
+
+        let mut expires_at = None;
+        if flags & EXPIRES != 0 {
+            expires_at = Some(LogicalTime(take_number(&mut rest)));
+        }
+        let mut lease = None;
+        if flags & HAS_LEASE != 0 {
+            let ttl_ms = take_number(&mut rest);
+            let entry = Index(take_number(&mut rest));
+            lease = Some(Arc::new(Lease { ttl_ms, entry }));
+        }
+        let mut content_type = None;
+        if flags & HAS_TYPE != 0 {
+            content_type = Some(take_text(&mut rest, &self.content_types));
+        }
+        let mut attribution = None;
+        if flags & HAS_ATTRIBUTION != 0 {
+            let writer = take_text(&mut rest, &self.writers);
+            let time_s = take_number(&mut rest);
+            attribution = Some(Attribution { time_s, writer });
+        }
+
+        let value = attachment.unwrap_or_else(|| rest.into());
+        Item { value, content_type, revision, expires_at, lease, attribution }
+    }
+
+    /// Unpacks a record that has left the map.
+    pub(super) fn release(&mut self, record: Record) -> Item {
+        let item = self.unpack(&record.body, record.attachment);
+        if let Some(content_type) = &item.content_type {
+            self.content_types.release(content_type);
+        }
+        if let Some(attribution) = &item.attribution {
+            self.writers.release(&attribution.writer);
+        }
+        item
+    }
+}
+
+fn push_number(body: &mut Body, mut number: u64) {
+    while number >= u64::from(CONTINUES) {
+        body.push(number.to_le_bytes()[0] | CONTINUES);
+        number >>= 7;
+    }
+    body.push(number.to_le_bytes()[0]);
+}
+
+fn take_number(bytes: &mut &[u8]) -> u64 {
+    let mut number = 0;
+    let mut shift = 0;
+    loop {
+        let byte = bytes.split_off_first().expect("a record holds whole numbers");
+        number |= u64::from(byte & !CONTINUES) << shift;
+        if byte & CONTINUES == 0 {
+            return number;
+        }
+        shift += 7;
+    }
+}
+
+fn take_text<T: Ord + Clone>(bytes: &mut &[u8], texts: &Interner<T>) -> T {
+    let number = usize::try_from(take_number(bytes)).expect("it was a position in a list");
+    texts.get(number).clone()
+}

@@ -1,0 +1,75 @@
+//! For each key, a summary of each of its versions. The summaries are packed, because every write reads and
+//! changes them.
+
+use arrayvec::ArrayVec;
+
+use crate::kv::packed_map::{BODY_BYTES_MAX, Body, PackedMap, Record};
+use crate::kv::version::Position;
+use crate::limits::KEY_VERSIONS_MAX;
+use crate::raft::types::Index;
+use crate::util::bytes::{u32_at, u64_at};
+
+/// A key has one version too many until its oldest is dropped.
+const SUMMARIES_MAX: usize = KEY_VERSIONS_MAX + 1;
+const SUMMARY_BYTES: usize = 17;
+
+const _: () = assert!(SUMMARIES_MAX * SUMMARY_BYTES <= BODY_BYTES_MAX);
+
+/// The summaries of one key, oldest first.
+pub(super) type Summaries = ArrayVec<Summary, SUMMARIES_MAX>;
+
+/// What is needed of a version to choose which one goes.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(super) struct Summary {
+    pub(super) position: Position,
+    pub(super) cost: u32,
+    pub(super) is_creation: bool,
+}
+
+/// The keys that have versions.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(super) struct VersionIndex(PackedMap);
+
+impl Summary {
+    fn encode(self) -> [u8; SUMMARY_BYTES] {
+        let mut bytes = [0; SUMMARY_BYTES];
+        bytes[..8].copy_from_slice(&self.position.revision.0.to_le_bytes());
+        bytes[8..12].copy_from_slice(&self.position.number.to_le_bytes());
+        bytes[12..16].copy_from_slice(&self.cost.to_le_bytes());
+        bytes[16] = u8::from(self.is_creation);
+        bytes
+    }
+
+    fn decode(bytes: &[u8; SUMMARY_BYTES]) -> Summary {
+        let position = Position { revision: Index(u64_at(bytes, 0)), number: u32_at(bytes, 8) };
+        Summary { position, cost: u32_at(bytes, 12), is_creation: bytes[16] != 0 }
+    }
+}
+
+fn decode_all(body: &[u8]) -> Summaries {
+    let (encoded, _) = body.as_chunks();
+    encoded.iter().map(Summary::decode).collect()
+}
+
+impl VersionIndex {
+    pub(super) fn get(&self, key: &str) -> Summaries {
+        self.0.get(key.as_bytes()).map(|record| decode_all(record.body)).unwrap_or_default()
+    }
+
+    /// Lets `change` edit the summaries of a key.
+    pub(super) fn update(&mut self, key: &str, change: impl FnOnce(&mut Summaries)) {
+        self.0.update(key.as_bytes(), |record| {
+            let mut summaries = record.take().map(|record| decode_all(&record.body)).unwrap_or_default();
+            change(&mut summaries);
+            if summaries.is_empty() {
+                return;
+            }
+
+            let mut body = Body::new();
+            for summary in summaries {
+                body.try_extend_from_slice(&summary.encode()).expect("all summaries of a key fit");
+            }
+            *record = Some(Record { body, attachment: None });
+        });
+    }
+}
