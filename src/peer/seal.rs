@@ -14,6 +14,7 @@
 //! attacker can replay a recorded opening, but cannot write the hello after it without this link's keys. The
 //! node changes no state before the hello.
 
+use snow::resolvers::{BoxedCryptoResolver, DefaultResolver};
 use snow::{Builder, HandshakeState, TransportState};
 
 use crate::net::buffer::Buffer;
@@ -67,7 +68,7 @@ impl Seal {
     /// Starts the handshake on the dialling side. Also returns the opening to send.
     #[must_use]
     pub fn open(secret: &Secret) -> (Seal, Vec<u8>) {
-        let mut handshake = handshake(secret, true);
+        let mut handshake = handshake(secret, true, ciphers());
         let mut opening = secret.id().0.to_vec();
         write_handshake(&mut handshake, &mut opening);
         (Seal::Opening(Box::new(handshake)), opening)
@@ -82,7 +83,7 @@ impl Seal {
         let id = SecretId(*id);
         let secret = secrets.find(id).ok_or(SealError::Unknown(id))?;
 
-        let mut handshake = handshake(secret, false);
+        let mut handshake = handshake(secret, false, ciphers());
         read_handshake(&mut handshake, message)?;
         let mut answer = Vec::new();
         write_handshake(&mut handshake, &mut answer);
@@ -154,14 +155,26 @@ impl Channel {
     }
 }
 
+/// The ciphers of `ring` give the same bytes as the default ones, with a fifth of the instructions.
+#[cfg(feature = "tls")]
+fn ciphers() -> BoxedCryptoResolver {
+    use snow::resolvers::{FallbackResolver, RingResolver};
+    Box::new(FallbackResolver::new(Box::new(RingResolver), Box::new(DefaultResolver)))
+}
+
+#[cfg(not(feature = "tls"))]
+fn ciphers() -> BoxedCryptoResolver {
+    Box::new(DefaultResolver)
+}
+
 /// The prologue binds the protocol version and the secret's ID to the handshake, so an attacker cannot
 /// substitute others.
-fn handshake(secret: &Secret, is_dialling: bool) -> HandshakeState {
+fn handshake(secret: &Secret, is_dialling: bool, ciphers: BoxedCryptoResolver) -> HandshakeState {
     let prologue = [PROLOGUE, &PROTOCOL_VERSION.to_le_bytes(), &secret.id().0].concat();
     let key = secret.peer_key();
 
     let pattern = PATTERN.parse().expect("a known pattern");
-    let builder = Builder::new(pattern).prologue(&prologue).expect("each is set once");
+    let builder = Builder::with_resolver(pattern, ciphers).prologue(&prologue).expect("each is set once");
     let builder = builder.psk(0, &key).expect("each is set once");
     let handshake = if is_dialling { builder.build_initiator() } else { builder.build_responder() };
     handshake.expect("all parameters are set")
@@ -242,6 +255,30 @@ mod tests {
 
         let back = sealed(&mut acceptor, &[b"received"]).concat();
         assert_eq!(opened(&mut dialler, &back), (b"received".to_vec(), Ok(())));
+    }
+
+    /// Earlier releases, and builds without TLS, use the default ciphers.
+    #[test]
+    fn both_sets_of_ciphers_agree_through_a_change_of_keys() {
+        let secret = Secret::random();
+        let mut dialling = handshake(&secret, true, ciphers());
+        let mut accepting = handshake(&secret, false, Box::new(DefaultResolver));
+        let (mut opening, mut answer) = (Vec::new(), Vec::new());
+        write_handshake(&mut dialling, &mut opening);
+        read_handshake(&mut accepting, &opening).expect("the same secret");
+        write_handshake(&mut accepting, &mut answer);
+        read_handshake(&mut dialling, &answer).expect("the same secret");
+
+        let [mut one, mut other] = [dialling, accepting].map(Seal::established).map(channel_of);
+        for _ in 0..2 {
+            let wire = sealed(&mut one, &[b"text"]).concat();
+            assert_eq!(opened(&mut other, &wire), (b"text".to_vec(), Ok(())));
+            one.transport.rekey_outgoing();
+            other.transport.rekey_incoming();
+            let wire = sealed(&mut one, &[b"with the next key"]).concat();
+            assert_eq!(opened(&mut other, &wire), (b"with the next key".to_vec(), Ok(())));
+            std::mem::swap(&mut one, &mut other);
+        }
     }
 
     #[test]
