@@ -29,10 +29,10 @@ pub struct Attribution {
     pub writer: Writer,
 }
 
-/// The name of a writer. Each key has one, so it is a single pointer.
+/// The name of a writer.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
-pub struct Writer(Arc<String>);
+pub struct Writer(Arc<str>);
 
 impl Deref for Writer {
     type Target = str;
@@ -44,19 +44,19 @@ impl Deref for Writer {
 
 impl From<String> for Writer {
     fn from(name: String) -> Writer {
-        Writer(Arc::new(name))
+        Writer(name.into())
     }
 }
 
 impl From<&str> for Writer {
     fn from(name: &str) -> Writer {
-        Writer::from(name.to_owned())
+        Writer(name.into())
     }
 }
 
 impl From<Writer> for String {
     fn from(writer: Writer) -> String {
-        Arc::unwrap_or_clone(writer.0)
+        writer.0.to_string()
     }
 }
 
@@ -92,7 +92,7 @@ impl Attribution {
     }
 }
 
-/// Recent writers. All keys of one writer share its name, so an attribution needs no memory of its own.
+/// Recent writers. All versions and changes of one writer share its name.
 #[derive(Clone, Default, Debug)]
 pub(super) struct SharedWriters(BTreeSet<Writer>);
 

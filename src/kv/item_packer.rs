@@ -9,10 +9,13 @@
 
 use std::sync::Arc;
 
+use arrayvec::ArrayVec;
+
 use crate::kv::attribution::{Attribution, Writer};
 use crate::kv::interner::Interner;
 use crate::kv::item::{Item, Lease};
-use crate::kv::packed_map::{BODY_BYTES_MAX, Body, Record};
+use crate::kv::packed_page::{RECORD_BYTES_MAX, Record};
+use crate::limits::KEY_BYTES_MAX;
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
 
@@ -20,8 +23,9 @@ use crate::util::time::LogicalTime;
 const INLINE_BYTES_MAX: usize = 176;
 const NUMBERS_MAX: usize = 7;
 const NUMBER_BYTES_MAX: usize = 10;
+const BODY_BYTES_MAX: usize = 1 + NUMBERS_MAX * NUMBER_BYTES_MAX + INLINE_BYTES_MAX;
 
-const _: () = assert!(1 + NUMBERS_MAX * NUMBER_BYTES_MAX + INLINE_BYTES_MAX <= BODY_BYTES_MAX);
+const _: () = assert!(KEY_BYTES_MAX + BODY_BYTES_MAX <= RECORD_BYTES_MAX);
 
 const EXPIRES: u8 = 1;
 const HAS_LEASE: u8 = 1 << 1;
@@ -29,6 +33,9 @@ const HAS_TYPE: u8 = 1 << 2;
 const HAS_ATTRIBUTION: u8 = 1 << 3;
 /// Set in each byte of a number but the last.
 const CONTINUES: u8 = 1 << 7;
+
+/// The space in which the body of a record is built.
+pub(super) type Body = ArrayVec<u8, BODY_BYTES_MAX>;
 
 /// Converts between items and records. It holds the texts that the records name by number.
 #[derive(Clone, Debug, Default)]
@@ -38,43 +45,44 @@ pub(super) struct ItemPacker {
 }
 
 impl ItemPacker {
-    /// The record can be unpacked until it is passed to [`ItemPacker::release`].
-    pub(super) fn pack(&mut self, item: &Item) -> Record {
+    /// `body` must be empty. The record can be unpacked until the item is passed to [`ItemPacker::release`].
+    pub(super) fn pack<'a>(&mut self, key: &'a str, item: &'a Item, body: &'a mut Body) -> Record<'a> {
         let mut flags = 0;
-        let mut body = Body::new();
         body.push(flags);
-        push_number(&mut body, item.revision.0);
+        push_number(body, item.revision.0);
 
         if let Some(expires_at) = item.expires_at {
             flags |= EXPIRES;
-            push_number(&mut body, expires_at.0);
+            push_number(body, expires_at.0);
         }
         if let Some(lease) = &item.lease {
             flags |= HAS_LEASE;
-            push_number(&mut body, lease.ttl_ms);
-            push_number(&mut body, lease.entry.0);
+            push_number(body, lease.ttl_ms);
+            push_number(body, lease.entry.0);
         }
         if let Some(content_type) = &item.content_type {
             flags |= HAS_TYPE;
-            push_number(&mut body, self.content_types.acquire(content_type) as u64);
+            push_number(body, self.content_types.acquire(content_type) as u64);
         }
         if let Some(attribution) = &item.attribution {
             flags |= HAS_ATTRIBUTION;
-            push_number(&mut body, self.writers.acquire(&attribution.writer) as u64);
-            push_number(&mut body, attribution.time_s);
+            push_number(body, self.writers.acquire(&attribution.writer) as u64);
+            push_number(body, attribution.time_s);
         }
         body[0] = flags;
 
+        let mut attachment = None;
         if item.value.len() > INLINE_BYTES_MAX {
-            return Record { body, attachment: Some(Arc::clone(&item.value)) };
+            attachment = Some(&item.value);
+        } else {
+            body.try_extend_from_slice(&item.value).expect("a short value fits");
         }
-        body.try_extend_from_slice(&item.value).expect("a short value fits");
-        Record { body, attachment: None }
+        Record { key: key.as_bytes(), body, attachment }
     }
 
-    pub(super) fn unpack(&self, body: &[u8], attachment: Option<Arc<[u8]>>) -> Item {
-        let flags = body[0];
-        let mut rest = &body[1..];
+    pub(super) fn unpack(&self, record: Record<'_>) -> Item {
+        let flags = record.body[0];
+        let mut rest = &record.body[1..];
         let revision = Index(take_number(&mut rest));
 
         let mut expires_at = None;
@@ -98,20 +106,18 @@ impl ItemPacker {
             attribution = Some(Attribution { time_s, writer });
         }
 
-        let value = attachment.unwrap_or_else(|| rest.into());
+        let value = record.attachment.map_or_else(|| rest.into(), Arc::clone);
         Item { value, content_type, revision, expires_at, lease, attribution }
     }
 
-    /// Unpacks a record that has left the map.
-    pub(super) fn release(&mut self, record: Record) -> Item {
-        let item = self.unpack(&record.body, record.attachment);
+    /// Call this when the record of an item has left the map.
+    pub(super) fn release(&mut self, item: &Item) {
         if let Some(content_type) = &item.content_type {
             self.content_types.release(content_type);
         }
         if let Some(attribution) = &item.attribution {
             self.writers.release(&attribution.writer);
         }
-        item
     }
 }
 

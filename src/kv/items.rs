@@ -5,8 +5,9 @@
 use std::ops::Bound;
 
 use crate::kv::item::{Item, extra_bytes, item_bytes};
-use crate::kv::item_packer::ItemPacker;
-use crate::kv::packed_map::{PackedMap, RecordRef};
+use crate::kv::item_packer::{Body, ItemPacker};
+use crate::kv::packed_map::PackedMap;
+use crate::kv::packed_page::Record;
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
 
@@ -34,7 +35,7 @@ fn expiry_key(end: LogicalTime, key: &str) -> Vec<u8> {
     [&end.0.to_be_bytes(), key.as_bytes()].concat()
 }
 
-fn split_expiry_key(record: RecordRef<'_>) -> (LogicalTime, &str) {
+fn split_expiry_key(record: Record<'_>) -> (LogicalTime, &str) {
     let (end, key) = record.key.split_first_chunk().expect("it begins with a time");
     (LogicalTime(u64::from_be_bytes(*end)), text(key))
 }
@@ -60,9 +61,9 @@ impl Derived {
         self.extra_bytes -= extra_bytes(item);
         self.memory_bytes -= item.memory_bytes(key);
         if item.lease.is_some() {
-            self.leased.replace(key.as_bytes(), None);
+            self.leased.slot(key.as_bytes()).clear();
         } else if let Some(end) = item.expires_at {
-            self.by_expiry.replace(&expiry_key(end, key), None);
+            self.by_expiry.slot(&expiry_key(end, key)).clear();
         }
     }
 }
@@ -77,15 +78,11 @@ impl PartialEq for Items {
 impl Items {
     pub(super) fn get(&self, key: &str) -> Option<Item> {
         let record = self.map.get(key.as_bytes())?;
-        Some(self.unpack(record))
+        Some(self.packer.unpack(record))
     }
 
     pub(super) fn contains(&self, key: &str) -> bool {
         self.map.get(key.as_bytes()).is_some()
-    }
-
-    fn unpack(&self, record: RecordRef<'_>) -> Item {
-        self.packer.unpack(record.body, record.attachment.cloned())
     }
 
     pub(super) fn count(&self) -> u64 {
@@ -113,7 +110,7 @@ impl Items {
         first: Bound<&str>,
     ) -> impl Iterator<Item = (&'a str, Item)> + use<'a> {
         let records = self.map.iter_from(first.map(str::as_bytes));
-        records.map(|record| (text(record.key), self.unpack(record)))
+        records.map(|record| (text(record.key), self.packer.unpack(record)))
     }
 
     /// Like [`Items::iter_from`], without the cost of the items.
@@ -122,7 +119,7 @@ impl Items {
     }
 
     pub(super) fn first_key(&self) -> Option<&str> {
-        self.map.iter().next().map(|record| text(record.key))
+        self.map.first().map(|record| text(record.key))
     }
 
     /// Iterates in order over the keys that start with `prefix`.
@@ -142,14 +139,27 @@ impl Items {
 
     /// Sets a key, and returns its previous item.
     pub(super) fn put(&mut self, key: &str, item: &Item) -> Option<Item> {
-        let old = self.replace(key, Some(item));
+        let slot = self.map.slot(key.as_bytes());
+        let old = slot.get().map(|record| self.packer.unpack(record));
+        slot.set(self.packer.pack(key, item, &mut Body::new()));
+
+        if let Some(old) = &old {
+            self.packer.release(old);
+            self.derived.remove(key, old);
+        }
         self.derived.add(key, item);
         old
     }
 
     /// Removes a key, and returns its item.
     pub(super) fn remove(&mut self, key: &str) -> Option<Item> {
-        self.replace(key, None)
+        let slot = self.map.slot(key.as_bytes());
+        let old = self.packer.unpack(slot.get()?);
+        slot.clear();
+
+        self.packer.release(&old);
+        self.derived.remove(key, &old);
+        Some(old)
     }
 
     /// Removes and returns the first key.
@@ -159,23 +169,15 @@ impl Items {
         Some((key, item))
     }
 
-    fn replace(&mut self, key: &str, item: Option<&Item>) -> Option<Item> {
-        let record = item.map(|item| self.packer.pack(item));
-        let old_record = self.map.replace(key.as_bytes(), record)?;
-        let old = self.packer.release(old_record);
-        self.derived.remove(key, &old);
-        Some(old)
-    }
-
     /// The earliest expiry time of any key without a lease.
     pub(super) fn next_expiry(&self) -> Option<LogicalTime> {
-        let (end, _) = split_expiry_key(self.derived.by_expiry.iter().next()?);
+        let (end, _) = split_expiry_key(self.derived.by_expiry.first()?);
         Some(end)
     }
 
     /// The keys without a lease that have expired at `now`, with their revisions, earliest first.
     pub(super) fn expired(&self, now: LogicalTime) -> impl Iterator<Item = (String, Index)> {
-        let by_expiry = self.derived.by_expiry.iter().map(split_expiry_key);
+        let by_expiry = self.derived.by_expiry.iter_from(Bound::Unbounded).map(split_expiry_key);
         by_expiry.take_while(move |(end, _)| *end <= now).map(move |(_, key)| {
             let item = self.get(key).expect("the expiry index holds only existing keys");
             (key.to_owned(), item.revision)

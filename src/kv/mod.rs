@@ -38,6 +38,7 @@ pub mod leases;
 pub mod lines;
 pub mod outcome;
 mod packed_map;
+mod packed_page;
 pub mod page;
 pub mod payload;
 pub mod range;

@@ -1,217 +1,45 @@
 //! A sorted map from byte strings to short records, packed into pages.
 //!
-//! A tree with a slot and two allocations for each key needs about 190 bytes besides the data. Here, up to
-//! [`PAGE_RECORDS_MAX`] neighbours share one allocation and one slot, and a key needs about 10.
-//!
-//! ```text
-//!  | key len | body len | key | body |      one record of a page
-//! ```
-//!
-//! `key len` has 16 bits, and its top bit says that the record has an attachment. `body len` has 8.
+//! A tree with a slot and two allocations for each key needs about 190 bytes besides the data. Here, up to 32
+//! neighbours share one allocation, and a key needs about 10. The pages stand in groups, so that adding one
+//! moves few others. A lookup is three binary searches: for the group, the page and the record.
 
-use std::cmp::Ordering;
-use std::collections::BTreeMap;
-use std::ops::{Bound, Range};
-use std::sync::Arc;
+use std::ops::Bound;
 
-use arrayvec::ArrayVec;
+use crate::kv::packed_page::{PAGE_RECORDS_MAX, Page, Record, release_spare};
 
-/// Longest body of a record, in bytes.
-pub(super) const BODY_BYTES_MAX: usize = u8::MAX as usize;
-/// A page with more records is split. A lookup reads half of them, and an insertion moves half of them.
-const PAGE_RECORDS_MAX: usize = 32;
-/// A page with fewer records takes in the next page, if that fits.
+/// A page with fewer records is joined with a neighbour, if both fit in one.
 const PAGE_RECORDS_MIN: usize = PAGE_RECORDS_MAX / 4;
-const HEADER_BYTES: usize = 3;
-const HAS_ATTACHMENT: u16 = 1 << 15;
-
-/// The bytes that a page holds for a key.
-pub(super) type Body = ArrayVec<u8, BODY_BYTES_MAX>;
-
-/// What the map holds for a key.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Record {
-    pub(super) body: Body,
-    /// Bytes that are too long for the body. They are shared, and never copied.
-    pub(super) attachment: Option<Arc<[u8]>>,
-}
-
-/// A record inside the map.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct RecordRef<'a> {
-    pub(super) key: &'a [u8],
-    pub(super) body: &'a [u8],
-    pub(super) attachment: Option<&'a Arc<[u8]>>,
-}
+/// A group with more pages is split. It is small in unit tests, so that few keys make many groups.
+const GROUP_PAGES_MAX: usize = if cfg!(test) { 4 } else { 256 };
 
 /// The map. Equal content can be divided into pages in different ways, and equality ignores that.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PackedMap {
-    /// Each page stands under the lowest key that belongs in it. For the first page, that is the empty key.
-    pages: BTreeMap<Box<[u8]>, Page>,
+    /// No group and no page is empty.
+    groups: Vec<Vec<Page>>,
     len: usize,
 }
 
-#[derive(Clone, Debug, Default)]
-struct Page {
-    /// The records, sorted by key.
-    bytes: Vec<u8>,
-    /// The attachments, in the order of their records.
-    attachments: Vec<Arc<[u8]>>,
-    count: usize,
-}
-
-/// The place before a record of a page, or after the last one.
+/// Where a key is, or would be. It is valid until the map changes.
 #[derive(Clone, Copy, Debug, Default)]
-struct Cursor {
-    byte: usize,
-    attachment: usize,
+struct Location {
+    group: usize,
+    page: usize,
+    record: usize,
+    is_occupied: bool,
 }
 
-impl RecordRef<'_> {
-    fn to_record(self) -> Record {
-        let body = Body::try_from(self.body).expect("the length of a body has 8 bits");
-        Record { body, attachment: self.attachment.cloned() }
-    }
+/// The place of one key, to read and then change it with a single lookup.
+#[derive(Debug)]
+pub(super) struct Slot<'a> {
+    map: &'a mut PackedMap,
+    location: Location,
 }
 
-impl Page {
-    /// The record at the cursor, and the cursor after it.
-    fn read(&self, cursor: Cursor) -> Option<(RecordRef<'_>, Cursor)> {
-        let (&[low, high, body_len], rest) = self.bytes[cursor.byte..].split_first_chunk()?;
-        let key_field = u16::from_le_bytes([low, high]);
-        let (key, rest) = rest.split_at(usize::from(key_field & !HAS_ATTACHMENT));
-        let (body, rest) = rest.split_at(usize::from(body_len));
-
-        let mut next = Cursor { byte: self.bytes.len() - rest.len(), ..cursor };
-        let mut attachment = None;
-        if key_field & HAS_ATTACHMENT != 0 {
-            attachment = Some(&self.attachments[cursor.attachment]);
-            next.attachment += 1;
-        }
-        Some((RecordRef { key, body, attachment }, next))
-    }
-
-    fn records_from(&self, mut cursor: Cursor) -> impl Iterator<Item = RecordRef<'_>> {
-        std::iter::from_fn(move || {
-            let (record, next) = self.read(cursor)?;
-            cursor = next;
-            Some(record)
-        })
-    }
-
-    /// The place of a key, and its record if it has one. The place is empty otherwise.
-    fn find(&self, key: &[u8]) -> (Range<Cursor>, Option<RecordRef<'_>>) {
-        let mut cursor = Cursor::default();
-        while let Some((record, next)) = self.read(cursor) {
-            match record.key.cmp(key) {
-                Ordering::Less => cursor = next,
-                Ordering::Equal => return (cursor..next, Some(record)),
-                Ordering::Greater => break,
-            }
-        }
-        (cursor..cursor, None)
-    }
-
-    fn insert(&mut self, place: Range<Cursor>, key: &[u8], record: Record) {
-        let mut key_field = u16::try_from(key.len()).expect("keys are short enough");
-        assert!(key_field & HAS_ATTACHMENT == 0, "keys are short enough");
-        if record.attachment.is_some() {
-            key_field |= HAS_ATTACHMENT;
-        }
-        let [low, high] = key_field.to_le_bytes();
-        let body_len = u8::try_from(record.body.len()).expect("the length of a body has 8 bits");
-
-        let space =
-            self.resize(place.start.byte..place.end.byte, HEADER_BYTES + key.len() + record.body.len());
-        let (header, rest) = space.split_at_mut(HEADER_BYTES);
-        header.copy_from_slice(&[low, high, body_len]);
-        rest[..key.len()].copy_from_slice(key);
-        rest[key.len()..].copy_from_slice(&record.body);
-        self.attach(place, record.attachment);
-    }
-
-    fn remove(&mut self, place: Range<Cursor>) {
-        self.resize(place.start.byte..place.end.byte, 0);
-        self.attach(place, None);
-    }
-
-    /// Gives a part of the bytes another length, and returns it.
-    fn resize(&mut self, part: Range<usize>, len: usize) -> &mut [u8] {
-        let old_total = self.bytes.len();
-        let total = old_total - part.len() + len;
-        let end = part.start + len;
-        if total > old_total {
-            // Doubling would waste a quarter of all memory.
-            self.bytes.reserve_exact(total - old_total);
-            self.bytes.resize(total, 0);
-            self.bytes.copy_within(part.end..old_total, end);
-        } else if total < old_total {
-            self.bytes.drain(end..part.end);
-            release_spare(&mut self.bytes);
-        }
-        &mut self.bytes[part.start..end]
-    }
-
-    fn attach(&mut self, place: Range<Cursor>, attachment: Option<Arc<[u8]>>) {
-        let position = place.start.attachment;
-        let has_old = place.end.attachment > position;
-        match attachment {
-            Some(attachment) if has_old => self.attachments[position] = attachment,
-            Some(attachment) => {
-                self.attachments.reserve_exact(1);
-                self.attachments.insert(position, attachment);
-            }
-            None if has_old => {
-                self.attachments.remove(position);
-                release_spare(&mut self.attachments);
-            }
-            None => {}
-        }
-    }
-
-    /// Keeps the first `count` records, and returns a page with the others.
-    fn split_off(&mut self, count: usize) -> Page {
-        let mut cursor = Cursor::default();
-        for _ in 0..count {
-            (_, cursor) = self.read(cursor).expect("the page has more records");
-        }
-
-        let rest = Page {
-            bytes: self.bytes.split_off(cursor.byte),
-            attachments: self.attachments.split_off(cursor.attachment),
-            count: self.count - count,
-        };
-        self.bytes.shrink_to_fit();
-        self.attachments.shrink_to_fit();
-        self.count = count;
-        rest
-    }
-
-    fn append(&mut self, mut next: Page) {
-        self.bytes.reserve_exact(next.bytes.len());
-        self.bytes.append(&mut next.bytes);
-        self.attachments.reserve_exact(next.attachments.len());
-        self.attachments.append(&mut next.attachments);
-        self.count += next.count;
-    }
-}
-
-/// Frees unused capacity, unless it is so little that the next write may need it again.
-fn release_spare<T>(list: &mut Vec<T>) {
-    if list.capacity() - list.len() > list.len() / 4 {
-        list.shrink_to_fit();
-    }
-}
-
-/// The bounds of the pages in which `key` or a lower key belongs.
-fn up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
-    (Bound::Unbounded, Bound::Included(key))
-}
-
-/// The bounds of the pages after the one in which `key` belongs.
-fn after(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
-    (Bound::Excluded(key), Bound::Unbounded)
+/// The position of the last element that begins at or before `key`, or else of the first.
+fn position_for<T>(key: &[u8], elements: &[T], first_key: impl Fn(&T) -> &[u8]) -> usize {
+    elements[1..].partition_point(|element| first_key(element) <= key)
 }
 
 impl PackedMap {
@@ -219,133 +47,156 @@ impl PackedMap {
         self.len
     }
 
-    pub(super) fn get(&self, key: &[u8]) -> Option<RecordRef<'_>> {
-        let (_, record) = self.page_of(key)?.find(key);
-        record
+    pub(super) fn get(&self, key: &[u8]) -> Option<Record<'_>> {
+        self.record_at(self.locate(key))
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = RecordRef<'_>> {
-        self.pages.values().flat_map(|page| page.records_from(Cursor::default()))
+    pub(super) fn first(&self) -> Option<Record<'_>> {
+        Some(self.groups.first()?[0].get(0))
     }
 
     /// Iterates in key order, starting at `first`.
-    pub(super) fn iter_from<'a>(
-        &'a self,
-        first: Bound<&[u8]>,
-    ) -> impl Iterator<Item = RecordRef<'a>> + use<'a> {
-        let key = match first {
-            Bound::Included(key) | Bound::Excluded(key) => key,
-            Bound::Unbounded => &[],
+    pub(super) fn iter_from<'a>(&'a self, first: Bound<&[u8]>) -> impl Iterator<Item = Record<'a>> + use<'a> {
+        let mut start = match first {
+            Bound::Included(key) | Bound::Excluded(key) => self.locate(key),
+            Bound::Unbounded => Location::default(),
         };
-        let in_first_page = self.page_of(key).map(|page| {
-            let (place, _) = page.find(key);
-            let start = if matches!(first, Bound::Excluded(_)) { place.end } else { place.start };
-            page.records_from(start)
-        });
+        if start.is_occupied && matches!(first, Bound::Excluded(_)) {
+            start.record += 1;
+        }
 
-        let later_pages = self.pages.range::<[u8], _>(after(key));
-        let in_later_pages = later_pages.flat_map(|(_, page)| page.records_from(Cursor::default()));
-        in_first_page.into_iter().flatten().chain(in_later_pages)
+        let pages = self.groups[start.group..].iter().flatten().skip(start.page);
+        pages.flat_map(move |page| page.records_from(std::mem::take(&mut start.record)))
     }
 
-    /// Adds a key with an empty record, for a map that is used as a set.
+    pub(super) fn slot(&mut self, key: &[u8]) -> Slot<'_> {
+        let location = self.locate(key);
+        Slot { map: self, location }
+    }
+
+    /// Adds a key without a body, for a map that is used as a set.
     pub(super) fn add_key(&mut self, key: &[u8]) {
-        self.replace(key, Some(Record::default()));
+        self.slot(key).set(Record { key, body: &[], attachment: None });
     }
 
-    /// Sets or removes the record of a key, and returns the previous one.
-    pub(super) fn replace(&mut self, key: &[u8], mut other: Option<Record>) -> Option<Record> {
-        self.update(key, |record| std::mem::swap(record, &mut other));
-        other
-    }
-
-    /// Lets `change` set, edit or remove the record of a key, with one lookup.
-    pub(super) fn update(&mut self, key: &[u8], change: impl FnOnce(&mut Option<Record>)) {
-        if self.pages.is_empty() {
-            self.pages.insert(Box::default(), Page::default());
+    fn locate(&self, key: &[u8]) -> Location {
+        if self.groups.is_empty() {
+            return Location::default();
         }
-        let page = self.page_of_mut(key);
-        let (place, found) = page.find(key);
-        let existed = found.is_some();
-        let mut record = found.map(RecordRef::to_record);
-        change(&mut record);
 
-        match record {
-            Some(record) if existed => page.insert(place, key, record),
-            Some(record) => {
-                let is_last = place.end.byte == page.bytes.len();
-                page.insert(place, key, record);
-                page.count += 1;
-                if page.count > PAGE_RECORDS_MAX {
-                    self.split(key, is_last);
-                }
-                self.len += 1;
-            }
-            None if existed => {
-                page.remove(place);
-                page.count -= 1;
-                if page.count < PAGE_RECORDS_MIN {
-                    self.merge(key);
-                }
-                self.len -= 1;
-            }
-            None => {}
+        let group = position_for(key, &self.groups, |pages| pages[0].first_key());
+        let page = position_for(key, &self.groups[group], Page::first_key);
+        let found = self.groups[group][page].search(key);
+        let (Ok(record) | Err(record)) = found;
+        Location { group, page, record, is_occupied: found.is_ok() }
+    }
+
+    fn record_at(&self, location: Location) -> Option<Record<'_>> {
+        if !location.is_occupied {
+            return None;
+        }
+        Some(self.groups[location.group][location.page].get(location.record))
+    }
+
+    fn insert(&mut self, location: Location, record: Record<'_>) {
+        if self.groups.is_empty() {
+            self.groups.push(vec![Page::default()]);
+        }
+        self.len += 1;
+
+        let pages = &mut self.groups[location.group];
+        let page = &mut pages[location.page];
+        if page.len() < PAGE_RECORDS_MAX {
+            return page.insert(location.record, record);
+        }
+
+        // Keys often come in order, so a page that grows at its end stays fuller.
+        let is_last = location.record == page.len();
+        let kept = if is_last { PAGE_RECORDS_MAX - PAGE_RECORDS_MIN } else { PAGE_RECORDS_MAX / 2 };
+        let mut next = page.split_off(kept);
+        match location.record.checked_sub(kept) {
+            Some(position) => next.insert(position, record),
+            None => page.insert(location.record, record),
+        }
+        pages.reserve_exact(1);
+        pages.insert(location.page + 1, next);
+
+        if pages.len() > GROUP_PAGES_MAX {
+            let next_group = pages.split_off(pages.len() / 2);
+            pages.shrink_to_fit();
+            self.groups.insert(location.group + 1, next_group);
         }
     }
 
-    fn page_of(&self, key: &[u8]) -> Option<&Page> {
-        let (_, page) = self.pages.range::<[u8], _>(up_to(key)).next_back()?;
-        Some(page)
+    fn remove(&mut self, location: Location) {
+        self.len -= 1;
+        let pages = &mut self.groups[location.group];
+        pages[location.page].remove(location.record);
+
+        let left = pages[location.page].len();
+        if left == 0 {
+            pages.remove(location.page);
+        } else if left < PAGE_RECORDS_MIN {
+            join_with_neighbour(pages, location.page);
+        }
+
+        release_spare(pages);
+        if pages.is_empty() {
+            self.groups.remove(location.group);
+        }
+    }
+}
+
+/// Joins a page with the next one, or the last page with the previous one, if both fit in one.
+fn join_with_neighbour(pages: &mut Vec<Page>, position: usize) {
+    let second = (position + 1).min(pages.len() - 1);
+    if second > 0 && pages[second - 1].len() + pages[second].len() <= PAGE_RECORDS_MAX {
+        let next = pages.remove(second);
+        pages[second - 1].append(next);
+    }
+}
+
+impl Slot<'_> {
+    pub(super) fn get(&self) -> Option<Record<'_>> {
+        self.map.record_at(self.location)
     }
 
-    fn page_of_mut(&mut self, key: &[u8]) -> &mut Page {
-        let mut pages = self.pages.range_mut::<[u8], _>(up_to(key));
-        let (_, page) = pages.next_back().expect("the first page begins at the empty key");
-        page
+    /// The record must have the key of this slot.
+    pub(super) fn set(self, record: Record<'_>) {
+        let Slot { map, location } = self;
+        if location.is_occupied {
+            map.groups[location.group][location.page].replace(location.record, record);
+        } else {
+            map.insert(location, record);
+        }
     }
 
-    /// Splits the page of a new key. Keys often come in order, so a page that has grown at its end stays
-    /// fuller.
-    fn split(&mut self, key: &[u8], is_last: bool) {
-        let page = self.page_of_mut(key);
-        let kept = if is_last { page.count - PAGE_RECORDS_MIN } else { page.count / 2 };
-        let rest = page.split_off(kept);
-
-        let (first, _) = rest.read(Cursor::default()).expect("both parts have records");
-        self.pages.insert(first.key.into(), rest);
-    }
-
-    /// Appends the next page to the page of a removed key if both fit in one, and drops an empty last page.
-    fn merge(&mut self, key: &[u8]) {
-        let count = self.page_of_mut(key).count;
-        let Some((next_key, next)) = self.pages.range::<[u8], _>(after(key)).next() else {
-            if count == 0 {
-                self.pages.pop_last();
-            }
-            return;
-        };
-
-        if count + next.count <= PAGE_RECORDS_MAX {
-            let next_key = next_key.clone();
-            let next = self.pages.remove(&next_key).expect("it was just found");
-            self.page_of_mut(key).append(next);
+    /// Removes the record, if there is one.
+    pub(super) fn clear(self) {
+        if self.location.is_occupied {
+            self.map.remove(self.location);
         }
     }
 }
 
 impl PartialEq for PackedMap {
     fn eq(&self, other: &PackedMap) -> bool {
-        self.iter().eq(other.iter())
+        self.iter_from(Bound::Unbounded).eq(other.iter_from(Bound::Unbounded))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+    use std::sync::Arc;
+
     use proptest::prelude::*;
 
     use super::*;
 
-    type Plain = BTreeMap<Vec<u8>, Record>;
+    /// For each key: the body and the attachment.
+    type Plain = BTreeMap<Vec<u8>, Content>;
+    type Content = (Vec<u8>, Option<Arc<[u8]>>);
 
     /// Changes the keys of a run of numbers, so that pages fill and empty in both directions.
     #[derive(Clone, Debug)]
@@ -376,18 +227,21 @@ mod tests {
         format!("{number:03}").trim_end_matches('0').into()
     }
 
+    fn record<'a>((key, (body, attachment)): (&'a Vec<u8>, &'a Content)) -> Record<'a> {
+        Record { key, body, attachment: attachment.as_ref() }
+    }
+
     fn assert_same(map: &PackedMap, plain: &Plain, first: Bound<&[u8]>) {
-        let found = map.iter_from(first).map(|record| (record.key.to_vec(), record.to_record()));
-        let expected = plain.range::<[u8], _>((first, Bound::Unbounded));
-        assert!(found.eq(expected.map(|(key, record)| (key.clone(), record.clone()))), "from {first:?}");
+        let expected = plain.range::<[u8], _>((first, Bound::Unbounded)).map(record);
+        assert!(map.iter_from(first).eq(expected), "from {first:?}");
     }
 
     fn assert_compact(map: &PackedMap) {
-        assert!(map.pages.len() <= 2 + map.len() / 4, "{} pages for {} keys", map.pages.len(), map.len());
-        for page in map.pages.values() {
-            assert_eq!(page.records_from(Cursor::default()).count(), page.count);
-            assert!((1..=PAGE_RECORDS_MAX).contains(&page.count) || map.len() == 0);
-            assert!(page.bytes.capacity() <= page.bytes.len() * 5 / 4);
+        for pages in &map.groups {
+            assert!((1..=GROUP_PAGES_MAX).contains(&pages.len()));
+            assert!(pages.iter().all(|page| page.len() > 0));
+            let records: usize = pages.iter().map(Page::len).sum();
+            assert!(pages.len() <= 2 + records / 4, "{} pages for {records} keys", pages.len());
         }
     }
 
@@ -402,22 +256,24 @@ mod tests {
                 for done in 0..run.count {
                     let number = run.first.wrapping_add_signed(run.step * done.cast_signed()) % 400;
                     let key = key(number);
-                    let mut record = None;
+                    let slot = map.slot(&key);
+                    assert_eq!(slot.get(), plain.get_key_value(&key).map(record));
+
                     if let Some(len) = run.body_len {
                         let body = (0..len).map(|byte| byte ^ number.to_le_bytes()[0]).collect();
                         let attachment = if number % run.attached == 0 { Some(key[..].into()) } else { None };
-                        record = Some(Record { body, attachment });
+                        let content = (body, attachment);
+                        slot.set(record((&key, &content)));
+                        plain.insert(key.clone(), content);
+                    } else {
+                        slot.clear();
+                        plain.remove(&key);
                     }
-
-                    let expected = match record.clone() {
-                        Some(record) => plain.insert(key.clone(), record),
-                        None => plain.remove(&key),
-                    };
-                    assert_eq!(map.replace(&key, record.clone()), expected);
-                    assert_eq!(map.get(&key).map(RecordRef::to_record), record);
+                    assert_eq!(map.get(&key), plain.get_key_value(&key).map(record));
                 }
 
                 assert_eq!(map.len(), plain.len());
+                assert_eq!(map.first(), plain.first_key_value().map(record));
                 assert_same(&map, &plain, Bound::Unbounded);
                 assert_same(&map, &plain, Bound::Included(&key(run.first)));
                 assert_same(&map, &plain, Bound::Excluded(&key(run.first)));

@@ -3,9 +3,10 @@
 
 use arrayvec::ArrayVec;
 
-use crate::kv::packed_map::{BODY_BYTES_MAX, Body, PackedMap, Record};
+use crate::kv::packed_map::PackedMap;
+use crate::kv::packed_page::{RECORD_BYTES_MAX, Record};
 use crate::kv::version::Position;
-use crate::limits::KEY_VERSIONS_MAX;
+use crate::limits::{KEY_BYTES_MAX, KEY_VERSIONS_MAX};
 use crate::raft::types::Index;
 use crate::util::bytes::{u32_at, u64_at};
 
@@ -13,7 +14,7 @@ use crate::util::bytes::{u32_at, u64_at};
 const SUMMARIES_MAX: usize = KEY_VERSIONS_MAX + 1;
 const SUMMARY_BYTES: usize = 17;
 
-const _: () = assert!(SUMMARIES_MAX * SUMMARY_BYTES <= BODY_BYTES_MAX);
+const _: () = assert!(KEY_BYTES_MAX + SUMMARIES_MAX * SUMMARY_BYTES <= RECORD_BYTES_MAX);
 
 /// The summaries of one key, oldest first.
 pub(super) type Summaries = ArrayVec<Summary, SUMMARIES_MAX>;
@@ -31,7 +32,7 @@ pub(super) struct Summary {
 pub(super) struct VersionIndex(PackedMap);
 
 impl Summary {
-    fn encode(self) -> [u8; SUMMARY_BYTES] {
+    fn encode(&self) -> [u8; SUMMARY_BYTES] {
         let mut bytes = [0; SUMMARY_BYTES];
         bytes[..8].copy_from_slice(&self.position.revision.0.to_le_bytes());
         bytes[8..12].copy_from_slice(&self.position.number.to_le_bytes());
@@ -46,30 +47,31 @@ impl Summary {
     }
 }
 
-fn decode_all(body: &[u8]) -> Summaries {
-    let (encoded, _) = body.as_chunks();
-    encoded.iter().map(Summary::decode).collect()
+fn decode_all(record: Option<Record<'_>>, summaries: &mut Summaries) {
+    let Some(record) = record else { return };
+    let (encoded, _) = record.body.as_chunks();
+    summaries.extend(encoded.iter().map(Summary::decode));
 }
 
 impl VersionIndex {
     pub(super) fn get(&self, key: &str) -> Summaries {
-        self.0.get(key.as_bytes()).map(|record| decode_all(record.body)).unwrap_or_default()
+        let mut summaries = Summaries::new();
+        decode_all(self.0.get(key.as_bytes()), &mut summaries);
+        summaries
     }
 
     /// Lets `change` edit the summaries of a key.
     pub(super) fn update(&mut self, key: &str, change: impl FnOnce(&mut Summaries)) {
-        self.0.update(key.as_bytes(), |record| {
-            let mut summaries = record.take().map(|record| decode_all(&record.body)).unwrap_or_default();
-            change(&mut summaries);
-            if summaries.is_empty() {
-                return;
-            }
+        let slot = self.0.slot(key.as_bytes());
+        let mut summaries = Summaries::new();
+        decode_all(slot.get(), &mut summaries);
+        change(&mut summaries);
+        if summaries.is_empty() {
+            return slot.clear();
+        }
 
-            let mut body = Body::new();
-            for summary in summaries {
-                body.try_extend_from_slice(&summary.encode()).expect("all summaries of a key fit");
-            }
-            *record = Some(Record { body, attachment: None });
-        });
+        let mut encoded = ArrayVec::<_, SUMMARIES_MAX>::new();
+        encoded.extend(summaries.iter().map(Summary::encode));
+        slot.set(Record { key: key.as_bytes(), body: encoded.as_flattened(), attachment: None });
     }
 }

@@ -150,7 +150,8 @@ impl Versions {
     }
 
     fn has_any_of(&self, revision: Index) -> bool {
-        self.within(Position::first_of(revision)..=Position::last_of(revision)).next().is_some()
+        let next = self.all.range(Position::first_of(revision)..).next();
+        next.is_some_and(|(position, _)| position.revision == revision)
     }
 
     // ---- changes --------------------------------------------------------------------------------

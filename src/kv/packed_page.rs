@@ -1,0 +1,207 @@
+//! A page of a [`PackedMap`](crate::kv::packed_map::PackedMap): a list of records in one allocation.
+//!
+//! ```text
+//!  | key len | key | body |      one record; `key len` has 16 bits
+//! ```
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use arrayvec::ArrayVec;
+
+/// Most records in a page. An insertion moves half of them.
+pub(super) const PAGE_RECORDS_MAX: usize = 32;
+/// Most bytes in the key and the body of a record together, so that 16 bits can name each byte of a page.
+pub(super) const RECORD_BYTES_MAX: usize = u16::MAX as usize / PAGE_RECORDS_MAX - HEADER_BYTES;
+const HEADER_BYTES: usize = 2;
+
+/// A key, and what the map holds for it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Record<'a> {
+    pub(super) key: &'a [u8],
+    pub(super) body: &'a [u8],
+    /// Bytes that are too long for the body. They are shared, and never copied.
+    pub(super) attachment: Option<&'a Arc<[u8]>>,
+}
+
+/// Records, sorted by key. It has little spare capacity, because pages are most of a node's memory.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Page {
+    bytes: Vec<u8>,
+    /// Where each record begins in `bytes`.
+    starts: ArrayVec<u16, PAGE_RECORDS_MAX>,
+    /// In the order of their records.
+    attachments: Vec<Arc<[u8]>>,
+    /// One bit for each record, set if it has an attachment.
+    attached: u64,
+}
+
+/// A mask with the bits of the first `count` records.
+fn first_bits(count: usize) -> u64 {
+    (1 << count) - 1
+}
+
+fn offset(bytes: usize) -> u16 {
+    u16::try_from(bytes).expect("records are short enough")
+}
+
+/// Frees unused capacity, unless it is so little that the next write may need it again.
+pub(super) fn release_spare<T>(list: &mut Vec<T>) {
+    if list.capacity() - list.len() > list.len() / 4 {
+        list.shrink_to_fit();
+    }
+}
+
+impl Page {
+    pub(super) fn len(&self) -> usize {
+        self.starts.len()
+    }
+
+    /// The key of the first record.
+    pub(super) fn first_key(&self) -> &[u8] {
+        self.key_at(0)
+    }
+
+    /// The position of a key, or else the position at which it belongs.
+    pub(super) fn search(&self, key: &[u8]) -> Result<usize, usize> {
+        self.starts.binary_search_by(|start| self.key_at(usize::from(*start)).cmp(key))
+    }
+
+    pub(super) fn get(&self, position: usize) -> Record<'_> {
+        let span = self.span(position);
+        let key = self.key_at(span.start);
+        let body = &self.bytes[span.start + HEADER_BYTES + key.len()..span.end];
+
+        let mut attachment = None;
+        if self.has_attachment(position) {
+            attachment = Some(&self.attachments[self.attachments_before(position)]);
+        }
+        Record { key, body, attachment }
+    }
+
+    pub(super) fn records_from(&self, first: usize) -> impl Iterator<Item = Record<'_>> {
+        (first..self.len()).map(|position| self.get(position))
+    }
+
+    /// Adds a record before the one at `position`. The page must not be full.
+    pub(super) fn insert(&mut self, position: usize, record: Record<'_>) {
+        self.starts.insert(position, offset(self.start(position)));
+        let before = self.attached & first_bits(position);
+        self.attached = before | (self.attached ^ before) << 1;
+        self.replace(position, record);
+    }
+
+    pub(super) fn replace(&mut self, position: usize, record: Record<'_>) {
+        let Record { key, body, attachment } = record;
+        assert!(key.len() + body.len() <= RECORD_BYTES_MAX, "records are short enough");
+
+        let space = self.resize(position, HEADER_BYTES + key.len() + body.len());
+        let (header, rest) = space.split_at_mut(HEADER_BYTES);
+        header.copy_from_slice(&offset(key.len()).to_le_bytes());
+        rest[..key.len()].copy_from_slice(key);
+        rest[key.len()..].copy_from_slice(body);
+        self.attach(position, attachment.cloned());
+    }
+
+    pub(super) fn remove(&mut self, position: usize) {
+        self.resize(position, 0);
+        self.attach(position, None);
+        self.starts.remove(position);
+        let before = self.attached & first_bits(position);
+        self.attached = before | (self.attached ^ before) >> 1;
+    }
+
+    /// Keeps the first `count` records, and returns a page with the others.
+    pub(super) fn split_off(&mut self, count: usize) -> Page {
+        let kept_bytes = self.starts[count];
+        let rest = Page {
+            bytes: self.bytes.split_off(usize::from(kept_bytes)),
+            starts: self.starts.drain(count..).map(|start| start - kept_bytes).collect(),
+            attachments: self.attachments.split_off(self.attachments_before(count)),
+            attached: self.attached >> count,
+        };
+
+        self.attached &= first_bits(count);
+        self.bytes.shrink_to_fit();
+        self.attachments.shrink_to_fit();
+        rest
+    }
+
+    /// Adds the records of the next page. They must fit.
+    pub(super) fn append(&mut self, mut next: Page) {
+        self.attached |= next.attached << self.len();
+        let own_bytes = offset(self.bytes.len());
+        self.starts.extend(next.starts.iter().map(|start| own_bytes + start));
+
+        self.bytes.reserve_exact(next.bytes.len());
+        self.bytes.append(&mut next.bytes);
+        self.attachments.reserve_exact(next.attachments.len());
+        self.attachments.append(&mut next.attachments);
+    }
+
+    fn key_at(&self, start: usize) -> &[u8] {
+        let (header, rest) = self.bytes[start..].split_first_chunk().expect("a record has a header");
+        &rest[..usize::from(u16::from_le_bytes(*header))]
+    }
+
+    /// Where a record begins, or would begin after the last one.
+    fn start(&self, position: usize) -> usize {
+        self.starts.get(position).map_or(self.bytes.len(), |start| usize::from(*start))
+    }
+
+    fn span(&self, position: usize) -> Range<usize> {
+        self.start(position)..self.start(position + 1)
+    }
+
+    fn has_attachment(&self, position: usize) -> bool {
+        self.attached & 1 << position != 0
+    }
+
+    fn attachments_before(&self, position: usize) -> usize {
+        (self.attached & first_bits(position)).count_ones() as usize
+    }
+
+    /// Gives a record another length, and returns its bytes.
+    fn resize(&mut self, position: usize, len: usize) -> &mut [u8] {
+        let old = self.span(position);
+        let end = old.start + len;
+        let later_starts = &mut self.starts[position + 1..];
+        if end > old.end {
+            let growth = offset(end - old.end);
+            let old_total = self.bytes.len();
+            self.bytes.reserve_exact(usize::from(growth));
+            self.bytes.resize(old_total + usize::from(growth), 0);
+            self.bytes.copy_within(old.end..old_total, end);
+            for start in later_starts {
+                *start += growth;
+            }
+        } else if end < old.end {
+            let shrinkage = offset(old.end - end);
+            self.bytes.drain(end..old.end);
+            release_spare(&mut self.bytes);
+            for start in later_starts {
+                *start -= shrinkage;
+            }
+        }
+        &mut self.bytes[old.start..end]
+    }
+
+    fn attach(&mut self, position: usize, attachment: Option<Arc<[u8]>>) {
+        let place = self.attachments_before(position);
+        let has_old = self.has_attachment(position);
+        match attachment {
+            Some(attachment) if has_old => self.attachments[place] = attachment,
+            Some(attachment) => {
+                self.attachments.reserve_exact(1);
+                self.attachments.insert(place, attachment);
+                self.attached |= 1 << position;
+            }
+            None if has_old => {
+                self.attachments.remove(place);
+                release_spare(&mut self.attachments);
+                self.attached &= !(1 << position);
+            }
+            None => {}
+        }
+    }
+}
