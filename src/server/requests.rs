@@ -15,6 +15,7 @@ pub(super) const HUB_TICKET: Ticket = Ticket(0);
 impl<S: NodeStorage> Node<S> {
     /// Takes a request that has been received completely. It may have to wait for a read barrier first.
     pub(super) fn admit(&mut self, ticket: Ticket, action: Action) {
+        self.note_token_use(ticket, &action);
         match self.hold_until(ticket, &action) {
             Some(deadline) => self.hold(ticket, action, deadline),
             None => self.start_request(ticket, action),

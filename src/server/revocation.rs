@@ -5,8 +5,10 @@
 //! removed, and a node that cannot know sends the client on.
 //!
 //! A removed token must also stop working soon. So the applied tokens are trusted only for
-//! [`TOKENS_TRUSTED_MS`] after the start of a read barrier that passed. The node renews this trust in the
-//! background, and requests normally do not wait.
+//! [`TOKENS_TRUSTED_MS`] after the start of a read barrier that passed. While clients use tokens, the node
+//! renews this trust in the background, and requests do not wait. After [`TOKENS_IN_USE_MS`] without such a
+//! request it lets the trust lapse, so that an idle cluster sends only heartbeats. The next request then waits
+//! for one barrier. An open stream needs no trust: it ends when the node applies the removal.
 //!
 //! | request | is held for a barrier | if the barrier fails |
 //! |---|---|---|
@@ -18,7 +20,7 @@
 //! | the status | while the trust has lapsed | it is answered |
 //!
 //! A node is stuck if it cannot catch up, because it hears no leader or has no space. It then holds only
-//! changes.
+//! changes. To know that before a client asks, a node also runs barriers while a heartbeat is overdue.
 //!
 //! A cluster that stores no token runs no barriers in the background. There, only the derived root
 //! token can be revoked. Unbroken contact with the leader renews the trust.
@@ -42,6 +44,8 @@ use crate::watch::Outlets;
 /// Milliseconds between the read barriers that renew the trust in the applied tokens, so that requests do not
 /// have to wait for one.
 pub const TOKENS_RENEWAL_MS: u64 = TOKENS_TRUSTED_MS / 3;
+/// The trust is renewed for this many milliseconds after a client's request.
+const TOKENS_IN_USE_MS: u64 = 5_000;
 
 /// The ticket for the barriers in the background. Clients' tickets never get this high.
 pub(super) const TRUST_TICKET: Ticket = Ticket(u64::MAX);
@@ -57,6 +61,8 @@ pub(super) struct Revocation {
     renewing_since: Option<Millis>,
     /// When the next one is due.
     renew_at: Millis,
+    /// Until when barriers in the background are worth their traffic.
+    in_use_until: Millis,
     /// A barrier has failed, and no leader was heard since.
     is_cut_off: bool,
     pub(super) held: BTreeMap<Ticket, HeldRequest>,
@@ -71,6 +77,14 @@ pub(super) struct HeldRequest {
 }
 
 impl<S: NodeStorage> Node<S> {
+    /// Keeps the trust renewed for the requests that may follow this one. The status does not count: a
+    /// monitor asks for it day and night, but too rarely to gain from that.
+    pub(super) fn note_token_use(&mut self, ticket: Ticket, action: &Action) {
+        if matches!(action, Action::Submit(_)) && self.clients.waiting[&ticket].revocable().is_some() {
+            self.revocation.in_use_until = self.now.after(TOKENS_IN_USE_MS);
+        }
+    }
+
     /// The deadline of the barrier that the request must wait for, if any.
     pub(super) fn hold_until(&self, ticket: Ticket, action: &Action) -> Option<Millis> {
         let depends_on_state = self.depends_on_state(action);
@@ -103,7 +117,9 @@ impl<S: NodeStorage> Node<S> {
             return None;
         }
 
-        let is_worth_waiting = self.has_contact() && !matches!(action, Action::Describe(_));
+        // With a long election timeout, heartbeats are too rare to keep the contact.
+        let hears_leader = self.has_contact() || self.now < self.heartbeat_overdue_at();
+        let is_worth_waiting = hears_leader && !matches!(action, Action::Describe(_));
         let hold_ms = if is_worth_waiting { HOLD_MS_MAX } else { TOKENS_TRUSTED_MS };
         Some(self.now.after(hold_ms))
     }
@@ -276,6 +292,13 @@ impl<S: NodeStorage> Node<S> {
         self.replica.last_contact(self.now).is_some_and(|contact| self.now - contact < TOKENS_TRUSTED_MS)
     }
 
+    /// When the leader's silence becomes longer than that between two heartbeats can be.
+    fn heartbeat_overdue_at(&self) -> Millis {
+        let Some(contact) = self.replica.last_contact(self.now) else { return Millis(0) };
+        let interval_ms = self.replica.raft().configuration().heartbeat_interval_ms();
+        contact.after(interval_ms + TOKENS_RENEWAL_MS)
+    }
+
     fn stores_tokens(&self) -> bool {
         self.replica.store().tokens().iter().next().is_some()
     }
@@ -326,10 +349,15 @@ impl<S: NodeStorage> Node<S> {
     pub(super) fn trust_deadline(&self) -> Option<Millis> {
         let is_needed =
             self.context.access.asks_for_tokens() && self.stores_tokens() && self.stop_by.is_none();
-        if is_needed && self.revocation.renewing_since.is_none() {
-            return Some(self.revocation.renew_at);
+        if !is_needed || self.revocation.renewing_since.is_some() {
+            return None;
         }
-        None
+
+        let Revocation { renew_at, in_use_until, .. } = self.revocation;
+        if renew_at.max(self.now) < in_use_until {
+            return Some(renew_at);
+        }
+        Some(renew_at.max(self.heartbeat_overdue_at()))
     }
 
     /// Passes a change of the stored tokens on to the connections. Ends the reads, waits and streams of each

@@ -6,10 +6,11 @@ use keva::raft::message::Message;
 use crate::whole_nodes::{Pipe, Setup, World, is_entries, with_token};
 
 impl World {
-    /// A world with the token `web`, which may write `a` and `b`.
+    /// A world with the token `web`, which may write `a` and `b`. The troubled node has just served it.
     fn with_web() -> World {
         let mut world = World::new(Setup::default());
         world.store("web", "web", &["a", "b"]);
+        world.connect(world.troubled, &with_token("web", "GET /v1/storage/key/a", ""));
         world
     }
 
@@ -19,6 +20,13 @@ impl World {
         let pipes: Vec<Pipe> = lines.iter().map(open).collect();
         self.await_answers(&pipes, 3_000);
         pipes.iter().flat_map(Pipe::statuses).collect()
+    }
+
+    /// Sends a request of `web` to the troubled node, and gives it too little time to ask another node.
+    fn connect_briefly(&mut self, line: &str) -> Pipe {
+        let pipe = self.open(self.troubled, &with_token("web", line, ""));
+        self.run(5);
+        pipe
     }
 
     fn has_key(&self) -> bool {
@@ -215,6 +223,85 @@ fn a_cluster_without_stored_tokens_needs_no_more_barriers() {
             *world.nodes[world.leader()].replica.store().get("a").expect("it was written").value,
             *b"123"
         );
+    }
+}
+
+#[test]
+fn barriers_run_only_while_clients_use_tokens() {
+    // With the longer timeout, heartbeats are further apart than the trust lasts.
+    for election_timeout_ms in [100, 10_000] {
+        let mut world = World::new(Setup { election_timeout_ms, ..Setup::default() });
+        world.store("web", "web", &["a", "b"]);
+        let watch = world.connect(world.troubled, &with_token("web", "GET /v1/storage/key/a?watch", ""));
+        world.run(4_000);
+        let busy = world.connect_briefly(REQUESTS[2]);
+        assert_eq!(busy.statuses(), [204], "a client that goes on does not wait");
+
+        world.run(5_100);
+        let before = world.barriers;
+        world.run(500);
+        assert_eq!(world.ask("web", &REQUESTS[3..]), [200]);
+        world.run(3_000);
+        assert!(world.barriers - before <= 2, "at most one for the status, and one for the watch's comment");
+
+        world.administer("DELETE /v1/access/web", "");
+        assert!(!watch.is_open(), "the watch needs no barrier to end");
+    }
+}
+
+#[test]
+fn the_first_requests_after_a_quiet_time_cost_one_round_trip() {
+    for election_timeout_ms in [3_000, 10_000] {
+        let mut world = World::new(Setup { election_timeout_ms, ..Setup::default() });
+        world.store("web", "web", &["a", "b"]);
+        world.run(6_000);
+        let before = world.barriers;
+        world.delay = |message| matches!(message, Message::ReadIndexResponse { .. });
+        let lines = ["PUT /v1/storage/key/b", REQUESTS[2], REQUESTS[3]];
+        let pipes = lines.map(|line| world.open(world.troubled, &with_token("web", line, "")));
+        world.run(280);
+        assert_eq!(world.barriers - before, 2, "one for these requests, and one in the background");
+        world.delay = |_| false;
+        world.run(35);
+        assert_eq!(pipes.map(|pipe| pipe.statuses()), [[200], [204], [200]]);
+    }
+}
+
+#[test]
+fn a_quiet_node_that_lags_does_not_trust_its_tokens() {
+    let mut world = World::with_web();
+    world.run(6_000);
+    world.lose = Box::new(is_entries);
+    world.administer("DELETE /v1/access/web", "");
+    assert_eq!(world.ask("web", &REQUESTS), [503, 503, 503, 200]);
+    assert!(!world.has_key());
+}
+
+/// No client has asked since the node was cut off, and yet it knows.
+#[test]
+fn a_quiet_node_that_is_cut_off_answers_at_once() {
+    let mut world = World::new(Setup { election_timeout_ms: 3_000, ..Setup::default() });
+    world.store("web", "web", &["a", "b"]);
+    world.run(6_000);
+    world.lose = Box::new(|_| true);
+    world.run(1_550);
+    assert_eq!(world.connect_briefly(REQUESTS[3]).statuses(), [200]);
+    assert_eq!(world.connect_briefly(REQUESTS[2]).statuses(), [204]);
+
+    world.administer("DELETE /v1/access/web", "");
+    assert_eq!(world.ask("web", &[WRITE]), [503]);
+    assert!(!world.has_key());
+}
+
+/// The request comes before the node can know.
+#[test]
+fn a_quiet_node_that_was_just_cut_off_still_serves_stale_reads() {
+    for election_timeout_ms in [3_000, 10_000] {
+        let mut world = World::new(Setup { election_timeout_ms, ..Setup::default() });
+        world.store("web", "web", &["a", "b"]);
+        world.run(6_000);
+        world.lose = Box::new(|_| true);
+        assert_eq!(world.ask("web", &REQUESTS[2..]), [204, 200]);
     }
 }
 
