@@ -6,20 +6,25 @@
 //!          crc: CRC-32C over len, header_len and header; len: bytes of header and tail
 //! ```
 //!
-//! All numbers are little-endian `u32`. The header is the envelope in MessagePack, with field names. Bulk
+//! All numbers are little-endian `u32`. The header is the envelope in MessagePack: see [`HeaderForm`]. Bulk
 //! data (log entries, forwarded payloads, snapshot chunks) goes into the tail unchanged, so that no encoder
 //! copies it. Entries have their own checksums. Payloads and chunks get one each: `| len | crc | payload |`.
 //!
 //! The decoder trusts nothing. It checks lengths before it allocates, rejects extra bytes in the header and
 //! unexpected tails, and verifies each entry.
 
-use serde::Serialize;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
 
 use crate::limits::{
     FRAME_BYTES_MAX, FRAME_HEADER_BYTES_MAX, PAYLOAD_BYTES_MAX, SNAPSHOT_CHUNK_BYTES, WRITES_IN_FLIGHT_MAX,
 };
+use crate::peer::send_queue::{SEND_SLICE_BYTES, SendQueue};
+use crate::peer::short_header::{SHORT_HEADER_MARKER, SHORT_HEADERS_LEVEL, ShortHeader};
 use crate::raft::entry::{Entries, EntryError};
 use crate::raft::message::{Envelope, Message};
+use crate::raft::types::NodeId;
 use crate::util::bytes::u32_at;
 use crate::util::pack::unpack;
 
@@ -55,29 +60,89 @@ pub enum FrameError {
     Payloads,
 }
 
+/// How the headers on a link are written. Every frame shows its own form, so the receiver need not know.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum HeaderForm {
+    /// With field names and node IDs. Every release reads it.
+    Named,
+    /// Without them, for the messages that have such a form: see `short_header.rs`.
+    Short,
+}
+
+impl HeaderForm {
+    /// The shortest form that a node reads, if its program supports the format level `level_max`.
+    pub(super) fn for_level(level_max: u16) -> HeaderForm {
+        if level_max >= SHORT_HEADERS_LEVEL { HeaderForm::Short } else { HeaderForm::Named }
+    }
+}
+
 /// Appends the frame of `envelope` to `out`.
 ///
 /// # Panics
 /// If the message exceeds [`FRAME_BYTES_MAX`]. The code that builds a batch limits its size.
-pub fn encode_frame(envelope: &Envelope, out: &mut Vec<u8>) {
+pub fn encode_frame(envelope: &Envelope, form: HeaderForm, out: &mut Vec<u8>) {
     let start = out.len();
-    out.extend_from_slice(&[0; FRAME_PREFIX_BYTES]);
-    let mut serializer = rmp_serde::Serializer::new(&mut *out).with_struct_map();
-    envelope.serialize(&mut serializer).expect("an envelope can always be encoded into a Vec");
-    let header_len = out.len() - start - FRAME_PREFIX_BYTES;
-
+    let header_len = encode_header(envelope, form, out);
     encode_tail(&envelope.message, out);
-    let len = out.len() - start - FRAME_PREFIX_BYTES;
+    fill_prefix(&mut out[start..], header_len, 0);
+}
+
+/// Like [`encode_frame`], but a large tail is queued without a copy.
+pub(super) fn queue_frame(mut envelope: Envelope, form: HeaderForm, queue: &mut SendQueue) {
+    let out = queue.tail();
+    let Some(shared) = take_large_tail(&mut envelope.message) else {
+        return encode_frame(&envelope, form, out);
+    };
+
+    let start = out.len();
+    let header_len = encode_header(&envelope, form, out);
+    if matches!(envelope.message, Message::Forward { .. }) {
+        encode_payload_prefix(&shared, out);
+    }
+    fill_prefix(&mut out[start..], header_len, shared.len());
+    queue.share(shared);
+}
+
+/// The message's entries or its only payload, if they are large.
+fn take_large_tail(message: &mut Message) -> Option<Arc<Vec<u8>>> {
+    match message {
+        Message::AppendEntries { entries, .. } if entries.as_bytes().len() > SEND_SLICE_BYTES => {
+            Some(std::mem::take(entries).into_shared_bytes())
+        }
+        Message::Forward { payloads } if payloads.len() == 1 && payloads[0].len() > SEND_SLICE_BYTES => {
+            payloads.pop().map(Arc::new)
+        }
+        _ => None,
+    }
+}
+
+/// Appends an empty prefix and the header. Returns the header's length.
+fn encode_header(envelope: &Envelope, form: HeaderForm, out: &mut Vec<u8>) -> usize {
+    out.extend_from_slice(&[0; FRAME_PREFIX_BYTES]);
+    let start = out.len();
+    let encoded = if form == HeaderForm::Short
+        && let Some(header) = ShortHeader::of(envelope)
+    {
+        rmp_serde::encode::write(out, &header)
+    } else {
+        envelope.serialize(&mut rmp_serde::Serializer::new(&mut *out).with_struct_map())
+    };
+    encoded.expect("an envelope can always be encoded into a Vec");
+    out.len() - start
+}
+
+/// Writes the lengths and the checksum of a frame, whose last `shared_len` bytes are elsewhere.
+fn fill_prefix(frame: &mut [u8], header_len: usize, shared_len: usize) {
+    let len = frame.len() - FRAME_PREFIX_BYTES + shared_len;
     assert!(
         len <= FRAME_BYTES_MAX && header_len <= FRAME_HEADER_BYTES_MAX,
         "a message of {len} bytes ({header_len} of them header) does not fit in a frame"
     );
 
-    out[start..start + 4].copy_from_slice(&(len as u32).to_le_bytes());
-    out[start + 8..start + 12].copy_from_slice(&(header_len as u32).to_le_bytes());
-    let header_end = start + FRAME_PREFIX_BYTES + header_len;
-    let crc = frame_crc(&out[start..start + 4], &out[start + 8..header_end]);
-    out[start + 4..start + 8].copy_from_slice(&crc.to_le_bytes());
+    frame[..4].copy_from_slice(&(len as u32).to_le_bytes());
+    frame[8..12].copy_from_slice(&(header_len as u32).to_le_bytes());
+    let crc = frame_crc(&frame[..4], &frame[8..FRAME_PREFIX_BYTES + header_len]);
+    frame[4..8].copy_from_slice(&crc.to_le_bytes());
 }
 
 fn frame_crc(len: &[u8], header_len_and_header: &[u8]) -> u32 {
@@ -100,17 +165,17 @@ fn encode_tail(message: &Message, out: &mut Vec<u8>) {
     }
 }
 
-fn decode_tail(message: &mut Message, tail: Vec<u8>) -> Result<(), FrameError> {
+fn decode_tail(message: &mut Message, tail: &[u8]) -> Result<(), FrameError> {
     match message {
         Message::AppendEntries { entries, .. } => {
-            *entries = Entries::decode(tail).map_err(FrameError::Entries)?;
+            *entries = Entries::decode(tail.to_vec()).map_err(FrameError::Entries)?;
         }
-        Message::Forward { payloads } => *payloads = decode_payloads(&tail)?,
+        Message::Forward { payloads } => *payloads = decode_payloads(tail)?,
         Message::Renew { payload } => {
-            [*payload] = decode_payloads(&tail)?.try_into().map_err(|_| FrameError::Payloads)?;
+            [*payload] = decode_payloads(tail)?.try_into().map_err(|_| FrameError::Payloads)?;
         }
         Message::InstallSnapshot { chunk, .. } => {
-            let mut payloads = decode_payloads(&tail)?;
+            let mut payloads = decode_payloads(tail)?;
             let is_too_long = payloads.first().is_some_and(|chunk| chunk.len() > SNAPSHOT_CHUNK_BYTES);
             if payloads.len() > 1 || is_too_long {
                 return Err(FrameError::Payloads);
@@ -124,9 +189,13 @@ fn decode_tail(message: &mut Message, tail: Vec<u8>) -> Result<(), FrameError> {
 }
 
 fn encode_payload(payload: &[u8], out: &mut Vec<u8>) {
+    encode_payload_prefix(payload, out);
+    out.extend_from_slice(payload);
+}
+
+fn encode_payload_prefix(payload: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(&(payload.len() as u32).to_le_bytes());
     out.extend_from_slice(&crc32c::crc32c(payload).to_le_bytes());
-    out.extend_from_slice(payload);
 }
 
 /// Decodes payloads, and checks their count, sizes and checksums.
@@ -153,12 +222,12 @@ fn decode_payloads(mut rest: &[u8]) -> Result<Vec<Vec<u8>>, FrameError> {
     Ok(payloads)
 }
 
-/// Decodes the frame at the start of `bytes`. Returns the message and the frame's length, or `None` if the
-/// frame is incomplete.
+/// Decodes the frame at the start of `bytes`, which came on a link between `from` and `to`. Returns the
+/// message and the frame's length, or `None` if the frame is incomplete.
 ///
 /// # Errors
 /// If the bytes cannot be the start of a valid frame. The link must then be closed.
-pub fn decode_frame(bytes: &[u8]) -> Result<Option<(Envelope, usize)>, FrameError> {
+pub fn decode_frame(bytes: &[u8], from: NodeId, to: NodeId) -> Result<Option<(Envelope, usize)>, FrameError> {
     if bytes.len() < FRAME_PREFIX_BYTES {
         return Ok(None);
     }
@@ -178,12 +247,16 @@ pub fn decode_frame(bytes: &[u8]) -> Result<Option<(Envelope, usize)>, FrameErro
 
     let end = FRAME_PREFIX_BYTES + len;
     let Some(tail) = bytes.get(header_end..end) else { return Ok(None) };
-    let mut envelope = decode_header(header)?;
-    decode_tail(&mut envelope.message, tail.to_vec())?;
+    let mut envelope = if header.first() == Some(&SHORT_HEADER_MARKER) {
+        decode_header::<ShortHeader>(header)?.into_envelope(from, to)
+    } else {
+        decode_header(header)?
+    };
+    decode_tail(&mut envelope.message, tail)?;
     Ok(Some((envelope, end)))
 }
 
-fn decode_header(header: &[u8]) -> Result<Envelope, FrameError> {
-    let envelope = unpack(header).map_err(|error| FrameError::Header(error.to_string()))?;
-    envelope.ok_or_else(|| FrameError::Header("it has trailing bytes".into()))
+fn decode_header<'a, T: Deserialize<'a>>(header: &'a [u8]) -> Result<T, FrameError> {
+    let decoded = unpack(header).map_err(|error| FrameError::Header(error.to_string()))?;
+    decoded.ok_or_else(|| FrameError::Header("it has trailing bytes".into()))
 }

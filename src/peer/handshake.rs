@@ -4,6 +4,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use crate::net::slab::Key;
+use crate::peer::frame::HeaderForm;
 use crate::peer::greeting::{Greeting, GreetingError, Hello, went_on_without};
 use crate::peer::link::{Direction, Link, LinkError, LinkStage};
 use crate::peer::peer::{Outgoing, Peer, PeerKind, is_contact_name};
@@ -268,7 +269,9 @@ impl Peers {
         self.assign_id(now, dialled, id)?;
         self.drop_stale_link(now, id, process_id)?;
 
-        self.link_mut(key).handle_greeted(now, id, process_id);
+        let link = self.link_mut(key);
+        link.handle_greeted(now, id, process_id);
+        link.header_form = HeaderForm::for_level(hello.member.level_max);
         self.record_connected(now, hello, remote);
         Ok(())
     }
@@ -401,7 +404,7 @@ impl Peers {
                 let head = "HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\
                             Content-Type: text/plain; charset=utf-8";
                 let response = format!("{head}\r\nContent-Length: {}\r\n\r\n{text}", text.len());
-                link.output.extend(response.as_bytes());
+                link.output.tail().extend_from_slice(response.as_bytes());
             }
             _ => Greeting::Refusal(error.to_string()).encode(link.output.tail()),
         }

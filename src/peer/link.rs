@@ -9,9 +9,10 @@ use crate::metrics::Traffic;
 use crate::net::buffer::Buffer;
 use crate::net::socket::Socket;
 use crate::net::source::Source;
-use crate::peer::frame::FrameError;
+use crate::peer::frame::{FrameError, HeaderForm};
 use crate::peer::greeting::{Greeting, GreetingError};
 use crate::peer::seal::{Seal, SealError};
+use crate::peer::send_queue::SendQueue;
 use crate::raft::types::{NodeId, ProcessId};
 use crate::secrets::{Keyring, Secret};
 use crate::util::time::Millis;
@@ -117,7 +118,9 @@ pub(super) struct Link {
     /// The state of the link's encryption. An encrypted link is called *sealed*.
     seal: Seal,
     /// Plaintext that waits to be sent.
-    pub(super) output: Buffer,
+    pub(super) output: SendQueue,
+    /// The form of the headers that this node sends. The other side's welcome decides it.
+    pub(super) header_form: HeaderForm,
     /// On a sealed link: bytes that are ready for the socket.
     wire: Buffer,
     /// The socket may have more to read. Events are edge-triggered, so this is reported only once.
@@ -147,7 +150,8 @@ impl Link {
             input: Buffer::new(),
             unreported_since: None,
             seal: Seal::None,
-            output: Buffer::new(),
+            output: SendQueue::default(),
+            header_form: HeaderForm::Named,
             wire: Buffer::new(),
             is_readable: false,
             is_writable: is_connected,
@@ -283,12 +287,12 @@ impl Link {
         while self.is_writable {
             if let Seal::Established(channel) = &mut self.seal
                 && self.wire.is_empty()
-                && !self.output.is_empty()
+                && !self.output.front().is_empty()
             {
-                channel.seal(&mut self.output, &mut self.wire);
+                channel.seal(self.output.front(), &mut self.wire);
             }
 
-            let out = if self.is_sealed() { &mut self.wire } else { &mut self.output };
+            let out = if self.is_sealed() { &mut self.wire } else { self.output.front() };
             if out.is_empty() {
                 break;
             }

@@ -13,7 +13,8 @@
 //! | how the membership and greetings change the table of peers | `admission.rs` |
 //! | one name for several hosts | `shared_names.rs` |
 //! | what this node knows about one peer | `peer.rs`, `addresses.rs` |
-//! | how messages are received and sent | `peers.rs`, `link.rs`, [`frame`] |
+//! | how messages are received and sent | `peers.rs`, `link.rs`, `send_queue.rs` |
+//! | how they are encoded | [`frame`], `short_header.rs` |
 //! | how a link starts, and which nodes are refused | [`greeting`] (format, checks), `handshake.rs` (steps) |
 //! | what happens when `keva recover` has split a cluster | `related_clusters.rs` |
 //!
@@ -34,7 +35,9 @@ pub(crate) mod peer;
 pub(crate) mod peers;
 pub(crate) mod related_clusters;
 pub mod seal;
+mod send_queue;
 mod shared_names;
+mod short_header;
 mod status;
 
 pub use peers::{PeerEvent, Peers};

@@ -16,7 +16,7 @@ use crate::net::socket::{Network, Readiness, Socket};
 use crate::net::source::Source;
 use crate::net::throttle::Throttle;
 use crate::peer::debug_log::summary;
-use crate::peer::frame::{decode_frame, encode_frame};
+use crate::peer::frame::{decode_frame, queue_frame};
 use crate::peer::greeting::{Greeting, Identity};
 use crate::peer::link::{Direction, Link, LinkError, LinkStage};
 use crate::peer::peer::Peer;
@@ -309,7 +309,8 @@ impl Peers {
                     self.handle_greeting(now, key, greeting)?;
                 }
                 LinkStage::Up(peer, _) if link.direction == Direction::Incoming => {
-                    let Some((envelope, len)) = decode_frame(link.input.as_slice())? else { break };
+                    let frame = decode_frame(link.input.as_slice(), peer, self.identity.own.id)?;
+                    let Some((envelope, len)) = frame else { break };
                     link.input.consume(len);
                     link.unreported_since = None;
                     self.handle_envelope(now, peer, envelope)?;
@@ -363,7 +364,7 @@ impl Peers {
     }
 
     /// Queues a message for its receiver, or drops it if the link is not up.
-    pub fn send(&mut self, now: Millis, envelope: &Envelope) {
+    pub fn send(&mut self, now: Millis, envelope: Envelope) {
         let peer = self.peers.iter().find(|peer| peer.id == envelope.to);
         let Some(key) = peer.and_then(Peer::outgoing_link) else { return };
         let link = self.link_mut(key);
@@ -371,8 +372,8 @@ impl Peers {
             return;
         }
 
-        log::debug!("sending {}", summary(envelope));
-        encode_frame(envelope, link.output.tail());
+        log::debug!("sending {}", summary(&envelope));
+        queue_frame(envelope, link.header_form, &mut link.output);
         if link.output.len() > PEER_SEND_BYTES_MAX {
             self.fail(now, key, LinkError::Overflow);
         }

@@ -10,6 +10,8 @@
 //! network. So corruption anywhere on the way is detected before the entry is stored, sent or applied.
 
 use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
 
 use crate::limits::{COUNTER_MAX, PAYLOAD_BYTES_MAX};
 use crate::raft::types::{EntryId, Index, Term};
@@ -65,21 +67,25 @@ pub enum EntryError {
 /// # Panics
 /// When the payload exceeds [`PAYLOAD_BYTES_MAX`]. Callers must reject such payloads earlier.
 pub fn encode_entry<'a>(id: EntryId, kind: EntryKind, payload: &[u8], out: &'a mut Vec<u8>) -> Entry<'a> {
+    let start = out.len();
+    out.extend_from_slice(&encode_header(id, kind, payload));
+    out.extend_from_slice(payload);
+    Entry { bytes: &out[start..] }
+}
+
+fn encode_header(id: EntryId, kind: EntryKind, payload: &[u8]) -> [u8; ENTRY_HEADER_BYTES] {
     assert!(payload.len() <= PAYLOAD_BYTES_MAX, "a payload of {} bytes is over the limit", payload.len());
 
-    let start = out.len();
-    out.extend_from_slice(&[0; 4]);
-    out.extend_from_slice(&(payload.len() as u32).to_le_bytes());
-    out.extend_from_slice(&id.index.0.to_le_bytes());
-    out.extend_from_slice(&id.term.0.to_le_bytes());
-    out.extend_from_slice(&[kind as u8, 0]);
-    out.extend_from_slice(&VERSION.to_le_bytes());
-    out.extend_from_slice(&[0; 4]);
-    out.extend_from_slice(payload);
+    let mut header = [0; ENTRY_HEADER_BYTES];
+    header[4..8].copy_from_slice(&(payload.len() as u32).to_le_bytes());
+    header[8..16].copy_from_slice(&id.index.0.to_le_bytes());
+    header[16..24].copy_from_slice(&id.term.0.to_le_bytes());
+    header[24] = kind as u8;
+    header[26..28].copy_from_slice(&VERSION.to_le_bytes());
 
-    let crc = crc32c::crc32c(&out[start + 4..]);
-    out[start..start + 4].copy_from_slice(&crc.to_le_bytes());
-    Entry { bytes: &out[start..] }
+    let crc = crc32c::crc32c_append(crc32c::crc32c(&header[4..]), payload);
+    header[..4].copy_from_slice(&crc.to_le_bytes());
+    header
 }
 
 impl<'a> Entry<'a> {
@@ -168,10 +174,23 @@ impl fmt::Debug for Entry<'_> {
 
 /// Zero or more encoded entries. Invariants: indexes are consecutive, terms never decrease, and all checksums
 /// are valid.
-#[derive(Clone, PartialEq, Eq, Default, Hash)]
+#[derive(Clone, Default)]
 pub struct Entries {
-    bytes: Vec<u8>,
+    bytes: EntryBytes,
     last: EntryId,
+}
+
+#[derive(Clone)]
+enum EntryBytes {
+    Own(Vec<u8>),
+    /// See [`Entries::shared`].
+    Shared(Arc<Vec<u8>>),
+}
+
+impl Default for EntryBytes {
+    fn default() -> EntryBytes {
+        EntryBytes::Own(Vec::new())
+    }
 }
 
 impl Entries {
@@ -188,28 +207,52 @@ impl Entries {
             last = entry.id();
             rest = &rest[entry.bytes().len()..];
         }
-        Ok(Entries { bytes, last })
+        Ok(Entries { bytes: EntryBytes::Own(bytes), last })
+    }
+
+    /// A batch of one new command, in the memory of its payload.
+    ///
+    /// # Panics
+    /// When the payload exceeds [`PAYLOAD_BYTES_MAX`].
+    #[must_use]
+    pub fn around(id: EntryId, mut payload: Vec<u8>) -> Entries {
+        let header = encode_header(id, EntryKind::Command, &payload);
+        let payload_len = payload.len();
+        payload.reserve_exact(ENTRY_HEADER_BYTES);
+        payload.extend_from_slice(&header);
+        payload.copy_within(..payload_len, ENTRY_HEADER_BYTES);
+        payload[..ENTRY_HEADER_BYTES].copy_from_slice(&header);
+        Entries { bytes: EntryBytes::Own(payload), last: id }
     }
 
     /// An empty batch with capacity for `bytes`.
     #[must_use]
     pub fn with_capacity(bytes: usize) -> Entries {
-        Entries { bytes: Vec::with_capacity(bytes), last: EntryId::default() }
+        Entries { bytes: EntryBytes::Own(Vec::with_capacity(bytes)), last: EntryId::default() }
+    }
+
+    /// The same batch, in a form whose clones share the bytes. No entry can be added to it.
+    #[must_use]
+    pub fn shared(self) -> Entries {
+        let last = self.last;
+        Entries { bytes: EntryBytes::Shared(self.into_shared_bytes()), last }
     }
 
     /// Appends an entry.
     ///
     /// # Panics
-    /// When it does not follow the last one, which means that the log it came from is broken.
+    /// When it does not follow the last one, which means that the log it came from is broken. When the batch
+    /// is shared.
     pub fn push(&mut self, entry: Entry<'_>) {
         check_order(self.last, entry.id()).expect("the entries of a log are consecutive");
         self.last = entry.id();
-        self.bytes.extend_from_slice(entry.bytes());
+        let EntryBytes::Own(bytes) = &mut self.bytes else { panic!("a shared batch is complete") };
+        bytes.extend_from_slice(entry.bytes());
     }
 
     /// The entries in order.
     pub fn iter(&self) -> impl Iterator<Item = Entry<'_>> {
-        let mut rest = self.bytes.as_slice();
+        let mut rest = self.as_bytes();
         std::iter::from_fn(move || {
             if rest.is_empty() {
                 return None;
@@ -224,7 +267,7 @@ impl Entries {
     /// Whether there are no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.bytes.is_empty()
+        self.as_bytes().is_empty()
     }
 
     /// The number of entries.
@@ -248,7 +291,19 @@ impl Entries {
     /// The encoded entries, as they are sent to peers.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
-        &self.bytes
+        match &self.bytes {
+            EntryBytes::Own(bytes) => bytes,
+            EntryBytes::Shared(bytes) => bytes,
+        }
+    }
+
+    /// The same bytes, without a copy.
+    #[must_use]
+    pub fn into_shared_bytes(self) -> Arc<Vec<u8>> {
+        match self.bytes {
+            EntryBytes::Own(bytes) => Arc::new(bytes),
+            EntryBytes::Shared(bytes) => bytes,
+        }
     }
 }
 
@@ -257,6 +312,20 @@ fn check_order(before: EntryId, entry: EntryId) -> Result<(), EntryError> {
     let is_next = entry.index.0.checked_sub(1) == Some(before.index.0);
     let follows = is_next && entry.term >= before.term;
     if is_first || follows { Ok(()) } else { Err(EntryError::Order) }
+}
+
+impl PartialEq for Entries {
+    fn eq(&self, other: &Entries) -> bool {
+        self.as_bytes() == other.as_bytes()
+    }
+}
+
+impl Eq for Entries {}
+
+impl Hash for Entries {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.as_bytes().hash(state);
+    }
 }
 
 impl fmt::Debug for Entries {
@@ -283,6 +352,15 @@ mod tests {
         assert_eq!(entry.kind(), EntryKind::Command);
         assert_eq!(entry.payload(), b"hello".as_slice());
         assert_eq!(entry.bytes(), bytes.as_slice());
+    }
+
+    #[test]
+    fn an_entry_around_its_payload_has_the_same_bytes() {
+        for payload in [&b""[..], b"short", &[7; 100]] {
+            let entries = Entries::around(EntryId::new(Term(3), Index(7)), payload.to_vec());
+            assert_eq!(entries.as_bytes(), entry(3, 7, payload));
+            assert_eq!(entries.last().to_string(), "7@3");
+        }
     }
 
     /// Every flipped bit and every truncation is detected.

@@ -9,7 +9,7 @@ use crate::limits::COUNTER_MAX;
 
 /// Deserializes a counter. Values above [`COUNTER_MAX`] are rejected, so the receiver can increment it
 /// without overflow.
-pub(super) fn counter<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+pub(crate) fn counter<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     let number = u64::deserialize(deserializer)?;
     if number > COUNTER_MAX {
         return Err(D::Error::custom("a term, index, round or time is out of range"));

@@ -271,7 +271,7 @@ impl<S: NodeStorage> Node<S> {
 
     fn send(&mut self) {
         for envelope in self.messages.drain(..) {
-            self.peers.send(self.now, &envelope);
+            self.peers.send(self.now, envelope);
         }
         self.peers.flush(self.now);
     }

@@ -16,7 +16,7 @@ use keva::config::NodeConfig;
 use keva::kv::command::Command;
 use keva::kv::payload::Payload;
 use keva::kv::store::Store;
-use keva::peer::frame::{FRAME_PREFIX_BYTES, decode_frame, encode_frame};
+use keva::peer::frame::{FRAME_PREFIX_BYTES, HeaderForm, decode_frame, encode_frame};
 use keva::peer::greeting::Greeting;
 use keva::peer::seal::Seal;
 use keva::raft::entry::EntryKind;
@@ -169,10 +169,12 @@ fn check_greeting(old: &[u8]) -> usize {
 
 /// The same for a message.
 fn check_frame(old: &[u8]) -> (Envelope, usize) {
-    let decode = |frame: &[u8]| decode_frame(frame).expect("messages stay").expect("it is whole");
+    let decode = |frame: &[u8]| {
+        decode_frame(frame, NodeId(1), NodeId(2)).expect("messages stay").expect("it is whole")
+    };
     let (envelope, len) = decode(old);
     let mut new = Vec::new();
-    encode_frame(&envelope, &mut new);
+    encode_frame(&envelope, HeaderForm::Named, &mut new);
     match envelope.message {
         // Its header has a byte string, which the comparison as JSON cannot hold.
         Message::RenewResponse { .. } => {

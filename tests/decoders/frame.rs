@@ -5,7 +5,7 @@ use keva::kv::payload::Payload;
 use keva::kv::session::WriteId;
 use keva::limits::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES_MAX};
 use keva::net::buffer::Buffer;
-use keva::peer::frame::{FRAME_PREFIX_BYTES, FrameError, decode_frame, encode_frame};
+use keva::peer::frame::{FRAME_PREFIX_BYTES, FrameError, HeaderForm, decode_frame, encode_frame};
 use keva::raft::entry::Entries;
 use keva::raft::message::{
     AppendOutcome, Envelope, JoinError, Message, ReadContext, ReadRound, RemoveError, SnapshotOutcome,
@@ -106,7 +106,7 @@ pub(crate) fn frame(rng: &mut Rng, kind: u64) -> Vec<u8> {
     let (from, to) = (NodeId(rng.range(1, 4)), NodeId(rng.next_u64()));
     let envelope = Envelope { from, to, term: Term(rng.range(0, 300)), message: message(rng, kind) };
     let mut bytes = Vec::new();
-    encode_frame(&envelope, &mut bytes);
+    encode_frame(&envelope, HeaderForm::Named, &mut bytes);
     bytes
 }
 
@@ -138,7 +138,7 @@ fn decode(pieces: &[&[u8]]) -> (Vec<Envelope>, Result<bool, FrameError>) {
     for piece in pieces {
         buffer.extend(piece);
         loop {
-            match decode_frame(buffer.as_slice()) {
+            match decode_frame(buffer.as_slice(), NodeId(1), NodeId(2)) {
                 Ok(Some((envelope, len))) => {
                     buffer.consume(len);
                     envelopes.push(envelope);
@@ -208,7 +208,7 @@ fn one(rng: &mut Rng, corpus: &[Vec<u8>]) -> bool {
         if let Message::AppendEntries { entries, .. } = &envelope.message {
             entries::check(entries);
         }
-        encode_frame(envelope, &mut again);
+        encode_frame(envelope, HeaderForm::Named, &mut again);
         if one_in(rng, 64) {
             step_fresh_nodes(envelope);
         }
@@ -233,7 +233,12 @@ fn one(rng: &mut Rng, corpus: &[Vec<u8>]) -> bool {
 #[test]
 fn frame_stream() {
     let mut rng = Rng::new(7);
-    let corpus: Vec<_> = (0..200).map(|number| frame(&mut rng, number % KINDS)).collect();
+    let mut corpus: Vec<_> = (0..200).map(|number| frame(&mut rng, number % KINDS)).collect();
+    for envelope in decode(&[&corpus[..100].concat()]).0 {
+        let mut short = Vec::new();
+        encode_frame(&envelope, HeaderForm::Short, &mut short);
+        corpus.push(short);
+    }
     drive("frame_stream", 16, |rng| one(rng, &corpus));
 }
 
@@ -243,8 +248,10 @@ fn every_kind_of_message_equals_its_decoded_form() {
     for number in 0..20 * KINDS {
         let message = message(rng, number % KINDS);
         let envelope = Envelope { from: NodeId(1), to: NodeId(2), term: Term(number), message };
-        let mut bytes = Vec::new();
-        encode_frame(&envelope, &mut bytes);
-        assert_eq!(decode(&pieces(rng, &bytes)), (vec![envelope], Ok(false)));
+        for form in [HeaderForm::Named, HeaderForm::Short] {
+            let mut bytes = Vec::new();
+            encode_frame(&envelope, form, &mut bytes);
+            assert_eq!(decode(&pieces(rng, &bytes)), (vec![envelope.clone()], Ok(false)));
+        }
     }
 }

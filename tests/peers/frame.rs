@@ -3,7 +3,7 @@
 use keva::limits::{
     COUNTER_MAX, FRAME_BYTES_MAX, FRAME_HEADER_BYTES_MAX, NODES_MAX, PAYLOAD_BYTES_MAX, SNAPSHOT_CHUNK_BYTES,
 };
-use keva::peer::frame::{FRAME_PREFIX_BYTES, FrameError, decode_frame, encode_frame};
+use keva::peer::frame::{FRAME_PREFIX_BYTES, FrameError, HeaderForm, decode_frame, encode_frame};
 use keva::raft::entry::{Entries, Entry, EntryKind, encode_entry};
 use keva::raft::members::Member;
 use keva::raft::message::{AppendOutcome, Envelope, Message, ReadContext, ReadRound, SnapshotOutcome};
@@ -15,12 +15,16 @@ use support::members::member;
 
 fn frame_of(message: Message) -> Vec<u8> {
     let mut bytes = Vec::new();
-    encode_frame(&Envelope { from: NodeId(1), to: NodeId(2), term: Term(3), message }, &mut bytes);
+    encode_frame(
+        &Envelope { from: NodeId(1), to: NodeId(2), term: Term(3), message },
+        HeaderForm::Named,
+        &mut bytes,
+    );
     bytes
 }
 
 fn decode(bytes: &[u8]) -> Result<Option<Envelope>, FrameError> {
-    Ok(decode_frame(bytes)?.map(|(envelope, _)| envelope))
+    Ok(decode_frame(bytes, NodeId(1), NodeId(2))?.map(|(envelope, _)| envelope))
 }
 
 /// A checksum covers each byte of a frame: the prefix, the header, and each kind of tail.
@@ -44,6 +48,40 @@ fn every_flipped_bit_is_found() {
             bytes[bit / 8] ^= 1 << (bit % 8);
             assert!(!matches!(decode(&bytes), Ok(Some(_))), "bit {bit} of {message:?}");
         }
+    }
+}
+
+/// These bytes are fixed. The first two are all that an idle cluster sends.
+#[test]
+fn short_headers_stay_as_they_are() {
+    let round = ReadRound(5);
+    let context = ReadContext(6);
+    let prev = EntryId::new(Term(2), Index(8));
+    let time = LogicalTime(9);
+    let accepted = AppendOutcome::Accepted { match_index: Index(4) };
+    for (message, header) in [
+        (
+            Message::Heartbeat { commit_index: Index(4), round, is_full: true, time, troubles: Vec::new() },
+            &b"H\x94\x04\x05\xc3\x09"[..],
+        ),
+        (
+            Message::HeartbeatResponse { round, is_full: true, moved: Vec::new(), state_max: Some(7) },
+            b"h\x93\x05\xc3\x07",
+        ),
+        (
+            Message::AppendEntries { prev, entries: Entries::default(), commit_index: Index(4) },
+            b"A\x92\x92\x02\x08\x04",
+        ),
+        (Message::AppendEntriesResponse { outcome: accepted }, b"a\x91\x04"),
+        (Message::ReadIndex { context }, b"R\x91\x06"),
+        (Message::ReadIndexResponse { context, index: Index(4) }, b"r\x92\x06\x04"),
+        (Message::Forward { payloads: Vec::new() }, b"F\x90"),
+    ] {
+        let envelope = Envelope { from: NodeId(1), to: NodeId(2), term: Term(3), message };
+        let mut frame = Vec::new();
+        encode_frame(&envelope, HeaderForm::Short, &mut frame);
+        assert_eq!(frame, with_header(&[b"\x92\x03\x81\xa1", header].concat(), &[]), "{envelope:?}");
+        assert_eq!(decode(&frame), Ok(Some(envelope)));
     }
 }
 
@@ -202,6 +240,6 @@ fn impossible_numbers_are_refused() {
     let mut bytes = Vec::new();
     let from_afar =
         Envelope { from: NodeId(1), to: NodeId(2), term: Term(u64::MAX), message: Message::TimeoutNow };
-    encode_frame(&from_afar, &mut bytes);
+    encode_frame(&from_afar, HeaderForm::Named, &mut bytes);
     assert!(matches!(decode(&bytes), Err(FrameError::Header(_))));
 }

@@ -1,6 +1,6 @@
 //! Peer links over loopback sockets: several nodes' tables of peers, each with a poll of its own, in one thread.
 
-use std::io::{Read as _, Write as _};
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -9,12 +9,13 @@ use keva::limits::{PEER_GREETINGS_MAX, PEER_READ_BYTES_PER_TURN_MAX};
 use keva::net::listener::Listener;
 use keva::net::socket::Tcp;
 use keva::net::source::Source;
-use keva::peer::frame::encode_frame;
+use keva::peer::frame::{HeaderForm, encode_frame};
 use keva::peer::greeting::Identity;
 use keva::peer::{PeerEvent, Peers};
+use keva::raft::entry::Entries;
 use keva::raft::members::Member;
 use keva::raft::message::{Envelope, Message, ReadContext};
-use keva::raft::types::{Incarnation, NodeId, ProcessId, Term};
+use keva::raft::types::{EntryId, Incarnation, Index, NodeId, ProcessId, Term};
 use keva::secrets::Keyring;
 use keva::server::clock::Clock;
 use keva::util::time::Millis;
@@ -105,7 +106,7 @@ impl Node {
     }
 
     pub(crate) fn send_envelope(&mut self, envelope: &Envelope) {
-        self.peers.send(self.now, envelope);
+        self.peers.send(self.now, envelope.clone());
         self.peers.flush(self.now);
     }
 
@@ -205,6 +206,58 @@ fn a_frame_larger_than_the_socket_gets_through() {
     run_until(&mut nodes, "the frame", |nodes| nodes[1].seen.contains(&PeerEvent::Message(envelope.clone())));
 }
 
+/// Small messages keep their place between large ones, which the link does not copy.
+#[test]
+fn large_and_small_messages_stay_in_order() {
+    let mut nodes = cluster(2);
+    let from = NodeId(nodes[0].id());
+    let to = NodeId(nodes[1].id());
+    let entries = Entries::around(EntryId::new(Term(1), Index(1)), vec![8; 300_000]);
+    let messages = [
+        Message::TimeoutNow,
+        Message::AppendEntries { prev: EntryId::default(), entries, commit_index: Index(0) },
+        Message::ReadIndex { context: ReadContext(7) },
+        Message::Forward { payloads: vec![vec![9; 300_000]] },
+        Message::Removed,
+    ];
+    let envelopes = messages.map(|message| Envelope { from, to, term: Term(1), message });
+    let now = nodes[0].now;
+    for envelope in &envelopes {
+        nodes[0].peers.send(now, envelope.clone());
+    }
+
+    let events = envelopes.map(PeerEvent::Message);
+    run_until(&mut nodes, "the messages", |nodes| nodes[1].seen.contains(&events[4]));
+    let received = nodes[1].seen.iter().filter(|event| matches!(event, PeerEvent::Message(_)));
+    assert!(received.eq(&events));
+}
+
+/// Earlier releases support the levels 1 and 2, and would close the link at a short header.
+#[test]
+fn only_a_node_that_reads_short_headers_gets_them() {
+    for (level_max, form) in [(1, HeaderForm::Named), (2, HeaderForm::Named), (3, HeaderForm::Short)] {
+        let listener = TcpListener::bind((LOOPBACK, 0)).unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let own_listener = listen(0);
+        let own = u64::from(own_listener.local_address().port());
+        let mut node = Node::start(own_listener, identity(own, 1), &[(port.into(), port)]);
+        let mut other = identity(port.into(), 1);
+        other.own.level_max = level_max;
+        let mut puppet = Puppet::welcome(&mut node, &listener, &other);
+
+        node.send(port.into(), 7);
+        let mut frame = Vec::new();
+        encode_frame(&read_index(own, port.into(), 7), form, &mut frame);
+        let mut received = Vec::new();
+        run_until(std::slice::from_mut(&mut node), "the frame", |_| {
+            let end = puppet.stream.read_to_end(&mut received);
+            assert_eq!(end.unwrap_err().kind(), ErrorKind::WouldBlock);
+            received.ends_with(&frame)
+        });
+    }
+}
+
 /// Heartbeats are queued after a long frame, so its bytes must show that the sender is alive.
 #[test]
 fn a_frame_that_arrives_slowly_is_reported() {
@@ -214,7 +267,7 @@ fn a_frame_that_arrives_slowly_is_reported() {
     let message = Message::Forward { payloads: vec![vec![9; 1 << 20]] };
     let envelope = Envelope { from: NodeId(sender), to: NodeId(nodes[0].id()), term: Term(1), message };
     let mut frame = Vec::new();
-    encode_frame(&envelope, &mut frame);
+    encode_frame(&envelope, HeaderForm::Named, &mut frame);
 
     let sending = PeerEvent::Sending { peer: NodeId(sender) };
     let mut pieces = frame.chunks(1024);
@@ -279,7 +332,7 @@ fn a_later_process_silences_the_earlier_one() {
         let count =
             |node: &Node| node.seen.iter().filter(|event| matches!(event, PeerEvent::Message(_))).count();
         let mut hello = Vec::new();
-        encode_frame(&read_index(peer, target, 0), &mut hello);
+        encode_frame(&read_index(peer, target, 0), HeaderForm::Named, &mut hello);
         run_until(&mut nodes, "the greeting", |nodes| {
             nodes[0].peers.status().any(|peer| peer.version.is_some())
         });
@@ -302,7 +355,7 @@ fn a_later_process_silences_the_earlier_one() {
         );
         let first = u64::MAX - 1;
         let mut bytes = Vec::new();
-        encode_frame(&read_index(new_id, target, first), &mut bytes);
+        encode_frame(&read_index(new_id, target, first), HeaderForm::Named, &mut bytes);
         new.stream.write_all(&bytes).unwrap();
         let expected = PeerEvent::Message(read_index(new_id, target, first));
         run_until(&mut nodes, "the new process's message", |nodes| nodes[0].seen.contains(&expected));
