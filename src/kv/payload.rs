@@ -22,7 +22,7 @@ use thiserror::Error;
 use crate::kv::attribution::{ATTRIBUTION_HEADER_BYTES, Attribution, HISTORY_LEVEL, TIME_S_MAX};
 use crate::kv::command::{Command, CommandError, Write, ensure};
 use crate::kv::session::WriteId;
-use crate::limits::{COUNTER_MAX, PAYLOAD_BYTES_MAX};
+use crate::limits::{COUNTER_MAX, IDEMPOTENCY_KEY_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use crate::raft::types::{Incarnation, NodeId};
 use crate::util::bytes::u64_at;
 use crate::util::pack::unpack;
@@ -30,6 +30,8 @@ use crate::util::time::LogicalTime;
 
 /// The size of the fixed header, in bytes.
 const HEADER_BYTES: usize = 34;
+/// The first bytes of a payload that hold its ID, its idempotency key, and all that is stamped on it.
+pub const PAYLOAD_HEAD_BYTES: usize = HEADER_BYTES + IDEMPOTENCY_KEY_BYTES_MAX + ATTRIBUTION_HEADER_BYTES;
 const TIME: Range<usize> = 24..32;
 /// Marks the time field as a deadline. The mark is needed because a former leader that runs Keva 0.1.0
 /// forwards its writes with their old proposal time. That release accepts times up to [`COUNTER_MAX`], which
@@ -120,13 +122,11 @@ impl Payload {
         ensure((HEADER_BYTES..=PAYLOAD_BYTES_MAX).contains(&payload.len()), length_error())?;
 
         let (header, rest) = payload.split_at(HEADER_BYTES);
-        let origin = NodeId(u64_at(header, 0));
-        let incarnation = Incarnation(u64_at(header, 8));
-        let id = WriteId { origin, incarnation, seq: u64_at(header, 16) };
+        let id = id_of(header);
         let time = LogicalTime(u64_at(header, TIME.start));
         // These values end up in snapshots, so `restore` must accept whatever passes here.
-        ensure(origin.0 > 0, PayloadError::Header)?;
-        ensure((1..=COUNTER_MAX).contains(&incarnation.0), PayloadError::Header)?;
+        ensure(id.origin.0 > 0, PayloadError::Header)?;
+        ensure((1..=COUNTER_MAX).contains(&id.incarnation.0), PayloadError::Header)?;
         ensure(time.0 <= COUNTER_MAX, PayloadError::Header)?;
 
         let version = header[32];
@@ -226,6 +226,17 @@ pub fn deadline_of(payload: &[u8]) -> Option<LogicalTime> {
     Some(LogicalTime(time ^ IS_DEADLINE))
 }
 
+/// The ID of an encoded payload's write.
+///
+/// # Panics
+/// When the bytes are not a payload.
+#[must_use]
+pub fn id_of(payload: &[u8]) -> WriteId {
+    let origin = NodeId(u64_at(payload, 0));
+    let incarnation = Incarnation(u64_at(payload, 8));
+    WriteId { origin, incarnation, seq: u64_at(payload, 16) }
+}
+
 /// The [`level`](Write::level) of an encoded payload's write.
 ///
 /// # Panics
@@ -263,12 +274,11 @@ mod tests {
     use crate::kv::snapshot;
     use crate::limits::{
         COMMAND_OVERHEAD_BYTES_MAX, CONDITION_REVISIONS_MAX, CONTENT_TYPE_BYTES_MAX, EXPIRIES_MAX,
-        IDEMPOTENCY_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_MS_MIN, IDEMPOTENCY_RECORDS_MAX,
-        IDEMPOTENT_OUTCOME_BYTES_MAX, KEY_BYTES_MAX, KEY_VERSIONS_MAX, LEASE_HORIZON_MS, LINE_WAITERS_MAX,
-        LINES_BYTES_MAX, RECENT_GRANTS_MAX, RENEWED_KEYS_MAX, RENEWED_PREFIX_KEYS_MAX, SLOTS_MAX,
-        TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX, TOKENS_MAX, TRANSACTION_OPERATIONS_MAX,
-        TRANSACTION_READ_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX, VERSION_OVERHEAD_BYTES,
-        VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_MAX,
+        IDEMPOTENCY_BYTES_MAX, IDEMPOTENCY_MS_MIN, IDEMPOTENCY_RECORDS_MAX, IDEMPOTENT_OUTCOME_BYTES_MAX,
+        KEY_BYTES_MAX, KEY_VERSIONS_MAX, LEASE_HORIZON_MS, LINE_WAITERS_MAX, LINES_BYTES_MAX,
+        RECENT_GRANTS_MAX, RENEWED_KEYS_MAX, RENEWED_PREFIX_KEYS_MAX, SLOTS_MAX, TOKEN_PREFIX_BYTES_MAX,
+        TOKEN_PREFIXES_MAX, TOKENS_MAX, TRANSACTION_OPERATIONS_MAX, TRANSACTION_READ_BYTES_MAX, TTL_MS_MAX,
+        VALUE_BYTES_MAX, VERSION_OVERHEAD_BYTES, VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_MAX,
     };
 
     #[test]

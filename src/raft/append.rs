@@ -389,12 +389,19 @@ impl<S: Storage> Raft<S> {
             return self.read_entries(next, 0);
         }
 
-        // Peers usually need the same entries: read and verify them only once.
+        // Peers usually need the same entries: read, verify and hold them only once.
+        let is_next_batch = |entries: &Entries| {
+            let is_full = entries.as_bytes().len() >= APPEND_ENTRIES_BYTES_MAX;
+            entries.first().index == next && (is_full || entries.last() == self.last_id())
+        };
+        if let Role::Leader(leader) = &self.role
+            && is_next_batch(&leader.large_entry)
+        {
+            return Ok(leader.large_entry.clone());
+        }
         if let Some(previous) = self.outbox.last()
             && let Message::AppendEntries { entries, .. } = &previous.message
-            && !entries.is_empty()
-            && entries.first().index == next
-            && entries.last() == self.last_id()
+            && is_next_batch(entries)
         {
             return Ok(entries.clone());
         }
@@ -431,17 +438,19 @@ impl<S: Storage> Raft<S> {
         let estimated_bytes = count.saturating_mul(first.bytes().len());
         let mut entries = Entries::with_capacity(estimated_bytes.min(bytes_max));
         entries.push(first);
+        self.storage.release(first);
 
         let mut index = from.next();
-        while index <= self.storage.last_index() {
+        while index <= self.storage.last_index() && entries.as_bytes().len() < bytes_max {
             let entry = self.storage.entry(index)?;
             if entries.as_bytes().len() + entry.bytes().len() > bytes_max {
+                self.storage.release(entry);
                 break;
             }
             entries.push(entry);
             index = index.next();
         }
-        Ok(entries)
+        Ok(entries.shared())
     }
 
     /// Advances the commit index to the last entry that is durable on a majority, if that entry is of the
@@ -455,6 +464,9 @@ impl<S: Storage> Raft<S> {
             self.commit_index = reached;
             // The first entry of the term is now committed, so reads no longer wait for it.
             leader.reads.on_first_commit(reached);
+            if leader.large_entry.last().index <= reached {
+                leader.large_entry = Entries::default();
+            }
         }
     }
 

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 use crate::raft::durability::Durability;
 use crate::raft::election_timer::ElectionTimer;
-use crate::raft::entry::{ENTRY_HEADER_BYTES, EntryKind, encode_entry};
+use crate::raft::entry::{ENTRY_HEADER_BYTES, Entries, EntryKind, encode_entry};
 use crate::raft::invariants::Watermarks;
 use crate::raft::members::Configuration;
 use crate::raft::membership::MemberTracker;
@@ -311,18 +311,47 @@ impl<S: Storage> Raft<S> {
     /// # Errors
     /// See [`ProposeError`].
     pub fn propose(&mut self, payload: &[u8], purpose: Purpose) -> Result<EntryId, ProposeError> {
+        self.reserve_for_proposal(payload.len(), purpose)?;
+        self.append_own(EntryKind::Command, payload).map_err(ProposeError::Storage)
+    }
+
+    /// Like [`propose`](Raft::propose), but takes the payload's memory for the entry, and returns the entry.
+    /// The messages to the peers share it. A payload that is refused stays with the caller.
+    ///
+    /// # Errors
+    /// See [`ProposeError`].
+    pub fn propose_large(
+        &mut self,
+        payload: &mut Vec<u8>,
+        purpose: Purpose,
+    ) -> Result<Entries, ProposeError> {
+        self.reserve_for_proposal(payload.len(), purpose)?;
+
+        let id = EntryId::new(self.term(), self.storage.last_index().next());
+        let entries = Entries::around(id, std::mem::take(payload)).shared();
+        if let Role::Leader(leader) = &mut self.role {
+            leader.large_entry = entries.clone();
+        }
+        for entry in entries.iter() {
+            self.storage.append(entry).map_err(ProposeError::Storage)?;
+        }
+        Ok(entries)
+    }
+
+    /// Checks that this node may append a command, and reserves disk space for it.
+    fn reserve_for_proposal(&mut self, payload_bytes: usize, purpose: Purpose) -> Result<(), ProposeError> {
         let Role::Leader(leader) = &mut self.role else { return Err(ProposeError::NotLeader) };
         if leader.transfer.is_some() {
             return Err(ProposeError::Transferring);
         }
 
-        let bytes = ENTRY_HEADER_BYTES + payload.len();
+        let bytes = ENTRY_HEADER_BYTES + payload_bytes;
         let fits = self.storage.reserve(bytes, purpose).map_err(ProposeError::Storage)?;
         if !fits {
             leader.has_refused = true;
             return Err(ProposeError::DiskFull);
         }
-        self.append_own(EntryKind::Command, payload).map_err(ProposeError::Storage)
+        Ok(())
     }
 
     /// Runs the timers that are due at `now`: the node campaigns, sends heartbeats, or steps down because no

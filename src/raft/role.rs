@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::raft::entry::Entries;
 use crate::raft::members::{Configuration, Member};
 use crate::raft::message::ReadRound;
 use crate::raft::progress::Progress;
@@ -56,6 +57,8 @@ pub(super) struct Leader {
     pub(super) heartbeat_deadline: Millis,
     /// The index of the first entry of this leader's term.
     pub(super) noop_index: Index,
+    /// The last entry of [`Raft::propose_large`](crate::raft::raft::Raft::propose_large), until it is committed.
+    pub(super) large_entry: Entries,
     pub(super) transfer: Option<Transfer>,
     /// A proposal was refused for lack of space. Smaller ones may still fit, so the disk does not count as
     /// full.

@@ -127,6 +127,9 @@ pub trait Storage {
     /// When there is no such entry.
     fn entry(&self, index: Index) -> Result<Entry<'_>>;
 
+    /// Hints that an entry of the log is not read again soon, so it need not take memory. It stays readable.
+    fn release(&self, _entry: Entry<'_>) {}
+
     /// The index of the log's last configuration entry at or before `up_to`.
     fn configuration_index(&self, up_to: Index) -> Option<Index> {
         let first = self.log_start().index.next();

@@ -109,7 +109,9 @@ impl<S: NodeStorage> Replica<S> {
             return Ok(Some(bytes));
         }
 
+        self.writes.on_committed(entry.payload());
         let payload = decode_committed(entry)?;
+        self.raft.storage().release(entry);
         let id = payload.id;
         let traits = CommandTraits::of(&payload.write);
         let applied = self.store.apply_some(index, payload, self.keys_per_turn);

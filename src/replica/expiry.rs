@@ -10,6 +10,7 @@ use crate::limits::{EXPIRIES_MAX, LEASE_HORIZON_MS};
 use crate::raft::message::{Envelope, Message};
 use crate::raft::storage::{NodeStorage, StorageError};
 use crate::raft::types::Index;
+use crate::replica::held_payload::HeldPayload;
 use crate::replica::proposals::Proposal;
 use crate::replica::replica::Replica;
 use crate::util::time::{LogicalTime, Millis};
@@ -126,8 +127,8 @@ impl<S: NodeStorage> Replica<S> {
         time: LogicalTime,
         command: Command,
     ) -> Result<Option<Index>, StorageError> {
-        let mut payload = Payload { id: self.writes.id_of(0), time, write: command.into() }.encode();
-        let proposal = self.propose(&mut payload, time)?;
+        let payload = Payload { id: self.writes.id_of(0), time, write: command.into() }.encode();
+        let proposal = self.propose(&mut HeldPayload::Own(payload), time)?;
         if let Proposal::Appended(index) = proposal {
             return Ok(Some(index));
         }

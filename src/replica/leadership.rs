@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::kv::payload::Payload;
+use crate::kv::payload::id_of;
 use crate::kv::session::{Sessions, WriteId};
 use crate::limits::FORWARDS_HELD_BYTES_MAX;
 use crate::raft::in_flight::InFlight;
@@ -127,9 +127,8 @@ impl Leadership {
 
     /// Records that the disk has no space for this write.
     pub(crate) fn refuse(&mut self, payload: &[u8]) {
-        if let Ok(Payload { id, .. }) = Payload::decode(payload) {
-            self.refused.insert(id.origin, id);
-        }
+        let id = id_of(payload);
+        self.refused.insert(id.origin, id);
     }
 
     /// Whether another payload of this size may be proposed. Always true when everything is committed.

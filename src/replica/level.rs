@@ -16,6 +16,7 @@ use crate::raft::members::{LEVEL, LEVEL_FIRST, Member};
 use crate::raft::storage::{NodeStorage, StorageError};
 use crate::raft::types::{NodeId, ProcessId};
 use crate::replica::cluster::bootstrap::PeerInfo;
+use crate::replica::held_payload::HeldPayload;
 use crate::replica::io::{Applied, Outcome};
 use crate::replica::proposals::Proposal;
 use crate::replica::replica::Replica;
@@ -124,7 +125,7 @@ impl<S: NodeStorage> Replica<S> {
     pub(super) fn propose_at_new_level(
         &mut self,
         now: Millis,
-        payload: &mut [u8],
+        payload: &mut HeldPayload,
         time: LogicalTime,
     ) -> Result<Proposal, StorageError> {
         let Payload { id, write, .. } = Payload::decode(payload).expect("it was checked on arrival");
@@ -140,7 +141,7 @@ impl<S: NodeStorage> Replica<S> {
             _ => Vec::new(),
         };
         let write = level_placeholder(old_nodes).into();
-        let mut placeholder = Payload { id, time, write }.encode();
+        let mut placeholder = HeldPayload::Own(Payload { id, time, write }.encode());
         self.propose(&mut placeholder, time)
     }
 
@@ -148,7 +149,7 @@ impl<S: NodeStorage> Replica<S> {
         &mut self,
         now: Millis,
         level: u16,
-        payload: &mut [u8],
+        payload: &mut HeldPayload,
         time: LogicalTime,
     ) -> Result<Proposal, StorageError> {
         if !self.leadership.has_capacity(payload.len()) {

@@ -21,6 +21,7 @@ pub(crate) mod applying;
 mod clock;
 pub(crate) mod cluster;
 pub(crate) mod expiry;
+mod held_payload;
 pub mod io;
 pub(crate) mod leadership;
 mod level;

@@ -7,6 +7,7 @@ use crate::raft::message::Message;
 use crate::raft::raft::ProposeError;
 use crate::raft::storage::{NodeStorage, Purpose, StorageError};
 use crate::raft::types::{EntryId, Index, NodeId};
+use crate::replica::held_payload::{HeldPayload, LARGE_PAYLOAD_BYTES_MIN};
 use crate::replica::io::{NotApplied, Outcome};
 use crate::replica::memory::Fit;
 use crate::replica::needs_space::grows;
@@ -86,7 +87,7 @@ impl<S: NodeStorage> Replica<S> {
     /// Handles the next forwarded write. Returns whether one left the queue: it was appended, refused or
     /// dropped.
     fn propose_forwarded(&mut self, now: Millis, time: LogicalTime) -> Result<bool, StorageError> {
-        let Some(mut payload) = self.leadership.take_held() else { return Ok(false) };
+        let Some(payload) = self.leadership.take_held() else { return Ok(false) };
         if let Some(deadline) = deadline_of(&payload)
             && time - deadline > STANDSTILL_MS
         {
@@ -95,12 +96,13 @@ impl<S: NodeStorage> Replica<S> {
             return Ok(true);
         }
 
+        let mut payload = HeldPayload::Own(payload);
         match self.propose_write(now, &mut payload, time)? {
             Proposal::Appended(_) => {}
             // `refuse` only records the ID. `propose_placeholders` appends the entry that tells the origin.
             Proposal::DiskFull => self.leadership.refuse(&payload),
             Proposal::NotNow => {
-                self.leadership.put_back(payload);
+                self.leadership.put_back(std::mem::take(payload.to_mut()));
                 return Ok(false);
             }
         }
@@ -134,7 +136,7 @@ impl<S: NodeStorage> Replica<S> {
     fn propose_write(
         &mut self,
         now: Millis,
-        payload: &mut [u8],
+        payload: &mut HeldPayload,
         time: LogicalTime,
     ) -> Result<Proposal, StorageError> {
         if level_of(payload) > self.level() {
@@ -151,7 +153,7 @@ impl<S: NodeStorage> Replica<S> {
                 Fit::Undecided => return Ok(Proposal::NotNow),
                 Fit::No => {
                     let write = placeholder(NotApplied::OutOfMemory).into();
-                    let mut refusal = Payload { id, time, write }.encode();
+                    let mut refusal = HeldPayload::Own(Payload { id, time, write }.encode());
                     return self.propose(&mut refusal, time);
                 }
             }
@@ -174,7 +176,7 @@ impl<S: NodeStorage> Replica<S> {
         let refused = std::mem::take(&mut self.leadership.refused);
         for id in refused.into_values() {
             let write = placeholder(NotApplied::DiskFull).into();
-            let mut refusal = Payload { id, time, write }.encode();
+            let mut refusal = HeldPayload::Own(Payload { id, time, write }.encode());
             self.propose(&mut refusal, time)?;
         }
         Ok(())
@@ -190,21 +192,21 @@ impl<S: NodeStorage> Replica<S> {
     /// do not grow the data.
     pub(super) fn propose(
         &mut self,
-        payload: &mut [u8],
+        payload: &mut HeldPayload,
         time: LogicalTime,
     ) -> Result<Proposal, StorageError> {
         if !self.leadership.has_capacity(payload.len()) {
             return Ok(Proposal::NotNow);
         }
 
-        stamp(payload, time);
-        stamp_wall_clock(payload, self.wall_clock_s);
-        let mut result = self.raft.propose(payload, Purpose::Growth);
+        stamp(payload.to_mut(), time);
+        stamp_wall_clock(payload.to_mut(), self.wall_clock_s);
+        let mut result = self.append(payload, Purpose::Growth);
         if matches!(result, Err(ProposeError::DiskFull))
             && let Ok(Payload { write, .. }) = Payload::decode(payload)
             && !self.grows(&write)
         {
-            result = self.raft.propose(payload, Purpose::Essential);
+            result = self.append(payload, Purpose::Essential);
         }
 
         match result {
@@ -220,6 +222,17 @@ impl<S: NodeStorage> Replica<S> {
             Err(ProposeError::DiskFull) => Ok(Proposal::DiskFull),
             Err(ProposeError::Storage(error)) => Err(error),
         }
+    }
+
+    fn append(&mut self, payload: &mut HeldPayload, purpose: Purpose) -> Result<EntryId, ProposeError> {
+        if payload.len() < LARGE_PAYLOAD_BYTES_MIN {
+            return self.raft.propose(payload, purpose);
+        }
+
+        let entry = self.raft.propose_large(payload.to_mut(), purpose)?;
+        let id = entry.last();
+        *payload = HeldPayload::InEntry(entry);
+        Ok(id)
     }
 
     /// Forwards the waiting writes to the leader.

@@ -10,10 +10,11 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::kv::command::{Command, Operation, Requirement, Transaction, Write};
-use crate::kv::payload::{Payload, idempotency_key_of, is_same_write, stamp_deadline};
+use crate::kv::payload::{Payload, id_of, idempotency_key_of, stamp_deadline};
 use crate::kv::session::WriteId;
 use crate::limits::{FORWARD_BYTES_MAX, WRITES_IN_FLIGHT_BYTES_MAX, WRITES_IN_FLIGHT_MAX};
 use crate::raft::types::{Incarnation, Index, NodeId};
+use crate::replica::held_payload::{HeldPayload, LARGE_PAYLOAD_BYTES_MIN};
 use crate::replica::io::{NotApplied, Outcome, Reply, Ticket};
 use crate::util::time::{LogicalTime, Millis};
 
@@ -53,8 +54,7 @@ struct PendingWrite {
     submitted_at: Millis,
     /// When the write ends without a result.
     deadline: Millis,
-    /// The encoded [`Payload`].
-    payload: Vec<u8>,
+    payload: HeldPayload,
     /// The write was proposed or forwarded, so it may be in some log. Otherwise only this node has seen it.
     may_be_in_log: bool,
 }
@@ -163,6 +163,7 @@ impl Writes {
         self.last_seq = seq;
         self.bytes += payload.len();
         self.by_deadline.insert((deadline, seq));
+        let payload = HeldPayload::Own(payload);
         let write = PendingWrite { ticket, submitted_at: now, deadline, payload, may_be_in_log: false };
         self.waiting.insert(seq, write);
         Ok(())
@@ -189,11 +190,12 @@ impl Writes {
     /// sent after its client was told that it had no effect.
     pub(crate) fn next_to_offer(&self, now: Millis) -> Option<u64> {
         let mut rest = self.waiting.range(self.offered_seq + 1..);
-        rest.find(|(_, write)| write.deadline > now).map(|(seq, _)| *seq)
+        let is_open = |write: &PendingWrite| !matches!(write.payload, HeldPayload::Committed(_));
+        rest.find(|(_, write)| write.deadline > now && is_open(write)).map(|(seq, _)| *seq)
     }
 
     /// The payload of a waiting write.
-    pub(crate) fn payload_mut(&mut self, seq: u64) -> &mut Vec<u8> {
+    pub(crate) fn payload_mut(&mut self, seq: u64) -> &mut HeldPayload {
         &mut self.waiting.get_mut(&seq).expect("only waiting writes are offered").payload
     }
 
@@ -250,7 +252,7 @@ impl Writes {
             }
 
             bytes += payload.len();
-            let mut payload = payload.clone();
+            let mut payload = payload.to_vec();
             let logical_deadline = time.map(|time| time.after(*deadline - now));
             stamp_deadline(&mut payload, logical_deadline);
             payloads.push(payload);
@@ -259,10 +261,24 @@ impl Writes {
         payloads
     }
 
+    /// The entry with this payload is about to be applied. If it is a large write of this process, frees the
+    /// value before the state machine makes its own copy.
+    pub(crate) fn on_committed(&mut self, payload: &[u8]) {
+        if payload.len() >= LARGE_PAYLOAD_BYTES_MIN
+            && let Some(seq) = self.own_seq(id_of(payload))
+            && let Some(write) = self.waiting.get_mut(&seq)
+            && write.payload.is_applied_as(payload)
+        {
+            self.bytes -= write.payload.len();
+            write.payload.set_committed();
+            self.bytes += write.payload.len();
+        }
+    }
+
     /// Takes the client of the write whose entry has this payload, so that the write ends without a reply.
     pub(crate) fn take_client(&mut self, seq: u64, payload: &[u8]) -> Option<WriteClient> {
         let write = self.waiting.get_mut(&seq)?;
-        if !is_same_write(&write.payload, payload) {
+        if !write.payload.is_applied_as(payload) {
             return None;
         }
         let ticket = write.ticket.take()?;
@@ -286,7 +302,7 @@ impl Writes {
     ) {
         while let Some((&oldest, write)) = self.waiting.range(..=seq).next() {
             let has_same_id = oldest == seq;
-            let is_applied = has_same_id && is_same_write(&write.payload, payload);
+            let is_applied = has_same_id && write.payload.is_applied_as(payload);
             // The outcome may hold megabytes, so it is moved, not cloned.
             let applied_outcome = if is_applied { outcome.take() } else { None };
             let outcome = match applied_outcome {

@@ -1,7 +1,7 @@
 //! A node frees the memory of deleted keys, and refuses writes before it runs out of memory.
 
 use crate::program::{change_config, read};
-use support::cluster::{Cluster, wait_until};
+use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, wait_until};
 use support::disks::{get, put};
 
 static VALUE: [u8; 100_000] = [7; 100_000];
@@ -25,6 +25,25 @@ fn memory_comes_back() {
     assert!(mebibytes(&mut cluster, 0, "VmRSS:") > 95);
     assert_eq!(client.ask("DELETE", "/v1/storage/keys?prefix=large/", &[], b"").status, 200);
     wait_until("the memory to come back", || mebibytes(&mut cluster, 0, "VmRSS:") < 60);
+}
+
+/// The peak includes the mapped files. The program itself takes 8 MiB in a release.
+#[test]
+fn the_largest_value_is_held_at_most_four_times() {
+    let options =
+        ClusterOptions::new(3).wait_time(LONG_WAIT_TIME).settings("[limits]\nmax_value_size = '16MiB'\n");
+    let mut cluster = Cluster::start_with(&options);
+    let leader = cluster.leader();
+    let before = [0, 1, 2].map(|node| mebibytes(&mut cluster, node, "VmRSS:"));
+
+    let value = vec![7; 16 << 20];
+    let path = "/v1/storage/key/large?timeout=1m";
+    assert_eq!(cluster.client(leader).ask("PUT", path, &[], &value).status, 200);
+    for (node, before) in before.into_iter().enumerate() {
+        assert!(cluster.client(node).ask("GET", path, &[], b"").body == value);
+        let grown = mebibytes(&mut cluster, node, "VmHWM:") - before;
+        assert!(grown <= 72, "host{} has grown by {grown} MiB", node + 1);
+    }
 }
 
 /// Only one follower has the limit, but all nodes refuse writes.

@@ -20,6 +20,13 @@ pub const MEMORY_TRIM_STEP_BYTES: u64 = 4 << 20;
 /// The pause between two early trims, as a multiple of the time that the first one took.
 pub const MEMORY_TRIM_STEP_PAUSE_FACTOR: u64 = 4;
 
+/// A block of this many bytes gets pages of its own, which go back to the system as soon as it is freed.
+#[cfg(target_env = "gnu")]
+const OWN_PAGES_BYTES_MIN: i32 = 4 << 20;
+/// Up to this many free bytes at the top of the heap are kept until the next trim.
+#[cfg(target_env = "gnu")]
+const HEAP_KEPT_BYTES_MAX: i32 = 8 << 20;
+
 /// Bytes of the limit that are not available for data, plus a sixteenth of it, but at most half in total. The
 /// reserve covers the program, requests in progress, stored outcomes, and the history.
 const RESERVE_BYTES: u64 = 24 << 20;
@@ -53,6 +60,7 @@ pub(crate) struct Memory {
 
 impl Memory {
     pub(crate) fn new(settings: LimitSettings, system: SystemMemory) -> Memory {
+        tune_allocator();
         let memory = Memory {
             settings,
             system_limit: system.limit(),
@@ -141,6 +149,22 @@ impl Memory {
             process_bytes_max: self.limit(),
             data_bytes_max: self.data_bytes_max(),
         })
+    }
+}
+
+/// Left alone, glibc adapts both sizes to the last block that was freed. It then puts copies of the largest
+/// values into the heap, where they leave holes, and asks the system for new pages for each smaller value.
+#[allow(unsafe_code, reason = "no safe crate has this function; see the SAFETY comment")]
+fn tune_allocator() {
+    #[cfg(target_env = "gnu")]
+    {
+        // SAFETY: this is the signature in mallopt(3). The function checks its arguments and takes the
+        // allocator's lock. These two parameters affect only where later blocks are placed.
+        unsafe extern "C" {
+            safe fn mallopt(parameter: std::ffi::c_int, value: std::ffi::c_int) -> std::ffi::c_int;
+        }
+        mallopt(libc::M_MMAP_THRESHOLD, OWN_PAGES_BYTES_MIN);
+        mallopt(libc::M_TRIM_THRESHOLD, HEAP_KEPT_BYTES_MAX);
     }
 }
 

@@ -180,6 +180,14 @@ impl<D: Directory> Log<D> {
         Err(segment.file.damaged(segment.offset(index), detail))
     }
 
+    /// Releases the mapped pages of an entry that is larger than a usual segment. Smaller entries are not
+    /// worth a system call each.
+    pub(crate) fn release(&self, entry: Entry<'_>) {
+        if entry.bytes().len() > self.maker.segment_bytes {
+            self.segment_of(entry.index()).file.release();
+        }
+    }
+
     fn active(&self) -> &Segment<D> {
         self.segments.last().expect("a log has at least one segment")
     }

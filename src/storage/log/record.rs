@@ -87,6 +87,8 @@ pub(crate) fn encode_record(
     let crc = record_crc(salt, offset, prev_crc, synced_upto.0, entry.bytes());
     let end = out.len() + record_bytes(entry.bytes().len());
 
+    // Growing again for the padding would copy a large entry.
+    out.reserve(end - out.len());
     out.extend_from_slice(&crc.to_le_bytes());
     out.extend_from_slice(&prev_crc.to_le_bytes());
     out.extend_from_slice(&synced_upto.0.to_le_bytes());

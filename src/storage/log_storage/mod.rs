@@ -383,6 +383,10 @@ impl<D: Directory> Storage for LogStorage<D> {
         self.log.entry(index).map_err(|error| self.add_advice(error))
     }
 
+    fn release(&self, entry: Entry<'_>) {
+        self.log.release(entry);
+    }
+
     fn append(&mut self, entry: Entry<'_>) -> Result<(), StorageError> {
         assert!(
             entry.term() <= self.hard_state.term,
