@@ -28,6 +28,8 @@ const _: () = {
     assert!(FORWARD_BYTES_MAX <= FRAME_BYTES_MAX / 2, "a full Forward must fit in a frame");
     // Each forwarded payload has a prefix of eight bytes.
     assert!(FRAME_BYTES_MAX >= FORWARD_BYTES_MAX + 8 * WRITES_IN_FLIGHT_MAX + FRAME_HEADER_BYTES_MAX);
+    // Abridged entries are sent like forwarded payloads. The smallest entry has 32 bytes.
+    assert!(APPEND_ENTRIES_BYTES_MAX / 32 <= WRITES_IN_FLIGHT_MAX);
     assert!(GREETING_BYTES_MAX > GREETING_TEXT_BYTES_MAX, "a reason must fit in a greeting");
     assert!(PEER_SETTLED_MS >= PEER_REDIAL_MS_MAX, "a pause must not make a link look stable");
     assert!(PEER_SEND_BYTES_MAX >= 2 * FRAME_BYTES_MAX, "a large frame must not reset its own link");

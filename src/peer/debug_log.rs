@@ -13,6 +13,9 @@ pub(super) fn summary(envelope: &Envelope) -> impl Display {
             let bytes: usize = payloads.iter().map(Vec::len).sum();
             format!("Forward {{ {} payloads, {bytes} bytes }}", payloads.len())
         }
+        Message::AppendAbridged { prev, last, commit_index, .. } => {
+            format!("AppendAbridged {{ after {prev} up to {last}, commit index {commit_index} }}")
+        }
         Message::InstallSnapshot { snapshot, offset, chunk } => {
             format!("InstallSnapshot {{ {} bytes from {offset} on, of {snapshot:?} }}", chunk.len())
         }
@@ -25,7 +28,7 @@ pub(super) fn summary(envelope: &Envelope) -> impl Display {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::types::{NodeId, Term};
+    use crate::raft::types::{EntryId, NodeId, Term};
     use crate::replica::io::SnapshotMeta;
 
     #[test]
@@ -33,6 +36,11 @@ mod tests {
         let message = Message::Forward { payloads: vec![b"secret".to_vec(), b"more".to_vec()] };
         let envelope = Envelope { from: NodeId(1), to: NodeId(2), term: Term(3), message };
         assert_eq!(summary(&envelope).to_string(), "n1 to n2 in term 3: Forward { 2 payloads, 10 bytes }");
+
+        let id = EntryId::default();
+        let parts = vec![vec![123; 9]];
+        let message = Message::AppendAbridged { prev: id, last: id, parts, commit_index: id.index };
+        assert!(!summary(&Envelope { message, ..envelope }).to_string().contains("123"));
 
         let snapshot = SnapshotMeta::default();
         let message = Message::InstallSnapshot { snapshot, offset: 7, chunk: vec![123; 9] };

@@ -153,7 +153,7 @@ fn frame_crc(len: &[u8], header_len_and_header: &[u8]) -> u32 {
 fn encode_tail(message: &Message, out: &mut Vec<u8>) {
     match message {
         Message::AppendEntries { entries, .. } => out.extend_from_slice(entries.as_bytes()),
-        Message::Forward { payloads } => {
+        Message::Forward { payloads } | Message::AppendAbridged { parts: payloads, .. } => {
             for payload in payloads {
                 encode_payload(payload, out);
             }
@@ -170,7 +170,9 @@ fn decode_tail(message: &mut Message, tail: &[u8]) -> Result<(), FrameError> {
         Message::AppendEntries { entries, .. } => {
             *entries = Entries::decode(tail.to_vec()).map_err(FrameError::Entries)?;
         }
-        Message::Forward { payloads } => *payloads = decode_payloads(tail)?,
+        Message::Forward { payloads } | Message::AppendAbridged { parts: payloads, .. } => {
+            *payloads = decode_payloads(tail)?
+        }
         Message::Renew { payload } => {
             [*payload] = decode_payloads(tail)?.try_into().map_err(|_| FrameError::Payloads)?;
         }

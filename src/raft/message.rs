@@ -237,6 +237,18 @@ pub enum Message {
         /// The key.
         key: String,
     },
+    /// Stands for a [`Message::AppendEntries`], without the large values that the receiver has forwarded.
+    AppendAbridged {
+        /// The entry immediately before the first one.
+        prev: EntryId,
+        /// The last entry.
+        last: EntryId,
+        /// Each entry, or only its beginning. On a link, their bytes follow the serialized message.
+        #[serde(skip)]
+        parts: Vec<Vec<u8>>,
+        /// The leader's commit index.
+        commit_index: Index,
+    },
 }
 
 fn logical_time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<LogicalTime, D::Error> {
@@ -377,6 +389,7 @@ impl Message {
             // response says only that the sender knows no higher term. The remaining messages pass requests
             // between followers and the leader, and have lasting effects only through the log.
             Message::AppendEntries { .. }
+            | Message::AppendAbridged { .. }
             | Message::Heartbeat { .. }
             | Message::HeartbeatResponse { .. }
             | Message::InstallSnapshot { .. }

@@ -255,7 +255,8 @@ impl<S: Storage> Raft<S> {
             Message::ReadIndexResponse { context, index } => self.handle_read_response(from, context, index),
             Message::TimeoutNow => self.handle_timeout_now(now, from)?,
             // Not part of the protocol: `Replica` handles these.
-            Message::Forward { .. }
+            Message::AppendAbridged { .. }
+            | Message::Forward { .. }
             | Message::Renew { .. }
             | Message::RenewResponse { .. }
             | Message::Renewed { .. }

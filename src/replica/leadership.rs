@@ -38,6 +38,8 @@ pub(crate) struct Leadership {
     /// The index and idempotency key of each proposed entry that has one and is not applied yet, oldest
     /// first.
     pub(super) idempotency_keys: VecDeque<(Index, Box<[u8]>)>,
+    /// For each peer, the entries up to this index are sent whole: see `abridged.rs`.
+    pub(super) abridged_up_to: BTreeMap<NodeId, Index>,
     /// The newest time in the log.
     pub(super) logged_time: LogicalTime,
     /// The index of the last proposed expiry entry. Further expiries wait until it is applied, because until

@@ -4,6 +4,7 @@
 //!   forwarded to the leader, and is answered when this node applies its entry. So the client's next read on
 //!   this node sees it. Until then the write is offered again to every new leader, and the state machine
 //!   applies it once. A client therefore sees a failover as a pause, not as an error.
+//!   A large value is held sparingly (`held_payload.rs`), and not sent back to its origin (`abridged.rs`).
 //! - **Reads** are answered from this node's own state, once it has applied everything that was committed
 //!   when the read arrived. The leader supplies that index, once for all reads of a turn.
 //! - **Snapshots** keep the log short. Every node takes its own, in slices between other work. A node that
@@ -17,6 +18,7 @@
 //!
 //! Limits: the whole state is in memory, and every snapshot contains all of it.
 
+mod abridged;
 pub(crate) mod applying;
 mod clock;
 pub(crate) mod cluster;

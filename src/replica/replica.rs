@@ -194,6 +194,10 @@ impl<S: NodeStorage> Replica<S> {
         let Envelope { from, term, .. } = envelope;
         match envelope.message {
             Message::Forward { payloads } => self.on_forward(now, from, payloads),
+            Message::AppendAbridged { prev, last, parts, commit_index } => {
+                let message = self.unabridge(prev, last, &parts, commit_index);
+                self.step(now, Envelope { message, ..envelope })?;
+            }
             Message::Renew { payload } => self.on_renew(now, from, term, &payload),
             Message::RenewResponse { seq, revision, outcome } => {
                 self.on_renew_response(now, from, seq, revision, &outcome);
@@ -357,6 +361,7 @@ impl<S: NodeStorage> Replica<S> {
         let first = out.len();
         self.raft.drain_immediate(now, out)?;
         self.complete_heartbeats(now, &mut out[first..]);
+        self.abridge(&mut out[first..]);
         Ok(())
     }
 

@@ -10,9 +10,10 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::kv::command::{Command, Operation, Requirement, Transaction, Write};
-use crate::kv::payload::{Payload, id_of, idempotency_key_of, stamp_deadline};
+use crate::kv::payload::{Payload, id_of, idempotency_key_of, is_same_write, stamp_deadline};
 use crate::kv::session::WriteId;
 use crate::limits::{FORWARD_BYTES_MAX, WRITES_IN_FLIGHT_BYTES_MAX, WRITES_IN_FLIGHT_MAX};
+use crate::raft::entry::Entries;
 use crate::raft::types::{Incarnation, Index, NodeId};
 use crate::replica::held_payload::{HeldPayload, LARGE_PAYLOAD_BYTES_MIN};
 use crate::replica::io::{NotApplied, Outcome, Reply, Ticket};
@@ -192,6 +193,20 @@ impl Writes {
         let mut rest = self.waiting.range(self.offered_seq + 1..);
         let is_open = |write: &PendingWrite| !matches!(write.payload, HeldPayload::Committed(_));
         rest.find(|(_, write)| write.deadline > now && is_open(write)).map(|(seq, _)| *seq)
+    }
+
+    /// The payload of the write, if it still waits.
+    pub(crate) fn payload(&self, seq: u64) -> Option<&[u8]> {
+        self.waiting.get(&seq).map(|write| &*write.payload)
+    }
+
+    /// Makes a waiting write use the memory of its entry, if this is its entry.
+    pub(crate) fn share_entry(&mut self, seq: u64, entry: &Entries) {
+        let shared = HeldPayload::InEntry(entry.clone());
+        let payload = self.payload_mut(seq);
+        if matches!(payload, HeldPayload::Own(_)) && is_same_write(payload, &shared) {
+            *payload = shared;
+        }
     }
 
     /// The payload of a waiting write.

@@ -182,7 +182,7 @@ fn check_frame(old: &[u8]) -> (Envelope, usize) {
             return (envelope, len);
         }
         // Only a cluster of level 3 sends these.
-        Message::Renew { .. } | Message::Renewed { .. } => {}
+        Message::Renew { .. } | Message::Renewed { .. } | Message::AppendAbridged { .. } => {}
         _ => level_1::check_header(&envelope),
     }
 

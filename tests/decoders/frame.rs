@@ -28,7 +28,7 @@ use support::memory_storage::MemoryStorage;
 const HEADER_COST_BYTES: usize = 8 << 10;
 
 /// Kinds of messages.
-pub(crate) const KINDS: u64 = 27;
+pub(crate) const KINDS: u64 = 28;
 
 fn message(rng: &mut Rng, kind: u64) -> Message {
     let id = EntryId::new(Term(rng.range(0, 300)), Index(rng.range(0, 70_000)));
@@ -91,6 +91,11 @@ fn message(rng: &mut Rng, kind: u64) -> Message {
             Message::RenewResponse { seq: rng.next_u64(), revision: index, outcome }
         }
         26 => Message::Renewed { key: "service/leader".into() },
+        27 => {
+            let entries = Entries::decode(entries::valid(rng)).expect("valid");
+            let parts = entries.iter().map(|entry| entry.bytes().to_vec()).collect();
+            Message::AppendAbridged { prev: id, last: entries.last(), parts, commit_index: index }
+        }
         _ => {
             let entries = Entries::decode(entries::valid(rng)).expect("valid");
             Message::AppendEntries { prev: id, entries, commit_index: index }

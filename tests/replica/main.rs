@@ -7,6 +7,7 @@ mod cluster;
 mod expiry;
 mod founding;
 mod health;
+mod large_values;
 mod levels;
 mod limits;
 mod lines;

@@ -24,6 +24,8 @@ marks! {
     ReadOnFollower: "read answered by a follower",
     ReadTimedOut: "read not answered in time",
     WriteResent: "write re-sent",
+    EntryAbridged: "entry sent to its origin without the value",
+    AbridgedInVain: "such an entry reached an origin that had no write waiting",
     WriteSkipped: "repeated write skipped",
     WriteUnknown: "outcome of a write unknown",
     WriteNotApplied: "write surely not applied",

@@ -157,6 +157,10 @@ impl Node {
             Some(PeerEvent::Message(envelope)) => {
                 env.trace(|| format!("node{} takes {}", index + 1, describe(envelope)));
                 note_message(env, envelope, raft);
+                let is_abridged = matches!(envelope.message, Message::AppendAbridged { .. });
+                if is_abridged && process.node.replica.in_flight().writes == 0 {
+                    env.mark(Mark::AbridgedInVain);
+                }
                 if matches!(envelope.message, Message::TransferLeader { .. })
                     && !env.checks.leadership.on_asked(index, envelope.term, raft)
                 {
@@ -165,8 +169,11 @@ impl Node {
                 if process.has_promised && envelope.term > raft.term() {
                     env.mark(Mark::PromiseWithdrawn);
                 }
-                let promises =
-                    matches!(envelope.message, Message::RequestVote { .. } | Message::AppendEntries { .. });
+                let promises = is_abridged
+                    || matches!(
+                        envelope.message,
+                        Message::RequestVote { .. } | Message::AppendEntries { .. }
+                    );
                 process.has_promised |= promises && envelope.term >= raft.term();
             }
             Some(PeerEvent::Connected { peer, process_id }) => {
@@ -394,6 +401,7 @@ fn note_sent(env: &mut Env, node: usize, envelope: &Envelope, raft: &Raft<SimSto
                 }
             }
         }
+        Message::AppendAbridged { .. } => env.mark(Mark::EntryAbridged),
         Message::InstallSnapshot { offset: 1.., .. } => env.mark(Mark::SnapshotSentInParts),
         Message::InstallSnapshotResponse { outcome: SnapshotOutcome::Refused, .. } => {
             env.mark(Mark::SnapshotRefused);
@@ -445,6 +453,9 @@ pub(crate) fn describe(envelope: &Envelope) -> String {
                 entries.count(),
                 entries.last()
             )
+        }
+        Message::AppendAbridged { prev, last, commit_index, .. } => {
+            format!("AppendAbridged prev {prev}, entries to {last}, commit {commit_index}")
         }
         other => format!("{other:?}"),
     };

@@ -92,6 +92,7 @@ pub(crate) fn node(n: u64) -> NodeId {
 pub(crate) fn bulk(message: &Message) -> u64 {
     let bytes = match message {
         Message::AppendEntries { entries, .. } => entries.as_bytes().len(),
+        Message::AppendAbridged { parts, .. } => parts.iter().map(Vec::len).sum(),
         Message::InstallSnapshot { chunk, .. } => chunk.len(),
         _ => 0,
     };

@@ -21,6 +21,7 @@ impl Checks {
             Message::PreVote { .. }
             | Message::PreVoteResponse { .. }
             | Message::AppendEntries { .. }
+            | Message::AppendAbridged { .. }
             | Message::Heartbeat { .. }
             | Message::HeartbeatResponse { .. }
             | Message::InstallSnapshot { .. }

@@ -1,0 +1,109 @@
+//! Spares the origin of a large write from receiving its own value back.
+//!
+//! The leader cuts such an entry after the head of its payload, which has all that the leader has stamped. The
+//! origin puts the rest back from its waiting write. Raft on both sides sees an ordinary `AppendEntries`.
+//!
+//! - **Safety:** the origin uses only the write with the entry's ID, and only if the result has the length and
+//!   the checksum of the leader's entry.
+//! - **Progress:** the origin may no longer have the write, after a timeout or a restart. It then gives Raft
+//!   an empty probe after the last entry, which the leader could have sent as well. The rejection makes the
+//!   leader send the entries again, and it abridges an entry only the first time.
+//! - **Older nodes** never get the message, because it needs [`ABRIDGED_LEVEL`].
+
+use crate::kv::payload::{PAYLOAD_HEAD_BYTES, id_of};
+use crate::limits::FRAME_BYTES_MAX;
+use crate::raft::entry::{ENTRY_HEADER_BYTES, Entries, Entry, EntryKind};
+use crate::raft::message::{Envelope, Message};
+use crate::raft::storage::NodeStorage;
+use crate::raft::types::{EntryId, Index};
+use crate::replica::held_payload::LARGE_PAYLOAD_BYTES_MIN;
+use crate::replica::replica::Replica;
+
+/// The format level from which a cluster sends [`Message::AppendAbridged`].
+const ABRIDGED_LEVEL: u16 = 3;
+/// What is left of an abridged entry.
+const ABRIDGED_BYTES: usize = ENTRY_HEADER_BYTES + PAYLOAD_HEAD_BYTES;
+
+const _: () = assert!(PAYLOAD_HEAD_BYTES < LARGE_PAYLOAD_BYTES_MIN);
+
+impl<S: NodeStorage> Replica<S> {
+    /// On the leader: abridges the large entries that go to their origin for the first time.
+    pub(super) fn abridge(&mut self, messages: &mut [Envelope]) {
+        if self.level() < ABRIDGED_LEVEL {
+            return;
+        }
+
+        for envelope in messages {
+            let Message::AppendEntries { prev, ref entries, commit_index } = envelope.message else {
+                continue;
+            };
+            if entries.as_bytes().len() < LARGE_PAYLOAD_BYTES_MIN {
+                continue;
+            }
+
+            let abridged_up_to =
+                self.leadership.abridged_up_to.get(&envelope.to).copied().unwrap_or_default();
+            let may_abridge = |entry: Entry<'_>| {
+                // The origin of an earlier leader's entry has probably given it up.
+                let is_new = entry.term() == envelope.term && entry.index() > abridged_up_to;
+                let is_large_write =
+                    entry.kind() == EntryKind::Command && entry.payload().len() >= LARGE_PAYLOAD_BYTES_MIN;
+                is_new && is_large_write && id_of(entry.payload()).origin == envelope.to
+            };
+            if !entries.iter().any(may_abridge) {
+                continue;
+            }
+
+            let mut parts = Vec::new();
+            for entry in entries.iter() {
+                let len = if may_abridge(entry) { ABRIDGED_BYTES } else { entry.bytes().len() };
+                parts.push(entry.bytes()[..len].to_vec());
+            }
+            let last = entries.last();
+            self.leadership.abridged_up_to.insert(envelope.to, last.index);
+            envelope.message = Message::AppendAbridged { prev, last, parts, commit_index };
+        }
+    }
+
+    /// The `AppendEntries` that the fields of [`Message::AppendAbridged`] stand for, or else a probe.
+    pub(super) fn unabridge(
+        &mut self,
+        prev: EntryId,
+        last: EntryId,
+        parts: &[Vec<u8>],
+        commit_index: Index,
+    ) -> Message {
+        match self.complete_entries(parts) {
+            Some(entries) => Message::AppendEntries { prev, entries, commit_index },
+            None => {
+                Message::AppendEntries { prev: last, entries: Entries::default(), commit_index: Index(0) }
+            }
+        }
+    }
+
+    fn complete_entries(&mut self, parts: &[Vec<u8>]) -> Option<Entries> {
+        let mut bytes = Vec::new();
+        let mut completed_seq = None;
+        for part in parts {
+            bytes.extend_from_slice(part);
+            let is_abridged = part.len() == ABRIDGED_BYTES && Entry::decode(part).is_err();
+            if is_abridged {
+                let seq = self.writes.own_seq(id_of(&part[ENTRY_HEADER_BYTES..]))?;
+                bytes.extend_from_slice(self.writes.payload(seq)?.get(PAYLOAD_HEAD_BYTES..)?);
+                completed_seq = Some(seq);
+            }
+            if bytes.len() > FRAME_BYTES_MAX {
+                return None;
+            }
+        }
+
+        let entries = Entries::decode(bytes).ok()?.shared();
+        // The largest values come alone. The log makes the next copy, so the write gives up its own.
+        if let Some(seq) = completed_seq
+            && parts.len() == 1
+        {
+            self.writes.share_entry(seq, &entries);
+        }
+        Some(entries)
+    }
+}
