@@ -190,7 +190,7 @@ fn put_token(saved: SavedToken) -> Result<Command, Failure> {
 
 fn put_key(saved: SavedKey) -> Command {
     let SavedKey { key, value, content_type, ttl_ms } = saved;
-    Command::Put { key, value, content_type, condition: Condition::default(), ttl_ms }
+    Command::Put { key, value: value.into(), content_type, condition: Condition::default(), ttl_ms }
 }
 
 /// Checks a write from a backup file, and applies it at the next revision.

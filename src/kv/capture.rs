@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::kv::frozen_view::FrozenView;
 use crate::kv::idempotency::Record;
-use crate::kv::item_format::{encode_item, hash_item};
+use crate::kv::item_format::{encode_item_head, hash_item};
 use crate::kv::items::Items;
 use crate::kv::sections::Sections;
 use crate::kv::session::Sessions;
@@ -16,6 +16,7 @@ use crate::kv::snapshot::{Header, encode_record, hash_record};
 use crate::kv::state_hash::StateHash;
 use crate::kv::version::Version;
 use crate::kv::version_format::{encode_version, hash_version};
+use crate::limits::SNAPSHOT_SLICE_BYTES;
 
 /// A snapshot in progress.
 #[derive(Clone, Debug)]
@@ -30,6 +31,8 @@ pub(super) struct Capture {
     /// The versions that are not written yet.
     versions: VecDeque<Arc<Version>>,
     pub(super) view: FrozenView,
+    /// The value of the last item that was visited, if it is written in slices, and how much of it is written.
+    long_value: Option<(Arc<[u8]>, usize)>,
     /// The hash of everything written so far.
     pub(super) hash: StateHash,
 }
@@ -48,14 +51,20 @@ impl Capture {
             records,
             versions: sections.versions.shared().into(),
             view: FrozenView::new(header.applied_index),
+            long_value: None,
             hash: header.hash(sessions, sections),
         }
     }
 
-    /// Appends about `budget` bytes to `out`, and at most one item, record or version more. `items` is the current
-    /// state. Returns whether the snapshot is complete.
+    /// Appends about `budget` bytes to `out`, and at most one item, record, version or slice of a long value
+    /// more. `items` is the current state. Returns whether the snapshot is complete.
     pub(super) fn write(&mut self, items: &Items, out: &mut Vec<u8>, budget: usize) -> bool {
-        let Capture { records, versions, view, hash, .. } = self;
+        if self.long_value.is_some() {
+            self.write_long_value(out, budget);
+            return false;
+        }
+
+        let Capture { records, versions, view, long_value, hash, .. } = self;
         let start = out.len();
         let budget = budget.max(1);
         let full_len = start.saturating_add(budget);
@@ -75,8 +84,14 @@ impl Capture {
         let budget_left = full_len.saturating_sub(out.len());
         let is_complete = view.scan(items, budget_left, |key, item| {
             let item_start = out.len();
-            encode_item(key, item, out);
+            encode_item_head(key, item, out);
             hash_item(hash, key, item);
+            if item.value.len() > budget.max(SNAPSHOT_SLICE_BYTES) {
+                // This uses up the budget, so no other item follows.
+                *long_value = Some((Arc::clone(&item.value), 0));
+                return item.value.len();
+            }
+            out.extend_from_slice(&item.value);
             out.len() - item_start
         });
         if is_complete {
@@ -88,5 +103,16 @@ impl Capture {
             assert!(self.written == self.bytes, "the snapshot must have the announced length");
         }
         is_complete
+    }
+
+    /// Appends the next slice of the long value. All of it at once would be one more copy in memory.
+    fn write_long_value(&mut self, out: &mut Vec<u8>, budget: usize) {
+        let Some((value, offset)) = self.long_value.take() else { return };
+        let end = value.len().min(offset.saturating_add(budget.max(SNAPSHOT_SLICE_BYTES)));
+        out.extend_from_slice(&value[offset..end]);
+        self.written += (end - offset) as u64;
+        if end < value.len() {
+            self.long_value = Some((value, end));
+        }
     }
 }

@@ -1,5 +1,7 @@
 //! The commands of the state machine, and their validation.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 pub use crate::kv::attribution::{Attribution, HISTORY_LEVEL};
@@ -15,6 +17,7 @@ use crate::limits::{
     VERSIONS_BYTES_MAX,
 };
 use crate::raft::types::{Incarnation, Index, NodeId};
+use crate::util::pack::shared_bytes;
 
 /// A command with its optional idempotency key and attribution.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,9 +48,9 @@ pub enum Command {
     Put {
         /// 1 to `KEY_BYTES_MAX` bytes of UTF-8.
         key: String,
-        /// Any bytes.
-        #[serde(with = "serde_bytes")]
-        value: Vec<u8>,
+        /// Any bytes. The item keeps this allocation.
+        #[serde(with = "shared_bytes")]
+        value: Arc<[u8]>,
         /// The value's content type, if the client gave one.
         content_type: Option<String>,
         /// Apply only if this holds.
@@ -309,7 +312,7 @@ impl Command {
             return Command::Acquire(Box::new(Acquisition { wait_ms: None, ..acquisition }));
         }
         let Acquisition { key, value, content_type, ttl_ms, .. } = acquisition;
-        Command::Put { key, value, content_type, condition: Condition::if_absent(), ttl_ms }
+        Command::Put { key, value: value.into(), content_type, condition: Condition::if_absent(), ttl_ms }
     }
 
     /// The format level that a cluster needs for this command.
@@ -343,7 +346,8 @@ impl Command {
     #[must_use]
     pub fn value_len(&self) -> usize {
         match self {
-            Command::Put { value, .. } | Command::Append { value, .. } => value.len(),
+            Command::Put { value, .. } => value.len(),
+            Command::Append { value, .. } => value.len(),
             Command::Transaction(transaction) => transaction.bytes(),
             Command::Renew(renewal) => renewal_bytes(renewal),
             Command::Acquire(acquisition) => acquisition.value.len(),

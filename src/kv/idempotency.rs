@@ -177,14 +177,11 @@ pub(super) fn fingerprint(command: &mut Command) -> u64 {
         limit = *bytes_max;
         *bytes_max = 0;
     }
-    let bytes = pack(command);
+    let mut hash = StateHash::new();
+    hash.packed(command);
     if let Command::Append { bytes_max, .. } = command {
         *bytes_max = limit;
     }
-
-    let mut hash = StateHash::new();
-    hash.number(bytes.len() as u64);
-    hash.bytes(&bytes);
     hash.get()
 }
 

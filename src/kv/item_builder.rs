@@ -18,7 +18,12 @@ pub(super) struct ItemBuilder {
 
 impl ItemBuilder {
     /// A new item. Without `ttl_ms`, it never expires.
-    pub(super) fn item(&self, value: Vec<u8>, content_type: Option<Arc<str>>, ttl_ms: Option<u64>) -> Item {
+    pub(super) fn item(
+        &self,
+        value: impl Into<Arc<[u8]>>,
+        content_type: Option<Arc<str>>,
+        ttl_ms: Option<u64>,
+    ) -> Item {
         let expires_at = ttl_ms.map(|ttl_ms| self.now.after(ttl_ms));
         let attribution = self.attribution.clone();
         Item {

@@ -57,13 +57,19 @@ fn item_texts<'a>(key: &'a str, item: &'a Item) -> [&'a [u8]; 3] {
 }
 
 pub(super) fn encode_item(key: &str, item: &Item, out: &mut Vec<u8>) {
+    encode_item_head(key, item, out);
+    out.extend_from_slice(&item.value);
+}
+
+/// Encodes all of an item that comes before its value.
+pub(super) fn encode_item_head(key: &str, item: &Item, out: &mut Vec<u8>) {
     encode_numbers(item_numbers(key, item), out);
     if let Some(attribution) = &item.attribution {
         attribution.encode(out);
     }
-    for text in item_texts(key, item) {
-        out.extend_from_slice(text);
-    }
+    let [key, content_type, _] = item_texts(key, item);
+    out.extend_from_slice(key);
+    out.extend_from_slice(content_type);
 }
 
 /// Adds an item to the hash. Items must be added in key order.

@@ -1,6 +1,10 @@
 //! An incremental hash over a sequence of numbers and byte strings. It detects accidental differences, but
 //! does not resist an attacker.
 
+use serde::Serialize;
+
+use crate::util::pack::pack_in_pieces;
+
 /// An odd number with well-distributed bits: the fractional part of the golden ratio in 64 bits.
 const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
 /// Another odd number with well-distributed bits. Any such number would do.
@@ -46,6 +50,29 @@ impl StateHash {
         }
     }
 
+    /// Adds the length and the bytes of the value as MessagePack, without holding them in memory.
+    pub(super) fn packed(&mut self, value: &impl Serialize) {
+        let mut len = 0;
+        pack_in_pieces(value, |piece| len += piece.len());
+        self.number(len as u64);
+
+        let mut word = [0; 8];
+        let mut filled = 0;
+        pack_in_pieces(value, |piece| {
+            let (head, rest) = piece.split_at(piece.len().min(word.len() - filled));
+            word[filled..filled + head.len()].copy_from_slice(head);
+            filled += head.len();
+            if filled == word.len() {
+                let (words, tail) = rest.as_chunks::<8>();
+                self.bytes(&word);
+                self.bytes(words.as_flattened());
+                word[..tail.len()].copy_from_slice(tail);
+                filled = tail.len();
+            }
+        });
+        self.bytes(&word[..filled]);
+    }
+
     /// The hash of everything so far.
     pub(super) fn get(&self) -> u64 {
         self.0 ^ (self.0 >> 32)
@@ -55,6 +82,7 @@ impl StateHash {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::util::pack::pack;
 
     fn of(parts: &[&[u8]]) -> u64 {
         let mut hash = StateHash::new();
@@ -70,6 +98,19 @@ mod tests {
     fn the_hash_is_fixed() {
         assert_eq!(StateHash::new().get(), of(&[]));
         assert_eq!(of(&[b"a", b"0123456789"]), 12_702_498_188_327_264_753);
+    }
+
+    #[test]
+    fn a_packed_value_has_the_hash_of_its_bytes() {
+        let text = "the pieces end at every offset within a word";
+        for first in 0..20 {
+            for second in 0..text.len() {
+                let value = (&text[..first], 70_000, &text[second..]);
+                let mut hash = StateHash::new();
+                hash.packed(&value);
+                assert_eq!(hash.get(), of(&[&pack(&value)]), "{value:?}");
+            }
+        }
     }
 
     #[test]

@@ -193,7 +193,7 @@ mod tests {
         let condition = Condition::default();
         match operation {
             Operation::Put { key, value, content_type, ttl_ms } => {
-                Command::Put { key, value, content_type, condition, ttl_ms }
+                Command::Put { key, value: value.into(), content_type, condition, ttl_ms }
             }
             Operation::Add { key, by, ttl_ms } => Command::Add { key, by, condition, ttl_ms },
             Operation::Delete { key } => Command::Delete { key, condition },

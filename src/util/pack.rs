@@ -1,5 +1,7 @@
 //! MessagePack in byte slices: one object, or a list whose length can be kept up to date cheaply.
 
+use std::io::{self, Write};
+
 use rmp_serde::decode::Error;
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +27,23 @@ pub fn unpack<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<Option<T>, Erro
 #[must_use]
 pub fn pack(value: &impl Serialize) -> Vec<u8> {
     rmp_serde::to_vec(value).expect("encoding into memory cannot fail")
+}
+
+/// Passes the bytes of [`pack`] to `visit` piece by piece, so that a large value in them is not copied.
+pub(crate) fn pack_in_pieces(value: &impl Serialize, visit: impl FnMut(&[u8])) {
+    struct Pieces<F>(F);
+    impl<F: FnMut(&[u8])> Write for Pieces<F> {
+        fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
+            self.0(piece);
+            Ok(piece.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    rmp_serde::encode::write(&mut Pieces(visit), value).expect("a visitor cannot fail");
 }
 
 /// The bytes that an element adds to [`pack_elements`].
@@ -63,6 +82,23 @@ pub fn unpack_elements<'a, T: Deserialize<'a> + Serialize>(mut bytes: &'a [u8]) 
         bytes = rest;
     }
     Some(elements)
+}
+
+/// Like `serde_bytes`, for `Arc<[u8]>`: the bytes are copied from the input straight to where they stay.
+pub(crate) mod shared_bytes {
+    use std::borrow::Cow;
+    use std::sync::Arc;
+
+    use serde::{Deserializer, Serializer};
+
+    pub(crate) fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(bytes)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<[u8]>, D::Error> {
+        let bytes: Cow<'de, [u8]> = serde_bytes::deserialize(deserializer)?;
+        Ok(bytes.into())
+    }
 }
 
 #[cfg(test)]

@@ -142,7 +142,13 @@ pub(crate) fn command(rng: &mut Rng) -> Command {
         5 | 6 => Command::Transaction(transaction(rng)),
         7 if one_in(rng, 2) => Command::Tick,
         7 => Command::Expire { keys: vec![(key, Index(number(rng))); 1 + below(rng, 4)] },
-        _ => Command::Put { key, value: noise(rng, 300), content_type: content_type(rng), condition, ttl_ms },
+        _ => Command::Put {
+            key,
+            value: noise(rng, 300).into(),
+            content_type: content_type(rng),
+            condition,
+            ttl_ms,
+        },
     }
 }
 

@@ -31,7 +31,10 @@ fn fill(store: &mut Store, stride: u64, value_bytes: usize, ttl_ms: Option<u64>)
         let key = key(number * stride);
         let value = vec![b'v'; value_bytes];
         let content_type = Some("application/json".into());
-        apply(store, Command::Put { key, value, content_type, condition: Condition::default(), ttl_ms });
+        apply(
+            store,
+            Command::Put { key, value: value.into(), content_type, condition: Condition::default(), ttl_ms },
+        );
     }
 }
 

@@ -105,7 +105,7 @@ impl Model {
         let mut keys = self.keys.clone();
         let outcome = match command {
             Command::Put { key, value, content_type, ttl_ms, .. } => {
-                self.set(&mut keys, revision, key, value.clone(), content_type.clone(), *ttl_ms);
+                self.set(&mut keys, revision, key, value.to_vec(), content_type.clone(), *ttl_ms);
                 Applied::Written
             }
             Command::Delete { key, .. } => {

@@ -54,7 +54,7 @@ fn the_largest_commands_fit_in_a_payload() {
     let commands = [
         Command::Put {
             key: key(),
-            value: value(),
+            value: value().into(),
             content_type: content_type(),
             condition: condition(),
             ttl_ms,

@@ -7,7 +7,7 @@ use keva::kv::restore::RestoreError;
 use keva::kv::store::Store;
 use keva::limits::{
     BACKUP_ASIDE_BYTES_MAX, CONTENT_TYPE_BYTES_MAX, COUNTER_MAX, IDEMPOTENCY_MS_MIN, KEY_BYTES_MAX,
-    LEASE_HORIZON_MS, TTL_MS_MAX, VALUE_BYTES_MAX,
+    LEASE_HORIZON_MS, SNAPSHOT_SLICE_BYTES, TTL_MS_MAX, VALUE_BYTES_MAX,
 };
 use keva::raft::types::Index;
 use keva::util::time::LogicalTime;
@@ -29,6 +29,27 @@ pub(crate) fn snapshot(store: &mut Store) -> Vec<u8> {
     while !store.write_snapshot(&mut bytes, usize::MAX) {}
     assert_eq!(bytes.len() as u64, expected);
     bytes
+}
+
+#[test]
+fn a_long_value_is_written_in_slices() {
+    let mut state = Machine { store: Store::default() };
+    for (key, len) in [("a", 5), ("b", 3 * SNAPSHOT_SLICE_BYTES + 1), ("c", 2 * SNAPSHOT_SLICE_BYTES)] {
+        let value: Vec<u8> = (0..len).map(|position| (position % 251) as u8).collect();
+        let _ = state.run_at(1, typed(key, &value, Some("text/plain")));
+    }
+    let whole = snapshot(&mut state.store);
+
+    let mut sliced = Vec::new();
+    let mut is_complete = false;
+    state.store.begin_snapshot();
+    while !is_complete {
+        let before = sliced.len();
+        is_complete = state.store.write_snapshot(&mut sliced, 1_000);
+        assert!(sliced.len() - before <= SNAPSHOT_SLICE_BYTES);
+        let _ = state.run_at(1, put("b", "changed meanwhile"));
+    }
+    assert!(sliced == whole);
 }
 
 /// A state with some of everything: several origins, an old incarnation, keys with and without a content type, empty

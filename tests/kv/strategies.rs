@@ -110,7 +110,7 @@ pub(crate) fn command(inputs: Inputs) -> BoxedStrategy<Command> {
     prop_oneof![
         6 => (key(), value(), content_type(), condition(), ttl()).prop_map(
             |(key, value, content_type, condition, ttl_ms)| {
-                Command::Put { key, value, content_type, condition, ttl_ms }
+                Command::Put { key, value: value.into(), content_type, condition, ttl_ms }
             }
         ),
         3 => (key(), condition()).prop_map(|(key, condition)| Command::Delete { key, condition }),

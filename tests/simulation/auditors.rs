@@ -369,7 +369,7 @@ impl Auditor {
                 let ttl_ms =
                     if draw == 11 { Some(self.rng.u64(1..=env.plan.election_ms * 10)) } else { None };
                 let content_type = if draw == 12 { Some(format!("text/x-{tag}")) } else { None };
-                Command::Put { key, value: self.value(tag), content_type, condition, ttl_ms }
+                Command::Put { key, value: self.value(tag).into(), content_type, condition, ttl_ms }
             }
         }
     }

@@ -68,8 +68,8 @@ impl Claim {
     /// The tag in the value that it writes.
     pub(crate) fn tag(&self) -> Option<u64> {
         match self {
-            Claim::Write(Command::Put { value, .. })
-            | Claim::Renew(Renewal { target: RenewalTarget::Value { value, .. }, .. })
+            Claim::Write(Command::Put { value, .. }) => value_number(value),
+            Claim::Renew(Renewal { target: RenewalTarget::Value { value, .. }, .. })
             | Claim::Acquire { acquisition: Acquisition { value, .. }, .. } => value_number(value),
             _ => None,
         }

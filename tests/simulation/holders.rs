@@ -300,7 +300,13 @@ impl Holder {
 
         let ttl_ms = if self.rng.u32(..12) == 0 { None } else { Some(ttl_ms) };
         let value = tag.to_string().into_bytes();
-        Claim::Write(Command::Put { key, value, content_type: None, condition: Condition::default(), ttl_ms })
+        Claim::Write(Command::Put {
+            key,
+            value: value.into(),
+            content_type: None,
+            condition: Condition::default(),
+            ttl_ms,
+        })
     }
 
     fn put_as_patroni(&mut self, tag: u64) -> Claim {

@@ -129,7 +129,7 @@ impl Chooser<'_> {
         let (number, key) = self.key();
         let condition = self.condition(number);
         let (value, content_type) = (self.value(), self.content_type());
-        Command::Put { key, value, content_type, condition, ttl_ms: self.ttl_ms() }
+        Command::Put { key, value: value.into(), content_type, condition, ttl_ms: self.ttl_ms() }
     }
 
     /// Derived from the tag, so that it does not affect other random draws.
@@ -383,7 +383,7 @@ pub(crate) fn write_command(rng: &mut Rng, command: &Command) -> Request {
         Command::Put { key, value, content_type, condition, ttl_ms } => {
             let mut request = Request::on_key(if rng.bool() { "PUT" } else { "POST" }, key);
             request.headers.extend(content_type.iter().map(|name| format!("Content-Type: {name}")));
-            request.body = Some(value.clone());
+            request.body = Some(value.to_vec());
             with_options(rng, request, condition, *ttl_ms)
         }
         Command::Append { key, value, content_type, condition, ttl_ms, .. } => {

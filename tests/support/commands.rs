@@ -13,12 +13,18 @@ pub fn put(key: &str, value: &str) -> Command {
 }
 
 pub fn put_if(key: &str, value: &str, condition: Condition) -> Command {
-    Command::Put { key: key.into(), value: value.into(), content_type: None, condition, ttl_ms: None }
+    Command::Put {
+        key: key.into(),
+        value: value.as_bytes().into(),
+        content_type: None,
+        condition,
+        ttl_ms: None,
+    }
 }
 
 pub fn put_with_ttl(key: &str, value: &str, ttl_ms: u64) -> Command {
     let (condition, ttl_ms) = (Condition::default(), Some(ttl_ms));
-    Command::Put { key: key.into(), value: value.into(), content_type: None, condition, ttl_ms }
+    Command::Put { key: key.into(), value: value.as_bytes().into(), content_type: None, condition, ttl_ms }
 }
 
 pub fn typed(key: &str, value: &[u8], content_type: Option<&str>) -> Command {

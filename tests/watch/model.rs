@@ -45,7 +45,7 @@ fn put() -> impl Strategy<Value = Command> {
     let ttl_ms = prop::option::weighted(0.2, 1u64..5_000);
     (key(), value(), ttl_ms).prop_map(|(key, value, ttl_ms)| Command::Put {
         key,
-        value,
+        value: value.into(),
         content_type: None,
         condition: Condition::default(),
         ttl_ms,

@@ -215,6 +215,6 @@ fn write(request: &HttpRequest<'_>, key: &str, query: &Query<'_>) -> Result<Rout
             let bytes_max = value_bytes_max as u64;
             return Ok(submit(Command::Append { key, value, content_type, condition, ttl_ms, bytes_max }));
         }
-        Ok(submit(Command::Put { key, value, content_type, condition, ttl_ms }))
+        Ok(submit(Command::Put { key, value: value.into(), content_type, condition, ttl_ms }))
     }))
 }

@@ -43,7 +43,7 @@ pub(super) fn without_wait(command: &Command) -> Command {
     }
     let Acquisition { key, value, content_type, ttl_ms, .. } = acquisition;
     let condition = Condition { if_match: None, if_none_match: Some(Matcher::Any) };
-    Command::Put { key, value, content_type, condition, ttl_ms }
+    Command::Put { key, value: value.into(), content_type, condition, ttl_ms }
 }
 
 /// Whether the line has slots, and its prefix or key.

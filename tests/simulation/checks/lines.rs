@@ -54,7 +54,13 @@ pub(crate) struct Lines {
 pub(crate) fn as_put(request: &Acquisition) -> Command {
     let Acquisition { key, value, content_type, ttl_ms, if_absent, .. } = request.clone();
     let if_none_match = if if_absent { Some(Matcher::Any) } else { None };
-    Command::Put { key, value, content_type, condition: Condition { if_match: None, if_none_match }, ttl_ms }
+    Command::Put {
+        key,
+        value: value.into(),
+        content_type,
+        condition: Condition { if_match: None, if_none_match },
+        ttl_ms,
+    }
 }
 
 /// What must be the same when a request is repeated under its idempotency key.

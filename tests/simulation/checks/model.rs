@@ -241,7 +241,7 @@ impl Model {
         match command {
             Command::Put { key, value, content_type, ttl_ms, .. } => {
                 let content_type = content_type.as_deref().map(Rc::from);
-                self.put(staged, revision, key, value.as_slice().into(), content_type, *ttl_ms);
+                self.put(staged, revision, key, value[..].into(), content_type, *ttl_ms);
                 Decision::Written
             }
             Command::Delete { key, .. } => {

@@ -66,7 +66,8 @@ pub(crate) fn value_number(value: &[u8]) -> Option<u64> {
 pub(crate) fn tag_of(command: &Command) -> Option<u64> {
     let of_sum = |by: i64| Some(if by > i64::MAX / 2 { i64::MAX.abs_diff(by) } else { by.unsigned_abs() });
     match command {
-        Command::Put { value, .. } | Command::Append { value, .. } => value_number(value),
+        Command::Put { value, .. } => value_number(value),
+        Command::Append { value, .. } => value_number(value),
         Command::Add { by, .. } => of_sum(*by),
         Command::Transaction(transaction) => transaction.operations().find_map(|operation| match operation {
             Operation::Put { value, .. } => value_number(value),
