@@ -60,6 +60,7 @@ pub(crate) mod tools;
 
 pub use action::{Action, Delivery, Routed, Submission, WaitTarget};
 pub use auth::access::{Access, Denial, token_of};
+pub use auth::credentials::LastToken;
 pub use auth::grant::Grant;
 pub use auth::tokens::{check_token_change, render_tokens};
 pub use keys::listing::ListingForm;

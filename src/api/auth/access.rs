@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::rc::Rc;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-
+use crate::api::auth::credentials::LastToken;
 use crate::api::auth::grant::{Grant, KnownToken, NOT_ALLOWED, Source};
 use crate::config::{ROOT, Rights};
 use crate::http::head::RequestHead;
@@ -226,22 +224,27 @@ impl Access {
     ///
     /// # Errors
     /// The token is unknown, or was sent in plaintext. Such a request is never treated as anonymous.
-    pub fn admit(&self, head: &RequestHead<'_, '_>, is_private: bool) -> Result<Rc<Grant>, Problem> {
+    pub fn admit(
+        &self,
+        head: &RequestHead<'_, '_>,
+        is_private: bool,
+        last_token: &mut LastToken,
+    ) -> Result<Rc<Grant>, Problem> {
         if !self.asks_for_tokens() {
             return Ok(Rc::clone(&self.anonymous));
         }
 
         let plaintext = if is_private { None } else { self.plaintext.as_ref() };
-        if head.single("authorization")?.is_none() {
+        let Some(credentials) = head.single("authorization")? else {
             return Ok(Rc::clone(plaintext.unwrap_or(&self.anonymous)));
-        }
+        };
         if plaintext.is_some() {
             let detail = "this token was sent unencrypted and may have been read: replace it (keva access \
                           add NAME --replace), and use https://";
             return Err(Problem::new(Status::FORBIDDEN, "https-needed", detail));
         }
 
-        let hash = token_of(head).ok_or_else(token_unknown)?;
+        let hash = last_token.hash_of(credentials).ok_or_else(token_unknown)?;
         self.grant_of(hash)
     }
 
@@ -287,8 +290,7 @@ impl Access {
 #[must_use]
 pub fn token_of(head: &RequestHead<'_, '_>) -> Option<TokenHash> {
     let credentials = head.single("authorization").ok()??;
-    let token = token_in(credentials)?;
-    Some(TokenHash::of(&token))
+    LastToken::default().hash_of(credentials)
 }
 
 fn token_unknown() -> Problem {
@@ -297,22 +299,4 @@ fn token_unknown() -> Problem {
                   --secret-file FILE (a token from a configuration file works only on nodes that were \
                   started with it)";
     Problem::new(Status::UNAUTHORIZED, TOKEN_UNKNOWN, detail)
-}
-
-/// Extracts the token from `Bearer TOKEN` (RFC 6750), or from the password of `Basic` with any user name (RFC
-/// 7617).
-fn token_in(credentials: &[u8]) -> Option<Vec<u8>> {
-    let space = credentials.iter().position(|byte| *byte == b' ')?;
-    let scheme = &credentials[..space];
-    let rest = credentials[space..].trim_ascii();
-    if scheme.eq_ignore_ascii_case(b"bearer") {
-        return Some(rest.to_vec());
-    }
-    if !scheme.eq_ignore_ascii_case(b"basic") {
-        return None;
-    }
-
-    let pair = STANDARD.decode(rest).ok()?;
-    let colon = pair.iter().position(|byte| *byte == b':')?;
-    Some(pair[colon + 1..].to_vec())
 }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use crate::api::responder::ErrorForm;
 use crate::api::route::{complete, error_form, route};
-use crate::api::{Action, Grant, HttpRequest, Routed, token_of};
+use crate::api::{Action, Grant, HttpRequest, LastToken, Routed, token_of};
 use crate::http::body::BodyDecoder;
 use crate::http::framing::{BodyLength, Framing, is_continue};
 use crate::http::head::{HeadScanner, RequestHead, malformed};
@@ -66,6 +66,7 @@ pub(crate) struct Inbox {
     pub(crate) is_tls: bool,
     /// At least one request had a valid token.
     pub(crate) has_sent_token: bool,
+    last_token: LastToken,
 }
 
 /// A request whose body is being read.
@@ -266,7 +267,7 @@ impl Inbox {
         };
         form.persistence = framing.persistence;
 
-        let routed = match context.access.admit(&head, !self.is_plaintext) {
+        let routed = match context.access.admit(&head, !self.is_plaintext, &mut self.last_token) {
             Ok(grant) => {
                 if grant.has_token() {
                     self.has_sent_token = true;
