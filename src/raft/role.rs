@@ -2,6 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use arrayvec::ArrayVec;
+
+use crate::limits::MEMBERS_MAX;
 use crate::raft::entry::Entries;
 use crate::raft::members::{Configuration, Member};
 use crate::raft::message::ReadRound;
@@ -81,7 +84,7 @@ impl Leader {
             Some(progress) => of_peer(progress),
             None => leader_value,
         };
-        let mut values: Vec<T> = members.voters().map(value_of).collect();
+        let mut values: ArrayVec<T, MEMBERS_MAX> = members.voters().map(value_of).collect();
         reached_by_majority(&mut values)
     }
 }

@@ -111,7 +111,7 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// This node's part in its cluster.
-    pub(super) fn member_status(&self) -> MemberStatus {
+    pub(crate) fn member_status(&self) -> MemberStatus {
         let configuration = self.raft.configuration();
         match configuration.get(self.raft.id()) {
             Some(member) => MemberStatus::of(member, configuration.members()),

@@ -190,6 +190,11 @@ impl Writes {
     /// The next write to offer. A write past its deadline is skipped: it ends in this turn, and must not be
     /// sent after its client was told that it had no effect.
     pub(crate) fn next_to_offer(&self, now: Millis) -> Option<u64> {
+        // Every turn asks several times, and there is rarely a new write.
+        if self.offered_seq == self.last_seq {
+            return None;
+        }
+
         let mut rest = self.waiting.range(self.offered_seq + 1..);
         let is_open = |write: &PendingWrite| !matches!(write.payload, HeldPayload::Committed(_));
         rest.find(|(_, write)| write.deadline > now && is_open(write)).map(|(seq, _)| *seq)

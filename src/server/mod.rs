@@ -1,6 +1,6 @@
 //! The poll loop (also called the event loop), which runs one replica on one thread.
 //!
-//! [`Step`] describes one turn of the loop. This file connects the [`Node`] to the operating system: the
+//! [`Step`](node::Step) describes one turn of the loop. This file connects the [`Node`] to the operating system: the
 //! poll, the clock, the signals and the listening sockets. `requests.rs` follows a client's request from its
 //! arrival to its response.
 
@@ -34,7 +34,7 @@ pub use self::system::tls_acceptor;
 use crate::net::socket::Tcp;
 use crate::net::source::Source;
 use crate::replica::io::NodeStorage;
-use crate::server::node::{Node, Step};
+use crate::server::node::Node;
 use crate::server::setup::reserve_descriptors;
 use crate::server::system::clock::Clock;
 use crate::server::system::memory::Memory;
@@ -123,10 +123,7 @@ impl<S: NodeStorage> EventLoop<S> {
             self.node.replica.set_memory_use(memory);
         }
 
-        self.node.do_step(&read_clock)?;
-        while self.node.step() != Step::Read {
-            self.node.do_step(&read_clock)?;
-        }
+        self.node.do_turn(&read_clock)?;
         Ok(())
     }
 

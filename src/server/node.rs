@@ -176,6 +176,19 @@ impl<S: NodeStorage> Node<S> {
         self.step
     }
 
+    /// Runs all steps of a turn.
+    ///
+    /// # Errors
+    /// See [`Node::do_step`].
+    pub fn do_turn(&mut self, clock: &dyn Fn() -> Millis) -> Result<(), StorageError> {
+        loop {
+            self.do_step(clock)?;
+            if self.step == Step::Read {
+                return Ok(());
+            }
+        }
+    }
+
     /// Runs the next step.
     ///
     /// # Errors
@@ -304,8 +317,7 @@ impl<S: NodeStorage> Node<S> {
             self.peers.set_members(self.now, configuration.members());
         }
 
-        let status = self.replica.status();
-        let leader_changed = self.tracker.update(self.now, &status);
+        let leader_changed = self.tracker.update(self.now, &self.replica);
         if leader_changed || members_changed {
             self.context.set_names(self.tracker.own_name(), self.tracker.leader());
         }

@@ -3,8 +3,10 @@
 use crate::logging;
 use crate::net::throttle::Throttle;
 use crate::raft::members::{Configuration, Member};
+use crate::raft::raft::Raft;
 use crate::raft::types::{Index, NodeId, Term};
-use crate::replica::io::{MemberStatus, ReplicaStatus, RoleName};
+use crate::replica::io::{MemberStatus, NodeStorage, RoleName};
+use crate::replica::replica::Replica;
 use crate::util::time::Millis;
 
 /// Interval between progress lines at startup, in milliseconds.
@@ -80,11 +82,14 @@ impl StatusTracker {
     }
 
     /// Logs what has changed since the last update. Returns whether the leader has changed.
-    pub(super) fn update(&mut self, now: Millis, status: &ReplicaStatus) -> bool {
-        self.log_replay(now, status);
-        self.log_member_status(status.member_status);
-        self.log_space(status);
-        self.update_role(status)
+    ///
+    /// It runs in every turn, so it does not build the replica's whole status.
+    pub(super) fn update(&mut self, now: Millis, replica: &Replica<impl NodeStorage>) -> bool {
+        let raft = replica.raft();
+        self.log_replay(now, replica.store().applied_index(), raft.commit_index());
+        self.log_member_status(replica.member_status());
+        self.log_space(raft.storage().is_full(), raft.leader_is_full());
+        self.update_role(raft)
     }
 
     /// A write was refused for lack of memory. If it was large, the status does not show that.
@@ -97,10 +102,8 @@ impl StatusTracker {
     }
 
     /// Replaying a long log at startup takes time, so the progress is logged.
-    fn log_replay(&mut self, now: Millis, status: &ReplicaStatus) {
+    fn log_replay(&mut self, now: Millis, applied: Index, committed: Index) {
         let Some(logged_at) = self.replay_logged_at else { return };
-        let applied = status.applied_index;
-        let committed = status.commit_index;
         if applied >= committed {
             self.replay_logged_at = None;
         } else if now - logged_at >= RECOVERY_PROGRESS_MS {
@@ -109,8 +112,10 @@ impl StatusTracker {
         }
     }
 
-    fn update_role(&mut self, status: &ReplicaStatus) -> bool {
-        let ReplicaStatus { role, term, leader, .. } = *status;
+    fn update_role(&mut self, raft: &Raft<impl NodeStorage>) -> bool {
+        let role = raft.role();
+        let term = raft.term();
+        let leader = raft.leader();
         if role == self.role && term == self.term && leader == self.leader {
             return false;
         }
@@ -162,26 +167,26 @@ impl StatusTracker {
     }
 
     /// Logs when this node or the leader runs out of space or recovers.
-    fn log_space(&mut self, status: &ReplicaStatus) {
-        if status.is_full && !self.is_full {
+    fn log_space(&mut self, is_full: bool, leader_is_full: bool) {
+        if is_full && !self.is_full {
             log::warn!(
                 "there is no space for more data: this node refuses writes that need space with 507; make \
                  space on the disk of its working directory, or delete keys; writes then resume automatically"
             );
-        } else if self.is_full && !status.is_full {
+        } else if self.is_full && !is_full {
             log::info!("there is space again");
         }
-        self.is_full = status.is_full;
+        self.is_full = is_full;
 
-        let leader_space_changed = self.leader_is_full != status.leader_is_full;
-        if leader_space_changed && !status.is_full {
-            if status.leader_is_full {
+        let leader_space_changed = self.leader_is_full != leader_is_full;
+        if leader_space_changed && !is_full {
+            if leader_is_full {
                 log::warn!("the leader's disk is full: writes that need space are refused with 507");
             } else {
                 log::info!("the leader's disk has space again: writes are accepted");
             }
         }
-        self.leader_is_full = status.leader_is_full;
+        self.leader_is_full = leader_is_full;
     }
 }
 

@@ -46,9 +46,7 @@ impl Clock {
     /// Converts a result of [`Clock::elapsed`].
     #[must_use]
     pub fn millis(elapsed: Duration) -> Millis {
-        let millis =
-            u64::try_from(elapsed.as_millis()).expect("a node does not run for half a billion years");
-        Millis(millis)
+        Millis(elapsed.as_secs() * 1_000 + u64::from(elapsed.subsec_millis()))
     }
 }
 

@@ -130,6 +130,11 @@ impl Memory {
         }
 
         self.held_max = held;
+        Some(self.trim_and_measure(clock, now))
+    }
+
+    #[cold]
+    fn trim_and_measure(&mut self, clock: Clock, now: Millis) -> MemoryUse {
         let began = clock.now();
         trim();
         let trim_ms = clock.now() - began;
@@ -144,11 +149,11 @@ impl Memory {
         self.read_system_limit(now);
         let statm = fs::read_to_string("/proc/self/statm").unwrap_or_default();
         let pages = anonymous_pages(&statm).unwrap_or(0);
-        Some(MemoryUse {
+        MemoryUse {
             process_bytes: pages * page_size() as u64,
             process_bytes_max: self.limit(),
             data_bytes_max: self.data_bytes_max(),
-        })
+        }
     }
 }
 
