@@ -8,10 +8,11 @@ use clap::Args;
 use serde::Deserialize;
 
 use crate::cli::backup::directory::newest_intact;
+use crate::cli::backup::restore_batch::KeyLine;
 use crate::cli::backup::restore_in_use::{InUse, has_keys, skipped_tool_keys};
 use crate::cli::backup::restore_revisions::{GAP_MAX, advance_revision};
 use crate::cli::backup::restore_tokens::SavedTokens;
-use crate::cli::backup::restore_writer::{KeyLine, KeyWriter, unfinished};
+use crate::cli::backup::restore_writer::{unfinished, write_keys};
 use crate::cli::backup::snapshot_file::{Line, SnapshotFile};
 use crate::cli::backup::stopped_node::{Founded, StoppedNodes};
 use crate::cli::client::Client;
@@ -111,11 +112,7 @@ impl Restore {
             may_lack_tokens = warn_of_other_cluster(&mut client, contents.cluster.as_deref());
         }
 
-        let mut writer = KeyWriter::new(&mut client, in_use, self.dry_run);
-        for line in self.key_lines()? {
-            writer.add(line?)?;
-        }
-        let written = writer.finish()?;
+        let written = write_keys(&mut client, self.key_lines()?, in_use.as_ref(), self.dry_run)?;
 
         if self.dry_run {
             warn(&format!(

@@ -1,274 +1,166 @@
-//! Writes the keys of a backup to a running cluster, in batches, and names those that it skips.
+//! Writes the keys of a backup to a running cluster, with several batches in flight.
+//!
+//! Each batch has its own thread and client, and so its own retries. The results are taken in the order of the
+//! file, so the output does not depend on timing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::VecDeque;
+use std::thread::{self, Scope, ScopedJoinHandle};
+use std::time::Duration;
 
-use serde::Deserialize;
-use serde_json::json;
-
-use crate::cli::backup::restore_in_use::{InUse, Skip};
-use crate::cli::backup::snapshot_file::decode_value;
-use crate::cli::backup::stopped_node::SavedKey;
+use crate::cli::backup::restore_batch::{BatchWriter, Decision, KeyLine};
+use crate::cli::backup::restore_in_use::InUse;
+use crate::cli::backup::restore_report::Report;
 use crate::cli::client::Client;
-use crate::cli::client::batch::{Batch, OPERATION_BYTES_MAX, large_put, transaction};
-use crate::cli::client::reply::Reply;
-use crate::cli::client::request::Request;
-use crate::cli::duration::ttl;
+use crate::cli::client::batch::{BATCH_BYTES, Batch};
 use crate::cli::failure::Failure;
-use crate::cli::process::output::{print_line, warn};
+use crate::cli::process::boot_time::BootTime;
 
-/// Most warnings that name skipped keys.
-const WARNINGS_MAX: u64 = 100;
-/// Most keys that are named because they return with a time to live.
-const REVIVED_NAMES_MAX: u64 = 100;
+/// Most batches in flight. Each needs a connection.
+const BATCHES_IN_FLIGHT_MAX: usize = 8;
+/// A batch is slow if it takes longer than this, or than its share of the timeout.
+const QUICK_MAX: Duration = Duration::from_secs(1);
 
-/// One key of a backup.
-pub(crate) struct KeyLine {
-    pub(crate) key: String,
-    has_ttl: bool,
-    /// The transaction operation that restores the key.
-    json: Vec<u8>,
-}
-
-/// The fields of a line that decide whether it is written.
-#[derive(Deserialize)]
-struct NameJson {
-    put: String,
-    ttl: Option<String>,
-}
-
-/// The other fields.
-#[derive(Deserialize)]
-struct ValueJson {
-    value: Option<String>,
-    value_base64: Option<String>,
-    content_type: Option<String>,
-    ttl: Option<String>,
-}
-
-impl KeyLine {
-    pub(crate) fn parse(json: Vec<u8>) -> Result<KeyLine, String> {
-        let NameJson { put, ttl } = serde_json::from_slice(&json).map_err(|error| error.to_string())?;
-        Ok(KeyLine { key: put, has_ttl: ttl.is_some(), json })
-    }
-
-    pub(crate) fn decode(&self) -> Result<SavedKey, String> {
-        let json: ValueJson = serde_json::from_slice(&self.json).map_err(|error| error.to_string())?;
-        let value = decode_value(json.value, json.value_base64)?;
-        let value = value.ok_or_else(|| format!("the key {:?} has no value", self.key))?;
-
-        let ttl = json.ttl.as_deref().map(ttl).transpose()?;
-        let ttl_ms = ttl.map(|ttl| u64::try_from(ttl.as_millis()).expect("ten years at most"));
-        Ok(SavedKey { key: self.key.clone(), value, content_type: json.content_type, ttl_ms })
-    }
-}
-
-/// The writes of one restore.
-pub(crate) struct KeyWriter<'a> {
-    client: &'a mut Client,
-    /// `None` if the cluster had no keys: then nothing is skipped.
-    in_use: Option<InUse>,
-    /// Print what would happen to each key, and write nothing.
+/// Writes the keys, and returns how many were written. After a failure, no further batch is sent, and those in
+/// flight are awaited. `in_use` is `None` if the cluster had no keys.
+pub(crate) fn write_keys(
+    client: &mut Client,
+    lines: impl Iterator<Item = Result<KeyLine, Failure>>,
+    in_use: Option<&InUse>,
     is_dry_run: bool,
-    batch: Batch<KeyLine>,
-    written: u64,
-    skipped: u64,
-    warnings: u64,
-    /// The number of keys with a time to live that were created in a cluster that is in use.
-    revived: u64,
-    /// The live directories that a warning has named.
-    named_directories: BTreeSet<String>,
+) -> Result<u64, Failure> {
+    let window = Window::new(client.timeout);
+    let mut others: Vec<Client> = (1..BATCHES_IN_FLIGHT_MAX).map(|_| client.sibling()).collect();
+    // The client that has a connection is taken first.
+    let mut idle_clients: Vec<&mut Client> = others.iter_mut().collect();
+    idle_clients.push(client);
+
+    thread::scope(|scope| {
+        let mut pipeline = Pipeline {
+            scope,
+            writer: BatchWriter { in_use, is_dry_run },
+            idle_clients,
+            in_flight: VecDeque::new(),
+            window,
+            highest_key: String::new(),
+            report: Report::new(in_use.is_some(), is_dry_run),
+        };
+        let sent = pipeline.send_all(lines);
+        let received = pipeline.receive_all();
+        sent.and(received)?;
+        Ok(pipeline.report.finish())
+    })
 }
 
-impl KeyWriter<'_> {
-    pub(crate) fn new(client: &mut Client, in_use: Option<InUse>, is_dry_run: bool) -> KeyWriter<'_> {
-        KeyWriter {
-            client,
-            in_use,
-            is_dry_run,
-            batch: Batch::new(),
-            written: 0,
-            skipped: 0,
-            warnings: 0,
-            revived: 0,
-            named_directories: BTreeSet::new(),
-        }
+/// How many batches may be in flight. Where a link or a disk is the limit, further batches only wait for each
+/// other: they would time out, and delay the writes of other clients.
+struct Window {
+    size: usize,
+    /// The longest time of a batch that lets the window grow.
+    quick: Duration,
+}
+
+impl Window {
+    fn new(timeout: Duration) -> Window {
+        let share = timeout / BATCHES_IN_FLIGHT_MAX as u32;
+        Window { size: 1, quick: share.min(QUICK_MAX) }
     }
 
-    /// Adds a key to the batch. Sends the batch first if it is full, so a large value is always sent alone.
-    pub(crate) fn add(&mut self, line: KeyLine) -> Result<(), Failure> {
-        let bytes = line.json.len();
-        if !self.batch.has_room(bytes, 1) {
-            self.flush()?;
-        }
-
-        self.batch.push(line, bytes, 1);
-        Ok(())
-    }
-
-    /// Sends the last batch. Returns the number of keys that were written.
-    pub(crate) fn finish(mut self) -> Result<u64, Failure> {
-        self.flush()?;
-
-        if self.warnings > WARNINGS_MAX {
-            warn(&format!("skipped {} keys in total; --dry-run lists them all", self.skipped));
-        }
-        if self.revived > REVIVED_NAMES_MAX {
-            let unnamed = self.revived - REVIVED_NAMES_MAX;
-            warn(&format!("{unnamed} more keys with a time to live are not named"));
-        }
-        Ok(self.written)
-    }
-
-    fn flush(&mut self) -> Result<(), Failure> {
-        let batch = self.batch.take();
-        let lines = self.select(batch)?;
-        if self.is_dry_run {
-            self.count_written(&lines);
-            return Ok(());
-        }
-        self.write(&lines)
-    }
-
-    /// Returns the lines to write, and reports the others.
-    fn select(&mut self, batch: Vec<KeyLine>) -> Result<Vec<KeyLine>, Failure> {
-        let keys = batch.iter().map(|line| line.key.as_str()).collect();
-        let existing = match &self.in_use {
-            Some(in_use) => in_use.existing(self.client, &keys).map_err(|reason| unfinished(&reason))?,
-            None => BTreeMap::new(),
-        };
-
-        let mut selected = Vec::new();
-        for line in batch {
-            let has_ttl_now = existing.get(&line.key).map(|listed| listed.ttl.is_some());
-            let reason = self.reason_to_skip(&line, has_ttl_now);
-
-            if self.is_dry_run {
-                let action = if reason.is_some() {
-                    "skip"
-                } else if existing.contains_key(&line.key) {
-                    "overwrite"
-                } else {
-                    "create"
-                };
-                let key = line.key.replace(char::is_control, "?");
-                print_line(format!("{action} {key}"))?;
-            }
-            match reason {
-                Some(reason) => self.skip(&line.key, reason),
-                None => selected.push(line),
-            }
-        }
-        Ok(selected)
-    }
-
-    /// `has_ttl_now` is `None` if the key does not exist.
-    fn reason_to_skip(&self, line: &KeyLine, has_ttl_now: Option<bool>) -> Option<Skip> {
-        if let Some(in_use) = &self.in_use
-            && let Some(reason) = in_use.reason_to_skip(&line.key)
-        {
-            return Some(reason);
-        }
-
-        let has_ttl_now = has_ttl_now?;
-        if has_ttl_now || line.has_ttl { Some(Skip::HasTtl) } else { None }
-    }
-
-    /// Writes the lines. Another client may have taken a lock since the listing, so a key with a time to live
-    /// is written only if it is still absent. If one is not, halving the batch finds it.
-    fn write(&mut self, lines: &[KeyLine]) -> Result<(), Failure> {
-        if lines.is_empty() {
-            return Ok(());
-        }
-
-        let is_guarded = self.in_use.is_some();
-        let request = match lines {
-            [line] if line.json.len() > OPERATION_BYTES_MAX => write_alone(line, is_guarded)?,
-            _ => write_together(lines, is_guarded),
-        };
-        let reply = self.client.fetch(&request).and_then(Reply::condition_held);
-        let is_written = reply.map_err(|reason| unfinished(&reason))?;
-
-        if is_written {
-            self.count_written(lines);
-        } else if let [line] = lines {
-            self.skip(&line.key, Skip::HasTtl);
+    fn on_batch(&mut self, took: Duration) {
+        if took <= self.quick {
+            self.size = (self.size + 1).min(BATCHES_IN_FLIGHT_MAX);
         } else {
-            let (front, back) = lines.split_at(lines.len() / 2);
-            self.write(front)?;
-            self.write(back)?;
+            self.size = self.size.div_ceil(2);
         }
+    }
+}
+
+/// What the thread of a batch returns.
+struct FinishedBatch<'a> {
+    client: &'a mut Client,
+    done: Vec<(KeyLine, Decision)>,
+    result: Result<(), Failure>,
+    took: Duration,
+}
+
+/// The batches of one restore.
+struct Pipeline<'scope, 'env> {
+    scope: &'scope Scope<'scope, 'env>,
+    writer: BatchWriter<'env>,
+    idle_clients: Vec<&'env mut Client>,
+    /// The oldest batch is first.
+    in_flight: VecDeque<ScopedJoinHandle<'scope, FinishedBatch<'env>>>,
+    window: Window,
+    /// The highest key that was sent.
+    highest_key: String,
+    report: Report,
+}
+
+impl Pipeline<'_, '_> {
+    fn send_all(&mut self, lines: impl Iterator<Item = Result<KeyLine, Failure>>) -> Result<(), Failure> {
+        let mut batch = Batch::new();
+        for line in lines {
+            let line = line?;
+            let bytes = line.json.len();
+            if !batch.has_room(bytes, 1) {
+                self.send(batch.take())?;
+            }
+            batch.push(line, bytes, 1);
+        }
+        self.send(batch.take())
+    }
+
+    /// Starts a batch as soon as there is room for it.
+    fn send(&mut self, batch: Vec<KeyLine>) -> Result<(), Failure> {
+        let keys = batch.iter().map(|line| &line.key);
+        let Some(lowest) = keys.clone().min() else { return Ok(()) };
+        let highest = keys.max().expect("there is a lowest key");
+
+        // Batches may overtake each other. If a file that is not sorted repeats a key, its last line must win.
+        let may_repeat_key = *lowest <= self.highest_key;
+        if *highest > self.highest_key {
+            self.highest_key.clone_from(highest);
+        }
+        // Several large values at once would need too much memory, here and on the nodes.
+        let is_large = batch[0].json.len() > BATCH_BYTES;
+        if may_repeat_key || is_large {
+            self.receive_all()?;
+        }
+        while self.in_flight.len() >= self.window.size {
+            self.receive_oldest()?;
+        }
+
+        let writer = self.writer;
+        let client = self.idle_clients.pop().expect("there is a client for each batch of the window");
+        self.in_flight.push_back(self.scope.spawn(move || {
+            let begun = BootTime::now();
+            let mut done = Vec::new();
+            let result = writer.restore(client, batch, &mut done);
+            FinishedBatch { client, done, result, took: begun.elapsed() }
+        }));
         Ok(())
     }
 
-    /// Counts the keys, and names those that may be locks which their holders have released since the backup.
-    fn count_written(&mut self, lines: &[KeyLine]) {
-        self.written += lines.len() as u64;
-        if self.in_use.is_none() {
-            return;
+    /// Waits for all batches in flight. Returns the first failure.
+    fn receive_all(&mut self) -> Result<(), Failure> {
+        let mut result = Ok(());
+        while !self.in_flight.is_empty() {
+            let received = self.receive_oldest();
+            result = result.and(received);
         }
-
-        let verb = if self.is_dry_run { "would create" } else { "created" };
-        for line in lines.iter().filter(|line| line.has_ttl) {
-            self.revived += 1;
-            if self.revived <= REVIVED_NAMES_MAX {
-                let key = line.key.replace(char::is_control, "?");
-                warn(&format!(
-                    "{verb} {key} again, with a time to live. If it is a released lock, delete it after the \
-                     restore"
-                ));
-            }
-        }
+        result
     }
 
-    fn skip(&mut self, key: &str, reason: Skip) {
-        self.skipped += 1;
-        if let Skip::LiveDirectory { directory, .. } = &reason {
-            let is_first = self.named_directories.insert(directory.clone());
-            if !is_first {
-                return;
-            }
-        }
+    fn receive_oldest(&mut self) -> Result<(), Failure> {
+        let oldest = self.in_flight.pop_front().expect("a batch is in flight");
+        let FinishedBatch { client, done, result, took } = oldest.join().expect("a panic aborts the process");
+        self.idle_clients.push(client);
+        self.window.on_batch(took);
 
-        let warning = match reason {
-            Skip::Lock { reason } => format!("skipping {key}: {reason}"),
-            Skip::HasTtl => format!(
-                "skipping {key}: it exists and has a time to live, as locks do. To restore it, delete it \
-                 first"
-            ),
-            Skip::LiveDirectory { directory, reason } => {
-                format!("skipping the keys in {directory}: {reason}")
-            }
-        };
-
-        self.warnings += 1;
-        if self.warnings <= WARNINGS_MAX {
-            warn(&warning);
+        for (line, decision) in done {
+            self.report.add(&line, decision)?;
         }
+        result.map_err(|reason| unfinished(&reason))
     }
-}
-
-fn write_together(lines: &[KeyLine], is_guarded: bool) -> Request {
-    let mut conditions = Vec::new();
-    let mut operations = Vec::new();
-    for line in lines {
-        if is_guarded && line.has_ttl {
-            conditions.push(json!({"key": line.key, "absent": true}));
-        }
-        operations.push(line.json.trim_ascii_end());
-    }
-    transaction(conditions, &operations)
-}
-
-fn write_alone(line: &KeyLine, is_guarded: bool) -> Result<Request, Failure> {
-    let saved = line.decode().map_err(|reason| unfinished(&Failure::failed(reason)))?;
-    let mut request = large_put(&saved.key, saved.value, saved.content_type.as_deref());
-    if let Some(ttl_ms) = saved.ttl_ms {
-        request = request.parameter("ttl", format!("{ttl_ms}ms"));
-        if is_guarded {
-            request = request.header("If-None-Match", "*");
-        }
-    }
-    Ok(request)
 }
 
 pub(crate) fn unfinished(reason: &Failure) -> Failure {
@@ -279,14 +171,87 @@ pub(crate) fn unfinished(reason: &Failure) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use std::io::Write as _;
+    use std::net::TcpListener;
 
-    /// Without an idempotency key, a delayed duplicate would overwrite newer writes.
-    #[test]
-    fn every_write_is_done_once() {
-        let line = KeyLine::parse(br#"{"put":"a","value":"1"}"#.to_vec()).expect("a key");
-        for request in [write_alone(&line, false).expect("a key"), write_together(&[line], false)] {
-            assert!(request.headers.iter().any(|(name, _)| *name == "Idempotency-Key"), "{request:?}");
+    use super::*;
+    use crate::cli::client::ClientOptions;
+
+    fn line(key: &str, value_bytes: usize) -> KeyLine {
+        let json = serde_json::json!({"put": key, "value": "v".repeat(value_bytes)});
+        KeyLine::parse(json.to_string().into_bytes()).expect("a key")
+    }
+
+    /// Runs a test with a pipeline whose window stays open.
+    fn with_pipeline(node: &TcpListener, is_dry_run: bool, test: impl FnOnce(&mut Pipeline<'_, '_>)) {
+        let endpoint = vec![node.local_addr().expect("it listens").to_string()];
+        let options = ClientOptions { endpoint, access_file: None, timeout: Duration::from_secs(240) };
+        let client = Client::new(&options).expect("an address");
+        let mut clients: Vec<Client> = (0..BATCHES_IN_FLIGHT_MAX).map(|_| client.sibling()).collect();
+        for client in &mut clients {
+            client.is_single_round = true;
         }
+
+        thread::scope(|scope| {
+            test(&mut Pipeline {
+                scope,
+                writer: BatchWriter { in_use: None, is_dry_run },
+                idle_clients: clients.iter_mut().collect(),
+                in_flight: VecDeque::new(),
+                window: Window { size: BATCHES_IN_FLIGHT_MAX, quick: Duration::MAX },
+                highest_key: String::new(),
+                report: Report::default(),
+            });
+        });
+    }
+
+    #[test]
+    fn batches_are_sent_before_a_reply_and_awaited_after_a_failure() {
+        let node = TcpListener::bind("127.0.0.1:0").expect("a port");
+        with_pipeline(&node, false, |pipeline| {
+            let mut connections = Vec::new();
+            for key in ["a", "b", "c"] {
+                pipeline.send(vec![line(key, 1)]).expect("nothing has failed yet");
+                connections.push(node.accept().expect("the batch connects").0);
+            }
+            for (connection, status) in connections.iter_mut().zip([200, 422, 200]) {
+                write!(connection, "HTTP/1.1 {status} x\r\nContent-Length: 0\r\n\r\n").expect("it waits");
+            }
+
+            let failure = pipeline.receive_all().expect_err("one batch was refused");
+            assert!(failure.reason.starts_with("not everything was restored"), "{failure}");
+            assert!(failure.reason.contains("422"), "{failure}");
+            assert_eq!(std::mem::take(&mut pipeline.report).finish(), 2);
+        });
+    }
+
+    #[test]
+    fn a_batch_waits_for_room_and_for_those_that_it_must_not_overtake() {
+        let node = TcpListener::bind("127.0.0.1:0").expect("a port");
+        with_pipeline(&node, true, |pipeline| {
+            let mut in_flight_after = |batch: Vec<KeyLine>| {
+                pipeline.send(batch).expect("a dry run asks no node");
+                pipeline.in_flight.len()
+            };
+            let counts: Vec<usize> =
+                (0..10).map(|number| in_flight_after(vec![line(&format!("a{number}"), 1)])).collect();
+            assert_eq!(counts, [1, 2, 3, 4, 5, 6, 7, 8, 8, 8]);
+
+            assert_eq!(in_flight_after(vec![line("b", 1), line("a9", 1)]), 1, "it repeats a key");
+            assert_eq!(in_flight_after(vec![line("c", 1)]), 2);
+            assert_eq!(in_flight_after(vec![line("d", BATCH_BYTES)]), 1, "it is large");
+        });
+    }
+
+    #[test]
+    fn the_window_grows_only_while_batches_are_quick() {
+        let mut window = Window::new(Duration::from_secs(4));
+        let mut sizes = vec![window.size];
+        for millis in [500, 1, 1, 1, 1, 1, 1, 1, 501, 501, 501, 501, 1] {
+            window.on_batch(Duration::from_millis(millis));
+            sizes.push(window.size);
+        }
+        assert_eq!(sizes, [1, 2, 3, 4, 5, 6, 7, 8, 8, 4, 2, 1, 1, 2]);
+        assert_eq!(Window::new(Duration::from_secs(600)).quick, QUICK_MAX);
     }
 }

@@ -6,7 +6,7 @@ use crate::cli::client::request::{Request, TXN_PATH, key_path};
 use crate::limits::{KEY_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN, TRANSACTION_OPERATIONS_MAX};
 
 /// Size at which a batch is sent, in bytes. It is small so that other clients' writes are not delayed.
-const BATCH_BYTES: usize = 256 << 10;
+pub(crate) const BATCH_BYTES: usize = 256 << 10;
 /// Longest operation that fits into a transaction with a condition on its key. JSON escapes a control
 /// character as six bytes.
 pub(crate) const OPERATION_BYTES_MAX: usize = TRANSACTION_BODY_BYTES_MIN - 6 * KEY_BYTES_MAX - 100;

@@ -148,6 +148,11 @@ impl Client {
         Client { access_path, next: self.next, ..Client::at(self.endpoints.clone(), self.timeout) }
     }
 
+    /// Like [`Client::another`], for a share of the same work. Only one of them tells the user of a wait.
+    pub(crate) fn sibling(&self) -> Client {
+        Client { was_accepted: self.was_accepted, notice: self.notice.clone(), ..self.another() }
+    }
+
     /// A client for another node of the same cluster.
     pub(crate) fn for_node(&self, address: &str, timeout: Duration) -> Result<Client, Failure> {
         let endpoint = self.endpoint().for_node(address)?;

@@ -14,8 +14,8 @@ use crate::cli::process::output::warn;
 /// Delay before the notice. Users do not notice a shorter wait.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
-/// Decides whether and when a notice is printed.
-#[derive(Debug, Default)]
+/// Decides whether and when a notice is printed. Clones print one notice between them.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct WaitNotice {
     /// A notice was printed since the last reply.
     has_warned: Arc<AtomicBool>,
@@ -65,8 +65,12 @@ impl WaitNotice {
         let has_warned = Arc::clone(&self.has_warned);
         thread::spawn(move || {
             let waited = ended.recv_timeout(expected + silence);
-            if waited == Err(RecvTimeoutError::Timeout) {
-                has_warned.store(true, Ordering::SeqCst);
+            if waited != Err(RecvTimeoutError::Timeout) {
+                return;
+            }
+
+            let had_warned = has_warned.swap(true, Ordering::SeqCst);
+            if !had_warned {
                 let news = news.lock().unwrap_or_else(PoisonError::into_inner);
                 warn(&format!("{intro}{}; still trying", news.text));
             }

@@ -67,6 +67,26 @@ fn a_small_gap_of_revisions_is_closed_with_few_syncs() {
     assert!(used < GAP / 20, "{used} syncs");
 }
 
+/// The node has fewer connections than a restore would use. The last line repeats the first key.
+#[test]
+fn many_batches_are_restored_and_reported_in_order() {
+    let cluster = Cluster::start_with(&ClusterOptions::new(1).settings("[limits]\nclient_connections = 2\n"));
+    assert_eq!(put(&mut cluster.client(0), "15?ttl=1h", "new").status, 200);
+    let long = "v".repeat(140_000);
+    let mut lines: Vec<String> =
+        (10..22).map(|key| format!(r#"{{"put":"{key}","value":"{long}"}}"#)).collect();
+    lines.push(r#"{"put":"10","value":"last"}"#.to_owned());
+    write_backup(&cluster, 1, &lines.iter().map(String::as_str).collect::<Vec<&str>>());
+
+    let (plan, _) = run(&cluster, "restore --dry-run saved");
+    let keys: Vec<&str> = plan.lines().map(|line| &line[line.len() - 2..]).collect();
+    assert_eq!(keys.join(" "), "10 11 12 13 14 15 16 17 18 19 20 21 10");
+
+    assert_eq!(run(&cluster, "restore --merge saved").0, "12\n");
+    assert_eq!(["10", "15"].map(|key| value(&cluster, key)), ["last", "new"]);
+    assert_eq!(cluster.client(0).ask("GET", "/v1/storage/keys?count", &[], b"").text(), "12\n");
+}
+
 /// Keys as a backup has them, keys as they are now, and whether a restore into the cluster in use writes them.
 const KEYS: [(&str, Option<&str>, bool); 17] = [
     ("app/config", Some(""), true),

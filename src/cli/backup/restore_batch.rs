@@ -1,0 +1,179 @@
+//! Restores one batch of keys: finds those that must be skipped, and writes the others.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::cli::backup::restore_in_use::{InUse, Skip};
+use crate::cli::backup::snapshot_file::decode_value;
+use crate::cli::backup::stopped_node::SavedKey;
+use crate::cli::client::Client;
+use crate::cli::client::batch::{OPERATION_BYTES_MAX, large_put, transaction};
+use crate::cli::client::request::Request;
+use crate::cli::duration::ttl;
+use crate::cli::failure::Failure;
+
+/// One key of a backup.
+pub(crate) struct KeyLine {
+    pub(crate) key: String,
+    pub(super) has_ttl: bool,
+    /// The transaction operation that restores the key.
+    pub(super) json: Vec<u8>,
+}
+
+/// The fields of a line that decide whether it is written.
+#[derive(Deserialize)]
+struct NameJson {
+    put: String,
+    ttl: Option<String>,
+}
+
+/// The other fields.
+#[derive(Deserialize)]
+struct ValueJson {
+    value: Option<String>,
+    value_base64: Option<String>,
+    content_type: Option<String>,
+    ttl: Option<String>,
+}
+
+impl KeyLine {
+    pub(crate) fn parse(json: Vec<u8>) -> Result<KeyLine, String> {
+        let NameJson { put, ttl } = serde_json::from_slice(&json).map_err(|error| error.to_string())?;
+        Ok(KeyLine { key: put, has_ttl: ttl.is_some(), json })
+    }
+
+    pub(crate) fn decode(&self) -> Result<SavedKey, String> {
+        let json: ValueJson = serde_json::from_slice(&self.json).map_err(|error| error.to_string())?;
+        let value = decode_value(json.value, json.value_base64)?;
+        let value = value.ok_or_else(|| format!("the key {:?} has no value", self.key))?;
+
+        let ttl = json.ttl.as_deref().map(ttl).transpose()?;
+        let ttl_ms = ttl.map(|ttl| u64::try_from(ttl.as_millis()).expect("ten years at most"));
+        Ok(SavedKey { key: self.key.clone(), value, content_type: json.content_type, ttl_ms })
+    }
+}
+
+/// What a restore does with a key.
+pub(super) enum Decision {
+    Create,
+    Overwrite,
+    Skip(Skip),
+}
+
+/// Restores batches. Several threads share it, each with its own client.
+#[derive(Clone, Copy)]
+pub(super) struct BatchWriter<'a> {
+    /// `None` if the cluster had no keys: then nothing is skipped.
+    pub(super) in_use: Option<&'a InUse>,
+    /// Decide about each key, and write nothing.
+    pub(super) is_dry_run: bool,
+}
+
+impl BatchWriter<'_> {
+    /// Adds each key that is settled to `done`, even if the batch fails later.
+    pub(super) fn restore(
+        self,
+        client: &mut Client,
+        batch: Vec<KeyLine>,
+        done: &mut Vec<(KeyLine, Decision)>,
+    ) -> Result<(), Failure> {
+        let mut existing = BTreeMap::new();
+        if let Some(in_use) = self.in_use {
+            let keys = batch.iter().map(|line| line.key.as_str()).collect();
+            existing = in_use.existing(client, &keys)?;
+        }
+
+        let mut selected = Vec::new();
+        for line in batch {
+            let has_ttl_now = existing.get(&line.key).map(|listed| listed.ttl.is_some());
+            let decision = self.decide(&line, has_ttl_now);
+            if self.is_dry_run || matches!(decision, Decision::Skip(_)) {
+                done.push((line, decision));
+            } else {
+                selected.push((line, decision));
+            }
+        }
+        self.write(client, selected, done)
+    }
+
+    /// `has_ttl_now` is `None` if the key does not exist.
+    fn decide(self, line: &KeyLine, has_ttl_now: Option<bool>) -> Decision {
+        if let Some(in_use) = self.in_use
+            && let Some(reason) = in_use.reason_to_skip(&line.key)
+        {
+            return Decision::Skip(reason);
+        }
+
+        let Some(has_ttl_now) = has_ttl_now else { return Decision::Create };
+        if has_ttl_now || line.has_ttl { Decision::Skip(Skip::HasTtl) } else { Decision::Overwrite }
+    }
+
+    /// Writes the keys. Another client may have taken a lock since the listing, so a key with a time to live
+    /// is written only if it is still absent. If one is not, halving the batch finds it.
+    fn write(
+        self,
+        client: &mut Client,
+        mut selected: Vec<(KeyLine, Decision)>,
+        done: &mut Vec<(KeyLine, Decision)>,
+    ) -> Result<(), Failure> {
+        let is_guarded = self.in_use.is_some();
+        let request = match selected.as_slice() {
+            [] => return Ok(()),
+            [(line, _)] if line.json.len() > OPERATION_BYTES_MAX => write_alone(line, is_guarded)?,
+            _ => write_together(selected.iter().map(|(line, _)| line), is_guarded),
+        };
+        let is_written = client.fetch(&request)?.condition_held()?;
+
+        if is_written {
+            done.append(&mut selected);
+        } else if selected.len() == 1 {
+            let (line, _) = selected.remove(0);
+            done.push((line, Decision::Skip(Skip::HasTtl)));
+        } else {
+            let back = selected.split_off(selected.len() / 2);
+            self.write(client, selected, done)?;
+            self.write(client, back, done)?;
+        }
+        Ok(())
+    }
+}
+
+fn write_together<'a>(lines: impl IntoIterator<Item = &'a KeyLine>, is_guarded: bool) -> Request {
+    let mut conditions = Vec::new();
+    let mut operations = Vec::new();
+    for line in lines {
+        if is_guarded && line.has_ttl {
+            conditions.push(json!({"key": line.key, "absent": true}));
+        }
+        operations.push(line.json.trim_ascii_end());
+    }
+    transaction(conditions, &operations)
+}
+
+fn write_alone(line: &KeyLine, is_guarded: bool) -> Result<Request, Failure> {
+    let saved = line.decode().map_err(Failure::failed)?;
+    let mut request = large_put(&saved.key, saved.value, saved.content_type.as_deref());
+    if let Some(ttl_ms) = saved.ttl_ms {
+        request = request.parameter("ttl", format!("{ttl_ms}ms"));
+        if is_guarded {
+            request = request.header("If-None-Match", "*");
+        }
+    }
+    Ok(request)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Without an idempotency key, a delayed duplicate would overwrite newer writes.
+    #[test]
+    fn every_write_is_done_once() {
+        let line = KeyLine::parse(br#"{"put":"a","value":"1"}"#.to_vec()).expect("a key");
+        for request in [write_alone(&line, false).expect("a key"), write_together(&[line], false)] {
+            assert!(request.headers.iter().any(|(name, _)| *name == "Idempotency-Key"), "{request:?}");
+        }
+    }
+}

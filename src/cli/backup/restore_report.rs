@@ -1,0 +1,109 @@
+//! Counts the keys that a restore has written, and names those that need the operator's attention.
+
+use std::collections::BTreeSet;
+
+use crate::cli::backup::restore_batch::{Decision, KeyLine};
+use crate::cli::backup::restore_in_use::Skip;
+use crate::cli::failure::Failure;
+use crate::cli::process::output::{print_line, warn};
+
+/// Most warnings that name skipped keys.
+const WARNINGS_MAX: u64 = 100;
+/// Most keys that are named because they return with a time to live.
+const REVIVED_NAMES_MAX: u64 = 100;
+
+/// What one restore has done so far.
+#[derive(Default)]
+pub(super) struct Report {
+    /// The cluster had keys.
+    is_in_use: bool,
+    /// Print what would happen to each key.
+    is_dry_run: bool,
+    written: u64,
+    skipped: u64,
+    warnings: u64,
+    /// The number of keys with a time to live that were created in a cluster that is in use.
+    revived: u64,
+    /// The live directories that a warning has named.
+    named_directories: BTreeSet<String>,
+}
+
+impl Report {
+    pub(super) fn new(is_in_use: bool, is_dry_run: bool) -> Report {
+        Report { is_in_use, is_dry_run, ..Report::default() }
+    }
+
+    pub(super) fn add(&mut self, line: &KeyLine, decision: Decision) -> Result<(), Failure> {
+        if self.is_dry_run {
+            let action = match decision {
+                Decision::Create => "create",
+                Decision::Overwrite => "overwrite",
+                Decision::Skip(_) => "skip",
+            };
+            let key = line.key.replace(char::is_control, "?");
+            print_line(format!("{action} {key}"))?;
+        }
+
+        match decision {
+            Decision::Create | Decision::Overwrite => self.count_written(line),
+            Decision::Skip(reason) => self.skip(&line.key, reason),
+        }
+        Ok(())
+    }
+
+    /// Returns the number of keys that were written.
+    pub(super) fn finish(self) -> u64 {
+        if self.warnings > WARNINGS_MAX {
+            warn(&format!("skipped {} keys in total; --dry-run lists them all", self.skipped));
+        }
+        if self.revived > REVIVED_NAMES_MAX {
+            let unnamed = self.revived - REVIVED_NAMES_MAX;
+            warn(&format!("{unnamed} more keys with a time to live are not named"));
+        }
+        self.written
+    }
+
+    /// Counts the key, and names it if it may be a lock that its holder has released since the backup.
+    fn count_written(&mut self, line: &KeyLine) {
+        self.written += 1;
+        if !self.is_in_use || !line.has_ttl {
+            return;
+        }
+
+        self.revived += 1;
+        if self.revived <= REVIVED_NAMES_MAX {
+            let verb = if self.is_dry_run { "would create" } else { "created" };
+            let key = line.key.replace(char::is_control, "?");
+            warn(&format!(
+                "{verb} {key} again, with a time to live. If it is a released lock, delete it after the \
+                 restore"
+            ));
+        }
+    }
+
+    fn skip(&mut self, key: &str, reason: Skip) {
+        self.skipped += 1;
+        if let Skip::LiveDirectory { directory, .. } = &reason {
+            let is_first = self.named_directories.insert(directory.clone());
+            if !is_first {
+                return;
+            }
+        }
+
+        let warning = match reason {
+            Skip::Lock { reason } => format!("skipping {key}: {reason}"),
+            Skip::HasTtl => format!(
+                "skipping {key}: it exists and has a time to live, as locks do. To restore it, delete it \
+                 first"
+            ),
+            Skip::LiveDirectory { directory, reason } => {
+                format!("skipping the keys in {directory}: {reason}")
+            }
+        };
+
+        self.warnings += 1;
+        if self.warnings <= WARNINGS_MAX {
+            warn(&warning);
+        }
+    }
+}
