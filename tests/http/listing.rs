@@ -82,10 +82,17 @@ fn json_has_all_fields() {
 }
 
 #[test]
-fn values_need_json() {
-    let refused = list(&mut filled(&["a"]), "values", "");
-    assert_eq!(refused.problem(), (400, "bad-parameter".into()));
-    assert!(refused.member("detail").contains("Accept: application/json"));
+fn values_are_json_without_accept() {
+    let mut client = filled(&["a"]);
+    for query in ["values", "history&values"] {
+        let expected = list(&mut client, query, JSON);
+        assert_eq!(expected.status, 200);
+        for headers in ["", "Accept: */*\r\n", "Accept: text/plain\r\n"] {
+            assert_eq!(list(&mut client, query, headers), expected, "{query} {headers}");
+        }
+    }
+    assert_eq!(list(&mut client, "values", "").json()["keys"][0]["value"], "a");
+    assert!(client.tell("GET", "/v1/storage/key/a?history&values", "", "").json()["changes"].is_array());
 }
 
 #[test]
@@ -289,7 +296,6 @@ fn a_wait_ends_like_a_plain_listing() {
     }
 }
 
-/// The message names the conflict between `values` and `watch`, not the `Accept` header.
 #[test]
 fn values_mean_nothing_with_watch() {
     for headers in ["", JSON] {

@@ -55,11 +55,8 @@ pub(super) fn prefix_history(
 fn list(head: &RequestHead<'_, '_>, scope: HistoryScope, query: &Query<'_>) -> Result<Action, Problem> {
     query.refuse_with("history", &OF_THE_PRESENT)?;
     refuse_conditions(head, "leave them out to list the history")?;
-    let is_json = prefers_json(head);
     let with_values = query.flag("values")?;
-    if with_values && !is_json {
-        return Err(bad_parameter("values are listed as JSON only; send Accept: application/json"));
-    }
+    let is_json = with_values || prefers_json(head);
 
     let revision = revision(query)?;
     let responder = HistoryResponder { is_json, with_values, is_of_one_write: revision.is_some() };

@@ -116,15 +116,10 @@ fn listing(query: &Query<'_>) -> Result<Listing, Problem> {
     Ok(Listing::Count)
 }
 
+/// Only JSON has a place for values.
 fn form(head: &RequestHead<'_, '_>, query: &Query<'_>) -> Result<ListingForm, Problem> {
-    if prefers_json(head) {
-        return Ok(ListingForm::Json);
-    }
-    // With `watch`, `values` is refused in every format, for another reason.
-    if query.flag("values")? && query.get("watch").is_none() {
-        return Err(bad_parameter("values are listed as JSON only; send Accept: application/json"));
-    }
-    Ok(ListingForm::Text)
+    let is_json = query.flag("values")? || prefers_json(head);
+    Ok(if is_json { ListingForm::Json } else { ListingForm::Text })
 }
 
 /// The newest revision of the listing that a waiting client has.
