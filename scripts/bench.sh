@@ -23,6 +23,10 @@ Options:
                        --only then chooses among these parts [default: all that the stores allow]:
                          throughput  writes and reads. Takes 14 times --seconds for each store, Keva
                                      included
+                         encrypted   with etcd: the same with TLS for clients and encryption between
+                                     the nodes. Keva's clients send a stored token. Takes as long
+                         slow-link   with etcd: restoring and listing many keys at a follower, with a
+                                     round trip of 30 ms between the nodes. Takes two minutes
                          hand-overs  with etcd: 20 and 200 contenders for one lock. Fails if Keva
                                      grants it out of order. Takes 12 times --seconds
                          renewals    with etcd: the time of a renewal and of a read, for Keva also with
@@ -31,7 +35,8 @@ Options:
                                      and for three idle Patronis. Takes --wear-seconds
                        On Debian and Ubuntu, missing stores are installed. Their packages also start
                        services, which are not used here: sudo systemctl disable --now etcd redis-server
-  --beside-keva FILE   compare the throughput with that of another Keva program, in the same way
+  --beside-keva FILE   compare the throughput with that of another Keva program, in the same way. With
+                       --only encrypted, both use TLS, a secret and a stored token
   --no-install         when programs are missing, print the command that installs them instead of running it
   --seconds N          seconds per measurement under load [default: 10]
   --idle-seconds N     seconds per measurement without requests [default: 60]
@@ -43,6 +48,7 @@ Options:
   --overwritten-keys N for growth: how many keys [default: 1000]
   --keys N             for keys, rejoin, amplification and listing: how many keys [default: 1000000]
   --key-value-bytes N  for keys, rejoin and listing: length of their values in bytes [default: 100]
+  --slow-link-keys N   for slow-link: how many keys [default: 100000]
   --watchers N         for watchers: clients that watch keys that never change [default: 5000]. Each
                        needs an open file here and in the node: see ulimit -Hn
   --followers N        for watchers: clients that each receive every write [default: 1000]
@@ -53,6 +59,7 @@ Options:
 
 Examples:
   scripts/bench.sh --beside etcd,redis --only throughput --seconds 2
+  scripts/bench.sh --beside etcd --only encrypted,slow-link
   scripts/bench.sh --beside etcd --only hand-overs,renewals
   scripts/bench.sh --only throughput,latency --seconds 5
   scripts/bench.sh --only failover --directory /mnt/sdcard

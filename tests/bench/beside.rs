@@ -5,12 +5,13 @@ use std::time::Duration;
 use super::Options;
 use super::generator::{Keys, Kind, Plan};
 use super::protocol::ETCD_VALUE_BYTES_MAX;
-use super::store::{Other, Store};
+use super::store::{Links, Other, Store};
 use super::table::{Table, microseconds};
 use super::usage::Usage;
+use support::node_process::NodeProcess;
 
 /// Turns of each store for each load. An odd number has a median.
-const ROUNDS: usize = 7;
+pub const ROUNDS: usize = 7;
 /// Keys that are written and read.
 const KEYS: usize = 10_000;
 /// Unmeasured load before each turn.
@@ -24,16 +25,26 @@ struct Turn {
 }
 
 /// All stores run side by side, and only one has requests at a time.
-pub fn throughput(options: &Options) {
+pub fn throughput(options: &Options, links: Links) {
     let is_too_long = options.beside.contains(&Other::Etcd) && options.value_bytes > ETCD_VALUE_BYTES_MAX;
     assert!(!is_too_long, "beside etcd, --value-bytes is {ETCD_VALUE_BYTES_MAX} at most");
-    let mut stores = vec![Store::keva(options.cluster(3, ""))];
+    let mut stores = vec![Store::start_keva(&NodeProcess::program(), links, options)];
     if let Some(program) = &options.beside_keva {
-        let mut other = Store::keva(options.cluster_of(program));
+        let mut other = Store::start_keva(program, links, options);
         other.name = "the other Keva";
         stores.push(other);
     }
-    stores.extend(options.beside.iter().map(|other| Store::start(*other, options)));
+    for other in &options.beside {
+        if links == Links::Plain || *other == Other::Etcd {
+            stores.push(Store::start(*other, links, options));
+        }
+    }
+
+    let set_up = if links == Links::Encrypted {
+        " with TLS, encryption between the nodes and Keva's token"
+    } else {
+        ""
+    };
     for store in &stores {
         let fill = options.plan(store.nodes.clone(), Kind::Write, Keys::Each(KEYS));
         store.run(&Plan { duration: Duration::MAX, ..fill });
@@ -42,8 +53,8 @@ pub fn throughput(options: &Options) {
         let round = |_| stores.iter().map(|store| turn(store, options, kind)).collect();
         let Options { connections, value_bytes, seconds, .. } = options;
         let title = format!(
-            "{name}: {connections} connections over all nodes, {KEYS} keys with {value_bytes}-byte values; medians of \
-             {ROUNDS} rounds of {seconds} s"
+            "{name}{set_up}: {connections} connections over all nodes, {KEYS} keys with {value_bytes}-byte values; \
+             medians of {ROUNDS} rounds of {seconds} s"
         );
         print(&title, &stores, &(0..ROUNDS).map(round).collect::<Vec<Vec<Turn>>>());
     }

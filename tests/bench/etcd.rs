@@ -1,9 +1,11 @@
-//! A blocking client of etcd's gRPC services, with the calls that locks and leases need. A failed call panics.
+//! A blocking client of etcd's gRPC services, with the calls that locks, leases and listings need. A failed call panics.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use super::protocol::{Answer, Protocol, write_call, write_field, write_number_field};
+use super::protocol::{
+    Answer, MESSAGE_HEADER_BYTES, read_frames, write_call, write_field, write_number_field, write_wide_window,
+};
 use support::cluster::PATIENCE;
 
 /// The ID of a lease.
@@ -18,6 +20,8 @@ pub struct EtcdClient {
     /// Acknowledgements, which go out with the next call.
     unsent: Vec<u8>,
     received: Vec<u8>,
+    /// For one read from the socket.
+    buffer: Vec<u8>,
 }
 
 impl EtcdClient {
@@ -25,7 +29,8 @@ impl EtcdClient {
         let stream = TcpStream::connect(node).expect("etcd listens");
         stream.set_nodelay(true).expect("a socket option");
         stream.set_read_timeout(Some(PATIENCE)).expect("a socket option");
-        EtcdClient { stream, calls: 0, first_path: None, unsent: Vec::new(), received: Vec::new() }
+        let buffer = vec![0; 64 << 10];
+        EtcdClient { stream, calls: 0, first_path: None, unsent: Vec::new(), received: Vec::new(), buffer }
     }
 
     pub fn grant(&mut self, ttl_seconds: u64) -> Lease {
@@ -77,6 +82,33 @@ impl EtcdClient {
         number_field(&response, 4)
     }
 
+    /// Writes the keys in one transaction, which must fit into one frame.
+    pub fn put_all(&mut self, keys: &[String], value: &str) {
+        let mut request = Vec::new();
+        for key in keys {
+            let mut put = Vec::new();
+            write_field(1, key.as_bytes(), &mut put);
+            write_field(2, value.as_bytes(), &mut put);
+            let mut operation = Vec::new();
+            write_field(2, &put, &mut operation);
+            write_field(2, &operation, &mut request);
+        }
+        self.call("/etcdserverpb.KV/Txn", &request);
+    }
+
+    /// A linearizable read of the keys from `start` to before `end`, in one call. Returns how many have arrived.
+    pub fn list(&mut self, start: &[u8], end: &[u8], with_values: bool) -> usize {
+        let mut request = Vec::new();
+        write_field(1, start, &mut request);
+        write_field(2, end, &mut request);
+        write_number_field(8, u64::from(!with_values), &mut request);
+        self.queue("/etcdserverpb.KV/Range", &request);
+        write_wide_window(self.calls - 1, &mut self.unsent);
+
+        let response = self.exchange("/etcdserverpb.KV/Range");
+        fields(&response).filter(|(field, ..)| *field == 2).count()
+    }
+
     pub fn commit_index(&mut self) -> u64 {
         number_field(&self.status(), 5)
     }
@@ -93,29 +125,38 @@ impl EtcdClient {
     }
 
     fn call(&mut self, path: &'static str, request: &[u8]) -> Vec<u8> {
+        self.queue(path, request);
+        self.exchange(path)
+    }
+
+    fn queue(&mut self, path: &'static str, request: &[u8]) {
         let first_path = *self.first_path.get_or_insert(path);
         write_call(self.calls, path, first_path, request, &mut self.unsent);
         self.calls += 1;
-        self.stream.write_all(&self.unsent).unwrap_or_else(|error| panic!("etcd: {path}: {error}"));
-
-        let answer = self.receive(path);
-        assert_eq!(answer.status, 200, "etcd has refused {path}");
-        let response = self.received[answer.message].to_vec();
-        self.received.drain(..answer.length);
-        self.unsent = answer.owed;
-        response
     }
 
-    fn receive(&mut self, path: &str) -> Answer {
-        let mut buffer = [0; 4 << 10];
+    /// Sends the call that is queued, and returns the message of its answer.
+    fn exchange(&mut self, path: &str) -> Vec<u8> {
+        self.stream.write_all(&self.unsent).unwrap_or_else(|error| panic!("etcd: {path}: {error}"));
+
+        let mut answer = Answer::default();
+        let mut data = Vec::new();
         loop {
-            if let Some(answer) = Protocol::Etcd.answer(&self.received) {
-                return answer;
+            let is_complete = read_frames(&self.received, &mut answer, |part| data.extend_from_slice(part));
+            self.received.drain(..std::mem::take(&mut answer.length));
+            if is_complete {
+                break;
             }
-            let count = self.stream.read(&mut buffer).unwrap_or_else(|error| panic!("etcd: {path}: {error}"));
+            let count =
+                self.stream.read(&mut self.buffer).unwrap_or_else(|error| panic!("etcd: {path}: {error}"));
             assert!(count > 0, "etcd has closed the connection during {path}");
-            self.received.extend_from_slice(&buffer[..count]);
+            self.received.extend_from_slice(&self.buffer[..count]);
         }
+
+        assert_eq!(answer.status, 200, "etcd has refused {path}");
+        self.unsent = answer.owed;
+        data.drain(..MESSAGE_HEADER_BYTES);
+        data
     }
 }
 
@@ -127,9 +168,20 @@ fn bytes_field(message: &[u8], field: u64) -> &[u8] {
     find_field(message, field).1
 }
 
-/// A field of Protocol Buffers: its number, or its length and its bytes. A field that is left out is zero or empty.
-fn find_field(mut message: &[u8], field: u64) -> (u64, &[u8]) {
-    while !message.is_empty() {
+/// A field that is left out is zero or empty.
+fn find_field(message: &[u8], wanted: u64) -> (u64, &[u8]) {
+    match fields(message).find(|(field, ..)| *field == wanted) {
+        Some((_, number, bytes)) => (number, bytes),
+        None => (0, &[]),
+    }
+}
+
+/// The fields of a message of Protocol Buffers. Each has its ID, and then a number, or a length and bytes.
+fn fields(mut message: &[u8]) -> impl Iterator<Item = (u64, u64, &[u8])> {
+    std::iter::from_fn(move || {
+        if message.is_empty() {
+            return None;
+        }
         let tag = take_varint(&mut message);
         let number = take_varint(&mut message);
         let length = match tag & 7 {
@@ -137,12 +189,10 @@ fn find_field(mut message: &[u8], field: u64) -> (u64, &[u8]) {
             2 => number as usize,
             wire_type => panic!("etcd has sent a field with the wire type {wire_type}"),
         };
-        if tag >> 3 == field {
-            return (number, &message[..length]);
-        }
-        message = &message[length..];
-    }
-    (0, &[])
+        let (bytes, rest) = message.split_at(length);
+        message = rest;
+        Some((tag >> 3, number, bytes))
+    })
 }
 
 fn take_varint(bytes: &mut &[u8]) -> u64 {

@@ -6,11 +6,11 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 
 pub use super::protocol::Kind;
-use super::protocol::{Answer, Protocol};
+use super::protocol::{Answer, Protocol, Request};
+use super::transport::{Credentials, Transport};
 
 /// Different requests per connection.
 pub const REQUESTS_PER_CONNECTION: usize = 64;
@@ -73,8 +73,10 @@ pub fn percentile<T: Copy + Default>(sorted: &[T], part: f64) -> T {
 }
 
 struct Connection {
-    stream: TcpStream,
+    stream: Transport,
     protocol: Protocol,
+    /// See [`Request::authorization`].
+    authorization: String,
     number: usize,
     request: Vec<u8>,
     /// Counts its requests.
@@ -86,7 +88,7 @@ struct Connection {
 
 /// Runs the plan against Keva.
 pub fn run(plan: &Plan) -> Outcome {
-    run_with(Protocol::Keva, plan).unwrap_or_else(|error| panic!("load generator: {error}"))
+    run_with(Protocol::Keva, None, plan).unwrap_or_else(|error| panic!("load generator: {error}"))
 }
 
 /// Like [`run`], but every response must have status 200.
@@ -96,21 +98,32 @@ pub fn run_without_errors(plan: &Plan) -> Outcome {
     outcome
 }
 
-/// Runs the plan to its end.
-pub fn run_with(protocol: Protocol, plan: &Plan) -> std::io::Result<Outcome> {
+/// Runs the plan to its end. With `credentials`, the connections use TLS.
+pub fn run_with(
+    protocol: Protocol,
+    credentials: Option<&Credentials>,
+    plan: &Plan,
+) -> std::io::Result<Outcome> {
     let value = vec![b'v'; plan.value_bytes];
     let mut poll = Poll::new()?;
     let mut connections = Vec::new();
     for number in 0..plan.connections {
         let address = plan.nodes[number % plan.nodes.len()];
-        let stream = std::net::TcpStream::connect(address)?;
-        stream.set_nodelay(true)?;
-        stream.set_nonblocking(true)?;
-        let mut stream = TcpStream::from_std(stream);
-        poll.registry().register(&mut stream, Token(number), Interest::READABLE | Interest::WRITABLE)?;
+        let mut stream = Transport::connect(address, credentials)?;
+        poll.registry().register(stream.socket(), Token(number), Interest::READABLE | Interest::WRITABLE)?;
+        let authorization = credentials.map(Credentials::authorization).unwrap_or_default();
         let (request, received, sent_at) = (Vec::new(), Vec::with_capacity(16 << 10), Instant::now());
-        let mut connection =
-            Connection { stream, protocol, number, request, next: 0, sent: 0, sent_at, received };
+        let mut connection = Connection {
+            stream,
+            protocol,
+            authorization,
+            number,
+            request,
+            next: 0,
+            sent: 0,
+            sent_at,
+            received,
+        };
         if connection.prepare(plan, &value) {
             connections.push(connection);
         }
@@ -137,7 +150,7 @@ pub fn run_with(protocol: Protocol, plan: &Plan) -> std::io::Result<Outcome> {
             while connection.receive(&mut outcome)? {
                 if start.elapsed() >= plan.duration || !connection.prepare(plan, &value) {
                     // Pending acknowledgements and further input no longer matter.
-                    poll.registry().deregister(&mut connection.stream)?;
+                    poll.registry().deregister(connection.stream.socket())?;
                     running -= 1;
                     break;
                 }
@@ -160,7 +173,8 @@ impl Connection {
             Keys::Each(keys) if number < keys => format!("bench/{number:08}"),
             Keys::Each(_) => return false,
         };
-        self.protocol.write_request(self.next, plan.kind, &key, value, &mut self.request);
+        let request = Request { kind: plan.kind, key: &key, value, authorization: &self.authorization };
+        self.protocol.write_request(self.next, request, &mut self.request);
         (self.next, self.sent_at) = (self.next + 1, Instant::now());
         true
     }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use super::Options;
 use super::lock_client::LockClient;
 use super::protocol::Protocol;
-use super::store::{Other, Store};
+use super::store::{Links, Other, Store};
 use super::table::Table;
 use support::http_client::HttpClient;
 use support::http_message::Answer;
@@ -48,7 +48,7 @@ struct Turn {
 pub fn hand_overs(options: &Options) {
     for contenders in CONTENDERS {
         let keva = Store::keva(options.cluster(3, ""));
-        let etcd = Store::start(Other::Etcd, options);
+        let etcd = Store::start(Other::Etcd, Links::Plain, options);
         let mut keva_turns = Vec::new();
         let mut etcd_turns = Vec::new();
         for _ in 0..ROUNDS {

@@ -6,6 +6,7 @@
 
 mod amplification;
 mod beside;
+mod delay_line;
 mod disk;
 mod etcd;
 mod generator;
@@ -19,9 +20,11 @@ mod renewals;
 mod report;
 mod scenarios;
 mod setup;
+mod slow_link;
 mod store;
 mod swarm;
 mod table;
+mod transport;
 mod usage;
 mod watchers;
 mod wear;
@@ -31,7 +34,7 @@ use std::path::PathBuf;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, ValueEnum};
 
-use store::Other;
+use store::{Links, Other};
 
 /// One part of the report.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -58,6 +61,10 @@ enum Part {
     Listing,
     /// Very many watchers: memory, processor time, and the latency of events.
     Watchers,
+    /// Beside etcd or another Keva: the throughput with TLS, encryption between the nodes, and a stored token.
+    Encrypted,
+    /// Beside etcd: restoring and listing many keys at a follower, with the nodes 30 ms apart.
+    SlowLink,
     /// Beside etcd: many contenders for one lock.
     HandOvers,
     /// Beside etcd: the time of a renewal compared with a read, even with slow syncs.
@@ -69,7 +76,7 @@ enum Part {
 /// The parts that run unless others are named.
 const USUAL_PARTS: [Part; 5] = [Part::Throughput, Part::Latency, Part::Idle, Part::Failover, Part::Size];
 /// The parts that run only beside etcd.
-const COORDINATION_PARTS: [Part; 3] = [Part::HandOvers, Part::Renewals, Part::Wear];
+const ETCD_PARTS: [Part; 4] = [Part::SlowLink, Part::HandOvers, Part::Renewals, Part::Wear];
 
 /// Measures a cluster of three Keva nodes on this machine and prints a report.
 #[derive(Clone, Debug, Parser)]
@@ -114,6 +121,9 @@ struct Options {
     /// Length of their values in bytes
     #[arg(long, default_value_t = 100)]
     key_value_bytes: usize,
+    /// Keys of the slow-link part
+    #[arg(long, default_value_t = 100_000)]
+    slow_link_keys: usize,
     /// Clients of the watchers part that watch unchanging keys
     #[arg(long, default_value_t = 5_000)]
     watchers: usize,
@@ -149,7 +159,7 @@ fn main() {
 
     for part in parts {
         match part {
-            Part::Throughput if options.is_beside() => beside::throughput(&options),
+            Part::Throughput if options.is_beside() => beside::throughput(&options, Links::Plain),
             Part::Throughput => scenarios::throughput(&options),
             Part::Latency => scenarios::latency(&options),
             Part::Idle => scenarios::idle(&options),
@@ -161,6 +171,8 @@ fn main() {
             Part::Amplification => amplification::amplification(&options),
             Part::Listing => listing::listing(&options),
             Part::Watchers => watchers::watchers(&options),
+            Part::Encrypted => beside::throughput(&options, Links::Encrypted),
+            Part::SlowLink => slow_link::slow_link(&options),
             Part::HandOvers => hand_overs::hand_overs(&options),
             Part::Renewals => renewals::renewals(&options),
             Part::Wear => wear::wear(&options),
@@ -177,19 +189,25 @@ fn parts(options: &Options) -> Vec<Part> {
     if options.only.is_empty() {
         let mut parts = if is_beside { vec![Part::Throughput] } else { USUAL_PARTS.to_vec() };
         if has_etcd {
-            parts.extend(COORDINATION_PARTS);
+            parts.push(Part::Encrypted);
+            parts.extend(ETCD_PARTS);
         }
         return parts;
     }
 
     for part in &options.only {
-        let is_coordination = COORDINATION_PARTS.contains(part);
-        if is_coordination && !has_etcd {
-            let message = "hand-overs, renewals and wear need --beside etcd";
+        let needs_etcd = ETCD_PARTS.contains(part);
+        if needs_etcd && !has_etcd {
+            let message = "slow-link, hand-overs, renewals and wear need --beside etcd";
             Options::command().error(ErrorKind::MissingRequiredArgument, message).exit();
         }
-        if is_beside && !is_coordination && *part != Part::Throughput {
-            let message = "with --beside, --only takes throughput, hand-overs, renewals and wear";
+        if *part == Part::Encrypted && !has_etcd && options.beside_keva.is_none() {
+            let message = "encrypted needs --beside etcd or --beside-keva";
+            Options::command().error(ErrorKind::MissingRequiredArgument, message).exit();
+        }
+        if is_beside && !needs_etcd && !matches!(part, Part::Throughput | Part::Encrypted) {
+            let message =
+                "with --beside, --only takes throughput, encrypted, slow-link, hand-overs, renewals and wear";
             Options::command().error(ErrorKind::ArgumentConflict, message).exit();
         }
     }

@@ -1,8 +1,6 @@
 //! The requests that the load generator sends to each store, and where a response ends. Only that much of each protocol
 //! is implemented, so that the client costs all stores the same.
 
-use std::ops::Range;
-
 /// How a store is usually spoken to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Protocol {
@@ -25,6 +23,16 @@ pub enum Kind {
     StaleRead,
 }
 
+/// One request of the load generator.
+#[derive(Clone, Copy)]
+pub struct Request<'a> {
+    pub kind: Kind,
+    pub key: &'a str,
+    pub value: &'a [u8],
+    /// The header line with a token of Keva, or nothing.
+    pub authorization: &'a str,
+}
+
 /// A complete answer.
 #[derive(Clone, Debug, Default)]
 pub struct Answer {
@@ -34,8 +42,6 @@ pub struct Answer {
     pub length: usize,
     /// Acknowledgements to send before the next request.
     pub owed: Vec<u8>,
-    /// Where its message is. Only with gRPC.
-    pub message: Range<usize>,
 }
 
 /// The longest value that fits into one frame of HTTP/2, with space for its key.
@@ -54,20 +60,26 @@ const ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
 const FRAME_HEADER_BYTES: usize = 9;
 /// Before a message of gRPC: whether it is compressed, and its length.
-const MESSAGE_HEADER_BYTES: usize = 5;
+pub const MESSAGE_HEADER_BYTES: usize = 5;
 
 impl Protocol {
     /// Appends a request to `out`. `number` counts the requests of a connection from 0, which are all of one kind.
-    pub fn write_request(self, number: usize, kind: Kind, key: &str, value: &[u8], out: &mut Vec<u8>) {
+    pub fn write_request(self, number: usize, request: Request<'_>, out: &mut Vec<u8>) {
+        let Request { kind, key, value, authorization } = request;
         let (key_bytes, value_bytes) = (key.len(), value.len());
         let (head, end) = match (self, kind) {
             (Protocol::Keva, Kind::Write) => {
-                let headers = format!("Host: localhost\r\nContent-Length: {value_bytes}");
+                let headers = format!("Host: localhost\r\n{authorization}Content-Length: {value_bytes}");
                 (format!("PUT /v1/storage/key/{key} HTTP/1.1\r\n{headers}\r\n\r\n"), "")
             }
             (Protocol::Keva, _) => {
                 let query = if kind == Kind::StaleRead { "?consistency=stale" } else { "" };
-                (format!("GET /v1/storage/key/{key}{query} HTTP/1.1\r\nHost: localhost\r\n\r\n"), "")
+                (
+                    format!(
+                        "GET /v1/storage/key/{key}{query} HTTP/1.1\r\nHost: localhost\r\n{authorization}\r\n"
+                    ),
+                    "",
+                )
             }
             (Protocol::Redis, Kind::Write) => {
                 (format!("*3\r\n$3\r\nSET\r\n${key_bytes}\r\n{key}\r\n${value_bytes}\r\n"), "\r\n")
@@ -162,6 +174,11 @@ pub fn write_call(number: usize, path: &str, first_path: &str, message: &[u8], o
     write_frame(DATA, END_STREAM, stream, &uncompressed, out);
 }
 
+/// Lets the server send an answer of any length to the call with this number.
+pub fn write_wide_window(number: usize, out: &mut Vec<u8>) {
+    write_frame(WINDOW_UPDATE, 0, 2 * number as u32 + 1, &0x7000_0000_u32.to_be_bytes(), out);
+}
+
 /// A field of bytes in Protocol Buffers.
 pub fn write_field(field: u8, bytes: &[u8], out: &mut Vec<u8>) {
     out.push(field << 3 | 2);
@@ -190,19 +207,34 @@ fn write_frame(kind: u8, flags: u8, stream: u32, payload: &[u8], out: &mut Vec<u
     out.extend(payload);
 }
 
-/// All frames up to the end of the stream. A call that fails has no message.
 fn grpc_answer(bytes: &[u8]) -> Option<Answer> {
-    let mut answer = Answer { status: FAILED, ..Answer::default() };
+    let mut answer = Answer::default();
+    let is_complete = read_frames(bytes, &mut answer, |_| {});
+    if is_complete { Some(answer) } else { None }
+}
+
+/// Continues `answer` with the frames of `bytes` that it does not have yet, and passes their data to `take`. Returns
+/// whether the stream has ended. A call that fails has no data.
+pub fn read_frames(bytes: &[u8], answer: &mut Answer, mut take: impl FnMut(&[u8])) -> bool {
     loop {
-        let (header, rest) = bytes[answer.length..].split_at_checked(FRAME_HEADER_BYTES)?;
-        let payload = rest.get(..u32::from_be_bytes([0, header[0], header[1], header[2]]) as usize)?;
-        answer.length += FRAME_HEADER_BYTES + payload.len();
+        let Some((header, rest)) = bytes[answer.length..].split_at_checked(FRAME_HEADER_BYTES) else {
+            return false;
+        };
+        let length = u32::from_be_bytes([0, header[0], header[1], header[2]]) as usize;
+        let Some(payload) = rest.get(..length) else { return false };
+        answer.length += FRAME_HEADER_BYTES + length;
+
         match (header[3], header[4]) {
             (DATA, _) => {
                 answer.status = 200;
-                answer.message = answer.length - payload.len() + MESSAGE_HEADER_BYTES..answer.length;
+                take(payload);
             }
-            (HEADERS, flags) if flags & END_STREAM != 0 => return Some(answer),
+            (HEADERS, flags) if flags & END_STREAM != 0 => {
+                if answer.status != 200 {
+                    answer.status = FAILED;
+                }
+                return true;
+            }
             (SETTINGS, 0) => write_frame(SETTINGS, ACK, 0, &[], &mut answer.owed),
             (PING, 0) => write_frame(PING, ACK, 0, payload, &mut answer.owed),
             _ => {}

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::Options;
 use super::generator::percentile;
 use super::lock_client::LockClient;
-use super::store::{Other, Store};
+use super::store::{Links, Other, Store};
 use super::table::{Table, microseconds};
 use support::cluster::{Cluster, ClusterOptions};
 
@@ -56,7 +56,7 @@ pub fn renewals(options: &Options) {
     cluster.start_all();
     let mut keva = Store::keva(cluster);
     add_rows(&mut table, "Keva", &mut keva, Duration::ZERO);
-    add_rows(&mut table, "etcd", &mut Store::start(Other::Etcd, options), Duration::ZERO);
+    add_rows(&mut table, "etcd", &mut Store::start(Other::Etcd, Links::Plain, options), Duration::ZERO);
 
     std::fs::write(&switch, "").expect("a file in the scratch directory");
     add_rows(&mut table, &format!("Keva, syncs of {} ms", SYNC_DELAY.as_millis()), &mut keva, SYNC_DELAY);

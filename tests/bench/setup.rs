@@ -1,7 +1,6 @@
 //! The clusters and loads that the parts of the report share.
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::time::Duration;
 
 use super::Options;
@@ -15,17 +14,8 @@ impl Options {
         Cluster::start_with(&self.cluster_options(nodes, settings))
     }
 
-    /// Likewise, three nodes of another program.
-    pub fn cluster_of(&self, program: &Path) -> Cluster {
-        let mut cluster = Cluster::create(&self.cluster_options(3, ""));
-        for position in 0..cluster.len() {
-            cluster.node(position).set_program(program);
-        }
-        cluster.start_all();
-        cluster
-    }
-
-    fn cluster_options(&self, nodes: usize, settings: &str) -> ClusterOptions {
+    /// The options for such a cluster.
+    pub fn cluster_options(&self, nodes: usize, settings: &str) -> ClusterOptions {
         let parent_directory = self.directory.clone();
         ClusterOptions { parent_directory, ..ClusterOptions::new(nodes).settings(settings) }
     }

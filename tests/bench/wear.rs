@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::Options;
 use super::lock_client::LockClient;
 use super::patroni::{EtcdPatronis, KevaPatronis};
-use super::store::{Other, Store};
+use super::store::{Links, Other, Store};
 use super::table::Table;
 use super::usage::{Usage, device_bytes};
 
@@ -42,9 +42,9 @@ pub fn wear(options: &Options) {
     let cycles = seconds / CYCLE_SECONDS;
     let stores = [
         ("one held lock", Store::keva(options.cluster(3, ""))),
-        ("one held lock", Store::start(Other::Etcd, options)),
+        ("one held lock", Store::start(Other::Etcd, Links::Plain, options)),
         ("three idle Patronis", Store::keva(options.cluster(3, ""))),
-        ("three idle Patronis", Store::start(Other::Etcd, options)),
+        ("three idle Patronis", Store::start(Other::Etcd, Links::Plain, options)),
     ];
     let mut locks =
         [0, 1].map(|number: usize| LockClient::new(&stores[number].1, 0, "lock", LOCK_TTL_SECONDS));
