@@ -14,7 +14,7 @@ use crate::cli::admin::founding::fetch_after_founding;
 use crate::cli::client::Client;
 use crate::cli::client::request::{KEYS_PATH, Request, key_path};
 use crate::cli::failure::Failure;
-use crate::cli::keys::list::{PageJson, each_page};
+use crate::cli::keys::listing::{PageJson, each_page};
 use crate::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX};
 
 /// Why a key of the backup is not written.

@@ -77,6 +77,13 @@ impl ClientOptions {
     }
 }
 
+/// The final reply to a request for a stream.
+pub(crate) enum Opened {
+    /// The body is read from the connection.
+    Stream(ReplyHead, Connection),
+    Refused(Reply),
+}
+
 /// A client with retries and failover.
 #[derive(Debug)]
 pub(crate) struct Client {
@@ -270,14 +277,22 @@ impl Client {
         request: &Request,
         silence: Duration,
     ) -> Result<(ReplyHead, Connection), Failure> {
+        match self.try_open(request, silence)? {
+            Opened::Stream(head, connection) => Ok((head, connection)),
+            Opened::Refused(reply) => Err(reply.into_failure()),
+        }
+    }
+
+    /// Like [`Client::open`], but an error that a retry cannot fix is returned as a reply.
+    pub(crate) fn try_open(&mut self, request: &Request, silence: Duration) -> Result<Opened, Failure> {
         let (reply, connection) = self.ask(request, true, &|| false)?;
         if reply.head.status == 200
             && let Some(connection) = connection
         {
             connection.set_silence(silence).map_err(Failure::failed)?;
-            return Ok((reply.head, connection));
+            return Ok(Opened::Stream(reply.head, connection));
         }
-        Err(reply.into_failure())
+        Ok(Opened::Refused(reply))
     }
 
     /// The node to try next.

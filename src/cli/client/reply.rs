@@ -98,6 +98,11 @@ impl Reply {
         self.has_code("too-many-connections")
     }
 
+    /// Whether the node cannot stream another listing. It still answers with pages.
+    pub(crate) fn is_out_of_listings(&self) -> bool {
+        self.has_code("too-many-listings")
+    }
+
     /// Whether this is an error with that code.
     pub(crate) fn has_code(&self, code: &str) -> bool {
         self.code().as_deref() == Some(code)
@@ -167,6 +172,7 @@ impl Reply {
             400 if self.detail().is_none() => RetryClass::NotHere,
             400 | 409 if self.has_passing_code() => RetryClass::NotNow,
             409 if self.is_taken_over() => RetryClass::NotDone,
+            503 if self.is_out_of_listings() => RetryClass::NotNow,
             status => RetryClass::of(status),
         }
     }

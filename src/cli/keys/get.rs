@@ -4,14 +4,13 @@ use std::io::{IsTerminal as _, stdout};
 use std::time::Duration;
 
 use clap::{Args, value_parser};
-use serde_json::{Map, Value};
 
 use crate::cli::client::Client;
 use crate::cli::client::reply::Reply;
 use crate::cli::client::request::{KEYS_PATH, Request, key_path};
 use crate::cli::duration::duration;
 use crate::cli::failure::Failure;
-use crate::cli::keys::list::{PageJson, each_page};
+use crate::cli::keys::listing::{Format, KeyJson, print_listing};
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::output::{print, print_json, print_line};
 use crate::util::text::for_terminal;
@@ -104,22 +103,22 @@ impl Get {
     fn print_all(&self, client: &mut Client) -> Result<(), Failure> {
         let request =
             Request::get(KEYS_PATH).prefix(self.prefix.as_ref()).flag("values").consistency(self.stale);
-        each_page(client, request, |page: PageJson<Map<String, Value>>| {
-            let lines: String = page.keys.into_iter().map(json_line).collect();
-            print_json(lines.as_bytes())
-        })
+        print_listing(client, request, &mut JsonLines)
     }
 }
 
-/// A key of a listing as one line. The value is the last field, because scripts cut it out with `sed`.
-fn json_line(mut fields: Map<String, Value>) -> String {
-    let name = if fields.contains_key("value") { "value" } else { "value_base64" };
-    let value = fields.remove(name);
-    let others = Value::Object(fields).to_string();
-    let Some(value) = value else { return others + "\n" };
+/// Each key as a line of JSON.
+struct JsonLines;
 
-    let unclosed = others.strip_suffix('}').expect("it is an object");
-    format!("{unclosed},\"{name}\":{value}}}\n")
+impl Format for JsonLines {
+    fn key(&mut self, _: &KeyJson<'_>, json: &str, out: &mut Vec<u8>) {
+        out.extend_from_slice(json.as_bytes());
+        out.push(b'\n');
+    }
+
+    fn print(&mut self, out: &[u8]) -> Result<(), Failure> {
+        print_json(out)
+    }
 }
 
 /// Prints a value unchanged. A terminal gets it without control characters, and with a newline so that the

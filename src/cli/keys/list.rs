@@ -1,19 +1,15 @@
 //! `keva keys`.
-//!
-//! Keys are fetched and printed page by page, so only one page is in memory. Each page is consistent in
-//! itself, but two pages may show different revisions.
 
 use std::io::{IsTerminal as _, Write as _, stdout};
 
 use clap::Args;
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::cli::client::Client;
 use crate::cli::client::reply::OLDER_RELEASE;
 use crate::cli::client::request::{KEYS_PATH, Request};
 use crate::cli::failure::Failure;
+use crate::cli::keys::listing::{Format, KeyJson, print_listing};
 use crate::cli::process::output::{print, print_json};
 use crate::cli::process::table::UNKNOWN;
 
@@ -49,24 +45,20 @@ pub struct Keys {
     json: bool,
 }
 
-/// One page of a listing.
-#[derive(Deserialize)]
-pub(crate) struct PageJson<K> {
-    revision: u64,
-    pub(crate) keys: Vec<K>,
-    /// The last key of this page, if more pages follow.
-    next: Option<String>,
+/// A line for each key.
+struct Lines<'a> {
+    options: &'a Keys,
+    /// A key may contain terminal escape sequences.
+    is_terminal: bool,
+    /// The number of keys that contain the separator. A script would read each of them as two keys.
+    left_out: u64,
 }
 
-#[derive(Deserialize)]
-struct KeyJson {
-    key: String,
-    revision: u64,
-    size: u64,
-    /// Remaining time to live, in seconds.
-    ttl: Option<u64>,
-    writer: Option<String>,
-    written: Option<String>,
+/// All keys as one JSON object. It has the revision of the first keys, so a watch from there misses no change.
+/// After a failure the object stays open, so that a part of the keys cannot be mistaken for all of them.
+#[derive(Default)]
+struct JsonObject {
+    has_keys: bool,
 }
 
 impl Keys {
@@ -78,19 +70,17 @@ impl Keys {
             return self.print_count(&mut client, request);
         }
         if self.json {
-            return print_listing(&mut client, request);
+            print_listing(&mut client, request, &mut JsonObject::default())?;
+            return print(b"],\"next\":null}\n");
         }
 
         if self.writers {
             check_writers_are_known(&mut client, prefix)?;
         }
 
-        let mut left_out = 0;
-        each_page(&mut client, request, |page| {
-            let (text, count) = self.lines(&page.keys);
-            left_out += count;
-            print(&text)
-        })?;
+        let mut lines = Lines { options: self, is_terminal: stdout().is_terminal(), left_out: 0 };
+        print_listing(&mut client, request, &mut lines)?;
+        let left_out = lines.left_out;
         if left_out == 0 {
             return Ok(());
         }
@@ -110,39 +100,58 @@ impl Keys {
         let reply = client.execute(&request.flag("count"))?;
         print(&reply.body)
     }
+}
 
-    /// Formats keys, and counts those that are skipped. A script would read a key that contains the separator
-    /// as two keys.
-    fn lines(&self, keys: &[KeyJson]) -> (Vec<u8>, usize) {
-        let end = if self.null { '\0' } else { '\n' };
-        // A key may contain terminal escape sequences.
-        let is_terminal = stdout().is_terminal();
-
-        let mut text = Vec::new();
-        let mut left_out = 0;
-        for KeyJson { key, revision, size, ttl, writer, written } in keys {
-            if key.contains(end) {
-                left_out += 1;
-                continue;
-            }
-            if self.long {
-                let ttl = match ttl {
-                    Some(seconds) => seconds.to_string(),
-                    None => String::from("-"),
-                };
-                write!(text, "{revision}\t{size}\t{ttl}\t").expect("writing to memory cannot fail");
-            }
-            if self.writers {
-                for cell in [written, writer] {
-                    let cell = cell.as_deref().unwrap_or(UNKNOWN).replace(char::is_control, "?");
-                    write!(text, "{cell}\t").expect("writing to memory cannot fail");
-                }
-            }
-            let key = if is_terminal { &key.replace(char::is_control, "?") } else { key };
-            text.extend_from_slice(key.as_bytes());
-            text.push(end as u8);
+impl Format for Lines<'_> {
+    fn key(&mut self, fields: &KeyJson<'_>, _: &str, out: &mut Vec<u8>) {
+        let KeyJson { key, revision, size, ttl, writer, written } = fields;
+        let end = if self.options.null { '\0' } else { '\n' };
+        if key.contains(end) {
+            self.left_out += 1;
+            return;
         }
-        (text, left_out)
+
+        if self.options.long {
+            let ttl = match ttl {
+                Some(seconds) => seconds.to_string(),
+                None => String::from("-"),
+            };
+            write!(out, "{revision}\t{size}\t{ttl}\t").expect("writing to memory cannot fail");
+        }
+        if self.options.writers {
+            for cell in [written, writer] {
+                let cell = cell.as_deref().unwrap_or(UNKNOWN).replace(char::is_control, "?");
+                write!(out, "{cell}\t").expect("writing to memory cannot fail");
+            }
+        }
+        if self.is_terminal {
+            out.extend_from_slice(key.replace(char::is_control, "?").as_bytes());
+        } else {
+            out.extend_from_slice(key.as_bytes());
+        }
+        out.push(end as u8);
+    }
+
+    fn print(&mut self, out: &[u8]) -> Result<(), Failure> {
+        print(out)
+    }
+}
+
+impl Format for JsonObject {
+    fn begin(&mut self, revision: u64, out: &mut Vec<u8>) {
+        write!(out, "{{\"revision\":{revision},\"keys\":[").expect("writing to memory cannot fail");
+    }
+
+    fn key(&mut self, _: &KeyJson<'_>, json: &str, out: &mut Vec<u8>) {
+        if self.has_keys {
+            out.push(b',');
+        }
+        out.extend_from_slice(json.as_bytes());
+        self.has_keys = true;
+    }
+
+    fn print(&mut self, out: &[u8]) -> Result<(), Failure> {
+        print_json(out)
     }
 }
 
@@ -163,50 +172,5 @@ fn check_writers_are_known(client: &mut Client, prefix: &str) -> Result<(), Fail
              run this version, run keva upgrade",
         )),
         Some(_) => Ok(()),
-    }
-}
-
-/// Prints a listing as one JSON object. It has the revision of the first page, so a watch from there misses
-/// no change. After a failure the object stays open, so that a part of the keys cannot be mistaken for all of
-/// them.
-fn print_listing(client: &mut Client, request: Request) -> Result<(), Failure> {
-    let mut has_begun = false;
-    let mut has_keys = false;
-    each_page(client, request, |page: PageJson<Value>| {
-        let mut text = String::new();
-        if !has_begun {
-            text += &format!("{{\"revision\":{},\"keys\":[", page.revision);
-            has_begun = true;
-        }
-
-        for key in page.keys {
-            if has_keys {
-                text.push(',');
-            }
-            text += &key.to_string();
-            has_keys = true;
-        }
-        print_json(text.as_bytes())
-    })?;
-    print(b"],\"next\":null}\n")
-}
-
-/// Calls `take` with each page of a listing.
-pub(crate) fn each_page<K: DeserializeOwned>(
-    client: &mut Client,
-    request: Request,
-    mut take: impl FnMut(PageJson<K>) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let request = request.header("Accept", "application/json");
-    let mut after = None;
-    loop {
-        let page_request = request.clone().maybe_parameter("after", after);
-        let reply = client.execute(&page_request)?;
-        let page: PageJson<K> = reply.parse()?;
-        after = page.next.clone();
-        take(page)?;
-        if after.is_none() {
-            return Ok(());
-        }
     }
 }

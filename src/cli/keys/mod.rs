@@ -4,6 +4,7 @@ pub(crate) mod delete;
 pub(crate) mod edit;
 pub(crate) mod get;
 pub(crate) mod list;
+pub(crate) mod listing;
 pub(crate) mod put;
 pub(crate) mod renew;
 pub(crate) mod txn;

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use crate::cli::client::request::{KEYS_PATH, Request, key_path};
 use crate::cli::client::{Client, WAIT_MAX};
 use crate::cli::failure::{EXIT_BUSY, Failure};
-use crate::cli::keys::list::PageJson;
+use crate::cli::keys::listing::PageJson;
 use crate::cli::lock::lock_key::{LockKey, Turn};
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::output::warn;

@@ -33,6 +33,11 @@ pub(crate) fn print_line(line: impl Display) -> Result<(), Failure> {
 
 /// Prints JSON with the same meaning, but without characters that control a terminal.
 pub(crate) fn print_json(json: &[u8]) -> Result<(), Failure> {
+    // Long listings are mostly plain ASCII. A scan without branches recognizes that quickly.
+    let is_plain = json.iter().fold(true, |is_plain, byte| is_plain & matches!(byte, b' '..=b'~' | b'\n'));
+    if is_plain {
+        return print(json);
+    }
     print(&escape_json(json))
 }
 
