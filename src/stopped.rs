@@ -10,9 +10,11 @@ use crate::cli::{Failure, Founded, SavedKey, SavedToken, StoppedNodes, StoredKey
 use crate::config::{NodeConfig, check_identity, host_name};
 use crate::kv::command::{Attribution, Command, Condition, Write};
 use crate::kv::payload::Payload;
+use crate::kv::range::KeyRange;
 use crate::kv::session::WriteId;
 use crate::kv::store::Store;
 use crate::kv::tokens::{StoredToken, TokenChange};
+use crate::kv::views::ScanId;
 use crate::limits::{BACKUP_PIECE_BYTES, COUNTER_MAX, LOG_MARGIN_BYTES, SEGMENT_BYTES};
 use crate::raft::entry::EntryKind;
 use crate::raft::members::{Configuration, LEVEL};
@@ -218,7 +220,7 @@ struct Snapshot {
 impl Snapshot {
     fn begin(mut store: Store, cluster: Option<ClusterId>) -> Snapshot {
         let mut piece = Vec::new();
-        store.begin_backup();
+        store.begin_scan(ScanId::Backup, KeyRange::default());
         let revision = store.applied_index();
         let time = store.logical_time();
         let writer =
@@ -232,7 +234,8 @@ impl Snapshot {
     /// Appends the next piece to `piece`.
     fn advance(&mut self) {
         let Snapshot { store, writer, piece, .. } = self;
-        let is_whole = store.advance_backup(BACKUP_PIECE_BYTES, |key, item| writer.item(key, item, piece));
+        let is_whole =
+            store.advance_scan(ScanId::Backup, BACKUP_PIECE_BYTES, |key, item| writer.item(key, item, piece));
         self.is_whole = is_whole.expect("nothing changes the state meanwhile");
         writer.end_piece(piece, self.is_whole);
     }

@@ -3,6 +3,7 @@
 use std::fmt;
 
 pub use crate::api::auth::access::Denial;
+use crate::api::keys::listing_format::StreamedListing;
 use crate::api::responder::{Answer, ErrorForm, KeyWaiter, ListWaiter, Page, Responder};
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
@@ -143,6 +144,8 @@ pub enum StreamSource {
     Changes(Subscription),
     /// All keys, once.
     Backup,
+    /// The keys of a range, once.
+    Listing(StreamedListing),
 }
 
 /// The head of a response with a streamed body.
@@ -333,7 +336,7 @@ impl Delivery {
             Delivery::Once(_) => false,
             Delivery::Stream(stream) => match &stream.source {
                 StreamSource::Changes(subscription) => subscription.begins_at_once(applied),
-                StreamSource::Backup => false,
+                StreamSource::Backup | StreamSource::Listing(_) => false,
             },
             Delivery::Wait(wait) => match wait.target {
                 WaitTarget::List { .. } => wait.subscription.begins_at_once(applied),

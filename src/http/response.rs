@@ -11,6 +11,8 @@ use crate::raft::types::Index;
 
 /// JSON that Keva itself wrote.
 pub const JSON: &str = "application/json; charset=utf-8";
+/// The content type of a stream with a JSON object on each line.
+pub(crate) const JSON_LINES: &str = "application/x-ndjson; charset=utf-8";
 /// Text, and values that are UTF-8.
 pub const TEXT: &str = "text/plain; charset=utf-8";
 

@@ -10,6 +10,7 @@ use crate::kv::frozen_view::FrozenView;
 use crate::kv::idempotency::Record;
 use crate::kv::item_format::{encode_item_head, hash_item};
 use crate::kv::items::Items;
+use crate::kv::range::KeyRange;
 use crate::kv::sections::Sections;
 use crate::kv::session::Sessions;
 use crate::kv::snapshot::{Header, encode_record, hash_record};
@@ -50,7 +51,7 @@ impl Capture {
             frame: header.encode(sessions, sections),
             records,
             versions: sections.versions.shared().into(),
-            view: FrozenView::new(header.applied_index),
+            view: FrozenView::new(header.applied_index, KeyRange::default()),
             long_value: None,
             hash: header.hash(sessions, sections),
         }

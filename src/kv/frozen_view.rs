@@ -16,16 +16,18 @@ use std::ops::Bound;
 
 use crate::kv::item::Item;
 use crate::kv::items::Items;
+use crate::kv::range::KeyRange;
 use crate::raft::types::Index;
 
 /// The cost of skipping an item that is newer than the view, in bytes of the budget.
 const SKIPPED_ITEM_BYTES: usize = 64;
 
-/// The items as they were at `index`.
+/// The items of a range as they were at `index`.
 #[derive(Clone, Debug)]
 pub(super) struct FrozenView {
     /// The last entry whose effects are visible.
     pub(super) index: Index,
+    range: KeyRange,
     /// The last key that was visited. `None` before the first.
     cursor: Option<Box<str>>,
     /// The old items of the keys after the cursor that were changed or deleted since `index`.
@@ -34,12 +36,16 @@ pub(super) struct FrozenView {
 
 impl FrozenView {
     /// A view of the current state, whose last applied entry is `index`.
-    pub(super) fn new(index: Index) -> FrozenView {
-        FrozenView { index, cursor: None, saved: Items::default() }
+    pub(super) fn new(index: Index, range: KeyRange) -> FrozenView {
+        FrozenView { index, range, cursor: None, saved: Items::default() }
     }
 
     /// Saves an item that an entry has replaced, renewed or deleted, if the view still needs it.
     pub(super) fn save_old(&mut self, key: &str, old: &Item) {
+        if !self.range.contains(key) {
+            return;
+        }
+
         let is_newer = old.revision > self.index;
         let is_visited = self.cursor.as_deref().is_some_and(|cursor| key <= cursor);
         // A renewal keeps the revision, so the revision does not show that the item has changed before.
@@ -61,16 +67,17 @@ impl FrozenView {
     ) -> bool {
         let after = match self.cursor.as_deref() {
             Some(cursor) => Bound::Excluded(cursor),
-            None => Bound::Unbounded,
+            None => self.range.first(),
         };
-        let mut items = items.iter_from(after).peekable();
+        let range = &self.range;
+        let mut items = items.iter_from(after).take_while(|(key, _)| range.contains(key)).peekable();
         let mut left = budget;
         let mut reached = None;
         let mut is_complete = false;
 
         while left > 0 {
             let next_key = items.peek().map(|(key, _)| *key);
-            if let Some((key, old)) = self.pop_saved_up_to(next_key) {
+            if let Some((key, old)) = pop_up_to(&mut self.saved, next_key) {
                 // The saved item stands in for the current one.
                 if next_key == Some(&*key) {
                     items.next();
@@ -93,13 +100,13 @@ impl FrozenView {
         }
         is_complete
     }
+}
 
-    /// Removes and returns the first saved item, unless its key is after `limit`.
-    fn pop_saved_up_to(&mut self, limit: Option<&str>) -> Option<(String, Item)> {
-        let first_key = self.saved.first_key()?;
-        if limit.is_some_and(|limit| first_key > limit) {
-            return None;
-        }
-        self.saved.pop_first()
+/// Removes and returns the first saved item, unless its key is after `limit`.
+fn pop_up_to(saved: &mut Items, limit: Option<&str>) -> Option<(String, Item)> {
+    let first_key = saved.first_key()?;
+    if limit.is_some_and(|limit| first_key > limit) {
+        return None;
     }
+    saved.pop_first()
 }

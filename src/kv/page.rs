@@ -29,7 +29,21 @@ pub struct Listed<'a> {
     pub value: Option<&'a [u8]>,
 }
 
-impl Listed<'_> {
+impl<'a> Listed<'a> {
+    /// What a listing shows of an item.
+    #[must_use]
+    pub fn of(key: &'a str, item: &'a Item, with_value: bool) -> Listed<'a> {
+        Listed {
+            key,
+            revision: item.revision,
+            size: item.value.len() as u64,
+            expires_at: item.expires_at,
+            lease: item.lease.as_deref(),
+            attribution: item.attribution.as_ref(),
+            value: if with_value { Some(&item.value) } else { None },
+        }
+    }
+
     /// See [`Item::ms_left`].
     #[must_use]
     pub fn ms_left(&self, now: LogicalTime) -> Option<u64> {

@@ -26,7 +26,7 @@ use crate::kv::tokens::Tokens;
 use crate::kv::version::Position;
 use crate::kv::version_format::hash_version;
 use crate::kv::versions::Versions;
-use crate::kv::views::Views;
+use crate::kv::views::{ScanId, Views};
 use crate::limits::{PAGE_KEYS_MAX, WHOLE_RANGE_BYTES_MAX};
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
@@ -37,7 +37,7 @@ use crate::util::time::LogicalTime;
 pub const PAGE_BYTES_MAX: usize = 160 << 10;
 
 /// The state machine. Its state is determined only by the log up to [`Store::applied_index`]. The snapshot,
-/// backup and count in progress (`views`) and the effects of the last entry are not part of that state, and
+/// scans and count in progress (`views`) and the effects of the last entry are not part of that state, and
 /// equality ignores them.
 ///
 /// An entry may be applied in several steps. Between the steps, the keys are in an intermediate state: see
@@ -408,38 +408,44 @@ impl Store {
         self.views.capture.as_ref().map(|capture| capture.view.index)
     }
 
-    /// Starts a backup of the current state. Later entries do not affect it. An earlier backup is cancelled.
+    /// Starts a scan of the keys that `range` has now. Later entries do not affect it. An earlier scan with
+    /// this ID is cancelled.
     ///
     /// # Panics
     /// When an entry is partly applied.
-    pub fn begin_backup(&mut self) {
-        assert!(self.is_settled(), "a backup needs a settled state");
-        self.views.end_backup();
-        self.views.backup = Some(FrozenView::new(self.applied_index));
+    pub fn begin_scan(&mut self, id: ScanId, range: KeyRange) {
+        assert!(self.is_settled(), "a scan needs a settled state");
+        self.views.end_scan(id);
+        self.views.scans.insert(id, FrozenView::new(self.applied_index, range));
     }
 
-    /// Passes the next keys of the backup to `visit`, in order, until `budget` bytes are used. `visit`
-    /// returns the cost of each key. Returns whether the backup is complete.
+    /// Passes the next keys of a scan to `visit`, in order, until `budget` bytes are used. `visit` returns the
+    /// cost of each key. Returns whether the scan is complete.
     ///
-    /// Returns `None` if the backup was cancelled, because too much has changed since it started or a
-    /// snapshot from the leader has replaced the state.
-    pub fn advance_backup(&mut self, budget: usize, visit: impl FnMut(&str, &Item) -> usize) -> Option<bool> {
-        let backup = self.views.backup.as_mut()?;
-        Some(backup.scan(&self.items, budget, visit))
+    /// Returns `None` if the scan was cancelled, because too much has changed since it started or a snapshot
+    /// from the leader has replaced the state.
+    pub fn advance_scan(
+        &mut self,
+        id: ScanId,
+        budget: usize,
+        visit: impl FnMut(&str, &Item) -> usize,
+    ) -> Option<bool> {
+        let scan = self.views.scans.get_mut(&id)?;
+        Some(scan.scan(&self.items, budget, visit))
     }
 
-    /// Ends the backup in progress, if there is one.
-    pub fn end_backup(&mut self) {
-        self.views.end_backup();
+    /// Ends a scan, if it is in progress.
+    pub fn end_scan(&mut self, id: ScanId) {
+        self.views.end_scan(id);
     }
 
-    /// Gives up the keys and versions, to make room for a later state. Any snapshot, backup or count in
+    /// Gives up the keys and versions, to make room for a later state. Any snapshot, scan or count in
     /// progress is cancelled. The state is not settled until [`Store::replace`].
     pub fn discard_keys(&mut self) {
         self.progress = Some(Progress::default());
         self.abandon_snapshot();
         self.stop_counting();
-        self.views.end_backup();
+        self.views.end_all_scans();
         self.views.discarded.push(std::mem::take(&mut self.items));
         self.views.discarded_versions.push(std::mem::take(&mut self.versions));
     }
@@ -452,7 +458,7 @@ impl Store {
         self.views = earlier.views;
     }
 
-    /// Frees at most `keys_max` keys, and as many versions, of replaced states and ended backups.
+    /// Frees at most `keys_max` keys, and as many versions, of replaced states and ended scans.
     pub fn free_discarded(&mut self, keys_max: usize) {
         if let Some(versions) = self.views.discarded_versions.last_mut() {
             versions.free(keys_max);

@@ -1,4 +1,7 @@
-//! The readers that scan the keys incrementally while entries are applied: a snapshot, a backup and a count.
+//! The readers that scan the keys incrementally while entries are applied: a snapshot, a count, and the
+//! scans for clients.
+
+use std::collections::BTreeMap;
 
 use crate::kv::capture::Capture;
 use crate::kv::count::Count;
@@ -7,17 +10,26 @@ use crate::kv::item::Item;
 use crate::kv::items::Items;
 use crate::kv::versions::Versions;
 
-/// Most bytes of keys and values that are kept for a backup because they changed before its client received
-/// them. Above this, the backup is aborted: the client is too slow for the write rate.
+/// Most bytes of keys and values that are kept for the backup and all listings, because they changed before a
+/// client received them. Above this, a scan is cancelled: its client is too slow for the write rate.
 pub const BACKUP_ASIDE_BYTES_MAX: u64 = 64 << 20;
 
-/// The incremental readers in progress, at most one of each kind.
+/// Names a scan: a reader that sends the keys of one revision to a client.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum ScanId {
+    /// The only backup.
+    Backup,
+    /// A listing, with the caller's number for it.
+    Listing(u64),
+}
+
+/// The incremental readers in progress.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Views {
     pub(super) capture: Option<Capture>,
-    pub(super) backup: Option<FrozenView>,
+    pub(super) scans: BTreeMap<ScanId, FrozenView>,
     pub(super) count: Option<Count>,
-    /// The items of ended backups and replaced states. They are freed in steps, because freeing millions of
+    /// The items of ended scans and replaced states. They are freed in steps, because freeing millions of
     /// keys at once would take too long.
     pub(super) discarded: Vec<Items>,
     /// Likewise, the versions of replaced states.
@@ -36,19 +48,35 @@ impl Views {
         if let Some(capture) = &mut self.capture {
             capture.view.save_old(key, old);
         }
-        if let Some(backup) = &mut self.backup {
-            backup.save_old(key, old);
-            // A slow client must not make the node keep two copies of all data.
-            if backup.saved.bytes() > BACKUP_ASIDE_BYTES_MAX {
-                self.end_backup();
-            }
+        for scan in self.scans.values_mut() {
+            scan.save_old(key, old);
+        }
+        self.limit_saved_bytes();
+    }
+
+    /// Slow clients must not make the node keep copies of all data. Listings give way to the backup, because
+    /// their clients can continue with pages.
+    fn limit_saved_bytes(&mut self) {
+        while self.scans.values().map(|scan| scan.saved.bytes()).sum::<u64>() > BACKUP_ASIDE_BYTES_MAX {
+            let holders = self.scans.iter().filter(|(_, scan)| scan.saved.bytes() > 0);
+            let largest = holders.max_by_key(|(id, scan)| (**id != ScanId::Backup, scan.saved.bytes()));
+            let (&id, _) = largest.expect("some scan holds these bytes");
+            self.end_scan(id);
         }
     }
 
-    /// Ends the backup, and queues its saved items to be freed.
-    pub(super) fn end_backup(&mut self) {
-        if let Some(backup) = self.backup.take() {
-            self.discarded.push(backup.saved);
+    /// Ends a scan, and queues its saved items to be freed.
+    pub(super) fn end_scan(&mut self, id: ScanId) {
+        if let Some(scan) = self.scans.remove(&id)
+            && scan.saved.bytes() > 0
+        {
+            self.discarded.push(scan.saved);
+        }
+    }
+
+    pub(super) fn end_all_scans(&mut self) {
+        while let Some(&id) = self.scans.keys().next() {
+            self.end_scan(id);
         }
     }
 }

@@ -237,7 +237,7 @@ pub const WATCH_COMMENT_MS: u64 = 10_000;
 /// These comments are due at multiples of this many milliseconds, so that many watchers share one read
 /// barrier.
 pub const WATCH_COMMENT_GRID_MS: u64 = 250;
-/// Bytes of a backup that are encoded for its client at once. One large value can exceed this.
+/// Bytes of a backup or a streamed listing that are encoded at once. One large value can exceed this.
 pub const BACKUP_PIECE_BYTES: usize = 64 << 10;
 /// Most watches and waiting requests on one node. Above this, clients get 503. Every connection must be able
 /// to watch.

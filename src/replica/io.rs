@@ -12,6 +12,7 @@ pub use crate::kv::range::KeyRange;
 pub use crate::kv::store::Store;
 pub use crate::kv::tokens::{AddedToken, StoredToken, TOKENS_LEVEL, TokenChange, Tokens};
 pub use crate::kv::version::{Before, Position};
+pub use crate::kv::views::ScanId;
 use crate::raft::members::Member;
 use crate::raft::message::{Envelope, JoinError};
 pub use crate::raft::message::{RemoveError, TransferError};
@@ -89,6 +90,17 @@ pub enum Request {
 }
 
 impl Request {
+    /// The request after whose reply a scan of `range` can begin.
+    #[must_use]
+    pub fn before_scan(range: &KeyRange, consistency: Consistency) -> Request {
+        match consistency {
+            Consistency::Linearizable => Request::Barrier,
+            // A dummy read: the replica answers it as soon as no entry is partly applied. It needs no right
+            // that the scan does not need.
+            Consistency::Stale => Request::Read { key: range.prefix.clone(), consistency },
+        }
+    }
+
     /// Whether this node may answer from its applied state, however old that is.
     #[must_use]
     pub fn is_stale(&self) -> bool {

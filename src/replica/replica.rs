@@ -5,7 +5,9 @@
 //! again.
 
 use crate::kv::history::History;
+use crate::kv::range::KeyRange;
 use crate::kv::store::Store;
+use crate::kv::views::ScanId;
 use crate::raft::message::{Envelope, Message, Trouble};
 use crate::raft::raft::{Config, Raft};
 use crate::raft::storage::{NodeStorage, StorageError};
@@ -448,24 +450,28 @@ impl<S: NodeStorage> Replica<S> {
         &self.store
     }
 
-    /// Begins a backup of the current state, which the client reads piece by piece while later entries are
-    /// applied. Drops any earlier backup. Call it right after a read was answered: no entry is partly applied
-    /// then.
+    /// Begins a scan of the current state, which a client reads piece by piece while later entries are
+    /// applied. Call it right after a read was answered: no entry is partly applied then.
     ///
     /// # Panics
     /// When an entry is partly applied.
-    pub fn begin_backup(&mut self) {
-        self.store.begin_backup();
+    pub fn begin_scan(&mut self, id: ScanId, range: KeyRange) {
+        self.store.begin_scan(id, range);
     }
 
-    /// See [`Store::advance_backup`].
-    pub fn advance_backup(&mut self, budget: usize, visit: impl FnMut(&str, &Item) -> usize) -> Option<bool> {
-        self.store.advance_backup(budget, visit)
+    /// See [`Store::advance_scan`].
+    pub fn advance_scan(
+        &mut self,
+        id: ScanId,
+        budget: usize,
+        visit: impl FnMut(&str, &Item) -> usize,
+    ) -> Option<bool> {
+        self.store.advance_scan(id, budget, visit)
     }
 
-    /// Drops the rest of the backup.
-    pub fn end_backup(&mut self) {
-        self.store.end_backup();
+    /// Drops the rest of a scan.
+    pub fn end_scan(&mut self, id: ScanId) {
+        self.store.end_scan(id);
     }
 
     /// The latest changes of keys, in the order of the log.

@@ -1,6 +1,10 @@
 //! Requests that go on after the replica's reply: streams, and long polls (here called waits).
 
+use std::rc::Rc;
+
+use crate::api::Grant;
 use crate::api::action::{Delivery, Stream, StreamSource, Wait, WaitTarget};
+use crate::api::keys::listing_format::{ListingWriter, tagged};
 use crate::api::responder::{ListWaiter, NodeState as _, failure};
 use crate::http::problem::Problem;
 use crate::http::status::Status;
@@ -24,13 +28,26 @@ impl<S: NodeStorage> Node<S> {
     }
 
     pub(super) fn begin_stream(&mut self, ticket: Ticket, stream: Stream) {
-        let response = stream.head.response(self.replica.store().applied_index());
+        let revision = self.replica.store().applied_index();
+        let mut response = stream.head.response(revision);
+        if let StreamSource::Listing(listing) = &stream.source {
+            if let Some(refusal) = listing.refusal(revision) {
+                return self.respond(ticket, Ok(refusal));
+            }
+            response = tagged(response, revision);
+        }
         if stream.head.is_head {
             return self.respond(ticket, Ok(response));
         }
+
+        let time = self.time();
         let begun = match stream.source {
             StreamSource::Changes(subscription) => self.begin_watch(ticket, subscription),
-            StreamSource::Backup => self.begin_backup(ticket),
+            StreamSource::Backup => self.scans.begin_backup(ticket, &mut self.replica, time),
+            StreamSource::Listing(listing) => {
+                let writer = ListingWriter::new(&listing, revision, time, self.pin_grant(ticket));
+                self.scans.begin_listing(ticket, &mut self.replica, listing.range, writer)
+            }
         };
         match begun {
             Ok(()) => self.clients.begin_stream(self.now, ticket, response),
@@ -44,27 +61,23 @@ impl<S: NodeStorage> Node<S> {
         }
         // A `since` that is not applied even after the read barrier is from another cluster, or its data was
         // lost. Such a revision is treated like `since=0`.
-        let store = self.replica.store();
         if let Some(since) = subscription.since
-            && since > store.applied_index()
+            && since > self.replica.store().applied_index()
         {
             subscription.since = Some(Index(0));
         }
-        let grant = self.grant(ticket);
-        subscription.writer_prefixes = grant.write_prefixes().to_vec();
-        // The token may have gained rights since the request arrived. The stream must end if it loses them.
-        self.clients.waiting.get_mut(&ticket).expect("the request is pending").grant = Some(grant);
-        self.hub.follow(self.now, ticket, subscription, self.replica.history(), store);
+        subscription.writer_prefixes = self.pin_grant(ticket).write_prefixes().to_vec();
+        self.hub.follow(self.now, ticket, subscription, self.replica.history(), self.replica.store());
         Ok(())
     }
 
-    fn begin_backup(&mut self, ticket: Ticket) -> Result<(), Problem> {
-        if let Some(problem) = self.backups.refusal() {
-            return Err(problem);
-        }
-        let time = self.replica.logical_now(self.now);
-        self.backups.begin(ticket, &mut self.replica, time);
-        Ok(())
+    /// The rights with which a stream begins. The token may have gained some since the request arrived, and the
+    /// stream must end if it loses them.
+    fn pin_grant(&mut self, ticket: Ticket) -> Rc<Grant> {
+        let grant = self.grant(ticket);
+        self.clients.waiting.get_mut(&ticket).expect("the request is pending").grant =
+            Some(Rc::clone(&grant));
+        grant
     }
 
     pub(super) fn begin_wait(&mut self, mut wait: Box<Wait>, reply: Reply) {
@@ -98,9 +111,9 @@ impl<S: NodeStorage> Node<S> {
         self.clients.expect_reply(ticket, Delivery::Wait(wait));
     }
 
-    /// Advances the backup, sends this turn's changes to the watchers, and answers the waits that have ended.
+    /// Advances the scans, sends this turn's changes to the watchers, and answers the waits that have ended.
     pub(super) fn advance_streams(&mut self) {
-        self.backups.advance(self.now, &mut self.replica, &mut self.clients);
+        self.scans.advance(self.now, &mut self.replica, &mut self.clients);
         self.hub.pump(self.now, self.replica.history(), self.replica.store(), &mut self.clients);
         for (ticket, wait_outcome) in self.hub.take_wait_outcomes() {
             if wait_outcome == WaitOutcome::Unsure {

@@ -4,9 +4,9 @@
 //! poll, the clock, the signals and the listening sockets. `requests.rs` follows a client's request from its
 //! arrival to its response.
 
-pub mod backup;
 pub mod client;
 pub mod node;
+pub mod scans;
 pub(crate) mod system;
 
 mod following;

@@ -14,11 +14,11 @@ use crate::peer::{PeerEvent, Peers};
 use crate::raft::message::Envelope;
 use crate::replica::io::{NodeStorage, ReplicaStatus, Reply, StorageError};
 use crate::replica::replica::Replica;
-use crate::server::backup::Backups;
 use crate::server::client::ClientContext;
 use crate::server::client::clients::Clients;
 use crate::server::requests::HUB_TICKET;
 use crate::server::revocation::{Revocation, TRUST_TICKET};
+use crate::server::scans::Scans;
 use crate::server::setup::NodeSetup;
 use crate::server::status_tracker::StatusTracker;
 use crate::util::time::Millis;
@@ -92,8 +92,8 @@ pub struct Node<S: NodeStorage> {
     pub turns: TurnTimes,
     /// The hub holds all subscriptions, and sends them the changes of their keys.
     pub hub: Hub,
-    /// The backup that is being sent to a client.
-    pub backups: Backups,
+    /// The backup and the listings that are being sent to clients.
+    pub scans: Scans,
     pub(super) tracker: StatusTracker,
     pub(super) revocation: Revocation,
     /// Bytes of the node's own snapshot that are written in one turn.
@@ -137,7 +137,7 @@ impl<S: NodeStorage> Node<S> {
 
         let mut node = Node {
             hub: Hub::new(replica.history(), replica.store()),
-            backups: Backups::new(setup.batch_sizes.backup_bytes),
+            scans: Scans::new(setup.batch_sizes.backup_bytes),
             snapshot_bytes: setup.batch_sizes.snapshot_bytes,
             maintenance_at: now,
             clients: Clients::new(Rc::clone(&context), connections_max),
@@ -335,7 +335,7 @@ impl<S: NodeStorage> Node<S> {
         self.clients.write(self.now);
         for ticket in std::mem::take(&mut self.clients.drained) {
             self.hub.drained(ticket);
-            self.backups.drained(ticket);
+            self.scans.drained(ticket);
         }
     }
 
@@ -354,7 +354,7 @@ impl<S: NodeStorage> Node<S> {
             self.replica.cancel(ticket);
             self.hub.remove(ticket);
             self.revocation.held.remove(&ticket);
-            self.backups.forget(ticket, &mut self.replica);
+            self.scans.forget(ticket, &mut self.replica);
         }
     }
 
@@ -367,7 +367,7 @@ impl<S: NodeStorage> Node<S> {
             || self.peers.has_work()
             || self.clients.has_work()
             || self.replica.has_snapshot_to_write()
-            || self.backups.has_work()
+            || self.scans.has_work()
             || self.hub.has_work(self.replica.history())
     }
 
@@ -413,7 +413,7 @@ impl<S: NodeStorage> Node<S> {
     /// Transfers leadership, finishes the requests in progress, and accepts no new ones.
     fn start_shutdown(&mut self) {
         self.stop_by = Some(self.now.after(SHUTDOWN_MS_MAX));
-        self.backups.abort(&mut self.replica, &mut self.clients);
+        self.scans.abort(&mut self.replica, &mut self.clients);
         self.clients.start_shutdown(self.now);
         self.replica.cancel(HUB_TICKET);
         self.replica.cancel(TRUST_TICKET);

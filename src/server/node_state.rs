@@ -69,6 +69,8 @@ impl<S: NodeStorage> NodeState for Node<S> {
             log_bytes: raft.storage().log_bytes(),
             client_connections: self.clients.count(),
             watchers: self.hub.count(),
+            listings: self.scans.listings(),
+            aborted_listings: self.scans.aborted_listings(),
             responses: &self.context.responses,
             client_traffic: &self.context.traffic,
             certificate: self.context.certificate.get(),

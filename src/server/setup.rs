@@ -69,7 +69,7 @@ pub struct NodeSetup<'a, S> {
 pub struct BatchSizes {
     /// Keys removed by one log entry.
     pub keys: usize,
-    /// Bytes of a backup for a client.
+    /// Bytes of a backup or a streamed listing for a client.
     pub backup_bytes: usize,
     /// Bytes of the node's own snapshot.
     pub snapshot_bytes: usize,

@@ -53,6 +53,8 @@ CHOICES: dict[str, list[list[str]]] = {
 }
 # If one of these parameters stays, every request has those of the others that stay, too.
 NEEDS = {"Renew": {"Renew", "Ttl"}, "WaitInLine": {"IfAbsent", "Slots"}}
+# With one of these parameters, limit must be a number.
+WITHOUT_STREAM = {"WaitForAny", "PrefixHistory"}
 ALWAYS = {"Key", "Timeout", "IdempotencyKey", "Prefix", "Start", "End", "After"}
 
 
@@ -111,7 +113,9 @@ def keep_only(raw_schema: JsonObject, operation: JsonObject, kept: set[str]) -> 
         if name not in kept:
             continue
 
-        if name in required:
+        if name == "Limit" and kept & WITHOUT_STREAM:
+            parameters.append({**components[name], "schema": components[name]["schema"]["oneOf"][0]})
+        elif name in required:
             # A copy, because other operations share the component.
             parameters.append({**components[name], "required": True})
         else:

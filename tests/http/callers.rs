@@ -67,7 +67,7 @@ impl Caller {
     }
 
     /// `line` is a method and a target.
-    fn request(self, line: &str, headers: &str, body: &str) -> String {
+    pub(crate) fn request(self, line: &str, headers: &str, body: &str) -> String {
         let (method, target) = line.split_once(' ').unwrap();
         let base = if target.starts_with('/') { "" } else { "/v1/storage/" };
         let mut headers = headers.to_owned();

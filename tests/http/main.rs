@@ -10,6 +10,7 @@ mod history;
 mod history_rights;
 mod lines;
 mod listing;
+mod listing_stream;
 mod openapi;
 mod order;
 mod pages;

@@ -4,10 +4,13 @@ use keva::kv::page::Listed;
 use keva::kv::range::KeyRange;
 use keva::kv::store::Store;
 use keva::limits::{LISTED_OVERHEAD_BYTES, PAGE_BYTES_MAX};
+use keva::replica::io::ScanId;
+use proptest::collection::vec;
+use proptest::option;
 use proptest::prelude::*;
 
-use crate::writes::applied;
-use support::commands::{put, typed};
+use crate::writes::{Machine, applied};
+use support::commands::{delete, delete_prefix, put, typed};
 
 /// Counts two keys at a time.
 fn counted(store: &mut Store, range: &KeyRange) -> u64 {
@@ -116,5 +119,53 @@ proptest! {
             range.after = paged.last().cloned();
         }
         prop_assert_eq!(paged, expected);
+    }
+}
+
+/// One of 14 keys, so that keys and bounds often meet.
+fn short_key() -> impl Strategy<Value = String> {
+    vec(prop_oneof![Just('a'), Just('b')], 1..4).prop_map(String::from_iter)
+}
+
+fn short_range() -> impl Strategy<Value = KeyRange> {
+    let bound = || option::weighted(0.3, short_key());
+    (bound(), bound(), bound(), bound()).prop_map(|(prefix, start, end, after)| KeyRange {
+        prefix: prefix.unwrap_or_default(),
+        start,
+        end,
+        after,
+    })
+}
+
+proptest! {
+    // Before each write a new scan begins, and each earlier one reads a key.
+    #[test]
+    fn each_scan_shows_its_range_as_it_was(steps in vec((short_range(), 0..6, short_key()), 1..24)) {
+        let mut state = Machine { store: applied(["a", "ab", "aba", "b", "bb"].map(|key| put(key, "")).into()) };
+        let mut expected = Vec::new();
+        let mut found = vec![Vec::new(); steps.len()];
+        let mut advance = |store: &mut Store, scans: usize, budget: usize| {
+            for (number, items) in found.iter_mut().enumerate().take(scans) {
+                store.advance_scan(ScanId::Listing(number as u64), budget, |key, item| {
+                    items.push((key.to_owned(), item.clone()));
+                    1
+                });
+            }
+        };
+
+        for (number, (range, kind, key)) in steps.into_iter().enumerate() {
+            let items = state.store.range(&range).map(|(key, item)| (key.to_owned(), item));
+            expected.push(items.collect::<Vec<_>>());
+            state.store.begin_scan(ScanId::Listing(number as u64), range);
+            advance(&mut state.store, number, 1);
+
+            let _ = state.run(match kind {
+                0 => delete_prefix(&key),
+                1 => delete(&key),
+                _ => put(&key, &number.to_string()),
+            });
+        }
+        advance(&mut state.store, usize::MAX, usize::MAX);
+        prop_assert_eq!(found, expected);
     }
 }

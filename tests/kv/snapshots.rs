@@ -10,6 +10,7 @@ use keva::limits::{
     LEASE_HORIZON_MS, SNAPSHOT_SLICE_BYTES, TTL_MS_MAX, VALUE_BYTES_MAX,
 };
 use keva::raft::types::Index;
+use keva::replica::io::{KeyRange, ScanId};
 use keva::util::time::LogicalTime;
 
 use crate::writes::{Machine, applied, id, payload};
@@ -119,10 +120,33 @@ fn the_layout_is_fixed() {
 
 /// Advances the backup, and collects the items that it yields.
 fn advance_backup(store: &mut Store, budget: usize, items: &mut Vec<(String, Item)>) -> Option<bool> {
-    store.advance_backup(budget, |key, item| {
+    store.advance_scan(ScanId::Backup, budget, |key, item| {
         items.push((key.to_owned(), item.clone()));
         key.len() + item.value.len()
     })
+}
+
+#[test]
+fn listings_share_the_bound_of_a_backup_and_give_way_to_it() {
+    let large = "x".repeat(VALUE_BYTES_MAX / 2);
+    assert_eq!(8 * large.len() as u64, BACKUP_ASIDE_BYTES_MAX);
+    let keys = ["a/1", "a/2", "a/3", "b/1"];
+    let mut state = Machine { store: applied(keys.map(|key| put(key, &large)).into()) };
+    let scans = [
+        (ScanId::Backup, ""),
+        (ScanId::Listing(1), "a/"),
+        (ScanId::Listing(2), "b/"),
+        (ScanId::Listing(3), "c/"),
+    ];
+    for (id, prefix) in scans {
+        state.store.begin_scan(id, KeyRange::prefix(prefix));
+    }
+    let running = |store: &mut Store| scans.map(|(id, _)| store.advance_scan(id, 0, |_, _| 0).is_some());
+
+    let _ = state.run(delete_prefix("a/"));
+    assert_eq!(running(&mut state.store), [true; 4]);
+    let _ = state.run(delete_prefix("b/"));
+    assert_eq!(running(&mut state.store), [true, false, true, true]);
 }
 
 /// A slow client must not make the node keep all data twice.
@@ -132,7 +156,7 @@ fn a_backup_ends_when_too_much_has_changed() {
     let count = usize::try_from(BACKUP_ASIDE_BYTES_MAX).expect("a 64-bit host") / large.len() + 2;
     let keys: Vec<String> = (0..count).map(|number| format!("{number:03}")).collect();
     let mut store = applied(keys.iter().map(|key| put(key, &large)).collect());
-    store.begin_backup();
+    store.begin_scan(ScanId::Backup, KeyRange::default());
     let mut items = Vec::new();
     assert_eq!(advance_backup(&mut store, 1, &mut items), Some(false));
     let mut state = Machine { store };
@@ -144,13 +168,13 @@ fn a_backup_ends_when_too_much_has_changed() {
     let _ = state.run(delete_prefix(""));
     assert_eq!(advance_backup(&mut state.store, 1, &mut items), None);
     assert_eq!(items.len(), 1);
-    state.store.begin_backup();
+    state.store.begin_scan(ScanId::Backup, KeyRange::default());
     assert_eq!(
         advance_backup(&mut state.store, 1, &mut items),
         Some(true),
         "the next backup starts from scratch"
     );
-    state.store.end_backup();
+    state.store.end_scan(ScanId::Backup);
     assert_eq!(advance_backup(&mut state.store, 1, &mut items), None);
 }
 
@@ -361,7 +385,7 @@ fn renewals_do_not_reach_a_snapshot_or_backup_in_progress() {
     let mut state = Machine::after(vec![put_with_ttl("k", "v", 5)]);
     let before = state.store.clone();
     state.store.begin_snapshot();
-    state.store.begin_backup();
+    state.store.begin_scan(ScanId::Backup, KeyRange::default());
     for command in [renew("k", 6), renew("k", 7), delete("k")] {
         let _ = state.run_at(1, command);
         let mut store = state.store.clone();

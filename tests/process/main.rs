@@ -21,6 +21,7 @@ mod history;
 mod input;
 mod jobs;
 mod lines;
+mod listing;
 mod lock;
 mod long_commands;
 mod lost_disks;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use keva::http::status::Status;
 use keva::replica::io::Ticket;
-use keva::server::backup::Backups;
+use keva::server::scans::Scans;
 use keva::util::time::{LogicalTime, Millis};
 use keva::watch::Outlets;
 
@@ -43,8 +43,8 @@ fn many_new_keys_in_a_row() {
     let (mut cluster, leader) = Cluster::with_leader(1, 1);
     cluster.write(leader, "a", "old");
     cluster.write(leader, "z", "old");
-    let (mut backups, mut client) = (Backups::new(1), Client::default());
-    backups.begin(Ticket(1), cluster.replica_mut(leader), LogicalTime(0));
+    let (mut backups, mut client) = (Scans::new(1), Client::default());
+    backups.begin_backup(Ticket(1), cluster.replica_mut(leader), LogicalTime(0)).expect("it is the first");
     for number in 0..10 {
         cluster.write(leader, &format!("m{number}"), "new");
     }
@@ -66,10 +66,12 @@ fn many_new_keys_in_a_row() {
 #[test]
 fn a_stopping_node_refuses_backups() {
     let (mut cluster, leader) = Cluster::with_leader(1, 2);
-    let (mut backups, mut client) = (Backups::new(1), Client::default());
-    backups.begin(Ticket(1), cluster.replica_mut(leader), LogicalTime(0));
+    let (mut backups, mut client) = (Scans::new(1), Client::default());
+    backups.begin_backup(Ticket(1), cluster.replica_mut(leader), LogicalTime(0)).expect("it is the first");
     backups.abort(cluster.replica_mut(leader), &mut client);
     assert!(client.is_cut && !client.is_complete && !backups.has_work());
-    let refusal = backups.refusal().expect("it is stopping");
+    let refusal = backups
+        .begin_backup(Ticket(2), cluster.replica_mut(leader), LogicalTime(0))
+        .expect_err("it is stopping");
     assert_eq!((refusal.status, refusal.code), (Status::SERVICE_UNAVAILABLE, "stopping"));
 }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use keva::kv::command::{Command, Write};
 use keva::kv::version::VersionLimits;
 use keva::limits::{APPLY_BYTES_PER_TURN_MAX, HISTORY_BYTES_DEFAULT, READ_BYTES_PER_TURN_MAX};
-use keva::replica::io::{Consistency, KeyRange, Listing, NotApplied, Outcome, Reply, Request, Ticket};
+use keva::replica::io::{
+    Consistency, KeyRange, Listing, NotApplied, Outcome, Reply, Request, ScanId, Ticket,
+};
 use keva::replica::replica::Replica;
 use keva::util::time::Millis;
 
@@ -126,10 +128,10 @@ fn a_backup_is_forgotten_in_turns() {
     let item = |number| replica.store().get(&format!("k{number}")).expect("it is there");
     let values: Vec<_> = (1..=6).map(|number| item(number).value.clone()).collect();
     let kept = || values.iter().filter(|value| Arc::strong_count(value) > 1).count();
-    replica.begin_backup();
+    replica.begin_scan(ScanId::Backup, KeyRange::default());
     assert_eq!(turns(&mut replica).concat(), []);
     assert_eq!((kept(), replica.status().keys), (6, 1));
-    replica.end_backup();
+    replica.end_scan(ScanId::Backup);
     for left in (0..6).rev() {
         assert!(replica.next_deadline() == Millis(0));
         let _ = sync(&mut replica);

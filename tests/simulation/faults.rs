@@ -247,7 +247,7 @@ impl Faults {
             Class::Stop => {
                 let giver = nodes.iter().position(|node| {
                     let process = node.process.as_ref().filter(|process| !process.node.is_stopping());
-                    process.is_some_and(|process| process.node.backups.refusal().is_some())
+                    process.is_some_and(|process| process.node.scans.has_backup())
                 });
                 // Prefer a node that is sending a backup, because it must abort that.
                 orders.push(Order::Stop(giver.unwrap_or(node)));

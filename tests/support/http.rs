@@ -52,6 +52,8 @@ pub fn view(status: ReplicaStatus, members: Vec<Member<'_>>) -> NodeView<'_> {
         log_bytes: 0,
         client_connections: 1,
         watchers: 0,
+        listings: 0,
+        aborted_listings: 0,
         responses: Box::leak(Box::default()),
         client_traffic: Box::leak(Box::default()),
         certificate: None,

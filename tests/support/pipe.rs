@@ -27,6 +27,8 @@ pub struct PipeState {
     pub is_input_ended: bool,
     /// The node has closed its writing half.
     pub is_output_ended: bool,
+    /// The client reads nothing, until [`Pipe::resume`].
+    pub is_full: bool,
     /// The client is on another host, and does not use TLS.
     pub is_plaintext: bool,
     pub is_tls: bool,
@@ -47,6 +49,13 @@ impl Pipe {
             source,
             Readiness { is_readable: true, is_read_closed, ..Readiness::default() },
         );
+    }
+
+    /// Lets the node write again, in its next turn.
+    pub fn resume(&self, node: &mut Node<MemoryStorage>, now: Millis) {
+        self.state().is_full = false;
+        let source = self.state().source.expect("it was accepted");
+        node.handle_event(now, source, Readiness { is_writable: true, ..Readiness::default() });
     }
 
     pub fn statuses(&self) -> Vec<u16> {
@@ -93,6 +102,9 @@ impl Socket for Pipe {
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.state().is_full {
+            return Err(ErrorKind::WouldBlock.into());
+        }
         self.state().output.extend_from_slice(bytes);
         Ok(bytes.len())
     }

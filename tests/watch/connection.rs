@@ -208,7 +208,7 @@ fn parameters() {
     };
     let watch = |target: &str, headers: &str| match &stream_of(&ask(target, headers).expect(target)).source {
         StreamSource::Changes(subscription) => subscription.clone(),
-        StreamSource::Backup => panic!("{target} is a backup"),
+        other => panic!("{target} is no watch: {other:?}"),
     };
     let plain = watch("a%2Fb?watch", "");
     assert_eq!(*plain.range, KeyRange::key("a/b"));

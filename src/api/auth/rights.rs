@@ -81,6 +81,7 @@ impl Grant {
             Delivery::Stream(stream) => match &stream.source {
                 StreamSource::Changes(subscription) => self.may_read(&subscription.range.prefix),
                 StreamSource::Backup => self.may_read(ALL_KEYS),
+                StreamSource::Listing(listing) => self.may_read(&listing.range.prefix),
             },
         }
     }

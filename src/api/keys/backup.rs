@@ -25,9 +25,10 @@ use crate::api::request::query::Query;
 use crate::http::head::RequestHead;
 use crate::http::json::{WRITE_TO_MEMORY, write_string, write_value};
 use crate::http::problem::Problem;
+use crate::http::response::JSON_LINES;
 use crate::limits::{BACKUP_BEGINNING, BACKUP_FORMAT_VERSION};
 use crate::raft::types::{ClusterId, Index};
-use crate::replica::io::{Consistency, Item, Request, StoredToken, Tokens};
+use crate::replica::io::{Item, KeyRange, Request, StoredToken, Tokens};
 use crate::secrets::TokenHash;
 use crate::util::time::LogicalTime;
 
@@ -35,14 +36,10 @@ use crate::util::time::LogicalTime;
 pub(crate) fn route(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     check_method(head, ALLOW_READ)?;
     let query = Query::parse(query, &["consistency", "timeout"])?;
-    let request = match query.consistency()? {
-        Consistency::Linearizable => Request::Barrier,
-        // A dummy read: the replica answers it as soon as no entry is partly applied.
-        Consistency::Stale => Request::Read { key: String::new(), consistency: Consistency::Stale },
-    };
+    let request = Request::before_scan(&KeyRange::default(), query.consistency()?);
     let timeout_ms = query.timeout_ms()?;
 
-    let head = StreamHead::new(head, "application/x-ndjson; charset=utf-8", false);
+    let head = StreamHead::new(head, JSON_LINES, false);
     let stream = Stream { head, source: StreamSource::Backup, error_form: None };
     Ok(Action::stream(request, timeout_ms, stream))
 }

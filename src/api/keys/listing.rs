@@ -1,23 +1,21 @@
 //! `/v1/storage/keys`: listings as text or JSON, and deletion and renewal by prefix.
 
-use std::io::Write as _;
-
-use crate::api::action::{Action, Wait, WaitTarget};
+use crate::api::action::{Action, Stream, StreamHead, StreamSource, Wait, WaitTarget};
 use crate::api::auth::grant::Grant;
 use crate::api::keys::coordination::renew_prefix;
 use crate::api::keys::follow::watch;
 use crate::api::keys::history::prefix_history;
-use crate::api::keys::value::ttl_s;
+use crate::api::keys::listing_format::{ListingForm, StreamedListing, tagged, write_count, write_key};
 use crate::api::keys::write::WriteResponder;
 use crate::api::request::HttpRequest;
 use crate::api::request::condition::{check_read_conditions, read_condition, refuse_conditions};
-use crate::api::request::headers::{check_method, idempotency_key, prefers_json};
+use crate::api::request::headers::{check_method, idempotency_key, preferred, prefers_json};
 use crate::api::request::query::{Query, bad_parameter};
 use crate::api::responder::{Answer, ListWaiter, NodeState, Responder};
 use crate::http::head::RequestHead;
-use crate::http::json::{WRITE_TO_MEMORY, write_attribution, write_string, write_value};
+use crate::http::json::write_string;
 use crate::http::problem::Problem;
-use crate::http::response::{JSON, Response, SANDBOX, TEXT};
+use crate::http::response::{JSON, JSON_LINES, Response, SANDBOX, TEXT};
 use crate::http::status::Status;
 use crate::kv::command::{Command, Condition, Matcher, Write};
 use crate::limits::KEY_BYTES_MAX;
@@ -45,14 +43,9 @@ const PARAMETERS: &[&str] = &[
     "watch",
 ];
 
-/// The format of a listing.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ListingForm {
-    /// One percent-encoded key per line.
-    Text,
-    /// A JSON object.
-    Json,
-}
+/// The media types of `?limit=all`. All but the first select JSON lines.
+const STREAM_FORMATS: [&str; 4] =
+    ["text/plain", "application/x-ndjson", "application/ndjson", "application/json"];
 
 /// Parses a request to list, renew or delete keys. `query` is still percent-encoded.
 pub(crate) fn route(request: &HttpRequest<'_>, query: &str) -> Result<Action, Problem> {
@@ -79,6 +72,10 @@ fn list(request: &HttpRequest<'_>, query: &str) -> Result<Action, Problem> {
         end: bound(&query, "end")?,
         after: bound(&query, "after")?,
     };
+    if query.get("limit") == Some("all") {
+        return list_all(head, &query, range);
+    }
+
     let listing = listing(&query)?;
     let form = form(head, &query)?;
     let consistency = query.consistency()?;
@@ -103,6 +100,27 @@ fn list(request: &HttpRequest<'_>, query: &str) -> Result<Action, Problem> {
         return Ok(Action::wait(Request::Barrier, timeout_ms, wait));
     }
     Ok(Action::once(Request::List { range, listing, consistency }, timeout_ms, responder))
+}
+
+/// Parses a request for all keys of a range, as a stream.
+fn list_all(head: &RequestHead<'_, '_>, query: &Query<'_>, range: KeyRange) -> Result<Action, Problem> {
+    query.refuse_with("limit=all", &["count", "wait", "watch"])?;
+    let with_values = query.flag("values")?;
+    let is_json = with_values || preferred(head, &STREAM_FORMATS) > 0;
+    if head.is_http_10 && !is_json {
+        return Err(bad_parameter(
+            "over HTTP/1.0, text that ends early would look complete; use HTTP/1.1, also in a proxy, or send \
+             Accept: application/x-ndjson",
+        ));
+    }
+
+    let (form, content_type) =
+        if is_json { (ListingForm::Json, JSON_LINES) } else { (ListingForm::Text, TEXT) };
+    let request = Request::before_scan(&range, query.consistency()?);
+    let listing = StreamedListing { range, form, with_values, condition: read_condition(head, query)? };
+    let head = StreamHead::new(head, content_type, false);
+    let stream = Stream { head, source: StreamSource::Listing(listing), error_form: None };
+    Ok(Action::stream(request, query.timeout_ms()?, stream))
 }
 
 fn listing(query: &Query<'_>) -> Result<Listing, Problem> {
@@ -222,12 +240,6 @@ impl ListWaiter for ListingResponder {
     }
 }
 
-/// The `ETag` of a listing is the store's revision, so every write changes it. It is weak, because text and
-/// JSON share it and because remaining TTLs decrease without a write.
-fn tagged(response: Response, revision: Index) -> Response {
-    Response { etag: Some(revision), is_negotiated: true, ..response.at(revision) }
-}
-
 /// The last key of this page, if another page follows.
 fn next(page: &Page) -> Option<&str> {
     if page.has_more { page.last_key() } else { None }
@@ -250,19 +262,7 @@ fn json(page: &Page, revision: Index, time: LogicalTime, grant: &Grant) -> Respo
         if position > 0 {
             body.push(b',');
         }
-        body.extend_from_slice(b"{\"key\":");
-        write_string(listed.key, &mut body);
-        write!(body, ",\"revision\":{},\"size\":{}", listed.revision, listed.size).expect(WRITE_TO_MEMORY);
-        if let Some(seconds) = ttl_s(listed.ms_left(time)) {
-            write!(body, ",\"ttl\":{seconds}").expect(WRITE_TO_MEMORY);
-        }
-        if let Some(attribution) = listed.attribution {
-            write_attribution(grant.visible_writer(listed.key, attribution), attribution.time_s, &mut body);
-        }
-        if let Some(value) = listed.value {
-            write_value(value, &mut body);
-        }
-        body.push(b'}');
+        write_key(&listed, time, grant, &mut body);
     }
 
     body.extend_from_slice(b"],\"next\":");
@@ -279,7 +279,8 @@ fn count(count: u64, form: ListingForm, revision: Index) -> Response {
     match form {
         ListingForm::Text => Response::new(Status::OK, TEXT, format!("{count}\n")),
         ListingForm::Json => {
-            let body = format!("{{\"revision\":{revision},\"count\":{count}}}\n");
+            let mut body = Vec::new();
+            write_count(revision, count, &mut body);
             Response { policy: Some(SANDBOX), ..Response::new(Status::OK, JSON, body) }
         }
     }

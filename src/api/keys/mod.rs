@@ -7,6 +7,7 @@ pub mod follow;
 pub(crate) mod history;
 pub(crate) mod key;
 pub(crate) mod listing;
+pub mod listing_format;
 pub(crate) mod transaction;
 pub mod transaction_json;
 pub(crate) mod value;

@@ -180,6 +180,9 @@ fn describe_requests(page: &mut Page, view: &NodeView<'_>) {
 
     page.gauge("keva_client_connections", "Open client connections.", view.client_connections);
     page.gauge("keva_watchers", "Open watch streams and long polls.", view.watchers);
+    page.gauge("keva_listings", "Listings with limit=all that are being sent.", view.listings);
+    let help = "Listings with limit=all that were aborted because their revision could not be kept.";
+    page.counter("keva_listings_aborted_total", help, view.aborted_listings);
 
     let clients = view.client_traffic;
     let peers = view.peer_traffic;

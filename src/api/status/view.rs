@@ -37,6 +37,10 @@ pub struct NodeView<'a> {
     pub client_connections: usize,
     /// Open watch streams and long polls.
     pub watchers: usize,
+    /// Listings with `limit=all` that are being sent.
+    pub listings: usize,
+    /// Such listings that were aborted because their revision could not be kept.
+    pub aborted_listings: u64,
     /// Answered requests.
     pub responses: &'a Responses,
     /// Bytes from and to clients.

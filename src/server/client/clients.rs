@@ -486,7 +486,7 @@ fn take_list(list: &mut Vec<Key>) -> Vec<Key> {
     std::mem::replace(list, Vec::with_capacity(2 * list.len()))
 }
 
-/// Delivers watch events and backups to clients.
+/// Delivers watch events, listings and backups to clients.
 impl Outlets for Clients {
     fn unsent_bytes(&self, id: Ticket) -> Option<usize> {
         let key = self.waiting.get(&id)?.client;

@@ -1,0 +1,143 @@
+//! The bytes of a listing: one key of it, and the whole stream of `?limit=all`.
+//!
+//! ```text
+//! {"key":"app/x","revision":8419,"size":4,"value":"text"}
+//! {"revision":8421,"count":1}
+//! ```
+//!
+//! A key has the same form in a stream as on a page. JSON lines end with the line that `?count` would give,
+//! so a stream without it is incomplete. Text has no such line, because scripts take each line for a key.
+//! There, only the last chunk of HTTP/1.1 shows the end.
+
+use std::io::Write as _;
+use std::rc::Rc;
+
+use crate::api::auth::grant::Grant;
+use crate::api::keys::value::ttl_s;
+use crate::api::request::condition::check_read_conditions;
+use crate::http::json::{WRITE_TO_MEMORY, write_attribution, write_string, write_value};
+use crate::http::response::Response;
+use crate::kv::command::Condition;
+use crate::raft::types::Index;
+use crate::replica::io::{Item, KeyRange, Listed};
+use crate::util::percent::percent_encode;
+use crate::util::time::LogicalTime;
+
+/// The format of a listing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ListingForm {
+    /// One percent-encoded key per line.
+    Text,
+    /// A JSON object, or in a stream one for each key.
+    Json,
+}
+
+/// A request for all keys of a range.
+#[derive(Debug)]
+pub struct StreamedListing {
+    /// The keys.
+    pub range: KeyRange,
+    pub(super) form: ListingForm,
+    pub(super) with_values: bool,
+    /// As for a page.
+    pub(super) condition: Condition,
+}
+
+impl StreamedListing {
+    /// The 304 or 412 that replaces the stream, if its condition is false at `revision`.
+    #[must_use]
+    pub fn refusal(&self, revision: Index) -> Option<Response> {
+        let refusal = check_read_conditions(&self.condition, Some(revision), "listing")?;
+        Some(tagged(refusal, revision))
+    }
+}
+
+/// The `ETag` of a listing is the store's revision, so every write changes it. It is weak, because text and
+/// JSON share it and because remaining TTLs decrease without a write.
+#[must_use]
+pub fn tagged(response: Response, revision: Index) -> Response {
+    Response { etag: Some(revision), is_negotiated: true, ..response.at(revision) }
+}
+
+/// Writes the stream of a [`StreamedListing`] in pieces.
+#[derive(Debug)]
+pub struct ListingWriter {
+    form: ListingForm,
+    with_values: bool,
+    revision: Index,
+    /// The cluster time at the start of the stream.
+    time: LogicalTime,
+    grant: Rc<Grant>,
+    count: u64,
+}
+
+impl ListingWriter {
+    /// For the state at `revision` and `time`, and a client with these rights.
+    #[must_use]
+    pub fn new(
+        listing: &StreamedListing,
+        revision: Index,
+        time: LogicalTime,
+        grant: Rc<Grant>,
+    ) -> ListingWriter {
+        ListingWriter {
+            form: listing.form,
+            with_values: listing.with_values,
+            revision,
+            time,
+            grant,
+            count: 0,
+        }
+    }
+
+    /// Writes the line of one key and returns its length in bytes.
+    pub fn item(&mut self, key: &str, item: &Item, out: &mut Vec<u8>) -> usize {
+        let start = out.len();
+        match self.form {
+            ListingForm::Text => percent_encode(key, out),
+            ListingForm::Json => {
+                write_key(&Listed::of(key, item, self.with_values), self.time, &self.grant, out);
+            }
+        }
+        out.push(b'\n');
+        self.count += 1;
+        out.len() - start
+    }
+
+    /// Writes what follows the last key.
+    pub fn end(&self, out: &mut Vec<u8>) {
+        if self.form == ListingForm::Json {
+            write_count(self.revision, self.count, out);
+        }
+    }
+}
+
+/// Writes a key as a JSON object. `time` is the logical time, from which the remaining TTL is computed.
+///
+/// The commands print these objects unchanged, so the order of the fields is part of their output.
+pub(super) fn write_key(listed: &Listed<'_>, time: LogicalTime, grant: &Grant, out: &mut Vec<u8>) {
+    out.extend_from_slice(b"{\"key\":");
+    write_string(listed.key, out);
+    write_number(b",\"revision\":", listed.revision.0, out);
+    write_number(b",\"size\":", listed.size, out);
+    if let Some(seconds) = ttl_s(listed.ms_left(time)) {
+        write_number(b",\"ttl\":", seconds, out);
+    }
+    if let Some(attribution) = listed.attribution {
+        write_attribution(grant.visible_writer(listed.key, attribution), attribution.time_s, out);
+    }
+    if let Some(value) = listed.value {
+        write_value(value, out);
+    }
+    out.push(b'}');
+}
+
+fn write_number(label: &[u8], number: u64, out: &mut Vec<u8>) {
+    out.extend_from_slice(label);
+    out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
+}
+
+/// Writes a number of keys as a line of JSON.
+pub(super) fn write_count(revision: Index, count: u64, out: &mut Vec<u8>) {
+    writeln!(out, "{{\"revision\":{revision},\"count\":{count}}}").expect(WRITE_TO_MEMORY);
+}

@@ -1,0 +1,254 @@
+//! Streams keys as they were at one revision: a backup, and the listings of `?limit=all`.
+//!
+//! The next piece of a stream is produced when its client has read the previous one.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use crate::api::failure::not_applied;
+use crate::api::keys::backup::BackupWriter;
+use crate::api::keys::listing_format::ListingWriter;
+use crate::http::problem::Problem;
+use crate::http::status::Status;
+use crate::replica::io::{Item, KeyRange, NodeStorage, NotApplied, ScanId, Ticket};
+use crate::replica::replica::Replica;
+use crate::util::time::{LogicalTime, Millis};
+use crate::watch::Outlets;
+
+/// Most listings that a node streams at once. Above this, clients get 503. Each is told of every change of a
+/// key.
+pub const LISTINGS_MAX: usize = 64;
+/// Most pieces that one turn produces, so that many streams do not delay other requests.
+const PIECES_PER_TURN_MAX: usize = 4;
+/// A key counts for at least this many bytes of a piece, because a short line is as much work as a longer one.
+const KEY_BYTES_MIN: usize = 64;
+
+/// The backup and the listings that a node is sending.
+#[derive(Debug)]
+pub struct Scans {
+    /// The approximate size of a piece, in bytes.
+    piece_bytes: usize,
+    running: BTreeMap<Ticket, Scan>,
+    /// The clients that are ready for their next piece, in the order in which they are served.
+    ready: VecDeque<Ticket>,
+    /// The number of listings that the store has cancelled.
+    aborted_listings: u64,
+    is_stopping: bool,
+}
+
+/// A stream in progress.
+#[derive(Debug)]
+struct Scan {
+    id: ScanId,
+    writer: Writer,
+    /// Bytes that are encoded but not yet sent.
+    piece: Vec<u8>,
+}
+
+#[derive(Debug)]
+enum Writer {
+    Backup(BackupWriter),
+    Listing(ListingWriter),
+}
+
+impl Scans {
+    /// `piece_bytes` is the size of a piece. A long last value can exceed it.
+    #[must_use]
+    pub fn new(piece_bytes: usize) -> Scans {
+        Scans {
+            piece_bytes,
+            running: BTreeMap::new(),
+            ready: VecDeque::new(),
+            aborted_listings: 0,
+            is_stopping: false,
+        }
+    }
+
+    /// Whether a backup is being sent.
+    #[must_use]
+    pub fn has_backup(&self) -> bool {
+        self.running.values().any(|scan| scan.id == ScanId::Backup)
+    }
+
+    /// The number of listings that are being sent.
+    #[must_use]
+    pub fn listings(&self) -> usize {
+        self.running.len() - usize::from(self.has_backup())
+    }
+
+    /// The number of listings that were aborted because their state was no longer there.
+    #[must_use]
+    pub fn aborted_listings(&self) -> u64 {
+        self.aborted_listings
+    }
+
+    /// Starts a backup of the current state. Nothing is sent until the client's stream is open: see
+    /// [`Scans::drained`].
+    ///
+    /// # Errors
+    /// Another backup is being sent, or the node is stopping.
+    pub fn begin_backup<S: NodeStorage>(
+        &mut self,
+        ticket: Ticket,
+        replica: &mut Replica<S>,
+        time: LogicalTime,
+    ) -> Result<(), Problem> {
+        self.check_running()?;
+        if self.has_backup() {
+            let detail = "this node is sending a snapshot to another client; try again, or use another node";
+            return Err(Problem::new(Status::SERVICE_UNAVAILABLE, "overloaded", detail));
+        }
+
+        let mut piece = Vec::new();
+        let store = replica.store();
+        let cluster = replica.membership().map(|membership| membership.cluster);
+        let writer = BackupWriter::begin(
+            store.applied_index(),
+            store.key_count(),
+            cluster,
+            store.tokens(),
+            time,
+            &mut piece,
+        );
+        replica.begin_scan(ScanId::Backup, KeyRange::default());
+        self.running.insert(ticket, Scan { id: ScanId::Backup, writer: Writer::Backup(writer), piece });
+        Ok(())
+    }
+
+    /// Like [`Scans::begin_backup`], for a listing.
+    ///
+    /// # Errors
+    /// [`LISTINGS_MAX`] are being sent, or the node is stopping.
+    pub fn begin_listing<S: NodeStorage>(
+        &mut self,
+        ticket: Ticket,
+        replica: &mut Replica<S>,
+        range: KeyRange,
+        writer: ListingWriter,
+    ) -> Result<(), Problem> {
+        self.check_running()?;
+        if self.listings() >= LISTINGS_MAX {
+            let detail = format!(
+                "this node is sending {LISTINGS_MAX} listings with limit=all already; try again, use another \
+                 node, or read the keys in pages"
+            );
+            return Err(Problem::new(Status::SERVICE_UNAVAILABLE, "too-many-listings", detail));
+        }
+
+        let id = ScanId::Listing(ticket.0);
+        replica.begin_scan(id, range);
+        self.running.insert(ticket, Scan { id, writer: Writer::Listing(writer), piece: Vec::new() });
+        Ok(())
+    }
+
+    fn check_running(&self) -> Result<(), Problem> {
+        if self.is_stopping { Err(not_applied(NotApplied::Stopping)) } else { Ok(()) }
+    }
+
+    /// A client's stream has opened, or its buffer has drained to half of the limit.
+    pub fn drained(&mut self, ticket: Ticket) {
+        if self.running.contains_key(&ticket) && !self.ready.contains(&ticket) {
+            self.ready.push_back(ticket);
+        }
+    }
+
+    /// Whether [`Scans::advance`] has work that no poll event will announce.
+    #[must_use]
+    pub fn has_work(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    /// Sends the next piece to some of the clients that are ready for it.
+    pub fn advance<S: NodeStorage>(
+        &mut self,
+        now: Millis,
+        replica: &mut Replica<S>,
+        outlets: &mut impl Outlets,
+    ) {
+        for _ in 0..self.ready.len().min(PIECES_PER_TURN_MAX) {
+            let ticket = self.ready.pop_front().expect("they were counted");
+            if outlets.unsent_bytes(ticket).is_some() {
+                self.send_piece(now, ticket, replica, outlets);
+            }
+        }
+    }
+
+    fn send_piece<S: NodeStorage>(
+        &mut self,
+        now: Millis,
+        ticket: Ticket,
+        replica: &mut Replica<S>,
+        outlets: &mut impl Outlets,
+    ) {
+        let Scan { id, writer, piece } = self.running.get_mut(&ticket).expect("only a running scan is ready");
+        let write_item = |key: &str, item: &Item| writer.item(key, item, piece).max(KEY_BYTES_MIN);
+        let Some(is_whole) = replica.advance_scan(*id, self.piece_bytes, write_item) else {
+            return self.on_cancelled(ticket, outlets);
+        };
+        writer.end_piece(piece, is_whole);
+
+        if !piece.is_empty() {
+            outlets.send(now, ticket, &Arc::from(std::mem::take(piece)));
+        } else if !is_whole {
+            // All keys in this batch were newer than the scan. The client is still ready for a piece.
+            self.ready.push_back(ticket);
+        }
+        if is_whole {
+            outlets.end(now, ticket);
+            self.forget(ticket, replica);
+        }
+    }
+
+    /// Aborts a stream whose state the store no longer has.
+    fn on_cancelled(&mut self, ticket: Ticket, outlets: &mut impl Outlets) {
+        let scan = self.running.remove(&ticket).expect("it was running");
+        outlets.close(ticket);
+        if scan.id == ScanId::Backup {
+            log::warn!(
+                "aborted a client's backup: the client reads too slowly for the current write rate, or this \
+                 node has installed a snapshot from the leader"
+            );
+        } else {
+            self.aborted_listings += 1;
+            log::warn!(
+                "aborted a client's listing: the client reads too slowly for the current write rate, or this \
+                 node has installed a snapshot from the leader"
+            );
+        }
+    }
+
+    /// Frees what a client's stream holds, if there is one.
+    pub fn forget<S: NodeStorage>(&mut self, ticket: Ticket, replica: &mut Replica<S>) {
+        if let Some(scan) = self.running.remove(&ticket) {
+            self.ready.retain(|ready| *ready != ticket);
+            replica.end_scan(scan.id);
+        }
+    }
+
+    /// Aborts all streams and refuses new ones, for a shutdown. A partial stream must not look complete.
+    pub fn abort<S: NodeStorage>(&mut self, replica: &mut Replica<S>, outlets: &mut impl Outlets) {
+        self.is_stopping = true;
+        self.ready.clear();
+        for (ticket, scan) in std::mem::take(&mut self.running) {
+            replica.end_scan(scan.id);
+            outlets.close(ticket);
+        }
+    }
+}
+
+impl Writer {
+    fn item(&mut self, key: &str, item: &Item, piece: &mut Vec<u8>) -> usize {
+        match self {
+            Writer::Backup(writer) => writer.item(key, item, piece),
+            Writer::Listing(writer) => writer.item(key, item, piece),
+        }
+    }
+
+    fn end_piece(&mut self, piece: &mut Vec<u8>, is_last: bool) {
+        match self {
+            Writer::Backup(writer) => writer.end_piece(piece, is_last),
+            Writer::Listing(writer) if is_last => writer.end(piece),
+            Writer::Listing(_) => {}
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! `?limit=all`: any number of keys in one response, at one revision.
+
+use keva::replica::io::ScanId;
+use keva::server::scans::LISTINGS_MAX;
+use serde_json::{Value, json};
+
+use crate::callers::{ADMIN, Caller, READER, WEB, guarded, unguarded};
+use support::http::{Client, VALUE_BYTES_MAX, request};
+use support::http_message::{Answer, take_answer};
+use support::pipe::Pipe;
+
+const JSON_LINES: &str = "Accept: application/x-ndjson\r\n";
+const ANYONE: Caller = Caller("");
+
+/// The response on a connection. `None` if it is not complete.
+fn answer(pipe: &Pipe) -> Option<Answer> {
+    take_answer(&mut pipe.state().output.clone(), false).expect("it is HTTP")
+}
+
+fn list(client: &mut Client, caller: Caller, query: &str, headers: &str) -> Answer {
+    let pipe = caller.open(client, &format!("GET keys?limit=all&{query}"), headers, "");
+    answer(&pipe).expect("the response is complete")
+}
+
+fn objects(answer: &Answer) -> Vec<Value> {
+    answer.text().lines().map(|line| serde_json::from_str(line).expect("a line of JSON")).collect()
+}
+
+/// Writes keys whose values need a piece of the stream each.
+fn put_long(client: &mut Client, caller: Caller, keys: &[&str]) {
+    for key in keys {
+        caller.write(client, &format!("PUT key/{key}"), &"v".repeat(VALUE_BYTES_MAX / 3));
+    }
+}
+
+/// Starts a listing with values, whose client reads nothing yet.
+fn begin_unread(client: &mut Client, caller: Caller, prefix: &str) -> Pipe {
+    let pipe = client.pipe.clone();
+    pipe.state().is_full = true;
+    client.feed(caller.request(&format!("GET keys?limit=all&values&prefix={prefix}"), "", ""));
+    client.reconnect();
+    pipe
+}
+
+fn resume(client: &mut Client, pipe: &Pipe) {
+    pipe.resume(&mut client.node, client.now);
+    client.pass(1);
+}
+
+#[test]
+fn a_stream_has_the_keys_of_a_page() {
+    let mut client = unguarded();
+    for target in ["a", "b%0A?ttl=1h", "b/1", "b/2", "c"] {
+        ANYONE.write(&mut client, &format!("PUT key/{target}"), "\u{e4}\"");
+    }
+
+    for range in ["", "prefix=b", "prefix=none", "start=b/&end=c", "after=b/1", "consistency=stale"] {
+        let page = ANYONE.get(&mut client, &format!("keys?{range}"));
+        let stream = list(&mut client, ANYONE, range, "");
+        assert_eq!((stream.status, stream.text().as_str()), (200, page.text()), "{range}");
+        for name in ["Content-Type", "ETag", "Keva-Revision", "Vary", "Content-Security-Policy"] {
+            assert_eq!(stream.header(name), page.header(name), "{name}");
+        }
+
+        for (values, headers) in [("", JSON_LINES), ("", "Accept: application/json\r\n"), ("values", "")] {
+            let query = format!("{range}&{values}");
+            let page = ANYONE.json(&mut client, &format!("keys?{query}"));
+            let mut expected = page["keys"].as_array().expect("a list").clone();
+            expected.push(json!({"revision": 6, "count": expected.len()}));
+
+            let stream = list(&mut client, ANYONE, &query, headers);
+            assert_eq!(objects(&stream), expected, "{query}");
+            assert_eq!(stream.header("Content-Type"), Some("application/x-ndjson; charset=utf-8"));
+        }
+    }
+    assert_eq!(client.metric("keva_listings"), 0.0);
+}
+
+#[test]
+fn a_stream_has_more_keys_than_a_page() {
+    let mut client = unguarded();
+    let keys: Vec<String> = (0..3_000).map(|number| format!("{number:04}")).collect();
+    for batch in keys.chunks(1_000) {
+        let puts: Vec<Value> = batch.iter().map(|key| json!({"put": key, "value": ""})).collect();
+        ANYONE.write(&mut client, "POST txn", &json!({"then": puts}).to_string());
+    }
+    assert_eq!(list(&mut client, ANYONE, "", "").text(), keys.join("\n") + "\n");
+}
+
+#[test]
+fn each_stream_shows_the_revision_at_which_it_began() {
+    let mut client = unguarded();
+    put_long(&mut client, ANYONE, &["k/a", "k/b", "k/c", "k/d"]);
+    let first = begin_unread(&mut client, ANYONE, "k/");
+    ANYONE.write(&mut client, "PUT key/k/b", "new");
+    ANYONE.write(&mut client, "DELETE key/k/c", "");
+    ANYONE.write(&mut client, "PUT key/k/e", "new");
+    let second = begin_unread(&mut client, ANYONE, "k/");
+    ANYONE.write(&mut client, "DELETE keys?all", "");
+    assert_eq!(client.metric("keva_listings"), 2.0);
+
+    for (pipe, expected) in [
+        (second, json!([["k/a", 2], ["k/b", 6], ["k/d", 5], ["k/e", 8], [null, 8]])),
+        (first, json!([["k/a", 2], ["k/b", 3], ["k/c", 4], ["k/d", 5], [null, 5]])),
+    ] {
+        resume(&mut client, &pipe);
+        let lines = objects(&answer(&pipe).expect("it is complete"));
+        let found: Vec<Value> = lines.iter().map(|line| json!([line["key"], line["revision"]])).collect();
+        assert_eq!(Value::from(found), expected);
+    }
+}
+
+#[test]
+fn a_node_sends_a_bounded_number_of_streams() {
+    let mut client = unguarded();
+    put_long(&mut client, ANYONE, &["a", "b"]);
+    let mut pipes: Vec<Pipe> = (0..LISTINGS_MAX).map(|_| begin_unread(&mut client, ANYONE, "")).collect();
+
+    let refused = list(&mut client, ANYONE, "", "");
+    assert_eq!((refused.status, &objects(&refused)[0]["code"]), (503, &json!("too-many-listings")));
+    assert_eq!(ANYONE.get(&mut client, "keys").text(), "a\nb\n");
+    let backup = ANYONE.open(&mut client, "GET /v1/snapshot", "", "");
+    assert_eq!(answer(&backup).expect("it is complete").status, 200);
+
+    // More clients become ready than one turn serves.
+    for pipe in pipes.split_off(LISTINGS_MAX - 6) {
+        pipe.resume(&mut client.node, client.now);
+    }
+    client.pass(1);
+    assert_eq!(list(&mut client, ANYONE, "", "").text(), "a\nb\n");
+    assert_eq!(client.metric("keva_listings"), pipes.len() as f64);
+
+    client.pass(client.context.limits.stall_timeout_ms + 1);
+    client.reconnect();
+    assert_eq!(client.metric("keva_listings"), 0.0, "clients that do not read are disconnected");
+}
+
+#[test]
+fn a_stream_is_cut_when_the_node_stops() {
+    let mut client = unguarded();
+    put_long(&mut client, ANYONE, &["a", "b"]);
+    let pipe = begin_unread(&mut client, ANYONE, "");
+    client.node.ask_to_stop();
+    resume(&mut client, &pipe);
+    assert!(!pipe.is_open() && answer(&pipe).is_none() && !pipe.output().contains("count"));
+}
+
+#[test]
+fn a_stream_is_cut_when_the_store_gives_up_its_revision() {
+    let mut client = unguarded();
+    put_long(&mut client, ANYONE, &["a", "b"]);
+    let pipe = begin_unread(&mut client, ANYONE, "");
+    let ticket = client.calls.last().expect("the listing has one");
+    client.node.replica.end_scan(ScanId::Listing(ticket.0));
+
+    resume(&mut client, &pipe);
+    assert_eq!(pipe.statuses(), [200]);
+    assert!(!pipe.is_open() && answer(&pipe).is_none() && !pipe.output().contains("count"));
+    assert_eq!((client.metric("keva_listings"), client.metric("keva_listings_aborted_total")), (0.0, 1.0));
+}
+
+#[test]
+fn a_stream_follows_the_rights_of_its_token() {
+    let mut client = guarded(None);
+    for key in ["app/a", "db/a"] {
+        ADMIN.write(&mut client, &format!("PUT key/{key}"), "v");
+    }
+    for consistency in ["linearizable", "stale"] {
+        for (caller, prefix, status) in
+            [(WEB, "app/", 200), (WEB, "app", 403), (WEB, "", 403), (ANYONE, "", 401)]
+        {
+            let query = format!("prefix={prefix}&consistency={consistency}");
+            assert_eq!(list(&mut client, caller, &query, "").status, status, "{caller:?} {query}");
+        }
+    }
+    for (caller, writer) in [(WEB, json!("root")), (READER, Value::Null)] {
+        assert_eq!(objects(&list(&mut client, caller, "prefix=app/", JSON_LINES))[0]["writer"], writer);
+    }
+}
+
+#[test]
+fn a_stream_is_cut_when_its_token_is_removed() {
+    let mut client = guarded(None);
+    put_long(&mut client, ADMIN, &["a", "b"]);
+    let [kept, removed] = [Caller("kept"), Caller("removed")].map(|caller| {
+        let token = json!({"sha256": caller.hash().to_string(), "read": [""]});
+        ADMIN.write(&mut client, &format!("PUT /v1/access/{}", caller.0), &token.to_string());
+        begin_unread(&mut client, caller, "")
+    });
+    ADMIN.write(&mut client, "DELETE /v1/access/removed", "");
+    assert!(!removed.is_open());
+    assert_eq!(client.node.scans.listings(), 1);
+
+    resume(&mut client, &kept);
+    assert_eq!(objects(&answer(&kept).expect("it is complete")).len(), 3);
+    assert_eq!(removed.output(), "");
+}
+
+#[test]
+fn conditions_and_head_are_those_of_a_page() {
+    let mut client = unguarded();
+    ANYONE.write(&mut client, "PUT key/a", "v");
+    for (headers, status) in [
+        ("If-None-Match: W/\"2\"\r\n", 304),
+        ("If-None-Match: \"1\"\r\n", 200),
+        ("If-Match: \"2\"\r\n", 200),
+        ("If-Match: \"1\"\r\n", 412),
+    ] {
+        let get = list(&mut client, ANYONE, "", headers);
+        assert_eq!((get.status, get.header("ETag")), (status, Some("W/\"2\"")), "{headers}");
+
+        let mut output = ANYONE.open(&mut client, "HEAD keys?limit=all", headers, "").state().output.clone();
+        let head = take_answer(&mut output, true).expect("it is HTTP").expect("it is complete");
+        assert_eq!((head.headers, output), (get.headers, Vec::new()), "{headers}");
+    }
+}
+
+#[test]
+fn what_cannot_be_streamed_is_refused() {
+    for query in ["count", "watch", "wait=1s", "wait=1s&since=1", "history"] {
+        let refusal = Client::refusal("GET", &format!("/v1/storage/keys?limit=all&{query}"), "", "");
+        assert_eq!(refusal.problem(), (400, "bad-parameter".into()), "{query}");
+    }
+}
+
+/// Without chunks, only the last line of JSON can show that nothing is missing.
+#[test]
+fn http_10_gets_only_json_lines() {
+    let mut client = unguarded();
+    let old =
+        |headers| request("GET", "/v1/storage/keys?limit=all", headers, "").replace("HTTP/1.1", "HTTP/1.0");
+    assert_eq!(client.open(&old("")).statuses(), [400]);
+    assert!(client.open(&old(JSON_LINES)).output().ends_with("\r\n\r\n{\"revision\":1,\"count\":0}\n"));
+}
