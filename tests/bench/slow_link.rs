@@ -20,7 +20,7 @@ const VALUE_BYTES: usize = 100;
 /// The most operations that etcd allows in a transaction by default.
 const ETCD_BATCH_KEYS: usize = 128;
 /// As many as `keva restore` uses.
-const ETCD_CONNECTIONS: usize = 8;
+const ETCD_CONNECTIONS: usize = 16;
 
 /// The times of one round.
 struct Round {

@@ -15,12 +15,12 @@ use crate::cli::client::request::{Request, TXN_PATH};
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::output::warn;
-use crate::limits::PIPELINED_REQUESTS_MAX;
+use crate::limits::{PIPELINED_REQUESTS_MAX, WRITES_IN_FLIGHT_MAX};
 
 /// Largest gap between the cluster's revision and the backup's that is closed with empty transactions.
 pub(crate) const GAP_MAX: u64 = 100_000;
-/// Most connections that send empty transactions.
-const WRITERS_MAX: u64 = 64;
+/// Most connections that send empty transactions. They use half of the writes that a node lets wait.
+const WRITERS_MAX: u64 = WRITES_IN_FLIGHT_MAX as u64 / 2 / PIPELINE_DEPTH;
 /// Empty transactions that one connection sends before it reads their replies.
 const PIPELINE_DEPTH: u64 = PIPELINED_REQUESTS_MAX as u64;
 /// How long a node may take for a pipeline. After that, a single request looks for a node that works.
@@ -39,7 +39,8 @@ struct Gap {
 /// Sends empty transactions until the cluster, which is at `first`, has reached `target`.
 pub(crate) fn advance_revision(client: &Client, first: u64, target: u64) -> Result<(), Failure> {
     let gap = &Gap { first, target, reached: AtomicU64::new(first) };
-    let writer_count = gap.left().div_ceil(PIPELINE_DEPTH).min(WRITERS_MAX);
+    // A writer costs a single request first, so it should send more than one pipeline.
+    let writer_count = gap.left().div_ceil(2 * PIPELINE_DEPTH).min(WRITERS_MAX);
 
     let results: Vec<Result<(), Failure>> = thread::scope(|scope| {
         let mut writers = Vec::new();

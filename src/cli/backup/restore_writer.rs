@@ -16,7 +16,7 @@ use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
 
 /// Most batches in flight. Each needs a connection.
-const BATCHES_IN_FLIGHT_MAX: usize = 8;
+const BATCHES_IN_FLIGHT_MAX: usize = 16;
 /// A batch is slow if it takes longer than this, or than its share of the timeout.
 const QUICK_MAX: Duration = Duration::from_secs(1);
 
@@ -233,11 +233,12 @@ mod tests {
                 pipeline.send(batch).expect("a dry run asks no node");
                 pipeline.in_flight.len()
             };
-            let counts: Vec<usize> =
-                (0..10).map(|number| in_flight_after(vec![line(&format!("a{number}"), 1)])).collect();
-            assert_eq!(counts, [1, 2, 3, 4, 5, 6, 7, 8, 8, 8]);
+            for number in 1..=BATCHES_IN_FLIGHT_MAX + 2 {
+                let count = in_flight_after(vec![line(&format!("a{number:02}"), 1)]);
+                assert_eq!(count, number.min(BATCHES_IN_FLIGHT_MAX));
+            }
 
-            assert_eq!(in_flight_after(vec![line("b", 1), line("a9", 1)]), 1, "it repeats a key");
+            assert_eq!(in_flight_after(vec![line("b", 1), line("a18", 1)]), 1, "it repeats a key");
             assert_eq!(in_flight_after(vec![line("c", 1)]), 2);
             assert_eq!(in_flight_after(vec![line("d", BATCH_BYTES)]), 1, "it is large");
         });
@@ -245,13 +246,15 @@ mod tests {
 
     #[test]
     fn the_window_grows_only_while_batches_are_quick() {
-        let mut window = Window::new(Duration::from_secs(4));
-        let mut sizes = vec![window.size];
-        for millis in [500, 1, 1, 1, 1, 1, 1, 1, 501, 501, 501, 501, 1] {
+        let mut window = Window::new(Duration::from_secs(8));
+        let mut size_after = |millis: u64| {
             window.on_batch(Duration::from_millis(millis));
-            sizes.push(window.size);
+            window.size
+        };
+        for count in 1..=BATCHES_IN_FLIGHT_MAX {
+            assert_eq!(size_after(500), BATCHES_IN_FLIGHT_MAX.min(1 + count));
         }
-        assert_eq!(sizes, [1, 2, 3, 4, 5, 6, 7, 8, 8, 4, 2, 1, 1, 2]);
+        assert_eq!([501, 501, 501, 501, 501, 1].map(size_after), [8, 4, 2, 1, 1, 2]);
         assert_eq!(Window::new(Duration::from_secs(600)).quick, QUICK_MAX);
     }
 }
