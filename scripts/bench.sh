@@ -26,7 +26,7 @@ Options:
                          encrypted   with etcd: the same with TLS for clients and encryption between
                                      the nodes. Keva's clients send a stored token. Takes as long
                          slow-link   with etcd: restoring and listing many keys at a follower, with a
-                                     round trip of 30 ms between the nodes. Takes two minutes
+                                     round trip of 30 ms between the nodes. Takes a few minutes
                          hand-overs  with etcd: 20 and 200 contenders for one lock. Fails if Keva
                                      grants it out of order. Takes 12 times --seconds
                          renewals    with etcd: the time of a renewal and of a read, for Keva also with

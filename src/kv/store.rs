@@ -419,8 +419,8 @@ impl Store {
         self.views.scans.insert(id, FrozenView::new(self.applied_index, range));
     }
 
-    /// Passes the next keys of a scan to `visit`, in order, until `budget` bytes are used. `visit` returns the
-    /// cost of each key. Returns whether the scan is complete.
+    /// Passes the next keys of a scan to `visit`, in order, until `budget` bytes are used. `visit` returns
+    /// the cost of each key. Returns whether the scan is complete.
     ///
     /// Returns `None` if the scan was cancelled, because too much has changed since it started or a snapshot
     /// from the leader has replaced the state.

@@ -71,8 +71,8 @@ impl<S: NodeStorage> Node<S> {
         Ok(())
     }
 
-    /// The rights with which a stream begins. The token may have gained some since the request arrived, and the
-    /// stream must end if it loses them.
+    /// The rights with which a stream begins. The token may have gained some since the request arrived, and
+    /// the stream must end if it loses them.
     fn pin_grant(&mut self, ticket: Ticket) -> Rc<Grant> {
         let grant = self.grant(ticket);
         self.clients.waiting.get_mut(&ticket).expect("the request is pending").grant =

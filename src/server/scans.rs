@@ -20,7 +20,7 @@ use crate::watch::Outlets;
 pub const LISTINGS_MAX: usize = 64;
 /// Most pieces that one turn produces, so that many streams do not delay other requests.
 const PIECES_PER_TURN_MAX: usize = 4;
-/// A key counts for at least this many bytes of a piece, because a short line is as much work as a longer one.
+/// A key counts for at least this many bytes of a piece, because a short line is as much work as that.
 const KEY_BYTES_MIN: usize = 64;
 
 /// The backup and the listings that a node is sending.

@@ -1,4 +1,4 @@
-//! A blocking client of etcd's gRPC services, with the calls that locks, leases and listings need. A failed call panics.
+//! A blocking client of etcd's gRPC services, for locks, leases and listings. A failed call panics.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

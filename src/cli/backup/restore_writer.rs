@@ -1,7 +1,7 @@
 //! Writes the keys of a backup to a running cluster, with several batches in flight.
 //!
-//! Each batch has its own thread and client, and so its own retries. The results are taken in the order of the
-//! file, so the output does not depend on timing.
+//! Each batch has its own thread and client, and so its own retries. The results are taken in the order of
+//! the file, so the output does not depend on timing.
 
 use std::collections::VecDeque;
 use std::thread::{self, Scope, ScopedJoinHandle};
@@ -20,8 +20,8 @@ const BATCHES_IN_FLIGHT_MAX: usize = 16;
 /// A batch is slow if it takes longer than this, or than its share of the timeout.
 const QUICK_MAX: Duration = Duration::from_secs(1);
 
-/// Writes the keys, and returns how many were written. After a failure, no further batch is sent, and those in
-/// flight are awaited. `in_use` is `None` if the cluster had no keys.
+/// Writes the keys, and returns how many were written. After a failure, no further batch is sent, and those
+/// in flight are awaited. `in_use` is `None` if the cluster had no keys.
 pub(crate) fn write_keys(
     client: &mut Client,
     lines: impl Iterator<Item = Result<KeyLine, Failure>>,
@@ -115,7 +115,7 @@ impl Pipeline<'_, '_> {
         let Some(lowest) = keys.clone().min() else { return Ok(()) };
         let highest = keys.max().expect("there is a lowest key");
 
-        // Batches may overtake each other. If a file that is not sorted repeats a key, its last line must win.
+        // Batches may overtake each other. If an unsorted file repeats a key, its last line must win.
         let may_repeat_key = *lowest <= self.highest_key;
         if *highest > self.highest_key {
             self.highest_key.clone_from(highest);

@@ -54,8 +54,9 @@ struct Lines<'a> {
     left_out: u64,
 }
 
-/// All keys as one JSON object. It has the revision of the first keys, so a watch from there misses no change.
-/// After a failure the object stays open, so that a part of the keys cannot be mistaken for all of them.
+/// All keys as one JSON object. It has the revision of the first keys, so a watch from there misses no
+/// change. After a failure the object stays open, so that a part of the keys cannot be mistaken for all of
+/// them.
 #[derive(Default)]
 struct JsonObject {
     has_keys: bool,

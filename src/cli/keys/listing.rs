@@ -1,7 +1,7 @@
 //! Reads the keys of a range: as one stream, or page by page.
 //!
-//! A stream shows one revision, and costs one round trip. Pages take over if the node cannot send a stream, or
-//! if it ends early. They continue after the last key that has arrived, each at its own revision.
+//! A stream shows one revision, and costs one round trip. Pages take over if the node cannot send a stream,
+//! or if it ends early. They continue after the last key that has arrived, each at its own revision.
 
 use std::borrow::Cow;
 use std::io::{BufRead as _, BufReader, Read as _};
