@@ -25,6 +25,8 @@ Options:
                                      included
                          encrypted   with etcd: the same with TLS for clients and encryption between
                                      the nodes. Keva's clients send a stored token. Takes as long
+                         memory      with redis: the memory of --keys keys, written in order, at random,
+                                     and with a TTL. Takes about ten minutes
                          slow-link   with etcd: restoring and listing many keys at a follower, with a
                                      round trip of 30 ms between the nodes. Takes a few minutes
                          hand-overs  with etcd: 20 and 200 contenders for one lock. Fails if Keva
@@ -46,8 +48,9 @@ Options:
   --value-bytes N      length of the values in bytes [default: 256]
   --overwrites N       for growth: how many overwrites [default: 1000000]
   --overwritten-keys N for growth: how many keys [default: 1000]
-  --keys N             for keys, rejoin, amplification and listing: how many keys [default: 1000000]
-  --key-value-bytes N  for keys, rejoin and listing: length of their values in bytes [default: 100]
+  --keys N             for keys, memory, rejoin, amplification and listing: how many keys
+                       [default: 1000000]
+  --key-value-bytes N  for the same, but amplification: length of their values in bytes [default: 100]
   --slow-link-keys N   for slow-link: how many keys [default: 100000]
   --watchers N         for watchers: clients that watch keys that never change [default: 5000]. Each
                        needs an open file here and in the node: see ulimit -Hn

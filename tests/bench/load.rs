@@ -14,6 +14,7 @@ mod growth;
 mod hand_overs;
 mod listing;
 mod lock_client;
+mod memory;
 mod patroni;
 mod protocol;
 mod renewals;
@@ -63,6 +64,8 @@ enum Part {
     Watchers,
     /// Beside etcd or another Keva: the throughput with TLS, encryption between the nodes, and a stored token.
     Encrypted,
+    /// Beside Redis: the memory that many keys take.
+    Memory,
     /// Beside etcd: restoring and listing many keys at a follower, with the nodes 30 ms apart.
     SlowLink,
     /// Beside etcd: many contenders for one lock.
@@ -115,7 +118,7 @@ struct Options {
     /// Keys that the growth part overwrites
     #[arg(long, default_value_t = 1_000)]
     overwritten_keys: usize,
-    /// Keys of the keys, rejoin, amplification and listing parts
+    /// Keys of the keys, memory, rejoin, amplification and listing parts
     #[arg(long, default_value_t = 1_000_000)]
     keys: usize,
     /// Length of their values in bytes
@@ -172,6 +175,7 @@ fn main() {
             Part::Listing => listing::listing(&options),
             Part::Watchers => watchers::watchers(&options),
             Part::Encrypted => beside::throughput(&options, Links::Encrypted),
+            Part::Memory => memory::memory(&options),
             Part::SlowLink => slow_link::slow_link(&options),
             Part::HandOvers => hand_overs::hand_overs(&options),
             Part::Renewals => renewals::renewals(&options),
@@ -192,6 +196,9 @@ fn parts(options: &Options) -> Vec<Part> {
             parts.push(Part::Encrypted);
             parts.extend(ETCD_PARTS);
         }
+        if options.beside.contains(&Other::Redis) {
+            parts.push(Part::Memory);
+        }
         return parts;
     }
 
@@ -205,9 +212,13 @@ fn parts(options: &Options) -> Vec<Part> {
             let message = "encrypted needs --beside etcd or --beside-keva";
             Options::command().error(ErrorKind::MissingRequiredArgument, message).exit();
         }
-        if is_beside && !needs_etcd && !matches!(part, Part::Throughput | Part::Encrypted) {
-            let message =
-                "with --beside, --only takes throughput, encrypted, slow-link, hand-overs, renewals and wear";
+        if *part == Part::Memory && !options.beside.contains(&Other::Redis) {
+            Options::command()
+                .error(ErrorKind::MissingRequiredArgument, "memory needs --beside redis")
+                .exit();
+        }
+        if is_beside && !needs_etcd && !matches!(part, Part::Throughput | Part::Encrypted | Part::Memory) {
+            let message = "with --beside, --only takes throughput, encrypted, memory, slow-link, hand-overs, renewals and wear";
             Options::command().error(ErrorKind::ArgumentConflict, message).exit();
         }
     }
