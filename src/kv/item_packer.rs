@@ -80,9 +80,9 @@ impl ItemPacker {
         Record { key: key.as_bytes(), body, attachment }
     }
 
-    pub(super) fn unpack(&self, record: Record<'_>) -> Item {
-        let flags = record.body[0];
-        let mut rest = &record.body[1..];
+    pub(super) fn unpack(&self, body: &[u8], attachment: Option<Arc<[u8]>>) -> Item {
+        let flags = body[0];
+        let mut rest = &body[1..];
         let revision = Index(take_number(&mut rest));
 
         let mut expires_at = None;
@@ -106,7 +106,7 @@ impl ItemPacker {
             attribution = Some(Attribution { time_s, writer });
         }
 
-        let value = record.attachment.map_or_else(|| rest.into(), Arc::clone);
+        let value = attachment.unwrap_or_else(|| rest.into());
         Item { value, content_type, revision, expires_at, lease, attribution }
     }
 

@@ -78,11 +78,15 @@ impl PartialEq for Items {
 impl Items {
     pub(super) fn get(&self, key: &str) -> Option<Item> {
         let record = self.map.get(key.as_bytes())?;
-        Some(self.packer.unpack(record))
+        Some(self.unpack(record))
     }
 
     pub(super) fn contains(&self, key: &str) -> bool {
         self.map.get(key.as_bytes()).is_some()
+    }
+
+    fn unpack(&self, record: Record<'_>) -> Item {
+        self.packer.unpack(record.body, record.attachment.cloned())
     }
 
     pub(super) fn count(&self) -> u64 {
@@ -110,7 +114,7 @@ impl Items {
         first: Bound<&str>,
     ) -> impl Iterator<Item = (&'a str, Item)> + use<'a> {
         let records = self.map.iter_from(first.map(str::as_bytes));
-        records.map(|record| (text(record.key), self.packer.unpack(record)))
+        records.map(|record| (text(record.key), self.unpack(record)))
     }
 
     /// Like [`Items::iter_from`], without the cost of the items.
@@ -139,8 +143,9 @@ impl Items {
 
     /// Sets a key, and returns its previous item.
     pub(super) fn put(&mut self, key: &str, item: &Item) -> Option<Item> {
-        let slot = self.map.slot(key.as_bytes());
-        let old = slot.get().map(|record| self.packer.unpack(record));
+        let mut slot = self.map.slot(key.as_bytes());
+        let attachment = slot.take_attachment();
+        let old = slot.get().map(|record| self.packer.unpack(record.body, attachment));
         slot.set(self.packer.pack(key, item, &mut Body::new()));
 
         if let Some(old) = &old {
@@ -153,8 +158,9 @@ impl Items {
 
     /// Removes a key, and returns its item.
     pub(super) fn remove(&mut self, key: &str) -> Option<Item> {
-        let slot = self.map.slot(key.as_bytes());
-        let old = self.packer.unpack(slot.get()?);
+        let mut slot = self.map.slot(key.as_bytes());
+        let attachment = slot.take_attachment();
+        let old = self.packer.unpack(slot.get()?.body, attachment);
         slot.clear();
 
         self.packer.release(&old);

@@ -1,24 +1,30 @@
 //! A sorted map from byte strings to short records, packed into pages.
 //!
 //! A tree with a slot and two allocations for each key needs about 190 bytes besides the data. Here, up to 32
-//! neighbours share one allocation, and a key needs about 10. The pages stand in groups, so that adding one
-//! moves few others. A lookup is three binary searches: for the group, the page and the record.
+//! neighbours share one allocation, and a key needs about 10. The pages stand in groups of up to 32. A lookup
+//! is three binary searches: for the group, the page and the record.
 
 use std::ops::Bound;
+use std::sync::Arc;
 
 use crate::kv::packed_page::{PAGE_RECORDS_MAX, Page, Record, release_spare};
 
 /// A page with fewer records is joined with a neighbour, if both fit in one.
 const PAGE_RECORDS_MIN: usize = PAGE_RECORDS_MAX / 4;
-/// A group with more pages is split. It is small in unit tests, so that few keys make many groups.
-const GROUP_PAGES_MAX: usize = if cfg!(test) { 4 } else { 256 };
 
 /// The map. Equal content can be divided into pages in different ways, and equality ignores that.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PackedMap {
     /// No group and no page is empty.
-    groups: Vec<Vec<Page>>,
+    groups: Vec<Group>,
     len: usize,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Group {
+    /// The first key of each page. Searching the pages themselves would miss the cache at every step.
+    first_keys: Page,
+    pages: Vec<Page>,
 }
 
 /// Where a key is, or would be. It is valid until the map changes.
@@ -37,11 +43,6 @@ pub(super) struct Slot<'a> {
     location: Location,
 }
 
-/// The position of the last element that begins at or before `key`, or else of the first.
-fn position_for<T>(key: &[u8], elements: &[T], first_key: impl Fn(&T) -> &[u8]) -> usize {
-    elements[1..].partition_point(|element| first_key(element) <= key)
-}
-
 impl PackedMap {
     pub(super) fn len(&self) -> usize {
         self.len
@@ -52,7 +53,7 @@ impl PackedMap {
     }
 
     pub(super) fn first(&self) -> Option<Record<'_>> {
-        Some(self.groups.first()?[0].get(0))
+        Some(self.groups.first()?.pages[0].get(0))
     }
 
     /// Iterates in key order, starting at `first`.
@@ -65,7 +66,7 @@ impl PackedMap {
             start.record += 1;
         }
 
-        let pages = self.groups[start.group..].iter().flatten().skip(start.page);
+        let pages = self.groups[start.group..].iter().flat_map(|group| &group.pages).skip(start.page);
         pages.flat_map(move |page| page.records_from(std::mem::take(&mut start.record)))
     }
 
@@ -76,17 +77,16 @@ impl PackedMap {
 
     /// Adds a key without a body, for a map that is used as a set.
     pub(super) fn add_key(&mut self, key: &[u8]) {
-        self.slot(key).set(Record { key, body: &[], attachment: None });
+        self.slot(key).set(Record::of_key(key));
     }
 
     fn locate(&self, key: &[u8]) -> Location {
-        if self.groups.is_empty() {
-            return Location::default();
-        }
+        let Some((_, later_groups)) = self.groups.split_first() else { return Location::default() };
+        let group = later_groups.partition_point(|group| group.first_keys.first_key() <= key);
+        let Group { first_keys, pages } = &self.groups[group];
+        let page = first_keys.search(key).unwrap_or_else(|next| next.saturating_sub(1));
 
-        let group = position_for(key, &self.groups, |pages| pages[0].first_key());
-        let page = position_for(key, &self.groups[group], Page::first_key);
-        let found = self.groups[group][page].search(key);
+        let found = pages[page].search(key);
         let (Ok(record) | Err(record)) = found;
         Location { group, page, record, is_occupied: found.is_ok() }
     }
@@ -95,64 +95,102 @@ impl PackedMap {
         if !location.is_occupied {
             return None;
         }
-        Some(self.groups[location.group][location.page].get(location.record))
+        Some(self.groups[location.group].pages[location.page].get(location.record))
     }
 
-    fn insert(&mut self, location: Location, record: Record<'_>) {
-        if self.groups.is_empty() {
-            self.groups.push(vec![Page::default()]);
-        }
+    fn page_mut(&mut self, location: Location) -> &mut Page {
+        &mut self.groups[location.group].pages[location.page]
+    }
+
+    fn insert(&mut self, mut location: Location, record: Record<'_>) {
         self.len += 1;
-
-        let pages = &mut self.groups[location.group];
-        let page = &mut pages[location.page];
-        if page.len() < PAGE_RECORDS_MAX {
-            return page.insert(location.record, record);
+        if self.groups.is_empty() {
+            let mut page = Page::default();
+            page.insert(0, record);
+            self.groups.push(Group::default());
+            return self.groups[0].insert_page(0, page);
         }
 
+        if self.page_mut(location).is_full() {
+            self.split(location);
+            location = self.locate(record.key);
+        }
+        self.page_mut(location).insert(location.record, record);
+        if location.record == 0 {
+            self.groups[location.group].update_first_key(location.page);
+        }
+    }
+
+    /// Splits a page, and its group if that is full then.
+    fn split(&mut self, location: Location) {
         // Keys often come in order, so a page that grows at its end stays fuller.
-        let is_last = location.record == page.len();
-        let kept = if is_last { PAGE_RECORDS_MAX - PAGE_RECORDS_MIN } else { PAGE_RECORDS_MAX / 2 };
-        let mut next = page.split_off(kept);
-        match location.record.checked_sub(kept) {
-            Some(position) => next.insert(position, record),
-            None => page.insert(location.record, record),
-        }
-        pages.reserve_exact(1);
-        pages.insert(location.page + 1, next);
+        let is_at_end = location.record == PAGE_RECORDS_MAX;
+        let kept = if is_at_end { PAGE_RECORDS_MAX - PAGE_RECORDS_MIN } else { PAGE_RECORDS_MAX / 2 };
+        let next_page = self.page_mut(location).split_off(kept);
+        let group = &mut self.groups[location.group];
+        group.insert_page(location.page + 1, next_page);
 
-        if pages.len() > GROUP_PAGES_MAX {
-            let next_group = pages.split_off(pages.len() / 2);
-            pages.shrink_to_fit();
+        if group.first_keys.is_full() {
+            let next_group = group.split_off(group.pages.len() / 2);
             self.groups.insert(location.group + 1, next_group);
         }
     }
 
     fn remove(&mut self, location: Location) {
         self.len -= 1;
-        let pages = &mut self.groups[location.group];
-        pages[location.page].remove(location.record);
+        let group = &mut self.groups[location.group];
+        let page = &mut group.pages[location.page];
+        page.remove(location.record);
 
-        let left = pages[location.page].len();
+        let left = page.len();
         if left == 0 {
-            pages.remove(location.page);
-        } else if left < PAGE_RECORDS_MIN {
-            join_with_neighbour(pages, location.page);
+            group.remove_page(location.page);
+        } else if location.record == 0 {
+            group.update_first_key(location.page);
+        }
+        if (1..PAGE_RECORDS_MIN).contains(&left) {
+            group.join_with_neighbour(location.page);
         }
 
-        release_spare(pages);
-        if pages.is_empty() {
+        if group.pages.is_empty() {
             self.groups.remove(location.group);
+            release_spare(&mut self.groups);
         }
     }
 }
 
-/// Joins a page with the next one, or the last page with the previous one, if both fit in one.
-fn join_with_neighbour(pages: &mut Vec<Page>, position: usize) {
-    let second = (position + 1).min(pages.len() - 1);
-    if second > 0 && pages[second - 1].len() + pages[second].len() <= PAGE_RECORDS_MAX {
-        let next = pages.remove(second);
-        pages[second - 1].append(next);
+impl Group {
+    fn insert_page(&mut self, position: usize, page: Page) {
+        self.first_keys.insert(position, Record::of_key(page.first_key()));
+        self.pages.reserve_exact(1);
+        self.pages.insert(position, page);
+    }
+
+    fn remove_page(&mut self, position: usize) -> Page {
+        self.first_keys.remove(position);
+        let page = self.pages.remove(position);
+        release_spare(&mut self.pages);
+        page
+    }
+
+    fn update_first_key(&mut self, position: usize) {
+        self.first_keys.replace(position, Record::of_key(self.pages[position].first_key()));
+    }
+
+    /// Keeps the first `count` pages, and returns a group with the others.
+    fn split_off(&mut self, count: usize) -> Group {
+        let rest = Group { first_keys: self.first_keys.split_off(count), pages: self.pages.split_off(count) };
+        self.pages.shrink_to_fit();
+        rest
+    }
+
+    /// Joins a page with the next one, or the last page with the previous one, if both fit in one.
+    fn join_with_neighbour(&mut self, position: usize) {
+        let second = (position + 1).min(self.pages.len() - 1);
+        if second > 0 && self.pages[second - 1].len() + self.pages[second].len() <= PAGE_RECORDS_MAX {
+            let next = self.remove_page(second);
+            self.pages[second - 1].append(next);
+        }
     }
 }
 
@@ -161,11 +199,19 @@ impl Slot<'_> {
         self.map.record_at(self.location)
     }
 
+    /// See [`Page::take_attachment`].
+    pub(super) fn take_attachment(&mut self) -> Option<Arc<[u8]>> {
+        if !self.location.is_occupied {
+            return None;
+        }
+        self.map.page_mut(self.location).take_attachment(self.location.record)
+    }
+
     /// The record must have the key of this slot.
     pub(super) fn set(self, record: Record<'_>) {
         let Slot { map, location } = self;
         if location.is_occupied {
-            map.groups[location.group][location.page].replace(location.record, record);
+            map.page_mut(location).replace(location.record, record);
         } else {
             map.insert(location, record);
         }
@@ -188,11 +234,13 @@ impl PartialEq for PackedMap {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::sync::Arc;
 
     use proptest::prelude::*;
 
     use super::*;
+
+    /// Enough for several groups.
+    const KEYS: u16 = 2_048;
 
     /// For each key: the body and the attachment.
     type Plain = BTreeMap<Vec<u8>, Content>;
@@ -211,7 +259,7 @@ mod tests {
     }
 
     fn runs() -> impl Strategy<Value = Vec<Run>> {
-        let run = (0..400_u16, -3..=3_i16, 1..150_u16, any::<Option<u8>>(), 1..5_u16);
+        let run = (0..KEYS, -3..=3_i16, 1..KEYS / 2, any::<Option<u8>>(), 1..5_u16);
         let run = run.prop_map(|(first, step, count, body_len, attached)| Run {
             first,
             step,
@@ -219,12 +267,12 @@ mod tests {
             body_len,
             attached,
         });
-        prop::collection::vec(run, 1..20)
+        prop::collection::vec(run, 1..12)
     }
 
     /// The empty key, and keys that are prefixes of others, are among them.
     fn key(number: u16) -> Vec<u8> {
-        format!("{number:03}").trim_end_matches('0').into()
+        format!("{number:04}").trim_end_matches('0').into()
     }
 
     fn record<'a>((key, (body, attachment)): (&'a Vec<u8>, &'a Content)) -> Record<'a> {
@@ -237,8 +285,10 @@ mod tests {
     }
 
     fn assert_compact(map: &PackedMap) {
-        for pages in &map.groups {
-            assert!((1..=GROUP_PAGES_MAX).contains(&pages.len()));
+        for Group { first_keys, pages } in &map.groups {
+            assert!(
+                first_keys.records_from(0).map(|record| record.key).eq(pages.iter().map(Page::first_key))
+            );
             assert!(pages.iter().all(|page| page.len() > 0));
             let records: usize = pages.iter().map(Page::len).sum();
             assert!(pages.len() <= 2 + records / 4, "{} pages for {records} keys", pages.len());
@@ -246,7 +296,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(64))]
+        #![proptest_config(ProptestConfig::with_cases(32))]
 
         #[test]
         fn it_behaves_like_a_plain_map(runs in runs()) {
@@ -254,7 +304,7 @@ mod tests {
             let mut plain = Plain::new();
             for run in runs {
                 for done in 0..run.count {
-                    let number = run.first.wrapping_add_signed(run.step * done.cast_signed()) % 400;
+                    let number = run.first.wrapping_add_signed(run.step * done.cast_signed()) % KEYS;
                     let key = key(number);
                     let slot = map.slot(&key);
                     assert_eq!(slot.get(), plain.get_key_value(&key).map(record));

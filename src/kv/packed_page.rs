@@ -36,6 +36,13 @@ pub(super) struct Page {
     attached: u64,
 }
 
+impl Record<'_> {
+    /// A record that is only a key.
+    pub(super) fn of_key(key: &[u8]) -> Record<'_> {
+        Record { key, body: &[], attachment: None }
+    }
+}
+
 /// A mask with the bits of the first `count` records.
 fn first_bits(count: usize) -> u64 {
     (1 << count) - 1
@@ -55,6 +62,10 @@ pub(super) fn release_spare<T>(list: &mut Vec<T>) {
 impl Page {
     pub(super) fn len(&self) -> usize {
         self.starts.len()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.starts.is_full()
     }
 
     /// The key of the first record.
@@ -111,6 +122,16 @@ impl Page {
         self.attached = before | (self.attached ^ before) >> 1;
     }
 
+    /// Takes the attachment of a record that is about to be replaced or removed, and leaves an empty one. A
+    /// clone would have to fetch its counter from memory.
+    pub(super) fn take_attachment(&mut self, position: usize) -> Option<Arc<[u8]>> {
+        if !self.has_attachment(position) {
+            return None;
+        }
+        let place = self.attachments_before(position);
+        Some(std::mem::take(&mut self.attachments[place]))
+    }
+
     /// Keeps the first `count` records, and returns a page with the others.
     pub(super) fn split_off(&mut self, count: usize) -> Page {
         let kept_bytes = self.starts[count];
@@ -165,23 +186,20 @@ impl Page {
     fn resize(&mut self, position: usize, len: usize) -> &mut [u8] {
         let old = self.span(position);
         let end = old.start + len;
-        let later_starts = &mut self.starts[position + 1..];
         if end > old.end {
-            let growth = offset(end - old.end);
+            let growth = end - old.end;
             let old_total = self.bytes.len();
-            self.bytes.reserve_exact(usize::from(growth));
-            self.bytes.resize(old_total + usize::from(growth), 0);
+            self.bytes.reserve_exact(growth);
+            self.bytes.resize(old_total + growth, 0);
             self.bytes.copy_within(old.end..old_total, end);
-            for start in later_starts {
-                *start += growth;
-            }
         } else if end < old.end {
-            let shrinkage = offset(old.end - end);
             self.bytes.drain(end..old.end);
             release_spare(&mut self.bytes);
-            for start in later_starts {
-                *start -= shrinkage;
-            }
+        }
+
+        let shift = offset(end).wrapping_sub(offset(old.end));
+        for start in &mut self.starts[position + 1..] {
+            *start = start.wrapping_add(shift);
         }
         &mut self.bytes[old.start..end]
     }

@@ -1,6 +1,5 @@
 //! A version: the record of one change of one key, with what the key was before.
 
-use std::cmp::Ordering;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -26,7 +25,7 @@ pub struct Version {
 }
 
 /// The order of versions, from the oldest to the newest.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Position {
     /// The entry that made the change.
     pub revision: Index,
@@ -52,21 +51,6 @@ pub struct VersionLimits {
     pub memory_bytes: Option<u64>,
     /// What the versions may cost while a disk is full. `None`: no disk is.
     pub disk_bytes: Option<u64>,
-}
-
-/// Each write compares some hundred positions. One wide number does that faster than two fields.
-impl Ord for Position {
-    fn cmp(&self, other: &Position) -> Ordering {
-        let number =
-            |position: &Position| u128::from(position.revision.0) << 64 | u128::from(position.number);
-        number(self).cmp(&number(other))
-    }
-}
-
-impl PartialOrd for Position {
-    fn partial_cmp(&self, other: &Position) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
 }
 
 impl Position {

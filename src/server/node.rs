@@ -193,6 +193,7 @@ impl<S: NodeStorage> Node<S> {
     ///
     /// # Errors
     /// If the storage fails. The node must then send nothing more, and the process must exit.
+    #[inline(always)]
     pub fn do_step(&mut self, clock: &dyn Fn() -> Millis) -> Result<(), StorageError> {
         self.step = match self.step() {
             Step::Read => {
