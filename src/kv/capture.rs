@@ -32,7 +32,7 @@ pub(super) struct Capture {
     /// The versions that are not written yet.
     versions: VecDeque<Arc<Version>>,
     pub(super) view: FrozenView,
-    /// The value of the last item that was visited, if it is written in slices, and how much of it is written.
+    /// The last item's value, if it is written in slices, and how much of it is written.
     long_value: Option<(Arc<[u8]>, usize)>,
     /// The hash of everything written so far.
     pub(super) hash: StateHash,

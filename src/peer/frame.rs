@@ -171,7 +171,7 @@ fn decode_tail(message: &mut Message, tail: &[u8]) -> Result<(), FrameError> {
             *entries = Entries::decode(tail.to_vec()).map_err(FrameError::Entries)?;
         }
         Message::Forward { payloads } | Message::AppendAbridged { parts: payloads, .. } => {
-            *payloads = decode_payloads(tail)?
+            *payloads = decode_payloads(tail)?;
         }
         Message::Renew { payload } => {
             [*payload] = decode_payloads(tail)?.try_into().map_err(|_| FrameError::Payloads)?;

@@ -60,7 +60,7 @@ pub(super) struct Leader {
     pub(super) heartbeat_deadline: Millis,
     /// The index of the first entry of this leader's term.
     pub(super) noop_index: Index,
-    /// The last entry of [`Raft::propose_large`](crate::raft::raft::Raft::propose_large), until it is committed.
+    /// The last entry of `Raft::propose_large`, until it is committed.
     pub(super) large_entry: Entries,
     pub(super) transfer: Option<Transfer>,
     /// A proposal was refused for lack of space. Smaller ones may still fit, so the disk does not count as

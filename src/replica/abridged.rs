@@ -1,10 +1,10 @@
 //! Spares the origin of a large write from receiving its own value back.
 //!
-//! The leader cuts such an entry after the head of its payload, which has all that the leader has stamped. The
-//! origin puts the rest back from its waiting write. Raft on both sides sees an ordinary `AppendEntries`.
+//! The leader cuts such an entry after the head of its payload, which has all that the leader has stamped.
+//! The origin puts the rest back from its waiting write. Raft on both sides sees an ordinary `AppendEntries`.
 //!
-//! - **Safety:** the origin uses only the write with the entry's ID, and only if the result has the length and
-//!   the checksum of the leader's entry.
+//! - **Safety:** the origin uses only the write with the entry's ID, and only if the result has the length
+//!   and the checksum of the leader's entry.
 //! - **Progress:** the origin may no longer have the write, after a timeout or a restart. It then gives Raft
 //!   an empty probe after the last entry, which the leader could have sent as well. The rejection makes the
 //!   leader send the entries again, and it abridges an entry only the first time.

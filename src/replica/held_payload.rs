@@ -1,5 +1,5 @@
-//! The payload of a write while a node holds it. A large one shares its memory with its entry, and gives it up
-//! when the entry is committed, so that a node has two copies of a value on its way, not five.
+//! The payload of a write while a node holds it. A large one shares its memory with its entry, and gives it
+//! up when the entry is committed, so that a node has two copies of a value on its way, not five.
 
 use std::ops::Deref;
 

@@ -7,8 +7,8 @@
 //! A removed token must also stop working soon. So the applied tokens are trusted only for
 //! [`TOKENS_TRUSTED_MS`] after the start of a read barrier that passed. While clients use tokens, the node
 //! renews this trust in the background, and requests do not wait. After [`TOKENS_IN_USE_MS`] without such a
-//! request it lets the trust lapse, so that an idle cluster sends only heartbeats. The next request then waits
-//! for one barrier. An open stream needs no trust: it ends when the node applies the removal.
+//! request it lets the trust lapse, so that an idle cluster sends only heartbeats. The next request then
+//! waits for one barrier. An open stream needs no trust: it ends when the node applies the removal.
 //!
 //! | request | is held for a barrier | if the barrier fails |
 //! |---|---|---|
