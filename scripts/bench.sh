@@ -27,6 +27,9 @@ Options:
                                      the nodes. Keva's clients send a stored token. Takes as long
                          memory      with redis: the memory of --keys keys, written in order, at random,
                                      and with a TTL. Takes about ten minutes
+                         slow-disk   with etcd, and only if named: writes and reads while each sync
+                                     takes 500 ms. Needs strace, and the right to attach it. Takes 14
+                                     times --seconds
                          slow-link   with etcd: restoring and listing many keys at a follower, with a
                                      round trip of 30 ms between the nodes. Takes a few minutes
                          hand-overs  with etcd: 20 and 200 contenders for one lock. Fails if Keva

@@ -21,6 +21,7 @@ mod renewals;
 mod report;
 mod scenarios;
 mod setup;
+mod slow_disk;
 mod slow_link;
 mod store;
 mod swarm;
@@ -66,6 +67,8 @@ enum Part {
     Encrypted,
     /// Beside Redis: the memory that many keys take.
     Memory,
+    /// Beside etcd: the time of a write and of a read, with slow syncs. It runs only if it is named.
+    SlowDisk,
     /// Beside etcd: restoring and listing many keys at a follower, with the nodes 30 ms apart.
     SlowLink,
     /// Beside etcd: many contenders for one lock.
@@ -176,6 +179,7 @@ fn main() {
             Part::Watchers => watchers::watchers(&options),
             Part::Encrypted => beside::throughput(&options, Links::Encrypted),
             Part::Memory => memory::memory(&options),
+            Part::SlowDisk => slow_disk::slow_disk(&options),
             Part::SlowLink => slow_link::slow_link(&options),
             Part::HandOvers => hand_overs::hand_overs(&options),
             Part::Renewals => renewals::renewals(&options),
@@ -203,9 +207,9 @@ fn parts(options: &Options) -> Vec<Part> {
     }
 
     for part in &options.only {
-        let needs_etcd = ETCD_PARTS.contains(part);
+        let needs_etcd = ETCD_PARTS.contains(part) || *part == Part::SlowDisk;
         if needs_etcd && !has_etcd {
-            let message = "slow-link, hand-overs, renewals and wear need --beside etcd";
+            let message = "slow-disk, slow-link, hand-overs, renewals and wear need --beside etcd";
             Options::command().error(ErrorKind::MissingRequiredArgument, message).exit();
         }
         if *part == Part::Encrypted && !has_etcd && options.beside_keva.is_none() {
@@ -218,7 +222,7 @@ fn parts(options: &Options) -> Vec<Part> {
                 .exit();
         }
         if is_beside && !needs_etcd && !matches!(part, Part::Throughput | Part::Encrypted | Part::Memory) {
-            let message = "with --beside, --only takes throughput, encrypted, memory, slow-link, hand-overs, renewals and wear";
+            let message = "with --beside, --only takes the parts that --help lists for it";
             Options::command().error(ErrorKind::ArgumentConflict, message).exit();
         }
     }
