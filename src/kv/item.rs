@@ -15,7 +15,7 @@ pub(super) const LEASE_BYTES: usize = 16;
 // value has an allocation of its own, and so may a content type.
 const KEY_OVERHEAD_BYTES: usize = 96;
 const CONTENT_TYPE_OVERHEAD_BYTES: usize = 32;
-const TTL_OVERHEAD_BYTES: usize = 32;
+const TTL_OVERHEAD_BYTES: usize = 64;
 /// The lease, and the deadline that a leader keeps for it.
 const LEASE_OVERHEAD_BYTES: usize = 192;
 /// Most bytes of memory that an item needs besides its key, value and content type.
@@ -46,7 +46,7 @@ pub struct Item {
     /// When the key expires, if it has a time to live. For a key with a lease, this is the *horizon*: the
     /// latest time at which it expires, unless another renewal is logged.
     pub expires_at: Option<LogicalTime>,
-    /// Set if the key was renewed since its last write. Keys that were renewed together have the same one.
+    /// Set if the key was renewed since its last write. Keys that were renewed together have equal leases.
     pub lease: Option<Arc<Lease>>,
     /// Who wrote the key, and when. `None` if that happened below format level 3.
     pub attribution: Option<Attribution>,

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use crate::kv::history::{Change, ChangeKind};
 use crate::kv::item::Item;
 use crate::kv::outcome::Applied;
+use crate::kv::range::KeyRange;
 use crate::kv::store::Store;
 use crate::kv::version::{Before, Position, Version};
 use crate::raft::types::Index;
@@ -45,6 +46,7 @@ impl Store {
             self.versions.forget(position);
         }
         self.remove_key(revision, key.into(), ChangeKind::Delete, OldValue::Forget);
+        self.views.forget(&KeyRange::key(key));
     }
 
     /// Deleting a missing key is no change.
@@ -104,7 +106,9 @@ impl Store {
         if searched == max {
             return None;
         }
-        self.remove_prefix(revision, prefix, OldValue::Forget, max)
+        let outcome = self.remove_prefix(revision, prefix, OldValue::Forget, max)?;
+        self.views.forget(&KeyRange::prefix(prefix));
+        Some(outcome)
     }
 
     /// Drops up to `max` versions that exceed a new budget. Returns `None` if there are more.

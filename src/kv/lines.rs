@@ -17,7 +17,7 @@ use crate::util::pack::{element_len, pack_elements, unpack_elements};
 use crate::util::time::LogicalTime;
 
 /// Bytes of memory that a waiter needs in addition to its future item: its line, and its indexes.
-const WAITER_OVERHEAD_BYTES: usize = 640;
+const WAITER_OVERHEAD_BYTES: usize = 608;
 
 /// The approximate memory of a waiter, in bytes. It covers the item that the waiter becomes, so a grant needs
 /// no more memory.

@@ -372,7 +372,7 @@ impl Store {
     /// Starting is cheap; each item that changes before it is written costs a copy of its key.
     ///
     /// # Panics
-    /// When a snapshot is already in progress, or an entry is partly applied.
+    /// When a snapshot is already in progress, or the state is not settled.
     pub fn begin_snapshot(&mut self) -> u64 {
         assert!(self.is_settled(), "a snapshot needs a settled state");
         assert!(self.views.capture.is_none(), "one snapshot at a time");
@@ -412,7 +412,7 @@ impl Store {
     /// this ID is cancelled.
     ///
     /// # Panics
-    /// When an entry is partly applied.
+    /// When the state is not settled.
     pub fn begin_scan(&mut self, id: ScanId, range: KeyRange) {
         assert!(self.is_settled(), "a scan needs a settled state");
         self.views.end_scan(id);

@@ -8,6 +8,7 @@ use crate::kv::count::Count;
 use crate::kv::frozen_view::FrozenView;
 use crate::kv::item::Item;
 use crate::kv::items::Items;
+use crate::kv::range::KeyRange;
 use crate::kv::versions::Versions;
 
 /// Most bytes of keys and values that are kept for the backup and all listings, because they changed before a
@@ -61,6 +62,20 @@ impl Views {
             let holders = self.scans.iter().filter(|(_, scan)| scan.saved.bytes() > 0);
             let largest = holders.max_by_key(|(id, scan)| (**id != ScanId::Backup, scan.saved.bytes()));
             let (&id, _) = largest.expect("some scan holds these bytes");
+            self.end_scan(id);
+        }
+    }
+
+    /// Ends the listings that have yet to send an old value of a key in the range.
+    pub(super) fn forget(&mut self, range: &KeyRange) {
+        let mut ended = Vec::new();
+        for (id, scan) in &self.scans {
+            let first_saved = scan.saved.keys_from(range.first()).next();
+            if *id != ScanId::Backup && first_saved.is_some_and(|key| range.contains(key)) {
+                ended.push(*id);
+            }
+        }
+        for id in ended {
             self.end_scan(id);
         }
     }

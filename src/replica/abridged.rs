@@ -6,8 +6,8 @@
 //! - **Safety:** the origin uses only the write with the entry's ID, and only if the result has the length
 //!   and the checksum of the leader's entry.
 //! - **Progress:** the origin may no longer have the write, after a timeout or a restart. It then gives Raft
-//!   an empty probe after the last entry, which the leader could have sent as well. The rejection makes the
-//!   leader send the entries again, and it abridges an entry only the first time.
+//!   an empty probe after the last entry, which the leader could have sent as well. The leader then
+//!   sends the entries again, at the latest after the next heartbeat. It abridges an entry only the first time.
 //! - **Older nodes** never get the message, because it needs [`ABRIDGED_LEVEL`].
 
 use crate::kv::payload::{PAYLOAD_HEAD_BYTES, id_of};

@@ -59,12 +59,18 @@ impl<S: NodeStorage> Replica<S> {
         live_peers.chain(own).filter(|(id, _)| self.raft.configuration().is_voter(*id))
     }
 
+    /// The memory that counts towards the limits, in bytes.
+    pub(super) fn counted_bytes(&self) -> u64 {
+        let mut bytes = self.store.memory_bytes();
+        if self.level() < HISTORY_LEVEL {
+            bytes += UNPACKED_KEY_EXTRA_BYTES * self.store.key_count();
+        }
+        bytes
+    }
+
     /// On the leader: for each live voter, by how many bytes the keys may still grow.
     fn rooms(&self, now: Millis) -> impl Iterator<Item = (NodeId, u64)> {
-        let mut used_bytes = self.store.memory_bytes();
-        if self.level() < HISTORY_LEVEL {
-            used_bytes += UNPACKED_KEY_EXTRA_BYTES * self.store.key_count();
-        }
+        let used_bytes = self.counted_bytes();
         self.data_limits(now).map(move |(id, limit)| (id, limit.saturating_sub(used_bytes)))
     }
 

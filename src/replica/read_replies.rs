@@ -26,7 +26,8 @@ fn value_reply(item: Option<Item>) -> (Outcome, usize) {
 impl<S: NodeStorage> Replica<S> {
     /// Answers reads until the turn's budget is used up. The others follow in later turns.
     pub(super) fn answer_ready_reads(&mut self) {
-        // A prefix delete that spans several turns must not be visible before it is complete.
+        // A prefix delete that spans several turns must not be visible before it is complete, nor may
+        // discarded keys seem to be missing.
         if !self.store.is_settled() {
             return;
         }

@@ -451,10 +451,10 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// Begins a scan of the current state, which a client reads piece by piece while later entries are
-    /// applied. Call it right after a read was answered: no entry is partly applied then.
+    /// applied. Call it right after a read was answered: the state is settled then.
     ///
     /// # Panics
-    /// When an entry is partly applied.
+    /// When the state is not settled.
     pub fn begin_scan(&mut self, id: ScanId, range: KeyRange) {
         self.store.begin_scan(id, range);
     }

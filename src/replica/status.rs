@@ -43,7 +43,7 @@ impl<S: NodeStorage> Replica<S> {
             leader_is_full: self.raft.leader_is_full(),
             keys: self.store.key_count(),
             data_bytes: self.store.data_bytes(),
-            data_memory_bytes: self.store.memory_bytes(),
+            data_memory_bytes: self.counted_bytes(),
             memory: self.memory,
             level: self.level(),
             can_upgrade: self.can_upgrade(),

@@ -115,7 +115,7 @@ impl<S: NodeStorage> Node<S> {
     pub(super) fn advance_streams(&mut self) {
         self.scans.advance(self.now, &mut self.replica, &mut self.clients);
         self.hub.pump(self.now, self.replica.history(), self.replica.store(), &mut self.clients);
-        for (ticket, wait_outcome) in self.hub.take_wait_outcomes() {
+        for (ticket, wait_outcome) in self.hub.take_wait_outcomes(self.replica.store()) {
             if wait_outcome == WaitOutcome::Unsure {
                 self.clients.end(self.now, ticket);
             }

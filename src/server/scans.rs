@@ -211,8 +211,8 @@ impl Scans {
         } else {
             self.aborted_listings += 1;
             log::warn!(
-                "aborted a client's listing: the client reads too slowly for the current write rate, or this \
-                 node has installed a snapshot from the leader"
+                "aborted a client's listing: the client reads too slowly for the current write rate, a value in \
+                 it was forgotten, or this node has installed a snapshot from the leader"
             );
         }
     }

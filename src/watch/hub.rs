@@ -189,7 +189,7 @@ impl Hub {
 
     /// Dispatches changes and handles due timers, within the budget of one turn.
     pub fn pump(&mut self, now: Millis, history: &History, store: &Store, outlets: &mut dyn Outlets) {
-        // Watchers must not see the store while a removal is only partly applied.
+        // Watchers must not see the store while a removal is only partly applied, or its keys are discarded.
         if !store.is_settled() {
             return;
         }
@@ -225,8 +225,12 @@ impl Hub {
     }
 
     /// Returns finished long polls, limited to the budget of one turn: many may have waited for the same
-    /// large value.
-    pub fn take_wait_outcomes(&mut self) -> Vec<(Ticket, WaitOutcome)> {
+    /// large value. Their answers may be read from the store, so there are none while that is not settled.
+    pub fn take_wait_outcomes(&mut self, store: &Store) -> Vec<(Ticket, WaitOutcome)> {
+        if !store.is_settled() {
+            return Vec::new();
+        }
+
         let cost_min = WATCH_BYTES_PER_TURN_MAX / WATCHERS_PER_TURN_MAX;
         let mut budget = WATCH_BYTES_PER_TURN_MAX;
         let mut count = 0;

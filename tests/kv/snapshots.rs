@@ -149,6 +149,24 @@ fn listings_share_the_bound_of_a_backup_and_give_way_to_it() {
     assert_eq!(running(&mut state.store), [true, false, true, true]);
 }
 
+#[test]
+fn a_listing_ends_rather_than_send_a_forgotten_value() {
+    let forget_key = Command::Forget { key: "a/1".into(), condition: Condition::default() };
+    for forget in [forget_key, Command::ForgetPrefix { prefix: "a/".into() }] {
+        let mut state = Machine { store: applied(["a/1", "b/1"].map(|key| put(key, "secret")).into()) };
+        let scans = [(ScanId::Backup, ""), (ScanId::Listing(1), ""), (ScanId::Listing(2), "b/")];
+        for (id, prefix) in scans {
+            state.store.begin_scan(id, KeyRange::prefix(prefix));
+        }
+
+        for command in [delete("a/1"), delete("b/1"), forget] {
+            let _ = state.run(command);
+        }
+        let running = scans.map(|(id, _)| state.store.advance_scan(id, 0, |_, _| 0).is_some());
+        assert_eq!(running, [true, false, true]);
+    }
+}
+
 /// A slow client must not make the node keep all data twice.
 #[test]
 fn a_backup_ends_when_too_much_has_changed() {

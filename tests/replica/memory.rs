@@ -113,9 +113,12 @@ fn what_fits_in_one_order_fits_in_every_order() {
 fn keys_count_as_packed_only_after_the_upgrade() {
     let keys_that_fit = |(mut cluster, [leader, ..]): (Cluster, [NodeId; 3])| {
         cluster.limit_memory(leader, 2_000);
-        (0..)
-            .take_while(|number| put_bytes(&mut cluster, leader, &format!("{number:03}"), 1) == WRITTEN)
-            .count()
+        let mut keys = 0;
+        while put_bytes(&mut cluster, leader, &format!("{keys:03}"), 1) == WRITTEN {
+            keys += 1;
+        }
+        assert!(cluster.status(leader).data_memory_bytes > 1_900, "the status counts in the same way");
+        keys
     };
     assert_eq!(keys_that_fit(Cluster::of_three(1)), 10);
     assert_eq!(keys_that_fit(Cluster::upgraded(1, |_| {})), 20);

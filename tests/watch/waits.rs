@@ -68,6 +68,23 @@ fn a_renewal_ends_only_the_waits_for_any_write_of_its_key() {
     assert_eq!(world.ended(), [(other_key, 2)]);
 }
 
+/// Its answer would say that the key is missing.
+#[test]
+fn no_wait_ends_while_the_keys_are_discarded() {
+    let mut world = World::new(100_000);
+    world.apply(put("a", b"x"));
+    let write = world.wait(KeyRange::key("a"), WaitFor::Write, Some(1), 99_000);
+    world.hub.on_renewed("a");
+    let settled = world.store.clone();
+    world.store.discard_keys();
+    world.pump();
+    assert_eq!(world.fired, []);
+
+    world.store.replace(settled);
+    world.pump();
+    assert_eq!(world.fired, [(write, WaitOutcome::Renewed)]);
+}
+
 /// One change may end very many waits. Their responses are spread over several turns.
 #[test]
 fn a_long_value_is_not_given_to_all_in_one_turn() {

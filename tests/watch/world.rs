@@ -220,7 +220,7 @@ impl World {
             self.hub.finish_barrier(!self.is_cut_off);
             self.hub.pump(self.now, &self.history, &self.store, &mut self.pipes);
         }
-        self.fired.extend(self.hub.take_wait_outcomes());
+        self.fired.extend(self.hub.take_wait_outcomes(&self.store));
     }
 
     /// Lets a reader take up to `count` bytes.

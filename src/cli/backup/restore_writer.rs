@@ -20,8 +20,8 @@ const BATCHES_IN_FLIGHT_MAX: usize = 16;
 /// A batch is slow if it takes longer than this, or than its share of the timeout.
 const QUICK_MAX: Duration = Duration::from_secs(1);
 
-/// Writes the keys, and returns how many were written. After a failure, no further batch is sent, and those
-/// in flight are awaited. `in_use` is `None` if the cluster had no keys.
+/// Writes the keys, and returns how many were written. Batches are awaited in order. Once a failed one
+/// is reached, no further batch is sent. `in_use` is `None` if the cluster had no keys.
 pub(crate) fn write_keys(
     client: &mut Client,
     lines: impl Iterator<Item = Result<KeyLine, Failure>>,

@@ -172,7 +172,7 @@ impl Versions {
 
 fn item_memory(name: &str, value: &[u8], content_type: Option<&str>, has_ttl: bool) -> usize {
     let for_type = content_type.map_or(0, |content_type| 32 + content_type.len());
-    let for_ttl = if has_ttl { 32 + name.len() } else { 0 };
+    let for_ttl = if has_ttl { 64 + name.len() } else { 0 };
     96 + name.len() + value.len() + for_type + for_ttl
 }
 
@@ -188,7 +188,7 @@ impl Model {
         for waiter in &self.waiters {
             let wanted = &waiter.attempt.acquisition;
             let has_ttl = wanted.ttl_ms.is_some();
-            bytes += 640 + item_memory(&wanted.key, &wanted.value, wanted.content_type.as_deref(), has_ttl);
+            bytes += 608 + item_memory(&wanted.key, &wanted.value, wanted.content_type.as_deref(), has_ttl);
         }
         bytes as u64
     }
