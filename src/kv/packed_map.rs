@@ -311,7 +311,7 @@ mod tests {
 
                     if let Some(len) = run.body_len {
                         let body = (0..len).map(|byte| byte ^ number.to_le_bytes()[0]).collect();
-                        let attachment = if number % run.attached == 0 { Some(key[..].into()) } else { None };
+                        let attachment = if number.is_multiple_of(run.attached) { Some(key[..].into()) } else { None };
                         let content = (body, attachment);
                         slot.set(record((&key, &content)));
                         plain.insert(key.clone(), content);
