@@ -115,7 +115,7 @@ pub enum Command {
     Renew(Box<Renewal>),
     /// Delete renewed keys, whose deadlines only the leader knows. Only the leader proposes this.
     ExpireLeases {
-        /// At most `EXPIRIES_MAX` keys, each with the [entry](crate::kv::items::Lease::entry) of the lease
+        /// At most `EXPIRIES_MAX` keys, each with the [entry](crate::kv::item::Lease::entry) of the lease
         /// that the leader saw expire. A key that was written or renewed by an entry since then is kept.
         keys: Vec<(String, Index)>,
     },
