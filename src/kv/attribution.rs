@@ -29,10 +29,10 @@ pub struct Attribution {
     pub writer: Writer,
 }
 
-/// The name of a writer.
+/// The name of a writer. Each version and each change has two, so it is a single pointer.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
-pub struct Writer(Arc<str>);
+pub struct Writer(Arc<String>);
 
 impl Deref for Writer {
     type Target = str;
@@ -44,19 +44,19 @@ impl Deref for Writer {
 
 impl From<String> for Writer {
     fn from(name: String) -> Writer {
-        Writer(name.into())
+        Writer(Arc::new(name))
     }
 }
 
 impl From<&str> for Writer {
     fn from(name: &str) -> Writer {
-        Writer(name.into())
+        Writer::from(name.to_owned())
     }
 }
 
 impl From<Writer> for String {
     fn from(writer: Writer) -> String {
-        writer.0.to_string()
+        Arc::unwrap_or_clone(writer.0)
     }
 }
 

@@ -3,7 +3,6 @@
 use crate::logging;
 use crate::net::throttle::Throttle;
 use crate::raft::members::{Configuration, Member};
-use crate::raft::raft::Raft;
 use crate::raft::types::{Index, NodeId, Term};
 use crate::replica::io::{MemberStatus, NodeStorage, RoleName};
 use crate::replica::replica::Replica;
@@ -89,7 +88,7 @@ impl StatusTracker {
         self.log_replay(now, replica.store().applied_index(), raft.commit_index());
         self.log_member_status(replica.member_status());
         self.log_space(raft.storage().is_full(), raft.leader_is_full());
-        self.update_role(raft)
+        self.update_role(raft.role(), raft.term(), raft.leader())
     }
 
     /// A write was refused for lack of memory. If it was large, the status does not show that.
@@ -112,10 +111,7 @@ impl StatusTracker {
         }
     }
 
-    fn update_role(&mut self, raft: &Raft<impl NodeStorage>) -> bool {
-        let role = raft.role();
-        let term = raft.term();
-        let leader = raft.leader();
+    fn update_role(&mut self, role: RoleName, term: Term, leader: Option<NodeId>) -> bool {
         if role == self.role && term == self.term && leader == self.leader {
             return false;
         }

@@ -70,7 +70,8 @@ fn a_small_gap_of_revisions_is_closed_with_few_syncs() {
 /// The node has fewer connections than a restore would use. The last line repeats the first key.
 #[test]
 fn many_batches_are_restored_and_reported_in_order() {
-    let cluster = Cluster::start_with(&ClusterOptions::new(1).settings("[limits]\nclient_connections = 2\n"));
+    let mut cluster =
+        Cluster::start_with(&ClusterOptions::new(1).settings("[limits]\nclient_connections = 2\n"));
     assert_eq!(put(&mut cluster.client(0), "15?ttl=1h", "new").status, 200);
     let long = "v".repeat(140_000);
     let mut lines: Vec<String> =
@@ -83,8 +84,14 @@ fn many_batches_are_restored_and_reported_in_order() {
     assert_eq!(keys.join(" "), "10 11 12 13 14 15 16 17 18 19 20 21 10");
 
     assert_eq!(run(&cluster, "restore --merge saved").0, "12\n");
-    assert_eq!(["10", "15"].map(|key| value(&cluster, key)), ["last", "new"]);
-    assert_eq!(cluster.client(0).ask("GET", "/v1/storage/keys?count", &[], b"").text(), "12\n");
+
+    // The connections of the command count towards the limit until the node has read their ends.
+    cluster.node(0).kill();
+    cluster.start_node(0);
+    let mut client = cluster.client(0);
+    let texts = ["key/10", "key/15", "keys?count"]
+        .map(|path| client.ask("GET", &format!("/v1/storage/{path}"), &[], b"").text());
+    assert_eq!(texts, ["last", "new", "12\n"]);
 }
 
 /// Keys as a backup has them, keys as they are now, and whether a restore into the cluster in use writes them.
