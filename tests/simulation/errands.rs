@@ -6,6 +6,7 @@ use keva::limits::STANDSTILL_ECHO_MS;
 use crate::answer::Answer;
 use crate::call::{Call, Progress};
 use crate::claims::{Attempt, Claim, Told};
+use crate::node::CLOCK_RATE_MIN;
 use crate::plan::stream;
 use crate::requests::Request;
 use crate::world::World;
@@ -30,9 +31,10 @@ impl World {
         })
     }
 
-    /// After a standstill, a node takes requests for late ones for a while.
+    /// After a standstill, a node takes requests for late ones for a while, by its own clock.
     pub(crate) fn await_fresh_input(&mut self, core: &[usize]) {
-        self.run_for(STANDSTILL_ECHO_MS * 1000 + self.env.plan.unit());
+        let echo_us = STANDSTILL_ECHO_MS * 1000 * 1000 / CLOCK_RATE_MIN;
+        self.run_for(echo_us + self.env.plan.unit());
         self.await_recovery(core);
     }
 

@@ -30,6 +30,8 @@ use support::storage_fixture::SimStorage;
 const KEVA_PORT: u16 = 1;
 /// How long a turn takes at least.
 pub(crate) const TURN_US: u64 = 30;
+/// The speed of the slowest clock, in thousandths of true time.
+pub(crate) const CLOCK_RATE_MIN: u64 = 800;
 
 /// Why a process ends in the middle of a turn.
 #[derive(Debug)]
@@ -61,7 +63,7 @@ pub(crate) struct Clock {
 impl Clock {
     pub(crate) fn new(now: u64, rng: &mut Rng, plan: &Plan, is_calm: bool) -> Clock {
         let drifts = plan.classes.has(Class::Drift) && !is_calm;
-        let rate = if drifts { rng.u64(800..=1200) } else { 1000 };
+        let rate = if drifts { rng.u64(CLOCK_RATE_MIN..=1200) } else { 1000 };
         Clock { started: now, offset_us: rng.u64(..2_000), rate }
     }
 
