@@ -19,13 +19,14 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
-    /// A snapshot of the node's own log, whose digests are `log`. It ends at a random entry that the newest snapshot
-    /// does not cover yet. `None` when there is no such entry.
+    /// A snapshot of the node's own log. As in a real node, it covers only durable entries, whose digests are `log`. It
+    /// ends at a random entry that the newest snapshot does not cover yet. `None` when there is no such entry.
     pub(crate) fn of_log(node: &Node, log: &[u64], rng: &mut Rng) -> Option<Draft> {
         let newest = node.snapshot().map_or(0, |meta| meta.last.index.0);
-        let index = rng.range(newest, node.last_index().0 + 1).max(newest + 1);
+        let index = rng.range(newest, log.len() as u64 + 1).max(newest + 1);
+        let covered = log.get(..index as usize)?.to_vec();
         let term = node.term(Index(index))?;
-        Some(Draft::new(EntryId::new(term, Index(index)), log[..index as usize].to_vec(), None, rng))
+        Some(Draft::new(EntryId::new(term, Index(index)), covered, None, rng))
     }
 
     /// A snapshot from the leader of the current term, which has committed entries that this node lacks. The node may

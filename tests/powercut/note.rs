@@ -21,6 +21,8 @@ pub(crate) enum Note {
     Publish {
         /// The log has the last entry that it covers.
         keeps_log: bool,
+        /// It is the node's own, and not from a leader.
+        is_own: bool,
         /// From index 1 on.
         covered: Vec<u64>,
     },
@@ -46,7 +48,7 @@ impl Note {
         match self {
             Note::Opened(found) => format!("opened: {}", found.summary()),
             Note::Append(digests) => format!("append {} entries", digests.len()),
-            Note::Publish { keeps_log, covered } => {
+            Note::Publish { keeps_log, covered, .. } => {
                 let rest = if *keeps_log { "the log stays" } else { "no log after it" };
                 format!("publish a snapshot up to {}, {rest}", covered.len())
             }

@@ -50,7 +50,13 @@ impl Promises {
                 state.floor = state.floor.min(state.log.len());
             }),
             Note::HardState(hard_state) => self.change(|state| state.hard_state = *hard_state),
-            Note::Publish { keeps_log, covered } => self.change(|state| {
+            // Another helper writes it, so it can become durable before or after any pending change of the log.
+            Note::Publish { is_own: true, covered, .. } => {
+                let with_snapshot = |state: &State| State { covered: covered.len(), ..state.clone() };
+                let later_states: Vec<State> = self.states.iter().map(with_snapshot).collect();
+                self.states.extend(later_states);
+            }
+            Note::Publish { keeps_log, covered, .. } => self.change(|state| {
                 state.covered = covered.len();
                 if *keeps_log {
                     state.floor = state.floor.max(covered.len());
@@ -59,8 +65,11 @@ impl Promises {
                     state.floor = covered.len();
                 }
             }),
-            // Publishing also makes all earlier writes durable.
-            Note::Published => self.states = vec![self.state().clone()],
+            // A snapshot from the leader leaves only the last state, because it waits for all earlier writes.
+            Note::Published => {
+                let covered = self.state().covered;
+                self.states.retain(|state| state.covered == covered);
+            }
             Note::Synced => {
                 let mut state = self.state().clone();
                 state.floor = state.log.len();

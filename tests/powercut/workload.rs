@@ -234,7 +234,7 @@ impl Workload {
         }
         let node = self.node.as_mut().expect("the storage is open");
         let draft = if is_own {
-            Draft::of_log(node, &self.log, &mut self.rng)
+            Draft::of_log(node, &self.log[..self.durable as usize], &mut self.rng)
         } else {
             Some(Draft::of_leader(node, &self.log, &mut self.rng))
         };
@@ -251,7 +251,7 @@ impl Workload {
         let node = self.node.as_mut().expect("the storage is open");
         let keeps_log = draft.is_of(node);
         let covered = draft.covered().to_vec();
-        say(&Note::Publish { keeps_log, covered });
+        say(&Note::Publish { keeps_log, is_own: draft.expected().is_none(), covered });
         loop {
             match node.finish_snapshot(draft.expected())? {
                 SnapshotProgress::Done(_) => break,
