@@ -38,11 +38,12 @@ macro_rules! topic {
 }
 
 /// All topics, in reading order.
-pub static TOPICS: [Topic; 10] = [
+pub static TOPICS: [Topic; 11] = [
     topic!("install", "packages, containers, starting and stopping nodes, upgrades"),
     topic!("api", "the HTTP API: requests, status codes and limits"),
     topic!("recipes", "locks, counters and watches with curl or BusyBox"),
     topic!("commands", "using keva in a shell"),
+    topic!("programs", "keys as variables, files and lists of servers for your programs"),
     topic!("members", "adding, moving and removing nodes; losing a majority"),
     topic!("disks", "slow, full, damaged or lost disks; backups"),
     topic!("security", "secrets, tokens and certificates"),

@@ -11,6 +11,9 @@ use crate::cli::backup::Backup;
 use crate::cli::backup::restore::Restore;
 use crate::cli::backup::stopped_node::StoppedNodes;
 use crate::cli::client::{Client, ClientOptions};
+use crate::cli::deliver::env::Env;
+use crate::cli::deliver::pull::Pull;
+use crate::cli::deliver::push::Push;
 use crate::cli::failure::Failure;
 use crate::cli::history::list::History;
 use crate::cli::history::undo::Undo;
@@ -47,6 +50,12 @@ pub enum ClientCommand {
     Edit(WithOptions<Edit>),
     /// Print changes, or run a command for each change; continues when nodes fail
     Watch(WithOptions<Watch>),
+    /// Run a command with the keys of a prefix as environment variables
+    Env(WithOptions<Env>),
+    /// Write the files of a directory as keys
+    Push(WithOptions<Push>),
+    /// Write the keys of a prefix as files, and keep them current
+    Pull(WithOptions<Pull>),
     /// Run a transaction: several reads and writes in one atomic step, with conditions
     Txn(WithOptions<Txn>),
     /// Show who changed keys, when, and what was there before
@@ -111,6 +120,11 @@ impl ClientCommand {
             ClientCommand::Keys(arguments) => arguments.run(Keys::run),
             ClientCommand::Edit(arguments) => arguments.run_with(signals, Edit::run),
             ClientCommand::Watch(arguments) => arguments.run_with(signals, Watch::run),
+            ClientCommand::Env(arguments) => {
+                arguments.run_with(signals, Env::run).map_err(Failure::of_runner)
+            }
+            ClientCommand::Push(arguments) => arguments.run(Push::run),
+            ClientCommand::Pull(arguments) => arguments.run_with(signals, Pull::run),
             ClientCommand::Txn(arguments) => arguments.run(Txn::run),
             ClientCommand::History(arguments) => arguments.run(History::run),
             ClientCommand::Undo(arguments) => arguments.run(Undo::run),

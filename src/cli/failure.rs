@@ -56,8 +56,8 @@ impl Failure {
         Failure { code: 0, reason: String::new() }
     }
 
-    /// For `lock`, `hold` and `once`: maps Keva's own exit codes to 125, so that they differ from those of
-    /// the user's command. A failure of that command has no message.
+    /// For `lock`, `hold`, `once` and `env`: maps Keva's own exit codes to 125, so that they differ from
+    /// those of the user's command. A failure of that command has no message.
     pub(super) fn of_runner(self) -> Failure {
         let is_from_keva = !self.reason.is_empty();
         let is_ambiguous = matches!(self.code, EXIT_FAILED | EXIT_USAGE);

@@ -3,6 +3,7 @@
 //! | folder | what it holds |
 //! |---|---|
 //! | `keys` | `get`, `put`, `delete`, `renew`, `keys`, `edit`, `watch` and `txn` |
+//! | `deliver` | `env`, `push` and `pull`, which turn keys into variables and files |
 //! | `history` | `history` and `undo` |
 //! | `lock` | `lock`, `hold` and `once`, which tie a key to a running command |
 //! | `backup` | `backup` and `restore`, and the reader of a backup file |
@@ -24,6 +25,7 @@ mod arguments;
 pub(crate) mod backup;
 mod client;
 mod command;
+mod deliver;
 pub(crate) mod duration;
 mod failure;
 mod history;

@@ -13,7 +13,7 @@ use support::cluster::{Cluster, wait_for, wait_until};
 use support::loopback::LoopbackAddress;
 use support::relay::Relays;
 
-fn next_error_line(child: &mut Running) -> String {
+pub(crate) fn next_error_line(child: &mut Running) -> String {
     let mut line = String::new();
     let errors = child.0.stderr.as_mut().expect("it is piped");
     // Without a buffer, so that no later line is lost.

@@ -12,6 +12,7 @@ mod browser;
 mod checkers;
 mod cli;
 mod commands;
+mod deliver;
 mod disks;
 mod faults;
 #[cfg(feature = "tls")]

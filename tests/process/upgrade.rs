@@ -57,6 +57,18 @@ keva status --json | grep summary
 keva status --strict
 "#;
 
+/// The commands that only today's program has.
+const NEW_COMMANDS: &str = r#"
+mkdir in
+printf one > in/name
+keva push in files/
+keva pull files/ out
+cmp in/name out/name
+[ "$(keva env files/ -- printenv NAME)" = one ]
+keva watch --prefix files/ --all | grep -m 1 one
+keva delete --prefix files/
+"#;
+
 /// What goes on all the time, under names that begin with `$0`. None of it may fail, and no number is lost or comes twice.
 const JOBS: [(&str, &str); 4] = [
     (
@@ -191,6 +203,7 @@ fn nodes_are_upgraded_one_by_one_and_go_back() {
         start(&cluster, &older, "older-stores-a-token", 0, add).finish(&cluster);
     }
     start(&cluster, &today, "today-with-older-nodes", 0, COMMANDS).finish(&cluster);
+    start(&cluster, &today, "new-with-older-nodes", 0, NEW_COMMANDS).finish(&cluster);
 
     let mut jobs = Vec::new();
     for (version, program) in [("older", &older), ("today", &today)] {

@@ -1,6 +1,8 @@
 //! Writes many keys with few requests: collects them in batches, each of which is one transaction.
 
-use serde_json::Value;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use serde_json::{Value, json};
 
 use crate::cli::client::request::{Request, TXN_PATH, key_path};
 use crate::limits::{KEY_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN, TRANSACTION_OPERATIONS_MAX};
@@ -40,6 +42,18 @@ impl<T> Batch<T> {
     pub(crate) fn take(&mut self) -> Vec<T> {
         std::mem::replace(self, Batch::new()).writes
     }
+}
+
+/// The operation of a transaction that writes a key. It is also a valid line of a backup.
+pub(crate) fn put_operation(key: &str, value: &[u8], content_type: Option<&str>) -> String {
+    let mut put = match str::from_utf8(value) {
+        Ok(text) => json!({"put": key, "value": text}),
+        Err(_) => json!({"put": key, "value_base64": BASE64.encode(value)}),
+    };
+    if let Some(content_type) = content_type {
+        put["content_type"] = json!(content_type);
+    }
+    put.to_string()
 }
 
 /// A transaction that takes effect once. Each operation is JSON already.

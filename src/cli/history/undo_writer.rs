@@ -1,11 +1,9 @@
 //! Writes the old values of an undo, each only if its key is still as the undone write left it.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Value, json};
 
 use crate::cli::client::Client;
-use crate::cli::client::batch::{Batch, OPERATION_BYTES_MAX, large_put, transaction};
+use crate::cli::client::batch::{Batch, OPERATION_BYTES_MAX, large_put, put_operation, transaction};
 use crate::cli::client::request::Request;
 use crate::cli::failure::Failure;
 use crate::cli::history::changes::Event;
@@ -38,19 +36,13 @@ impl StepJson<'_> {
     }
 }
 
-/// The operation of a transaction for a pending step. A `put` is also a valid line of a backup.
+/// The operation of a transaction for a pending step.
 pub(super) fn operation(step: &Step) -> String {
     let key = &step.change.key;
-    let Some((old, bytes)) = step.old_value() else { return json!({"delete": key}).to_string() };
-
-    let mut put = match str::from_utf8(bytes) {
-        Ok(text) => json!({"put": key, "value": text}),
-        Err(_) => json!({"put": key, "value_base64": BASE64.encode(bytes)}),
-    };
-    if let Some(content_type) = &old.content_type {
-        put["content_type"] = json!(content_type);
+    match step.old_value() {
+        Some((old, bytes)) => put_operation(key, bytes, old.content_type.as_deref()),
+        None => json!({"delete": key}).to_string(),
     }
-    put.to_string()
 }
 
 /// Writes the pending steps, and records the outcome in each. Adds the revision of each write to `revisions`.

@@ -3,10 +3,13 @@
 pub(crate) mod delete;
 pub(crate) mod edit;
 pub(crate) mod get;
+pub(crate) mod key_set;
 pub(crate) mod list;
 pub(crate) mod listing;
+pub(crate) mod mirror;
 pub(crate) mod put;
 pub(crate) mod renew;
 pub(crate) mod txn;
 pub(crate) mod watch;
-pub(crate) mod watch_progress;
+mod watch_progress;
+mod watch_stream;

@@ -1,27 +1,21 @@
 //! `keva watch`.
-//!
-//! A stream ends when its node stops. The command then resumes at the same position on the next node.
 
 use std::ffi::OsString;
-use std::io::{BufRead as _, BufReader, Read};
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use clap::Args;
-use serde::Deserialize;
 
-use crate::cli::backup::snapshot_file::{LINE_BYTES_MAX, decode_value};
 use crate::cli::client::Client;
 use crate::cli::client::request::{KEYS_PATH, Request, key_path};
+use crate::cli::duration::duration_or_zero;
 use crate::cli::failure::Failure;
-use crate::cli::keys::watch_progress::{EventJson, WatchProgress};
+use crate::cli::keys::mirror::{Mirror, SETTLE_DEFAULT, SETTLE_HELP};
+use crate::cli::keys::watch_stream::{ChangeJson, each_event, parse};
 use crate::cli::process::input::memory_file;
 use crate::cli::process::output::{exit_when_output_closes, print_json, warn};
 use crate::cli::process::running_command::RunningCommand;
 use crate::cli::process::signals::Signals;
-use crate::limits::WATCH_COMMENT_MS;
-
-/// A working node sends at least a bookmark within this time.
-const SILENCE_MAX: Duration = Duration::from_millis(2 * WATCH_COMMENT_MS);
 
 /// The arguments of `keva watch`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -42,7 +36,12 @@ environment variables:
   KEVA_KEY       the key
   KEVA_REVISION  the revision of the change
 
-  keva watch app/config -- sh -c 'cat > /etc/app.conf && systemctl reload app'")]
+  keva watch app/config -- sh -c 'cat > /etc/app.conf && systemctl reload app'
+
+With --all, keva prints all keys with the prefix as one line of JSON, or gives that line to the command: at \
+the start, and once after each burst of changes, if a key or a value differs. It waits out every outage.
+
+  keva watch --prefix web/ --all -- jq -r '.keys[].value'")]
 pub struct Watch {
     /// The key
     #[arg(required_unless_present = "prefix", conflicts_with = "prefix")]
@@ -57,31 +56,30 @@ pub struct Watch {
     #[arg(long, value_name = "REVISION")]
     since: Option<u64>,
 
+    /// With --prefix: give all keys and values after a change, instead of the change
+    #[arg(long, requires = "prefix", conflicts_with_all = ["key", "since"])]
+    all: bool,
+
+    #[arg(long, value_name = "TIME", value_parser = duration_or_zero, requires = "all")]
+    #[arg(default_value = SETTLE_DEFAULT, help = SETTLE_HELP)]
+    settle: Duration,
+
     /// A command to run for each change, instead of printing the change
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<OsString>,
 }
 
-/// The fields of an event that the user's command receives.
-#[derive(Deserialize)]
-struct ChangeJson {
-    event: String,
-    revision: u64,
-    key: Option<String>,
-    value: Option<String>,
-    value_base64: Option<String>,
-}
-
 impl Watch {
     /// Prints each change, or runs the command for it.
     pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
-        let request = match &self.key {
-            Some(key) => Request::get(&key_path(key)),
-            None => Request::get(KEYS_PATH).prefix(self.prefix.as_ref()),
-        };
-        let request = request.flag("watch").header("Accept", "application/x-ndjson");
-
         let has_command = !self.command.is_empty();
+        if !has_command {
+            exit_when_output_closes();
+        }
+        if self.all {
+            return self.follow_sets(client, signals);
+        }
+
         let mut since = self.since;
         if has_command {
             // The command runs for the current value first.
@@ -89,24 +87,34 @@ impl Watch {
                 since = Some(0);
             }
             client.retry_forever();
-        } else {
-            exit_when_output_closes();
         }
 
-        let mut progress = WatchProgress::new(since);
+        let read = match &self.key {
+            Some(key) => Request::get(&key_path(key)),
+            None => Request::get(KEYS_PATH).prefix(self.prefix.as_ref()),
+        };
         let mut last_handled = 0;
-        loop {
-            let resumed = request.clone().maybe_parameter("since", progress.since);
-            let (head, connection) = client.open(&resumed, SILENCE_MAX)?;
-            let Some(revision) = head.number("keva-revision") else {
-                return Err(Failure::failed("the reply has no revision; is this Keva?"));
-            };
+        each_event(&mut client, read, since, |line| {
+            if has_command {
+                self.handle(line, &mut last_handled, signals)?;
+            } else {
+                print_json(line)?;
+            }
+            Ok(ControlFlow::Continue(()))
+        })
+    }
 
-            progress.begin(revision);
-            follow(connection, &mut progress, |line| {
-                if has_command { self.handle(line, &mut last_handled, signals) } else { print_json(line) }
-            })?;
-            client.fail_over();
+    /// Prints each set of keys, or runs the command for it.
+    fn follow_sets(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
+        let prefix = self.prefix.clone().expect("--all requires --prefix");
+        let mut mirror = Mirror::start(client, prefix, self.settle, signals)?;
+        loop {
+            let set = mirror.next(signals)?;
+            if self.command.is_empty() {
+                print_json(&set.to_json())?;
+            } else {
+                run_for_set(&self.command, set.revision, &set.to_json(), signals)?;
+            }
         }
     }
 
@@ -114,7 +122,8 @@ impl Watch {
     /// write an empty file. A node that lacks the history sends the value of the revision `last_handled`
     /// again.
     fn handle(&self, line: &[u8], last_handled: &mut u64, signals: &Signals) -> Result<(), Failure> {
-        let change: ChangeJson = parse(line)?;
+        let mut change: ChangeJson = parse(line)?;
+        let value = change.take_value()?;
         let event = change.event.as_str();
         if event == "sync" {
             return Ok(());
@@ -131,7 +140,6 @@ impl Watch {
             return Ok(());
         }
 
-        let value = decode_value(change.value, change.value_base64).map_err(Failure::failed)?;
         let input = memory_file(&value.unwrap_or_default())?;
         let revision = change.revision.to_string();
         let environment = [("KEVA_EVENT", event), ("KEVA_KEY", key), ("KEVA_REVISION", &revision)];
@@ -145,57 +153,19 @@ impl Watch {
     }
 }
 
-fn parse<'a, T: Deserialize<'a>>(line: &'a [u8]) -> Result<T, Failure> {
-    serde_json::from_slice(line).map_err(|error| Failure::failed(format!("cannot parse an event: {error}")))
-}
-
-/// Passes each new line of a stream to `deliver`, until the stream breaks. An incomplete line is dropped.
-fn follow(
-    connection: impl Read,
-    progress: &mut WatchProgress,
-    mut deliver: impl FnMut(&[u8]) -> Result<(), Failure>,
+/// Runs a command for the keys of one revision. Its failure is only a warning.
+pub(crate) fn run_for_set(
+    command: &[OsString],
+    revision: u64,
+    input: &[u8],
+    signals: &Signals,
 ) -> Result<(), Failure> {
-    let mut stream = BufReader::new(connection);
-    let mut line = Vec::new();
-    loop {
-        line.clear();
-        let read = (&mut stream).take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line);
-        if read.is_err() || !line.ends_with(b"\n") {
-            return Ok(());
-        }
-
-        let event: EventJson<'_> = parse(&line)?;
-        let is_new = progress.take(&event);
-        if is_new {
-            deliver(&line)?;
-        }
+    let input = memory_file(input)?;
+    let finished = RunningCommand::run(command, signals, |process| {
+        process.env("KEVA_REVISION", revision.to_string()).stdin(input)
+    })?;
+    if let Err(Failure { code, .. }) = finished.exit_result() {
+        warn(&format!("the command failed at revision {revision} ({code}); continuing"));
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::io::repeat;
-
-    use super::*;
-    use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-
-    /// If the line were cut, every new stream would start with it again, and the watch would never advance.
-    #[test]
-    fn the_longest_key_and_value_are_one_event() {
-        // A control character takes six bytes in JSON.
-        let bytes = |count: usize| repeat(b'x').take(6 * count as u64);
-        let stream = br#"{"event":"put","key":""#
-            .chain(bytes(KEY_BYTES_MAX))
-            .chain(&br#"","revision":9223372036854775807,"value":""#[..])
-            .chain(bytes(VALUE_BYTES_MAX))
-            .chain(&b"\",\"more\":true}\n{\"event\":\"delete\",\"key\":\"k\",\"revision\":2}\n"[..]);
-
-        let mut count = 0;
-        let followed = follow(stream, &mut WatchProgress::new(None), |_| {
-            count += 1;
-            Ok(())
-        });
-        assert_eq!(followed, Ok(()));
-        assert_eq!(count, 2);
-    }
+    Ok(())
 }

@@ -3,9 +3,9 @@
 //! This process is a child subreaper, so orphans become its children instead of children of process 1. All
 //! descendants can therefore be found, and none is left once this process has no children.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, DirEntry, File};
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 use std::time::Duration;
@@ -30,6 +30,8 @@ pub(crate) const IDLE_WAIT: Duration = Duration::from_secs(3600);
 const CHILD_GRACE: Duration = Duration::from_secs(5);
 /// The signals that ask a process to stop.
 const STOP_SIGNALS: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT];
+/// The same without SIGHUP, which many services take as a request to reload.
+const EXIT_SIGNALS: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::QUIT];
 /// The signals of `Ctrl-C` and `Ctrl-\`.
 const KEYBOARD_SIGNALS: [Signal; 2] = [Signal::INT, Signal::QUIT];
 
@@ -70,10 +72,7 @@ impl RunningCommand {
         let _ = set_child_subreaper(Some(getpid()));
         let name = program.to_string_lossy().into_owned();
         let unrelated = descendants(getpid(), &[]);
-        let child = command.spawn().map_err(|error| {
-            let code = if error.kind() == ErrorKind::NotFound { EXIT_NOT_FOUND } else { EXIT_NOT_STARTED };
-            Failure { code, reason: format!("cannot start {name}: {error}; nothing was done") }
-        })?;
+        let child = command.spawn().map_err(|error| start_failure(program, &error))?;
 
         let pid = Pid::from_child(&child);
         Ok(RunningCommand {
@@ -165,12 +164,29 @@ impl RunningCommand {
     /// between, perhaps to clean up, get no SIGTERM. Returns `false` if a process of another user could not
     /// be killed and had to be waited for.
     pub(crate) fn end(&mut self, signals: &Signals, kill_at: BootTime) -> bool {
+        let is_ended = self.stop(signals, kill_at);
+        // Further signals change nothing.
+        while signals.take().is_some() {}
+        is_ended
+    }
+
+    /// Like [`RunningCommand::end`], before the command starts again. A signal that asks for an exit
+    /// meanwhile ends this process afterwards. Other signals were meant for the old command.
+    pub(crate) fn end_for_restart(&mut self, signals: &Signals, kill_at: BootTime) {
+        self.stop(signals, kill_at);
+        while let Some(signal) = signals.take() {
+            if EXIT_SIGNALS.contains(&signal) {
+                end_by(signal);
+            }
+        }
+    }
+
+    /// Leaves the signals that arrive meanwhile pending.
+    fn stop(&mut self, signals: &Signals, kill_at: BootTime) -> bool {
         self.terminate();
 
         let mut is_refused = false;
         while self.has_more() {
-            // Further signals change nothing.
-            while signals.take().is_some() {}
             let left = kill_at.time_left();
             if !left.is_zero() {
                 signals.pause(left);
@@ -192,6 +208,11 @@ impl RunningCommand {
     /// Whether a signal has asked the command to stop.
     pub(crate) fn was_asked_to_stop(&self) -> bool {
         self.stop_signal.is_some()
+    }
+
+    /// Like [`RunningCommand::was_asked_to_stop`], but without SIGHUP.
+    pub(crate) fn was_asked_to_exit(&self) -> bool {
+        self.stop_signal.is_some_and(|signal| EXIT_SIGNALS.contains(&signal))
     }
 
     pub(crate) fn has_succeeded(&self) -> bool {
@@ -306,6 +327,21 @@ impl RunningCommand {
         // The child has not been reaped, so its process ID is still valid.
         if process_tree.is_empty() && self.status.is_none() { vec![self.pid] } else { process_tree }
     }
+}
+
+/// Becomes the command `words`, with the same process ID. Returns only if that fails.
+pub(crate) fn replace_process(
+    words: &[OsString],
+    prepare: impl FnOnce(&mut Command) -> &mut Command,
+) -> Failure {
+    let (program, arguments) = words.split_first().expect("the command line requires a command");
+    let error = prepare(Command::new(program).args(arguments)).exec();
+    start_failure(program, &error)
+}
+
+fn start_failure(program: &OsStr, error: &io::Error) -> Failure {
+    let code = if error.kind() == ErrorKind::NotFound { EXIT_NOT_FOUND } else { EXIT_NOT_STARTED };
+    Failure { code, reason: format!("cannot start {}: {error}; nothing was done", program.display()) }
 }
 
 fn exit_code(number: i32) -> u8 {

@@ -1,0 +1,283 @@
+//! Reads and writes the files below one directory, and nothing outside it.
+//!
+//! Each path is opened folder by folder, and no symbolic link is followed. So a link cannot lead outside,
+//! even if another user creates it during a pull.
+
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::fs::{self, File, Metadata, Permissions};
+use std::io::{self, Read as _, Write as _};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat, mkdirat, openat, renameat, unlinkat};
+use rustix::io::Errno;
+
+use crate::cli::failure::Failure;
+use crate::cli::process::table::quoted;
+use crate::util::files::sync;
+
+/// Git's own files, which are neither pushed, written nor deleted.
+pub(super) const GIT_FOLDER: &str = ".git";
+/// The name of a new file, until it takes the place of the old one.
+pub(super) const TEMP_NAME: &str = ".keva-pull";
+/// Most files and folders in a scan. With more, the directory is probably the wrong one.
+const SCAN_ENTRIES_MAX: usize = 1_000_000;
+/// The umask takes permissions away from these.
+const FILE_MODE: Mode = Mode::from_raw_mode(0o666);
+const FOLDER_MODE: Mode = Mode::from_raw_mode(0o777);
+/// The bits of a mode that a new content keeps. Set-user-ID is not among them.
+const KEPT_MODE_BITS: u32 = 0o777;
+
+/// What a name in a directory stands for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Kind {
+    File,
+    Folder,
+    Link,
+    /// A device, a pipe or a socket.
+    Special,
+}
+
+impl Kind {
+    pub(super) fn text(self) -> &'static str {
+        match self {
+            Kind::File => "a file",
+            Kind::Folder => "a folder",
+            Kind::Link => "a symbolic link",
+            Kind::Special => "a device, a pipe or a socket",
+        }
+    }
+
+    fn of(file_type: fs::FileType) -> Kind {
+        if file_type.is_file() {
+            Kind::File
+        } else if file_type.is_dir() {
+            Kind::Folder
+        } else if file_type.is_symlink() {
+            Kind::Link
+        } else {
+            Kind::Special
+        }
+    }
+}
+
+/// Paths below a directory. A folder comes directly before its content.
+pub(super) type Tree = BTreeMap<PathBuf, Kind>;
+
+/// An open directory. The paths of its methods are relative, and have no `.` or `..`.
+pub(super) struct Directory {
+    path: PathBuf,
+    handle: File,
+}
+
+impl Directory {
+    /// `path` itself may be a symbolic link, because the user has chosen it.
+    pub(super) fn open(path: &Path) -> io::Result<Directory> {
+        let handle = openat(CWD, path, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
+        Ok(Directory { path: path.to_owned(), handle: handle.into() })
+    }
+
+    /// Waits until no other pull is writing. The lock lasts as long as `self`.
+    pub(super) fn lock(&self) {
+        // Some network shares have no locks.
+        let _ = self.handle.lock();
+    }
+
+    /// Lists the directory, and each folder in it that `should_enter`.
+    pub(super) fn scan(&self, should_enter: impl Fn(&Path) -> bool) -> Result<Tree, Failure> {
+        let mut tree = Tree::new();
+        let mut folders = vec![PathBuf::new()];
+        while let Some(folder) = folders.pop() {
+            let cannot_read = |error| self.failure("read", &folder, &error);
+            for entry in fs::read_dir(self.path.join(&folder)).map_err(cannot_read)? {
+                let entry = entry.map_err(cannot_read)?;
+                if entry.file_name() == GIT_FOLDER {
+                    continue;
+                }
+                if tree.len() == SCAN_ENTRIES_MAX {
+                    let problem =
+                        format!("there are more than {SCAN_ENTRIES_MAX} files; name another directory");
+                    return Err(cannot_read(io::Error::other(problem)));
+                }
+
+                let path = folder.join(entry.file_name());
+                let kind = Kind::of(entry.file_type().map_err(cannot_read)?);
+                if kind == Kind::Folder && should_enter(&path) {
+                    folders.push(path.clone());
+                }
+                tree.insert(path, kind);
+            }
+        }
+        Ok(tree)
+    }
+
+    /// Reads a file, but at most one byte more than `bytes_max`.
+    pub(super) fn read(&self, path: &Path, bytes_max: usize) -> Result<Vec<u8>, Failure> {
+        let mut bytes = Vec::new();
+        let file = self.parent(path).and_then(|(folder, name)| open_existing(&folder, name));
+        let read = file.and_then(|file| file.take(bytes_max as u64 + 1).read_to_end(&mut bytes));
+        read.map_err(|error| self.failure("read", path, &error))?;
+        Ok(bytes)
+    }
+
+    /// Creates or replaces a file in one step. Its folder must exist.
+    pub(super) fn write(&self, path: &Path, content: &[u8]) -> Result<(), Failure> {
+        let written = self.parent(path).and_then(|(folder, name)| replace(&folder, name, content));
+        written.map_err(|error| self.failure("write", path, &error))
+    }
+
+    pub(super) fn create_folder(&self, path: &Path) -> Result<(), Failure> {
+        let created = self.parent(path).and_then(|(folder, name)| Ok(mkdirat(folder, name, FOLDER_MODE)?));
+        created.map_err(|error| self.failure("create", path, &error))
+    }
+
+    /// Removes a link itself, not its target. A folder stays if it still has content, such as Git's.
+    pub(super) fn remove(&self, path: &Path, kind: Kind) -> Result<(), Failure> {
+        let flags = if kind == Kind::Folder { AtFlags::REMOVEDIR } else { AtFlags::empty() };
+        let removed = self.parent(path).and_then(|(folder, name)| match unlinkat(folder, name, flags) {
+            Ok(()) | Err(Errno::NOENT | Errno::NOTEMPTY) => Ok(()),
+            Err(error) => Err(error.into()),
+        });
+        removed.map_err(|error| self.failure("delete", path, &error))
+    }
+
+    /// Makes the names in a folder survive a power cut.
+    pub(super) fn sync_folder(&self, path: &Path) -> Result<(), Failure> {
+        let synced = self.open_folder(path).and_then(|folder| sync(&folder));
+        synced.map_err(|error| self.failure("sync", path, &error))
+    }
+
+    /// A path as the user knows it.
+    pub(super) fn shown(&self, path: &Path) -> String {
+        quoted(&self.path.join(path).to_string_lossy())
+    }
+
+    fn failure(&self, verb: &str, path: &Path, error: &io::Error) -> Failure {
+        Failure::failed(format!("cannot {verb} {}: {error}", self.shown(path)))
+    }
+
+    /// The folder of a path, and the name in it.
+    fn parent<'a>(&self, path: &'a Path) -> io::Result<(File, &'a OsStr)> {
+        let name = path.file_name().expect("the path ends with a name");
+        let folder = self.open_folder(path.parent().expect("a path with a name has one"))?;
+        Ok((folder, name))
+    }
+
+    fn open_folder(&self, path: &Path) -> io::Result<File> {
+        let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let mut folder = self.handle.try_clone()?;
+        for name in path {
+            assert_ne!(name, "..", "the names of keys are checked");
+            folder = openat(&folder, name, flags, Mode::empty())?.into();
+        }
+        Ok(folder)
+    }
+}
+
+/// Does not wait for the other end if the file has become a named pipe.
+fn open_existing(folder: &File, name: &OsStr) -> io::Result<File> {
+    let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    Ok(openat(folder, name, flags, Mode::empty())?.into())
+}
+
+fn replace(folder: &File, name: &OsStr, content: &[u8]) -> io::Result<()> {
+    let old = match open_existing(folder, name) {
+        Ok(file) => Some(file.metadata()?),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        Err(error) => return Err(error),
+    };
+    let remove_temp = || unlinkat(folder, TEMP_NAME, AtFlags::empty());
+
+    // A pull that was killed may have left it. If it stays, the next step says so.
+    let _ = remove_temp();
+    let mut written = write_unnamed(folder, content, old.as_ref());
+    if written.is_err() {
+        // Some file systems have no files without a name. Any other cause shows again.
+        written = write_named(folder, content, old.as_ref());
+    }
+
+    let replaced = written.and_then(|()| Ok(renameat(folder, TEMP_NAME, folder, name)?));
+    if replaced.is_err() {
+        // It may not exist.
+        let _ = remove_temp();
+    }
+    replaced
+}
+
+/// Creates the temporary file. It gets its name only when it is whole, so even `kill -9` leaves no part.
+fn write_unnamed(folder: &File, content: &[u8], old: Option<&Metadata>) -> io::Result<()> {
+    let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
+    let file = File::from(openat(folder, ".", flags, FILE_MODE)?);
+    fill(&file, content, old)?;
+
+    let unnamed = format!("/proc/self/fd/{}", file.as_raw_fd());
+    Ok(linkat(CWD, unnamed, folder, TEMP_NAME, AtFlags::SYMLINK_FOLLOW)?)
+}
+
+fn write_named(folder: &File, content: &[u8], old: Option<&Metadata>) -> io::Result<()> {
+    let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC;
+    // The old file may be a secret, so no other user may open the new one first.
+    let mode = if old.is_some() { Mode::RUSR | Mode::WUSR } else { FILE_MODE };
+    fill(&File::from(openat(folder, TEMP_NAME, flags, mode)?), content, old)
+}
+
+fn fill(mut file: &File, content: &[u8], old: Option<&Metadata>) -> io::Result<()> {
+    if let Some(old) = old {
+        // Only root may give a file away, and some file systems have neither owners nor permissions.
+        let _ = fchown(file, None, Some(old.gid()));
+        let _ = file.set_permissions(Permissions::from_mode(old.mode() & KEPT_MODE_BITS));
+        let _ = fchown(file, Some(old.uid()), None);
+    }
+
+    file.write_all(content)?;
+    // Otherwise a power cut could leave the new name with half of the content.
+    sync(file)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    /// As if the links had appeared after the scan.
+    #[test]
+    fn no_link_is_followed() {
+        let inside = tempfile::tempdir().expect("a scratch directory");
+        let outside = tempfile::tempdir().expect("a scratch directory");
+        let secret = outside.path().join("secret");
+        fs::write(&secret, "old").expect("a file");
+        symlink(outside.path(), inside.path().join("folder")).expect("a link");
+        symlink(&secret, inside.path().join("file")).expect("a link");
+        symlink(&secret, inside.path().join(TEMP_NAME)).expect("a link");
+
+        let directory = Directory::open(inside.path()).expect("it exists");
+        for path in ["folder/secret", "file"].map(Path::new) {
+            assert!(directory.read(path, 9).is_err());
+            assert!(directory.write(path, b"new").is_err());
+        }
+        assert!(directory.create_folder(Path::new("folder/new")).is_err());
+        assert!(directory.remove(Path::new("folder/secret"), Kind::File).is_err());
+        assert_eq!(directory.write(Path::new("other"), b"new"), Ok(()));
+
+        assert_eq!(fs::read_dir(outside.path()).expect("it exists").count(), 1);
+        assert_eq!(fs::read(&secret).expect("it exists"), b"old");
+    }
+
+    #[test]
+    fn both_kinds_of_temporary_files_keep_the_permissions() {
+        for write in [write_unnamed, write_named] {
+            let scratch = tempfile::tempdir().expect("a scratch directory");
+            let old = File::create(scratch.path().join("old")).expect("a file");
+            old.set_permissions(Permissions::from_mode(0o4750)).expect("it is ours");
+
+            let folder = File::open(scratch.path()).expect("it exists");
+            write(&folder, b"new", old.metadata().ok().as_ref()).expect("there is space");
+            let temp = scratch.path().join(TEMP_NAME);
+            assert_eq!(fs::read(&temp).expect("it has its name"), b"new");
+            assert_eq!(temp.metadata().expect("it exists").mode() & 0o7777, 0o750);
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! A prefix that stands for a folder of keys.
+
+use crate::cli::failure::Failure;
+use crate::cli::keys::key_set::KeySet;
+use crate::cli::process::table::quoted;
+
+/// Ends with a slash, so that `app` does not select `apple/`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Prefix(pub(super) String);
+
+/// A key below a prefix.
+#[derive(Clone, Copy)]
+pub(super) struct Entry<'a> {
+    pub(super) key: &'a str,
+    /// The key without the prefix.
+    pub(super) name: &'a str,
+    pub(super) value: &'a [u8],
+}
+
+impl Prefix {
+    pub(super) fn parse(text: &str) -> Result<Prefix, String> {
+        // It usually comes from a variable that is not set, and would select all keys.
+        if text.is_empty() {
+            return Err(String::from("it must not be empty; name a prefix such as app/"));
+        }
+        let slash = if text.ends_with('/') { "" } else { "/" };
+        Ok(Prefix(format!("{text}{slash}")))
+    }
+
+    /// The keys of a set, without the empty ones that Consul uses to mark a folder.
+    pub(super) fn entries<'a>(&self, set: &'a KeySet) -> Vec<Entry<'a>> {
+        let mut entries = Vec::new();
+        for (key, value) in &set.values {
+            let is_folder_mark = key.ends_with('/') && value.is_empty();
+            if let Some(name) = key.strip_prefix(&self.0)
+                && !is_folder_mark
+            {
+                entries.push(Entry { key, name, value });
+            }
+        }
+        entries
+    }
+
+    /// Like [`Prefix::entries`], but at least one: otherwise the prefix is probably mistyped.
+    pub(super) fn required_entries<'a>(&self, set: &'a KeySet) -> Result<Vec<Entry<'a>>, Failure> {
+        let entries = self.entries(set);
+        if entries.is_empty() {
+            let prefix = quoted(&self.0);
+            return Err(Failure::failed(format!(
+                "no key begins with {prefix}; check the prefix with keva keys"
+            )));
+        }
+        Ok(entries)
+    }
+}
+
+impl Entry<'_> {
+    /// The error for this key. `problem` continues the sentence.
+    pub(super) fn failure(&self, problem: &str) -> Failure {
+        Failure::failed(format!("the key {} {problem}", quoted(self.key)))
+    }
+}
+
+#[cfg(test)]
+impl<'a> Entry<'a> {
+    /// A key below `app/`.
+    pub(super) fn below_app(key: &'a str, value: &'a [u8]) -> Entry<'a> {
+        Entry { key, name: key.strip_prefix("app/").expect("it has the prefix"), value }
+    }
+}

@@ -1,0 +1,150 @@
+//! `keva pull`.
+
+use std::ffi::OsString;
+use std::fs;
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::cli::client::Client;
+use crate::cli::deliver::directory::Directory;
+use crate::cli::deliver::file_names::check_names;
+use crate::cli::deliver::prefix::Prefix;
+use crate::cli::deliver::pull_plan::PullPlan;
+use crate::cli::deliver::report::{Report, Warnings};
+use crate::cli::duration::duration_or_zero;
+use crate::cli::failure::Failure;
+use crate::cli::keys::key_set::KeySet;
+use crate::cli::keys::mirror::{Mirror, SETTLE_DEFAULT, SETTLE_HELP};
+use crate::cli::keys::watch::run_for_set;
+use crate::cli::process::output::print_line;
+use crate::cli::process::signals::Signals;
+
+/// With `--watch`: the pause before a pull that has failed is tried again, as on a full disk.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// The arguments of `keva pull`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(after_help = "\
+Each key becomes one file, all from the same revision. Only files that differ are written, each in one step, \
+and they keep their permissions. Nothing is written if the prefix has no keys, or if a key cannot be a file \
+in the directory. keva follows no symbolic link, and leaves .git alone.
+
+  keva pull nginx/ /etc/nginx/conf.d --delete
+
+With --watch, keva keeps running. It runs the command after the first pull, and after each later one that has \
+changed a file. If a later pull fails, keva warns, and tries again. KEVA_REVISION has the revision.
+
+  keva pull --watch nginx/ /etc/nginx/conf.d -- nginx -s reload")]
+pub struct Pull {
+    /// The keys that begin with this prefix and a slash become files
+    #[arg(value_parser = Prefix::parse)]
+    prefix: Prefix,
+
+    /// The directory for the files; it is created if necessary
+    directory: PathBuf,
+
+    /// Delete all files in the directory that have no key
+    #[arg(long)]
+    delete: bool,
+
+    /// Print what would change, and change nothing
+    #[arg(long, conflicts_with = "watch")]
+    dry_run: bool,
+
+    /// Keep running, and pull again after each change
+    #[arg(long)]
+    watch: bool,
+
+    #[arg(long, value_name = "TIME", value_parser = duration_or_zero, requires = "watch")]
+    #[arg(default_value = SETTLE_DEFAULT, help = SETTLE_HELP)]
+    settle: Duration,
+
+    /// With --watch: a command to run after each change
+    #[arg(last = true, value_name = "COMMAND", requires = "watch")]
+    command: Vec<OsString>,
+}
+
+impl Pull {
+    /// Writes the keys as files, once or after each change.
+    pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
+        if self.watch {
+            let mirror = Mirror::start(client, self.prefix.0.clone(), self.settle, signals)?;
+            return self.keep_current(mirror, signals);
+        }
+
+        let set = KeySet::read(&mut client, &self.prefix.0)?;
+        let report = self.pull(&set)?;
+        print_line(report.text("file", self.dry_run))
+    }
+
+    fn keep_current(&self, mut mirror: Mirror, signals: &Signals) -> Result<(), Failure> {
+        let set = mirror.next(signals)?;
+        let report = self.pull(&set)?;
+        // An earlier process may have been stopped between its pull and its command.
+        self.announce(&set, &report, signals)?;
+
+        loop {
+            let mut set = mirror.next(signals)?;
+            let mut warnings = Warnings::default();
+            let mut has_failed = false;
+            let report = loop {
+                match self.pull(&set) {
+                    Ok(report) => break report,
+                    Err(failure) => {
+                        warnings.warn(format!("the files are not current, still trying: {failure}"));
+                    }
+                }
+                has_failed = true;
+                signals.pause(RETRY_PAUSE.min(mirror.time_left()));
+                set = mirror.take()?.unwrap_or(set);
+            };
+
+            // A pull that has failed may have changed some files.
+            if has_failed || !report.actions.is_empty() {
+                self.announce(&set, &report, signals)?;
+            }
+        }
+    }
+
+    /// Prints the report, and runs the command.
+    fn announce(&self, set: &KeySet, report: &Report, signals: &Signals) -> Result<(), Failure> {
+        // The files matter more than the log: it may be on a full disk, or its reader may be gone.
+        let _ = print_line(report.text("file", false));
+        if self.command.is_empty() {
+            return Ok(());
+        }
+        run_for_set(&self.command, set.revision, &[], signals)
+    }
+
+    fn pull(&self, set: &KeySet) -> Result<Report, Failure> {
+        let entries = self.prefix.required_entries(set)?;
+        check_names(&entries)?;
+
+        let directory = self.open_directory()?;
+        let plan = PullPlan::new(&entries, directory.as_ref(), self.delete)?;
+        if let Some(directory) = &directory
+            && !self.dry_run
+        {
+            plan.execute(directory)?;
+        }
+        Ok(plan.report)
+    }
+
+    /// `None` in a dry run, if the directory does not exist.
+    fn open_directory(&self) -> Result<Option<Directory>, Failure> {
+        let mut opened = Directory::open(&self.directory);
+        if opened.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
+            if self.dry_run {
+                return Ok(None);
+            }
+            opened = fs::create_dir_all(&self.directory).and_then(|()| Directory::open(&self.directory));
+        }
+
+        let directory = opened.map_err(|error| Failure::cannot_write(&self.directory, &error))?;
+        directory.lock();
+        Ok(Some(directory))
+    }
+}

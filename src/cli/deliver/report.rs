@@ -1,0 +1,76 @@
+//! Tells the user what a push or a pull changes, and what keeps a long-running command from its work.
+
+use crate::cli::process::output::warn;
+use crate::cli::process::table::{counted, quoted};
+
+/// What happens to one key or file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Action {
+    Create,
+    Change,
+    Delete,
+}
+
+impl Action {
+    fn text(self, is_dry_run: bool) -> &'static str {
+        match (self, is_dry_run) {
+            (Action::Create, false) => "created",
+            (Action::Change, false) => "changed",
+            (Action::Delete, false) => "deleted",
+            (Action::Create, true) => "to create",
+            (Action::Change, true) => "to change",
+            (Action::Delete, true) => "to delete",
+        }
+    }
+}
+
+/// The differences between the two sides.
+#[derive(Default, Debug)]
+pub(super) struct Report {
+    pub(super) actions: Vec<(Action, String)>,
+    pub(super) unchanged: usize,
+}
+
+impl Report {
+    /// A line for each action, and a summary without a line end, as in `3 keys: 1 created, 2 unchanged`.
+    pub(super) fn text(&self, noun: &str, is_dry_run: bool) -> String {
+        let mut text = String::new();
+        for (action, name) in &self.actions {
+            text += &format!("{}  {}\n", action.text(is_dry_run), quoted(name));
+        }
+
+        let mut parts = Vec::new();
+        for kind in [Action::Create, Action::Change, Action::Delete] {
+            let count = self.actions.iter().filter(|(action, _)| *action == kind).count();
+            if count > 0 {
+                parts.push(format!("{count} {}", kind.text(is_dry_run)));
+            }
+        }
+        if self.unchanged > 0 {
+            parts.push(format!("{} unchanged", self.unchanged));
+        }
+
+        let total = self.actions.len() + self.unchanged;
+        format!("{text}{}: {}", counted(total as u64, noun), parts.join(", "))
+    }
+}
+
+/// Prints a warning once, however often its cause is met.
+#[derive(Default)]
+pub(super) struct Warnings {
+    last: Option<String>,
+}
+
+impl Warnings {
+    pub(super) fn warn(&mut self, text: String) {
+        if self.last.as_ref() != Some(&text) {
+            warn(&text);
+        }
+        self.last = Some(text);
+    }
+
+    /// The cause is gone.
+    pub(super) fn clear(&mut self) {
+        self.last = None;
+    }
+}

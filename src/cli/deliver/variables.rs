@@ -1,0 +1,181 @@
+//! Turns keys into environment variables.
+
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt as _;
+
+use crate::cli::deliver::prefix::Entry;
+use crate::cli::failure::Failure;
+use crate::cli::process::table::quoted;
+
+/// Linux starts no program with a longer `NAME=value`, counting its final zero byte.
+const VARIABLE_BYTES_MAX: usize = 128 << 10;
+/// Half of what Linux allows for variables and arguments together, with the usual stack size.
+const ENVIRONMENT_BYTES_MAX: usize = 1 << 20;
+/// Linux counts a pointer for each variable, too.
+const POINTER_BYTES: usize = size_of::<usize>();
+
+/// Variables that make the loader, a shell or an interpreter run other code. With them, the right to write a
+/// key would be the right to run any program.
+const DANGEROUS_NAMES: [&str; 31] = [
+    "BASHOPTS",
+    "BASH_ENV",
+    "CDPATH",
+    "CLASSPATH",
+    "DOTNET_STARTUP_HOOKS",
+    "GCONV_PATH",
+    "GLIBC_TUNABLES",
+    "HOME",
+    "IFS",
+    "JAVA_TOOL_OPTIONS",
+    "JDK_JAVA_OPTIONS",
+    "LOCPATH",
+    "LUA_CPATH",
+    "LUA_INIT",
+    "LUA_PATH",
+    "NLSPATH",
+    "NODE_OPTIONS",
+    "NODE_PATH",
+    "OPENSSL_CONF",
+    "OPENSSL_ENGINES",
+    "OPENSSL_MODULES",
+    "PATH",
+    "PERLLIB",
+    "PHPRC",
+    "PHP_INI_SCAN_DIR",
+    "PS4",
+    "RUBYLIB",
+    "RUBYOPT",
+    "SHELLOPTS",
+    "ZDOTDIR",
+    "_JAVA_OPTIONS",
+];
+/// The beginnings of more such names. Keva's own variables choose the cluster for the command.
+const DANGEROUS_BEGINNINGS: [&str; 4] = ["KEVA_", "LD_", "PERL5", "PYTHON"];
+
+pub(super) type Variables = BTreeMap<String, OsString>;
+
+/// One variable for each key. `allowed` has the dangerous names that the user wants.
+pub(super) fn to_variables(entries: &[Entry<'_>], allowed: &[String]) -> Result<Variables, Failure> {
+    let mut variables = Variables::new();
+    let mut keys_by_name = BTreeMap::new();
+    let mut total_bytes = 0;
+    for entry in entries {
+        let name = variable_name(entry)?;
+        if is_dangerous(&name) && !allowed.contains(&name) {
+            return Err(entry.failure(&format!(
+                "would set {name}, which can make the command run other code; rename the key, or use --allow \
+                 {name}"
+            )));
+        }
+
+        let earlier_key = keys_by_name.insert(name.clone(), entry.key);
+        if let Some(other) = earlier_key {
+            let problem = format!("and the key {} would both set {name}; rename one of them", quoted(other));
+            return Err(entry.failure(&problem));
+        }
+
+        total_bytes += checked_size(&name, entry)? + POINTER_BYTES;
+        variables.insert(name, OsStr::from_bytes(entry.value).to_owned());
+    }
+
+    if total_bytes > ENVIRONMENT_BYTES_MAX {
+        return Err(Failure::failed(format!(
+            "the variables would have {total_bytes} bytes, and the limit is {ENVIRONMENT_BYTES_MAX}; use a \
+             longer prefix, or keva pull"
+        )));
+    }
+    Ok(variables)
+}
+
+/// `db/url` becomes `DB_URL`. Shells drop variables whose names have other characters.
+fn variable_name(entry: &Entry<'_>) -> Result<String, Failure> {
+    let name = entry.name.to_ascii_uppercase().replace(['/', '-', '.'], "_");
+    let is_word = name.chars().all(|character| character.is_ascii_alphanumeric() || character == '_');
+    let begins_well = name.starts_with(|character: char| !character.is_ascii_digit());
+    if !is_word || !begins_well {
+        return Err(entry.failure(
+            "gives no name for a variable; after the prefix, use only ASCII letters, digits and / - . _, and \
+             do not begin with a digit",
+        ));
+    }
+    Ok(name)
+}
+
+fn is_dangerous(name: &str) -> bool {
+    DANGEROUS_NAMES.contains(&name) || DANGEROUS_BEGINNINGS.iter().any(|start| name.starts_with(start))
+}
+
+/// The bytes of `NAME=value` and its final zero, if a variable can hold the value.
+fn checked_size(name: &str, entry: &Entry<'_>) -> Result<usize, Failure> {
+    if entry.value.contains(&0) {
+        return Err(entry.failure("has a zero byte in its value, which no variable can hold; use keva pull"));
+    }
+
+    let bytes = name.len() + entry.value.len() + 2;
+    if bytes > VARIABLE_BYTES_MAX {
+        return Err(entry.failure(&format!(
+            "has {} bytes, and a variable holds {} KiB with its name; use keva pull",
+            entry.value.len(),
+            VARIABLE_BYTES_MAX >> 10
+        )));
+    }
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn names(keys: &[&str], value: &[u8], allowed: &[String]) -> Result<Vec<String>, String> {
+        let entries = Vec::from_iter(keys.iter().map(|key| Entry::below_app(key, value)));
+        let variables = to_variables(&entries, allowed).map_err(|failure| failure.reason)?;
+        Ok(variables.into_keys().collect())
+    }
+
+    #[track_caller]
+    fn assert_refused(keys: &[&str], value: &[u8], part: &str) {
+        let reason = names(keys, value, &[]).expect_err("it is refused");
+        assert!(reason.contains(part), "{reason}");
+    }
+
+    #[test]
+    fn keys_become_names() {
+        let keys = ["app/db/url", "app/log-level", "app/a.b2", "app/_X", "app/env", "app/db/path"];
+        let expected = ["A_B2", "DB_PATH", "DB_URL", "ENV", "LOG_LEVEL", "_X"];
+        assert_eq!(names(&keys, b"", &[]).expect("names"), expected);
+
+        for key in ["app/", "app/1x", "app/a=b", "app/a b", "app/ä", "app/$(x)", "app/a\0", "app/a\n"] {
+            assert_refused(&[key], b"v", "gives no name");
+        }
+        assert_refused(
+            &["app/db/url", "app/db_url"],
+            b"",
+            "app/db_url and the key app/db/url would both set",
+        );
+    }
+
+    #[test]
+    fn a_dangerous_name_needs_its_own_permission() {
+        for key in ["app/ld/preload", "app/LD_AUDIT", "app/path", "app/node-options", "app/keva.endpoint"] {
+            assert_refused(&[key], b"v", "--allow");
+        }
+
+        let allowed = [String::from("PATH")];
+        assert_eq!(names(&["app/path"], b"", &allowed).expect("names"), ["PATH"]);
+        assert!(names(&["app/path", "app/bash_env"], b"", &allowed).is_err());
+    }
+
+    #[test]
+    fn values_must_fit() {
+        assert_refused(&["app/a"], b"x\0", "zero byte");
+
+        let longest = vec![b'x'; VARIABLE_BYTES_MAX - "A=".len() - 1];
+        assert!(names(&["app/a"], &longest, &[]).is_ok());
+        assert_refused(&["app/ab"], &longest, "128 KiB");
+
+        let keys = ["app/a", "app/b", "app/c", "app/d", "app/e", "app/f", "app/g", "app/h"];
+        assert!(names(&keys[1..], &longest, &[]).is_ok());
+        assert_refused(&keys, &longest, "the limit is");
+    }
+}

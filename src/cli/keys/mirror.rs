@@ -1,0 +1,199 @@
+//! Keeps a copy of the keys with a prefix, and hands it out once after each burst of changes.
+//!
+//! A thread reads the watch, so that the copy stays current while the user's command runs.
+
+use std::io::Write as _;
+use std::ops::ControlFlow;
+use std::os::unix::net::UnixStream;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use crate::cli::client::Client;
+use crate::cli::failure::Failure;
+use crate::cli::keys::key_set::{KeySet, Update, Values, each_update};
+use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::running_command::IDLE_WAIT;
+use crate::cli::process::signals::Signals;
+
+/// The default of `--settle`. Twice this time is less than a second.
+pub(crate) const SETTLE_DEFAULT: &str = "400ms";
+/// The help of `--settle`.
+pub(crate) const SETTLE_HELP: &str =
+    "Act when the keys have not changed for this time; if they keep changing, after twice this time";
+/// Pause before a watch that has failed starts again.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+/// The main thread's end of the copy.
+pub(crate) struct Mirror {
+    state: Arc<Mutex<MirrorState>>,
+    /// The set that was handed out last.
+    last: Option<Values>,
+}
+
+#[derive(Default)]
+struct MirrorState {
+    /// `None` until the first listing is complete.
+    set: Option<KeySet>,
+    /// Set while changes wait to be handed out.
+    burst: Option<Burst>,
+    failure: Option<Failure>,
+}
+
+#[derive(Clone, Copy)]
+struct Burst {
+    ends_at: BootTime,
+    /// Keys that never rest must not starve the command.
+    ends_at_latest: BootTime,
+}
+
+impl Mirror {
+    /// The watch outlasts every outage. It interrupts the pause of `signals` when there is news.
+    pub(crate) fn start(
+        mut client: Client,
+        prefix: String,
+        settle: Duration,
+        signals: &Signals,
+    ) -> Result<Mirror, Failure> {
+        client.retry_forever();
+        let state = Arc::default();
+        let shared = Arc::clone(&state);
+        let waker = signals.waker()?;
+        thread::spawn(move || keep_current(client, &prefix, settle, &shared, &waker));
+        Ok(Mirror { state, last: None })
+    }
+
+    /// Waits for the next set.
+    pub(crate) fn next(&mut self, signals: &Signals) -> Result<KeySet, Failure> {
+        loop {
+            if let Some(set) = self.take()? {
+                return Ok(set);
+            }
+            signals.pause(self.time_left());
+        }
+    }
+
+    /// The current set, if a burst has ended and the set differs from the last one. A failure means that a
+    /// node has refused the watch. It is tried again, so the caller may go on.
+    pub(crate) fn take(&mut self) -> Result<Option<KeySet>, Failure> {
+        let mut state = lock(&self.state);
+        if let Some(failure) = state.failure.take() {
+            return Err(failure);
+        }
+        if !state.burst.is_some_and(|burst| burst.ends_at.has_passed()) {
+            return Ok(None);
+        }
+
+        state.burst = None;
+        let set = state.set.as_ref().expect("a burst changes a set");
+        if self.last.as_ref() == Some(&set.values) {
+            return Ok(None);
+        }
+        self.last = Some(set.values.clone());
+        Ok(Some(set.clone()))
+    }
+
+    /// How long to pause before the next [`Mirror::take`].
+    pub(crate) fn time_left(&self) -> Duration {
+        lock(&self.state).burst.map_or(IDLE_WAIT, |burst| burst.ends_at.time_left())
+    }
+}
+
+impl MirrorState {
+    /// Returns whether a burst has begun.
+    fn apply(&mut self, update: Update, settle: Duration, now: BootTime) -> Result<bool, Failure> {
+        // The first set is handed out at once, even if it is empty.
+        let is_first = self.set.is_none();
+        let settle = if is_first { Duration::ZERO } else { settle };
+        let has_changed = self.set.get_or_insert_default().apply(update)?;
+        if !has_changed && !is_first {
+            return Ok(false);
+        }
+
+        let has_begun = self.burst.is_none();
+        let ends_at_latest = self.burst.map_or(now + 2 * settle, |burst| burst.ends_at_latest);
+        self.burst = Some(Burst { ends_at: ends_at_latest.min(now + settle), ends_at_latest });
+        Ok(has_begun)
+    }
+}
+
+/// Runs until the process ends.
+fn keep_current(
+    mut client: Client,
+    prefix: &String,
+    settle: Duration,
+    state: &Mutex<MirrorState>,
+    mut waker: &UnixStream,
+) {
+    // A full socket wakes the main thread, too.
+    let mut wake = || drop(waker.write(&[0]));
+    loop {
+        let watched = each_update(&mut client, prefix, |update| {
+            let has_begun = lock(state).apply(update, settle, BootTime::now())?;
+            if has_begun {
+                wake();
+            }
+            Ok(ControlFlow::Continue(()))
+        });
+
+        lock(state).failure = watched.err();
+        wake();
+        thread::sleep(RETRY_PAUSE);
+    }
+}
+
+fn lock(state: &Mutex<MirrorState>) -> MutexGuard<'_, MirrorState> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The times at which sets are due, for writes of these values at these times, in milliseconds.
+    fn due_times(writes: impl IntoIterator<Item = (u64, u64)>) -> Vec<u64> {
+        let at = |millis| BootTime::default() + Duration::from_millis(millis);
+        let mut writes = writes.into_iter().peekable();
+        let mut state = MirrorState::default();
+        let mut due = Vec::new();
+        for now in 0..5_000 {
+            if let Some((_, value)) = writes.next_if(|(time, _)| *time == now) {
+                let update = Update::put("key", value.to_string().as_bytes());
+                state.apply(update, Duration::from_millis(400), at(now)).expect("it is small");
+            }
+            if state.burst.take_if(|burst| burst.ends_at <= at(now)).is_some() {
+                due.push(now);
+            }
+        }
+        due
+    }
+
+    #[test]
+    fn a_burst_ends_after_a_rest_or_twice_that_time() {
+        assert_eq!(due_times([(0, 0), (1_000, 1), (1_300, 2)]), [0, 1_700]);
+
+        let hundred_in_a_second = (0..100).map(|number| (1_000 + 10 * number, number + 1));
+        assert_eq!(due_times([(0, 0)].into_iter().chain(hundred_in_a_second)), [0, 1_800, 2_390]);
+    }
+
+    /// Before `keva upgrade`, each renewal is such a write.
+    #[test]
+    fn a_write_of_the_same_value_neither_begins_nor_extends_a_burst() {
+        assert_eq!(due_times([(0, 0), (1_000, 0), (2_000, 1), (2_300, 1)]), [0, 2_400]);
+    }
+
+    #[test]
+    fn a_change_that_is_taken_back_in_the_same_burst_is_not_handed_out() {
+        let mut mirror = Mirror { state: Arc::default(), last: None };
+        let mut after_writes = |values: &[&[u8]]| {
+            for value in values {
+                let mut state = lock(&mirror.state);
+                state.apply(Update::put("key", value), Duration::ZERO, BootTime::default()).expect("small");
+            }
+            mirror.take().expect("no failure").map(|set| set.values["key"].to_vec())
+        };
+        assert_eq!(after_writes(&[b"a"]), Some(b"a".to_vec()));
+        assert_eq!(after_writes(&[b"b", b"a"]), None);
+        assert_eq!(after_writes(&[b"b", b"c"]), Some(b"c".to_vec()));
+    }
+}

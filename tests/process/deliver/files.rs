@@ -1,0 +1,245 @@
+//! `keva push` and `keva pull`.
+
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::fs::{self, Permissions};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
+use std::path::{Path, PathBuf};
+
+use rustix::process::Signal;
+
+use super::{change, expect_warning, set, start, wait_text};
+use crate::program::{outcome, read, write};
+use support::caller::Caller;
+use support::cluster::{Cluster, wait_until};
+
+type Files = BTreeMap<PathBuf, Vec<u8>>;
+
+fn create(caller: &Caller, path: impl AsRef<Path>, content: impl AsRef<[u8]>) {
+    let path = caller.directory.join(path);
+    fs::create_dir_all(path.parent().expect("a file has one")).expect("there is space");
+    write(path, content);
+}
+
+/// All files below a directory of the caller.
+fn files(caller: &Caller, name: &str) -> Files {
+    let root = caller.directory.join(name);
+    let mut files = Files::new();
+    let mut folders = vec![PathBuf::new()];
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(root.join(&folder)).expect("a folder") {
+            let path = folder.join(entry.expect("an entry").file_name());
+            if root.join(&path).is_dir() {
+                folders.push(path);
+            } else {
+                files.insert(path.clone(), fs::read(root.join(path)).expect("a file"));
+            }
+        }
+    }
+    files
+}
+
+/// Runs a command that must succeed. Returns the last line of its output, and its warnings.
+#[track_caller]
+fn summary(caller: &Caller, words: &[&str]) -> (String, String) {
+    let (code, output, errors) = outcome(&mut caller.keva(words));
+    assert_eq!(code, 0, "{errors}");
+    (output.lines().last().expect("a summary").to_owned(), errors)
+}
+
+fn revision(cluster: &Cluster) -> u64 {
+    let answer = cluster.client(0).ask("GET", "/v1/storage/keys?count", &[], b"");
+    answer.revision().expect("a read has one")
+}
+
+#[test]
+fn a_thousand_files_make_the_way_there_and_back() {
+    let (cluster, caller) = start();
+    let mut random = fastrand::Rng::with_seed(1);
+    let odd_names =
+        ["-n", "a b", "$(touch ran)", "'\"", "line\nend", "..a", "...", "%2F?#", "ä/😀", "\\", ".hidden"];
+    for number in 0..1_000 {
+        let length = [0, 1, 20, 300][number % 4] + if number % 250 == 1 { 300_000 } else { 0 };
+        let content = Vec::from_iter((0..length).map(|_| random.u8(..)));
+        create(&caller, format!("in/{}/{}", number / 11, odd_names[number % 11]), content);
+    }
+    create(&caller, "in/text", "\r\n\"$(touch ran)\"\n");
+    // As JSON, it would be too long for a transaction.
+    create(&caller, "in/zeros", vec![0; 1 << 20]);
+    let originals = files(&caller, "in");
+
+    let (pushed, warning) = summary(&caller, &["push", "in", "site"]);
+    assert_eq!(pushed, format!("1002 keys: 1002 created; revision {}", revision(&cluster)));
+    assert!(warning.contains("does not fit into one transaction"), "{warning}");
+    let before = revision(&cluster);
+    caller.check(&["push", "in", "site/", "--delete"], 0, "1002 keys: 1002 unchanged\n", "");
+    assert_eq!(revision(&cluster), before);
+
+    let pull = caller.start(&["pull", "site/", "out"]);
+    wait_until("the pull to write files", || caller.directory.join("out/0/-n").exists());
+    pull.send(Signal::KILL);
+    pull.end();
+    for (path, content) in files(&caller, "out") {
+        let is_whole_temp = path.ends_with(".keva-pull") && originals.values().any(|whole| *whole == content);
+        assert!(is_whole_temp || originals[&path] == content, "{path:?}");
+    }
+
+    summary(&caller, &["pull", "site/", "out"]);
+    assert!(files(&caller, "out") == originals);
+    caller.check(&["pull", "site/", "out", "--delete"], 0, "1002 files: 1002 unchanged\n", "");
+    assert!(!caller.directory.join("ran").exists());
+}
+
+#[test]
+fn a_push_is_one_revision_with_only_the_differences() {
+    let (cluster, caller) = start();
+    change(
+        &caller,
+        &[("p/same", Some("1")), ("p/other", Some("1")), ("p/old", Some("1")), ("px", Some("1"))],
+    );
+    for (name, content) in [("same", "1"), ("other", "2"), (".git/config", "1")] {
+        create(&caller, format!("in/{name}"), content);
+    }
+    // More than a batch, and less than a transaction.
+    create(&caller, "in/sub/new", "x".repeat(900_000));
+
+    let before = revision(&cluster);
+    let planned = "to change  p/other\nto create  p/sub/new\n3 keys: 1 to create, 1 to change, 1 unchanged\n";
+    caller.check(&["push", "in", "p", "--dry-run"], 0, planned, "");
+    assert_eq!(revision(&cluster), before);
+
+    let after = before + 1;
+    let lines = "changed  p/other\ncreated  p/sub/new\ndeleted  p/old\n";
+    let done = format!("{lines}4 keys: 1 created, 1 changed, 1 deleted, 1 unchanged; revision {after}\n");
+    caller.check(&["push", "in", "p", "--delete"], 0, &done, "");
+    caller.check(&["keys"], 0, "p/other\np/same\np/sub/new\npx\n", "");
+    caller.check(&["get", "p/same", "--revision"], 0, &format!("{before}\n"), "");
+
+    summary(&caller, &["undo", "--rev", &after.to_string()]);
+    caller.check(&["keys", "p/"], 0, "p/old\np/other\np/same\n", "");
+}
+
+#[test]
+fn a_push_that_is_refused_changes_nothing() {
+    let (cluster, caller) = start();
+    set(&caller, "p/folder/key", "1");
+    let before = revision(&cluster);
+    let refused =
+        |directory: &str, cause: &str| caller.check(&["push", directory, "p/", "--delete"], 1, "", cause);
+
+    caller.check(&["push", "missing", "p/", "--delete"], 2, "", "cannot read the directory missing");
+    create(&caller, "empty/.git/config", "1");
+    refused("empty", "empty has no files");
+
+    for name in ["link", "name", "large", "clash"] {
+        create(&caller, format!("{name}/a"), "1");
+    }
+    symlink("/etc/passwd", caller.directory.join("link/b")).expect("a link");
+    refused("link", "link/b is a symbolic link");
+    create(&caller, OsStr::from_bytes(b"name/\xff"), "1");
+    refused("name", "is not UTF-8");
+    create(&caller, "clash/folder", "1");
+    caller.check(&["push", "clash", "p/"], 1, "", "the key p/folder is also the folder of p/folder/key");
+
+    create(&caller, "large/b", vec![b'x'; (1 << 20) + 1]);
+    let (code, _, errors) = outcome(&mut caller.keva(&["push", "large", "p/", "--delete"]));
+    assert!(
+        code == 1 && errors.contains("cannot write p/b") && errors.contains("max_value_size"),
+        "{errors}"
+    );
+    assert_eq!(revision(&cluster), before);
+}
+
+#[test]
+fn a_pull_changes_only_what_differs() {
+    let (_cluster, caller) = start();
+    change(
+        &caller,
+        &[("p/same", Some("1")), ("p/secret", Some("1")), ("p/a/b", Some("")), ("p/a/", Some(""))],
+    );
+    let planned = "to create  a/b\nto create  same\nto create  secret\n3 files: 3 to create\n";
+    caller.check(&["pull", "p/", "out", "--dry-run"], 0, planned, "");
+    let out = caller.directory.join("out");
+    assert!(!out.exists());
+
+    for (name, content) in [("same", "1"), ("secret", "12"), ("old/x/y", "1"), (".git/config", "1")] {
+        create(&caller, format!("out/{name}"), content);
+    }
+    fs::set_permissions(out.join("secret"), Permissions::from_mode(0o640)).expect("it is ours");
+    let inode = out.join("same").metadata().expect("it exists").ino();
+    let done = "created  a/b\nchanged  secret\n3 files: 1 created, 1 changed, 1 unchanged\n";
+    caller.check(&["pull", "p/", "out"], 0, done, "");
+    assert_eq!(out.join("same").metadata().expect("it exists").ino(), inode);
+    assert_eq!(out.join("secret").metadata().expect("it exists").mode() & 0o777, 0o640);
+    assert_eq!(read(out.join("secret")), "1");
+
+    // A folder becomes a file, and a file a folder.
+    change(&caller, &[("p/a/b", None), ("p/a", Some("2")), ("p/same", None), ("p/same/c", Some("3"))]);
+    caller.check(&["pull", "p/", "out"], 1, "", "the key p/a needs a file at out/a, which is a folder");
+    let (line, _) = summary(&caller, &["pull", "p/", "out", "--delete"]);
+    assert_eq!(line, "6 files: 2 created, 3 deleted, 1 unchanged");
+    let names = Vec::from_iter(files(&caller, "out").into_keys());
+    assert_eq!(names, [".git/config", "a", "same/c", "secret"].map(PathBuf::from));
+    assert!(!out.join("old").exists());
+}
+
+#[test]
+fn no_key_writes_outside_the_directory() {
+    let (_cluster, caller) = start();
+    create(&caller, "outside/file", "old");
+    create(&caller, "out/mine", "old");
+    let before = files(&caller, ".");
+    let absolute = format!("absolute/{}/outside/file", caller.directory.display());
+    set(&caller, "both/a", "new");
+    for (key, cause) in [
+        ("up/../outside/file", "it has the part \"..\""),
+        (&absolute, "two in a row"),
+        ("git/.git/hooks/post-merge", "keva never writes .git"),
+        ("both/a/b", "the key both/a is also the folder of both/a/b"),
+    ] {
+        let (prefix, _) = key.split_once('/').expect("it has one");
+        change(&caller, &[(key, Some("new")), (&format!("{prefix}/0"), Some("new"))]);
+        caller.check(&["pull", prefix, "out", "--delete"], 1, "", cause);
+    }
+    caller.check(&["pull", "mistyped/", "out", "--delete"], 1, "", "no key begins with mistyped/");
+    caller.check(&["pull", "mistyped/", "new", "--watch"], 1, "", "no key begins with mistyped/");
+    assert_eq!(files(&caller, "."), before);
+
+    for (name, target, key) in
+        [("folder", "../outside", "1/folder/file"), ("file", "../outside/file", "2/file")]
+    {
+        symlink(target, caller.directory.join("out").join(name)).expect("a link");
+        set(&caller, key, "new");
+        caller.check(&["pull", &key[..1], "out"], 1, "", "which is a symbolic link");
+        summary(&caller, &["pull", &key[..1], "out", "--delete"]);
+        assert_eq!(read(caller.directory.join("out").join(&key[2..])), "new");
+        assert_eq!(read(caller.directory.join("outside/file")), "old");
+    }
+}
+
+#[test]
+fn a_directory_stays_current() {
+    let (_cluster, caller) = start();
+    change(&caller, &[("p/a", Some("1\n")), ("p/b", Some("1\n"))]);
+    // The command runs even if the first pull finds nothing to do.
+    summary(&caller, &["pull", "p/", "out"]);
+    let words =
+        ["pull", "p/", "out", "--watch", "--settle", "0s", "--", "sh", "-c", "echo $(cat out/*) >> runs"];
+    let mut pull = caller.start(&words);
+    wait_text(&caller, "runs", "1 1\n");
+
+    change(&caller, &[("p/a", Some("2\n")), ("p/b", Some("2\n"))]);
+    wait_text(&caller, "runs", "1 1\n2 2\n");
+
+    change(&caller, &[("p/a", None), ("p/b", None)]);
+    expect_warning(&mut pull, "still trying: no key begins with p/");
+
+    // An obstacle that goes away without a change of the keys, as a full disk does.
+    let obstacle = caller.directory.join("out/c");
+    fs::create_dir(&obstacle).expect("there is space");
+    set(&caller, "p/c", "3\n");
+    expect_warning(&mut pull, "which is a folder");
+    fs::remove_dir(obstacle).expect("it is empty");
+    wait_text(&caller, "runs", "1 1\n2 2\n2 2 3\n");
+}
