@@ -42,7 +42,7 @@ Stages, in the order in which they run. Where a script is named, it has --help a
            api            /v1/openapi.json: generated requests, and a generated client (api.sh)
            browser        the page at / in Chromium
            alerts         the rules for Prometheus, while nodes are killed
-           doors          Terraform, OpenTofu, Prometheus and Caddy, set up as "keva help tools" says (tests/doors)
+           doors          Terraform, OpenTofu, Prometheus, Caddy and nginx, set up as the help says (tests/doors)
            upgrade        nodes and commands of each earlier release, mixed with these
   night:   simulator      whole clusters in virtual time, with faults of disks, links, clocks and processes (sim.sh)
            mutants        planted bugs, one for each safety rule: the checks must find each (mutants.sh)
@@ -304,7 +304,7 @@ check_alerts() {
 }
 
 check_doors() {
-    local PATH=$PATH:$FETCHED/usr/bin:$FETCHED/terraform/bin:$FETCHED/opentofu/bin tool
+    local PATH=$PATH:/usr/sbin:$FETCHED/usr/bin:$FETCHED/usr/sbin:$FETCHED/terraform/bin:$FETCHED/opentofu/bin tool
     local -x KEVA_BIN=$target/debug/keva
     cargo test --locked --test process --no-run
     for tool in terraform:terraform tofu:opentofu; do
@@ -323,6 +323,11 @@ check_doors() {
             skip "$tool is missing, and was NOT tried with Keva; install it (apt-get install $tool)"
         fi
     done
+    if unpack nginx nginx && get jq && get python3; then
+        tests/doors/nginx.sh
+    else
+        skip "nginx, jq or python3 is missing: nginx was NOT tried with Keva; install them (apt-get install nginx jq python3)"
+    fi
 }
 
 # unpack PROGRAM PACKAGE: takes a missing program out of Debian's package. Installing that would start a server.
@@ -333,7 +338,7 @@ unpack() {
         cd -- "$FETCHED"
         rm -f -- ./*.deb
         { apt-get download "$2" || { apt-get update && apt-get download "$2"; }; } >/dev/null 2>&1 &&
-            dpkg-deb --fsys-tarfile "$2"_*.deb | tar -x "./usr/bin/$1"
+            dpkg-deb --fsys-tarfile "$2"_*.deb | tar -x --wildcards "./usr/*bin/$1"
     )
 }
 

@@ -1,11 +1,12 @@
 # shellcheck shell=bash
-# A cluster with a secret on loopback, for tests of the tools in src/help/tools.md. Load it with `source`.
+# A cluster with a secret on loopback, for tests of the tools in a help page. Load it with `source`.
 #
-# KEVA_BIN names the program. The test runs in a new directory, which is kept only if the test fails.
+# KEVA_BIN names the program, and TOPIC the page if it is not "tools". The test runs in a new directory, which is kept
+# only if the test fails.
 set -Eeuo pipefail
 unset CDPATH
 
-PAGE=$(realpath -- "$(dirname -- "${BASH_SOURCE[0]}")/../../src/help/tools.md")
+PAGE=$(realpath -- "$(dirname -- "${BASH_SOURCE[0]}")/../../src/help/${TOPIC:-tools}.md")
 KEVA_BIN=$(realpath -- "${KEVA_BIN:?must name the program}")
 SCRATCH=$(mktemp -d)
 # Node N has the address $NETWORK.N, so that tests can run side by side.
@@ -16,9 +17,14 @@ readonly PATIENCE=120
 pids=()
 
 clean_up() {
-    local code=$? pid
+    local code=$? pid children
     trap - ERR
-    for pid in $(jobs -pr); do crash "$pid" || true; done
+    for pid in $(jobs -pr); do
+        children=$(pgrep -P "$pid" || true)
+        crash "$pid" || true
+        # shellcheck disable=SC2086 # process IDs
+        kill -KILL $children 2>/dev/null || true
+    done
     if ((code == 0)); then rm -rf -- "$SCRATCH"; else echo "the files and logs are in $SCRATCH" >&2; fi
 }
 trap clean_up EXIT
