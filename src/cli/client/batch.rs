@@ -46,14 +46,20 @@ impl<T> Batch<T> {
 
 /// The operation of a transaction that writes a key. It is also a valid line of a backup.
 pub(crate) fn put_operation(key: &str, value: &[u8], content_type: Option<&str>) -> String {
-    let mut put = match str::from_utf8(value) {
-        Ok(text) => json!({"put": key, "value": text}),
-        Err(_) => json!({"put": key, "value_base64": BASE64.encode(value)}),
-    };
+    let mut put = with_value(json!({"put": key}), value);
     if let Some(content_type) = content_type {
         put["content_type"] = json!(content_type);
     }
     put.to_string()
+}
+
+/// Adds the field `value` to a JSON object, or `value_base64` if the value is not text.
+pub(crate) fn with_value(mut object: Value, value: &[u8]) -> Value {
+    match str::from_utf8(value) {
+        Ok(text) => object["value"] = json!(text),
+        Err(_) => object["value_base64"] = json!(BASE64.encode(value)),
+    }
+    object
 }
 
 /// A transaction that takes effect once. Each operation is JSON already.

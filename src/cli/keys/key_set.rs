@@ -8,11 +8,13 @@ use std::mem;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use serde_json::json;
+
 use crate::cli::client::Client;
+use crate::cli::client::batch::with_value;
 use crate::cli::client::request::{KEYS_PATH, Request};
 use crate::cli::failure::Failure;
 use crate::cli::keys::watch_stream::{ChangeJson, each_event, parse};
-use crate::http::json::{write_string, write_value};
 
 /// Most bytes of keys and values in a set. A larger one means that the prefix or the directory is wrong.
 pub(crate) const SET_BYTES_MAX: usize = 1 << 30;
@@ -85,10 +87,7 @@ impl KeySet {
             if position > 0 {
                 json.push(b',');
             }
-            json.extend_from_slice(b"{\"key\":");
-            write_string(key, &mut json);
-            write_value(value, &mut json);
-            json.push(b'}');
+            json.extend(with_value(json!({"key": key}), value).to_string().into_bytes());
         }
         json.extend_from_slice(b"]}\n");
         json
@@ -163,8 +162,6 @@ impl Update {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     /// Takes events like `put 7 a=1 more`. Returns each complete set, and whether it has changed.
