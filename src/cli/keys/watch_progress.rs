@@ -55,8 +55,8 @@ impl WatchProgress {
             "reset" => {
                 // If this stream breaks, force a new listing. Another node might resume from the old revision
                 // and skip the remaining keys.
-                self.since = Some(0);
-                self.is_listing = true;
+                // The counts are dropped, because a cluster that was created again repeats revisions.
+                *self = WatchProgress { is_listing: true, ..WatchProgress::new(Some(0)) };
                 true
             }
             "sync" => {
@@ -136,6 +136,13 @@ mod tests {
         progress.begin(9);
         assert_eq!(take(&mut progress, &whole[1..]), whole[3..]);
         assert_eq!(progress.since, Some(8));
+    }
+
+    #[test]
+    fn a_new_cluster_may_repeat_the_last_revision() {
+        let mut progress = WatchProgress::new(Some(3));
+        let lines = ["put 4", "reset 1 more", "sync 1", "put 4"];
+        assert_eq!(take(&mut progress, &lines), lines);
     }
 
     #[test]
