@@ -57,7 +57,7 @@ Exit codes:
   1  failure, or the key does not exist; for keva check: the files are damaged
   2  invalid usage, configuration or storage: nothing was started, sent or checked
   3  this node was removed from the cluster: do not start it again
-  keva lock, hold and once exit with the code of the command that they run";
+  keva lock, hold, once and env exit with the code of the command that they run";
 
 /// A replicated, linearizable key-value store that you can use with curl.
 ///

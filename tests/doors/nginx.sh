@@ -60,6 +60,8 @@ for number in 1 2 3; do start_web_server "$number"; done
 expect_servers '1 2 3'
 
 keva put web/text $'192.0.2.1:80; }\nserver { listen 1'
+keva put web/port 192.0.2.1:80800
+keva put web/address 192.0.2.311:80
 crash "${holders[1]}"
 kill -KILL "$(<web1.pid)"
 expect_servers '2 3'

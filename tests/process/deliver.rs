@@ -83,6 +83,26 @@ fn whole_sets_arrive_once_each_while_nodes_fail() {
     assert_eq!(next_keys(), json!([]));
 }
 
+/// The new cluster has passed the revision of the watch before that returns.
+#[test]
+fn a_cluster_that_was_created_again_replaces_the_set() {
+    let (mut cluster, caller) = start();
+    set(&caller, "p/old", "1\n");
+    let words = ["pull", "p/", "out", "--watch", "--delete", "--", "sh", "-c", "echo out/* > names"];
+    let pull = caller.start(&words);
+    wait_text(&caller, "names", "out/old\n");
+
+    pull.send(Signal::STOP);
+    cluster.node(0).kill();
+    empty_directory(cluster.node(0).working_directory());
+    cluster.start_all();
+    for key in ["p/a", "p/b", "p/c"] {
+        set(&caller, key, "1");
+    }
+    pull.send(Signal::CONT);
+    wait_text(&caller, "names", "out/a out/b out/c\n");
+}
+
 #[test]
 fn changes_during_a_command_are_collected() {
     let (_cluster, caller) = start();

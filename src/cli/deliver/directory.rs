@@ -5,16 +5,18 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::fs::{self, File, Metadata, Permissions};
+use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat, mkdirat, openat, renameat, unlinkat};
+use rustix::fs::{AtFlags, CWD, Mode, OFlags, XattrFlags};
+use rustix::fs::{fgetxattr, fremovexattr, fsetxattr, linkat, mkdirat, openat, renameat, unlinkat};
 use rustix::io::Errno;
 
 use crate::cli::failure::Failure;
+use crate::cli::process::output::warn;
 use crate::cli::process::table::quoted;
 use crate::util::files::sync;
 
@@ -29,6 +31,10 @@ const FILE_MODE: Mode = Mode::from_raw_mode(0o666);
 const FOLDER_MODE: Mode = Mode::from_raw_mode(0o777);
 /// The bits of a mode that a new content keeps. Set-user-ID is not among them.
 const KEPT_MODE_BITS: u32 = 0o777;
+/// The extended attribute with the access control list (ACL) of a file.
+const ACCESS_LIST: &str = "system.posix_acl_access";
+/// Longest extended attribute on Linux.
+const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 
 /// What a name in a directory stands for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -79,13 +85,18 @@ impl Directory {
         Ok(Directory { path: path.to_owned(), handle: handle.into() })
     }
 
-    /// Waits until no other pull is writing. The lock lasts as long as `self`.
-    pub(super) fn lock(&self) {
-        // Some network shares have no locks.
-        let _ = self.handle.lock();
+    /// Also waits until no other pull is writing. The lock lasts as long as the result.
+    pub(super) fn open_locked(path: &Path) -> io::Result<Directory> {
+        let directory = Directory::open(path)?;
+        // Other errors are ignored, because some network shares have no locks.
+        if matches!(directory.handle.try_lock(), Err(TryLockError::WouldBlock)) {
+            warn(&format!("waiting for another process that has locked {}", quoted(&path.to_string_lossy())));
+            let _ = directory.handle.lock();
+        }
+        Ok(directory)
     }
 
-    /// Lists the directory, and each folder in it that `should_enter`.
+    /// Lists the directory, and each folder in it that `should_enter`, except Git's.
     pub(super) fn scan(&self, should_enter: impl Fn(&Path) -> bool) -> Result<Tree, Failure> {
         let mut tree = Tree::new();
         let mut folders = vec![PathBuf::new()];
@@ -93,9 +104,6 @@ impl Directory {
             let cannot_read = |error| self.failure("read", &folder, &error);
             for entry in fs::read_dir(self.path.join(&folder)).map_err(cannot_read)? {
                 let entry = entry.map_err(cannot_read)?;
-                if entry.file_name() == GIT_FOLDER {
-                    continue;
-                }
                 if tree.len() == SCAN_ENTRIES_MAX {
                     let problem =
                         format!("there are more than {SCAN_ENTRIES_MAX} files; name another directory");
@@ -104,7 +112,7 @@ impl Directory {
 
                 let path = folder.join(entry.file_name());
                 let kind = Kind::of(entry.file_type().map_err(cannot_read)?);
-                if kind == Kind::Folder && should_enter(&path) {
+                if kind == Kind::Folder && !path.ends_with(GIT_FOLDER) && should_enter(&path) {
                     folders.push(path.clone());
                 }
                 tree.insert(path, kind);
@@ -133,11 +141,11 @@ impl Directory {
         created.map_err(|error| self.failure("create", path, &error))
     }
 
-    /// Removes a link itself, not its target. A folder stays if it still has content, such as Git's.
+    /// Removes a link itself, not its target. A folder must be empty.
     pub(super) fn remove(&self, path: &Path, kind: Kind) -> Result<(), Failure> {
         let flags = if kind == Kind::Folder { AtFlags::REMOVEDIR } else { AtFlags::empty() };
         let removed = self.parent(path).and_then(|(folder, name)| match unlinkat(folder, name, flags) {
-            Ok(()) | Err(Errno::NOENT | Errno::NOTEMPTY) => Ok(()),
+            Ok(()) | Err(Errno::NOENT) => Ok(()),
             Err(error) => Err(error.into()),
         });
         removed.map_err(|error| self.failure("delete", path, &error))
@@ -184,7 +192,7 @@ fn open_existing(folder: &File, name: &OsStr) -> io::Result<File> {
 
 fn replace(folder: &File, name: &OsStr, content: &[u8]) -> io::Result<()> {
     let old = match open_existing(folder, name) {
-        Ok(file) => Some(file.metadata()?),
+        Ok(file) => Some(file),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => return Err(error),
     };
@@ -194,7 +202,7 @@ fn replace(folder: &File, name: &OsStr, content: &[u8]) -> io::Result<()> {
     let _ = remove_temp();
     let mut written = write_unnamed(folder, content, old.as_ref());
     if written.is_err() {
-        // Some file systems have no files without a name. Any other cause shows again.
+        // Some file systems have no files without a name. Other errors occur in the second attempt, too.
         written = write_named(folder, content, old.as_ref());
     }
 
@@ -207,7 +215,7 @@ fn replace(folder: &File, name: &OsStr, content: &[u8]) -> io::Result<()> {
 }
 
 /// Creates the temporary file. It gets its name only when it is whole, so even `kill -9` leaves no part.
-fn write_unnamed(folder: &File, content: &[u8], old: Option<&Metadata>) -> io::Result<()> {
+fn write_unnamed(folder: &File, content: &[u8], old: Option<&File>) -> io::Result<()> {
     let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
     let file = File::from(openat(folder, ".", flags, FILE_MODE)?);
     fill(&file, content, old)?;
@@ -216,24 +224,47 @@ fn write_unnamed(folder: &File, content: &[u8], old: Option<&Metadata>) -> io::R
     Ok(linkat(CWD, unnamed, folder, TEMP_NAME, AtFlags::SYMLINK_FOLLOW)?)
 }
 
-fn write_named(folder: &File, content: &[u8], old: Option<&Metadata>) -> io::Result<()> {
+fn write_named(folder: &File, content: &[u8], old: Option<&File>) -> io::Result<()> {
     let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC;
     // The old file may be a secret, so no other user may open the new one first.
     let mode = if old.is_some() { Mode::RUSR | Mode::WUSR } else { FILE_MODE };
     fill(&File::from(openat(folder, TEMP_NAME, flags, mode)?), content, old)
 }
 
-fn fill(mut file: &File, content: &[u8], old: Option<&Metadata>) -> io::Result<()> {
+fn fill(mut file: &File, content: &[u8], old: Option<&File>) -> io::Result<()> {
     if let Some(old) = old {
-        // Only root may give a file away, and some file systems have neither owners nor permissions.
-        let _ = fchown(file, None, Some(old.gid()));
-        let _ = file.set_permissions(Permissions::from_mode(old.mode() & KEPT_MODE_BITS));
-        let _ = fchown(file, Some(old.uid()), None);
+        keep_permissions(file, old)?;
     }
 
     file.write_all(content)?;
     // Otherwise a power cut could leave the new name with half of the content.
     sync(file)
+}
+
+/// Lets no user read `file` who could not read `old`, or fails.
+fn keep_permissions(file: &File, old: &File) -> io::Result<()> {
+    let wanted = old.metadata()?;
+    if file.metadata()?.gid() != wanted.gid() {
+        fchown(file, None, Some(wanted.gid())).map_err(|error| {
+            io::Error::other(format!("its group cannot be kept ({error}); pull as a member of that group"))
+        })?;
+    }
+
+    let mut list = vec![0; ATTRIBUTE_BYTES_MAX];
+    match fgetxattr(old, ACCESS_LIST, &mut list) {
+        Ok(length) => fsetxattr(file, ACCESS_LIST, &list[..length], XattrFlags::empty())?,
+        // The new file may have one from its folder.
+        Err(Errno::NODATA | Errno::OPNOTSUPP) => drop(fremovexattr(file, ACCESS_LIST)),
+        Err(error) => return Err(error.into()),
+    }
+
+    let mode = wanted.mode() & KEPT_MODE_BITS;
+    if file.metadata()?.mode() & KEPT_MODE_BITS != mode {
+        file.set_permissions(Permissions::from_mode(mode))?;
+    }
+    // Only root may give a file away. Any other user has just read the old file.
+    let _ = fchown(file, Some(wanted.uid()), None);
+    Ok(())
 }
 
 #[cfg(test)]
@@ -266,6 +297,33 @@ mod tests {
         assert_eq!(fs::read(&secret).expect("it exists"), b"old");
     }
 
+    /// The group bits of a file with a list are only a mask. Without the list, they would let the group read.
+    #[test]
+    fn a_file_keeps_its_access_control_list() {
+        let entry = |tag: u16, rights: u16, id: u32| {
+            [&tag.to_le_bytes()[..], &rights.to_le_bytes(), &id.to_le_bytes()].concat()
+        };
+        let owner = entry(0x01, 6, u32::MAX);
+        let user = entry(0x02, 4, 33);
+        let group = entry(0x04, 0, u32::MAX);
+        let mask = entry(0x10, 4, u32::MAX);
+        let others = entry(0x20, 0, u32::MAX);
+        let version = 2_u32.to_le_bytes().to_vec();
+        let list = [version, owner, user, group, mask, others].concat();
+
+        let scratch = tempfile::tempdir().expect("a scratch directory");
+        let path = scratch.path().join("secret");
+        let old = File::create(&path).expect("a file");
+        let set = fsetxattr(&old, ACCESS_LIST, &list, XattrFlags::empty());
+        // A file system without lists must work, too.
+        assert!(matches!(set, Ok(()) | Err(Errno::OPNOTSUPP)), "{set:?}");
+        Directory::open(scratch.path()).expect("it exists").write(Path::new("secret"), b"").expect("space");
+
+        let mut kept = vec![0; list.len()];
+        let read = fgetxattr(File::open(path).expect("it exists"), ACCESS_LIST, &mut kept);
+        assert_eq!(read.map(|_| kept), set.map(|()| list));
+    }
+
     #[test]
     fn both_kinds_of_temporary_files_keep_the_permissions() {
         for write in [write_unnamed, write_named] {
@@ -274,7 +332,7 @@ mod tests {
             old.set_permissions(Permissions::from_mode(0o4750)).expect("it is ours");
 
             let folder = File::open(scratch.path()).expect("it exists");
-            write(&folder, b"new", old.metadata().ok().as_ref()).expect("there is space");
+            write(&folder, b"new", Some(&old)).expect("there is space");
             let temp = scratch.path().join(TEMP_NAME);
             assert_eq!(fs::read(&temp).expect("it has its name"), b"new");
             assert_eq!(temp.metadata().expect("it exists").mode() & 0o7777, 0o750);

@@ -28,7 +28,7 @@ key cannot become a variable.
 
   keva env app/ -- ./server
 
-With --restart, keva stays, and passes signals on. After a change it stops the command with its child \
+With --restart, keva keeps running, and passes signals on. After a change it stops the command with its child \
 processes, and starts it again. If the new keys are not valid, or the cluster is down, the command keeps \
 running. When the command exits by itself, keva exits too.
 
@@ -125,25 +125,21 @@ impl Env {
         signals: &Signals,
     ) -> Option<Variables> {
         let mut warnings = Warnings::default();
-        let mut changed = None;
-        let has_exited = command.wait(signals, || {
+        loop {
+            let has_exited = command.has_exited(signals, |_, _| {});
+            if has_exited || command.was_asked_to_exit() {
+                command.wait(signals, || Some(IDLE_WAIT));
+                return None;
+            }
+
             match self.take_variables(mirror) {
-                Ok(Some(variables)) if variables != *current => {
-                    changed = Some(variables);
-                    return None;
-                }
+                Ok(Some(variables)) if variables != *current => return Some(variables),
                 Ok(Some(_)) => warnings.clear(),
                 Ok(None) => {}
                 Err(failure) => warnings.warn(format!("the command keeps its variables: {failure}")),
             }
-            Some(mirror.time_left())
-        });
-
-        if !has_exited && command.was_asked_to_exit() {
-            command.wait(signals, || Some(IDLE_WAIT));
-            return None;
+            signals.pause(mirror.time_left());
         }
-        changed
     }
 
     fn take_variables(&self, mirror: &mut Mirror) -> Result<Option<Variables>, Failure> {

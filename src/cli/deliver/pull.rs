@@ -75,35 +75,36 @@ impl Pull {
             return self.keep_current(mirror, signals);
         }
 
+        // The lock comes first. Otherwise these keys could overwrite newer ones of the pull that has it.
+        let directory = self.lock_directory()?;
         let set = KeySet::read(&mut client, &self.prefix.0)?;
-        let report = self.pull(&set)?;
+        let report = self.pull(&set, directory, &mut false)?;
         print_line(report.text("file", self.dry_run))
     }
 
     fn keep_current(&self, mut mirror: Mirror, signals: &Signals) -> Result<(), Failure> {
         let set = mirror.next(signals)?;
-        let report = self.pull(&set)?;
-        // An earlier process may have been stopped between its pull and its command.
+        let report = self.pull(&set, self.lock_directory()?, &mut false)?;
+        // Even without a change: an earlier process may have been stopped between its pull and its command.
         self.announce(&set, &report, signals)?;
 
         loop {
             let mut set = mirror.next(signals)?;
             let mut warnings = Warnings::default();
-            let mut has_failed = false;
+            let mut has_changed = false;
             let report = loop {
-                match self.pull(&set) {
+                match self.lock_directory().and_then(|directory| self.pull(&set, directory, &mut has_changed))
+                {
                     Ok(report) => break report,
                     Err(failure) => {
                         warnings.warn(format!("the files are not current, still trying: {failure}"));
                     }
                 }
-                has_failed = true;
                 signals.pause(RETRY_PAUSE.min(mirror.time_left()));
                 set = mirror.take()?.unwrap_or(set);
             };
 
-            // A pull that has failed may have changed some files.
-            if has_failed || !report.actions.is_empty() {
+            if has_changed {
                 self.announce(&set, &report, signals)?;
             }
         }
@@ -119,32 +120,41 @@ impl Pull {
         run_for_set(&self.command, set.revision, &[], signals)
     }
 
-    fn pull(&self, set: &KeySet) -> Result<Report, Failure> {
+    /// Sets `has_changed` if files may have changed, even if the pull then fails.
+    fn pull(
+        &self,
+        set: &KeySet,
+        mut directory: Option<Directory>,
+        has_changed: &mut bool,
+    ) -> Result<Report, Failure> {
         let entries = self.prefix.required_entries(set)?;
         check_names(&entries)?;
+        if directory.is_none() && !self.dry_run {
+            directory = Some(self.create_directory()?);
+        }
 
-        let directory = self.open_directory()?;
         let plan = PullPlan::new(&entries, directory.as_ref(), self.delete)?;
         if let Some(directory) = &directory
             && !self.dry_run
         {
+            *has_changed |= !plan.report.actions.is_empty();
             plan.execute(directory)?;
         }
         Ok(plan.report)
     }
 
-    /// `None` in a dry run, if the directory does not exist.
-    fn open_directory(&self) -> Result<Option<Directory>, Failure> {
-        let mut opened = Directory::open(&self.directory);
-        if opened.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
-            if self.dry_run {
-                return Ok(None);
-            }
-            opened = fs::create_dir_all(&self.directory).and_then(|()| Directory::open(&self.directory));
+    /// `None` if the directory does not exist.
+    fn lock_directory(&self) -> Result<Option<Directory>, Failure> {
+        match Directory::open_locked(&self.directory) {
+            Ok(directory) => Ok(Some(directory)),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(Failure::cannot_write(&self.directory, &error)),
         }
+    }
 
-        let directory = opened.map_err(|error| Failure::cannot_write(&self.directory, &error))?;
-        directory.lock();
-        Ok(Some(directory))
+    fn create_directory(&self) -> Result<Directory, Failure> {
+        let created =
+            fs::create_dir_all(&self.directory).and_then(|()| Directory::open_locked(&self.directory));
+        created.map_err(|error| Failure::cannot_write(&self.directory, &error))
     }
 }

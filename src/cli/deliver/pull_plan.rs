@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use crate::cli::deliver::directory::{Directory, Kind, Tree};
+use crate::cli::deliver::directory::{Directory, GIT_FOLDER, Kind, TEMP_NAME, Tree};
 use crate::cli::deliver::prefix::Entry;
 use crate::cli::deliver::report::{Action, Report};
 use crate::cli::failure::Failure;
@@ -34,9 +34,7 @@ impl<'a> PullPlan<'a> {
         let mut tree = Tree::new();
         if let Some(directory) = directory {
             tree = directory.scan(|folder| deletes || wanted.contains_key(folder))?;
-            if deletes {
-                plan.add_removals(&mut tree, &wanted);
-            }
+            plan.add_removals(&mut tree, &wanted, deletes);
         }
 
         for (path, (kind, entry)) in wanted {
@@ -44,8 +42,10 @@ impl<'a> PullPlan<'a> {
                 None if kind == Kind::Folder => plan.new_folders.push(path),
                 None => plan.add_write(Action::Create, entry),
                 Some((directory, found)) if *found != kind => {
+                    let advice =
+                        if deletes { "it holds .git: move it" } else { "remove that, or use --delete" };
                     return Err(entry.failure(&format!(
-                        "needs {} at {}, which is {}; remove that, or use --delete",
+                        "needs {} at {}, which is {}; {advice}",
                         kind.text(),
                         directory.shown(path),
                         found.text()
@@ -58,13 +58,19 @@ impl<'a> PullPlan<'a> {
         Ok(plan)
     }
 
-    /// Takes all that is not wanted out of `tree`.
-    fn add_removals(&mut self, tree: &mut Tree, wanted: &Wanted<'_>) {
+    /// Takes out of `tree` what a killed pull has left, and with `deletes` all that is not wanted.
+    fn add_removals(&mut self, tree: &mut Tree, wanted: &Wanted<'_>, deletes: bool) {
+        let git_folders = tree.keys().filter(|path| path.ends_with(GIT_FOLDER));
+        let kept: BTreeSet<PathBuf> =
+            git_folders.flat_map(|path| path.ancestors()).map(Path::to_owned).collect();
         let is_surplus = |path: &PathBuf, found: &mut Kind| {
-            wanted.get(path.as_path()).is_none_or(|(kind, _)| kind != found)
+            let is_leftover = path.ends_with(TEMP_NAME) && *found == Kind::File;
+            let is_wanted = wanted.get(path.as_path()).is_some_and(|(kind, _)| kind == found);
+            is_leftover || (deletes && !is_wanted && !kept.contains(path))
         };
+
         for (path, kind) in tree.extract_if(.., is_surplus) {
-            if kind != Kind::Folder {
+            if kind != Kind::Folder && !path.ends_with(TEMP_NAME) {
                 self.report.actions.push((Action::Delete, path.to_string_lossy().into_owned()));
             }
             self.removals.push((path, kind));

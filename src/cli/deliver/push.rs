@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::cli::client::Client;
 use crate::cli::client::batch::{Batch, OPERATION_BYTES_MAX, large_put, put_operation, transaction};
 use crate::cli::client::request::Request;
-use crate::cli::deliver::directory::{Directory, Kind, TEMP_NAME};
+use crate::cli::deliver::directory::{Directory, GIT_FOLDER, Kind, TEMP_NAME};
 use crate::cli::deliver::file_names::{check_folders, check_names};
 use crate::cli::deliver::prefix::{Entry, Prefix};
 use crate::cli::deliver::report::{Action, Report};
@@ -57,8 +57,22 @@ struct Write<'a> {
     key: &'a str,
     /// `None` deletes the key.
     value: Option<&'a [u8]>,
-    /// The same as an operation of a transaction.
-    operation: Vec<u8>,
+    /// The length of the operation. The JSON itself is not kept: it can be six times as long as the value.
+    bytes: usize,
+}
+
+impl<'a> Write<'a> {
+    fn new(key: &'a str, value: Option<&'a [u8]>) -> Write<'a> {
+        let write = Write { key, value, bytes: 0 };
+        Write { bytes: write.operation().len(), ..write }
+    }
+
+    fn operation(&self) -> String {
+        match self.value {
+            Some(value) => put_operation(self.key, value, None),
+            None => json!({"delete": self.key}).to_string(),
+        }
+    }
 }
 
 impl Push {
@@ -94,7 +108,7 @@ impl Push {
         let mut files = Files::new();
         let mut total_bytes = 0;
         for (path, kind) in directory.scan(|_| true)? {
-            if kind == Kind::Folder || path.ends_with(TEMP_NAME) {
+            if kind == Kind::Folder || path.ends_with(GIT_FOLDER) || path.ends_with(TEMP_NAME) {
                 continue;
             }
 
@@ -172,15 +186,13 @@ impl Push {
                 }
             };
             report.actions.push((action, key.clone()));
-            let operation = put_operation(key, content, None).into_bytes();
-            writes.push(Write { key, value: Some(content), operation });
+            writes.push(Write::new(key, Some(content)));
         }
 
         for key in set.values.keys() {
             if self.delete && !files.contains_key(key) {
                 report.actions.push((Action::Delete, key.clone()));
-                let operation = json!({"delete": key}).to_string().into_bytes();
-                writes.push(Write { key, value: None, operation });
+                writes.push(Write::new(key, None));
             }
         }
         (report, writes)
@@ -192,18 +204,19 @@ fn into_batches(mut writes: Vec<Write<'_>>) -> Vec<Vec<Write<'_>>> {
     if writes.is_empty() {
         return Vec::new();
     }
+    // A value that is too large for the nodes is refused before any other is written. Deletions come last.
+    writes.sort_by_key(|write| Reverse(write.value.map(<[u8]>::len)));
+
     let empty_bytes = transaction(Vec::new(), &[]).body.len();
-    let body_bytes = empty_bytes + writes.iter().map(|write| write.operation.len() + 1).sum::<usize>();
+    let body_bytes = empty_bytes + writes.iter().map(|write| write.bytes + 1).sum::<usize>();
     if writes.len() <= TRANSACTION_OPERATIONS_MAX && body_bytes <= TRANSACTION_BODY_BYTES_MIN {
         return vec![writes];
     }
 
-    // A value that is too large for the nodes is refused before any other is written. Deletions come last.
-    writes.sort_by_key(|write| Reverse(write.value.map(<[u8]>::len)));
     let mut batches = Vec::new();
     let mut batch = Batch::new();
     for write in writes {
-        let bytes = write.operation.len();
+        let bytes = write.bytes;
         if !batch.has_room(bytes, 1) {
             batches.push(batch.take());
         }
@@ -221,13 +234,12 @@ fn send(client: &mut Client, batches: &[Vec<Write<'_>>]) -> Result<u64, Failure>
     let mut done = 0;
     let mut revision = 0;
     for batch in batches {
-        revision = write(client, batch).map_err(|failure| {
-            let mut reason = format!("cannot write {}: {failure}", quoted(batch[0].key));
+        revision = write(client, batch).map_err(|mut failure| {
             if done > 0 {
-                reason +=
+                failure.reason +=
                     &format!("; {done} of {total} changes were written, and another push does the rest");
             }
-            Failure::failed(reason)
+            failure
         })?;
         done += batch.len();
         progress.report(done as u64, total as u64);
@@ -239,7 +251,10 @@ fn send(client: &mut Client, batches: &[Vec<Write<'_>>]) -> Result<u64, Failure>
 fn write(client: &mut Client, batch: &[Write<'_>]) -> Result<u64, Failure> {
     let reply = client.fetch(&request(batch))?;
     if reply.head.status == TOO_LARGE {
-        return Err(Failure::failed("the file is larger than max_value_size of the nodes allows"));
+        let largest = quoted(batch[0].key);
+        return Err(Failure::failed(format!(
+            "the value of {largest} is too large; raise max_value_size of the nodes"
+        )));
     }
     if !reply.is_success() {
         return Err(reply.into_failure());
@@ -248,11 +263,12 @@ fn write(client: &mut Client, batch: &[Write<'_>]) -> Result<u64, Failure> {
 }
 
 fn request(batch: &[Write<'_>]) -> Request {
-    if let [Write { key, value: Some(value), operation }] = batch
-        && operation.len() > OPERATION_BYTES_MAX
+    if let [Write { key, value: Some(value), bytes }] = batch
+        && *bytes > OPERATION_BYTES_MAX
     {
         return large_put(key, value.to_vec(), None);
     }
-    let operations: Vec<&[u8]> = batch.iter().map(|write| write.operation.as_slice()).collect();
-    transaction(Vec::new(), &operations)
+
+    let operations: Vec<String> = batch.iter().map(Write::operation).collect();
+    transaction(Vec::new(), &Vec::from_iter(operations.iter().map(String::as_bytes)))
 }

@@ -14,7 +14,8 @@ use crate::cli::client::Client;
 use crate::cli::client::batch::with_value;
 use crate::cli::client::request::{KEYS_PATH, Request};
 use crate::cli::failure::Failure;
-use crate::cli::keys::watch_stream::{ChangeJson, each_event, parse};
+use crate::cli::keys::watch_progress::WatchProgress;
+use crate::cli::keys::watch_stream::{ChangeJson, parse, read_stream};
 
 /// Most bytes of keys and values in a set. A larger one means that the prefix or the directory is wrong.
 pub(crate) const SET_BYTES_MAX: usize = 1 << 30;
@@ -102,10 +103,17 @@ pub(super) fn each_update(
 ) -> Result<(), Failure> {
     let mut collector = Collector::default();
     let read = Request::get(KEYS_PATH).prefix(Some(prefix));
-    each_event(client, read, Some(0), |line| match collector.add(parse(line)?)? {
+    let mut deliver = |line: &[u8]| match collector.add(parse(line)?)? {
         Some(update) => take(update),
         None => Ok(ControlFlow::Continue(())),
-    })
+    };
+    loop {
+        // Each stream begins with all keys. A revision means nothing to a cluster that was created again.
+        let flow = read_stream(client, &read, &mut WatchProgress::new(Some(0)), &mut deliver)?;
+        if flow.is_break() {
+            return Ok(());
+        }
+    }
 }
 
 /// Holds events back until their revision is complete.

@@ -43,7 +43,7 @@ struct MirrorState {
 #[derive(Clone, Copy)]
 struct Burst {
     ends_at: BootTime,
-    /// Keys that never rest must not starve the command.
+    /// The command must run even if the keys keep changing.
     ends_at_latest: BootTime,
 }
 
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_ends_after_a_rest_or_twice_that_time() {
+    fn a_burst_ends_after_a_pause_or_twice_that_time() {
         assert_eq!(due_times([(0, 0), (1_000, 1), (1_300, 2)]), [0, 1_700]);
 
         let hundred_in_a_second = (0..100).map(|number| (1_000 + 10 * number, number + 1));

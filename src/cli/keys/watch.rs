@@ -1,4 +1,6 @@
 //! `keva watch`.
+//!
+//! A stream ends when its node stops. The command then resumes at the same position on the next node.
 
 use std::ffi::OsString;
 use std::ops::ControlFlow;
@@ -11,7 +13,8 @@ use crate::cli::client::request::{KEYS_PATH, Request, key_path};
 use crate::cli::duration::duration_or_zero;
 use crate::cli::failure::Failure;
 use crate::cli::keys::mirror::{Mirror, SETTLE_DEFAULT, SETTLE_HELP};
-use crate::cli::keys::watch_stream::{ChangeJson, each_event, parse};
+use crate::cli::keys::watch_progress::WatchProgress;
+use crate::cli::keys::watch_stream::{ChangeJson, parse, read_stream};
 use crate::cli::process::input::memory_file;
 use crate::cli::process::output::{exit_when_output_closes, print_json, warn};
 use crate::cli::process::running_command::RunningCommand;
@@ -93,15 +96,22 @@ impl Watch {
             Some(key) => Request::get(&key_path(key)),
             None => Request::get(KEYS_PATH).prefix(self.prefix.as_ref()),
         };
+        let mut progress = WatchProgress::new(since);
         let mut last_handled = 0;
-        each_event(&mut client, read, since, |line| {
+        let mut deliver = |line: &[u8]| {
             if has_command {
                 self.handle(line, &mut last_handled, signals)?;
             } else {
                 print_json(line)?;
             }
             Ok(ControlFlow::Continue(()))
-        })
+        };
+        loop {
+            let flow = read_stream(&mut client, &read, &mut progress, &mut deliver)?;
+            if flow.is_break() {
+                return Ok(());
+            }
+        }
     }
 
     /// Prints each set of keys, or runs the command for it.

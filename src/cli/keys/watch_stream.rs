@@ -1,6 +1,4 @@
-//! Reads the events of a watch.
-//!
-//! A stream ends when its node stops. The watch then resumes at the same position on the next node.
+//! Reads the events of a watch from one node, until the stream ends.
 
 use std::io::{BufRead as _, BufReader, Read};
 use std::ops::ControlFlow;
@@ -38,30 +36,26 @@ impl ChangeJson {
     }
 }
 
-/// Watches what `read` selects, after the revision `since`. Passes each line to `deliver` once, until that
-/// breaks or fails.
-pub(super) fn each_event(
+/// Watches what `read` selects on one node, and passes each new line to `deliver`. Returns `Break` if that
+/// does. Otherwise the stream has ended, and the next call goes to the next node.
+pub(super) fn read_stream(
     client: &mut Client,
-    read: Request,
-    since: Option<u64>,
-    mut deliver: impl FnMut(&[u8]) -> Result<ControlFlow<()>, Failure>,
-) -> Result<(), Failure> {
-    let request = read.flag("watch").header("Accept", "application/x-ndjson");
-    let mut progress = WatchProgress::new(since);
-    loop {
-        let resumed = request.clone().maybe_parameter("since", progress.since);
-        let (head, connection) = client.open(&resumed, SILENCE_MAX)?;
-        let Some(revision) = head.number("keva-revision") else {
-            return Err(Failure::failed("the reply has no revision; is this Keva?"));
-        };
+    read: &Request,
+    progress: &mut WatchProgress,
+    deliver: impl FnMut(&[u8]) -> Result<ControlFlow<()>, Failure>,
+) -> Result<ControlFlow<()>, Failure> {
+    let request = read.clone().flag("watch").header("Accept", "application/x-ndjson");
+    let (head, connection) = client.open(&request.maybe_parameter("since", progress.since), SILENCE_MAX)?;
+    let Some(revision) = head.number("keva-revision") else {
+        return Err(Failure::failed("the reply has no revision; is this Keva?"));
+    };
 
-        progress.begin(revision);
-        let flow = follow(connection, &mut progress, &mut deliver)?;
-        if flow.is_break() {
-            return Ok(());
-        }
+    progress.begin(revision);
+    let flow = follow(connection, progress, deliver)?;
+    if flow.is_continue() {
         client.fail_over();
     }
+    Ok(flow)
 }
 
 pub(super) fn parse<'a, T: Deserialize<'a>>(line: &'a [u8]) -> Result<T, Failure> {

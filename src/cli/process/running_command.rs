@@ -48,6 +48,8 @@ pub(crate) struct RunningCommand {
     terminal: Option<File>,
     /// The last signal that asked it to stop.
     stop_signal: Option<Signal>,
+    /// One of [`EXIT_SIGNALS`] has arrived, even if SIGHUP came after it.
+    was_asked_to_exit: bool,
     /// Processes that were already sent SIGTERM. Many programs skip their cleanup on a second one.
     terminated: Vec<Pid>,
     /// Descendants that are not the command's: a health check, or a daemon that an earlier command started.
@@ -81,6 +83,7 @@ impl RunningCommand {
             status: None,
             terminal,
             stop_signal: None,
+            was_asked_to_exit: false,
             terminated: Vec::new(),
             unrelated,
         })
@@ -212,7 +215,7 @@ impl RunningCommand {
 
     /// Like [`RunningCommand::was_asked_to_stop`], but without SIGHUP.
     pub(crate) fn was_asked_to_exit(&self) -> bool {
-        self.stop_signal.is_some_and(|signal| EXIT_SIGNALS.contains(&signal))
+        self.was_asked_to_exit
     }
 
     pub(crate) fn has_succeeded(&self) -> bool {
@@ -276,6 +279,7 @@ impl RunningCommand {
         if STOP_SIGNALS.contains(&signal) {
             self.stop_signal = Some(signal);
         }
+        self.was_asked_to_exit |= EXIT_SIGNALS.contains(&signal);
 
         // The terminal has sent it to the command already.
         if self.is_typed(signal) {

@@ -122,3 +122,26 @@ fn the_command_does_not_outlive_a_killed_keva() {
     env.send(Signal::KILL);
     wait_until("the command to end", || !runs(&pid));
 }
+
+/// systemd can send SIGHUP after SIGTERM.
+#[test]
+fn a_command_that_was_asked_to_exit_is_neither_restarted_nor_hurried() {
+    let (_cluster, caller) = start();
+    set(&caller, "app/n", "1");
+    let script = "trap 'echo hup >> log' HUP; trap 'echo term >> log' TERM
+        echo start >> log; until [ -e exit ]; do sleep 0.01; done; exit 3";
+    let options = ["env", "app/", "--restart", "--settle", "0s", "--grace", "0s"];
+    let env = caller.start(&[&options[..], &["--", "sh", "-c", script]].concat());
+    wait_text(&caller, "log", "start\n");
+    env.send(Signal::TERM);
+    wait_text(&caller, "log", "start\nterm\n");
+    env.send(Signal::HUP);
+    wait_text(&caller, "log", "start\nterm\nhup\n");
+
+    // By the end of this command, the other one has seen the change too.
+    set(&caller, "app/n", "2");
+    caller.check(&["env", "app/", "--", "printenv", "N"], 0, "2\n", "");
+    write(caller.directory.join("exit"), "");
+    assert_eq!(env.end().0, Some(3));
+    assert_eq!(caller.wait_file("log"), "start\nterm\nhup\n");
+}

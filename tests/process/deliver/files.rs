@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::fs::{self, Permissions};
+use std::fs::{self, File, Permissions};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
@@ -144,10 +144,7 @@ fn a_push_that_is_refused_changes_nothing() {
 
     create(&caller, "large/b", vec![b'x'; (1 << 20) + 1]);
     let (code, _, errors) = outcome(&mut caller.keva(&["push", "large", "p/", "--delete"]));
-    assert!(
-        code == 1 && errors.contains("cannot write p/b") && errors.contains("max_value_size"),
-        "{errors}"
-    );
+    assert!(code == 1 && errors.contains("the value of p/b is too large; raise max_value_size"), "{errors}");
     assert_eq!(revision(&cluster), before);
 }
 
@@ -182,6 +179,44 @@ fn a_pull_changes_only_what_differs() {
     let names = Vec::from_iter(files(&caller, "out").into_keys());
     assert_eq!(names, [".git/config", "a", "same/c", "secret"].map(PathBuf::from));
     assert!(!out.join("old").exists());
+
+    create(&caller, "out/same/.keva-pull", "left by a pull that was killed");
+    caller.check(&["pull", "p/", "out"], 0, "3 files: 3 unchanged\n", "");
+    assert!(!out.join("same/.keva-pull").exists());
+}
+
+#[test]
+fn a_pull_that_fails_leaves_the_old_files() {
+    let (_cluster, caller) = start();
+    for name in ["large", "module/.git/config", "module/work.c"] {
+        create(&caller, format!("out/{name}"), "old");
+    }
+    let before = files(&caller, "out");
+
+    set(&caller, "git/module", "new");
+    caller.check(&["pull", "git/", "out", "--delete"], 1, "", "it holds .git");
+
+    // As on a disk that fills up in the middle of the file.
+    set(&caller, "full/large", &"x".repeat(100_000));
+    let limited = ["env", "git/", "--", "sh", "-c", "ulimit -f 20; exec \"$0\" pull full/ out"];
+    caller.check(&[&limited[..], &[env!("CARGO_BIN_EXE_keva")]].concat(), 1, "", "cannot write out/large");
+    assert_eq!(files(&caller, "out"), before);
+}
+
+#[test]
+fn a_pull_that_has_waited_writes_the_latest_keys() {
+    let (_cluster, caller) = start();
+    create(&caller, "out/a", "");
+    set(&caller, "p/a", "old");
+    let other_pull = File::open(caller.directory.join("out")).expect("it exists");
+    other_pull.lock().expect("it is free");
+
+    let mut pull = caller.start(&["pull", "p/", "out"]);
+    expect_warning(&mut pull, "waiting for another process");
+    set(&caller, "p/a", "new");
+    other_pull.unlock().expect("it is locked");
+    assert_eq!(pull.end().0, Some(0));
+    assert_eq!(read(caller.directory.join("out/a")), "new");
 }
 
 #[test]
