@@ -6,7 +6,7 @@
 #     - job_name: keva
 #       static_configs: [{targets: ['host1:8380', 'host2:8380', 'host3:8380']}]
 #       # If the cluster has a secret: keva ca --config-file keva.toml > keva.pem
-#       # keva access add prometheus --config-file keva.toml puts the token into prometheus.access, after "Bearer".
+#       # The token: keva access add prometheus --config-file keva.toml; keva access show prometheus.access --token
 #       scheme: https
 #       tls_config: {ca_file: keva.pem}
 #       authorization: {credentials: THE-TOKEN}

@@ -40,6 +40,9 @@ Examples:
   Give an application access to some keys (this writes the file web.access):
     keva access add web --read app/ --write app/visits/ --secret-file keva.secret
 
+  Use the cluster from the application's host (the file also names the nodes):
+    keva get app/colour --access-file web.access
+
   Check the files of a stopped node for damage:
     keva check --working-directory ./workdir1
 

@@ -1,11 +1,12 @@
 //! A client's credentials file: its token and the nodes' pinned keys. It is a curl configuration file, which
-//! the client commands read too.
+//! the client commands read too. Its comments name the nodes and hold the CA: see `access_notes`.
 //!
 //! A file keeps the token out of command lines, which all users of a host can see, and out of other programs'
 //! environments.
 
 use std::path::Path;
 
+use crate::secrets::access_notes::{AccessNotes, is_generated};
 use crate::secrets::curl_config::{CurlLine, TokenOption};
 use crate::secrets::keyring::write_private;
 use crate::secrets::pin::Pin;
@@ -26,6 +27,8 @@ pub struct AccessFile {
     pub token: Token,
     /// The nodes' public keys. If empty, their certificates must be signed by a trusted CA.
     pub pins: Vec<Pin>,
+    /// The nodes and the CA.
+    pub notes: AccessNotes,
 }
 
 impl AccessFile {
@@ -56,15 +59,17 @@ impl AccessFile {
         if !self.pins.is_empty() {
             text.extend([&self.pins_line(), INSECURE, HTTPS_BY_DEFAULT]);
         }
-        text
+        text + &AccessNotes::default().updated(&self.notes, &self.pins).generated_lines()
     }
 
-    /// Puts this token and these pins into `bytes`, which were parsed as `old`. The other lines are the
-    /// user's.
+    /// Puts this token, these pins and these notes into `bytes`, which were parsed as `old`. The other lines
+    /// are the user's.
     fn update(&self, old: &AccessFile, bytes: &[u8]) -> Vec<u8> {
         let had_pins = !old.pins.is_empty();
         let has_pins = !self.pins.is_empty();
         let loses_pins = had_pins && !has_pins;
+        let notes = old.notes.updated(&self.notes, &self.pins);
+        let has_new_notes = notes != old.notes;
 
         let mut updated = Vec::new();
         for line in bytes.split_inclusive(|byte| *byte == b'\n') {
@@ -78,6 +83,7 @@ impl AccessFile {
                 // goes as a whole.
                 CurlLine::Pins(_) | CurlLine::Insecure if loses_pins => Some(String::new()),
                 CurlLine::Pins(pins) => Some(substitute(&text, &pins, &self.pins_value(), self.pins_line())),
+                CurlLine::Other if has_new_notes && is_generated(&text) => Some(String::new()),
                 CurlLine::Insecure | CurlLine::Other => None,
             };
             match replacement {
@@ -94,6 +100,9 @@ impl AccessFile {
         let is_new_token = self.token != old.token;
         if is_new_token && has_pins && !has_default_protocol(bytes) {
             added.push_str(HTTPS_BY_DEFAULT);
+        }
+        if has_new_notes {
+            added += &notes.generated_lines();
         }
 
         if !added.is_empty() && !updated.ends_with(b"\n") {
@@ -158,11 +167,12 @@ impl AccessFile {
         let missing = "there is no token in it; create the file with keva access add or keva token. keva \
                        does not read other files that it names";
         let token = header.or(bearer).or(password).ok_or(missing)?;
-        let Some(pins) = pins else { return Ok(AccessFile { token, pins: Vec::new() }) };
+        let notes = AccessNotes::parse(text);
+        let Some(pins) = pins else { return Ok(AccessFile { token, pins: Vec::new(), notes }) };
 
         let pins: Option<Vec<Pin>> = pins.split(';').map(Pin::parse).collect();
         let pins = pins.ok_or("its pinnedpubkey is not a list of public keys")?;
-        Ok(AccessFile { token, pins })
+        Ok(AccessFile { token, pins, notes })
     }
 }
 
@@ -191,6 +201,7 @@ mod tests {
     use std::fs;
 
     use super::*;
+    use crate::secrets::authority::Authority;
     use crate::secrets::keyring::is_public;
 
     #[test]
@@ -199,7 +210,7 @@ mod tests {
         let path = scratch.path().join("web.access");
         let pins = [b"old", b"new"].map(|key| Pin::of(key)).to_vec();
         for (pins, replace) in [(pins, false), (Vec::new(), true)] {
-            let file = AccessFile { token: Token::random(), pins };
+            let file = AccessFile { token: Token::random(), pins, notes: AccessNotes::default() };
             file.write(&path, replace).expect("there is space");
             assert_eq!(AccessFile::read(&path), Ok(file.clone()));
             assert!(!is_public(&path).expect("it is there"));
@@ -228,7 +239,7 @@ mod tests {
         };
         assert_eq!(update(&old, &old, &text), text);
 
-        let new = AccessFile { token: Token::random(), pins: vec![new_pin] };
+        let new = AccessFile { token: Token::random(), pins: vec![new_pin], ..old.clone() };
         let replaced = update(&new, &old, &text);
         assert_eq!(replaced, edited(new.token.as_str(), new_pin) + "\nproto-default = https\n");
         assert_eq!(update(&old, &new, &replaced), format!("{text}\nproto-default = https\n"));
@@ -240,9 +251,53 @@ mod tests {
         assert_eq!(update(&old, &unpinned, &without_pins), pinned_again);
     }
 
+    /// A file with these nodes, and with a pin and a CA for each key. Each CA has the bytes `certificate`.
+    fn with_notes(nodes: &[&str], keys: &[&[u8]], certificate: &[u8]) -> AccessFile {
+        let pins: Vec<Pin> = keys.iter().map(|key| Pin::of(key)).collect();
+        let authority = |pin: &Pin| Authority { pin: *pin, certificate: certificate.to_vec() };
+        let notes = AccessNotes {
+            nodes: nodes.iter().map(ToString::to_string).collect(),
+            endpoint: Vec::new(),
+            authorities: pins.iter().map(authority).collect(),
+        };
+        AccessFile { token: Token::parse("keva_web").expect("a token"), pins, notes }
+    }
+
+    fn updated(text: &str, new: &AccessFile) -> String {
+        let old = AccessFile::parse(text).expect("an access file");
+        String::from_utf8(new.update(&old, text.as_bytes())).expect("it is text")
+    }
+
+    #[test]
+    fn an_update_keeps_the_notes_that_are_still_true() {
+        let first = with_notes(&["a:1", "[::1]:2"], &[b"old"], b"first");
+        let text = first.to_text(Path::new("web.access")) + "retry = 3\n";
+        assert_eq!(AccessFile::parse(&text), Ok(first));
+        assert_eq!(updated(&text, &with_notes(&[], &[b"old"], b"second")), text);
+
+        let rotating = updated(&text, &with_notes(&["b:1"], &[b"new", b"old"], b"second"));
+        let notes = AccessFile::parse(&rotating).expect("an access file").notes;
+        let certificates: Vec<&[u8]> = notes.authorities.iter().map(|ca| &ca.certificate[..]).collect();
+        assert_eq!(certificates, [&b"second"[..], b"first"]);
+        assert!(notes.nodes == ["b:1"] && !rotating.contains("a:1"), "{rotating}");
+
+        let rotated = updated(&rotating, &with_notes(&["b:1"], &[b"new"], b"third"));
+        assert_eq!(AccessFile::parse(&rotated), Ok(with_notes(&["b:1"], &[b"new"], b"second")));
+    }
+
+    #[test]
+    fn the_users_list_of_nodes_comes_first_and_stays() {
+        let text = with_notes(&["a:1"], &[], b"").to_text(Path::new("web.access"));
+        for line in ["# keva-endpoint: p:1,q:2\n", " #keva-endpoint = p:1, q:2 \r\n"] {
+            let new = updated(&format!("{line}{text}"), &with_notes(&["b:1"], &[], b""));
+            assert!(new.starts_with(line), "{new}");
+            assert_eq!(AccessFile::parse(&new).expect("an access file").notes.endpoints(), ["p:1", "q:2"]);
+        }
+    }
+
     #[test]
     fn the_name_of_the_file_stays_in_the_comment() {
-        let file = AccessFile { token: Token::random(), pins: Vec::new() };
+        let file = AccessFile { token: Token::random(), pins: Vec::new(), notes: AccessNotes::default() };
         assert_eq!(file.to_text(Path::new("a\ninsecure\n")).lines().count(), 2);
     }
 

@@ -6,8 +6,6 @@
 
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use p256::SecretKey;
 use p256::elliptic_curve::sec1::ToSec1Point as _;
 use rcgen::{
@@ -15,6 +13,7 @@ use rcgen::{
     KeyUsagePurpose, PublicKeyData as _, SerialNumber, date_time_ymd,
 };
 
+use crate::secrets::authority::{Authority, pem};
 use crate::secrets::pin::Pin;
 use crate::secrets::secret::Secret;
 use crate::util::entropy::entropy;
@@ -32,18 +31,17 @@ pub fn pin(secret: &Secret) -> Pin {
     Pin::of(&key(secret, SERVER).subject_public_key_info())
 }
 
-/// The certificate of the CA that signs the nodes' certificates, as PEM (RFC 7468).
-#[must_use]
-pub fn authority_pem(secret: &Secret) -> String {
+/// The CA that signs the nodes' certificates.
+pub(super) fn signed_authority(secret: &Secret) -> Authority {
     let authority_key = key(secret, AUTHORITY);
     let certificate = authority(secret).self_signed(&authority_key).expect(CAN_SIGN);
-    pem("CERTIFICATE", certificate.der())
+    Authority { pin: pin(secret), certificate: certificate.der().to_vec() }
 }
 
-pub(super) fn pem(label: &str, der: &[u8]) -> String {
-    let text = STANDARD.encode(der);
-    let lines = text.as_bytes().chunks(64).map(|line| String::from_utf8_lossy(line) + "\n");
-    format!("-----BEGIN {label}-----\n{}-----END {label}-----\n", lines.collect::<String>())
+/// The certificate of that CA, as PEM.
+#[must_use]
+pub fn authority_pem(secret: &Secret) -> String {
+    signed_authority(secret).to_pem()
 }
 
 /// Generates a certificate for these names and addresses. Returns it and its key, both as PEM.
@@ -102,6 +100,9 @@ fn key(secret: &Secret, purpose: &str) -> KeyPair {
 
 #[cfg(test)]
 mod tests {
+    use base64::Engine as _;
+    use base64::engine::general_purpose::STANDARD;
+
     use super::*;
 
     fn secret(digits: &str) -> Secret {

@@ -6,6 +6,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use crate::secrets::authority::Authority;
 use crate::secrets::pin::Pin;
 use crate::secrets::secret::{Secret, SecretId};
 use crate::util::files::{
@@ -112,6 +113,15 @@ impl Keyring {
     pub fn pins(&self) -> Vec<Pin> {
         #[cfg(feature = "tls")]
         return self.0.iter().map(crate::secrets::certificate::pin).collect();
+        #[cfg(not(feature = "tls"))]
+        Vec::new()
+    }
+
+    /// The CAs of all secrets. Empty in a build without TLS.
+    #[must_use]
+    pub fn authorities(&self) -> Vec<Authority> {
+        #[cfg(feature = "tls")]
+        return self.0.iter().map(crate::secrets::certificate::signed_authority).collect();
         #[cfg(not(feature = "tls"))]
         Vec::new()
     }

@@ -6,6 +6,8 @@
 //! Each client has a [`Token`]. Nodes store only token hashes, so the configuration reveals no token.
 
 mod access_file;
+mod access_notes;
+mod authority;
 #[cfg(feature = "tls")]
 pub mod certificate;
 mod curl_config;
@@ -22,6 +24,8 @@ mod validity;
 mod x509;
 
 pub use self::access_file::AccessFile;
+pub use self::access_notes::AccessNotes;
+pub use self::authority::Authority;
 pub use self::keyring::{Keyring, is_public};
 pub use self::pin::{Pin, sha256_base64};
 pub use self::secret::{Secret, SecretId};

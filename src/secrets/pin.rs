@@ -26,16 +26,23 @@ impl Pin {
     /// Parses one pin in the format of curl's `pinnedpubkey`.
     #[must_use]
     pub fn parse(text: &str) -> Option<Pin> {
-        let encoded = text.strip_prefix("sha256//")?;
+        Pin::from_base64(text.strip_prefix("sha256//")?)
+    }
+
+    pub(super) fn from_base64(encoded: &str) -> Option<Pin> {
         let bytes = STANDARD.decode(encoded).ok()?;
         let hash = bytes.try_into().ok()?;
         Some(Pin(hash))
+    }
+
+    pub(super) fn to_base64(self) -> String {
+        STANDARD.encode(self.0)
     }
 }
 
 /// The format of curl's `pinnedpubkey`.
 impl fmt::Display for Pin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "sha256//{}", STANDARD.encode(self.0))
+        write!(f, "sha256//{}", self.to_base64())
     }
 }

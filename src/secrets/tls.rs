@@ -301,7 +301,8 @@ mod tests {
 
     use super::*;
     use crate::secrets::Secret;
-    use crate::secrets::certificate::{authority_pem, pem, pin, server_certificate};
+    use crate::secrets::authority::pem;
+    use crate::secrets::certificate::{authority_pem, pin, server_certificate};
 
     #[test]
     fn key_exchanges_are_the_cheap_ones() {

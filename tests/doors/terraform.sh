@@ -97,7 +97,7 @@ case_own_node_restarts() {
 case_other_tokens_are_refused() {
     local token
     keva access add other --write terraform/other/
-    token=$(sed -n 's/.*Bearer \(.*\)"/\1/p' other.access)
+    token=$(keva access show other.access --token)
     TF_HTTP_PASSWORD=$token refused 'invalid auth' apply intruder
     TF_HTTP_PASSWORD=$token refused 'invalid auth' tool state pull
     TF_HTTP_PASSWORD='' refused 'requires auth' tool state pull

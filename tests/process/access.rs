@@ -321,7 +321,7 @@ enum Interruption {
     ReplyLost,
 }
 
-/// Runs `keva access add` through a proxy that passes on the list of tokens, but not the reply to the change.
+/// Runs `keva access add` through a proxy that passes on its reads, but not the reply to the change.
 fn interrupt(cluster: &Cluster, words: &str, interruption: Interruption) {
     let proxy = TcpListener::bind("127.0.0.1:0").expect("a port");
     let endpoint = format!("http://{}", proxy.local_addr().expect("it listens"));
@@ -329,10 +329,12 @@ fn interrupt(cluster: &Cluster, words: &str, interruption: Interruption) {
     add.args(["--timeout", if interruption == Interruption::ReplyLost { "6s" } else { "4m" }]);
     let mut add = add.args(["--endpoint", &endpoint]).stderr(Stdio::piped()).spawn().expect("it starts");
     let (mut stream, mut request) = (proxy.accept().expect("it connects").0, [0; 4096]);
-    let length = stream.read(&mut request).expect("a request");
-    let list = Connection::raw(cluster.client_address(0), &request[..length]).answer().text();
-    write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{list}", list.len()).expect("it waits");
-    let length = stream.read(&mut request).expect("a request");
+    let mut length = stream.read(&mut request).expect("a request");
+    while request.starts_with(b"GET ") {
+        let body = Connection::raw(cluster.client_address(0), &request[..length]).answer().text();
+        write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len()).expect("it waits");
+        length = stream.read(&mut request).expect("a request");
+    }
     if interruption != Interruption::KilledBeforeTheChange {
         assert_eq!(Connection::raw(cluster.client_address(0), &request[..length]).answer().status, 200);
     }
@@ -418,5 +420,11 @@ fn a_cluster_without_a_secret_is_managed_with_a_token_from_its_file() {
     ] {
         let (code, _, errors) = run(&cluster, words);
         assert_eq!(code, 0, "{words}: {errors}");
+    }
+
+    // Both files name the node with http://, because it has no certificate.
+    for file in ["admin", "web.access"] {
+        let (_, value, errors) = outcome(keva(cluster.directory()).args(["get", "a", "--access-file", file]));
+        assert_eq!(value, "1", "{file}: {errors}");
     }
 }

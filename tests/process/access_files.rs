@@ -4,7 +4,7 @@ use std::io::{BufReader, Read as _, Write as _};
 use std::net::TcpListener;
 use std::process::{Command, Stdio};
 
-use keva::secrets::AccessFile;
+use keva::secrets::{AccessFile, AccessNotes};
 
 use crate::access::{assert_fails, succeed};
 use crate::program::{keva, outcome, read, read_request, write};
@@ -63,14 +63,17 @@ fn an_edited_file_is_read_as_curl_reads_it_and_keeps_its_lines() {
         };
         write(&path, [format!("pinnedpubkey = {other_pin}\n").as_bytes(), &content(&old)].concat());
         assert_eq!(outcome(&mut curl(&cluster, &url)), (0, String::new(), String::new()), "{line}");
-        assert_eq!(AccessFile::read(&path).as_ref(), Ok(&old), "{line}");
+        let without_notes = AccessFile { notes: AccessNotes::default(), ..old.clone() };
+        assert_eq!(AccessFile::read(&path), Ok(without_notes), "{line}");
 
         write(&path, content(&old));
         succeed(&cluster, "access add web");
         succeed(&cluster, "access add web --replace");
         let new = AccessFile::read(&path).expect("keva wrote it");
         assert_ne!(new.token, old.token);
-        let expected = [&content(&new)[..], b"proto-default = https\n"].concat();
+        let notes =
+            format!("# keva-nodes: {}\n# keva-ca: {}\n", cluster.client_address(0), new.notes.authorities[0]);
+        let expected = [&content(&new)[..], notes.as_bytes(), b"proto-default = https\n"].concat();
         assert_eq!(std::fs::read(&path).expect("it exists"), expected, "{line}");
     }
 }

@@ -4,6 +4,8 @@
 mod access;
 #[cfg(feature = "tls")]
 mod access_files;
+#[cfg(feature = "tls")]
+mod access_nodes;
 mod alerts;
 mod api_status;
 mod backup;

@@ -1,30 +1,26 @@
-//! `keva access`: adds, lists and removes the tokens that the cluster stores.
+//! `keva access`: adds, lists and removes the tokens that the cluster stores, and shows access files.
 
-use std::env;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use serde::Deserialize;
 
-use crate::cli::admin::founding::fetch_after_founding;
+use crate::cli::admin::access_login::{Credentials, Session, TokenJson};
+use crate::cli::admin::access_nodes::fetch_nodes;
+use crate::cli::admin::access_show::Show;
 use crate::cli::admin::pending_file::PendingFile;
-use crate::cli::admin::token::{ClusterFiles, RightsOptions, is_derived_root, pins, warn_of_readers};
-use crate::cli::admin::token_request::{list_tokens, put_token, remove_token};
-use crate::cli::client::endpoint::Endpoint;
+use crate::cli::admin::token::{ClusterFiles, RightsOptions, is_derived_root, warn_of_readers};
+use crate::cli::admin::token_request::{put_token, remove_token};
 use crate::cli::client::request::Request;
 use crate::cli::client::{Client, ClientOptions};
 use crate::cli::failure::Failure;
 use crate::cli::process::output::{print, print_json, print_line, warn};
 use crate::cli::process::table::{aligned, quoted};
+use crate::config::ROOT;
 use crate::config::check::check_token_name;
-use crate::config::{Config, ROOT};
-use crate::secrets::{AccessFile, Keyring, Pin, Token};
-
-/// The status for a missing or unknown token.
-const UNAUTHORIZED: u16 = 401;
+use crate::secrets::{AccessFile, Keyring, Token};
 
 const EXAMPLES: &str = "\
-These commands need the secret (--secret-file or --config-file), or root's access file.
+add, list and remove need the secret (--secret-file or --config-file), or root's access file.
 
 Examples:
   Create a token and its access file, web.access:
@@ -32,6 +28,10 @@ Examples:
 
   Replace a token that was lost or stolen:
     keva access add web --replace --access-file root.access
+
+  Give the token and the CA to a program that cannot read an access file:
+    keva access show web.access --token
+    keva access show web.access --ca > ca.pem
 
 More help: keva help security";
 
@@ -65,6 +65,8 @@ enum AccessCommand {
         /// The token's name
         name: String,
     },
+    /// Print the nodes and pinned keys of an access file, or its token, or its CA; it asks no node
+    Show(Show),
 }
 
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -83,31 +85,23 @@ struct Add {
     replace: bool,
 }
 
-#[derive(Deserialize)]
-struct ListJson {
-    tokens: Vec<TokenJson>,
+/// The rights that `keva access add` gives its token.
+#[derive(Clone, Copy)]
+struct NewRights<'a> {
+    read: &'a [String],
+    write: &'a [String],
 }
 
-#[derive(Deserialize)]
-struct TokenJson {
-    name: String,
-    read: Vec<String>,
-    write: Vec<String>,
-    sha256: String,
-    source: String,
-}
-
-impl TokenJson {
-    fn is(&self, token: &Token) -> bool {
-        self.sha256 == token.hash().to_string()
+impl NewRights<'_> {
+    fn differ_from(self, known: &TokenJson) -> bool {
+        known.read != self.read || known.write != self.write
     }
 
-    /// Names the rights of this token that the given prefixes do not cover. The right to write includes
-    /// reading.
-    fn rights_beyond(&self, read: &[String], write: &[String]) -> Option<String> {
-        let readable = [read, write].concat();
-        let lost_read = uncovered(&self.read, &readable);
-        let lost_write = uncovered(&self.write, write);
+    /// Names the rights of a token that these do not cover. The right to write includes reading.
+    fn lost_by(self, known: &TokenJson) -> Option<String> {
+        let readable = [self.read, self.write].concat();
+        let lost_read = uncovered(&known.read, &readable);
+        let lost_write = uncovered(&known.write, self.write);
 
         let mut lost = Vec::new();
         if !lost_read.is_empty() {
@@ -126,132 +120,23 @@ fn uncovered(old: &[String], new: &[String]) -> Vec<String> {
     old.iter().filter(|prefix| !is_covered(prefix)).cloned().collect()
 }
 
-/// The rights that `keva access add` gives its token.
-#[derive(Clone, Copy)]
-struct NewRights<'a> {
-    read: &'a [String],
-    write: &'a [String],
-}
-
-impl NewRights<'_> {
-    fn differ_from(self, known: &TokenJson) -> bool {
-        known.read != self.read || known.write != self.write
-    }
-}
-
-/// A client whose token the nodes accept.
-struct Session {
-    client: Client,
-    /// The cluster's tokens.
-    tokens: Vec<TokenJson>,
-    /// The same, as the node has sent them.
-    json: Vec<u8>,
-}
-
-/// What identifies the administrator to the nodes, and the nodes to the administrator.
-#[derive(Default)]
-struct Credentials {
-    /// The tokens to try, in this order.
-    tokens: Vec<Token>,
-    /// New access files get these pins, too.
-    pins: Vec<Pin>,
-    secrets: Keyring,
-}
-
 impl Access {
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        let credentials = self.credentials()?;
+        let credentials = || Credentials::find(&self.cluster, &self.options);
         match &self.command {
-            AccessCommand::Add(add) => add.run(credentials, &self.options),
+            AccessCommand::Add(add) => add.run(credentials()?, &self.options),
             AccessCommand::List { json } => {
-                let session = credentials.log_in(&self.options)?;
+                let session = credentials()?.log_in(&self.options)?;
                 if *json { print_json(&session.json) } else { print(table(&session.tokens).as_bytes()) }
             }
             AccessCommand::Remove { name } => {
+                let credentials = credentials()?;
                 check_token_name(name).map_err(Failure::usage)?;
                 let mut session = credentials.log_in(&self.options)?;
                 session.client.execute(&remove_token(name))?;
                 print_line(format!("removed {name}"))
             }
-        }
-    }
-
-    /// Prefers the secret to an access file, but an option to a variable, which may be set for other
-    /// commands.
-    fn credentials(&self) -> Result<Credentials, Failure> {
-        let has_file_option = is_option(self.options.access_file.as_deref(), "KEVA_ACCESS_FILE");
-        let has_secret_option = is_option(self.cluster.secret_file.as_deref(), "KEVA_SECRET_FILE")
-            || is_option(self.cluster.config_file.as_deref(), "KEVA_CONFIG_FILE");
-        if has_secret_option || !has_file_option {
-            let config = self.cluster.read()?;
-            if !config.secrets.is_empty() {
-                self.refuse_exposed_endpoints()?;
-                return Ok(Credentials::of_secrets(config));
-            }
-        }
-
-        let mut credentials = Credentials::default();
-        if let Some(AccessFile { token, pins }) = self.options.read_access_file()? {
-            credentials.tokens.push(token);
-            credentials.pins = pins;
-        }
-        Ok(credentials)
-    }
-
-    /// Unlike other tokens, that of the secret cannot be replaced after it was read on the network.
-    fn refuse_exposed_endpoints(&self) -> Result<(), Failure> {
-        for endpoint in &self.options.endpoint {
-            if let Ok(parsed) = Endpoint::parse(endpoint, None)
-                && parsed.is_exposed()
-            {
-                return Err(Failure::usage(format!(
-                    "{endpoint} would get the secret's token unencrypted; omit http://, or use --access-file \
-                     root.access"
-                )));
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Whether a path was given on the command line, and not by its environment variable.
-fn is_option(path: Option<&Path>, variable: &str) -> bool {
-    let Some(path) = path else { return false };
-    env::var_os(variable).is_none_or(|value| value != path.as_os_str())
-}
-
-impl Credentials {
-    fn of_secrets(config: Config) -> Credentials {
-        // During a rotation, the nodes may know only one of the secrets.
-        let mut tokens: Vec<Token> = config.secrets.iter().map(Token::of_secret).collect();
-        // Older nodes know only the root token, and tell that they are older only to a client that has it.
-        tokens.extend(config.secrets.iter().map(Token::root));
-        Credentials { tokens, pins: pins(&config), secrets: config.secrets }
-    }
-
-    /// Finds a token that the nodes accept.
-    fn log_in(&self, options: &ClientOptions) -> Result<Session, Failure> {
-        let mut untried = self.tokens.iter();
-        loop {
-            let token = untried.next();
-            let file = token.map(|token| AccessFile { token: token.clone(), pins: self.pins.clone() });
-            let mut client = Client::with_access(options, file.as_ref())?;
-            let reply = fetch_after_founding(&mut client, &list_tokens())?;
-
-            match reply.head.status {
-                200 => {
-                    let ListJson { tokens } = reply.parse()?;
-                    return Ok(Session { client, tokens, json: reply.body });
-                }
-                UNAUTHORIZED if untried.len() > 0 => {}
-                UNAUTHORIZED | 403 if self.tokens.is_empty() => {
-                    let advice = "add --secret-file keva.secret, or --access-file root.access";
-                    return Err(Failure::failed(format!(
-                        "only an administrator may manage tokens; {advice}"
-                    )));
-                }
-                _ => return Err(reply.into_failure()),
-            }
+            AccessCommand::Show(show) => show.run(self.options.access_file.as_deref()),
         }
     }
 }
@@ -271,8 +156,10 @@ impl Add {
             credentials.tokens.push(token.clone());
         }
 
-        let session = credentials.log_in(options)?;
+        let mut session = credentials.log_in(options)?;
         self.refuse_other_token(&path, pending.old.as_ref(), &session.tokens)?;
+
+        credentials.notes.nodes = fetch_nodes(&mut session.client, !credentials.pins.is_empty());
         self.apply(&path, pending, credentials, session)
     }
 
@@ -298,11 +185,12 @@ impl Add {
             if has_copied_pins && self.rights.is_empty() {
                 warn_of_copied_pins(path);
             }
-            AccessFile { token, pins: credentials.pins }.write(path, has_file).map_err(Failure::failed)?;
+            let file = AccessFile { token, pins: credentials.pins, notes: credentials.notes };
+            file.write(path, has_file).map_err(Failure::failed)?;
             return self.report("kept", path, has_file, known, rights);
         }
 
-        self.create_token(&mut session.client, pending, credentials.pins, rights)?;
+        self.create_token(&mut session.client, pending, credentials, rights)?;
         let is_replaced = known.is_some() && (self.replace || has_file);
         let verb = if is_replaced { "replaced" } else { "added" };
         self.report(verb, path, has_file, known, rights)
@@ -333,10 +221,10 @@ impl Add {
         &self,
         client: &mut Client,
         mut pending: PendingFile,
-        pins: Vec<Pin>,
+        credentials: Credentials,
         rights: NewRights<'_>,
     ) -> Result<(), Failure> {
-        let token = pending.prepare(pins)?;
+        let token = pending.prepare(credentials.pins, credentials.notes)?;
         let may_replace = self.replace || self.is_root();
         let request = self.request(&token, rights).flag_if("replace", may_replace);
 
@@ -359,7 +247,7 @@ impl Add {
         let name = &self.name;
         if !self.is_root()
             && let Some(known) = known
-            && let Some(lost) = known.rights_beyond(rights.read, rights.write)
+            && let Some(lost) = rights.lost_by(known)
         {
             warn(&format!("the token {name} loses its right to {lost}; to keep a right, repeat its option"));
         }

@@ -1,6 +1,9 @@
 //! The commands for the operator: status, members, upgrades, tokens and a benchmark.
 
 pub(crate) mod access;
+mod access_login;
+mod access_nodes;
+mod access_show;
 pub(crate) mod bench;
 pub(crate) mod founding;
 pub(crate) mod pending_file;

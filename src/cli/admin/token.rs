@@ -8,7 +8,7 @@ use clap::Args;
 use crate::cli::failure::Failure;
 use crate::cli::process::output::{warn, warn_unless_private};
 use crate::config::{Config, ROOT, TokenSettings, pattern_hint};
-use crate::secrets::{AccessFile, Keyring, Pin, Token, is_public};
+use crate::secrets::{AccessFile, AccessNotes, Keyring, Pin, Token, is_public};
 use crate::util::files::read_small;
 use crate::util::text::decode;
 
@@ -73,6 +73,18 @@ impl RightsOptions {
 /// another key.
 pub(crate) fn pins(config: &Config) -> Vec<Pin> {
     if config.access.certificate_files.is_some() { Vec::new() } else { config.secrets.pins() }
+}
+
+/// The nodes and the CA for the file of `keva token`. A file that names nodes keeps them: keva.toml need not
+/// list those that have joined later.
+fn notes(config: &Config, old: Option<&AccessFile>) -> AccessNotes {
+    let mut notes = AccessNotes { authorities: config.secrets.authorities(), ..AccessNotes::default() };
+    if old.is_none_or(|old| old.notes.nodes.is_empty()) {
+        let lacks_tls = config.trusts_network && config.access.certificate_files.is_none();
+        let scheme = if lacks_tls { "http://" } else { "" };
+        notes.nodes = config.nodes.iter().map(|node| format!("{scheme}{}", node.client_address())).collect();
+    }
+    notes
 }
 
 /// Whether this is the root token of one of the secrets.
@@ -226,7 +238,8 @@ impl TokenArguments {
         }
 
         let has_file = old.is_some();
-        AccessFile { token, pins }.write(&self.file, has_file).map_err(Failure::failed)?;
+        let notes = notes(config, old);
+        AccessFile { token, pins, notes }.write(&self.file, has_file).map_err(Failure::failed)?;
         warn_of_readers(&self.file, !has_file);
         Ok(())
     }

@@ -16,7 +16,7 @@ use crate::secrets::AccessFile;
 use crate::secrets::tls::{self, ClientStream};
 use crate::util::loopback::is_loopback;
 
-/// The node to use without `--endpoint`.
+/// The node to use if neither `--endpoint` nor the access file names any.
 pub(crate) const ENDPOINT_DEFAULT: &str = "127.0.0.1:8380";
 
 /// A connection that may be encrypted.
@@ -77,13 +77,24 @@ impl Endpoint {
         Ok(Endpoint { host, port, is_encrypted, access, address_index: 0, known: Arc::default() })
     }
 
-    fn is_local(&self) -> bool {
+    pub(crate) fn is_local(&self) -> bool {
         self.host == "localhost" || is_loopback(&self.host)
+    }
+
+    /// Whether `http://` was chosen.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.is_encrypted == Some(false)
+    }
+
+    /// Whether `other` has this host and port, or one of the addresses that were looked up.
+    pub(crate) fn leads_to(&self, other: &Endpoint) -> bool {
+        let other = other.to_string();
+        self.to_string() == other || self.addresses().iter().any(|address| address.to_string() == other)
     }
 
     /// Whether `http://` was chosen for another host, although this program has TLS.
     pub(crate) fn is_exposed(&self) -> bool {
-        cfg!(feature = "tls") && self.is_encrypted == Some(false) && !self.is_local()
+        cfg!(feature = "tls") && self.is_plain() && !self.is_local()
     }
 
     /// Connects to the first of the host's addresses that accepts, starting with the current one.
@@ -130,7 +141,7 @@ impl Endpoint {
     pub(crate) fn for_node(&self, address: &str) -> Result<Endpoint, Failure> {
         let mut other = Endpoint::parse(address, self.access.clone())?;
         let leaves_host = self.is_local() && !other.is_local();
-        if self.is_encrypted == Some(false) && leaves_host {
+        if self.is_plain() && leaves_host {
             other.is_encrypted = None;
         } else {
             other.is_encrypted = self.is_encrypted;

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use crate::cli::client::attempt::{Attempt, AttemptError, OpenAttempt, take_ended, wait_for_input};
 use crate::cli::client::connection::{CONNECT_TIMEOUT, Connection};
+use crate::cli::client::file_nodes::file_nodes;
 use crate::cli::client::reply::{Reply, UNAUTHORIZED};
 use crate::cli::client::request::Request;
 use crate::cli::client::retry::RetryState;
 use crate::cli::client::wait_notice::PendingNotice;
-use crate::cli::client::{Client, PAUSE};
+use crate::cli::client::{Client, PAUSE, parse_endpoints};
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
 use crate::secrets::AccessFile;
@@ -33,6 +34,8 @@ pub(super) struct Exchange<'a> {
     moves_on: bool,
     /// Since when the nodes refuse a token that has worked before.
     token_refused_at: Option<BootTime>,
+    /// A node has refused the token, or has a key that is not pinned.
+    was_denied: bool,
 }
 
 impl<'a> Exchange<'a> {
@@ -46,6 +49,7 @@ impl<'a> Exchange<'a> {
             has_begun: false,
             moves_on: false,
             token_refused_at: None,
+            was_denied: false,
         }
     }
 
@@ -274,10 +278,8 @@ impl Client {
             Err(error) => exchange.retry.on_error(attempt, endpoint, &error),
         }
 
-        let mut has_new_access = false;
-        if is_denied {
-            has_new_access = self.read_access_file_again();
-        }
+        exchange.was_denied |= is_denied;
+        let has_new_access = self.read_access_file_again(is_denied, exchange.has_open());
         if has_new_access {
             exchange.retry.forget_refusals();
         }
@@ -301,16 +303,42 @@ impl Client {
         }
     }
 
-    /// Returns whether the access file has changed. One that cannot be read may just be being replaced.
-    fn read_access_file_again(&mut self) -> bool {
-        let Some(path) = &self.access_path else { return false };
-        let Ok(file) = AccessFile::read(path) else { return false };
-        if self.endpoint().access.as_ref() == Some(&file) {
+    /// Reads the access file after a failed attempt. Returns whether the client has other credentials or
+    /// nodes now. A file that cannot be read may just be being replaced.
+    fn read_access_file_again(&mut self, is_denied: bool, has_open: bool) -> bool {
+        // An open attempt knows its node by the position in the list.
+        let may_change_nodes = self.file_nodes.is_some() && !has_open;
+        if !is_denied && !may_change_nodes {
             return false;
         }
-        for endpoint in &mut self.endpoints {
-            endpoint.access = Some(file.clone());
+        let Some(path) = &self.access_path else { return false };
+        let Ok(file) = AccessFile::read(path) else { return false };
+
+        let mut has_changed = false;
+        if may_change_nodes {
+            has_changed = self.take_nodes_of(&file);
         }
+        if is_denied && self.endpoint().access.as_ref() != Some(&file) {
+            for endpoint in &mut self.endpoints {
+                endpoint.access = Some(file.clone());
+            }
+            has_changed = true;
+        }
+        has_changed
+    }
+
+    /// Replaces the endpoints if the file names other nodes now. Returns whether it did.
+    fn take_nodes_of(&mut self, file: &AccessFile) -> bool {
+        let nodes = file_nodes(file);
+        if nodes.is_empty() || self.file_nodes.as_ref() == Some(&nodes) {
+            return false;
+        }
+        let Ok(endpoints) = parse_endpoints(&nodes, self.endpoint().access.as_ref()) else { return false };
+
+        self.endpoints = endpoints;
+        self.file_nodes = Some(nodes);
+        self.next = 0;
+        self.connection = None;
         true
     }
 
@@ -340,6 +368,12 @@ impl Client {
         if exchange.retry.is_in_doubt(has_open) {
             self.is_in_doubt = true;
         }
-        Err(exchange.retry.failure(has_open))
+
+        let mut failure = exchange.retry.failure(has_open);
+        let has_file_nodes = self.file_nodes.as_ref().is_some_and(|nodes| !nodes.is_empty());
+        if has_file_nodes && exchange.retry.reaches_no_node() && !exchange.was_denied {
+            failure.reason += "; if the nodes in the access file are outdated, update it or use --endpoint";
+        }
+        Err(failure)
     }
 }

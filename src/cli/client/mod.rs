@@ -17,6 +17,7 @@ pub(crate) mod batch;
 pub(crate) mod connection;
 pub(crate) mod endpoint;
 mod exchange;
+mod file_nodes;
 pub(crate) mod line;
 pub(crate) mod reply;
 pub(crate) mod request;
@@ -32,6 +33,7 @@ use clap::Args;
 use crate::cli::client::attempt::NodePosition;
 use crate::cli::client::connection::{Connection, ReplyHead};
 use crate::cli::client::endpoint::{ENDPOINT_DEFAULT, Endpoint};
+use crate::cli::client::file_nodes::file_nodes;
 use crate::cli::client::reply::Reply;
 use crate::cli::client::request::{Request, in_millis};
 use crate::cli::client::wait_notice::WaitNotice;
@@ -56,8 +58,8 @@ const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 /// The options that all client commands share.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ClientOptions {
-    /// Nodes to try, in this order
-    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', default_value = ENDPOINT_DEFAULT)]
+    /// Nodes to try, in this order [default: those in the access file, else 127.0.0.1:8380]
+    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     #[arg(env = "KEVA_ENDPOINT", hide_env_values = true)]
     pub(crate) endpoint: Vec<String>,
 
@@ -105,6 +107,8 @@ pub(crate) struct Client {
     pub(crate) is_single_round: bool,
     /// The access file, which is read again when it stops working.
     access_path: Option<PathBuf>,
+    /// What `endpoints` was made of, if they are from the access file. `None`: the user has named them.
+    file_nodes: Option<Vec<String>>,
     /// A node has accepted the token.
     was_accepted: bool,
     /// A write failed with an unknown outcome.
@@ -127,9 +131,14 @@ impl Client {
 
     /// A client that uses `file` instead of the access file in the options.
     pub(crate) fn with_access(options: &ClientOptions, file: Option<&AccessFile>) -> Result<Client, Failure> {
-        let endpoints = options.endpoint.iter().map(|text| Endpoint::parse(text, file.cloned()));
-        let endpoints = endpoints.collect::<Result<_, _>>()?;
-        Ok(Client::at(endpoints, options.timeout))
+        if !options.endpoint.is_empty() {
+            return Ok(Client::at(parse_endpoints(&options.endpoint, file)?, options.timeout));
+        }
+
+        let nodes = file.map(file_nodes).unwrap_or_default();
+        let endpoints = parse_endpoints(&nodes, file)
+            .map_err(|failure| Failure::usage(format!("in the access file, {failure}")))?;
+        Ok(Client { file_nodes: Some(nodes), ..Client::at(endpoints, options.timeout) })
     }
 
     fn at(endpoints: Vec<Endpoint>, timeout: Duration) -> Client {
@@ -143,6 +152,7 @@ impl Client {
             overlap_after: OVERLAP_AFTER,
             is_single_round: false,
             access_path: None,
+            file_nodes: None,
             was_accepted: false,
             is_in_doubt: false,
             notice: WaitNotice::default(),
@@ -151,8 +161,12 @@ impl Client {
 
     /// An independent client for the same nodes, for parallel requests.
     pub(crate) fn another(&self) -> Client {
-        let access_path = self.access_path.clone();
-        Client { access_path, next: self.next, ..Client::at(self.endpoints.clone(), self.timeout) }
+        Client {
+            access_path: self.access_path.clone(),
+            file_nodes: self.file_nodes.clone(),
+            next: self.next,
+            ..Client::at(self.endpoints.clone(), self.timeout)
+        }
     }
 
     /// Like [`Client::another`], for a share of the same work. Only one of them tells the user of a wait.
@@ -324,6 +338,14 @@ impl Client {
     fn node_count(&self) -> usize {
         self.endpoints.iter().map(Endpoint::address_count).sum()
     }
+}
+
+/// The endpoints for these nodes, or the default one if there are none.
+fn parse_endpoints(nodes: &[String], file: Option<&AccessFile>) -> Result<Vec<Endpoint>, Failure> {
+    if nodes.is_empty() {
+        return Ok(vec![Endpoint::parse(ENDPOINT_DEFAULT, file.cloned())?]);
+    }
+    nodes.iter().map(|node| Endpoint::parse(node, file.cloned())).collect()
 }
 
 #[cfg(test)]

@@ -232,7 +232,7 @@ impl RetryState {
         }
     }
 
-    /// The client has other credentials now, so the nodes must be asked again.
+    /// The client has other credentials or nodes now, so the nodes must be asked again.
     pub(crate) fn forget_refusals(&mut self) {
         self.verdicts.clear();
         self.refusal = None;
@@ -277,6 +277,11 @@ impl RetryState {
                 .any(|(node, verdict)| node.endpoint == endpoint && *verdict != Verdict::Unreachable)
         };
         self.verdicts.keys().any(|node| !is_reachable(node.endpoint))
+    }
+
+    /// Whether no node has accepted a connection at its latest attempt.
+    pub(crate) fn reaches_no_node(&self) -> bool {
+        !self.verdicts.is_empty() && self.verdicts.values().all(|verdict| *verdict == Verdict::Unreachable)
     }
 
     /// The time after which no attempt begins.

@@ -1,0 +1,154 @@
+//! Finds the credentials with which `keva access` manages tokens, and reads the cluster's tokens with them.
+
+use std::env;
+use std::path::Path;
+
+use serde::Deserialize;
+
+use crate::cli::admin::founding::fetch_after_founding;
+use crate::cli::admin::token::{ClusterFiles, pins};
+use crate::cli::admin::token_request::list_tokens;
+use crate::cli::client::endpoint::Endpoint;
+use crate::cli::client::reply::UNAUTHORIZED;
+use crate::cli::client::{Client, ClientOptions};
+use crate::cli::failure::Failure;
+use crate::config::Config;
+use crate::secrets::{AccessFile, AccessNotes, Keyring, Pin, Token};
+
+#[derive(Deserialize)]
+struct ListJson {
+    tokens: Vec<TokenJson>,
+}
+
+/// A token that the cluster knows.
+#[derive(Deserialize)]
+pub(super) struct TokenJson {
+    pub(super) name: String,
+    pub(super) read: Vec<String>,
+    pub(super) write: Vec<String>,
+    sha256: String,
+    pub(super) source: String,
+}
+
+impl TokenJson {
+    pub(super) fn is(&self, token: &Token) -> bool {
+        self.sha256 == token.hash().to_string()
+    }
+}
+
+/// A client whose token the nodes accept.
+pub(super) struct Session {
+    pub(super) client: Client,
+    /// The cluster's tokens.
+    pub(super) tokens: Vec<TokenJson>,
+    /// The same, as the node has sent them.
+    pub(super) json: Vec<u8>,
+}
+
+/// What identifies the administrator to the nodes, and the nodes to the administrator.
+#[derive(Default)]
+pub(super) struct Credentials {
+    /// The tokens to try, in this order.
+    pub(super) tokens: Vec<Token>,
+    /// New access files get these pins, too.
+    pub(super) pins: Vec<Pin>,
+    /// Where the nodes are. New access files get the CA from here.
+    pub(super) notes: AccessNotes,
+    pub(super) secrets: Keyring,
+}
+
+impl Credentials {
+    /// Prefers the secret to an access file, but an option to a variable, which may be set for other
+    /// commands.
+    pub(super) fn find(cluster: &ClusterFiles, options: &ClientOptions) -> Result<Credentials, Failure> {
+        let has_file_option = is_option(options.access_file.as_deref(), "KEVA_ACCESS_FILE");
+        let has_secret_option = is_option(cluster.secret_file.as_deref(), "KEVA_SECRET_FILE")
+            || is_option(cluster.config_file.as_deref(), "KEVA_CONFIG_FILE");
+        if has_secret_option || !has_file_option {
+            let config = cluster.read()?;
+            if !config.secrets.is_empty() {
+                let credentials = Credentials::of_secrets(config, options);
+                credentials.refuse_exposed_endpoints(options)?;
+                return Ok(credentials);
+            }
+        }
+
+        match options.read_access_file()? {
+            Some(AccessFile { token, pins, notes }) => {
+                Ok(Credentials { tokens: vec![token], pins, notes, secrets: Keyring::default() })
+            }
+            None => Ok(Credentials::default()),
+        }
+    }
+
+    fn of_secrets(config: Config, options: &ClientOptions) -> Credentials {
+        // During a rotation, the nodes may know only one of the secrets.
+        let mut tokens: Vec<Token> = config.secrets.iter().map(Token::of_secret).collect();
+        // Older nodes know only the root token, and tell that they are older only to a client that has it.
+        tokens.extend(config.secrets.iter().map(Token::root));
+
+        // An access file still names the nodes. It may be missing: this command may be about to create it.
+        let mut notes = AccessNotes::default();
+        if let Some(path) = &options.access_file
+            && path.is_file()
+            && let Ok(file) = AccessFile::read(path)
+        {
+            notes = file.notes;
+        }
+        notes.authorities = config.secrets.authorities();
+
+        Credentials { tokens, pins: pins(&config), notes, secrets: config.secrets }
+    }
+
+    /// Finds a token that the nodes accept.
+    pub(super) fn log_in(&self, options: &ClientOptions) -> Result<Session, Failure> {
+        let mut untried = self.tokens.iter();
+        loop {
+            let mut client = self.client(options, untried.next())?;
+            let reply = fetch_after_founding(&mut client, &list_tokens())?;
+
+            match reply.head.status {
+                200 => {
+                    let ListJson { tokens } = reply.parse()?;
+                    return Ok(Session { client, tokens, json: reply.body });
+                }
+                UNAUTHORIZED if untried.len() > 0 => {}
+                UNAUTHORIZED | 403 if self.tokens.is_empty() => {
+                    let advice = "add --secret-file keva.secret, or --access-file root.access";
+                    return Err(Failure::failed(format!(
+                        "only an administrator may manage tokens; {advice}"
+                    )));
+                }
+                _ => return Err(reply.into_failure()),
+            }
+        }
+    }
+
+    fn client(&self, options: &ClientOptions, token: Option<&Token>) -> Result<Client, Failure> {
+        let Some(token) = token else { return Client::with_access(options, None) };
+        let file = AccessFile { token: token.clone(), pins: self.pins.clone(), notes: self.notes.clone() };
+        Client::with_access(options, Some(&file))
+    }
+
+    /// Unlike other tokens, that of the secret cannot be replaced after it was read on the network.
+    fn refuse_exposed_endpoints(&self, options: &ClientOptions) -> Result<(), Failure> {
+        let endpoints = if options.endpoint.is_empty() { self.notes.endpoints() } else { &options.endpoint };
+        for endpoint in endpoints {
+            if let Ok(parsed) = Endpoint::parse(endpoint, None)
+                && parsed.is_exposed()
+            {
+                return Err(Failure::usage(format!(
+                    "{endpoint} would get the secret's token unencrypted; omit http://, or use --access-file \
+                     root.access"
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether a path was given on the command line, and not by its environment variable.
+fn is_option(path: Option<&Path>, variable: &str) -> bool {
+    let Some(path) = path else { return false };
+    env::var_os(variable).is_none_or(|value| value != path.as_os_str())
+}

@@ -1,0 +1,112 @@
+//! Finds the nodes that `keva access add` writes into an access file.
+
+use std::net::IpAddr;
+
+use serde::Deserialize;
+
+use crate::cli::client::Client;
+use crate::cli::client::endpoint::Endpoint;
+use crate::cli::client::request::Request;
+use crate::cli::process::output::warn;
+use crate::config::host_and_port;
+
+#[derive(Deserialize)]
+struct ClusterJson {
+    members: Vec<MemberJson>,
+}
+
+#[derive(Deserialize)]
+struct MemberJson {
+    identity: String,
+    address: String,
+    user_port: u16,
+}
+
+impl MemberJson {
+    /// A node that no peer has seen yet does not know its address, but it is named after its host.
+    fn client_address(&self) -> String {
+        let is_unknown = self.address.parse().is_ok_and(|address: IpAddr| address.is_unspecified());
+        let host = if is_unknown { &self.identity } else { &self.address };
+        host_and_port(host, self.user_port)
+    }
+}
+
+/// Asks the cluster for its nodes. Empty if it does not tell: the token is of use without them.
+pub(super) fn fetch_nodes(client: &mut Client, has_pins: bool) -> Vec<String> {
+    let cluster = client.execute(&Request::get("/v1/cluster")).and_then(|reply| reply.parse());
+    match cluster {
+        Ok(ClusterJson { members }) => node_list(client.endpoint(), &members, has_pins),
+        Err(failure) => {
+            warn(&format!("the access file does not get the current nodes: {failure}"));
+            Vec::new()
+        }
+    }
+}
+
+/// The members' addresses. If the endpoint that `answered` is none of them, it comes first: it may be a
+/// proxy, or the only address that is valid outside the nodes' own network.
+fn node_list(answered: &Endpoint, members: &[MemberJson], has_pins: bool) -> Vec<String> {
+    let mut endpoints = Vec::new();
+    for member in members {
+        let Ok(endpoint) = answered.for_node(&member.client_address()) else { continue };
+        let means_another_host = endpoint.is_local() && !answered.is_local();
+        if !means_another_host {
+            endpoints.push(endpoint);
+        }
+    }
+
+    let is_member = endpoints.iter().any(|endpoint| answered.leads_to(endpoint));
+    if !is_member && !answered.is_local() {
+        endpoints.insert(0, answered.clone());
+    }
+
+    let mut nodes = Vec::new();
+    for endpoint in endpoints {
+        // Pins show that the nodes have TLS, even if the administrator has not used it.
+        let scheme = if endpoint.is_plain() && !has_pins { "http://" } else { "" };
+        let node = format!("{scheme}{endpoint}");
+        // A lost node and its replacement have the same address.
+        if !nodes.contains(&node) {
+            nodes.push(node);
+        }
+    }
+    nodes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn members(addresses: &[&str]) -> Vec<MemberJson> {
+        let member =
+            |address: &&str| MemberJson { identity: "box".into(), address: (*address).into(), user_port: 80 };
+        addresses.iter().map(member).collect()
+    }
+
+    #[test]
+    fn the_list_has_what_another_host_can_use() {
+        let rows: [(&str, &[&str], bool, &str); 10] = [
+            ("localhost", &["192.0.2.1", "2001:db8::1", "192.0.2.1"], true, "192.0.2.1:80,[2001:db8::1]:80"),
+            ("b:80", &["a", "b"], true, "a:80,b:80"),
+            ("proxy:443", &["a", "b"], true, "proxy:443,a:80,b:80"),
+            ("localhost", &["0.0.0.0"], true, "box:80"),
+            ("localhost", &["127.0.0.2"], true, "127.0.0.2:80"),
+            ("a:80", &["127.0.0.1"], true, "a:80"),
+            ("localhost", &["a\ninsecure", "b"], true, "b:80"),
+            ("http://a:80", &["a", "b"], false, "http://a:80,http://b:80"),
+            ("http://a:80", &["a", "b"], true, "a:80,b:80"),
+            ("http://localhost", &["a"], false, "a:80"),
+        ];
+        for (answered, addresses, has_pins, expected) in rows {
+            let endpoint = Endpoint::parse(answered, None).expect("an endpoint");
+            assert_eq!(node_list(&endpoint, &members(addresses), has_pins).join(","), expected, "{answered}");
+        }
+    }
+
+    #[test]
+    fn a_name_of_a_member_is_no_further_node() {
+        let answered = Endpoint::with_addresses(vec!["192.0.2.2:80".parse().expect("an address")]);
+        let nodes = node_list(&answered, &members(&["192.0.2.1", "192.0.2.2"]), true);
+        assert_eq!(nodes, ["192.0.2.1:80", "192.0.2.2:80"]);
+    }
+}

@@ -1,0 +1,95 @@
+//! The comment lines of an access file that name the nodes and hold the CA. curl and older releases skip
+//! them.
+//!
+//! ```text
+//! # keva-nodes: 192.0.2.11:8380,192.0.2.12:8380,192.0.2.13:8380
+//! # keva-ca: PIN CERTIFICATE
+//! # keva-endpoint: keva.example:443
+//! ```
+//!
+//! Keva writes the first two kinds. The third is the user's, so it survives each update.
+
+use crate::secrets::authority::Authority;
+use crate::secrets::pin::Pin;
+
+const NODES: &str = "keva-nodes";
+const AUTHORITY: &str = "keva-ca";
+const ENDPOINT: &str = "keva-endpoint";
+
+/// What the comments of an access file say. A file of an older release has none of it.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct AccessNotes {
+    /// The cluster's nodes when the file was last updated, in the syntax of `--endpoint`.
+    pub nodes: Vec<String>,
+    /// The user's own list, which is used instead of `nodes`.
+    pub endpoint: Vec<String>,
+    /// The CA of each secret.
+    pub authorities: Vec<Authority>,
+}
+
+impl AccessNotes {
+    /// Reads the notes of a file. A damaged CA counts as missing, because `keva` and curl work without it.
+    pub(super) fn parse(text: &str) -> AccessNotes {
+        let mut notes = AccessNotes::default();
+        for line in text.lines() {
+            match label_and_value(line) {
+                Some((NODES, list)) => notes.nodes = split_list(list),
+                Some((ENDPOINT, list)) => notes.endpoint = split_list(list),
+                Some((AUTHORITY, value)) => notes.authorities.extend(Authority::parse(value)),
+                _ => {}
+            }
+        }
+        notes
+    }
+
+    /// The nodes that a client uses.
+    #[must_use]
+    pub fn endpoints(&self) -> &[String] {
+        if self.endpoint.is_empty() { &self.nodes } else { &self.endpoint }
+    }
+
+    /// The CA of the nodes that have this key.
+    #[must_use]
+    pub fn authority(&self, pin: &Pin) -> Option<&Authority> {
+        self.authorities.iter().find(|authority| authority.pin == *pin)
+    }
+
+    /// These notes after an update to `new`, for a file with `pins`. What `new` does not know stays. So does
+    /// a CA that is still valid: each new certificate has other bytes, which would look like a change.
+    pub(super) fn updated(&self, new: &AccessNotes, pins: &[Pin]) -> AccessNotes {
+        let nodes = if new.nodes.is_empty() { &self.nodes } else { &new.nodes };
+        let authorities = pins.iter().filter_map(|pin| self.authority(pin).or(new.authority(pin)));
+        AccessNotes {
+            nodes: nodes.clone(),
+            endpoint: self.endpoint.clone(),
+            authorities: authorities.cloned().collect(),
+        }
+    }
+
+    /// The lines that Keva writes.
+    pub(super) fn generated_lines(&self) -> String {
+        let mut text = String::new();
+        if !self.nodes.is_empty() {
+            text += &format!("# {NODES}: {}\n", self.nodes.join(","));
+        }
+        for authority in &self.authorities {
+            text += &format!("# {AUTHORITY}: {authority}\n");
+        }
+        text
+    }
+}
+
+/// Whether this is one of [`AccessNotes::generated_lines`].
+pub(super) fn is_generated(line: &str) -> bool {
+    matches!(label_and_value(line), Some((NODES | AUTHORITY, _)))
+}
+
+fn label_and_value(line: &str) -> Option<(&str, &str)> {
+    let comment = line.trim_start().strip_prefix('#')?;
+    let (label, value) = comment.split_once([':', '='])?;
+    Some((label.trim(), value.trim()))
+}
+
+fn split_list(list: &str) -> Vec<String> {
+    list.split([',', ' ', '\t']).filter(|node| !node.is_empty()).map(String::from).collect()
+}

@@ -1,0 +1,148 @@
+//! A client that has only an access file: the file names the nodes, and holds the CA.
+
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use keva::secrets::AccessFile;
+
+use crate::access::{assert_fails, start, succeed};
+use crate::program::{keva, outcome, read, write};
+use support::caller::Running;
+use support::cluster::{Cluster, ClusterOptions, wait_until};
+use support::disks::stop;
+
+/// `keva` on the application's host, which is a directory with `web.access`.
+fn on_host(host: &Path, words: &str) -> Command {
+    let mut command = keva(host);
+    command.args(words.split(' ')).env("KEVA_ACCESS_FILE", "web.access");
+    command
+}
+
+#[track_caller]
+fn run(directory: &Path, words: &str) -> String {
+    let (code, output, errors) = outcome(&mut on_host(directory, words));
+    assert_eq!((code, errors.as_str()), (0, ""), "{words}");
+    output
+}
+
+/// Copies a file as a deployment does: the old one is replaced in one step.
+fn deliver(text: &str, host: &Path) {
+    write(host.join("new"), text);
+    fs::rename(host.join("new"), host.join("web.access")).expect("it was written");
+}
+
+/// Starts `keva watch`, which prints to the file `events`.
+fn watch(host: &Path) -> Running {
+    let events = fs::File::create(host.join("events")).expect("there is space");
+    let mut command = on_host(host, "watch app/a --since 0");
+    Running(command.stdout(events).stderr(Stdio::null()).spawn().expect("it starts"))
+}
+
+/// Writes a value, and waits until the watch has printed it.
+fn put_and_see(host: &Path, value: &str) {
+    run(host, &format!("put app/a {value} --timeout 4m"));
+    wait_until("the event", || read(host.join("events")).contains(&format!("\"value\":\"{value}\"")));
+}
+
+fn all_nodes(cluster: &Cluster) -> String {
+    let nodes: Vec<String> =
+        (0..cluster.len()).map(|node| cluster.client_address(node).to_string()).collect();
+    nodes.join(",")
+}
+
+#[test]
+fn the_file_is_enough_while_a_node_is_down_and_its_list_is_read_again() {
+    let mut cluster = start(ClusterOptions::new(3));
+    let first = cluster.client_address(0).to_string();
+    succeed(&cluster, &format!("access add web --write app/ --endpoint {first}"));
+    let text = read(cluster.directory().join("web.access"));
+    let host = tempfile::tempdir().expect("a scratch directory");
+    let host = host.path();
+
+    // The file is from the time when the cluster had only one node.
+    deliver(&text.replace(&all_nodes(&cluster), &first), host);
+    assert_eq!(run(host, "access show --nodes"), format!("{first}\n"));
+    let _watch = watch(host);
+    put_and_see(host, "before");
+
+    cluster.node(0).kill();
+    let (code, _, errors) = outcome(&mut on_host(host, "get app/a --timeout 100ms"));
+    assert!(code == 1 && errors.contains("if the nodes in the access file are outdated"), "{errors}");
+
+    deliver(&text, host);
+    put_and_see(host, "after");
+    assert_eq!(run(host, "get app/a --timeout 4m"), "after");
+
+    // The option and the variable each come before the file.
+    let mut with_option = on_host(host, &format!("get app/a --timeout 100ms --endpoint {first}"));
+    let mut with_variable = on_host(host, "get app/a --timeout 100ms");
+    for command in [&mut with_option, with_variable.env("KEVA_ENDPOINT", &first)] {
+        let (code, _, errors) = outcome(command);
+        assert!(code == 1 && errors.contains(&first) && !errors.contains("access file"), "{errors}");
+    }
+}
+
+#[test]
+fn a_running_command_needs_only_the_updated_file_for_a_new_secret() {
+    let mut cluster = start(ClusterOptions::new(1));
+    let directory = cluster.directory().to_owned();
+    succeed(&cluster, "access add web --write app/");
+    let host = tempfile::tempdir().expect("a scratch directory");
+    let host = host.path();
+    deliver(&read(directory.join("web.access")), host);
+    let _watch = watch(host);
+    put_and_see(host, "old");
+
+    run(&directory, "secret --rotate keva.secret");
+    run(&directory, "access add web --secret-file keva.secret --timeout 4m");
+    deliver(&read(directory.join("web.access")), host);
+    let authorities = run(host, "access show --ca");
+    assert_eq!(authorities.matches("BEGIN CERTIFICATE").count(), 2);
+
+    let secrets = read(directory.join("keva.secret"));
+    write(directory.join("keva.secret"), secrets.lines().next().expect("two lines"));
+    stop(&mut cluster, 0);
+    cluster.start_node(0);
+    put_and_see(host, "new");
+
+    // The CA from before the restart verifies the node's new certificate.
+    write(host.join("ca.pem"), authorities);
+    let token = run(host, "access show web.access --token");
+    let mut curl = Command::new("curl");
+    curl.args(["-q", "-fsS", "--noproxy", "*", "--cacert", "ca.pem", "--oauth2-bearer", token.trim_end()]);
+    curl.arg(format!("https://{}/v1/storage/key/app/a", cluster.client_address(0)));
+    assert_eq!(outcome(curl.current_dir(host)), (0, "new".into(), String::new()));
+}
+
+#[test]
+fn a_file_of_an_older_release_gets_the_nodes_and_the_ca_with_an_update() {
+    let cluster = start(ClusterOptions::new(1));
+    let directory = cluster.directory();
+    let path = directory.join("web.access");
+    run(directory, "token root root.access --config-file keva.toml");
+    run(directory, "access add web --write app/ --access-file root.access --timeout 4m");
+
+    let new = read(&path);
+    let old: String = new.split_inclusive('\n').filter(|line| !line.starts_with("# keva-")).collect();
+    write(&path, &old);
+    succeed(&cluster, "put app/a 1 --access-file web.access");
+    let token = AccessFile::read(&path).expect("an access file").token;
+    assert_eq!(run(directory, "access show --token"), format!("{}\n", token.as_str()));
+    let summary = run(directory, "access show");
+    assert!(summary.starts_with("nodes: none\n") && summary.ends_with("without its CA\n"), "{summary}");
+    assert_fails(&cluster, "access show web.access --ca", 1, "update it with keva access add");
+    assert_fails(&cluster, "access show web.access --nodes", 1, "update it with keva access add");
+    assert_fails(&cluster, "access show web.access --ca --token", 2, "--token");
+    assert_fails(&cluster, "access show", 2, "name the access file");
+
+    run(directory, "access add web --write app/ --access-file root.access --timeout 4m");
+    assert_eq!(read(&path), new);
+    succeed(&cluster, "access add web");
+    assert_eq!(read(&path), new, "an update that has no news changes no byte");
+
+    write(&path, new + "# keva-endpoint: host:port\n");
+    let (code, _, errors) = outcome(&mut on_host(directory, "get app/a"));
+    assert!(code == 2 && errors.contains("in the access file, \"host:port\" is not"), "{errors}");
+    succeed(&cluster, "get app/a --access-file web.access");
+}
