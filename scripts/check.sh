@@ -585,7 +585,7 @@ cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
 needed=(curl cc certificates rust)
 # What the tests and the commands in the help run, too.
 if [[ " ${stages[*]} " == *' tests '* ]]; then
-    needed+=(wget python3 kill busybox strace)
+    needed+=(wget python3 kill busybox strace jq)
     # A few tests skip themselves without these.
     if [[ -n $strict ]]; then needed+=(ip nft openssl); fi
 fi

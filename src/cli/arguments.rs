@@ -191,7 +191,7 @@ const OTHER_NAMES: [(&str, &[&str]); 16] = [
     ("keva status", &["health", "info", "cluster", "members", "nodes"]),
     ("keva access", &["auth", "acl", "user", "users", "tokens", "grant", "revoke"]),
     ("keva backup", &["snapshot", "save", "dump", "export"]),
-    ("keva restore", &["load", "import"]),
+    ("keva restore", &["load"]),
     ("keva lock", &["exec", "flock", "with", "semaphore"]),
     ("keva without a command, for a node", &["start", "run", "serve", "server", "node", "agent"]),
     ("keva --version", &["version"]),

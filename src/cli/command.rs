@@ -17,6 +17,7 @@ use crate::cli::deliver::push::Push;
 use crate::cli::failure::Failure;
 use crate::cli::history::list::History;
 use crate::cli::history::undo::Undo;
+use crate::cli::import::Import;
 use crate::cli::keys::delete::Delete;
 use crate::cli::keys::edit::Edit;
 use crate::cli::keys::get::Get;
@@ -74,6 +75,8 @@ pub enum ClientCommand {
     Backup(WithOptions<Backup>),
     /// Restore a backup into a running cluster, or create a new cluster from it
     Restore(WithOptions<Restore>),
+    /// Write the keys of a .env file, or of an export from Keva, Consul or etcd
+    Import(WithOptions<Import>),
     /// Run a command while holding a lock
     Lock(WithOptions<Lock>),
     /// Run a command, and keep a key alive while it runs
@@ -140,6 +143,7 @@ impl ClientCommand {
                 Some(directory) => arguments.command.bootstrap(directory, stopped),
                 None => arguments.run(Restore::run),
             },
+            ClientCommand::Import(arguments) => arguments.run(Import::run),
             ClientCommand::Lock(arguments) => {
                 arguments.run_with(signals, Lock::run).map_err(Failure::of_runner)
             }

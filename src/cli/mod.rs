@@ -7,6 +7,7 @@
 //! | `history` | `history` and `undo` |
 //! | `lock` | `lock`, `hold` and `once`, which tie a key to a running command |
 //! | `backup` | `backup` and `restore`, and the reader of a backup file |
+//! | `import` | `import`, and the readers of the files of Consul, etcd and `.env` |
 //! | `admin` | `status`, `remove`, `upgrade`, `access`, `token`, `secret` and `bench` |
 //! | `client` | the HTTP client that these commands share: endpoints, requests, retries and failover |
 //! | `process` | what they need from the operating system: input, output, signals, child processes, time |
@@ -29,6 +30,7 @@ mod deliver;
 pub(crate) mod duration;
 mod failure;
 mod history;
+mod import;
 pub(crate) mod keys;
 pub(crate) mod lock;
 mod manual;

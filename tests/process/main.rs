@@ -20,6 +20,7 @@ mod faults;
 #[cfg(feature = "tls")]
 mod file_systems;
 mod history;
+mod import;
 #[cfg(feature = "tls")]
 mod input;
 mod jobs;

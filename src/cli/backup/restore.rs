@@ -10,9 +10,10 @@ use serde::Deserialize;
 use crate::cli::backup::directory::newest_intact;
 use crate::cli::backup::restore_batch::KeyLine;
 use crate::cli::backup::restore_in_use::{InUse, has_keys, skipped_tool_keys};
+use crate::cli::backup::restore_report::RESTORE;
 use crate::cli::backup::restore_revisions::{GAP_MAX, advance_revision};
 use crate::cli::backup::restore_tokens::SavedTokens;
-use crate::cli::backup::restore_writer::{unfinished, write_keys};
+use crate::cli::backup::restore_writer::write_keys;
 use crate::cli::backup::snapshot_file::{Line, SnapshotFile};
 use crate::cli::backup::stopped_node::{Founded, StoppedNodes};
 use crate::cli::client::Client;
@@ -106,13 +107,14 @@ impl Restore {
         self.continue_revisions(&client, reached, contents.revision)?;
 
         // The revisions may have taken seconds, in which programs may have begun to use a new cluster.
-        let in_use = InUse::find(&mut client, &self.prefix).map_err(|reason| unfinished(&reason))?;
+        let in_use =
+            InUse::find(&mut client, &self.prefix).map_err(|reason| RESTORE.interrupted_by(&reason))?;
         let mut may_lack_tokens = true;
         if in_use.is_some() {
             may_lack_tokens = warn_of_other_cluster(&mut client, contents.cluster.as_deref());
         }
 
-        let written = write_keys(&mut client, self.key_lines()?, in_use.as_ref(), self.dry_run)?;
+        let written = write_keys(&mut client, self.key_lines()?, in_use.as_ref(), self.dry_run, RESTORE)?;
 
         if self.dry_run {
             warn(&format!(
@@ -247,7 +249,7 @@ impl Restore {
     fn check_cluster(&self, client: &mut Client) -> Result<u64, Failure> {
         let (has_keys, revision) = match has_keys(client, &self.prefix) {
             Ok(found) => found,
-            Err(reason) if self.merge => return Err(unfinished(&reason)),
+            Err(reason) if self.merge => return Err(RESTORE.interrupted_by(&reason)),
             Err(reason) => return Err(reason),
         };
 

@@ -69,6 +69,8 @@ pub(super) struct BatchWriter<'a> {
     pub(super) in_use: Option<&'a InUse>,
     /// Decide about each key, and write nothing.
     pub(super) is_dry_run: bool,
+    /// A key with a time to live in the file overwrites no key.
+    pub(super) may_have_old_locks: bool,
 }
 
 impl BatchWriter<'_> {
@@ -107,22 +109,27 @@ impl BatchWriter<'_> {
         }
 
         let Some(has_ttl_now) = has_ttl_now else { return Decision::Create };
-        if has_ttl_now || line.has_ttl { Decision::Skip(Skip::HasTtl) } else { Decision::Overwrite }
+        let may_be_old_lock = self.may_have_old_locks && line.has_ttl;
+        if has_ttl_now || may_be_old_lock { Decision::Skip(Skip::HasTtl) } else { Decision::Overwrite }
     }
 
-    /// Writes the keys. Another client may have taken a lock since the listing, so a key with a time to live
-    /// is written only if it is still absent. If one is not, halving the batch finds it.
+    /// Writes the keys. Another client may have taken a lock since the listing, so a new key with a time to
+    /// live is written only if it is still absent. If one is not, halving the batch finds it.
     fn write(
         self,
         client: &mut Client,
         mut selected: Vec<(KeyLine, Decision)>,
         done: &mut Vec<(KeyLine, Decision)>,
     ) -> Result<(), Failure> {
-        let is_guarded = self.in_use.is_some();
+        let is_guarded = |line: &KeyLine, decision: &Decision| {
+            self.in_use.is_some() && line.has_ttl && matches!(decision, Decision::Create)
+        };
         let request = match selected.as_slice() {
             [] => return Ok(()),
-            [(line, _)] if line.json.len() > OPERATION_BYTES_MAX => write_alone(line, is_guarded)?,
-            _ => write_together(selected.iter().map(|(line, _)| line), is_guarded),
+            [(line, decision)] if line.json.len() > OPERATION_BYTES_MAX => {
+                write_alone(line, is_guarded(line, decision))?
+            }
+            _ => write_together(selected.iter().map(|(line, decision)| (line, is_guarded(line, decision)))),
         };
         let is_written = client.fetch(&request)?.condition_held()?;
 
@@ -140,11 +147,12 @@ impl BatchWriter<'_> {
     }
 }
 
-fn write_together<'a>(lines: impl IntoIterator<Item = &'a KeyLine>, is_guarded: bool) -> Request {
+/// Each line comes with a flag: its key must be absent.
+fn write_together<'a>(lines: impl IntoIterator<Item = (&'a KeyLine, bool)>) -> Request {
     let mut conditions = Vec::new();
     let mut operations = Vec::new();
-    for line in lines {
-        if is_guarded && line.has_ttl {
+    for (line, is_guarded) in lines {
+        if is_guarded {
             conditions.push(json!({"key": line.key, "absent": true}));
         }
         operations.push(line.json.trim_ascii_end());
@@ -172,7 +180,7 @@ mod tests {
     #[test]
     fn every_write_is_done_once() {
         let line = KeyLine::parse(br#"{"put":"a","value":"1"}"#.to_vec()).expect("a key");
-        for request in [write_alone(&line, false).expect("a key"), write_together(&[line], false)] {
+        for request in [write_alone(&line, false).expect("a key"), write_together([(&line, false)])] {
             assert!(request.headers.iter().any(|(name, _)| *name == "Idempotency-Key"), "{request:?}");
         }
     }

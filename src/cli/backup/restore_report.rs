@@ -1,4 +1,4 @@
-//! Counts the keys that a restore has written, and names those that need the operator's attention.
+//! Counts the keys that a restore or an import has written, and names those that need attention.
 
 use std::collections::BTreeSet;
 
@@ -12,9 +12,42 @@ const WARNINGS_MAX: u64 = 100;
 /// Most keys that are named because they return with a time to live.
 const REVIVED_NAMES_MAX: u64 = 100;
 
-/// What one restore has done so far.
+/// How the commands that write keys from a file differ.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Task {
+    /// The name of the command, as a verb and as a noun.
+    pub(crate) name: &'static str,
+    /// Says that only some keys were written.
+    pub(crate) unfinished: &'static str,
+    /// The option with which a second run finishes the work.
+    pub(crate) continuation: &'static str,
+    /// A key with a time to live in the file may be a lock that was released since. So it overwrites no key,
+    /// and is named when it is created.
+    pub(crate) may_have_old_locks: bool,
+}
+
+/// `keva restore`.
+pub(super) const RESTORE: Task = Task {
+    name: "restore",
+    unfinished: "not everything was restored",
+    continuation: "--merge",
+    may_have_old_locks: true,
+};
+
+impl Task {
+    /// The failure after some keys may have been written.
+    pub(super) fn interrupted_by(self, reason: &Failure) -> Failure {
+        let Task { unfinished, continuation, .. } = self;
+        Failure::failed(format!(
+            "{unfinished}: {reason}; fix that, then run the same command with {continuation}"
+        ))
+    }
+}
+
+/// What one restore or import has done so far.
 #[derive(Default)]
 pub(super) struct Report {
+    pub(super) task: Task,
     /// The cluster had keys.
     is_in_use: bool,
     /// Print what would happen to each key.
@@ -29,8 +62,8 @@ pub(super) struct Report {
 }
 
 impl Report {
-    pub(super) fn new(is_in_use: bool, is_dry_run: bool) -> Report {
-        Report { is_in_use, is_dry_run, ..Report::default() }
+    pub(super) fn new(task: Task, is_in_use: bool, is_dry_run: bool) -> Report {
+        Report { task, is_in_use, is_dry_run, ..Report::default() }
     }
 
     pub(super) fn add(&mut self, line: &KeyLine, decision: Decision) -> Result<(), Failure> {
@@ -66,7 +99,7 @@ impl Report {
     /// Counts the key, and names it if it may be a lock that its holder has released since the backup.
     fn count_written(&mut self, line: &KeyLine) {
         self.written += 1;
-        if !self.is_in_use || !line.has_ttl {
+        if !self.task.may_have_old_locks || !self.is_in_use || !line.has_ttl {
             return;
         }
 
@@ -93,8 +126,9 @@ impl Report {
         let warning = match reason {
             Skip::Lock { reason } => format!("skipping {key}: {reason}"),
             Skip::HasTtl => format!(
-                "skipping {key}: it exists and has a time to live, as locks do. To restore it, delete it \
-                 first"
+                "skipping {key}: it exists and has a time to live, as locks do. To {} it, delete it \
+                 first",
+                self.task.name
             ),
             Skip::LiveDirectory { directory, reason } => {
                 format!("skipping the keys in {directory}: {reason}")

@@ -1,4 +1,4 @@
-//! Writes the keys of a backup to a running cluster, with several batches in flight.
+//! Writes the keys of a backup or an import to a running cluster, with several batches in flight.
 //!
 //! Each batch has its own thread and client, and so its own retries. The results are taken in the order of
 //! the file, so the output does not depend on timing.
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::cli::backup::restore_batch::{BatchWriter, Decision, KeyLine};
 use crate::cli::backup::restore_in_use::InUse;
-use crate::cli::backup::restore_report::Report;
+use crate::cli::backup::restore_report::{Report, Task};
 use crate::cli::client::Client;
 use crate::cli::client::batch::{BATCH_BYTES, Batch};
 use crate::cli::failure::Failure;
@@ -27,6 +27,7 @@ pub(crate) fn write_keys(
     lines: impl Iterator<Item = Result<KeyLine, Failure>>,
     in_use: Option<&InUse>,
     is_dry_run: bool,
+    task: Task,
 ) -> Result<u64, Failure> {
     let window = Window::new(client.timeout);
     let mut others: Vec<Client> = (1..BATCHES_IN_FLIGHT_MAX).map(|_| client.sibling()).collect();
@@ -37,12 +38,12 @@ pub(crate) fn write_keys(
     thread::scope(|scope| {
         let mut pipeline = Pipeline {
             scope,
-            writer: BatchWriter { in_use, is_dry_run },
+            writer: BatchWriter { in_use, is_dry_run, may_have_old_locks: task.may_have_old_locks },
             idle_clients,
             in_flight: VecDeque::new(),
             window,
             highest_key: String::new(),
-            report: Report::new(in_use.is_some(), is_dry_run),
+            report: Report::new(task, in_use.is_some(), is_dry_run),
         };
         let sent = pipeline.send_all(lines);
         let received = pipeline.receive_all();
@@ -159,14 +160,8 @@ impl Pipeline<'_, '_> {
         for (line, decision) in done {
             self.report.add(&line, decision)?;
         }
-        result.map_err(|reason| unfinished(&reason))
+        result.map_err(|reason| self.report.task.interrupted_by(&reason))
     }
-}
-
-pub(crate) fn unfinished(reason: &Failure) -> Failure {
-    Failure::failed(format!(
-        "not everything was restored: {reason}; fix that, then run the same command with --merge"
-    ))
 }
 
 #[cfg(test)]
@@ -175,6 +170,7 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
+    use crate::cli::backup::restore_report::RESTORE;
     use crate::cli::client::ClientOptions;
 
     fn line(key: &str, value_bytes: usize) -> KeyLine {
@@ -195,12 +191,12 @@ mod tests {
         thread::scope(|scope| {
             test(&mut Pipeline {
                 scope,
-                writer: BatchWriter { in_use: None, is_dry_run },
+                writer: BatchWriter { in_use: None, is_dry_run, may_have_old_locks: true },
                 idle_clients: clients.iter_mut().collect(),
                 in_flight: VecDeque::new(),
                 window: Window { size: BATCHES_IN_FLIGHT_MAX, quick: Duration::MAX },
                 highest_key: String::new(),
-                report: Report::default(),
+                report: Report::new(RESTORE, false, false),
             });
         });
     }

@@ -44,13 +44,9 @@ impl<T> Batch<T> {
     }
 }
 
-/// The operation of a transaction that writes a key. It is also a valid line of a backup.
-pub(crate) fn put_operation(key: &str, value: &[u8], content_type: Option<&str>) -> String {
-    let mut put = with_value(json!({"put": key}), value);
-    if let Some(content_type) = content_type {
-        put["content_type"] = json!(content_type);
-    }
-    put.to_string()
+/// The operation of a transaction that writes a value.
+pub(crate) fn put_operation(key: &str, value: &[u8]) -> Value {
+    with_value(json!({"put": key}), value)
 }
 
 /// Adds the field `value` to a JSON object, or `value_base64` if the value is not text.

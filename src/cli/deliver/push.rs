@@ -69,7 +69,7 @@ impl<'a> Write<'a> {
 
     fn operation(&self) -> String {
         match self.value {
-            Some(value) => put_operation(self.key, value, None),
+            Some(value) => put_operation(self.key, value).to_string(),
             None => json!({"delete": self.key}).to_string(),
         }
     }

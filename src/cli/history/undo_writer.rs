@@ -36,13 +36,16 @@ impl StepJson<'_> {
     }
 }
 
-/// The operation of a transaction for a pending step.
+/// The operation of a transaction for a pending step. A `put` is also a valid line of a backup.
 pub(super) fn operation(step: &Step) -> String {
     let key = &step.change.key;
-    match step.old_value() {
-        Some((old, bytes)) => put_operation(key, bytes, old.content_type.as_deref()),
-        None => json!({"delete": key}).to_string(),
+    let Some((old, bytes)) = step.old_value() else { return json!({"delete": key}).to_string() };
+
+    let mut put = put_operation(key, bytes);
+    if let Some(content_type) = &old.content_type {
+        put["content_type"] = json!(content_type);
     }
+    put.to_string()
 }
 
 /// Writes the pending steps, and records the outcome in each. Adds the revision of each write to `revisions`.

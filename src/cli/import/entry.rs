@@ -1,0 +1,24 @@
+//! What the readers of all formats return: keys with their values, and what else the file says about them.
+
+/// One key of the file.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(super) struct Entry {
+    pub(super) key: String,
+    pub(super) value: Vec<u8>,
+    pub(super) expiry: Expiry,
+    /// Consul's flags are not zero. Keva has no place for them.
+    pub(super) has_flags: bool,
+    /// The value of a `.env` file has what a shell would replace, such as `$HOME`.
+    pub(super) has_substitution: bool,
+}
+
+/// When a key would have been deleted where it comes from.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(super) enum Expiry {
+    #[default]
+    Never,
+    /// After this many seconds.
+    After(u64),
+    /// With a lease of etcd or a session of Consul. The file does not say how long that lasts.
+    Leased,
+}

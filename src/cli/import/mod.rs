@@ -1,0 +1,259 @@
+//! `keva import`: writes the keys of a file from Keva, Consul or etcd, or of a `.env` file.
+//!
+//! `dotenv` and `json` read the whole file, and `plan` checks all its keys. Then the cluster is asked whether
+//! it takes them. Only then are they written, by the batches of `keva restore`.
+
+mod dotenv;
+mod entry;
+mod json;
+mod plan;
+
+use std::fmt::Display;
+use std::fs::File;
+use std::io::{self, IsTerminal as _, Read as _};
+use std::path::{Path, PathBuf};
+
+use clap::{Args, ValueEnum};
+
+use crate::cli::backup::restore_batch::KeyLine;
+use crate::cli::backup::restore_in_use::{InUse, has_keys, skipped_tool_keys};
+use crate::cli::backup::restore_report::Task;
+use crate::cli::backup::restore_writer::write_keys;
+use crate::cli::client::Client;
+use crate::cli::client::batch::{large_put, put_operation};
+use crate::cli::client::request::in_millis;
+use crate::cli::failure::Failure;
+use crate::cli::import::entry::Entry;
+use crate::cli::import::json::Source;
+use crate::cli::import::plan::{KeyList, Plan, PlanOptions, Write};
+use crate::cli::process::output::{print_line, warn};
+use crate::cli::process::progress::Progress;
+use crate::cli::process::table::{counted, quoted};
+use crate::config::pattern_hint;
+use crate::config::units::show_bytes;
+use crate::util::text::decode;
+
+/// Largest file. All its keys are in memory, because a pipe cannot be read a second time.
+const FILE_BYTES_MAX: u64 = 1 << 30;
+/// An entity tag that no key ever has.
+const UNREACHED_REVISION: &str = "\"999999999999999999\"";
+
+const IMPORT: Task = Task {
+    name: "import",
+    unfinished: "not everything was imported",
+    continuation: "--overwrite",
+    may_have_old_locks: false,
+};
+
+fn help() -> String {
+    let tool_keys = skipped_tool_keys();
+    format!(
+        "\
+Examples:
+  keva import .env --prefix app/
+  consul kv export app/ | keva import -
+  etcdctl get --prefix /app/ -w json | keva import - --strip-prefix /
+  keva get --prefix app/ | keva import - --strip-prefix app/ --prefix staging/
+
+The whole file is checked before the first write. Even with --overwrite, these are skipped and named: \
+{tool_keys}, and keys that exist and have a time to live.
+
+More help, and the way back to etcd, Consul and .env: keva help commands"
+    )
+}
+
+/// The arguments of `keva import`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(after_help = help())]
+pub struct Import {
+    /// A .env file, or the output of keva get --prefix, consul kv export or etcdctl get -w json; - is
+    /// standard input
+    file: PathBuf,
+
+    #[command(flatten)]
+    plan: PlanOptions,
+
+    /// Import even if some of the keys exist; they get the values of the file
+    #[arg(long)]
+    overwrite: bool,
+
+    /// Write nothing; print create, overwrite or skip for each key
+    #[arg(long)]
+    dry_run: bool,
+
+    /// Accept a file without keys, or one in which all values are empty
+    #[arg(long)]
+    allow_empty: bool,
+
+    /// The format of the file [default: recognized by the content]
+    #[arg(long)]
+    format: Option<Format>,
+}
+
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+enum Format {
+    Keva,
+    Consul,
+    Etcd,
+    Env,
+}
+
+impl Import {
+    pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
+        if let Some(hint) = pattern_hint(&self.plan.prefix) {
+            warn(&hint);
+        }
+        let entries = self.read_entries()?;
+        self.refuse_empty(&entries)?;
+        let plan = Plan::new(entries, &self.plan).map_err(|problem| self.refusal(problem))?;
+        let total = plan.writes.len() as u64;
+
+        let in_use = self.check_cluster(&mut client, &plan)?;
+        for warning in plan.warnings(&self.plan) {
+            warn(&warning);
+        }
+
+        let mut progress = Progress::start("importing keys");
+        let lines = (0..).zip(plan.writes).map(|(done, (key, write))| {
+            progress.report(done, total);
+            Ok(key_line(&key, &write))
+        });
+        let written = write_keys(&mut client, lines, in_use.as_ref(), self.dry_run, IMPORT)?;
+
+        if self.dry_run {
+            warn(&format!(
+                "dry run: would import {written} of {}; nothing was written",
+                counted(total, "key")
+            ));
+            Ok(())
+        } else if io::stdout().is_terminal() {
+            print_line(format!("imported {}", counted(written, "key")))
+        } else {
+            print_line(written)
+        }
+    }
+
+    fn is_standard_input(&self) -> bool {
+        self.file == Path::new("-")
+    }
+
+    fn read_bytes(&self) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        if self.is_standard_input() {
+            io::stdin().lock().take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+        } else {
+            File::open(&self.file)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+        }
+        Ok(bytes)
+    }
+
+    fn read_entries(&self) -> Result<Vec<Entry>, Failure> {
+        let bytes = self.read_bytes().map_err(|error| self.refusal(error))?;
+        if bytes.len() as u64 > FILE_BYTES_MAX {
+            let limit = show_bytes(FILE_BYTES_MAX);
+            return Err(self.refusal(format!("it is longer than {limit}; export one prefix at a time")));
+        }
+        if bytes.starts_with(b"\x1f\x8b") {
+            return Err(self.refusal("it is compressed; unpack it first, with gunzip"));
+        }
+        let text = decode(&bytes).map_err(|error| {
+            let advice = "save the file as UTF-8, for example with iconv -f LATIN1 -t UTF-8";
+            self.refusal(format!("line {}: it is not UTF-8; {advice}", error.line))
+        })?;
+
+        let entries = match self.format {
+            Some(Format::Keva) => json::read(&text, Some(Source::Keva)),
+            Some(Format::Consul) => json::read(&text, Some(Source::Consul)),
+            Some(Format::Etcd) => json::read(&text, Some(Source::Etcd)),
+            None if text.trim_start().starts_with(['{', '[']) => json::read(&text, None),
+            Some(Format::Env) | None => dotenv::read(&text),
+        };
+        entries.map_err(|problem| self.refusal(problem))
+    }
+
+    /// Such a file usually comes from a mistake in the command that has written it.
+    fn refuse_empty(&self, entries: &[Entry]) -> Result<(), Failure> {
+        if self.allow_empty || entries.iter().any(|entry| !entry.value.is_empty()) {
+            return Ok(());
+        }
+        let problem = if entries.is_empty() {
+            "it has no keys, as after an export that has failed or has a wrong prefix"
+        } else {
+            "all its values are empty, as in a template or after etcdctl get --keys-only"
+        };
+        Err(self.refusal(format!("{problem}; if that is intended, add --allow-empty")))
+    }
+
+    fn refusal(&self, problem: impl Display) -> Failure {
+        let name =
+            if self.is_standard_input() { "standard input".into() } else { self.file.to_string_lossy() };
+        Failure::usage(format!("cannot import {name}: {problem}"))
+    }
+
+    /// Finds out before the first write whether the cluster takes the keys. Returns `None` if it has no keys.
+    fn check_cluster(&self, client: &mut Client, plan: &Plan) -> Result<Option<InUse>, Failure> {
+        let Some((key, largest)) = plan.writes.iter().max_by_key(|(_, write)| write.value.len()) else {
+            return Ok(None);
+        };
+        let prefix = plan.common_prefix();
+        let (has_such_keys, _) = has_keys(client, prefix).map_err(|reason| {
+            Failure::failed(format!(
+                "nothing was imported: cannot list the keys that begin with {prefix:?}: {reason}"
+            ))
+        })?;
+        check_write(client, key, largest.value.len())?;
+
+        let in_use = InUse::find(client, prefix)?;
+        if let Some(in_use) = &in_use
+            && has_such_keys
+            && !self.overwrite
+        {
+            self.refuse_existing(client, in_use, plan)?;
+        }
+        Ok(in_use)
+    }
+
+    fn refuse_existing(&self, client: &mut Client, in_use: &InUse, plan: &Plan) -> Result<(), Failure> {
+        let keys = plan.writes.keys().map(String::as_str).collect();
+        let mut existing = KeyList::default();
+        for key in in_use.existing(client, &keys)?.keys() {
+            existing.add(key);
+        }
+        let Some(existing) = existing.describe() else { return Ok(()) };
+
+        let problem = format!("the cluster has {existing} of the file already");
+        if self.dry_run {
+            warn(&format!("dry run: {problem}; a real run needs --overwrite"));
+            return Ok(());
+        }
+        Err(Failure::failed(format!("nothing was imported: {problem}; add --overwrite, or use --prefix")))
+    }
+}
+
+/// Asks whether a value of this size may be written to the key. Only the nodes know their `max_value_size`
+/// and the token's rights, so they get a write whose condition is never true.
+fn check_write(client: &mut Client, key: &str, value_bytes: usize) -> Result<(), Failure> {
+    let request = large_put(key, vec![0; value_bytes], None).header("If-Match", UNREACHED_REVISION);
+    let refusal = |reason: Failure| {
+        Failure::failed(format!("nothing was imported: cannot write {}: {reason}", quoted(key)))
+    };
+
+    let reply = client.fetch(&request).map_err(refusal)?;
+    if reply.has_code("value-too-large") {
+        return Err(refusal(Failure::failed(format!(
+            "its value has {value_bytes} bytes, more than the nodes take; raise max_value_size in keva.toml, \
+             or remove the key from the file"
+        ))));
+    }
+    reply.condition_held().map_err(refusal)?;
+    Ok(())
+}
+
+/// The operation of a transaction that writes the key.
+fn key_line(key: &str, write: &Write) -> KeyLine {
+    let mut put = put_operation(key, &write.value);
+    if let Some(ttl) = write.ttl {
+        put["ttl"] = in_millis(ttl).into();
+    }
+    KeyLine::parse(put.to_string().into_bytes()).expect("it has a key")
+}

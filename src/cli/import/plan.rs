@@ -1,0 +1,245 @@
+//! Decides what an import writes: gives each key its name in the cluster, checks it against Keva's limits,
+//! and collects what the user should know.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::cli::duration::ttl;
+use crate::cli::import::entry::{Entry, Expiry};
+use crate::cli::process::table::{counted, quoted};
+use crate::limits::{KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
+
+/// Most keys that one message names.
+const NAMED_KEYS_MAX: usize = 3;
+/// How much of a key that is too long is shown.
+const SHOWN_KEY_CHARS: usize = 60;
+
+/// The options that change what is written.
+#[derive(Args, Clone, Default, PartialEq, Eq, Debug)]
+pub(super) struct PlanOptions {
+    /// Put this before each key, for example app/
+    #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
+    pub(super) prefix: String,
+
+    /// First remove this from the beginning of each key; all keys must have it
+    #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
+    strip_prefix: String,
+
+    /// Give this time to live to keys that had a lease in etcd, or were locks in Consul [default: none]
+    #[arg(long, value_name = "TIME", value_parser = ttl)]
+    lease_ttl: Option<Duration>,
+
+    /// Leave out keys that had a lease in etcd, or were locks in Consul
+    #[arg(long, conflicts_with = "lease_ttl")]
+    skip_leased: bool,
+}
+
+/// What is written to a key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Write {
+    pub(super) value: Vec<u8>,
+    pub(super) ttl: Option<Duration>,
+}
+
+/// Some keys, for a message about them.
+#[derive(Default, Debug)]
+pub(super) struct KeyList {
+    count: u64,
+    first: Vec<String>,
+}
+
+impl KeyList {
+    pub(super) fn add(&mut self, key: &str) {
+        self.count += 1;
+        if self.first.len() < NAMED_KEYS_MAX {
+            self.first.push(quoted(key));
+        }
+    }
+
+    /// As in `5 keys (a, b, c, ...)`. `None` without keys.
+    pub(super) fn describe(&self) -> Option<String> {
+        if self.count == 0 {
+            return None;
+        }
+        let more = if self.count > self.first.len() as u64 { ", ..." } else { "" };
+        Some(format!("{} ({}{more})", counted(self.count, "key"), self.first.join(", ")))
+    }
+}
+
+/// All writes of an import.
+#[derive(Default, Debug)]
+pub(super) struct Plan {
+    pub(super) writes: BTreeMap<String, Write>,
+    leased: KeyList,
+    with_flags: KeyList,
+    with_substitution: KeyList,
+    repeated: KeyList,
+}
+
+impl Plan {
+    /// An error names the first key that cannot be written.
+    pub(super) fn new(entries: Vec<Entry>, options: &PlanOptions) -> Result<Plan, String> {
+        let mut plan = Plan::default();
+        for entry in entries {
+            plan.add(entry, options)?;
+        }
+        Ok(plan)
+    }
+
+    fn add(&mut self, entry: Entry, options: &PlanOptions) -> Result<(), String> {
+        let Some(name) = entry.key.strip_prefix(&options.strip_prefix) else {
+            let prefix = quoted(&options.strip_prefix);
+            return Err(format!(
+                "the key {} does not begin with {prefix}; check --strip-prefix",
+                quoted(&entry.key)
+            ));
+        };
+        // Consul exports the folder of the prefix as a key without a value.
+        let is_stripped_folder = name.is_empty() && entry.key.ends_with('/') && entry.value.is_empty();
+        if is_stripped_folder {
+            return Ok(());
+        }
+
+        let key = format!("{}{name}", options.prefix);
+        if entry.expiry == Expiry::Leased {
+            self.leased.add(&key);
+            if options.skip_leased {
+                return Ok(());
+            }
+        }
+        check_limits(&key, &entry)?;
+
+        if entry.has_flags {
+            self.with_flags.add(&key);
+        }
+        if entry.has_substitution {
+            self.with_substitution.add(&key);
+        }
+        if self.writes.get(&key).is_some_and(|earlier| earlier.value != entry.value) {
+            self.repeated.add(&key);
+        }
+
+        let ttl = match entry.expiry {
+            Expiry::Never => None,
+            Expiry::After(seconds) => Some(Duration::from_secs(seconds.clamp(1, TTL_MS_MAX / 1000))),
+            Expiry::Leased => options.lease_ttl,
+        };
+        self.writes.insert(key, Write { value: entry.value, ttl });
+        Ok(())
+    }
+
+    /// What the file says and the cluster does not get. One line for each kind.
+    pub(super) fn warnings(&self, options: &PlanOptions) -> Vec<String> {
+        let leased = if options.skip_leased {
+            "had a lease or a session: left out"
+        } else if options.lease_ttl.is_some() {
+            "had a lease or a session: each expires after --lease-ttl, unless a client renews it"
+        } else {
+            "had a lease or a session, which cannot be imported: such a key never expires. To avoid that, \
+             use --lease-ttl TIME or --skip-leased"
+        };
+        let kinds = [
+            (&self.leased, leased),
+            (&self.with_flags, "had flags in Consul: Keva has none, so only the value is imported"),
+            (&self.with_substitution, "had $NAME, $(...) or `...` in the value: that stays as it is written"),
+            (&self.repeated, "had different values in the file: the last one counts"),
+        ];
+
+        let mut warnings = Vec::new();
+        for (keys, text) in kinds {
+            if let Some(keys) = keys.describe() {
+                warnings.push(format!("{keys} {text}"));
+            }
+        }
+        warnings
+    }
+
+    /// The longest prefix of all keys.
+    pub(super) fn common_prefix(&self) -> &str {
+        let Some(first) = self.writes.keys().next() else { return "" };
+        let last = self.writes.keys().next_back().expect("there is a first key");
+        let shared = first.chars().zip(last.chars()).take_while(|(left, right)| left == right);
+        let length = shared.map(|(character, _)| character.len_utf8()).sum();
+        &first[..length]
+    }
+}
+
+/// `key` is the name of the entry in the cluster.
+fn check_limits(key: &str, entry: &Entry) -> Result<(), String> {
+    if key.is_empty() {
+        return Err(format!("the key {:?} would have an empty name; add --prefix", entry.key));
+    }
+    if key.len() > KEY_BYTES_MAX {
+        let beginning: String = key.chars().take(SHOWN_KEY_CHARS).collect();
+        return Err(format!(
+            "the key that begins with {} has {} bytes, and the limit is {KEY_BYTES_MAX}; shorten it",
+            quoted(&beginning),
+            key.len()
+        ));
+    }
+    if entry.value.len() > VALUE_BYTES_MAX {
+        return Err(format!(
+            "the value of {} has {} bytes, and the limit is {VALUE_BYTES_MAX}; remove it from the file",
+            quoted(&entry.key),
+            entry.value.len()
+        ));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(key: &str, value: &str) -> Entry {
+        Entry { key: key.into(), value: value.into(), ..Entry::default() }
+    }
+
+    fn moved(strip_prefix: &str, prefix: &str) -> PlanOptions {
+        PlanOptions { strip_prefix: strip_prefix.into(), prefix: prefix.into(), ..PlanOptions::default() }
+    }
+
+    #[test]
+    fn keys_move_to_another_prefix() {
+        let entries = vec![entry("old/", ""), entry("old/\u{e4}/", ""), entry("old/\u{f6}", "1")];
+        let plan = Plan::new(entries, &moved("old/", "new/")).expect("all have the prefix");
+        assert_eq!(plan.writes.keys().collect::<Vec<_>>(), ["new/\u{e4}/", "new/\u{f6}"]);
+        assert_eq!(plan.common_prefix(), "new/", "the next characters have the same first byte");
+    }
+
+    #[test]
+    fn a_key_that_cannot_be_written_is_named() {
+        let rows = [
+            (entry("b", "1"), moved("a", ""), "the key b does not begin with a"),
+            (entry("a/", "1"), moved("a/", ""), "the key \"a/\" would have an empty name"),
+            (entry(&"k".repeat(KEY_BYTES_MAX), "1"), moved("", "a"), "begins with akkk"),
+            (
+                entry("a", &"v".repeat(VALUE_BYTES_MAX + 1)),
+                moved("", ""),
+                "the value of a has 16777217 bytes",
+            ),
+        ];
+        for (entry, options, reason) in rows {
+            let problem = Plan::new(vec![entry], &options).expect_err(reason);
+            assert!(problem.contains(reason), "{problem}");
+        }
+    }
+
+    #[test]
+    fn the_last_value_of_a_key_counts() {
+        let entries = vec![entry("a", "1"), entry("b", "1"), entry("a", "2"), entry("b", "1")];
+        let plan = Plan::new(entries, &PlanOptions::default()).expect("short keys");
+        assert_eq!(plan.writes["a"].value, b"2");
+        let warning = "1 key (a) had different values in the file: the last one counts";
+        assert_eq!(plan.warnings(&PlanOptions::default()), [warning]);
+    }
+
+    #[test]
+    fn a_message_names_only_the_first_keys() {
+        let mut keys = KeyList::default();
+        ["a", "b\n", "c", "d"].into_iter().for_each(|key| keys.add(key));
+        assert_eq!(keys.describe().as_deref(), Some(r#"4 keys (a, "b\n", c, ...)"#));
+    }
+}

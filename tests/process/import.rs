@@ -1,0 +1,175 @@
+//! `keva import`: files of Keva, Consul and etcd, and `.env` files.
+
+use std::fs::File;
+
+use serde_json::{Value, json};
+
+use crate::program::{outcome, write};
+use support::caller::{Caller, Running, check_end};
+use support::cluster::{Cluster, ClusterOptions};
+
+const CONSUL: &str = r#"[
+	{"key": "app/", "flags": 0, "value": ""},
+	{"key": "app/logo", "flags": 7, "value": "/wAK"},
+	{"key": "app/lock", "flags": 3304740253564472344, "value": ""}
+]
+"#;
+/// The keys `/app/logo`, `/app/empty` and `/app/lock`.
+const ETCD: &str = concat!(
+    r#"{"header":{"cluster_id":1,"member_id":2,"revision":4,"raft_term":2},"kvs":["#,
+    r#"{"key":"L2FwcC9sb2dv","create_revision":2,"mod_revision":2,"version":1,"value":"/wAK"},"#,
+    r#"{"key":"L2FwcC9lbXB0eQ==","create_revision":3,"mod_revision":3,"version":1},"#,
+    r#"{"key":"L2FwcC9sb2Nr","create_revision":4,"mod_revision":4,"version":1,"value":"bWU=","lease":9}"#,
+    r#"],"count":3}"#,
+);
+
+/// Runs `keva import file` with these options, for a file with this content.
+#[track_caller]
+fn import(caller: &Caller, content: impl AsRef<[u8]>, options: &str) -> (i32, String, String) {
+    write(caller.directory.join("file"), content);
+    let mut words = vec!["import", "file", "--timeout", "4m"];
+    words.extend(options.split_whitespace());
+    outcome(&mut caller.keva(&words))
+}
+
+fn export(caller: &Caller, prefix: &str) -> String {
+    let (code, output, errors) = outcome(&mut caller.keva(&["get", "--prefix", prefix, "--timeout", "4m"]));
+    assert_eq!((code, errors.as_str()), (0, ""));
+    output
+}
+
+/// The keys without the prefix, each with its value and whether it has a time to live.
+fn keys(caller: &Caller, prefix: &str) -> Vec<(String, Value, bool)> {
+    let parse = |line: &str| {
+        let json: Value = serde_json::from_str(line).expect("JSON");
+        let key = json["key"].as_str().expect("a key")[prefix.len()..].to_owned();
+        let value = json.get("value").cloned().unwrap_or_else(|| json!({"base64": json["value_base64"]}));
+        (key, value, json.get("ttl").is_some())
+    };
+    export(caller, prefix).lines().map(parse).collect()
+}
+
+#[test]
+fn consul_and_etcd_arrive_with_a_word_about_what_is_lost() {
+    let cluster = Cluster::start(1);
+    let caller = Caller::new(&cluster, "caller");
+    let logo = (String::from("logo"), json!({"base64": "/wAK"}), false);
+    let empty = |key: &str| (key.to_owned(), json!(""), false);
+
+    let (code, output, errors) = import(&caller, CONSUL, "");
+    assert_eq!((code, output.as_str(), errors.lines().count()), (0, "3\n", 2), "{errors}");
+    assert!(errors.contains("1 key (app/lock) had a lease or a session, which cannot be"), "{errors}");
+    assert!(errors.contains("1 key (app/logo) had flags"), "{errors}");
+    assert_eq!(keys(&caller, "app/"), [empty(""), empty("lock"), logo.clone()]);
+
+    // The user follows the warning, and imports again.
+    assert!(import(&caller, ETCD, "").2.contains("--lease-ttl TIME"));
+    let (code, output, errors) = import(&caller, ETCD, "--lease-ttl 1h --overwrite");
+    assert!(code == 0 && output == "3\n" && errors.contains("(/app/lock) had a lease"), "{errors}");
+    assert_eq!(keys(&caller, "/app/"), [empty("empty"), ("lock".into(), json!("me"), true), logo.clone()]);
+
+    let (code, output, errors) = import(&caller, ETCD, "--skip-leased --strip-prefix /app/ --prefix new/");
+    assert!(code == 0 && output == "2\n" && errors.contains("left out"), "{errors}");
+    assert_eq!(keys(&caller, "new/"), [empty("empty"), logo]);
+}
+
+#[test]
+fn an_export_of_many_batches_is_copied_through_a_pipe_while_a_node_is_down() {
+    let mut cluster = Cluster::start(3);
+    let caller = Caller::new(&cluster, "caller");
+    cluster.node(0).kill();
+
+    let mut lines = vec![
+        json!({"key": "a/../\"$(x)\"\n\0//", "value": "$(x) 'y'\r\n"}),
+        // As JSON, this value is too long for a transaction.
+        json!({"key": "a/../large", "value_base64": "////".repeat(300_000), "ttl": 3600}),
+    ];
+    lines.extend((0..1100).map(|number| json!({"key": format!("a/{number}"), "value": number.to_string()})));
+    let file: Vec<String> = lines.iter().map(Value::to_string).collect();
+    let (code, output, errors) = import(&caller, file.join("\n"), "--format keva");
+    assert_eq!((code, output.as_str(), errors.as_str()), (0, "1102\n", ""));
+    let original = keys(&caller, "a/");
+    assert_eq!(original[0], ("../\"$(x)\"\n\0//".into(), json!("$(x) 'y'\r\n"), false));
+    assert!(original[1] == ("../large".into(), json!({"base64": "////".repeat(300_000)}), true));
+
+    write(caller.directory.join("export"), export(&caller, "a/"));
+    let mut copy = caller.keva(&["import", "-", "--strip-prefix", "a/", "--prefix", "b/", "--timeout", "4m"]);
+    copy.stdin(File::open(caller.directory.join("export")).expect("it was written"));
+    check_end(Running(copy.spawn().expect("it starts")), 0, "1102\n", "");
+    assert!(original.len() == 1102 && keys(&caller, "b/") == original);
+}
+
+#[test]
+fn an_env_file_gives_the_same_keys_however_it_was_saved() {
+    let cluster = Cluster::start(1);
+    let caller = Caller::new(&cluster, "caller");
+    let clean = "DB_URL=postgres://db/app?a=b#c\nEMPTY=\nGREETING='gr\u{fc}\u{df} dich\nzweimal'\n";
+    let edited = "\u{feff}# the app\r\nexport DB_URL = \"postgres://db/app?a=b#c\" # main\r\n\r\n\
+                  EMPTY= # later\r\n  GREETING=\"gr\u{fc}\u{df} dich\r\nzweimal\"";
+    let utf16: Vec<u8> = edited.encode_utf16().flat_map(u16::to_le_bytes).collect();
+
+    let expected =
+        [("DB_URL", "postgres://db/app?a=b#c"), ("EMPTY", ""), ("GREETING", "gr\u{fc}\u{df} dich\nzweimal")]
+            .map(|(key, value)| (key.to_owned(), json!(value), false));
+    for (prefix, content) in [("a/", clean.as_bytes()), ("b/", edited.as_bytes()), ("c/", &utf16)] {
+        assert_eq!(import(&caller, content, &format!("--prefix {prefix}")), (0, "3\n".into(), String::new()));
+        assert_eq!(keys(&caller, prefix), expected, "{prefix}");
+    }
+
+    let (code, _, errors) = import(&caller, "A=$(touch ran)", "--prefix d/");
+    assert!(code == 0 && errors.contains("(d/A) had $NAME"), "{errors}");
+    assert_eq!(keys(&caller, "d/"), [("A".into(), json!("$(touch ran)"), false)]);
+}
+
+#[test]
+fn a_refused_file_changes_no_key() {
+    let cluster =
+        Cluster::start_with(&ClusterOptions::new(1).settings("[limits]\nmax_value_size = '4KiB'\n"));
+    let caller = Caller::new(&cluster, "caller");
+    caller.check(&["put", "Z", "old", "--timeout", "4m"], 0, "", "");
+    let before = export(&caller, "");
+
+    // More than one batch comes before each mistake.
+    let good = (0..1001).map(|number| format!("A{number}=1\n")).collect::<Vec<_>>().concat().into_bytes();
+    let after_good = |line: &[u8]| [&good, line].concat();
+    let rows = [
+        (after_good(b"B='open"), 2, "cannot import file: line 1002: the value of B lacks"),
+        (after_good(b"B=M\xfcller"), 2, "line 1002: it is not UTF-8"),
+        (
+            after_good(format!("B={}", "v".repeat(4097)).as_bytes()),
+            1,
+            "cannot write B: its value has 4097 bytes",
+        ),
+        (after_good(b"Z=new"), 1, "has 1 key (Z) of the file already; add --overwrite"),
+        (ETCD.as_bytes()[..200].to_vec(), 2, "it ends in the middle"),
+        (b"\x1f\x8b\x08".to_vec(), 2, "gunzip"),
+        (b"[]\n".to_vec(), 2, "it has no keys"),
+        (Vec::new(), 2, "it has no keys"),
+        (b"A=\nB=\n".to_vec(), 2, "all its values are empty"),
+    ];
+    for (content, expected_code, reason) in rows {
+        let (code, output, errors) = import(&caller, content, "");
+        assert!(code == expected_code && output.is_empty() && errors.contains(reason), "{reason}: {errors}");
+    }
+    assert_eq!(import(&caller, "", "--allow-empty"), (0, "0\n".into(), String::new()));
+
+    let (code, output, errors) = import(&caller, "Z=new\nA=1", "--dry-run");
+    assert!(code == 0 && errors.contains("a real run needs --overwrite"), "{errors}");
+    assert_eq!(output, "create A\noverwrite Z\n");
+    assert_eq!(export(&caller, ""), before);
+}
+
+#[test]
+fn overwriting_spares_a_held_lock() {
+    let cluster = Cluster::start(1);
+    let caller = Caller::new(&cluster, "caller");
+    caller.check(&["put", "LOCK", "holder", "--ttl", "1h", "--timeout", "4m"], 0, "", "");
+    caller.check(&["put", "A", "old", "--timeout", "4m"], 0, "", "");
+
+    let (code, output, errors) = import(&caller, "A=new\nLOCK=thief", "--overwrite");
+    assert!(code == 0 && output == "1\n" && errors.contains("To import it, delete it first"), "{errors}");
+    assert_eq!(
+        keys(&caller, ""),
+        [("A".into(), json!("new"), false), ("LOCK".into(), json!("holder"), true)]
+    );
+}
