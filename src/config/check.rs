@@ -280,6 +280,7 @@ impl Source<'_> {
             user_port,
             wait_time_ms: self.number(wait_time, &node.wait_time, ELECTION_TIMEOUT_MS_DEFAULT)?,
             votes: node.votes.unwrap_or(true),
+            leads: node.leads.unwrap_or(true),
         })
     }
 
@@ -451,15 +452,20 @@ impl Source<'_> {
     fn host_names(&self, names: &[Spanned<String>]) -> Result<Vec<String>, Mistake> {
         let mut host_names = Vec::new();
         for name in names {
-            let text = name.get_ref();
-            if parse_address(text).is_err() {
-                let advice = "is not a host name; write it without http:// and port";
-                return Err(self.error(name.span(), format!("{} in host_names {advice}", quoted(text))));
-            }
-            host_names.push(text.strip_suffix('.').unwrap_or(text).to_owned());
+            let checked = check_host_name("host_names", name.get_ref());
+            host_names.push(checked.map_err(|problem| self.error(name.span(), problem))?);
         }
         Ok(host_names)
     }
+}
+
+/// Validates a name under which clients reach a node, and returns it without a trailing dot.
+pub(super) fn check_host_name(setting: &str, text: &str) -> Result<String, String> {
+    if parse_address(text).is_err() {
+        let advice = "is not a host name; write it without http:// and port";
+        return Err(format!("{} in {setting} {advice}", quoted(text)));
+    }
+    Ok(text.strip_suffix('.').unwrap_or(text).to_owned())
 }
 
 /// A whole number without a unit.

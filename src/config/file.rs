@@ -32,6 +32,7 @@ pub(super) struct Node {
     pub(super) user_bind_address: Option<Spanned<String>>,
     pub(super) wait_time: Option<Spanned<Scalar>>,
     pub(super) votes: Option<bool>,
+    pub(super) leads: Option<bool>,
 }
 
 /// The `[limits]` table.

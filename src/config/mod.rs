@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 pub use self::access::{AccessSettings, ROOT, Rights, TokenSettings, pattern_hint};
+use self::check::check_host_name;
 pub use self::check::check_identity;
 pub use self::node::{NodeConfig, host_and_port, parse_host_and_port};
 pub use self::path::ShellSyntax;
@@ -58,6 +59,11 @@ pub struct NodeArguments {
     /// The secret file that all nodes share [default: secret_file in the configuration file]
     #[arg(long, value_name = "FILE", env = "KEVA_SECRET_FILE", hide_env_values = true)]
     pub secret_file: Option<PathBuf>,
+
+    /// More names under which clients reach this node, in addition to host_names in the configuration file
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    #[arg(env = "KEVA_HOST_NAMES", hide_env_values = true)]
+    pub host_names: Vec<String>,
 
     /// This node's data directory; it is created if missing, and nodes cannot share it
     #[arg(long, value_name = "DIRECTORY", default_value = WORKING_DIRECTORY_DEFAULT)]
@@ -126,6 +132,11 @@ impl Settings {
         } else {
             single_node(arguments, owner.as_deref())?
         };
+
+        for name in &arguments.host_names {
+            let name = check_host_name("--host-names (or KEVA_HOST_NAMES)", name.trim())?;
+            config.access.host_names.push(name);
+        }
 
         let mut hints = Vec::new();
         if !arguments.join.is_empty() {

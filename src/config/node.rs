@@ -29,6 +29,8 @@ pub struct NodeConfig {
     /// Whether it is a voter. Otherwise it is a read-only node, which replicates the data but is not part of
     /// any quorum.
     pub votes: bool,
+    /// Whether it keeps leadership. Otherwise it leads only while no other voter can.
+    pub leads: bool,
 }
 
 impl NodeConfig {
@@ -46,6 +48,7 @@ impl NodeConfig {
             user_port: USER_PORT_DEFAULT,
             wait_time_ms: ELECTION_TIMEOUT_MS_DEFAULT,
             votes: true,
+            leads: true,
         }
     }
 
@@ -81,6 +84,7 @@ impl NodeConfig {
             wait_time_ms: self.wait_time_ms,
             votes: self.votes,
             may_vote: self.votes,
+            leads: self.leads,
             process_id,
             level_max: LEVEL,
             level_automatic: LEVEL_FIRST,

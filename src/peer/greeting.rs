@@ -367,6 +367,7 @@ mod tests {
             wait_time_ms: 1000,
             votes: true,
             may_vote: true,
+            leads: true,
             process_id: ProcessId { incarnation: Incarnation(5), process: 17 },
             level_max: 1,
             level_automatic: 1,

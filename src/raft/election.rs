@@ -256,6 +256,7 @@ impl<S: Storage> Raft<S> {
             self.become_follower(now, self.term(), Some(from))?;
         }
         self.timer.on_leader_contact(now, self.is_voter());
+        self.settle_resignation(now, from);
         Ok(())
     }
 
@@ -294,6 +295,7 @@ impl<S: Storage> Raft<S> {
         self.maybe_transfer_for_space(now);
         self.advance_plan(now)?;
         self.maybe_transfer_to_voter(now);
+        self.maybe_resign(now);
         Ok(())
     }
 }

@@ -61,6 +61,10 @@ pub struct Member {
     pub votes: bool,
     /// Whether the node may be promoted to voter once it has caught up. `false` for a read-only node.
     pub may_vote: bool,
+    /// `false`: the node leads only while no other voter can. Older releases drop this field, so ask
+    /// [`Raft::leads`](crate::raft::raft::Raft::leads), which also knows what the node itself has reported.
+    #[serde(default = "leads_default", skip_serializing_if = "bool::clone")]
+    pub leads: bool,
     /// The node's latest process that the cluster knows of. Incarnation 0 means that the node was never
     /// contacted, and that `id` is a placeholder.
     #[serde(rename = "life")]
@@ -77,6 +81,10 @@ pub struct Member {
     /// remains a member: see [`Raft::handle_separation`](crate::raft::raft::Raft::handle_separation).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_separate: bool,
+}
+
+fn leads_default() -> bool {
+    true
 }
 
 fn level_first() -> u16 {

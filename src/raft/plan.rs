@@ -183,6 +183,7 @@ mod tests {
             wait_time_ms: 1_000,
             votes: !text.starts_with('+'),
             may_vote: !text.ends_with('!'),
+            leads: true,
             process_id: STARTED_ONCE,
             level_max: 1,
             level_automatic: 1,

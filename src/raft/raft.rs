@@ -23,6 +23,7 @@ use crate::raft::out_of_space::OutOfSpace;
 use crate::raft::role::{Follower, Role};
 use crate::raft::snapshot::IncomingSnapshot;
 use crate::raft::storage::{Purpose, Result, SnapshotMeta, Storage, StorageError, snapshot_id};
+use crate::raft::transfer::Resignation;
 use crate::raft::types::{EntryId, HardState, Index, NodeId, Term};
 use crate::util::time::Millis;
 
@@ -111,6 +112,7 @@ pub struct Raft<S: Storage> {
     pub(super) rolled_back: BTreeSet<NodeId>,
     /// What the leader last sent, if it did not fit on the disk. Always `None` on a leader.
     pub(super) out_of_space: Option<OutOfSpace>,
+    pub(super) resignation: Option<Resignation>,
     /// Output: the messages for the next [`drain_immediate`](Raft::drain_immediate). None of them requires a
     /// sync.
     pub(super) outbox: Vec<Envelope>,
@@ -161,6 +163,7 @@ impl<S: Storage> Raft<S> {
             incoming: IncomingSnapshot::default(),
             rolled_back: BTreeSet::new(),
             out_of_space: None,
+            resignation: None,
             outbox: Vec::new(),
             confirmed_reads: Vec::new(),
             restored: None,

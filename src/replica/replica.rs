@@ -504,6 +504,9 @@ impl<S: NodeStorage> Replica<S> {
         self.leader_troubles.clear();
         self.writes.offer_again();
         self.ask_leader_again();
+        if self.raft.leader().is_some_and(|leader| !self.raft.leads(leader)) {
+            self.cluster_requests.resend_removals();
+        }
         self.leadership = Leadership::default();
     }
 

@@ -433,6 +433,7 @@ fn started(file: &[&str], join: &[&str]) -> Result<Settings, String> {
         node_identity: Some("host1".into()),
         join: join.iter().map(ToString::to_string).collect(),
         secret_file: file.is_empty().then_some(secret),
+        host_names: Vec::new(),
         working_directory: "w".into(),
         log_level: "info".into(),
     };

@@ -60,7 +60,7 @@ fn sample_file_shows_the_defaults_and_every_setting() {
             shown += 1;
         }
     }
-    assert_eq!(shown, 9 + 8 + 8 + 2 + 2 + 2 + 4 + 2, "settings were lost on the way");
+    assert_eq!(shown, 9 + 9 + 8 + 2 + 2 + 2 + 4 + 2, "settings were lost on the way");
 }
 
 #[test]

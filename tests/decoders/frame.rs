@@ -3,10 +3,14 @@
 use keva::kv::outcome::Applied;
 use keva::kv::payload::Payload;
 use keva::kv::session::WriteId;
-use keva::limits::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES_MAX};
+use keva::limits::{
+    COUNTER_MAX, ELECTION_TIMEOUT_MS_MAX, FRAME_BYTES_MAX, FRAME_HEADER_BYTES_MAX, IDENTITY_BYTES_MAX,
+    NODES_MAX,
+};
 use keva::net::buffer::Buffer;
 use keva::peer::frame::{FRAME_PREFIX_BYTES, FrameError, HeaderForm, decode_frame, encode_frame};
 use keva::raft::entry::Entries;
+use keva::raft::members::Member;
 use keva::raft::message::{
     AppendOutcome, Envelope, JoinError, Message, ReadContext, ReadRound, RemoveError, SnapshotOutcome,
     TransferError, Trouble,
@@ -259,4 +263,27 @@ fn every_kind_of_message_equals_its_decoded_form() {
             assert_eq!(decode(&pieces(rng, &bytes)), (vec![envelope.clone()], Ok(false)));
         }
     }
+}
+
+/// A header above the limit would end the sender.
+#[test]
+fn the_longest_list_of_moved_members_fits_in_a_frame() {
+    let longest = Member {
+        name: String::new(),
+        address: "a".repeat(IDENTITY_BYTES_MAX),
+        keva_port: u16::MAX,
+        user_port: u16::MAX,
+        leads: false,
+        process_id: ProcessId { incarnation: Incarnation(COUNTER_MAX), process: u64::MAX },
+        is_separate: true,
+        ..member(NodeId(u64::MAX), ELECTION_TIMEOUT_MS_MAX)
+    };
+    let term = Term(COUNTER_MAX);
+    let last = EntryId::new(term, Index(COUNTER_MAX));
+    let message = Message::PreVote { campaign_term: term, last, moved: vec![longest; NODES_MAX] };
+    let envelope = Envelope { from: NodeId(u64::MAX), to: NodeId(u64::MAX), term, message };
+
+    let mut bytes = Vec::new();
+    encode_frame(&envelope, HeaderForm::Named, &mut bytes);
+    assert!(bytes.len() <= FRAME_PREFIX_BYTES + FRAME_HEADER_BYTES_MAX);
 }

@@ -38,6 +38,7 @@ mod recipes;
 mod renewals;
 mod scripts;
 mod secrets;
+mod settings;
 mod signals;
 mod stored;
 mod strangers;

@@ -22,6 +22,7 @@ mod shutdown;
 mod snapshot_failures;
 mod snapshots;
 mod space;
+mod tiebreakers;
 mod transfer_leader;
 mod turns;
 mod versions;

@@ -124,13 +124,15 @@ pub(crate) enum Class {
     Upgrade,
     /// Load: auditors read the history, forget values, and keep few versions. Wall clocks are wrong, and jump.
     History,
+    /// Some nodes have `leads = false`: mostly one, at times several or all.
+    Tiebreakers,
 }
 
 /// What operators do.
 pub(crate) const DUTIES: [Class; 3] = [Class::Backups, Class::HandOvers, Class::Removals];
 
 /// All kinds, in the order of their bits.
-pub(crate) const CLASSES: [Class; 57] = [
+pub(crate) const CLASSES: [Class; 58] = [
     Class::Delay,
     Class::Loss,
     Class::Reset,
@@ -188,6 +190,7 @@ pub(crate) const CLASSES: [Class; 57] = [
     Class::Lines,
     Class::Upgrade,
     Class::History,
+    Class::Tiebreakers,
 ];
 
 impl Class {
@@ -204,7 +207,7 @@ impl Class {
             Class::DiskFull | Class::Rot | Class::Wipe | Class::OneLine => 14,
             class if LONG.contains(&class) => 14,
             Class::Stop | Class::CrashAll | Class::Leap | Class::Freeze | Class::Copy | Class::Memory => 20,
-            Class::Leases | Class::Lines | Class::History => 25,
+            Class::Leases | Class::Lines | Class::History | Class::Tiebreakers => 25,
             Class::Torn => 70,
             Class::Rich | Class::Lives | Class::Repeats | Class::Lists | Class::Follow => 50,
             Class::Backups | Class::HandOvers | Class::Scripts => 50,

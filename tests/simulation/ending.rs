@@ -174,7 +174,11 @@ impl World {
             if !env.plan.has_final_role(*node, status.member_status, members) {
                 return Some(format!("node{} is {:?} of {members:?}", node + 1, status.member_status));
             }
-            leaders += usize::from(process.node.replica.raft().is_leader());
+            let is_leader = process.node.replica.raft().is_leader();
+            if is_leader && env.plan.tiebreakers.contains(node) && self.has_willing_voter(core) {
+                return Some(format!("node{} has leads = false, and still leads", node + 1));
+            }
+            leaders += usize::from(is_leader);
             places.push((status.last_index, status.commit_index, status.applied_index));
             let waiting = process.node.replica.in_flight();
             if waiting.writes + waiting.reads + waiting.held_bytes + waiting.uncommitted_bytes > 0 {
@@ -190,6 +194,13 @@ impl World {
         let mut hashes = processes.map(|process| hash_of(process.node.replica.store()));
         let first = hashes.next();
         (!hashes.all(|hash| Some(hash) == first)).then(|| "the nodes have different states".into())
+    }
+
+    /// Whether a voter of `core` would keep leadership.
+    fn has_willing_voter(&self, core: &[usize]) -> bool {
+        let willing = core.iter().filter(|node| !self.env.plan.tiebreakers.contains(node));
+        let mut processes = willing.filter_map(|node| self.nodes[*node].process.as_ref());
+        processes.any(|process| process.node.replica.raft().is_voter())
     }
 
     fn check_history(&mut self) {

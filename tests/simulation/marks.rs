@@ -66,6 +66,7 @@ marks! {
     RefusedBehind: "request refused by a node that is too full to follow",
     ReserveUsed: "reserve used",
     FullHandedOver: "leadership transferred because the disk was full",
+    TiebreakerResigned: "leadership transferred by a node with leads = false",
     Transferred: "leadership transferred",
     PauseInTurn: "pause between two steps of a turn",
     LongPauseOfLeader: "leader paused for longer than an election timeout",

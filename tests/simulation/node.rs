@@ -367,6 +367,7 @@ fn table(plan: &Plan, node: usize, address: IpAddr) -> NodeConfig {
         user_port: 2,
         wait_time_ms: plan.election_ms,
         votes: plan.read_only != Some(node),
+        leads: !plan.tiebreakers.contains(&node),
     }
 }
 

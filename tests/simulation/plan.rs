@@ -62,6 +62,8 @@ pub(crate) struct Plan {
     pub(crate) founders: usize,
     /// The read-only node, if there is one.
     pub(crate) read_only: Option<usize>,
+    /// The nodes with `leads = false`.
+    pub(crate) tiebreakers: Vec<usize>,
     pub(crate) users: usize,
     pub(crate) keys: u32,
     /// Operations of all users together, at most.
@@ -209,6 +211,7 @@ impl Plan {
             nodes,
             founders: 0,
             read_only: None,
+            tiebreakers: Vec::new(),
             users: users_final,
             keys: overrides.keys.unwrap_or(keys),
             operations: operations_final,
@@ -264,6 +267,7 @@ impl Plan {
             plan.sync_mean = sync_mean;
         }
         plan.draw_members();
+        plan.draw_tiebreakers();
         plan.draw_snapshots();
         plan.draw_load();
         plan.draw_operators();
@@ -284,6 +288,16 @@ impl Plan {
         if voters.count() < 2 {
             self.classes = self.classes.without(Class::Upgrade);
         }
+    }
+
+    fn draw_tiebreakers(&mut self) {
+        if !self.classes.has(Class::Tiebreakers) {
+            return;
+        }
+
+        let mut rng = stream(self.seed, 30);
+        let count = if rng.bool() { 1 } else { rng.usize(1..=self.nodes) };
+        self.tiebreakers = rng.choose_multiple(0..self.nodes, count);
     }
 
     /// More than half of the nodes that are to vote.

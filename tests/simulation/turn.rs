@@ -231,6 +231,7 @@ impl Node {
             || env.plan.classes.has(Class::Removals)
             // A learner that leads steps aside when the voter of the same name returns.
             || !raft.is_voter()
+            || env.plan.tiebreakers.contains(&index)
             || node.clients.waiting().any(|(_, pending)| pending.effect == Effect::Transfer);
         env.checks.leadership.on_look(index, raft.term(), raft.successor(), has_reason);
     }
@@ -407,6 +408,7 @@ fn note_sent(env: &mut Env, node: usize, envelope: &Envelope, raft: &Raft<SimSto
             env.mark(Mark::SnapshotRefused);
         }
         Message::TimeoutNow if raft.storage().is_full() && !is_stopping => env.mark(Mark::FullHandedOver),
+        Message::TimeoutNow if !raft.leads(raft.id()) && !is_stopping => env.mark(Mark::TiebreakerResigned),
         _ => {}
     }
 }

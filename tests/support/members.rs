@@ -15,6 +15,7 @@ pub fn member(id: NodeId, wait_time_ms: u64) -> Member {
         wait_time_ms,
         votes: true,
         may_vote: true,
+        leads: true,
         process_id: ProcessId { incarnation: Incarnation(1), process: 1 },
         level_max: LEVEL,
         level_automatic: LEVEL_FIRST,

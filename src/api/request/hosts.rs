@@ -24,7 +24,7 @@ pub struct HostNames {
 }
 
 impl HostNames {
-    /// `nodes`: the names of the nodes and of this host. `configured`: `host_names` from keva.toml.
+    /// `nodes`: the names of the nodes and of this host. `configured`: `host_names` and `--host-names`.
     #[must_use]
     pub fn new(nodes: &[&str], configured: &[String]) -> HostNames {
         let nodes = nodes.iter().flat_map(|name| HostNames::forms_of(name)).collect();
@@ -61,7 +61,7 @@ impl HostNames {
 
         let detail = format!(
             "{} is not one of this node's names; use its IP address, or add the name to host_names in \
-             keva.toml",
+             keva.toml or to --host-names",
             shortened(&String::from_utf8_lossy(authority))
         );
         Err(Problem::new(Status::MISDIRECTED_REQUEST, "unknown-host", detail))

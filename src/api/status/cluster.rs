@@ -121,6 +121,15 @@ pub fn render_transfer(outcome: Outcome, view: &NodeView<'_>) -> Response {
             let detail = "leadership is being transferred to another node already; try again later";
             Problem::new(Status::SERVICE_UNAVAILABLE, "hand-over-busy", detail)
         }
+        Outcome::NotTransferred(Some(id), TransferError::NoSuccessor)
+            if view.member(id).is_some_and(|member| !member.leads) =>
+        {
+            let detail = format!(
+                "{} has leads = false, and takes over only if no other voter can; name another node",
+                name(id)
+            );
+            Problem::new(Status::SERVICE_UNAVAILABLE, "no-successor", detail)
+        }
         Outcome::NotTransferred(wanted, TransferError::NoSuccessor) => {
             let subject = match wanted {
                 Some(id) => format!("{} cannot", name(id)),

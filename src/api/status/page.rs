@@ -183,7 +183,7 @@ fn offer(view: &NodeView<'_>, member: &Member<'_>) -> Option<(&'static str, Stri
         return None;
     }
 
-    if member.votes && member.counts() {
+    if member.votes && member.leads && member.counts() {
         let question =
             format!("Make {name} the leader instead of {leader}? Writes pause until {name} has taken over.");
         return Some(("transfer", question));

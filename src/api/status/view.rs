@@ -125,6 +125,9 @@ pub struct Member<'a> {
     #[serde(serialize_with = "as_text")]
     pub(crate) number: NodeId,
     pub(crate) votes: bool,
+    /// Shown only if it is `false`.
+    #[serde(skip_serializing_if = "bool::clone")]
+    pub(crate) leads: bool,
     /// The public name for `status` and `is_lost`.
     pub(crate) state: &'static str,
     /// This node knows its own role and the leader. While there is a leader, other connected members are
@@ -188,6 +191,7 @@ impl<'a> Member<'a> {
             identity: &node.name,
             number: node.id,
             votes: node.votes,
+            leads: node.leads,
             state: state_name(member_status, is_lost),
             role: role(status, node.id, connected),
             address: address(node, link),

@@ -514,6 +514,7 @@ mod tests {
             wait_time_ms: 1000,
             votes: false,
             may_vote: true,
+            leads: true,
             process_id: ProcessId::default(),
             level_max: 1,
             level_automatic: 1,

@@ -133,7 +133,8 @@ impl<S: NodeStorage> Replica<S> {
         }
 
         let has_new_address = self.bootstrap.config.own.see_at(&other.seen_at);
-        if has_new_address {
+        // A leader of an older release admits this node without its `leads = false`.
+        if has_new_address || !self.bootstrap.config.own.leads {
             self.raft.learn(now, self.bootstrap.config.own.clone())?;
         }
         self.raft.learn(now, other.member.clone())?;

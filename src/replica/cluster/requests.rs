@@ -90,6 +90,16 @@ impl ClusterRequests {
             }
         }
     }
+
+    /// Makes all removals due. A new leader with `leads = false` must learn of them at once, or it would
+    /// return leadership to the member that is to be removed.
+    pub(crate) fn resend_removals(&mut self) {
+        for request in &mut self.waiting {
+            if let ClusterChange::Removal { send_at, .. } = &mut request.change {
+                *send_at = Millis(0);
+            }
+        }
+    }
 }
 
 impl<S: NodeStorage> Replica<S> {

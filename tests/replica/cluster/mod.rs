@@ -82,6 +82,8 @@ pub(crate) struct Cluster {
     pub(crate) first_level: u16,
     /// Forwarded writes need not be readable at level 1.
     pub(crate) may_forward_tokens: bool,
+    /// The nodes with `leads = false`. Takes effect when a node starts.
+    pub(crate) tiebreakers: Vec<NodeId>,
 }
 
 pub(crate) fn node(n: u64) -> NodeId {
@@ -214,6 +216,7 @@ impl Cluster {
         let seed = seed.wrapping_mul(1_000_003) + id.0 * 31 + node.incarnation.0;
         let mut config = ReplicaConfig { snapshot_log_bytes, history_bytes, ..config(id, founders) };
         (config.raft.seed, config.bootstrap.own.process_id) = (seed, node.process_id());
+        config.bootstrap.own.leads = !self.tiebreakers.contains(&id);
         config.raft.founders.as_mut().expect("the founders are known").level = self.first_level;
         let storage = std::mem::take(&mut node.storage);
         node.started_at = now;
