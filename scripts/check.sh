@@ -50,6 +50,7 @@ Stages, in the order in which they run. Where a script is named, it has --help a
            oracle         the same schedules through Keva's Raft and through another implementation (oracle.sh)
            chaos          real processes are killed, paused and cut off; the history must be linearizable (chaos.sh)
            hosts          bare hosts in network namespaces become a cluster by one line; needs root (tests/hosts)
+           manifests      the files for Kubernetes and Compose, without a container engine; needs root (tests/hosts)
            patroni        PostgreSQL under Patroni loses no row while hosts are killed; needs root (tests/doors)
            powercut       hundreds of power cuts under the storage, on a real file system (powercut.sh)
            fuzz           millions of broken inputs for every decoder (fuzz.sh)
@@ -67,7 +68,7 @@ EOF
 # Each stage is a function named check_STAGE.
 readonly LINTS=(format scripts python lints)
 readonly COMMIT=("${LINTS[@]}" night-lints documentation tests api browser alerts doors upgrade)
-readonly NIGHT=("${COMMIT[@]}" simulator mutants states oracle chaos hosts patroni powercut fuzz)
+readonly NIGHT=("${COMMIT[@]}" simulator mutants states oracle chaos hosts manifests patroni powercut fuzz)
 readonly ALL=("${NIGHT[@]}" release demo package container fresh)
 # Not in the workspace: see the Cargo.toml of each.
 readonly SEPARATE_PACKAGES=(tests/model tests/oracle tests/powercut)
@@ -87,7 +88,7 @@ readonly FETCHED=$target/programs
 readonly RELEASES=(c0db91e0cc6d429ddb086ea3bedb8297f6b6785b ecee644d9e34357c98efcdadf56e1d131d3b28e7)
 # What a machine may lack even with --strict, and why.
 declare -rA MAY_LACK=(
-    [micromamba]='Debian has neither Terraform nor OpenTofu nor actionlint, nor the micromamba that installs them'
+    [micromamba]='Debian has neither Terraform nor OpenTofu nor actionlint nor kube-apiserver, nor the micromamba that installs them'
 )
 
 # skip MESSAGE [LACK]: reports a check that cannot run, at once and again at the end. LACK names what the machine lacks.
@@ -251,6 +252,25 @@ check_hosts() {
     fi
     cargo test --locked --test process --no-run
     KEVA_BIN=$target/debug/keva tests/hosts/founding.sh
+}
+
+check_manifests() {
+    local PATH=$PATH:$FETCHED/kubernetes/bin:$FETCHED/etcd/bin:$FETCHED/docker-compose/bin
+    local -x KEVA_BIN=$target/debug/keva
+    if ! { get ip && has_namespaces && get dnsmasq && get openssl; }; then
+        skip "the files for Kubernetes and Compose were NOT tried: that needs root, iproute2, dnsmasq, openssl and network namespaces"
+        return 0
+    fi
+    cargo test --locked --test process --no-run
+    tests/hosts/pods.sh
+
+    if from_conda kube-apiserver kubernetes && from_conda etcd etcd && from_conda docker-compose docker-compose; then
+        tests/hosts/manifests.sh
+    elif has micromamba; then
+        skip "kube-apiserver, etcd or docker-compose is missing: the files for them were NOT validated; install them"
+    else
+        skip "kube-apiserver, etcd or docker-compose is missing: the files for them were NOT validated; install them, or micromamba" micromamba
+    fi
 }
 
 # Its packages are not installed here, because that would start a database server.

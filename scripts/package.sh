@@ -229,7 +229,7 @@ make_release() {
         chmod 0755 "$directory/keva_${release}_$architecture"
     done
     git --git-dir=.git archive --prefix="keva-$release/" HEAD | gzip -9n >"$directory/keva_${release}_source.tar.gz"
-    install -m 0644 -t "$directory" LICENSE README.md keva.toml scripts/package/{alerts.yml,compose.toml,compose.yml,dashboard.json,keva.service}
+    install -m 0644 -t "$directory" LICENSE README.md keva.toml scripts/package/{alerts.yml,compose.{secret.yml,toml,yml},dashboard.json,keva.service,kubernetes.yml}
     (cd -- "$directory" && sha256sum -- * >../SHA256SUMS && mv ../SHA256SUMS .)
     mkdir -p "$out"
     cp -- "$directory"/* "$out"

@@ -71,6 +71,12 @@ make_host() {
     on "$host" sh -ec "ip link set lo up; ip address add $NETWORK.$2/24 dev eth0; ip link set eth0 up"
 }
 
+# remove_host HOST: removes its address and its mounts. Its home stays, and make_host may use it again.
+remove_host() {
+    ip link delete "$1"
+    kill "${holders[$1]}"
+}
+
 # on HOST COMMAND...: runs the command in the host's home, without the caller's variables.
 on() {
     nsenter --target "${holders[$1]}" --net --uts --mount --wd env -i PATH="$PATH" "${@:2}"
