@@ -33,6 +33,7 @@ Stages, in the order in which they run. Where a script is named, it has --help a
   quick:   format         rustfmt
            scripts        shellcheck, actionlint, and the options of the scripts (tests/scripts.sh)
            python         ruff and mypy
+           javascript     Biome and TypeScript, for the client in "keva help clients"
            lints          clippy
            units          the quick tests, which need neither a cluster nor a disk; "tests" includes them
   commit:  night-lints    clippy for the separate packages that only the night tier runs
@@ -66,7 +67,7 @@ EOF
 }
 
 # Each stage is a function named check_STAGE.
-readonly LINTS=(format scripts python lints)
+readonly LINTS=(format scripts python javascript lints)
 readonly COMMIT=("${LINTS[@]}" night-lints documentation tests api browser alerts doors upgrade)
 readonly NIGHT=("${COMMIT[@]}" simulator mutants states oracle chaos hosts manifests patroni powercut fuzz)
 readonly ALL=("${NIGHT[@]}" release demo package container fresh)
@@ -164,10 +165,38 @@ check_python() {
         return 0
     fi
 
-    mapfile -t files < <(find scripts src tests -name target -prune -o -name '*.py' -print)
+    extract_clients "$tools/clients"
+    mapfile -t files < <(find "$tools/clients" scripts src tests -name target -prune -o -name '*.py' -print)
     "$tools/bin/ruff" format --config tests/pyproject.toml --no-cache --check "${files[@]}"
     "$tools/bin/ruff" check --config tests/pyproject.toml --no-cache "${files[@]}"
     "$tools/bin/mypy" --config-file tests/pyproject.toml --cache-dir "$tools/cache" "${files[@]}"
+}
+
+check_javascript() {
+    local tools=$FETCHED/javascript
+    if ! { get npm && install_javascript_tools tests/javascript/package.json "$tools"; }; then
+        skip "Biome and TypeScript cannot be installed: the client for Node.js was NOT checked; that needs npm and its registry"
+        return 0
+    fi
+
+    extract_clients "$tools/clients"
+    cp tests/process/clients/*.mjs "$tools/clients"
+    cp tests/javascript/{biome,tsconfig}.json "$tools"
+    (
+        cd -- "$tools"
+        node_modules/.bin/biome ci --colors off --error-on-warnings clients
+        node_modules/.bin/tsc
+    )
+}
+
+# extract_clients DIRECTORY: writes the files that "keva help clients" shows. Each block names its file in its first line.
+extract_clients() {
+    rm -rf -- "$1"
+    mkdir -p -- "$1"
+    directory=$1 awk '
+        /^```(python|js)$/ { getline; name = $2; sub(/:$/, "", name); file = ENVIRON["directory"] "/" name }
+        /^```$/ { file = "" }
+        file { print > file }' src/help/clients.md
 }
 
 # Warnings are denied after `--` and not in RUSTFLAGS, which would recompile every dependency.
@@ -605,7 +634,7 @@ cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
 needed=(curl cc certificates rust)
 # What the tests and the commands in the help run, too.
 if [[ " ${stages[*]} " == *' tests '* ]]; then
-    needed+=(wget python3 kill busybox strace jq)
+    needed+=(wget python3 node kill busybox strace jq)
     # A few tests skip themselves without these.
     if [[ -n $strict ]]; then needed+=(ip nft openssl); fi
 fi

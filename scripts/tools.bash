@@ -71,6 +71,7 @@ packages_of() {
     apt-get:dnsmasq) echo dnsmasq-base ;;
     *:ip) echo iproute2 ;;
     *:nft) echo nftables ;;
+    *:node) echo nodejs ;;
     apt-get:etcd) echo etcd-server ;;
     apt-get:redis-server) echo redis-server ;;
     *:redis-server) echo redis ;;
@@ -146,4 +147,15 @@ install_python_tools() {
         return 1
     fi
     cp -- "$1" "$2/installed.txt"
+}
+
+# install_javascript_tools PACKAGE_JSON DIRECTORY: installs the listed versions with npm, unless the directory has them already.
+install_javascript_tools() {
+    if cmp --silent -- "$1" "$2/installed.json"; then return; fi
+
+    rm -rf -- "$2"
+    mkdir -p -- "$2" &&
+        cp -- "$1" "$2/package.json" &&
+        npm install --prefix "$2" --loglevel error --no-audit --no-fund --ignore-scripts --fetch-retries 1 >/dev/null &&
+        cp -- "$1" "$2/installed.json"
 }

@@ -38,10 +38,11 @@ macro_rules! topic {
 }
 
 /// All topics, in reading order.
-pub static TOPICS: [Topic; 11] = [
+pub static TOPICS: [Topic; 12] = [
     topic!("install", "packages, containers, starting and stopping nodes, upgrades"),
     topic!("api", "the HTTP API: requests, status codes and limits"),
     topic!("recipes", "locks, counters and watches with curl or BusyBox"),
+    topic!("clients", "a client for Python and one for Node.js"),
     topic!("commands", "using keva in a shell"),
     topic!("programs", "keys as variables, files and lists of servers for your programs"),
     topic!("members", "adding, moving and removing nodes; losing a majority"),

@@ -37,7 +37,7 @@ enter_new_copy() {
     PATH=$PWD/bin:$PATH
     stub_cargo
     # The scripts must find what they need, and install nothing.
-    for program in busybox curl ip kill nft openssl python3 strace wget; do stub "$program" ''; done
+    for program in busybox curl ip kill nft node openssl python3 strace wget; do stub "$program" ''; done
     stub apt-get 'exit 1'
 }
 

@@ -13,6 +13,8 @@ mod basic;
 mod browser;
 mod checkers;
 mod cli;
+#[cfg(feature = "tls")]
+mod clients;
 mod commands;
 mod deliver;
 mod disks;
