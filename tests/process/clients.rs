@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::access::{bearer, start, succeed};
-use crate::program::{keva, outcome, write};
+use crate::program::{outcome, write};
 use crate::readme::blocks;
 use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, report, wait_until};
 use support::node_process::NodeProcess;
@@ -49,6 +49,7 @@ fn check_client(language: &Language) {
 
 /// Writes the clients, the token and the CA certificate into the cluster's directory.
 fn prepare_directory(cluster: &Cluster) {
+    succeed(cluster, "access add web --write app/");
     let directory = cluster.directory();
     let program = NodeProcess::program();
     let programs = program.parent().expect("a file has a directory");
@@ -56,11 +57,6 @@ fn prepare_directory(cluster: &Cluster) {
     let mut shell = Command::new("sh");
     shell.args(["-ec", &script, "sh"]).arg(programs).current_dir(directory);
     assert_eq!(outcome(&mut shell), (0, String::new(), String::new()));
-
-    succeed(cluster, "access add web --write app/");
-    write(directory.join("web.token"), bearer(cluster, "web.access").replace("Bearer ", "") + "\n");
-    let (_, authority, _) = outcome(keva(directory).args(["ca", "--secret-file", "keva.secret"]));
-    write(directory.join("ca.pem"), authority);
 }
 
 /// The command that runs `source` as the file `name`, beside the client.
