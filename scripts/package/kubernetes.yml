@@ -66,6 +66,7 @@ spec:
             - --join=keva-0.keva.$(NAMESPACE).svc,keva-1.keva.$(NAMESPACE).svc,keva-2.keva.$(NAMESPACE).svc
             - --secret-file=/run/secrets/keva/keva.secret
             # The other names that clients may use. The node's certificate has them, too.
+            # If the namespace is a number, remove the two names that end with it: they are not host names.
             - --host-names=$(POD).keva,$(POD).keva.$(NAMESPACE),$(POD).keva.$(NAMESPACE).svc.cluster.local,keva,keva.$(NAMESPACE),keva.$(NAMESPACE).svc,keva.$(NAMESPACE).svc.cluster.local
           env:
             - name: POD

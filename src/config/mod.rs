@@ -133,9 +133,11 @@ impl Settings {
             single_node(arguments, owner.as_deref())?
         };
 
-        for name in &arguments.host_names {
-            let name = check_host_name("--host-names (or KEVA_HOST_NAMES)", name.trim())?;
-            config.access.host_names.push(name);
+        for name in arguments.host_names.iter().map(|name| name.trim()) {
+            // A list such as "keva.lan,$MORE" has an empty item if the variable is not set.
+            if !name.is_empty() {
+                config.access.host_names.push(check_host_name("--host-names (or KEVA_HOST_NAMES)", name)?);
+            }
         }
 
         let mut hints = Vec::new();

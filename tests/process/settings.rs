@@ -44,7 +44,7 @@ fn the_file_for_a_tiebreaker_in_the_help_is_valid() {
 
 #[test]
 fn host_names_come_from_the_file_and_from_the_flag_or_the_variable() {
-    let variable = ["env", "KEVA_HOST_NAMES=keva.lan, db.lan."];
+    let variable = ["env", "KEVA_HOST_NAMES=keva.lan, db.lan.,"];
     let flag = ["sh", "-c", "exec \"$0\" --host-names keva.lan --host-names db.lan \"$@\""];
     for launcher in [&variable[..], &flag[..]] {
         let mut cluster = Cluster::create(&ClusterOptions::new(1));

@@ -29,7 +29,13 @@ async function checkKeys(keva) {
 
 /** @param {Keva} keva @param {string} token */
 async function checkFailures(keva, token) {
-  await assert.rejects(keva.put("other", ""), { status: 403, message: /may not write/ });
+  const closed = keva.nodes[0].replace(/\d+$/, "1");
+  const second = new Keva([closed, ...keva.nodes], { token, caFile: "ca.pem", timeout: PATIENCE_SECONDS });
+  await assert.rejects(second.put("other", ""), { status: 403, message: /ECONNREFUSED.*may not write/s });
+
+  // A request that is left open would end this process later.
+  // @ts-expect-error: the value is a number
+  await assert.rejects(keva.put("app/never", 5), TypeError);
 
   const unverified = new Keva(keva.nodes, { token, timeout: 0 });
   await assert.rejects(unverified.put("app/never", ""), { status: 0, maybeApplied: true });

@@ -35,14 +35,19 @@ def check_keys(keva: Keva) -> None:
     keva.delete(ODD_KEY, if_rev=revision)
     assert keva.get(ODD_KEY) is None
 
+    keva.put("app/text", "é")
+    text = keva.get("app/text")
+    assert text is not None and text.value == "é".encode(), text
+
     transaction = json.dumps({"then": [{"get": "app/empty"}]}).encode()
     assert json.loads(keva.request("POST", "/v1/storage/txn", transaction).value)["succeeded"]
     assert keva.add("app/large", 2**62 + 1) == 2**62 + 1
 
 
 def check_failures(keva: Keva, token: str) -> None:
-    refused = failure(lambda: keva.put("other", b""))
-    assert refused.status == 403 and "may not write" in str(refused), refused
+    closed = keva.nodes[0].rsplit(":", 1)[0] + ":1"
+    refused = failure(lambda: Keva([closed, *keva.nodes], token, "ca.pem", PATIENCE_SECONDS).put("other", b""))
+    assert refused.status == 403 and "may not write" in str(refused) and f"{closed}: " in str(refused), refused
 
     unverified = failure(lambda: Keva(keva.nodes, token, timeout=0).put("app/never", b""))
     assert unverified.status == 0 and unverified.maybe_applied, unverified
