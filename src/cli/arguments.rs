@@ -175,7 +175,7 @@ pub struct StoppedNode {
 const ACCESS_OPTIONS: [&str; 3] = ["--endpoint", "--timeout", "--access-file"];
 
 /// The commands that run a command of the user, and pass its exit code on.
-const RUNNERS: [&str; 3] = ["lock", "once", "hold"];
+const RUNNERS: [&str; 4] = ["lock", "once", "hold", "env"];
 
 /// Command names that users know from other tools, for "did you mean" hints.
 const OTHER_NAMES: [(&str, &[&str]); 16] = [
@@ -365,6 +365,11 @@ fn usage_line(error: &clap::Error, word: &str) -> String {
         return format!("unexpected argument '{surplus}' found; {advice}; see {help}");
     }
 
+    if error.kind() == ErrorKind::ArgumentConflict && command == Some("watch") {
+        let forms = "name a key, or use --prefix with or without --all, and put -- before a command to run";
+        return format!("{}; {forms}; see {help}", one_line(error));
+    }
+
     format!("{}; see {help}", one_line(error))
 }
 
@@ -388,7 +393,10 @@ fn one_line(error: &clap::Error) -> String {
 /// Advice for an argument in the wrong position.
 fn position_advice(word: &str, command: Option<&str>) -> Option<&'static str> {
     match command {
-        Some(command) if RUNNERS.contains(&command) && !word.starts_with('-') => {
+        Some("env" | "push" | "pull") if word == "--prefix" => Some("give the prefix without an option"),
+        Some("import") if !word.starts_with('-') => Some("give one file, and a prefix with --prefix"),
+        Some("keys") if word == "--values" => Some("keva get --prefix prints keys with their values"),
+        Some(command) if (RUNNERS.contains(&command) || command == "pull") && !word.starts_with('-') => {
             Some("put -- before the command to run")
         }
         None if ACCESS_OPTIONS.contains(&word) => {

@@ -133,5 +133,13 @@ fn options_that_do_not_fit_are_refused() {
     caller.check(&["watch", "--prefix", "a/", "--all", "--since", "1"], 2, "", "--since");
     caller.check(&["watch", "--prefix", "a/", "--settle", "1s"], 2, "", "--all");
     caller.check(&["pull", "a/", "out", "--", "true"], 2, "", "--watch");
+    caller.check(&["watch", "--prefix", "a/", "--all", "cat"], 2, "", "put -- before");
+    caller.check(&["pull", "--watch", "a/", "out", "true"], 2, "", "put -- before");
+    caller.check(&["env", "a/", "true"], 125, "", "put -- before");
+    caller.check(&["env", "--prefix", "a/", "--", "true"], 125, "", "give the prefix without an option");
+
+    write(caller.directory.join("web.access"), "header = \"Authorization: Bearer keva_x\"\n");
+    let own_directory = ["pull", "a/", ".", "--delete", "--access-file", "web.access"];
+    caller.check(&own_directory, 2, "", "would delete the access file");
     caller.check(&["push", ".", "", "--delete"], 2, "", "must not be empty");
 }

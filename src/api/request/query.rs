@@ -131,7 +131,8 @@ impl<'a> Query<'a> {
 
         let text = shortened(text);
         Err(bad_parameter(format!(
-            "limit must be a number from 1 to {PAGE_KEYS_MAX}, not \"{text}\"; get the next page with after"
+            "limit must be a number from 1 to {PAGE_KEYS_MAX}, not \"{text}\"; get the next page with after, \
+             or all keys of a listing with limit=all"
         )))
     }
 

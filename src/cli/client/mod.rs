@@ -106,7 +106,7 @@ pub(crate) struct Client {
     /// Each node is asked only once.
     pub(crate) is_single_round: bool,
     /// The access file, which is read again when it stops working.
-    access_path: Option<PathBuf>,
+    pub(crate) access_path: Option<PathBuf>,
     /// What `endpoints` was made of, if they are from the access file. `None`: the user has named them.
     file_nodes: Option<Vec<String>>,
     /// A node has accepted the token.

@@ -9,7 +9,7 @@ use clap::Args;
 use crate::cli::client::Client;
 use crate::cli::deliver::prefix::Prefix;
 use crate::cli::deliver::report::Warnings;
-use crate::cli::deliver::variables::{Variables, to_variables};
+use crate::cli::deliver::variables::{Naming, Variables, to_variables};
 use crate::cli::duration::duration_or_zero;
 use crate::cli::failure::Failure;
 use crate::cli::keys::key_set::KeySet;
@@ -43,9 +43,8 @@ pub struct Env {
     #[arg(long = "override")]
     overrides: bool,
 
-    /// Let a key set this variable, even though it can make the command run other code, as PATH can
-    #[arg(long, value_name = "NAME", value_delimiter = ',')]
-    allow: Vec<String>,
+    #[command(flatten)]
+    naming: Naming,
 
     /// Start the command again when its variables have changed
     #[arg(long)]
@@ -81,7 +80,7 @@ impl Env {
     /// The variables to add to this process's own.
     fn variables(&self, set: &KeySet) -> Result<Variables, Failure> {
         let entries = self.prefix.required_entries(set)?;
-        let mut variables = to_variables(&entries, &self.allow)?;
+        let mut variables = to_variables(&entries, &self.naming)?;
         if self.overrides {
             return Ok(variables);
         }

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::fs;
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
@@ -70,6 +70,11 @@ pub struct Pull {
 impl Pull {
     /// Writes the keys as files, once or after each change.
     pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
+        if self.delete
+            && let Some(access_file) = &client.access_path
+        {
+            self.check_outside(access_file)?;
+        }
         if self.watch {
             let mirror = Mirror::start(client, self.prefix.0.clone(), self.settle, signals)?;
             return self.keep_current(mirror, signals);
@@ -80,6 +85,20 @@ impl Pull {
         let set = KeySet::read(&mut client, &self.prefix.0)?;
         let report = self.pull(&set, directory, &mut false)?;
         print_line(report.text("file", self.dry_run))
+    }
+
+    /// Refuses to delete the file that this command needs.
+    fn check_outside(&self, access_file: &Path) -> Result<(), Failure> {
+        if let Ok(directory) = self.directory.canonicalize()
+            && let Ok(file) = access_file.canonicalize()
+            && file.starts_with(directory)
+        {
+            let file = access_file.display();
+            return Err(Failure::usage(format!(
+                "--delete would delete the access file {file}; name another directory"
+            )));
+        }
+        Ok(())
     }
 
     fn keep_current(&self, mut mirror: Mirror, signals: &Signals) -> Result<(), Failure> {

@@ -102,8 +102,11 @@ impl Push {
 
     fn read_files(&self) -> Result<Files, Failure> {
         let shown = quoted(&self.directory.to_string_lossy());
-        let directory = Directory::open(&self.directory)
-            .map_err(|error| Failure::usage(format!("cannot read the directory {shown}: {error}")))?;
+        let directory = Directory::open(&self.directory).map_err(|error| {
+            Failure::usage(format!(
+                "cannot read the directory {shown}: {error}; name the directory first, then the prefix"
+            ))
+        })?;
 
         let mut files = Files::new();
         let mut total_bytes = 0;

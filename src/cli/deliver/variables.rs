@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
 
+use clap::Args;
+
 use crate::cli::deliver::prefix::Entry;
 use crate::cli::failure::Failure;
 use crate::cli::process::table::quoted;
@@ -17,7 +19,7 @@ const POINTER_BYTES: usize = size_of::<usize>();
 
 /// Variables that make the loader, a shell or an interpreter run other code. With them, the right to write a
 /// key would be the right to run any program.
-const DANGEROUS_NAMES: [&str; 31] = [
+const DANGEROUS_NAMES: [&str; 41] = [
     "BASHOPTS",
     "BASH_ENV",
     "CDPATH",
@@ -44,6 +46,16 @@ const DANGEROUS_NAMES: [&str; 31] = [
     "PHPRC",
     "PHP_INI_SCAN_DIR",
     "PS4",
+    "PYTHONBREAKPOINT",
+    "PYTHONEXECUTABLE",
+    "PYTHONHOME",
+    "PYTHONINSPECT",
+    "PYTHONPATH",
+    "PYTHONPLATLIBDIR",
+    "PYTHONPYCACHEPREFIX",
+    "PYTHONSTARTUP",
+    "PYTHONUSERBASE",
+    "PYTHONWARNINGS",
     "RUBYLIB",
     "RUBYOPT",
     "SHELLOPTS",
@@ -51,18 +63,30 @@ const DANGEROUS_NAMES: [&str; 31] = [
     "_JAVA_OPTIONS",
 ];
 /// The beginnings of more such names. Keva's own variables choose the cluster for the command.
-const DANGEROUS_BEGINNINGS: [&str; 4] = ["KEVA_", "LD_", "PERL5", "PYTHON"];
+const DANGEROUS_BEGINNINGS: [&str; 3] = ["KEVA_", "LD_", "PERL5"];
 
 pub(super) type Variables = BTreeMap<String, OsString>;
 
-/// One variable for each key. `allowed` has the dangerous names that the user wants.
-pub(super) fn to_variables(entries: &[Entry<'_>], allowed: &[String]) -> Result<Variables, Failure> {
+/// How keys become names.
+#[derive(Args, Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct Naming {
+    /// Do not turn names into capitals, for variables such as http_proxy
+    #[arg(long)]
+    keep_case: bool,
+
+    /// Let a key set this variable, even though it can make the command run other code, as PATH can
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    allow: Vec<String>,
+}
+
+/// One variable for each key.
+pub(super) fn to_variables(entries: &[Entry<'_>], naming: &Naming) -> Result<Variables, Failure> {
     let mut variables = Variables::new();
     let mut keys_by_name = BTreeMap::new();
     let mut total_bytes = 0;
     for entry in entries {
-        let name = variable_name(entry)?;
-        if is_dangerous(&name) && !allowed.contains(&name) {
+        let name = variable_name(entry, naming)?;
+        if is_dangerous(&name) && !naming.allow.contains(&name) {
             return Err(entry.failure(&format!(
                 "would set {name}, which can make the command run other code; rename the key, or use --allow \
                  {name}"
@@ -89,8 +113,12 @@ pub(super) fn to_variables(entries: &[Entry<'_>], allowed: &[String]) -> Result<
 }
 
 /// `db/url` becomes `DB_URL`. Shells drop variables whose names have other characters.
-fn variable_name(entry: &Entry<'_>) -> Result<String, Failure> {
-    let name = entry.name.to_ascii_uppercase().replace(['/', '-', '.'], "_");
+fn variable_name(entry: &Entry<'_>, naming: &Naming) -> Result<String, Failure> {
+    let mut name = entry.name.replace(['/', '-', '.'], "_");
+    if !naming.keep_case {
+        name.make_ascii_uppercase();
+    }
+
     let is_word = name.chars().all(|character| character.is_ascii_alphanumeric() || character == '_');
     let begins_well = name.starts_with(|character: char| !character.is_ascii_digit());
     if !is_word || !begins_well {
@@ -129,7 +157,8 @@ mod tests {
 
     fn names(keys: &[&str], value: &[u8], allowed: &[String]) -> Result<Vec<String>, String> {
         let entries = Vec::from_iter(keys.iter().map(|key| Entry::below_app(key, value)));
-        let variables = to_variables(&entries, allowed).map_err(|failure| failure.reason)?;
+        let variables = to_variables(&entries, &Naming { allow: allowed.to_vec(), ..Naming::default() })
+            .map_err(|failure| failure.reason)?;
         Ok(variables.into_keys().collect())
     }
 

@@ -15,7 +15,7 @@ async function checkKeys(keva) {
   const revision = await keva.put(ODD_KEY, value, { if_absent: "" });
   await keva.put("app/empty", "");
   assert.deepEqual(await keva.get(ODD_KEY), { status: 200, value, revision });
-  const listing = await keva.request("GET", "/v1/storage/keys", "", { prefix: "app/..", values: "" });
+  const listing = await keva.request("GET", "/v1/storage/keys?values", "", { prefix: "app/.." });
   assert.equal(JSON.parse(listing.value.toString()).keys[0].key, ODD_KEY);
 
   await assert.rejects(keva.put(ODD_KEY, "other", { if_rev: revision - 1 }), { status: 412 });

@@ -28,7 +28,7 @@ def check_keys(keva: Keva) -> None:
     revision = keva.put(ODD_KEY, value, if_absent="")
     keva.put("app/empty", b"")
     assert keva.get(ODD_KEY) == (200, value, revision)
-    listing = keva.request("GET", "/v1/storage/keys", prefix="app/..", values="")
+    listing = keva.request("GET", "/v1/storage/keys?values", prefix="app/..")
     assert json.loads(listing.value)["keys"][0]["key"] == ODD_KEY
 
     assert failure(lambda: keva.put(ODD_KEY, b"other", if_rev=revision - 1)).status == 412
@@ -46,8 +46,10 @@ def check_keys(keva: Keva) -> None:
 
 def check_failures(keva: Keva, token: str) -> None:
     closed = keva.nodes[0].rsplit(":", 1)[0] + ":1"
-    refused = failure(lambda: Keva([closed, *keva.nodes], token, "ca.pem", PATIENCE_SECONDS).put("other", b""))
-    assert refused.status == 403 and "may not write" in str(refused) and f"{closed}: " in str(refused), refused
+    second = Keva([closed, *keva.nodes], token, "ca.pem", PATIENCE_SECONDS)
+    refused = failure(lambda: second.put("other", b""))
+    assert refused.status == 403 and "may not write" in str(refused), refused
+    assert f"{closed}: " in str(refused), refused
 
     unverified = failure(lambda: Keva(keva.nodes, token, timeout=0).put("app/never", b""))
     assert unverified.status == 0 and unverified.maybe_applied, unverified

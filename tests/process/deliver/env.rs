@@ -16,6 +16,8 @@ fn keys_become_variables_and_stay_text() {
     caller.check(&["env", "app", "--", "printenv", "DB_URL", "EMPTY"], 0, &format!("{odd}\n\n"), "");
     assert!(!caller.directory.join("ran").exists());
 
+    caller.check(&["env", "app", "--keep-case", "--", "printenv", "empty"], 0, "\n", "");
+
     // A service manager sees the command itself.
     let process = caller.start(&["env", "app/", "--", "sh", "-c", "echo $$; exit 7"]);
     let pid = format!("{}\n", process.0.id());
@@ -52,9 +54,9 @@ fn the_command_does_not_start_without_its_configuration() {
     // Linux takes the longest value that keva does.
     set(&caller, "long/a", &too_long["A=".len() + 1..]);
     caller.check(&["env", "long/", "--", "true"], 0, "", "");
-    set(&caller, "python/pythonunbuffered", "yes");
-    let allowed = ["env", "python/", "--allow", "PYTHONUNBUFFERED", "--override", "--"];
-    caller.check(&[&allowed[..], &["printenv", "PYTHONUNBUFFERED"]].concat(), 0, "yes\n", "");
+    set(&caller, "python/pythonpath", "lib");
+    let allowed = ["env", "python/", "--allow", "PYTHONPATH", "--override", "--", "printenv", "PYTHONPATH"];
+    caller.check(&allowed, 0, "lib\n", "");
 }
 
 #[test]
