@@ -146,3 +146,36 @@ fn a_file_of_an_older_release_gets_the_nodes_and_the_ca_with_an_update() {
     assert!(code == 2 && errors.contains("in the access file, \"host:port\" is not"), "{errors}");
     succeed(&cluster, "get app/a --access-file web.access");
 }
+
+#[test]
+fn the_secret_is_not_sent_to_the_nodes_of_another_cluster() {
+    let cluster = start(ClusterOptions::new(1));
+    let directory = cluster.directory();
+    succeed(&cluster, "access add web");
+    // A client that takes this list stops before it connects.
+    let text = read(directory.join("web.access"));
+    write(directory.join("web.access"), text + "# keva-endpoint: http://other.invalid\n");
+    run(directory, "secret other.secret");
+
+    for (secret, takes_list) in [("keva.secret", true), ("other.secret", false)] {
+        // The name is refused after the credentials were found, so no node is asked.
+        let (code, _, errors) =
+            outcome(&mut on_host(directory, &format!("access remove a/b --secret-file {secret}")));
+        assert_eq!((code, errors.contains("other.invalid")), (2, takes_list), "{errors}");
+    }
+}
+
+#[test]
+fn an_update_names_the_proxy_that_it_drops() {
+    let cluster = start(ClusterOptions::new(1));
+    let directory = cluster.directory();
+    succeed(&cluster, "access add web");
+    let text = read(directory.join("web.access"));
+    write(directory.join("web.access"), text.replace("# keva-nodes: ", "# keva-nodes: proxy.invalid:443,"));
+
+    let words =
+        format!("access add web --secret-file keva.secret --timeout 4m --endpoint {}", all_nodes(&cluster));
+    let (code, _, errors) = outcome(&mut on_host(directory, &words));
+    assert!(code == 0 && errors.ends_with("# keva-endpoint: proxy.invalid:443\n"), "{errors}");
+    assert_eq!(read(directory.join("web.access")), text);
+}

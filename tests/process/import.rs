@@ -4,6 +4,7 @@ use std::fs::File;
 
 use serde_json::{Value, json};
 
+use crate::access::{assert_fails, start, succeed};
 use crate::program::{outcome, write};
 use support::caller::{Caller, Running, check_end};
 use support::cluster::{Cluster, ClusterOptions};
@@ -95,7 +96,12 @@ fn an_export_of_many_batches_is_copied_through_a_pipe_while_a_node_is_down() {
     write(caller.directory.join("export"), export(&caller, "a/"));
     let mut copy = caller.keva(&["import", "-", "--strip-prefix", "a/", "--prefix", "b/", "--timeout", "4m"]);
     copy.stdin(File::open(caller.directory.join("export")).expect("it was written"));
-    check_end(Running(copy.spawn().expect("it starts")), 0, "1102\n", "");
+    check_end(
+        Running(copy.spawn().expect("it starts")),
+        0,
+        "1102\n",
+        "created b/../large again, with a time to live",
+    );
     assert!(original.len() == 1102 && keys(&caller, "b/") == original);
 }
 
@@ -172,4 +178,35 @@ fn overwriting_spares_a_held_lock() {
         keys(&caller, ""),
         [("A".into(), json!("new"), false), ("LOCK".into(), json!("holder"), true)]
     );
+}
+
+#[test]
+fn an_exported_time_to_live_replaces_no_key_and_is_named() {
+    let cluster = Cluster::start(1);
+    let caller = Caller::new(&cluster, "caller");
+    caller.check(&["put", "kept", "old", "--timeout", "4m"], 0, "", "");
+
+    let line = |key: &str| json!({"key": key, "revision": 1, "value": "new", "ttl": 3600}).to_string();
+    let (code, output, errors) = import(&caller, line("kept") + &line("lock"), "--overwrite");
+    assert_eq!((code, output.as_str()), (0, "1\n"), "{errors}");
+    assert!(
+        errors.contains("skipping kept: it exists, and its copy in the file has a time to live"),
+        "{errors}"
+    );
+    assert!(errors.contains("created lock again") && errors.contains("after the import"), "{errors}");
+    assert_eq!(
+        keys(&caller, ""),
+        [("kept".into(), json!("old"), false), ("lock".into(), json!("new"), true)]
+    );
+}
+
+#[test]
+fn a_missing_right_for_the_first_or_the_last_key_is_found_before_any_write() {
+    let cluster = start(ClusterOptions::new(1));
+    succeed(&cluster, "access add web --read= --write M");
+    for key in ["A", "Z"] {
+        write(cluster.directory().join("file"), format!("M=longest\n{key}=1"));
+        let reason = format!("nothing was imported: cannot write {key}");
+        assert_fails(&cluster, "import file --dry-run --access-file web.access --timeout 4m", 1, &reason);
+    }
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 
 use crate::cli::admin::access_login::{Credentials, Session, TokenJson};
-use crate::cli::admin::access_nodes::fetch_nodes;
+use crate::cli::admin::access_nodes::{dropped_node_warning, fetch_nodes};
 use crate::cli::admin::access_show::Show;
 use crate::cli::admin::pending_file::PendingFile;
 use crate::cli::admin::token::{ClusterFiles, RightsOptions, is_derived_root, warn_of_readers};
@@ -159,8 +159,15 @@ impl Add {
         let mut session = credentials.log_in(options)?;
         self.refuse_other_token(&path, pending.old.as_ref(), &session.tokens)?;
 
-        credentials.notes.nodes = fetch_nodes(&mut session.client, !credentials.pins.is_empty());
-        self.apply(&path, pending, credentials, session)
+        let nodes = fetch_nodes(&mut session.client, &credentials);
+        let warning = pending.old.as_ref().and_then(|old| dropped_node_warning(&path, &old.notes, &nodes));
+        credentials.notes.nodes = nodes;
+
+        self.apply(&path, pending, credentials, session)?;
+        if let Some(warning) = warning {
+            warn(&warning);
+        }
+        Ok(())
     }
 
     /// Keeps the token or creates a new one, writes the access file, and reports what was done.

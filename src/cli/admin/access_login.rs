@@ -88,10 +88,13 @@ impl Credentials {
         tokens.extend(config.secrets.iter().map(Token::root));
 
         // An access file still names the nodes. It may be missing: this command may be about to create it.
+        // It may also be that of another cluster, which must not get the secret's token.
+        let own_pins = config.secrets.pins();
         let mut notes = AccessNotes::default();
         if let Some(path) = &options.access_file
             && path.is_file()
             && let Ok(file) = AccessFile::read(path)
+            && file.pins.iter().any(|pin| own_pins.contains(pin))
         {
             notes = file.notes;
         }

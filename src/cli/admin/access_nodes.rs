@@ -1,14 +1,17 @@
 //! Finds the nodes that `keva access add` writes into an access file.
 
 use std::net::IpAddr;
+use std::path::Path;
 
 use serde::Deserialize;
 
+use crate::cli::admin::access_login::Credentials;
 use crate::cli::client::Client;
 use crate::cli::client::endpoint::Endpoint;
 use crate::cli::client::request::Request;
 use crate::cli::process::output::warn;
 use crate::config::host_and_port;
+use crate::secrets::AccessNotes;
 
 #[derive(Deserialize)]
 struct ClusterJson {
@@ -32,10 +35,10 @@ impl MemberJson {
 }
 
 /// Asks the cluster for its nodes. Empty if it does not tell: the token is of use without them.
-pub(super) fn fetch_nodes(client: &mut Client, has_pins: bool) -> Vec<String> {
+pub(super) fn fetch_nodes(client: &mut Client, credentials: &Credentials) -> Vec<String> {
     let cluster = client.execute(&Request::get("/v1/cluster")).and_then(|reply| reply.parse());
     match cluster {
-        Ok(ClusterJson { members }) => node_list(client.endpoint(), &members, has_pins),
+        Ok(ClusterJson { members }) => node_list(client.endpoint(), &members, credentials),
         Err(failure) => {
             warn(&format!("the access file does not get the current nodes: {failure}"));
             Vec::new()
@@ -43,9 +46,23 @@ pub(super) fn fetch_nodes(client: &mut Client, has_pins: bool) -> Vec<String> {
     }
 }
 
+/// The warning for an update of the file at `path` that drops its first node. That is the place of a proxy,
+/// which only a run through the proxy finds.
+pub(super) fn dropped_node_warning(path: &Path, old: &AccessNotes, nodes: &[String]) -> Option<String> {
+    let first = old.nodes.first()?;
+    if nodes.is_empty() || nodes.contains(first) || !old.endpoint.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "{} no longer names {first}; if clients need that address, for example because it is a proxy, add \
+         this line to the file: # keva-endpoint: {first}",
+        path.display()
+    ))
+}
+
 /// The members' addresses. If the endpoint that `answered` is none of them, it comes first: it may be a
 /// proxy, or the only address that is valid outside the nodes' own network.
-fn node_list(answered: &Endpoint, members: &[MemberJson], has_pins: bool) -> Vec<String> {
+fn node_list(answered: &Endpoint, members: &[MemberJson], credentials: &Credentials) -> Vec<String> {
     let mut endpoints = Vec::new();
     for member in members {
         let Ok(endpoint) = answered.for_node(&member.client_address()) else { continue };
@@ -60,10 +77,16 @@ fn node_list(answered: &Endpoint, members: &[MemberJson], has_pins: bool) -> Vec
         endpoints.insert(0, answered.clone());
     }
 
+    // Pins show that the nodes have TLS, even if the administrator has not used it. Every node takes http://
+    // from its own host, so there only the administrator's file shows that other hosts need it too.
+    let has_pins = !credentials.pins.is_empty();
+    let lacks_tls =
+        answered.is_plain() && credentials.notes.nodes.iter().any(|node| is_plain_and_remote(node));
+
     let mut nodes = Vec::new();
     for endpoint in endpoints {
-        // Pins show that the nodes have TLS, even if the administrator has not used it.
-        let scheme = if endpoint.is_plain() && !has_pins { "http://" } else { "" };
+        let is_plain = endpoint.is_plain() || lacks_tls;
+        let scheme = if is_plain && !has_pins { "http://" } else { "" };
         let node = format!("{scheme}{endpoint}");
         // A lost node and its replacement have the same address.
         if !nodes.contains(&node) {
@@ -73,9 +96,14 @@ fn node_list(answered: &Endpoint, members: &[MemberJson], has_pins: bool) -> Vec
     nodes
 }
 
+fn is_plain_and_remote(node: &str) -> bool {
+    Endpoint::parse(node, None).is_ok_and(|endpoint| endpoint.is_plain() && !endpoint.is_local())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::secrets::Pin;
 
     fn members(addresses: &[&str]) -> Vec<MemberJson> {
         let member =
@@ -99,14 +127,30 @@ mod tests {
         ];
         for (answered, addresses, has_pins, expected) in rows {
             let endpoint = Endpoint::parse(answered, None).expect("an endpoint");
-            assert_eq!(node_list(&endpoint, &members(addresses), has_pins).join(","), expected, "{answered}");
+            let mut credentials = Credentials::default();
+            if has_pins {
+                credentials.pins.push(Pin::parse(&format!("sha256//{}=", "A".repeat(43))).expect("a pin"));
+            }
+            let nodes = node_list(&endpoint, &members(addresses), &credentials);
+            assert_eq!(nodes.join(","), expected, "{answered}");
         }
     }
 
     #[test]
     fn a_name_of_a_member_is_no_further_node() {
         let answered = Endpoint::with_addresses(vec!["192.0.2.2:80".parse().expect("an address")]);
-        let nodes = node_list(&answered, &members(&["192.0.2.1", "192.0.2.2"]), true);
+        let nodes = node_list(&answered, &members(&["192.0.2.1", "192.0.2.2"]), &Credentials::default());
         assert_eq!(nodes, ["192.0.2.1:80", "192.0.2.2:80"]);
+    }
+
+    #[test]
+    fn on_the_host_of_a_node_the_file_in_use_shows_that_there_is_no_tls() {
+        let answered = Endpoint::parse("http://localhost", None).expect("an endpoint");
+        for (known, expected) in [("http://a:80", "http://b:80"), ("a:80", "b:80"), ("http://[::1]", "b:80")]
+        {
+            let mut credentials = Credentials::default();
+            credentials.notes.nodes.push(known.into());
+            assert_eq!(node_list(&answered, &members(&["b"]), &credentials), [expected], "{known}");
+        }
     }
 }

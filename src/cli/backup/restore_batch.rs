@@ -71,6 +71,8 @@ pub(super) struct BatchWriter<'a> {
     pub(super) is_dry_run: bool,
     /// A key with a time to live in the file overwrites no key.
     pub(super) may_have_old_locks: bool,
+    /// Without this, each key is written only if it is absent.
+    pub(super) may_overwrite: bool,
 }
 
 impl BatchWriter<'_> {
@@ -110,34 +112,48 @@ impl BatchWriter<'_> {
 
         let Some(has_ttl_now) = has_ttl_now else { return Decision::Create };
         let may_be_old_lock = self.may_have_old_locks && line.has_ttl;
-        if has_ttl_now || may_be_old_lock { Decision::Skip(Skip::HasTtl) } else { Decision::Overwrite }
+        if has_ttl_now {
+            Decision::Skip(Skip::HasTtl)
+        } else if may_be_old_lock || !self.may_overwrite {
+            Decision::Skip(Skip::Exists)
+        } else {
+            Decision::Overwrite
+        }
     }
 
-    /// Writes the keys. Another client may have taken a lock since the listing, so a new key with a time to
-    /// live is written only if it is still absent. If one is not, halving the batch finds it.
+    /// Whether the key is written only if it is still absent. Another client may have created it since the
+    /// listing, for example by taking a lock.
+    fn is_guarded(self, line: &KeyLine, decision: &Decision) -> bool {
+        let may_be_new_lock = self.in_use.is_some() && line.has_ttl && matches!(decision, Decision::Create);
+        may_be_new_lock || !self.may_overwrite
+    }
+
+    fn request(self, selected: &[(KeyLine, Decision)]) -> Result<Request, Failure> {
+        if let [(line, decision)] = selected
+            && line.json.len() > OPERATION_BYTES_MAX
+        {
+            return write_alone(line, self.is_guarded(line, decision));
+        }
+        Ok(write_together(selected.iter().map(|(line, decision)| (line, self.is_guarded(line, decision)))))
+    }
+
+    /// Writes the keys. If a guarded key exists, halving the batch finds it.
     fn write(
         self,
         client: &mut Client,
         mut selected: Vec<(KeyLine, Decision)>,
         done: &mut Vec<(KeyLine, Decision)>,
     ) -> Result<(), Failure> {
-        let is_guarded = |line: &KeyLine, decision: &Decision| {
-            self.in_use.is_some() && line.has_ttl && matches!(decision, Decision::Create)
-        };
-        let request = match selected.as_slice() {
-            [] => return Ok(()),
-            [(line, decision)] if line.json.len() > OPERATION_BYTES_MAX => {
-                write_alone(line, is_guarded(line, decision))?
-            }
-            _ => write_together(selected.iter().map(|(line, decision)| (line, is_guarded(line, decision)))),
-        };
-        let is_written = client.fetch(&request)?.condition_held()?;
+        if selected.is_empty() {
+            return Ok(());
+        }
+        let is_written = client.fetch(&self.request(&selected)?)?.condition_held()?;
 
         if is_written {
             done.append(&mut selected);
         } else if selected.len() == 1 {
             let (line, _) = selected.remove(0);
-            done.push((line, Decision::Skip(Skip::HasTtl)));
+            done.push((line, Decision::Skip(Skip::Exists)));
         } else {
             let back = selected.split_off(selected.len() / 2);
             self.write(client, selected, done)?;
@@ -165,9 +181,9 @@ fn write_alone(line: &KeyLine, is_guarded: bool) -> Result<Request, Failure> {
     let mut request = large_put(&saved.key, saved.value, saved.content_type.as_deref());
     if let Some(ttl_ms) = saved.ttl_ms {
         request = request.parameter("ttl", format!("{ttl_ms}ms"));
-        if is_guarded {
-            request = request.header("If-None-Match", "*");
-        }
+    }
+    if is_guarded {
+        request = request.header("If-None-Match", "*");
     }
     Ok(request)
 }
@@ -182,6 +198,27 @@ mod tests {
         let line = KeyLine::parse(br#"{"put":"a","value":"1"}"#.to_vec()).expect("a key");
         for request in [write_alone(&line, false).expect("a key"), write_together([(&line, false)])] {
             assert!(request.headers.iter().any(|(name, _)| *name == "Idempotency-Key"), "{request:?}");
+        }
+    }
+
+    #[test]
+    fn a_key_that_appears_before_or_after_the_listing_is_overwritten_only_if_that_is_allowed() {
+        let line = |value_bytes: usize| {
+            let json = json!({"put": "a", "value": "v".repeat(value_bytes)});
+            KeyLine::parse(json.to_string().into_bytes()).expect("a key")
+        };
+        for may_overwrite in [false, true] {
+            let writer =
+                BatchWriter { in_use: None, is_dry_run: false, may_have_old_locks: false, may_overwrite };
+            assert_eq!(matches!(writer.decide(&line(1), Some(false)), Decision::Overwrite), may_overwrite);
+
+            let small = writer.request(&[(line(1), Decision::Create)]).expect("a key");
+            let body: serde_json::Value = serde_json::from_slice(&small.body).expect("JSON");
+            let conditions = if may_overwrite { json!([]) } else { json!([{"key": "a", "absent": true}]) };
+            assert_eq!(body["if"], conditions);
+
+            let large = writer.request(&[(line(OPERATION_BYTES_MAX), Decision::Create)]).expect("a key");
+            assert_eq!(large.headers.contains(&("If-None-Match", "*".into())), !may_overwrite);
         }
     }
 }

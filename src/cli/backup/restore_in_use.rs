@@ -24,8 +24,10 @@ pub(crate) enum Skip {
     Lock { reason: &'static str },
     /// The key is in this directory of a tool, which has a live member.
     LiveDirectory { directory: String, reason: &'static str },
-    /// The key exists, and has a time to live now or in the backup.
+    /// The key has a time to live now.
     HasTtl,
+    /// The key exists, and its line may only create it.
+    Exists,
 }
 
 /// A key of a listing.

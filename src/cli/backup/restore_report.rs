@@ -24,6 +24,8 @@ pub(crate) struct Task {
     /// A key with a time to live in the file may be a lock that was released since. So it overwrites no key,
     /// and is named when it is created.
     pub(crate) may_have_old_locks: bool,
+    /// Without this, a key that another client creates meanwhile keeps its value.
+    pub(crate) may_overwrite: bool,
 }
 
 /// `keva restore`.
@@ -32,6 +34,7 @@ pub(super) const RESTORE: Task = Task {
     unfinished: "not everything was restored",
     continuation: "--merge",
     may_have_old_locks: true,
+    may_overwrite: true,
 };
 
 impl Task {
@@ -109,7 +112,8 @@ impl Report {
             let key = line.key.replace(char::is_control, "?");
             warn(&format!(
                 "{verb} {key} again, with a time to live. If it is a released lock, delete it after the \
-                 restore"
+                 {}",
+                self.task.name
             ));
         }
     }
@@ -130,6 +134,14 @@ impl Report {
                  first",
                 self.task.name
             ),
+            Skip::Exists if self.task.may_overwrite => format!(
+                "skipping {key}: it exists, and its copy in the file has a time to live, as locks do. To {} \
+                 it, delete it first",
+                self.task.name
+            ),
+            Skip::Exists => {
+                format!("skipping {key}: another client has created it during the {}", self.task.name)
+            }
             Skip::LiveDirectory { directory, reason } => {
                 format!("skipping the keys in {directory}: {reason}")
             }

@@ -38,7 +38,12 @@ pub(crate) fn write_keys(
     thread::scope(|scope| {
         let mut pipeline = Pipeline {
             scope,
-            writer: BatchWriter { in_use, is_dry_run, may_have_old_locks: task.may_have_old_locks },
+            writer: BatchWriter {
+                in_use,
+                is_dry_run,
+                may_have_old_locks: task.may_have_old_locks,
+                may_overwrite: task.may_overwrite,
+            },
             idle_clients,
             in_flight: VecDeque::new(),
             window,
@@ -191,7 +196,12 @@ mod tests {
         thread::scope(|scope| {
             test(&mut Pipeline {
                 scope,
-                writer: BatchWriter { in_use: None, is_dry_run, may_have_old_locks: true },
+                writer: BatchWriter {
+                    in_use: None,
+                    is_dry_run,
+                    may_have_old_locks: true,
+                    may_overwrite: true,
+                },
                 idle_clients: clients.iter_mut().collect(),
                 in_flight: VecDeque::new(),
                 window: Window { size: BATCHES_IN_FLIGHT_MAX, quick: Duration::MAX },

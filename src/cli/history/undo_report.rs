@@ -109,7 +109,9 @@ pub(super) fn explain(step: &Step, obstacle: &Obstacle) -> String {
             format!("it was written again at {write}")
         }
         Obstacle::ChangedSince(None) => String::from("it has expired or was deleted since"),
-        Obstacle::ChangedMeanwhile => String::from("another client changed it during the undo"),
+        Obstacle::ChangedMeanwhile | Obstacle::InUse(Skip::Exists) => {
+            String::from("another client changed it during the undo")
+        }
         Obstacle::InUse(Skip::HasTtl) => String::from("it has a time to live now, as locks do"),
         Obstacle::InUse(Skip::Lock { reason }) => return (*reason).to_owned(),
         Obstacle::InUse(Skip::LiveDirectory { directory, reason }) => {

@@ -4,14 +4,14 @@
 //! agree on, and refuses a line where they do not and a guess could change a value. Unlike them, it never
 //! replaces a variable or runs a command. Its errors quote no value, because values are often passwords.
 
-use crate::cli::import::entry::Entry;
+use crate::cli::import::entry::{Entry, check_count};
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 /// The quotes that word processors and chat programs put in.
 const TYPOGRAPHIC_QUOTES: [char; 5] = ['\u{2018}', '\u{2019}', '\u{201c}', '\u{201d}', '\u{201e}'];
 
-const NO_ASSIGNMENT: &str = "expected NAME=value, a comment or an empty line; an export must begin with \
-                             { or [, and etcdctl get needs -w json for that";
+const NO_ASSIGNMENT: &str = "expected NAME=value, a comment or an empty line; if the file is from \
+                             etcdctl get, run that with -w json";
 const BAD_NAME: &str = "a name consists of letters, digits, _, . and -; put # before a line to skip it";
 
 /// The variables in the order of the file. An error begins with the line.
@@ -36,6 +36,7 @@ pub(super) fn read(text: &str) -> Result<Vec<Entry>, String> {
             format!("line {}: {problem}", before.matches('\n').count() + 1)
         })?;
         entries.push(entry);
+        check_count(entries.len())?;
         rest = after;
     }
 }
@@ -130,7 +131,9 @@ impl Value {
 
         let (line, after) = split_line(rest);
         let surplus = line.trim_start();
-        if surplus.is_empty() || surplus.starts_with('#') {
+        // Without the blank, this may be the opening quote of a later value, as in `COLOR="#fff"`.
+        let is_comment = surplus.starts_with('#') && line.starts_with(is_blank);
+        if surplus.is_empty() || is_comment {
             return Ok(after);
         }
         if self.text.contains('\n') {
@@ -185,6 +188,7 @@ fn is_windows_path(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::import::entry::ENTRIES_MAX;
 
     fn pairs(text: &str) -> Vec<(String, String)> {
         let entries = read(text).unwrap_or_else(|problem| panic!("{text:?}: {problem}"));
@@ -200,6 +204,8 @@ mod tests {
             ("  export\tA = b c  ", "b c"),
             ("\u{feff}A=b", "b"),
             ("A=#fff", "#fff"),
+            ("A= #fff", ""),
+            (r"A=pa\ ss", r"pa\ ss"),
             ("A=b#c\t# it's a comment", "b#c"),
             ("A=-Xmx1g -Db=c", "-Xmx1g -Db=c"),
             ("A=it's \"b\"", "it's \"b\""),
@@ -235,6 +241,7 @@ mod tests {
             ("A='secret", "lacks its closing quote"),
             ("A=\"secret\\", "lacks its closing quote"),
             ("A=\"secret\nB=\"c\"", "is its closing quote missing?"),
+            ("A=\"secret\nB=two\nCOLOR=\"#fff\"\nD=4", "is its closing quote missing?"),
             ("A=\"b\"secret\"c\"", "text after its closing quote"),
             ("A=\"secret\\\nb\"", "backslash at the end of a line"),
             ("A=secret \\\n  b=c", "continue in the next line"),
@@ -265,5 +272,11 @@ mod tests {
             let entry = Entry { key: "A".into(), value: value.into(), has_substitution, ..Entry::default() };
             assert_eq!(read(&format!("A={written}")), Ok(vec![entry]), "{written}");
         }
+    }
+
+    #[test]
+    fn the_number_of_variables_is_limited() {
+        let problem = read(&"A=\n".repeat(ENTRIES_MAX + 1)).err();
+        assert_eq!(problem.as_deref(), Some("it has more than 1000000 keys; import one prefix at a time"));
     }
 }

@@ -1,5 +1,16 @@
 //! What the readers of all formats return: keys with their values, and what else the file says about them.
 
+/// Most keys of a file. Each takes some hundred bytes of memory, however short its line is.
+pub(super) const ENTRIES_MAX: usize = 1_000_000;
+
+/// Refuses a file that has at least this many keys, if they are too many.
+pub(super) fn check_count(count: usize) -> Result<(), String> {
+    if count > ENTRIES_MAX {
+        return Err(format!("it has more than {ENTRIES_MAX} keys; import one prefix at a time"));
+    }
+    Ok(())
+}
+
 /// One key of the file.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct Entry {

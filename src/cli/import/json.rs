@@ -13,12 +13,12 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
+use serde::de::value::MapAccessDeserializer;
 use serde::de::{IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
 use crate::cli::backup::snapshot_file::decode_value;
-use crate::cli::import::entry::{Entry, Expiry};
+use crate::cli::import::entry::{ENTRIES_MAX, Entry, Expiry, check_count};
 use crate::cli::process::table::{counted, quoted};
 
 /// The flags by which `consul lock` and Consul's client library mark a lock and a semaphore. An export does
@@ -52,14 +52,14 @@ struct ObjectJson {
     #[serde(alias = "Flags")]
     flags: Option<serde_json::Number>,
     #[serde(rename = "Session")]
-    session: Option<IgnoredAny>,
+    session: Option<String>,
     // A key of etcd.
     mod_revision: Option<IgnoredAny>,
-    lease: Option<IgnoredAny>,
+    lease: Option<serde_json::Value>,
 
     // A reply of etcd.
     header: Option<IgnoredAny>,
-    kvs: Option<Vec<ObjectJson>>,
+    kvs: Option<Document>,
     more: Option<bool>,
     // A page of Keva, the last line of its stream, and the first line of a backup.
     keys: Option<serde_json::Value>,
@@ -70,8 +70,16 @@ struct ObjectJson {
     event: Option<IgnoredAny>,
 }
 
-/// A value at the top of the file: an object, or an array of objects.
+/// An object, or an array of objects. Of an array that is too long, only the beginning is kept.
+#[derive(Default)]
 struct Document(Vec<ObjectJson>);
+
+impl Document {
+    fn into_objects(self) -> Result<Vec<ObjectJson>, String> {
+        check_count(self.0.len())?;
+        Ok(self.0)
+    }
+}
 
 impl<'de> Deserialize<'de> for Document {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Document, D::Error> {
@@ -92,8 +100,14 @@ impl<'de> Visitor<'de> for DocumentVisitor {
         Ok(vec![ObjectJson::deserialize(MapAccessDeserializer::new(map))?])
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, sequence: A) -> Result<Vec<ObjectJson>, A::Error> {
-        Vec::deserialize(SeqAccessDeserializer::new(sequence))
+    fn visit_seq<A: SeqAccess<'de>>(self, mut sequence: A) -> Result<Vec<ObjectJson>, A::Error> {
+        let mut objects = Vec::new();
+        while let Some(object) = sequence.next_element()? {
+            if objects.len() <= ENTRIES_MAX {
+                objects.push(object);
+            }
+        }
+        Ok(objects)
     }
 }
 
@@ -101,11 +115,11 @@ impl<'de> Visitor<'de> for DocumentVisitor {
 /// the key.
 pub(super) fn read(text: &str, source: Option<Source>) -> Result<Vec<Entry>, String> {
     let mut entries = Vec::new();
-    let mut documents = serde_json::Deserializer::from_str(text).into_iter();
+    let mut documents = serde_json::Deserializer::from_str(text).into_iter::<Document>();
     loop {
         let start = documents.byte_offset();
         let Some(document) = documents.next() else { return Ok(entries) };
-        let Document(objects) = document.map_err(|error| describe_syntax(&error))?;
+        let objects = document.map_err(|error| describe_syntax(&error))?.into_objects()?;
 
         let is_one_object = text[start..].trim_start().starts_with('{');
         for object in objects {
@@ -151,7 +165,7 @@ impl ObjectJson {
                 )),
             };
             entries.push(entry?);
-            return Ok(());
+            return check_count(entries.len());
         }
 
         let (objects, source) = self.into_listing(entries.len())?;
@@ -184,7 +198,7 @@ impl ObjectJson {
 
         // Without keys, etcd omits the list.
         if self.kvs.is_some() || self.header.is_some() {
-            return Ok((self.kvs.unwrap_or_default(), Source::Etcd));
+            return Ok((self.kvs.unwrap_or_default().into_objects()?, Source::Etcd));
         }
         if let Some(keys) = self.keys {
             let objects = serde_json::from_value(keys).map_err(|error| describe_syntax(&error))?;
@@ -211,13 +225,25 @@ impl ObjectJson {
         Ok(Entry { key, value, expiry, ..Entry::default() })
     }
 
+    /// The value of Consul or etcd. Both may omit an empty one.
+    fn foreign_value(&self, key: &str) -> Result<Vec<u8>, String> {
+        if self.value_base64.is_some() {
+            return Err(format!(
+                "{} has value_base64, which only Keva writes; use --format keva",
+                quoted(key)
+            ));
+        }
+        BASE64.decode(self.value.as_deref().unwrap_or_default()).map_err(|_| not_base64(key))
+    }
+
     fn of_consul(self, key: String) -> Result<Entry, String> {
-        let value = BASE64.decode(self.value.unwrap_or_default()).map_err(|_| not_base64(&key))?;
+        let value = self.foreign_value(&key)?;
 
         // Some versions of jq round large numbers, so the flags are compared with that precision.
         let flags = self.flags.and_then(|flags| flags.as_f64()).unwrap_or_default();
         let is_lock = CONSUL_LOCK_FLAGS.iter().any(|lock| (*lock as f64).to_bits() == flags.to_bits());
-        let expiry = if is_lock || self.session.is_some() { Expiry::Leased } else { Expiry::Never };
+        let has_session = self.session.is_some_and(|session| !session.is_empty());
+        let expiry = if is_lock || has_session { Expiry::Leased } else { Expiry::Never };
         Ok(Entry { key, value, expiry, has_flags: flags > 0.0 && !is_lock, ..Entry::default() })
     }
 
@@ -233,9 +259,10 @@ impl ObjectJson {
             )
         })?;
 
-        // etcd omits an empty value, and the lease of a key that has none.
-        let value = BASE64.decode(self.value.unwrap_or_default()).map_err(|_| not_base64(&key))?;
-        let expiry = if self.lease.is_some() { Expiry::Leased } else { Expiry::Never };
+        let value = self.foreign_value(&key)?;
+        // The lease 0 means none. etcd's HTTP gateway writes numbers as text.
+        let has_lease = self.lease.is_some_and(|lease| lease != 0 && lease != "0");
+        let expiry = if has_lease { Expiry::Leased } else { Expiry::Never };
         Ok(Entry { key, value, expiry, ..Entry::default() })
     }
 }
@@ -288,6 +315,10 @@ mod tests {
         let rows = [
             (r#""revision":1,"ttl":9"#, Expiry::After(9), false),
             (r#""mod_revision":1,"lease":7587818290816322434"#, Expiry::Leased, false),
+            (r#""mod_revision":"1","lease":"7""#, Expiry::Leased, false),
+            (r#""mod_revision":1,"lease":0"#, Expiry::Never, false),
+            (r#""mod_revision":"1","lease":"0""#, Expiry::Never, false),
+            (r#""Flags":0,"Session":"""#, Expiry::Never, false),
             (r#""flags":42"#, Expiry::Never, true),
             (r#""flags":3304740253564472344"#, Expiry::Leased, false),
             (r#""flags":3304740253564472300"#, Expiry::Leased, false),
@@ -323,5 +354,23 @@ mod tests {
             let problem = read(&format!("{good}\n\n{bad}"), None).expect_err(bad);
             assert!(problem.contains(reason), "{bad}: {problem}");
         }
+    }
+
+    #[test]
+    fn a_binary_value_of_keva_is_not_emptied_by_another_format() {
+        for source in [Source::Consul, Source::Etcd] {
+            let result = read(r#"{"key":"YQ==","value_base64":"/wA="}"#, Some(source));
+            assert!(result.is_err_and(|problem| problem.contains("use --format keva")), "{source:?}");
+        }
+    }
+
+    #[test]
+    fn the_number_of_keys_is_limited() {
+        let is_too_many = |problem: String| problem.contains("more than 1000000 keys");
+        let array = format!("[{}{{}}]", "{},".repeat(ENTRIES_MAX));
+        assert!(read(&array, None).is_err_and(is_too_many));
+
+        let line: ObjectJson = serde_json::from_str(r#"{"key":"a","flags":0}"#).expect("a key");
+        assert!(line.add_to(&mut vec![Entry::default(); ENTRIES_MAX], None).is_err_and(is_too_many));
     }
 }

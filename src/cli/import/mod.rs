@@ -38,13 +38,6 @@ const FILE_BYTES_MAX: u64 = 1 << 30;
 /// An entity tag that no key ever has.
 const UNREACHED_REVISION: &str = "\"999999999999999999\"";
 
-const IMPORT: Task = Task {
-    name: "import",
-    unfinished: "not everything was imported",
-    continuation: "--overwrite",
-    may_have_old_locks: false,
-};
-
 fn help() -> String {
     let tool_keys = skipped_tool_keys();
     format!(
@@ -56,7 +49,7 @@ Examples:
   keva get --prefix app/ | keva import - --strip-prefix app/ --prefix staging/
 
 The whole file is checked before the first write. Even with --overwrite, these are skipped and named: \
-{tool_keys}, and keys that exist and have a time to live.
+{tool_keys}, and keys that exist and have a time to live, now or in an export of Keva.
 
 More help, and the way back to etcd, Consul and .env: keva help commands"
     )
@@ -113,12 +106,20 @@ impl Import {
             warn(&warning);
         }
 
+        let task = Task {
+            name: "import",
+            unfinished: "not everything was imported",
+            continuation: "--overwrite",
+            may_have_old_locks: plan.has_exported_ttl,
+            // A dry run shows what --overwrite would do.
+            may_overwrite: self.overwrite || self.dry_run,
+        };
         let mut progress = Progress::start("importing keys");
         let lines = (0..).zip(plan.writes).map(|(done, (key, write))| {
             progress.report(done, total);
             Ok(key_line(&key, &write))
         });
-        let written = write_keys(&mut client, lines, in_use.as_ref(), self.dry_run, IMPORT)?;
+        let written = write_keys(&mut client, lines, in_use.as_ref(), self.dry_run, task)?;
 
         if self.dry_run {
             warn(&format!(
@@ -202,6 +203,11 @@ impl Import {
             ))
         })?;
         check_write(client, key, largest.value.len())?;
+        // Rights are prefixes. One that covers the first key and the last covers all.
+        let mut keys = plan.writes.keys();
+        for outer_key in [keys.next(), keys.next_back()].into_iter().flatten() {
+            check_write(client, outer_key, 0)?;
+        }
 
         let in_use = InUse::find(client, prefix)?;
         if let Some(in_use) = &in_use

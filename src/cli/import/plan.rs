@@ -72,6 +72,8 @@ impl KeyList {
 #[derive(Default, Debug)]
 pub(super) struct Plan {
     pub(super) writes: BTreeMap<String, Write>,
+    /// A key of Keva had a time to live, so it may be a lock.
+    pub(super) has_exported_ttl: bool,
     leased: KeyList,
     with_flags: KeyList,
     with_substitution: KeyList,
@@ -121,6 +123,7 @@ impl Plan {
             self.repeated.add(&key);
         }
 
+        self.has_exported_ttl |= matches!(entry.expiry, Expiry::After(_));
         let ttl = match entry.expiry {
             Expiry::Never => None,
             Expiry::After(seconds) => Some(Duration::from_secs(seconds.clamp(1, TTL_MS_MAX / 1000))),
