@@ -125,6 +125,9 @@ fn an_env_file_gives_the_same_keys_however_it_was_saved() {
     let (code, _, errors) = import(&caller, "A=$(touch ran)", "--prefix d/");
     assert!(code == 0 && errors.contains("(d/A) had $NAME"), "{errors}");
     assert_eq!(keys(&caller, "d/"), [("A".into(), json!("$(touch ran)"), false)]);
+
+    let (code, _, errors) = import(&caller, "A=1", "--prefix e");
+    assert!(code == 0 && errors.contains("no slash at its end, so a key is named eA"), "{errors}");
 }
 
 #[test]

@@ -105,6 +105,7 @@ impl Import {
         for warning in plan.warnings(&self.plan) {
             warn(&warning);
         }
+        self.warn_of_missing_slash(&plan);
 
         let task = Task {
             name: "import",
@@ -131,6 +132,17 @@ impl Import {
             print_line(format!("imported {}", counted(written, "key")))
         } else {
             print_line(written)
+        }
+    }
+
+    /// `keva env` and `keva pull` add that slash to their prefix, so they would not find these keys.
+    fn warn_of_missing_slash(&self, plan: &Plan) {
+        let prefix = &self.plan.prefix;
+        let folder = format!("{prefix}/");
+        if prefix.ends_with(char::is_alphanumeric)
+            && let Some(key) = plan.writes.keys().find(|key| !key.starts_with(&folder))
+        {
+            warn(&format!("the prefix has no slash at its end, so a key is named {}", quoted(key)));
         }
     }
 
