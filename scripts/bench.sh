@@ -26,7 +26,7 @@ Options:
                          encrypted   with etcd: the same with TLS for clients and encryption between
                                      the nodes. Keva's clients send a stored token. Takes as long
                          memory      with redis: the memory of --keys keys, written in order, at random,
-                                     and with a TTL. Takes about ten minutes
+                                     and with a TTL. Takes ten minutes or more
                          slow-disk   with etcd, and only if named: writes and reads while each sync
                                      takes 500 ms. Needs strace, and the right to attach it. Takes 14
                                      times --seconds
