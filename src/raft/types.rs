@@ -68,7 +68,7 @@ pub struct EntryId {
 
 /// Identifies a cluster. The founding node chooses it at random, so even clusters that were created from the
 /// same keva.toml differ. 0 if there is no cluster yet.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub u64);
 
 /// The state that must survive a restart, besides the log (paper, figure 2).

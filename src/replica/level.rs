@@ -14,7 +14,7 @@ use crate::kv::tokens::TOKENS_LEVEL;
 use crate::limits::MEMBERS_MAX;
 use crate::raft::members::{LEVEL, LEVEL_FIRST, Member};
 use crate::raft::storage::{NodeStorage, StorageError};
-use crate::raft::types::{NodeId, ProcessId};
+use crate::raft::types::{ClusterId, NodeId, ProcessId};
 use crate::replica::cluster::bootstrap::PeerInfo;
 use crate::replica::held_payload::HeldPayload;
 use crate::replica::io::{Applied, Outcome};
@@ -31,13 +31,14 @@ pub(super) struct Levels {
     own_max: u16,
     /// The latest process of each peer, and the level that it supports. Cleared at twice [`MEMBERS_MAX`].
     supported: BTreeMap<NodeId, (ProcessId, u16)>,
-    /// The highest level that a peer has reported for the cluster.
-    reported: u16,
+    /// The highest level that a peer has reported for each cluster. A new node may also meet nodes of a cluster
+    /// that it does not join. Cleared at twice [`MEMBERS_MAX`].
+    reported: BTreeMap<ClusterId, u16>,
 }
 
 impl Levels {
     pub(super) fn new(own_max: u16) -> Levels {
-        Levels { own_max, supported: BTreeMap::new(), reported: LEVEL_FIRST }
+        Levels { own_max, supported: BTreeMap::new(), reported: BTreeMap::new() }
     }
 
     pub(super) fn on_greeting(&mut self, other: &PeerInfo) {
@@ -48,16 +49,27 @@ impl Levels {
         self.supported.insert(id, (process_id, level_max));
 
         if let Some(membership) = other.membership {
-            self.reported = self.reported.max(membership.level);
+            if self.reported.len() >= 2 * MEMBERS_MAX {
+                self.reported.clear();
+            }
+            let level = self.reported.entry(membership.cluster).or_insert(LEVEL_FIRST);
+            *level = membership.level.max(*level);
         }
     }
 }
 
 impl<S: NodeStorage> Replica<S> {
-    /// The cluster's level, even if this node's log has not reached it yet.
+    /// The cluster's level, even if this node's log has not reached it yet. For a node without a cluster: the
+    /// highest level of those that it has met.
     #[must_use]
     pub fn cluster_level(&self) -> u16 {
-        self.raft.configuration().level.max(self.levels.reported)
+        let configuration = self.raft.configuration();
+        let reported = if configuration.cluster == ClusterId::default() {
+            self.levels.reported.values().max()
+        } else {
+            self.levels.reported.get(&configuration.cluster)
+        };
+        reported.map_or(configuration.level, |level| configuration.level.max(*level))
     }
 
     /// The cluster's level, as far as this node's log reaches.
