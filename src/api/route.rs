@@ -3,7 +3,7 @@
 use crate::api::action::{Action, BodyReader, Routed};
 use crate::api::auth::access::Access;
 use crate::api::auth::grant::Grant;
-use crate::api::auth::tokens;
+use crate::api::auth::{tokens, whoami};
 use crate::api::keys::{backup, history, key, listing, transaction};
 use crate::api::request::HttpRequest;
 use crate::api::request::headers::method_not_allowed;
@@ -26,10 +26,11 @@ fn find(request: &HttpRequest<'_>, target: Target<'_>) -> Result<Routed, Problem
         "/v1/storage/keys" => listing::route(request, query),
         "/v1/storage/txn" => return transaction::route(request, query),
         "/v1/snapshot" => backup::route(head, query),
-        "/v1/access" => tokens::route_list(head, query),
+        "/v1/access" => tokens::route_list(request, query),
         _ if let Some(name) = path.strip_prefix("/v1/access/") => {
             return tokens::route_change(request, name, query);
         }
+        "/v1/whoami" => whoami::route(request, query),
         "/v1/cluster" => status::cluster(head, query),
         "/v1/cluster/upgrade" => status::upgrade(head, query),
         "/v1/cluster/history" => history::keep(head, query),

@@ -7,6 +7,7 @@
 mod access;
 pub(crate) mod address;
 pub(crate) mod check;
+mod clients;
 mod file;
 mod node;
 mod path;
@@ -21,6 +22,7 @@ use clap::Args;
 pub use self::access::{AccessSettings, ROOT, Rights, TokenSettings, pattern_hint};
 use self::check::check_host_name;
 pub use self::check::check_identity;
+pub use self::clients::{Trust, member_address, nodes_for_clients};
 pub use self::node::{NodeConfig, host_and_port, parse_host_and_port};
 pub use self::path::ShellSyntax;
 pub use self::settings::{CertificateFiles, LimitSettings, StorageSettings};
@@ -292,6 +294,16 @@ impl Config {
         let has_rules = !self.access.tokens.is_empty() || self.access.anonymous.is_some();
         let is_exposed = node.is_open_to_clients() && !self.trusts_network;
         has_rules || is_exposed
+    }
+
+    /// How clients verify the nodes.
+    #[must_use]
+    pub fn trust(&self) -> Trust {
+        Trust {
+            secrets: self.secrets.clone(),
+            has_own_certificate: self.access.certificate_files.is_some(),
+            offers_tls: self.offers_tls(),
+        }
     }
 
     /// Whether clients can use `https://`.

@@ -13,6 +13,33 @@ pub(crate) fn write_string(text: &str, out: &mut Vec<u8>) {
     serde_json::to_writer(out, text).expect("a string can be written to memory");
 }
 
+/// Writes a comma and a field that holds a list.
+pub(crate) fn write_list<T>(
+    name: &str,
+    elements: impl IntoIterator<Item = T>,
+    out: &mut Vec<u8>,
+    write_element: impl Fn(T, &mut Vec<u8>),
+) {
+    out.push(b',');
+    write_string(name, out);
+    out.extend_from_slice(b":[");
+    for (position, element) in elements.into_iter().enumerate() {
+        if position > 0 {
+            out.push(b',');
+        }
+        write_element(element, out);
+    }
+    out.push(b']');
+}
+
+/// Writes a string, or `null`.
+pub(crate) fn write_optional(text: Option<&str>, out: &mut Vec<u8>) {
+    match text {
+        Some(text) => write_string(text, out),
+        None => out.extend_from_slice(b"null"),
+    }
+}
+
 /// Whether JSON can only escape this byte in the form `\u0000` (RFC 8259, section 7).
 fn has_long_escape(byte: u8) -> bool {
     byte < b' ' && !matches!(byte, 8 | b'\t' | b'\n' | 12 | b'\r')

@@ -121,6 +121,11 @@ impl ItemPacker {
     }
 }
 
+/// Whether the item with this body has a time to live.
+pub(super) fn has_ttl(body: &[u8]) -> bool {
+    body[0] & EXPIRES != 0
+}
+
 fn push_number(body: &mut Body, mut number: u64) {
     while number >= u64::from(CONTINUES) {
         body.push(number.to_le_bytes()[0] | CONTINUES);

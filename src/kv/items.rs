@@ -5,7 +5,7 @@
 use std::ops::Bound;
 
 use crate::kv::item::{Item, extra_bytes, item_bytes};
-use crate::kv::item_packer::{Body, ItemPacker};
+use crate::kv::item_packer::{Body, ItemPacker, has_ttl};
 use crate::kv::packed_map::PackedMap;
 use crate::kv::packed_page::Record;
 use crate::raft::types::Index;
@@ -120,6 +120,19 @@ impl Items {
     /// Like [`Items::iter_from`], without the cost of the items.
     pub(super) fn keys_from<'a>(&'a self, first: Bound<&str>) -> impl Iterator<Item = &'a str> + use<'a> {
         self.map.iter_from(first.map(str::as_bytes)).map(|record| text(record.key))
+    }
+
+    /// Like [`Items::keys_from`], each with whether it has a time to live.
+    pub(super) fn keys_and_ttls_from<'a>(
+        &'a self,
+        first: Bound<&str>,
+    ) -> impl Iterator<Item = (&'a str, bool)> + use<'a> {
+        self.map.iter_from(first.map(str::as_bytes)).map(|record| (text(record.key), has_ttl(record.body)))
+    }
+
+    /// The number of keys from `first` up to, but without, `end`. It visits none of them.
+    pub(super) fn count_between(&self, first: &str, end: &str) -> u64 {
+        self.map.count_between(first.as_bytes(), end.as_bytes()) as u64
     }
 
     pub(super) fn first_key(&self) -> Option<&str> {

@@ -10,6 +10,8 @@ use crate::kv::command::{Acquisition, Attribution, check_acquisition, check_key,
 use crate::kv::idempotency::RetryId;
 use crate::kv::item::memory_bytes;
 use crate::kv::outcome::Refusal;
+use crate::kv::page::LISTED_OVERHEAD_BYTES;
+use crate::kv::range::KeyRange;
 use crate::kv::session::WriteId;
 use crate::limits::{IDEMPOTENCY_KEY_BYTES_MAX, LINE_WAITERS_MAX, LINES_BYTES_MAX, RECENT_GRANTS_MAX};
 use crate::raft::types::{Incarnation, Index, NodeId};
@@ -42,6 +44,11 @@ impl LineName {
         }
         let prefix = slot_prefix(&acquisition.key).expect("the command was checked");
         LineName::Slots(prefix.to_owned())
+    }
+
+    fn as_str(&self) -> &str {
+        let (LineName::Lock(name) | LineName::Slots(name)) = self;
+        name
     }
 }
 
@@ -81,6 +88,19 @@ pub struct ListedWaiter {
     pub key: String,
     /// The value that it will write.
     pub value: Arc<[u8]>,
+    /// Who has joined.
+    pub attribution: Option<Attribution>,
+}
+
+/// Some of the lines below a prefix.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct LinesPage {
+    /// The key of each lock or the prefix of its slots, in order, with the waiters.
+    pub lines: Vec<(String, Vec<ListedWaiter>)>,
+    /// The approximate size in bytes.
+    pub bytes: usize,
+    /// Whether more lines follow.
+    pub has_more: bool,
 }
 
 /// All lines, and the latest grants.
@@ -188,18 +208,53 @@ impl Lines {
             names.push(LineName::Slots(prefix.to_owned()));
         }
 
+        self.list_in(&names, |acquisition| acquisition.key == key || key.ends_with('/'))
+    }
+
+    /// The wanted waiters of these lines, in the order of joining.
+    fn list_in(&self, names: &[LineName], is_wanted: impl Fn(&Acquisition) -> bool) -> Vec<ListedWaiter> {
         let mut listed = Vec::new();
         for line in names.iter().filter_map(|name| self.by_line.get(name)) {
             for (place, joined) in (1..).zip(line) {
-                let Waiter { joined, owner, ref acquisition, .. } = self.waiters[joined];
-                if acquisition.key == key || key.ends_with('/') {
-                    let value = acquisition.value.as_slice().into();
-                    listed.push(ListedWaiter { place, joined, owner, key: acquisition.key.clone(), value });
+                let Waiter { joined, owner, ref acquisition, ref attribution, .. } = self.waiters[joined];
+                if is_wanted(acquisition) {
+                    listed.push(ListedWaiter {
+                        place,
+                        joined,
+                        owner,
+                        key: acquisition.key.clone(),
+                        value: acquisition.value.as_slice().into(),
+                        attribution: attribution.clone(),
+                    });
                 }
             }
         }
         listed.sort_by_key(|waiter| waiter.joined);
         listed
+    }
+
+    /// The first lines of a range: at most `limit`, and none after the one that reaches `bytes_max`. A lock and
+    /// slots with the same name count as one line, as in [`Lines::list`].
+    pub(super) fn page(&self, range: &KeyRange, limit: usize, bytes_max: usize) -> LinesPage {
+        // `LINES_BYTES_MAX` allows only a few thousand lines.
+        let all_names = self.names().map(LineName::as_str);
+        let names: BTreeSet<&str> = all_names.filter(|name| range.contains(name)).collect();
+
+        let mut page = LinesPage::default();
+        for name in names {
+            if page.lines.len() >= limit || page.bytes >= bytes_max {
+                page.has_more = true;
+                break;
+            }
+
+            let both = [LineName::Lock(name.to_owned()), LineName::Slots(name.to_owned())];
+            let waiters = self.list_in(&both, |_| true);
+            for waiter in &waiters {
+                page.bytes += LISTED_OVERHEAD_BYTES + waiter.key.len() + waiter.value.len();
+            }
+            page.lines.push((name.to_owned(), waiters));
+        }
+        page
     }
 
     /// Checks that the write agrees with its line about the number of slots.

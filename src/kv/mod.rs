@@ -6,6 +6,7 @@
 //! | [`payload`] | their encoding in a log entry |
 //! | [`store`] | the state, and how commands are applied to it |
 //! | [`item`] | a value with its metadata; `items` packs them into the pages of `packed_map` |
+//! | [`selection`] | listings with folders, filters or previews |
 //! | [`outcome`] | the results of commands |
 //! | [`session`] | why a write that is sent twice is applied only once |
 //! | [`leases`] | renewals |
@@ -46,6 +47,7 @@ pub mod restore;
 mod restore_parts;
 mod rules;
 mod sections;
+pub mod selection;
 pub mod session;
 mod snapshot;
 mod state_hash;

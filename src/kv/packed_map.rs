@@ -25,6 +25,8 @@ struct Group {
     /// The first key of each page. Searching the pages themselves would miss the cache at every step.
     first_keys: Page,
     pages: Vec<Page>,
+    /// The number of records in all pages.
+    len: usize,
 }
 
 /// Where a key is, or would be. It is valid until the map changes.
@@ -70,6 +72,22 @@ impl PackedMap {
         pages.flat_map(move |page| page.records_from(std::mem::take(&mut start.record)))
     }
 
+    /// The number of keys from `first` up to, but without, `end`. It adds up whole groups and pages.
+    pub(super) fn count_between(&self, first: &[u8], end: &[u8]) -> usize {
+        if self.groups.is_empty() || first >= end {
+            return 0;
+        }
+
+        let first = self.locate(first);
+        let end = self.locate(end);
+        let in_groups: usize = self.groups[first.group..end.group].iter().map(|group| group.len).sum();
+        in_groups + self.position_in_group(end) - self.position_in_group(first)
+    }
+
+    fn position_in_group(&self, location: Location) -> usize {
+        records_in(&self.groups[location.group].pages[..location.page]) + location.record
+    }
+
     pub(super) fn slot(&mut self, key: &[u8]) -> Slot<'_> {
         let location = self.locate(key);
         Slot { map: self, location }
@@ -83,7 +101,7 @@ impl PackedMap {
     fn locate(&self, key: &[u8]) -> Location {
         let Some((_, later_groups)) = self.groups.split_first() else { return Location::default() };
         let group = later_groups.partition_point(|group| group.first_keys.first_key() <= key);
-        let Group { first_keys, pages } = &self.groups[group];
+        let Group { first_keys, pages, .. } = &self.groups[group];
         let page = first_keys.search(key).unwrap_or_else(|next| next.saturating_sub(1));
 
         let found = pages[page].search(key);
@@ -107,7 +125,7 @@ impl PackedMap {
         if self.groups.is_empty() {
             let mut page = Page::default();
             page.insert(0, record);
-            self.groups.push(Group::default());
+            self.groups.push(Group { len: 1, ..Group::default() });
             return self.groups[0].insert_page(0, page);
         }
 
@@ -116,6 +134,7 @@ impl PackedMap {
             location = self.locate(record.key);
         }
         self.page_mut(location).insert(location.record, record);
+        self.groups[location.group].len += 1;
         if location.record == 0 {
             self.groups[location.group].update_first_key(location.page);
         }
@@ -139,6 +158,7 @@ impl PackedMap {
     fn remove(&mut self, location: Location) {
         self.len -= 1;
         let group = &mut self.groups[location.group];
+        group.len -= 1;
         let page = &mut group.pages[location.page];
         page.remove(location.record);
 
@@ -157,6 +177,10 @@ impl PackedMap {
             release_spare(&mut self.groups);
         }
     }
+}
+
+fn records_in(pages: &[Page]) -> usize {
+    pages.iter().map(Page::len).sum()
 }
 
 impl Group {
@@ -179,7 +203,9 @@ impl Group {
 
     /// Keeps the first `count` pages, and returns a group with the others.
     fn split_off(&mut self, count: usize) -> Group {
-        let rest = Group { first_keys: self.first_keys.split_off(count), pages: self.pages.split_off(count) };
+        let pages = self.pages.split_off(count);
+        let rest = Group { first_keys: self.first_keys.split_off(count), len: records_in(&pages), pages };
+        self.len -= rest.len;
         self.pages.shrink_to_fit();
         rest
     }
@@ -285,12 +311,13 @@ mod tests {
     }
 
     fn assert_compact(map: &PackedMap) {
-        for Group { first_keys, pages } in &map.groups {
+        for Group { first_keys, pages, len } in &map.groups {
             assert!(
                 first_keys.records_from(0).map(|record| record.key).eq(pages.iter().map(Page::first_key))
             );
             assert!(pages.iter().all(|page| page.len() > 0));
-            let records: usize = pages.iter().map(Page::len).sum();
+            let records = records_in(pages);
+            assert_eq!(*len, records);
             assert!(pages.len() <= 2 + records / 4, "{} pages for {records} keys", pages.len());
         }
     }
@@ -327,6 +354,10 @@ mod tests {
                 assert_same(&map, &plain, Bound::Unbounded);
                 assert_same(&map, &plain, Bound::Included(&key(run.first)));
                 assert_same(&map, &plain, Bound::Excluded(&key(run.first)));
+                for (first, end) in [(key(run.first), key(run.count)), (Vec::new(), vec![0xff])] {
+                    let between = plain.keys().filter(|key| (&first..&end).contains(key));
+                    assert_eq!(map.count_between(&first, &end), between.count());
+                }
                 assert_compact(&map);
             }
         }

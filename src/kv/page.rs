@@ -25,7 +25,7 @@ pub struct Listed<'a> {
     pub lease: Option<&'a Lease>,
     /// See [`Item::attribution`].
     pub attribution: Option<&'a Attribution>,
-    /// The value, if values were requested.
+    /// The value or its beginning, if that was requested.
     pub value: Option<&'a [u8]>,
 }
 
@@ -93,21 +93,25 @@ impl Page {
                 break;
             }
 
-            let size = item.value.len() as u64;
-            let value = if with_values { Some(item.value) } else { None };
-            page.bytes = bytes;
-            page.keys.push_str(key);
-            page.entries.push(PageEntry {
-                end: page.keys.len(),
-                revision: item.revision,
-                size,
-                expires_at: item.expires_at,
-                lease: item.lease,
-                attribution: item.attribution,
-                value,
-            });
+            let value = if with_values { Some(Arc::clone(&item.value)) } else { None };
+            page.push(key, item, value);
         }
         page
+    }
+
+    /// Adds a key after the last one. `value` is what the page shows of its value.
+    pub(super) fn push(&mut self, key: &str, item: Item, value: Option<Arc<[u8]>>) {
+        self.bytes += LISTED_OVERHEAD_BYTES + key.len() + value.as_deref().map_or(0, <[u8]>::len);
+        self.keys.push_str(key);
+        self.entries.push(PageEntry {
+            end: self.keys.len(),
+            revision: item.revision,
+            size: item.value.len() as u64,
+            expires_at: item.expires_at,
+            lease: item.lease,
+            attribution: item.attribution,
+            value,
+        });
     }
 
     /// The number of keys.

@@ -12,10 +12,11 @@ use crate::kv::command::Acquisition;
 use crate::kv::history::ChangeKind;
 use crate::kv::idempotency::RetryId;
 use crate::kv::item_builder::ItemBuilder;
-use crate::kv::lines::{Grant, LineName, Lines, ListedWaiter, Waiter};
+use crate::kv::lines::{Grant, LineName, Lines, LinesPage, ListedWaiter, Waiter};
 use crate::kv::outcome::{Applied, Refusal, WaitEnd};
+use crate::kv::range::KeyRange;
 use crate::kv::session::WriteId;
-use crate::kv::store::Store;
+use crate::kv::store::{PAGE_BYTES_MAX, Store};
 use crate::raft::types::{Incarnation, Index, NodeId};
 
 impl Store {
@@ -29,6 +30,12 @@ impl Store {
     #[must_use]
     pub fn waiters(&self, key: &str) -> Vec<ListedWaiter> {
         self.lines.list(key)
+    }
+
+    /// One page of the lines whose names are in a range. Each line is whole.
+    #[must_use]
+    pub fn lines_page(&self, range: &KeyRange, limit: usize) -> LinesPage {
+        self.lines.page(range, limit, PAGE_BYTES_MAX)
     }
 
     /// The waits that the last entry has ended, each with the write that waited.

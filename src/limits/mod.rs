@@ -125,6 +125,8 @@ pub const HISTORY_BYTES_MIN: usize = 64 << 10;
 pub const NODES_MAX: usize = 9;
 /// Most members in one configuration. While nodes are being replaced, it holds both the old and the new ones.
 pub const MEMBERS_MAX: usize = 2 * NODES_MAX;
+/// Most peers that a node names in its report, and whose reports it passes on. All fit in a frame's header.
+pub const REPORTED_PEERS_MAX: usize = MEMBERS_MAX - 1;
 /// Longest node identity, in bytes. Any host name fits.
 pub const IDENTITY_BYTES_MAX: usize = 255;
 /// The default port for other nodes.

@@ -39,6 +39,7 @@ impl Peers {
     /// Sets the members of this node's cluster. Closes the links with former members and with nodes of other
     /// clusters, including nodes that were accepted earlier.
     pub fn set_members(&mut self, now: Millis, members: &[Member]) {
+        self.reported = None;
         self.replace_links(now, |peer| {
             peer.kind == PeerKind::Member && members.iter().all(|member| member.id != peer.id)
         });

@@ -9,6 +9,7 @@ use crate::peer::greeting::{Greeting, GreetingError, Hello, went_on_without};
 use crate::peer::link::{Direction, Link, LinkError, LinkStage};
 use crate::peer::peer::{Outgoing, Peer, PeerKind, is_contact_name};
 use crate::peer::peers::{PeerEvent, Peers};
+use crate::peer::reports::REPORTS_LEVEL;
 use crate::peer::seal::SealError;
 use crate::raft::members::Member;
 use crate::raft::types::{NodeId, ProcessId};
@@ -272,6 +273,8 @@ impl Peers {
         let link = self.link_mut(key);
         link.handle_greeted(now, id, process_id);
         link.header_form = HeaderForm::for_level(hello.member.level_max);
+        link.reads_reports = hello.member.level_max >= REPORTS_LEVEL;
+        self.reported = None;
         self.record_connected(now, hello, remote);
         Ok(())
     }

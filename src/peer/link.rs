@@ -13,6 +13,7 @@ use crate::peer::frame::{FrameError, HeaderForm};
 use crate::peer::greeting::{Greeting, GreetingError};
 use crate::peer::seal::{Seal, SealError};
 use crate::peer::send_queue::SendQueue;
+use crate::raft::message::Report;
 use crate::raft::types::{NodeId, ProcessId};
 use crate::secrets::{Keyring, Secret};
 use crate::util::time::Millis;
@@ -121,6 +122,10 @@ pub(super) struct Link {
     pub(super) output: SendQueue,
     /// The form of the headers that this node sends. The other side's welcome decides it.
     pub(super) header_form: HeaderForm,
+    /// The other side of this outgoing link knows the message with reports. Its welcome decides that.
+    pub(super) reads_reports: bool,
+    /// The last reports that were sent or received on this link.
+    pub(super) reports: Vec<Report>,
     /// On a sealed link: bytes that are ready for the socket.
     wire: Buffer,
     /// The socket may have more to read. Events are edge-triggered, so this is reported only once.
@@ -152,6 +157,8 @@ impl Link {
             seal: Seal::None,
             output: SendQueue::default(),
             header_form: HeaderForm::Named,
+            reads_reports: false,
+            reports: Vec::new(),
             wire: Buffer::new(),
             is_readable: false,
             is_writable: is_connected,

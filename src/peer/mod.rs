@@ -16,6 +16,7 @@
 //! | how messages are received and sent | `peers.rs`, `link.rs`, `send_queue.rs` |
 //! | how they are encoded | [`frame`], `short_header.rs` |
 //! | how a link starts, and which nodes are refused | [`greeting`] (format, checks), `handshake.rs` (steps) |
+//! | how each node learns the roles and links of the others | `reports.rs` |
 //! | what happens when `keva recover` has split a cluster | `related_clusters.rs` |
 //!
 //! Nodes that share a secret encrypt and authenticate their links ([`seal`]). Without a secret, any process
@@ -34,6 +35,7 @@ pub(crate) mod link;
 pub(crate) mod peer;
 pub(crate) mod peers;
 pub(crate) mod related_clusters;
+mod reports;
 pub mod seal;
 mod send_queue;
 mod shared_names;

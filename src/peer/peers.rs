@@ -8,7 +8,7 @@ use std::rc::Rc;
 use crate::limits::{
     ELECTION_TIMEOUT_MS_MIN, GREETING_BYTES_MAX, GREETING_TIMEOUT_MS, PEER_REDIAL_MS_MAX, PEER_REDIAL_MS_MIN,
     PEER_SEND_BYTES_MAX, PEER_SILENCE_HEARTBEATS, PEER_SILENCE_MS_MAX, READ_BYTES_MAX,
-    REFUSALS_REMEMBERED_MAX,
+    REFUSALS_REMEMBERED_MAX, REPORTED_PEERS_MAX,
 };
 use crate::metrics::Traffic;
 use crate::net::slab::{Key, Slab};
@@ -21,8 +21,8 @@ use crate::peer::greeting::{Greeting, Identity};
 use crate::peer::link::{Direction, Link, LinkError, LinkStage};
 use crate::peer::peer::Peer;
 use crate::raft::members::Member;
-use crate::raft::message::{Envelope, Message};
-use crate::raft::types::{NodeId, ProcessId};
+use crate::raft::message::{Envelope, Message, Report};
+use crate::raft::types::{NodeId, ProcessId, RoleName};
 use crate::replica::bootstrap::PeerInfo;
 use crate::replica::join_list::ListClaim;
 use crate::util::rng::Rng;
@@ -121,6 +121,9 @@ pub struct Peers {
     pub(super) logged_troubles: BTreeSet<(String, String)>,
     /// By node name: when a node of a related cluster (one that began with the same data) was last seen.
     pub(super) related_nodes: BTreeMap<String, Millis>,
+    /// The role and the full disk with which this node last sent reports. `None`: a link, a member or a report
+    /// has changed since.
+    pub(super) reported: Option<(RoleName, bool)>,
     scratch: Vec<u8>,
     /// Bytes received and sent on all links.
     pub traffic: Rc<Traffic>,
@@ -159,6 +162,7 @@ impl Peers {
             refusals: BTreeMap::new(),
             logged_troubles: BTreeSet::new(),
             related_nodes: BTreeMap::new(),
+            reported: None,
             scratch: vec![0; READ_BYTES_MAX],
             traffic: Rc::default(),
         };
@@ -313,7 +317,7 @@ impl Peers {
                     let Some((envelope, len)) = frame else { break };
                     link.input.consume(len);
                     link.unreported_since = None;
-                    self.handle_envelope(now, peer, envelope)?;
+                    self.handle_envelope(now, key, peer, envelope)?;
                 }
                 LinkStage::Up(..) if link.input.is_empty() => break,
                 LinkStage::Up(..) => {
@@ -324,7 +328,13 @@ impl Peers {
         Ok(())
     }
 
-    fn handle_envelope(&mut self, now: Millis, peer: NodeId, envelope: Envelope) -> Result<(), LinkError> {
+    fn handle_envelope(
+        &mut self,
+        now: Millis,
+        key: Key,
+        peer: NodeId,
+        envelope: Envelope,
+    ) -> Result<(), LinkError> {
         if envelope.from != peer || envelope.to != self.identity.own.id {
             return Err(LinkError::RefusedHere(format!(
                 "{} sent a message from {} to {} on its own link to {}",
@@ -343,8 +353,20 @@ impl Peers {
                 self.update_moved(member);
             }
         }
-        self.events.push_back(PeerEvent::Message(envelope));
+        match envelope.message {
+            Message::Reports { reports } => self.keep_reports(key, reports),
+            _ => self.events.push_back(PeerEvent::Message(envelope)),
+        }
         Ok(())
+    }
+
+    fn keep_reports(&mut self, key: Key, mut reports: Vec<Report>) {
+        // They are passed on, and must fit in a frame together with those of all other peers.
+        for report in &mut reports {
+            report.reaches.truncate(REPORTED_PEERS_MAX);
+        }
+        self.link_mut(key).reports = reports;
+        self.reported = None;
     }
 
     /// Takes the address that another node reports for `member`.
@@ -398,6 +420,7 @@ impl Peers {
     /// Closes a link, and handles the consequences for its peer.
     pub(super) fn fail(&mut self, now: Millis, key: Key, error: LinkError) {
         let Some(link) = self.links.remove(key) else { return };
+        self.reported = None;
         match (link.direction, link.stage) {
             (Direction::Outgoing(peer), LinkStage::Up(..)) => {
                 self.outgoing_closed(now, peer, link.is_stable(now), error);

@@ -5,7 +5,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::raft::entry::Entries;
 use crate::raft::members::Member;
 use crate::raft::storage::SnapshotMeta;
-use crate::raft::types::{EntryId, Index, NodeId, ProcessId, Term, counter};
+use crate::raft::types::{EntryId, Index, NodeId, ProcessId, RoleName, Term, counter};
 use crate::util::time::LogicalTime;
 
 /// The number of a heartbeat round. A response to round N confirms the reads of all rounds up to N, because
@@ -249,6 +249,24 @@ pub enum Message {
         /// The leader's commit index.
         commit_index: Index,
     },
+    /// The state of the sender and of its peers, for the status. It never leaves the module `peer`.
+    Reports {
+        /// The sender's own report, and those that it has from their authors.
+        reports: Vec<Report>,
+    },
+}
+
+/// What a node says about itself.
+#[derive(Clone, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
+pub struct Report {
+    /// The node.
+    pub id: NodeId,
+    /// Its role.
+    pub role: RoleName,
+    /// Its disk has no space for more data.
+    pub is_full: bool,
+    /// The members to which its link is up.
+    pub reaches: Vec<NodeId>,
 }
 
 fn logical_time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<LogicalTime, D::Error> {
@@ -410,6 +428,7 @@ impl Message {
             | Message::Removed
             | Message::Remove { .. }
             | Message::RemoveResponse { .. }
+            | Message::Reports { .. }
             | Message::Join { .. }
             | Message::JoinResponse { .. } => MessageClass::AnyTerm,
         }

@@ -257,12 +257,13 @@ impl<S: Storage> Raft<S> {
             }
             Message::ReadIndexResponse { context, index } => self.handle_read_response(from, context, index),
             Message::TimeoutNow => self.handle_timeout_now(now, from)?,
-            // Not part of the protocol: `Replica` handles these.
+            // Not part of the protocol: `Replica` or the links handle these.
             Message::AppendAbridged { .. }
             | Message::Forward { .. }
             | Message::Renew { .. }
             | Message::RenewResponse { .. }
             | Message::Renewed { .. }
+            | Message::Reports { .. }
             | Message::TransferLeader { .. }
             | Message::TransferLeaderResponse { .. }
             | Message::StartKnown { .. }

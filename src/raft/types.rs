@@ -84,7 +84,7 @@ pub struct HardState {
 }
 
 /// A node's role (paper, figure 4).
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 pub enum RoleName {
     /// Follows a leader, or waits for one.
     Follower,

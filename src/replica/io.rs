@@ -5,10 +5,11 @@ use crate::kv::command::Write;
 pub use crate::kv::history::{Change, ChangeKind, History};
 pub use crate::kv::history_page::{HistoryPage, HistoryQuery, HistoryScope, ListedChange};
 pub use crate::kv::item::Item;
-pub use crate::kv::lines::ListedWaiter;
+pub use crate::kv::lines::{LinesPage, ListedWaiter};
 pub use crate::kv::outcome::{Applied, OperationResult, Refusal, TransactionResult};
 pub use crate::kv::page::{Listed, Page};
 pub use crate::kv::range::KeyRange;
+pub use crate::kv::selection::{Filter, Folder, SelectedPage, Selection, Values};
 pub use crate::kv::store::Store;
 pub use crate::kv::tokens::{AddedToken, StoredToken, TOKENS_LEVEL, TokenChange, Tokens};
 pub use crate::kv::version::{Before, Position};
@@ -45,7 +46,7 @@ pub enum Request {
     List {
         /// The keys to list.
         range: KeyRange,
-        /// A page or a count.
+        /// What is returned.
         listing: Listing,
         /// How fresh the answer must be.
         consistency: Consistency,
@@ -116,7 +117,7 @@ impl Request {
 }
 
 /// What a listing returns.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Listing {
     /// One page of keys.
     Page {
@@ -124,6 +125,13 @@ pub enum Listing {
         limit: usize,
         /// Whether values are returned too. They then count towards the size of the page.
         with_values: bool,
+    },
+    /// One page with folders, a filter or previews.
+    Selected(Box<Selection>),
+    /// One page of the lines in which writes wait.
+    Lines {
+        /// The maximum number of lines.
+        limit: usize,
     },
     /// All keys with their values, in one page of up to `WHOLE_RANGE_BYTES_MAX`.
     Whole,
@@ -164,6 +172,10 @@ pub enum Outcome {
     Value(Option<Item>),
     /// A page of keys.
     Page(Page),
+    /// A page with folders, a filter or previews.
+    Selected(Box<SelectedPage>),
+    /// A page of lines.
+    Lines(LinesPage),
     /// The number of keys.
     Count(u64),
     /// The waiters, in order.

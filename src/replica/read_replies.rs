@@ -14,8 +14,8 @@ pub const READ_BYTES_PER_TURN_MAX: usize = 2 << 20;
 
 /// Bytes that each reply counts for in addition to its content.
 const ANSWER_OVERHEAD_BYTES: usize = 256;
-/// Bytes that each version counts for that a page of changes may have looked at.
-const SCANNED_VERSION_BYTES: usize = 32;
+/// Bytes that each version or line counts for that a page may have looked at.
+const SCANNED_RECORD_BYTES: usize = 32;
 
 /// The outcome of a read of one key, and its size in bytes.
 fn value_reply(item: Option<Item>) -> (Outcome, usize) {
@@ -55,7 +55,21 @@ impl<S: NodeStorage> Replica<S> {
                 let bytes = page.bytes();
                 (Outcome::Page(page), bytes)
             }
-            Request::Waiters { .. } if self.level() < COORDINATION_LEVEL => (Outcome::UpgradeNeeded, 0),
+            Request::List { range, listing: Listing::Selected(selection), .. } => {
+                let page = self.store.select(&range, &selection);
+                let bytes = page.scanned_bytes + page.keys.bytes();
+                (Outcome::Selected(Box::new(page)), bytes)
+            }
+            Request::Waiters { .. } | Request::List { listing: Listing::Lines { .. }, .. }
+                if self.level() < COORDINATION_LEVEL =>
+            {
+                (Outcome::UpgradeNeeded, 0)
+            }
+            Request::List { range, listing: Listing::Lines { limit }, .. } => {
+                let page = self.store.lines_page(&range, limit);
+                let bytes = page.bytes + self.store.lines().count() * SCANNED_RECORD_BYTES;
+                (Outcome::Lines(page), bytes)
+            }
             Request::Waiters { key, .. } => {
                 let waiters = self.store.waiters(&key);
                 let bytes = waiters.iter().map(|waiter| ANSWER_OVERHEAD_BYTES + waiter.value.len()).sum();
@@ -89,7 +103,7 @@ impl<S: NodeStorage> Replica<S> {
         let page = self.store.changes_page(query);
         let bytes: usize = page.changes.iter().map(|change| change.bytes(query.with_values)).sum();
         let scanned_max = self.store.versions().count().min(SCANNED_VERSIONS_MAX);
-        (Outcome::History(page), bytes + scanned_max * SCANNED_VERSION_BYTES)
+        (Outcome::History(page), bytes + scanned_max * SCANNED_RECORD_BYTES)
     }
 
     /// Continues to count keys for the waiting count requests, one request at a time.

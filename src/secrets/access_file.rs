@@ -54,12 +54,13 @@ impl AccessFile {
     fn to_text(&self, path: &Path) -> String {
         // After a line break, curl would read the rest of the name as an option.
         let shown = path.to_string_lossy().replace(char::is_control, "?");
-        let mut text =
-            format!("# For curl -K {shown}, and for KEVA_ACCESS_FILE={shown}\n{}", self.token_line());
-        if !self.pins.is_empty() {
-            text.extend([&self.pins_line(), INSECURE, HTTPS_BY_DEFAULT]);
-        }
-        text + &AccessNotes::default().updated(&self.notes, &self.pins).generated_lines()
+        new_text(&shown, &self.token_line(), &self.pins, &self.notes)
+    }
+
+    /// The content of a new file, which is complete once a line with a token is appended.
+    #[must_use]
+    pub fn text_without_token(pins: &[Pin], notes: &AccessNotes) -> String {
+        new_text("FILE", "", pins, notes)
     }
 
     /// Puts this token, these pins and these notes into `bytes`, which were parsed as `old`. The other lines
@@ -82,7 +83,9 @@ impl AccessFile {
                 // Without a pinned key, curl must verify the certificate. A group of letters, such as -sk,
                 // goes as a whole.
                 CurlLine::Pins(_) | CurlLine::Insecure if loses_pins => Some(String::new()),
-                CurlLine::Pins(pins) => Some(substitute(&text, &pins, &self.pins_value(), self.pins_line())),
+                CurlLine::Pins(pins) => {
+                    Some(substitute(&text, &pins, &pins_value(&self.pins), pins_line(&self.pins)))
+                }
                 CurlLine::Other if has_new_notes && is_generated(&text) => Some(String::new()),
                 CurlLine::Insecure | CurlLine::Other => None,
             };
@@ -94,7 +97,7 @@ impl AccessFile {
 
         let mut added = String::new();
         if has_pins && !had_pins {
-            added.extend([&self.pins_line(), INSECURE]);
+            added.extend([&pins_line(&self.pins), INSECURE]);
         }
         // The old token may have been replaced because curl had sent it unencrypted.
         let is_new_token = self.token != old.token;
@@ -114,14 +117,6 @@ impl AccessFile {
 
     fn token_line(&self) -> String {
         format!("header = \"{BEARER}{}\"\n", self.token.as_str())
-    }
-
-    fn pins_line(&self) -> String {
-        format!("pinnedpubkey = \"{}\"\n", self.pins_value())
-    }
-
-    fn pins_value(&self) -> String {
-        self.pins.iter().map(Pin::to_string).collect::<Vec<String>>().join(";")
     }
 
     /// Reads the file.
@@ -174,6 +169,23 @@ impl AccessFile {
         let pins = pins.ok_or("its pinnedpubkey is not a list of public keys")?;
         Ok(AccessFile { token, pins, notes })
     }
+}
+
+/// `name` is what the first comment calls the file.
+fn new_text(name: &str, token_line: &str, pins: &[Pin], notes: &AccessNotes) -> String {
+    let mut text = format!("# For curl -K {name}, and for KEVA_ACCESS_FILE={name}\n{token_line}");
+    if !pins.is_empty() {
+        text.extend([&pins_line(pins), INSECURE, HTTPS_BY_DEFAULT]);
+    }
+    text + &AccessNotes::default().updated(notes, pins).generated_lines()
+}
+
+fn pins_line(pins: &[Pin]) -> String {
+    format!("pinnedpubkey = \"{}\"\n", pins_value(pins))
+}
+
+fn pins_value(pins: &[Pin]) -> String {
+    pins.iter().map(Pin::to_string).collect::<Vec<String>>().join(";")
 }
 
 /// Reads a file as UTF-8. Bytes of another encoding stay as they are: curl accepts them, for example in

@@ -318,6 +318,8 @@ impl<S: NodeStorage> Node<S> {
             self.peers.set_members(self.now, configuration.members());
         }
 
+        self.peers.send_reports(self.now, raft.role(), raft.storage().is_full());
+
         let leader_changed = self.tracker.update(self.now, &self.replica);
         if leader_changed || members_changed {
             self.context.set_names(self.tracker.own_name(), self.tracker.leader());

@@ -52,11 +52,16 @@ impl<S: NodeStorage> NodeState for Node<S> {
         let is_founder = raft.is_member() && raft.configuration_index().0 == 0;
         let nodes = if is_founder { raft.configuration().members() } else { self.tracker.members() };
         let troubles = self.replica.troubles(self.now);
+        let own_report = self.peers.own_report(status.role, status.is_full);
+        let report_of = |id| if id == status.id { Some(&own_report) } else { self.peers.report_of(id) };
+        let leader_report = status.leader.and_then(report_of);
+
         let mut members = Vec::new();
         for node in nodes {
             let mut links = self.peers.status().chain([self.peers.own_status()]);
             let link = links.find(|link| link.id == node.id);
-            members.push(Member::new(self.now, &status, nodes, node, link).with(&troubles));
+            let member = Member::new(self.now, &status, nodes, node, link).with(&troubles);
+            members.push(member.with_report(report_of(node.id), leader_report, nodes));
         }
 
         NodeView {

@@ -258,7 +258,9 @@ impl<S> NodeSetup<'_, S> {
         let host = if has_address { &self.node.address } else { &self.node.identity };
         let https_address =
             if allows_plain_http { None } else { Some(host_and_port(host, self.node.user_port)) };
-        Access::guarded(file_tokens.chain(root_tokens), anonymous, https_address).with_secrets(secret_hashes)
+        Access::guarded(file_tokens.chain(root_tokens), anonymous, https_address)
+            .with_secrets(secret_hashes)
+            .with_trust(self.config.trust())
     }
 }
 

@@ -18,6 +18,8 @@ JsonObject = dict[str, Any]
 
 HISTORY_OF_KEY = {"KeyHistory", "RevOfKey", "AfterChange", "ChangeLimit", "PreviousValues"}
 ONLY_WITH_HEAD = {"Watch", "Since", "LastEventId", "UntilAbsent", "Waiters", *HISTORY_OF_KEY}
+# With these, too, hardly any random listing would be valid.
+ONLY_APART = {"Folders", "Contains", "HasTtl", "Preview", "Lines"}
 # Even a malformed header is ignored: Idempotency-Key with renew, and Last-Event-ID without watch.
 UNCHECKED = {"postKey": "Renew", "headKey": "LastEventId", "headKeys": "LastEventId"}
 
@@ -44,17 +46,20 @@ CHOICES: dict[str, list[list[str]]] = {
         ["KeyHistory", "RevOfKey", "Consistency"],
     ],
     "listKeys": [
+        ["Folders", "Preview", "Limit"],
         ["Count", "IfMatch"],
         ["Limit", "IfNoneMatch"],
         ["Limit", "WaitForAny"],
+        ["Contains", "HasTtl", "Preview", "Limit"],
         ["PrefixHistory", "Limit"],
+        ["Lines", "Limit"],
     ],
     "headKeys": [["Count", "IfMatch"], ["Limit", "IfNoneMatch"], ["Watch"]],
 }
 # If one of these parameters stays, every request has those of the others that stay, too.
 NEEDS = {"Renew": {"Renew", "Ttl"}, "WaitInLine": {"IfAbsent", "Slots"}}
 # With one of these parameters, limit must be a number.
-WITHOUT_STREAM = {"WaitForAny", "PrefixHistory"}
+WITHOUT_STREAM = {"WaitForAny", "PrefixHistory", "Preview", "Lines"}
 ALWAYS = {"Key", "Timeout", "IdempotencyKey", "Prefix", "Start", "End", "After"}
 
 
@@ -75,6 +80,8 @@ def before_load_schema(context: object, raw_schema: JsonObject) -> None:
         parameters = operation.get("parameters", [])
         if method == "get":
             parameters = [parameter for parameter in parameters if name_of(parameter) not in ONLY_WITH_HEAD]
+        if operation["operationId"] in ("listKeys", "headKeys") and not is_apart:
+            parameters = [parameter for parameter in parameters if name_of(parameter) not in ONLY_APART]
         left_out = UNCHECKED.get(operation["operationId"])
         if left_out and not is_apart:
             parameters = [parameter for parameter in parameters if name_of(parameter) != left_out]
@@ -104,6 +111,8 @@ def keep_only(raw_schema: JsonObject, operation: JsonObject, kept: set[str]) -> 
         kept = kept - {"IdempotencyKey"}
     if "PrefixHistory" in kept:
         kept = kept - {"Start", "End", "After"}
+    if "Folders" in kept:
+        kept = kept - {"Start", "End"}
 
     components = raw_schema["components"]["parameters"]
     required = {name for needing in kept for name in NEEDS.get(needing, ())}

@@ -183,6 +183,8 @@ fn check_frame(old: &[u8]) -> (Envelope, usize) {
         }
         // Only a cluster of level 3 sends these.
         Message::Renew { .. } | Message::Renewed { .. } | Message::AppendAbridged { .. } => {}
+        // Only nodes that support level 3 get this.
+        Message::Reports { .. } => {}
         _ => level_1::check_header(&envelope),
     }
 

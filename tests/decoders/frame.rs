@@ -5,18 +5,18 @@ use keva::kv::payload::Payload;
 use keva::kv::session::WriteId;
 use keva::limits::{
     COUNTER_MAX, ELECTION_TIMEOUT_MS_MAX, FRAME_BYTES_MAX, FRAME_HEADER_BYTES_MAX, IDENTITY_BYTES_MAX,
-    NODES_MAX,
+    NODES_MAX, REPORTED_PEERS_MAX,
 };
 use keva::net::buffer::Buffer;
 use keva::peer::frame::{FRAME_PREFIX_BYTES, FrameError, HeaderForm, decode_frame, encode_frame};
 use keva::raft::entry::Entries;
 use keva::raft::members::Member;
 use keva::raft::message::{
-    AppendOutcome, Envelope, JoinError, Message, ReadContext, ReadRound, RemoveError, SnapshotOutcome,
-    TransferError, Trouble,
+    AppendOutcome, Envelope, JoinError, Message, ReadContext, ReadRound, RemoveError, Report,
+    SnapshotOutcome, TransferError, Trouble,
 };
 use keva::raft::storage::{SnapshotMeta, StorageError};
-use keva::raft::types::{EntryId, Incarnation, Index, NodeId, ProcessId, Term};
+use keva::raft::types::{EntryId, Incarnation, Index, NodeId, ProcessId, RoleName, Term};
 use keva::util::rng::Rng;
 use keva::util::time::{LogicalTime, Millis};
 
@@ -32,7 +32,7 @@ use support::memory_storage::MemoryStorage;
 const HEADER_COST_BYTES: usize = 8 << 10;
 
 /// Kinds of messages.
-pub(crate) const KINDS: u64 = 28;
+pub(crate) const KINDS: u64 = 29;
 
 fn message(rng: &mut Rng, kind: u64) -> Message {
     let id = EntryId::new(Term(rng.range(0, 300)), Index(rng.range(0, 70_000)));
@@ -99,6 +99,13 @@ fn message(rng: &mut Rng, kind: u64) -> Message {
             let entries = Entries::decode(entries::valid(rng)).expect("valid");
             let parts = entries.iter().map(|entry| entry.bytes().to_vec()).collect();
             Message::AppendAbridged { prev: id, last: entries.last(), parts, commit_index: index }
+        }
+        28 => {
+            let role = [RoleName::Follower, RoleName::PreCandidate, RoleName::Candidate, RoleName::Leader]
+                [below(rng, 4)];
+            let report =
+                Report { id: NodeId(index.0), role, is_full: one_in(rng, 2), reaches: vec![NodeId(2)] };
+            Message::Reports { reports: vec![report; below(rng, 3) + 1] }
         }
         _ => {
             let entries = Entries::decode(entries::valid(rng)).expect("valid");
@@ -286,4 +293,17 @@ fn the_longest_list_of_moved_members_fits_in_a_frame() {
     let mut bytes = Vec::new();
     encode_frame(&envelope, HeaderForm::Named, &mut bytes);
     assert!(bytes.len() <= FRAME_PREFIX_BYTES + FRAME_HEADER_BYTES_MAX);
+}
+
+#[test]
+fn the_reports_of_the_largest_cluster_fit_in_a_frame() {
+    let id = NodeId(u64::MAX);
+    let report =
+        Report { id, role: RoleName::PreCandidate, is_full: true, reaches: vec![id; REPORTED_PEERS_MAX] };
+    let message = Message::Reports { reports: vec![report; 1 + REPORTED_PEERS_MAX] };
+    let envelope = Envelope { from: id, to: id, term: Term(0), message };
+
+    let mut bytes = Vec::new();
+    encode_frame(&envelope, HeaderForm::Named, &mut bytes);
+    assert_eq!(decode_frame(&bytes, id, id), Ok(Some((envelope, bytes.len()))));
 }

@@ -1,12 +1,15 @@
 //! Writes that wait in line: `?if_absent&wait`, `?slots`, and `?waiters`.
 
 use keva::replica::io::{NotApplied, Outcome};
+use keva::secrets::Token;
 use serde_json::json;
 
+use crate::rights::{self, bearer, rights};
 use support::http::{Answer, Client, VALUE_BYTES_MAX, get, parse, put, request};
 use support::pipe::Pipe;
 
 const LOCK: &str = "lock?if_absent&wait=1m";
+const WRITER: &str = "127.0.0.1";
 const ONCE: &str = "Idempotency-Key: once\r\n";
 
 fn path(target: &str) -> String {
@@ -206,11 +209,66 @@ fn waiters_are_listed_as_text_and_as_json() {
     assert_eq!(waiters(&mut client, "loc"), "");
 
     let expected = json!({"revision": 4, "waiters": [
-        {"place": 1, "key": "lock", "joined": 3, "node": "host1", "value": "host 1\n"},
-        {"place": 2, "key": "lock", "joined": 4, "node": "host1", "value": "b"},
+        {"place": 1, "key": "lock", "joined": 3, "node": "host1", "writer": WRITER, "value": "host 1\n"},
+        {"place": 2, "key": "lock", "joined": 4, "node": "host1", "writer": WRITER, "value": "b"},
     ]});
     for target in ["lock?waiters", "lock?waiters&consistency=stale&timeout=1s"] {
         assert_eq!(client.tell("GET", &path(target), "Accept: application/json\r\n", "").json(), expected);
+    }
+}
+
+#[test]
+fn all_lines_below_a_prefix_are_listed_in_pages() {
+    let mut client = with_holder();
+    client.ask(put("builds/a", ""));
+    let _waiters = [(LOCK, "1"), ("builds/z?slots=1&wait=1m", "2"), ("builds/y?slots=1&wait=1m", "3")]
+        .map(|(target, value)| join(&mut client, target, "", value));
+    let mut lines =
+        |query: &str| client.tell("GET", &format!("/v1/storage/keys?waiters{query}"), "", "").json();
+
+    let builds = json!({"line": "builds/", "waiters": [
+        {"place": 1, "key": "builds/z", "joined": 5, "node": "host1", "writer": WRITER, "value": "2"},
+        {"place": 2, "key": "builds/y", "joined": 6, "node": "host1", "writer": WRITER, "value": "3"},
+    ]});
+    let lock = json!({"line": "lock", "waiters": [
+        {"place": 1, "key": "lock", "joined": 4, "node": "host1", "writer": WRITER, "value": "1"},
+    ]});
+    assert_eq!(lines(""), json!({"revision": 6, "lines": [builds, lock], "next": null}));
+    assert_eq!(lines("&limit=1"), json!({"revision": 6, "lines": [builds], "next": "builds/"}));
+    for query in ["&limit=1&after=builds/", "&prefix=lo&consistency=stale"] {
+        assert_eq!(lines(query), json!({"revision": 6, "lines": [lock], "next": null}), "{query}");
+    }
+    assert_eq!(lines("&prefix=none")["lines"], json!([]));
+}
+
+#[test]
+fn a_line_with_long_values_ends_its_page_but_is_whole() {
+    let mut client = with_holder();
+    client.ask(put("other", ""));
+    let long = "x".repeat(VALUE_BYTES_MAX);
+    let _waiters = [LOCK, LOCK, "other?if_absent&wait=1m"].map(|target| join(&mut client, target, "", &long));
+
+    let page = client.tell("GET", "/v1/storage/keys?waiters", "", "").json();
+    assert_eq!(page["lines"][0]["waiters"][1]["place"], 2);
+    assert_eq!((page["lines"].get(1), &page["next"]), (None, &json!("lock")));
+}
+
+#[test]
+fn only_a_client_that_may_write_the_key_sees_who_waits() {
+    let writer = Token::random();
+    let reader = Token::random();
+    let mut client =
+        rights::client(&[(&writer, rights(&[], &["lock"])), (&reader, rights(&[""], &[]))], None);
+    client.tell("PUT", &path(LOCK), &bearer(&writer), "holder");
+    let _waiter = join(&mut client, LOCK, &bearer(&writer), "next");
+
+    for (token, expected) in [(&writer, Some(&json!("web"))), (&reader, None)] {
+        let headers = bearer(token) + "Accept: application/json\r\n";
+        let of_key = client.tell("GET", &path("lock?waiters"), &headers, "").json();
+        let of_prefix = client.tell("GET", "/v1/storage/keys?prefix=lock&waiters", &headers, "").json();
+        assert_eq!(of_key["waiters"][0]["value"], "next");
+        assert_eq!(of_key["waiters"][0].get("writer"), expected);
+        assert_eq!(of_prefix["lines"][0]["waiters"], of_key["waiters"]);
     }
 }
 

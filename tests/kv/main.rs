@@ -12,6 +12,7 @@ mod memory;
 mod model;
 mod parts;
 mod payloads;
+mod selection;
 mod snapshots;
 mod strategies;
 mod tokens;

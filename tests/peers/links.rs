@@ -15,7 +15,7 @@ use keva::peer::{PeerEvent, Peers};
 use keva::raft::entry::Entries;
 use keva::raft::members::Member;
 use keva::raft::message::{Envelope, Message, ReadContext};
-use keva::raft::types::{EntryId, Incarnation, Index, NodeId, ProcessId, Term};
+use keva::raft::types::{EntryId, Incarnation, Index, NodeId, ProcessId, RoleName, Term};
 use keva::secrets::Keyring;
 use keva::server::clock::Clock;
 use keva::util::time::Millis;
@@ -193,6 +193,40 @@ pub(crate) fn run_until(nodes: &mut [Node], what: &str, mut is_done: impl FnMut(
 pub(crate) fn run_for(nodes: &mut [Node], time_ms: u64) {
     let end = nodes[0].now.after(time_ms);
     run_until(nodes, "a while to pass", |nodes| nodes[0].now >= end);
+}
+
+#[test]
+fn reports_are_sent_once_and_only_to_nodes_that_know_them() {
+    let mut nodes = cluster(3);
+    let sender = nodes[0].id();
+    let mut older = identity(nodes[2].id(), 2);
+    older.own.level_max = 2;
+    let others = others(&ports_of(&nodes), older.own.id);
+    let links_before = nodes[0].links_made();
+    nodes[2].reset_peers(older, &others);
+    run_until(&mut nodes, "the link to the older node", |nodes| {
+        nodes[0].links_made() > links_before && nodes[0].is_connected_to(nodes[2].id())
+    });
+
+    for (role, is_full) in [(RoleName::Follower, false), (RoleName::Leader, false), (RoleName::Leader, true)]
+    {
+        let now = nodes[0].now;
+        nodes[0].peers.send_reports(now, role, is_full);
+        let own = nodes[0].peers.own_report(role, is_full);
+        run_until(&mut nodes, "the report", |nodes| nodes[1].peers.report_of(NodeId(sender)) == Some(&own));
+
+        let sent_bytes = nodes[0].peers.traffic.sent.get();
+        nodes[0].peers.send_reports(now, role, is_full);
+        nodes[0].peers.flush(now);
+        assert_eq!(nodes[0].peers.traffic.sent.get(), sent_bytes, "nothing has changed");
+    }
+
+    // This message arrives after any report.
+    let last = read_index(sender, nodes[2].id(), 1);
+    nodes[0].send_envelope(&last);
+    let last = PeerEvent::Message(last);
+    run_until(&mut nodes, "a later message", |nodes| nodes[2].seen.contains(&last));
+    assert_eq!(nodes[2].peers.report_of(NodeId(sender)), None);
 }
 
 #[test]

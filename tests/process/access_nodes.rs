@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use keva::secrets::AccessFile;
 
-use crate::access::{assert_fails, start, succeed};
+use crate::access::{assert_fails, bearer, start, succeed};
 use crate::program::{keva, outcome, read, write};
 use support::caller::Running;
 use support::cluster::{Cluster, ClusterOptions, wait_until};
@@ -81,6 +81,40 @@ fn the_file_is_enough_while_a_node_is_down_and_its_list_is_read_again() {
         let (code, _, errors) = outcome(command);
         assert!(code == 1 && errors.contains(&first) && !errors.contains("access file"), "{errors}");
     }
+}
+
+#[test]
+fn a_node_gives_the_file_that_keva_access_writes() {
+    let cluster = start(ClusterOptions::new(3));
+    succeed(&cluster, "access add root");
+    let written = AccessFile::read(&cluster.directory().join("root.access")).expect("it was written");
+    let token_line = format!("header = \"Authorization: {}\"\n", bearer(&cluster, "root.access"));
+    let curl = |file: &str, path: &str| {
+        let mut curl = Command::new("curl");
+        curl.args([
+            "-q",
+            "-fsS",
+            "--noproxy",
+            "*",
+            "-K",
+            file,
+            &format!("{}{path}", cluster.client_address(1)),
+        ]);
+        let (code, output, errors) = outcome(curl.current_dir(cluster.directory()));
+        assert_eq!(code, 0, "{errors}");
+        output
+    };
+
+    let text = curl("root.access", "/v1/access?file");
+    assert!(AccessFile::parse(&text).is_err_and(|problem| problem.contains("no token")), "{text}");
+    let text = text + &token_line;
+    let given = AccessFile::parse(&text).expect("now it has a token");
+    assert_eq!((&given.pins, &given.notes.nodes), (&written.pins, &written.notes.nodes));
+    assert!(given.notes.authority(&given.pins[0]).is_some(), "{text}");
+
+    write(cluster.directory().join("web.access"), text);
+    assert!(curl("web.access", "/v1/whoami").contains(r#""name":"root""#));
+    run(cluster.directory(), "put app/a 1 --timeout 4m");
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! What real nodes report about their cluster, and how they respond without a majority.
 
-use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, wait_for};
+use serde_json::{Value, json};
+
+use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, wait_for, wait_until};
 use support::http_message::Answer;
 
 const K: &str = "/v1/storage/key/k";
@@ -101,4 +103,41 @@ fn every_node_describes_the_cluster_and_transfers_leadership() {
         assert_eq!(answer.header("Keva-Leader"), Some(&*name(to)));
         assert_eq!(cluster.client(asked).ask("GET", "/v1/cluster/leader", &[], b"").text(), answer.text());
     }
+}
+
+/// Waits until each of the nodes `asked` shows this `seen` for the three members.
+fn wait_until_seen(cluster: &Cluster, asked: &[usize], expected: &[Value; 3]) {
+    for node in asked {
+        wait_until(&format!("node {node} to show {expected:?}"), || {
+            let page = cluster.client(*node).ask("GET", "/v1/cluster", &[], b"").json();
+            (0..3).all(|member| page["members"][member]["seen"] == expected[member])
+        });
+    }
+}
+
+#[test]
+fn every_node_shows_the_same_roles_and_links() {
+    let mut cluster = Cluster::start_with(&ClusterOptions::new(3).wait_time(LONG_WAIT_TIME).relayed());
+    let leader = cluster.leader();
+    let [one, two] = cluster.others(leader)[..] else { panic!("three nodes") };
+    let with_links = |has_link: &dyn Fn(usize, usize) -> bool| {
+        [0, 1, 2].map(|node| {
+            let reached = (0..3).filter(|other| *other != node && has_link(node, *other));
+            let reaches: Vec<String> = reached.map(|other| format!("host{}", other + 1)).collect();
+            let role = if node == leader { "leader" } else { "follower" };
+            json!({"role": role, "behind": 0, "disk_full": false, "reaches": reaches})
+        })
+    };
+    let healthy = with_links(&|_, _| true);
+    wait_until_seen(&cluster, &[0, 1, 2], &healthy);
+
+    cluster.relays().cut(one, two);
+    wait_until_seen(&cluster, &[0, 1, 2], &with_links(&|from, to| from == leader || to == leader));
+    cluster.relays().heal();
+    wait_until_seen(&cluster, &[0, 1, 2], &healthy);
+
+    cluster.node(two).kill();
+    let mut without_two = with_links(&|_, to| to != two);
+    without_two[two] = json!({"role": null, "behind": null, "disk_full": null, "reaches": null});
+    wait_until_seen(&cluster, &[leader, one], &without_two);
 }

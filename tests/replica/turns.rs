@@ -58,7 +58,7 @@ fn answers_of_one_turn_are_bounded() {
     for n in 0..40 {
         let request = match n % 2 {
             0 => read_of("k", Consistency::Stale),
-            _ => stale(&KeyRange::default(), page),
+            _ => stale(&KeyRange::default(), page.clone()),
         };
         submit(&mut replica, n, request);
     }

@@ -75,6 +75,15 @@ impl Relays {
         self.hold(|sender, receiver| group.contains(&sender) != group.contains(&receiver));
     }
 
+    /// Breaks the connections between two nodes, and lets no new one through.
+    pub fn cut(&self, one: usize, other: usize) {
+        let is_between = |from, to| [from, to] == [one, other] || [from, to] == [other, one];
+        self.hold(is_between);
+        for link in self.links.iter().filter(|link| is_between(link.from, link.to)) {
+            link.breaks.fetch_add(1, Ordering::SeqCst);
+        }
+    }
+
     /// Delivers everything that this node sends and is sent later by so many milliseconds.
     pub fn delay(&self, node: usize, delay_ms: u32) {
         self.directions(|sender, receiver, direction| {

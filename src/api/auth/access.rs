@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use crate::api::auth::credentials::LastToken;
 use crate::api::auth::grant::{Grant, KnownToken, NOT_ALLOWED, Source};
-use crate::config::{ROOT, Rights};
+use crate::config::{ROOT, Rights, Trust};
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
 use crate::http::status::Status;
@@ -30,6 +30,8 @@ pub struct Access {
     plaintext: Option<Rc<Grant>>,
     /// The stored tokens that `grants` was made from.
     stored: RefCell<Tokens>,
+    /// How clients verify the nodes.
+    pub(super) trust: Trust,
 }
 
 /// A refusal that rests on the stored tokens. The token may just have been added, or have been given more
@@ -53,6 +55,7 @@ impl Default for Access {
             anonymous,
             plaintext: None,
             stored: RefCell::default(),
+            trust: Trust::default(),
         }
     }
 }
@@ -97,6 +100,12 @@ impl Access {
             self.add_local(hash, grant);
         }
         self
+    }
+
+    /// Sets what access files say about the nodes' certificates.
+    #[must_use]
+    pub fn with_trust(self, trust: Trust) -> Access {
+        Access { trust, ..self }
     }
 
     fn add_local(&mut self, hash: TokenHash, grant: Grant) {

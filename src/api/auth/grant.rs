@@ -191,7 +191,7 @@ impl Grant {
 
     /// 401 makes browsers prompt for a password and scripts send one. Plaintext would expose it, so that gets
     /// 403.
-    fn token_needed(&self) -> Problem {
+    pub(super) fn token_needed(&self) -> Problem {
         let detail = "this needs a token: create FILE with keva access add, then use curl -K FILE \
                       https://... or keva --access-file FILE";
         if self.https_address.is_some() {

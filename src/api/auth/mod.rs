@@ -1,7 +1,9 @@
 //! Who may do what: the rights of tokens, and the routes that store tokens.
 
 pub(crate) mod access;
+mod access_file;
 pub(crate) mod credentials;
 pub(crate) mod grant;
 mod rights;
 pub(crate) mod tokens;
+pub(crate) mod whoami;

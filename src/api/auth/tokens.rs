@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::action::{Action, Routed, Subject, Submission};
 use crate::api::auth::access::Access;
+use crate::api::auth::access_file::FileResponder;
 use crate::api::auth::grant::{KnownToken, Source};
 use crate::api::keys::write::WriteResponder;
 use crate::api::request::HttpRequest;
@@ -12,7 +13,6 @@ use crate::api::request::headers::{ALLOW_READ, check_body, check_method, idempot
 use crate::api::request::query::Query;
 use crate::api::responder::{Answer, NodeState, Responder};
 use crate::config::{ROOT, Rights, check_identity};
-use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response};
 use crate::http::status::Status;
@@ -46,11 +46,16 @@ struct TokenJson<'a> {
     source: &'static str,
 }
 
-/// Parses a request for the list.
-pub(crate) fn route_list(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
-    check_method(head, ALLOW_READ)?;
-    let timeout_ms = Query::parse(query, &["timeout"])?.timeout_ms()?;
-    let submission = Submission::once(Request::Barrier, timeout_ms, ListResponder);
+/// Parses a request for the list, or for an access file.
+pub(crate) fn route_list(request: &HttpRequest<'_>, query: &str) -> Result<Action, Problem> {
+    check_method(request.head, ALLOW_READ)?;
+    let query = Query::parse(query, &["file", "timeout"])?;
+    let timeout_ms = query.timeout_ms()?;
+    let submission = if query.flag("file")? {
+        Submission::once(Request::Barrier, timeout_ms, FileResponder::new(request))
+    } else {
+        Submission::once(Request::Barrier, timeout_ms, ListResponder)
+    };
     Ok(Action::Submit(Submission { subject: Subject::Tokens, ..submission }))
 }
 

@@ -3,7 +3,9 @@
 use std::io::Write as _;
 
 use crate::api::action::{Action, Routed};
+use crate::api::auth::grant::Grant;
 use crate::api::failure::wait_outcome_unknown;
+use crate::api::keys::listing_format::json_page;
 use crate::api::keys::write::{Precondition, WriteResponder};
 use crate::api::request::HttpRequest;
 use crate::api::request::condition::{condition, refuse_conditions};
@@ -13,7 +15,7 @@ use crate::api::request::headers::{
 use crate::api::request::query::{Query, bad_parameter, shortened};
 use crate::api::responder::{Answer, NodeState, Responder, failure};
 use crate::http::head::RequestHead;
-use crate::http::json::{WRITE_TO_MEMORY, write_string, write_value};
+use crate::http::json::{WRITE_TO_MEMORY, write_list, write_optional, write_string, write_value};
 use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, SANDBOX, TEXT};
 use crate::http::status::Status;
@@ -21,8 +23,7 @@ use crate::kv::command::{
     Acquisition, Command, Condition, Matcher, Renewal, RenewalTarget, Write, slot_prefix,
 };
 use crate::limits::SLOTS_MAX;
-use crate::raft::types::Index;
-use crate::replica::io::{ListedWaiter, Outcome, Reply, Request};
+use crate::replica::io::{KeyRange, ListedWaiter, Listing, Outcome, Reply, Request};
 use crate::util::percent::{percent_encode, percent_encode_value};
 
 /// `POST /v1/storage/key/KEY?renew`.
@@ -176,7 +177,7 @@ impl Responder for WaitersResponder {
     fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
         let Outcome::Waiters(waiters) = &reply.outcome else { unreachable!("{reply:?} is not of waiters") };
         let response = if self.is_json {
-            Response::new(Status::OK, JSON, waiters_json(waiters, reply.revision, node))
+            Response::new(Status::OK, JSON, waiters_json(waiters, &reply, node))
         } else {
             Response::new(Status::OK, TEXT, waiters_text(waiters))
         };
@@ -198,22 +199,63 @@ fn waiters_text(waiters: &[ListedWaiter]) -> Vec<u8> {
     body
 }
 
-fn waiters_json(waiters: &[ListedWaiter], revision: Index, node: &dyn NodeState) -> Vec<u8> {
-    let mut body = format!("{{\"revision\":{revision},\"waiters\":[").into_bytes();
-    for (position, waiter) in waiters.iter().enumerate() {
-        if position > 0 {
-            body.push(b',');
-        }
-        write!(body, "{{\"place\":{},\"key\":", waiter.place).expect(WRITE_TO_MEMORY);
-        write_string(&waiter.key, &mut body);
-        write!(body, ",\"joined\":{},\"node\":", waiter.joined).expect(WRITE_TO_MEMORY);
-        match node.members().iter().find(|member| member.id == waiter.owner.origin) {
-            Some(member) => write_string(&member.name, &mut body),
-            None => body.extend_from_slice(b"null"),
-        }
-        write_value(&waiter.value, &mut body);
-        body.push(b'}');
-    }
-    body.extend_from_slice(b"]}\n");
+fn waiters_json(waiters: &[ListedWaiter], reply: &Reply, node: &dyn NodeState) -> Vec<u8> {
+    let mut body = format!("{{\"revision\":{}", reply.revision).into_bytes();
+    write_waiters(waiters, node, &node.grant(reply.ticket), &mut body);
+    body.extend_from_slice(b"}\n");
     body
+}
+
+/// Writes a comma and the field `waiters`.
+fn write_waiters(waiters: &[ListedWaiter], node: &dyn NodeState, grant: &Grant, out: &mut Vec<u8>) {
+    write_list("waiters", waiters, out, |waiter, out| {
+        write!(out, "{{\"place\":{},\"key\":", waiter.place).expect(WRITE_TO_MEMORY);
+        write_string(&waiter.key, out);
+        write!(out, ",\"joined\":{},\"node\":", waiter.joined).expect(WRITE_TO_MEMORY);
+        let origin = node.members().iter().find(|member| member.id == waiter.owner.origin);
+        write_optional(origin.map(|member| member.name.as_str()), out);
+
+        if let Some(attribution) = &waiter.attribution
+            && let Some(writer) = grant.visible_writer(&waiter.key, attribution)
+        {
+            out.extend_from_slice(b",\"writer\":");
+            write_string(writer, out);
+        }
+        write_value(&waiter.value, out);
+        out.push(b'}');
+    });
+}
+
+/// `GET /v1/storage/keys?waiters`.
+pub(super) fn list_lines(
+    head: &RequestHead<'_, '_>,
+    range: KeyRange,
+    query: &Query<'_>,
+) -> Result<Action, Problem> {
+    query.refuse_with("waiters", &["count", "since", "values", "wait", "watch"])?;
+    refuse_conditions(head, "leave them out to list the waiters")?;
+    let listing = Listing::Lines { limit: query.limit()? };
+    let request = Request::List { range, listing, consistency: query.consistency()? };
+    Ok(Action::once(request, query.timeout_ms()?, LinesResponder))
+}
+
+#[derive(Debug)]
+struct LinesResponder;
+
+impl Responder for LinesResponder {
+    fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
+        let Outcome::Lines(page) = &reply.outcome else { unreachable!("{reply:?} is not of lines") };
+        let grant = node.grant(reply.ticket);
+        let next = if page.has_more { page.lines.last().map(|(name, _)| name.as_str()) } else { None };
+
+        let response = json_page(reply.revision, next, |body| {
+            write_list("lines", &page.lines, body, |(name, waiters), body| {
+                body.extend_from_slice(b"{\"line\":");
+                write_string(name, body);
+                write_waiters(waiters, node, &grant, body);
+                body.push(b'}');
+            });
+        });
+        Ok(response.at(reply.revision))
+    }
 }

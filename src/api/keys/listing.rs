@@ -2,10 +2,13 @@
 
 use crate::api::action::{Action, Stream, StreamHead, StreamSource, Wait, WaitTarget};
 use crate::api::auth::grant::Grant;
-use crate::api::keys::coordination::renew_prefix;
+use crate::api::keys::coordination::{list_lines, renew_prefix};
 use crate::api::keys::follow::watch;
 use crate::api::keys::history::prefix_history;
-use crate::api::keys::listing_format::{ListingForm, StreamedListing, tagged, write_count, write_key};
+use crate::api::keys::listing_format::{
+    ListingForm, StreamedListing, json_page, tagged, text_page, write_count, write_key,
+};
+use crate::api::keys::selection::{self, SELECTING};
 use crate::api::keys::write::WriteResponder;
 use crate::api::request::HttpRequest;
 use crate::api::request::condition::{check_read_conditions, read_condition, refuse_conditions};
@@ -13,7 +16,7 @@ use crate::api::request::headers::{check_method, idempotency_key, preferred, pre
 use crate::api::request::query::{Query, bad_parameter};
 use crate::api::responder::{Answer, ListWaiter, NodeState, Responder};
 use crate::http::head::RequestHead;
-use crate::http::json::write_string;
+use crate::http::json::write_list;
 use crate::http::problem::Problem;
 use crate::http::response::{JSON, JSON_LINES, Response, SANDBOX, TEXT};
 use crate::http::status::Status;
@@ -21,7 +24,6 @@ use crate::kv::command::{Command, Condition, Matcher, Write};
 use crate::limits::KEY_BYTES_MAX;
 use crate::raft::types::Index;
 use crate::replica::io::{KeyRange, Listing, Outcome, Page, Reply, Request};
-use crate::util::percent::{percent_encode, percent_encoded};
 use crate::util::time::LogicalTime;
 use crate::watch::{Subscription, WaitFor, WatchKind};
 
@@ -29,17 +31,22 @@ const ALLOW: &str = "GET, HEAD, POST, DELETE";
 const PARAMETERS: &[&str] = &[
     "after",
     "consistency",
+    "contains",
     "count",
     "end",
+    "folders",
+    "has_ttl",
     "history",
     "limit",
     "prefix",
+    "preview",
     "rev",
     "since",
     "start",
     "timeout",
     "values",
     "wait",
+    "waiters",
     "watch",
 ];
 
@@ -62,6 +69,8 @@ fn list(request: &HttpRequest<'_>, query: &str) -> Result<Action, Problem> {
     let head = request.head;
     let query = Query::parse(query, PARAMETERS)?;
     if query.flag("history")? {
+        query.refuse_with("history", SELECTING)?;
+        query.refuse_with("history", &["waiters"])?;
         return prefix_history(request, bound(&query, "prefix")?, &query);
     }
     query.refuse_without("history", &["rev"])?;
@@ -72,6 +81,10 @@ fn list(request: &HttpRequest<'_>, query: &str) -> Result<Action, Problem> {
         end: bound(&query, "end")?,
         after: bound(&query, "after")?,
     };
+    if query.flag("waiters")? {
+        query.refuse_with("waiters", SELECTING)?;
+        return list_lines(head, range, &query);
+    }
     if query.get("limit") == Some("all") {
         return list_all(head, &query, range);
     }
@@ -80,10 +93,12 @@ fn list(request: &HttpRequest<'_>, query: &str) -> Result<Action, Problem> {
     let form = form(head, &query)?;
     let consistency = query.consistency()?;
     let timeout_ms = query.timeout_ms()?;
-    let responder = ListingResponder { form, condition: read_condition(head, &query)? };
+    let responder =
+        ListingResponder { listing: listing.clone(), form, condition: read_condition(head, &query)? };
 
     if query.flag("watch")? {
         query.refuse_with("watch", &["count", "limit", "values", "wait"])?;
+        query.refuse_with("watch", SELECTING)?;
         return watch(head, &query, range);
     }
     // A client without a revision to compare with gets the current listing at once.
@@ -105,6 +120,7 @@ fn list(request: &HttpRequest<'_>, query: &str) -> Result<Action, Problem> {
 /// Parses a request for all keys of a range, as a stream.
 fn list_all(head: &RequestHead<'_, '_>, query: &Query<'_>, range: KeyRange) -> Result<Action, Problem> {
     query.refuse_with("limit=all", &["count", "wait", "watch"])?;
+    query.refuse_with("limit=all", SELECTING)?;
     let with_values = query.flag("values")?;
     let is_json = with_values || preferred(head, &STREAM_FORMATS) > 0;
     if head.is_http_10 && !is_json {
@@ -126,8 +142,13 @@ fn list_all(head: &RequestHead<'_, '_>, query: &Query<'_>, range: KeyRange) -> R
 fn listing(query: &Query<'_>) -> Result<Listing, Problem> {
     let with_values = query.flag("values")?;
     if !query.flag("count")? {
+        if let Some(selection) = selection::parse(query, bound(query, "contains")?)? {
+            return Ok(Listing::Selected(Box::new(selection)));
+        }
         return Ok(Listing::Page { limit: query.limit()?, with_values });
     }
+
+    query.refuse_with("count", SELECTING)?;
     if with_values || query.get("limit").is_some() {
         return Err(bad_parameter("count gives a number and no keys; leave limit and values out"));
     }
@@ -136,7 +157,7 @@ fn listing(query: &Query<'_>) -> Result<Listing, Problem> {
 
 /// Only JSON has a place for values.
 fn form(head: &RequestHead<'_, '_>, query: &Query<'_>) -> Result<ListingForm, Problem> {
-    let is_json = query.flag("values")? || prefers_json(head);
+    let is_json = query.flag("values")? || query.flag("preview")? || prefers_json(head);
     Ok(if is_json { ListingForm::Json } else { ListingForm::Text })
 }
 
@@ -206,6 +227,7 @@ fn deleted_prefix(query: &Query<'_>) -> Result<String, Problem> {
 /// Answers with a page or a count of keys.
 #[derive(Debug)]
 struct ListingResponder {
+    listing: Listing,
     form: ListingForm,
     /// As for a key, but compared with the revision of the listing.
     condition: Condition,
@@ -218,9 +240,17 @@ impl Responder for ListingResponder {
             return Ok(tagged(response, revision));
         }
         let response = match (&reply.outcome, self.form) {
-            (Outcome::Page(page), ListingForm::Text) => text(page),
+            (Outcome::Page(page), ListingForm::Text) => {
+                text_page(page.iter().map(|listed| listed.key), next(page))
+            }
             (Outcome::Page(page), ListingForm::Json) => {
                 json(page, revision, node.time(), &node.grant(reply.ticket))
+            }
+            (Outcome::Selected(page), ListingForm::Text) => selection::text(page),
+            (Outcome::Selected(page), ListingForm::Json)
+                if let Listing::Selected(selection) = &self.listing =>
+            {
+                selection::json(page, selection, revision, node.time(), &node.grant(reply.ticket))
             }
             (Outcome::Count(keys), form) => count(*keys, form, revision),
             _ => unreachable!("{reply:?} is not of a listing"),
@@ -245,33 +275,11 @@ fn next(page: &Page) -> Option<&str> {
     if page.has_more { page.last_key() } else { None }
 }
 
-fn text(page: &Page) -> Response {
-    let mut body = Vec::with_capacity(page.key_bytes() + page.len());
-    for listed in page.iter() {
-        percent_encode(listed.key, &mut body);
-        body.push(b'\n');
-    }
-    let next = next(page).map(percent_encoded);
-    Response { next, policy: Some(SANDBOX), ..Response::new(Status::OK, TEXT, body) }
-}
-
 /// `time` is the logical time, from which the remaining TTLs are computed.
 fn json(page: &Page, revision: Index, time: LogicalTime, grant: &Grant) -> Response {
-    let mut body = format!("{{\"revision\":{revision},\"keys\":[").into_bytes();
-    for (position, listed) in page.iter().enumerate() {
-        if position > 0 {
-            body.push(b',');
-        }
-        write_key(&listed, time, grant, &mut body);
-    }
-
-    body.extend_from_slice(b"],\"next\":");
-    match next(page) {
-        Some(key) => write_string(key, &mut body),
-        None => body.extend_from_slice(b"null"),
-    }
-    body.extend_from_slice(b"}\n");
-    Response { policy: Some(SANDBOX), ..Response::new(Status::OK, JSON, body) }
+    json_page(revision, next(page), |body| {
+        write_list("keys", page.iter(), body, |listed, body| write_key(&listed, time, grant, body));
+    })
 }
 
 /// The response to `?count`.

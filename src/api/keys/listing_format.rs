@@ -1,4 +1,4 @@
-//! The bytes of a listing: one key of it, and the whole stream of `?limit=all`.
+//! The bytes of a listing: one key of it, a page, and the whole stream of `?limit=all`.
 //!
 //! ```text
 //! {"key":"app/x","revision":8419,"size":4,"value":"text"}
@@ -15,12 +15,13 @@ use std::rc::Rc;
 use crate::api::auth::grant::Grant;
 use crate::api::keys::value::ttl_s;
 use crate::api::request::condition::check_read_conditions;
-use crate::http::json::{WRITE_TO_MEMORY, write_attribution, write_string, write_value};
-use crate::http::response::Response;
+use crate::http::json::{WRITE_TO_MEMORY, write_attribution, write_optional, write_string, write_value};
+use crate::http::response::{JSON, Response, SANDBOX, TEXT};
+use crate::http::status::Status;
 use crate::kv::command::Condition;
 use crate::raft::types::Index;
 use crate::replica::io::{Item, KeyRange, Listed};
-use crate::util::percent::percent_encode;
+use crate::util::percent::{percent_encode, percent_encoded};
 use crate::util::time::LogicalTime;
 
 /// The format of a listing.
@@ -57,6 +58,31 @@ impl StreamedListing {
 #[must_use]
 pub fn tagged(response: Response, revision: Index) -> Response {
     Response { etag: Some(revision), is_negotiated: true, ..response.at(revision) }
+}
+
+/// A page as text. `next` is where the next page continues.
+pub(super) fn text_page<'a>(names: impl Iterator<Item = &'a str>, next: Option<&str>) -> Response {
+    let mut body = Vec::new();
+    for name in names {
+        percent_encode(name, &mut body);
+        body.push(b'\n');
+    }
+    let next = next.map(percent_encoded);
+    Response { next, policy: Some(SANDBOX), ..Response::new(Status::OK, TEXT, body) }
+}
+
+/// A page as JSON. `write_fields` writes what stands between `revision` and `next`.
+pub(super) fn json_page(
+    revision: Index,
+    next: Option<&str>,
+    write_fields: impl FnOnce(&mut Vec<u8>),
+) -> Response {
+    let mut body = format!("{{\"revision\":{revision}").into_bytes();
+    write_fields(&mut body);
+    body.extend_from_slice(b",\"next\":");
+    write_optional(next, &mut body);
+    body.extend_from_slice(b"}\n");
+    Response { policy: Some(SANDBOX), ..Response::new(Status::OK, JSON, body) }
 }
 
 /// Writes the stream of a [`StreamedListing`] in pieces.
@@ -116,6 +142,45 @@ impl ListingWriter {
 ///
 /// The commands print these objects unchanged, so the order of the fields is part of their output.
 pub(super) fn write_key(listed: &Listed<'_>, time: LogicalTime, grant: &Grant, out: &mut Vec<u8>) {
+    begin_key(listed, time, grant, out);
+    if let Some(value) = listed.value {
+        write_value(value, out);
+    }
+    out.push(b'}');
+}
+
+/// Like [`write_key`], for a key that is listed with the beginning of its value.
+pub(super) fn write_key_with_preview(
+    listed: &Listed<'_>,
+    time: LogicalTime,
+    grant: &Grant,
+    out: &mut Vec<u8>,
+) {
+    begin_key(listed, time, grant, out);
+    out.extend_from_slice(b",\"preview\":");
+    write_optional(preview(listed.value.unwrap_or_default(), listed.size), out);
+    out.push(b'}');
+}
+
+/// The whole characters in the `beginning` of a value of `size` bytes. `None` if they are not text. The rest
+/// of the value has no say, because it may be long.
+fn preview(beginning: &[u8], size: u64) -> Option<&str> {
+    if beginning.contains(&0) {
+        return None;
+    }
+
+    let is_cut = size > beginning.len() as u64;
+    match std::str::from_utf8(beginning) {
+        Ok(text) => Some(text),
+        Err(error) if is_cut && error.error_len().is_none() => {
+            std::str::from_utf8(&beginning[..error.valid_up_to()]).ok()
+        }
+        Err(_) => None,
+    }
+}
+
+/// Writes the object of a key up to its value.
+fn begin_key(listed: &Listed<'_>, time: LogicalTime, grant: &Grant, out: &mut Vec<u8>) {
     out.extend_from_slice(b"{\"key\":");
     write_string(listed.key, out);
     write_number(b",\"revision\":", listed.revision.0, out);
@@ -126,10 +191,6 @@ pub(super) fn write_key(listed: &Listed<'_>, time: LogicalTime, grant: &Grant, o
     if let Some(attribution) = listed.attribution {
         write_attribution(grant.visible_writer(listed.key, attribution), attribution.time_s, out);
     }
-    if let Some(value) = listed.value {
-        write_value(value, out);
-    }
-    out.push(b'}');
 }
 
 fn write_number(label: &[u8], number: u64, out: &mut Vec<u8>) {

@@ -8,6 +8,7 @@ pub(crate) mod history;
 pub(crate) mod key;
 pub(crate) mod listing;
 pub mod listing_format;
+mod selection;
 pub(crate) mod transaction;
 pub mod transaction_json;
 pub(crate) mod value;

@@ -5,7 +5,7 @@ use serde::{Serialize, Serializer};
 use crate::metrics::{Responses, StorageUse, Traffic, TurnTimes};
 use crate::peer::PeerLinkStatus;
 use crate::raft::members;
-use crate::raft::message::Trouble;
+use crate::raft::message::{Report, Trouble};
 use crate::raft::quorum::majority;
 use crate::raft::types::{Index, NodeId};
 use crate::replica::io::{InFlight, MemberStatus, ReplicaStatus};
@@ -144,6 +144,7 @@ pub struct Member<'a> {
     pub(crate) lag: Option<u64>,
     pub(crate) last_contact_ms: Option<u64>,
     pub(crate) version: Option<&'a str>,
+    pub(crate) seen: Seen<'a>,
     #[serde(skip)]
     pub(crate) status: MemberStatus,
     /// It is a voter that lost its data. A new node with the same name is about to replace it.
@@ -158,6 +159,17 @@ pub struct Member<'a> {
     /// The problems that the leader reports for the member.
     #[serde(skip)]
     pub(crate) trouble: Trouble,
+}
+
+/// What every node knows of a member alike. All is null if it is down, or runs a release without reports.
+#[derive(Clone, Default, Serialize, Debug)]
+pub(crate) struct Seen<'a> {
+    role: Option<&'static str>,
+    /// The entries that it lacks, as the leader says. 0 while it keeps up, so that writes cause no reports.
+    behind: Option<u64>,
+    disk_full: Option<bool>,
+    /// The members to which its link is up.
+    reaches: Option<Vec<&'a str>>,
 }
 
 impl<'a> Member<'a> {
@@ -202,6 +214,7 @@ impl<'a> Member<'a> {
             lag: match_index.map(|index| status.last_index.0.saturating_sub(index.0)),
             last_contact_ms: last_contact.map(|time| now - time),
             version: if is_own { Some(env!("KEVA_VERSION")) } else { link.and_then(|link| link.version) },
+            seen: Seen::default(),
             status: member_status,
             is_lost,
             refusal: link.and_then(|link| link.refusal),
@@ -216,6 +229,33 @@ impl<'a> Member<'a> {
         if let Some(trouble) = troubles.iter().find(|trouble| trouble.id == self.number) {
             self.trouble = *trouble;
         }
+        self
+    }
+
+    /// Adds what the member says about itself. Call it after [`Member::with`]. `leader` is the leader's report:
+    /// a leader without one may be too old to tell who is behind.
+    #[must_use]
+    pub fn with_report(
+        mut self,
+        report: Option<&Report>,
+        leader: Option<&Report>,
+        members: &'a [members::Member],
+    ) -> Member<'a> {
+        let Some(report) = report else { return self };
+        let is_silent = self.trouble.silent_ms.is_some();
+        // The links of a frozen process or a vanished host stay up for a while, and so does its last report.
+        if is_silent && leader.is_some_and(|leader| report.reaches.contains(&leader.id)) {
+            return self;
+        }
+
+        let keeps_up = leader.is_some() && !is_silent && self.trouble.lag.is_none();
+        let reached = members.iter().filter(|member| report.reaches.contains(&member.id));
+        self.seen = Seen {
+            role: Some(report.role.as_str()),
+            behind: if keeps_up { Some(0) } else { self.trouble.lag },
+            disk_full: Some(report.is_full),
+            reaches: Some(reached.map(|member| member.name.as_str()).collect()),
+        };
         self
     }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use serde::Deserialize;
 
 use crate::cli::admin::founding::fetch_after_founding;
-use crate::cli::admin::token::{ClusterFiles, pins};
+use crate::cli::admin::token::ClusterFiles;
 use crate::cli::admin::token_request::list_tokens;
 use crate::cli::client::endpoint::Endpoint;
 use crate::cli::client::reply::UNAUTHORIZED;
@@ -100,7 +100,7 @@ impl Credentials {
         }
         notes.authorities = config.secrets.authorities();
 
-        Credentials { tokens, pins: pins(&config), notes, secrets: config.secrets }
+        Credentials { tokens, pins: config.trust().pins(), notes, secrets: config.secrets }
     }
 
     /// Finds a token that the nodes accept.

@@ -1,6 +1,5 @@
 //! Finds the nodes that `keva access add` writes into an access file.
 
-use std::net::IpAddr;
 use std::path::Path;
 
 use serde::Deserialize;
@@ -10,7 +9,7 @@ use crate::cli::client::Client;
 use crate::cli::client::endpoint::Endpoint;
 use crate::cli::client::request::Request;
 use crate::cli::process::output::warn;
-use crate::config::host_and_port;
+use crate::config::{member_address, nodes_for_clients};
 use crate::secrets::AccessNotes;
 
 #[derive(Deserialize)]
@@ -23,15 +22,6 @@ struct MemberJson {
     identity: String,
     address: String,
     user_port: u16,
-}
-
-impl MemberJson {
-    /// A node that no peer has seen yet does not know its address, but it is named after its host.
-    fn client_address(&self) -> String {
-        let is_unknown = self.address.parse().is_ok_and(|address: IpAddr| address.is_unspecified());
-        let host = if is_unknown { &self.identity } else { &self.address };
-        host_and_port(host, self.user_port)
-    }
 }
 
 /// Asks the cluster for its nodes. Empty if it does not tell: the token is of use without them.
@@ -60,22 +50,13 @@ pub(super) fn dropped_node_warning(path: &Path, old: &AccessNotes, nodes: &[Stri
     ))
 }
 
-/// The members' addresses. If the endpoint that `answered` is none of them, it comes first: it may be a
-/// proxy, or the only address that is valid outside the nodes' own network.
+/// The nodes for the file, each with the scheme that it needs.
 fn node_list(answered: &Endpoint, members: &[MemberJson], credentials: &Credentials) -> Vec<String> {
-    let mut endpoints = Vec::new();
-    for member in members {
-        let Ok(endpoint) = answered.for_node(&member.client_address()) else { continue };
-        let means_another_host = endpoint.is_local() && !answered.is_local();
-        if !means_another_host {
-            endpoints.push(endpoint);
-        }
-    }
-
-    let is_member = endpoints.iter().any(|endpoint| answered.leads_to(endpoint));
-    if !is_member && !answered.is_local() {
-        endpoints.insert(0, answered.clone());
-    }
+    let addresses =
+        members.iter().map(|member| member_address(&member.identity, &member.address, member.user_port));
+    let addresses = nodes_for_clients(&answered.to_string(), addresses, |address| {
+        answered.for_node(address).is_ok_and(|endpoint| answered.leads_to(&endpoint))
+    });
 
     // Pins show that the nodes have TLS, even if the administrator has not used it. Every node takes http://
     // from its own host, so there only the administrator's file shows that other hosts need it too.
@@ -84,14 +65,11 @@ fn node_list(answered: &Endpoint, members: &[MemberJson], credentials: &Credenti
         answered.is_plain() && credentials.notes.nodes.iter().any(|node| is_plain_and_remote(node));
 
     let mut nodes = Vec::new();
-    for endpoint in endpoints {
+    for address in addresses {
+        let Ok(endpoint) = answered.for_node(&address) else { continue };
         let is_plain = endpoint.is_plain() || lacks_tls;
         let scheme = if is_plain && !has_pins { "http://" } else { "" };
-        let node = format!("{scheme}{endpoint}");
-        // A lost node and its replacement have the same address.
-        if !nodes.contains(&node) {
-            nodes.push(node);
-        }
+        nodes.push(format!("{scheme}{endpoint}"));
     }
     nodes
 }

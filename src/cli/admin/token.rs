@@ -8,7 +8,7 @@ use clap::Args;
 use crate::cli::failure::Failure;
 use crate::cli::process::output::{warn, warn_unless_private};
 use crate::config::{Config, ROOT, TokenSettings, pattern_hint};
-use crate::secrets::{AccessFile, AccessNotes, Keyring, Pin, Token, is_public};
+use crate::secrets::{AccessFile, AccessNotes, Keyring, Token, is_public};
 use crate::util::files::read_small;
 use crate::util::text::decode;
 
@@ -67,12 +67,6 @@ impl RightsOptions {
             }
         }
     }
-}
-
-/// The pins by which clients verify the nodes. There are none for the operator's own certificate, which has
-/// another key.
-pub(crate) fn pins(config: &Config) -> Vec<Pin> {
-    if config.access.certificate_files.is_some() { Vec::new() } else { config.secrets.pins() }
 }
 
 /// The nodes and the CA for the file of `keva token`. A file that names nodes keeps them: keva.toml need not
@@ -226,7 +220,7 @@ impl TokenArguments {
 
     /// `old` is the current content of the file, if the file is to be replaced.
     fn write_file(&self, config: &Config, token: Token, old: Option<&AccessFile>) -> Result<(), Failure> {
-        let pins = pins(config);
+        let pins = config.trust().pins();
         let has_own_certificate = config.access.certificate_files.is_some();
         let needs_pins = !config.trusts_network && !has_own_certificate;
         let had_pins = old.is_some_and(|old| !old.pins.is_empty());

@@ -40,6 +40,7 @@ impl Checks {
             | Message::Renew { .. }
             | Message::RenewResponse { .. }
             | Message::Renewed { .. }
+            | Message::Reports { .. }
             | Message::TransferLeader { .. }
             | Message::TransferLeaderResponse { .. } => false,
         };

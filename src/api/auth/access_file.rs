@@ -1,0 +1,51 @@
+//! `/v1/access?file`: an access file for this cluster, to which the client adds a token of its own making.
+
+use crate::api::request::HttpRequest;
+use crate::api::request::target::authority;
+use crate::api::responder::{Answer, NodeState, Responder};
+use crate::config::{host_and_port, member_address, nodes_for_clients, parse_host_and_port};
+use crate::http::response::{Response, SANDBOX, TEXT};
+use crate::http::status::Status;
+use crate::replica::io::Reply;
+use crate::secrets::{AccessFile, AccessNotes};
+
+const HTTP_PORT: u16 = 80;
+const HTTPS_PORT: u16 = 443;
+
+#[derive(Debug)]
+pub(super) struct FileResponder {
+    /// The host and port at which the client has reached this node.
+    asked_at: String,
+}
+
+impl FileResponder {
+    pub(super) fn new(request: &HttpRequest<'_>) -> FileResponder {
+        let default_port = if request.is_tls { HTTPS_PORT } else { HTTP_PORT };
+        let named = String::from_utf8_lossy(authority(request.head));
+        let asked_at = match parse_host_and_port(&named, default_port) {
+            Some((host, port)) => host_and_port(&host, port),
+            None => String::from("localhost"),
+        };
+        FileResponder { asked_at }
+    }
+}
+
+impl Responder for FileResponder {
+    fn respond(&self, _reply: Reply, node: &dyn NodeState) -> Answer {
+        let view = node.view();
+        let members = view.members.iter();
+        let addresses =
+            members.map(|member| member_address(member.identity, member.address, member.user_port));
+        let nodes = nodes_for_clients(&self.asked_at, addresses, |address| address == self.asked_at);
+
+        let trust = &node.access().trust;
+        let scheme = if trust.offers_tls { "" } else { "http://" };
+        let notes = AccessNotes {
+            nodes: nodes.iter().map(|address| format!("{scheme}{address}")).collect(),
+            endpoint: Vec::new(),
+            authorities: trust.secrets.authorities(),
+        };
+        let text = AccessFile::text_without_token(&trust.pins(), &notes);
+        Ok(Response { policy: Some(SANDBOX), ..Response::new(Status::OK, TEXT, text) })
+    }
+}

@@ -1,0 +1,66 @@
+//! What an access file tells a client about the nodes: where they are, and how to verify them.
+
+use std::net::IpAddr;
+
+use super::node::{host_and_port, parse_host_and_port};
+use crate::limits::USER_PORT_DEFAULT;
+use crate::secrets::{Keyring, Pin};
+use crate::util::loopback::is_loopback;
+
+/// How clients verify the nodes.
+#[derive(Clone, Default, Debug)]
+pub struct Trust {
+    /// The nodes' keys and their CAs are derived from these.
+    pub secrets: Keyring,
+    /// The nodes show the operator's certificate.
+    pub has_own_certificate: bool,
+    /// Clients can use `https://`.
+    pub offers_tls: bool,
+}
+
+impl Trust {
+    /// The keys to pin. There are none for the operator's own certificate, which has another key.
+    #[must_use]
+    pub fn pins(&self) -> Vec<Pin> {
+        if self.has_own_certificate { Vec::new() } else { self.secrets.pins() }
+    }
+}
+
+/// The `host:port` of a member. A node that no peer has seen yet does not know its address, but it is named
+/// after its host.
+#[must_use]
+pub fn member_address(name: &str, address: &str, user_port: u16) -> String {
+    let is_unknown = address.parse().is_ok_and(|address: IpAddr| address.is_unspecified());
+    let host = if is_unknown { name } else { address };
+    host_and_port(host, user_port)
+}
+
+/// The addresses of `members` that a client can use. If the address that has `answered` leads to none of them,
+/// it comes first: it may be a proxy, or the only address that is valid outside the nodes' own network.
+#[must_use]
+pub fn nodes_for_clients(
+    answered: &str,
+    members: impl Iterator<Item = String>,
+    leads_to: impl Fn(&str) -> bool,
+) -> Vec<String> {
+    let mut nodes: Vec<String> = Vec::new();
+    for address in members {
+        let is_valid = parse_host_and_port(&address, USER_PORT_DEFAULT).is_some();
+        let means_another_host = is_local(&address) && !is_local(answered);
+        // A lost node and its replacement have the same address.
+        if is_valid && !means_another_host && !nodes.contains(&address) {
+            nodes.push(address);
+        }
+    }
+
+    let is_member = nodes.iter().any(|address| leads_to(address));
+    if !is_member && !is_local(answered) {
+        nodes.insert(0, answered.to_owned());
+    }
+    nodes
+}
+
+fn is_local(address: &str) -> bool {
+    let parsed = parse_host_and_port(address, USER_PORT_DEFAULT);
+    parsed.is_some_and(|(host, _)| host == "localhost" || is_loopback(&host))
+}

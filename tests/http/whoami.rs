@@ -1,0 +1,72 @@
+//! `/v1/whoami`, and the access file of `/v1/access?file`.
+
+use keva::config::Rights;
+use keva::secrets::Token;
+use serde_json::json;
+
+use crate::rights::{bearer, client, rights};
+use support::http::Client;
+
+const WHOAMI: &str = "/v1/whoami";
+const LOGIN: &str = "/v1/whoami?login";
+
+#[test]
+fn without_checks_everyone_writes_and_no_one_logs_in() {
+    let expected = json!({"name": null, "read": [], "write": [""], "root": false, "checks_tokens": false});
+    for target in [WHOAMI, LOGIN] {
+        assert_eq!(Client::new().tell("GET", target, "", "").json(), expected);
+    }
+}
+
+#[test]
+fn a_token_has_its_own_rights_and_those_of_everyone() {
+    let narrow = Token::random();
+    let root = Token::random();
+    let tokens = [(&narrow, rights(&["b/", "public/"], &["a/"])), (&root, Rights::all())];
+    let mut client = client(&tokens, Some(rights(&["public/"], &[])));
+
+    let anonymous =
+        json!({"name": null, "read": ["public/"], "write": [], "root": false, "checks_tokens": true});
+    assert_eq!(client.tell("GET", WHOAMI, "", "").json(), anonymous);
+    let web = json!({"name": "web", "read": ["b/", "public/"], "write": ["a/"], "root": false, "checks_tokens": true});
+    assert_eq!(client.tell("GET", LOGIN, &bearer(&narrow), "").json(), web);
+    assert_eq!(client.tell("GET", WHOAMI, &bearer(&root), "").json()["root"], true);
+
+    assert_eq!(client.tell("GET", WHOAMI, &bearer(&Token::random()), "").status, 401);
+    assert_eq!(client.ask("GET /v1/whoami HTTP/1.1\r\nHost: other.example\r\n\r\n").status, 421);
+}
+
+#[test]
+fn login_makes_a_browser_ask_but_never_in_plaintext() {
+    for anonymous in [None, Some(Rights::all())] {
+        let answer = client(&[], anonymous.clone()).tell("GET", LOGIN, "", "");
+        assert_eq!(answer.problem(), (401, "token-needed".into()));
+        assert!(answer.headers.iter().any(|(_, value)| value.starts_with("Basic ")), "{answer:?}");
+
+        let mut remote = client(&[], anonymous);
+        remote.pipe.state().is_plaintext = true;
+        assert_eq!(remote.tell("GET", LOGIN, "", "").problem(), (403, "https-needed".into()));
+    }
+
+    let nobody = json!({"name": null, "read": [], "write": [], "root": false, "checks_tokens": true});
+    assert_eq!(client(&[], None).tell("GET", WHOAMI, "", "").json(), nobody);
+}
+
+/// tests/process compares the pins and the CA with those of `keva access add`.
+#[test]
+fn the_access_file_begins_with_the_address_that_was_asked() {
+    let root = Token::random();
+    let mut client = client(&[(&root, Rights::all())], None);
+    let mut nodes = |host: &str| {
+        let answer =
+            client.ask(format!("GET /v1/access?file HTTP/1.1\r\nHost: {host}\r\n{}\r\n", bearer(&root)));
+        let line = answer.text().lines().find_map(|line| line.strip_prefix("# keva-nodes: "));
+        line.unwrap_or_else(|| panic!("{answer:?}")).to_owned()
+    };
+
+    let members = nodes("localhost:1");
+    assert!(members.starts_with("http://"), "this node has no TLS: {members}");
+    assert_eq!(nodes("proxy.example:8443"), format!("http://proxy.example:8443,{members}"));
+    let first = members.split(',').next().unwrap().strip_prefix("http://").unwrap();
+    assert_eq!(nodes(first), members);
+}
