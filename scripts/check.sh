@@ -33,7 +33,7 @@ Stages, in the order in which they run. Where a script is named, it has --help a
   quick:   format         rustfmt
            scripts        shellcheck, actionlint, and the options of the scripts (tests/scripts.sh)
            python         ruff and mypy
-           javascript     Biome and TypeScript, for the client in "keva help clients"
+           javascript     Biome and TypeScript, for the console and the client in "keva help clients"
            lints          clippy
            units          the quick tests, which need neither a cluster nor a disk; "tests" includes them
   commit:  night-lints    clippy for the separate packages that only the night tier runs
@@ -41,7 +41,7 @@ Stages, in the order in which they run. Where a script is named, it has --help a
            tests          all that "cargo test" runs: units, Raft stories, real processes, the examples of README and
                           help, short runs of the simulator and of chaos
            api            /v1/openapi.json: generated requests, and a generated client (api.sh)
-           browser        the page at / in Chromium
+           browser        the console in Chromium, and axe-core
            alerts         the rules for Prometheus, while nodes are killed
            doors          Terraform, OpenTofu, Prometheus, Caddy and nginx, set up as the help says (tests/doors)
            upgrade        nodes and commands of each earlier release, mixed with these
@@ -175,17 +175,22 @@ check_python() {
 check_javascript() {
     local tools=$FETCHED/javascript
     if ! { get npm && install_javascript_tools tests/javascript/package.json "$tools"; }; then
-        skip "Biome and TypeScript cannot be installed: the client for Node.js was NOT checked; that needs npm and its registry"
+        skip "Biome and TypeScript cannot be installed: the JavaScript files were NOT checked; that needs npm and its registry"
         return 0
     fi
 
     extract_clients "$tools/clients"
     cp tests/process/clients/*.mjs "$tools/clients"
-    cp tests/javascript/{biome,tsconfig}.json "$tools"
+    rm -rf -- "$tools/console" "$tools/browser"
+    mkdir -- "$tools/console" "$tools/browser"
+    cp src/api/page/*.{js,css} "$tools/console"
+    cp tests/process/browser/*.js "$tools/browser"
+    cp tests/javascript/{biome,tsconfig,tsconfig.console}.json "$tools"
     (
         cd -- "$tools"
-        node_modules/.bin/biome ci --colors off --error-on-warnings clients
+        node_modules/.bin/biome ci --colors off --error-on-warnings clients console browser
         node_modules/.bin/tsc
+        node_modules/.bin/tsc --project tsconfig.console.json
     )
 }
 
@@ -337,10 +342,14 @@ check_api() {
 
 check_browser() {
     if ! { get chromium && get certutil && get ip; }; then
-        skip "chromium, certutil or ip is missing: the page at / was NOT tried in a browser"
+        skip "chromium, certutil or ip is missing: the console was NOT tried in a browser"
         return 0
     fi
-    follow cargo test --locked --test process browser -- --ignored
+    if ! { get npm && install_javascript_tools tests/javascript/package.json "$FETCHED/javascript"; }; then
+        skip "axe-core cannot be installed: the console was NOT tried in a browser; that needs npm and its registry"
+        return 0
+    fi
+    KEVA_AXE=$FETCHED/javascript/node_modules/axe-core/axe.min.js follow cargo test --locked --test process browser -- --ignored
 }
 
 check_alerts() {

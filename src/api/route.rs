@@ -41,7 +41,7 @@ fn find(request: &HttpRequest<'_>, target: Target<'_>) -> Result<Routed, Problem
         "/livez" => status::live(head, query),
         "/readyz" => status::ready(head, query),
         "/metrics" => status::metrics(head, query),
-        "/" => status::root(request, query),
+        "/" => status::root(head, query),
         "/help" => status::help_index(head, query),
         _ if let Some(topic) = path.strip_prefix("/help/") => status::help_topic(head, topic, query),
         _ if let Some(route) = tools::route_for(path) => return route(request, target),

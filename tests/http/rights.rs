@@ -363,24 +363,6 @@ fn not_every_idempotency_key_is_separated() {
     }
 }
 
-#[test]
-fn the_page_knows_what_its_reader_may_do() {
-    let token = Token::random();
-    let mut client = client(&[(&token, rights(&["app/"], &["db/"]))], Some(Rights::default()));
-    let mut page = |headers: &str| {
-        let answer = client.tell("GET", "/", &format!("Accept: text/html\r\n{headers}"), "");
-        answer.text().replace("&quot;", "'")
-    };
-    assert!(page("").contains("data-rights=\"{'anonymous':true,'read':[],'write':[]}\""));
-    let own = "data-rights=\"{'anonymous':false,'read':['app/'],'write':['db/']}\"";
-    assert!(page(&bearer(&token)).contains(own));
-    let free = Client::new().tell("GET", "/", "Accept: text/html\r\n", "");
-    assert!(
-        free.text()
-            .contains("{&quot;anonymous&quot;:false,&quot;read&quot;:[],&quot;write&quot;:[&quot;&quot;]}")
-    );
-}
-
 /// A client with a token has the rights of anonymous clients and those of its token. A read right does not allow writes.
 #[test]
 fn a_token_takes_no_rights_away_and_adds_its_own() {

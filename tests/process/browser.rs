@@ -1,4 +1,9 @@
-//! The page at `/` in a real browser: `scripts/check.sh browser`.
+//! The console in a real browser: `scripts/check.sh browser`.
+
+mod access;
+mod cluster;
+mod keys;
+mod locks_and_changes;
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -6,24 +11,120 @@ use std::net::Ipv4Addr;
 use std::process::Command;
 
 use keva::secrets::{Secret, Token};
-use serde_json::Value;
+use serde_json::json;
 
-use crate::program::{append_config, write};
+use crate::program::{read, write};
 use support::browser::Browser;
-use support::cluster::{Cluster, ClusterOptions, report, wait_until};
+use support::cluster::{Cluster, ClusterOptions, report, wait_for, wait_until};
 use support::http_client::HttpClient;
 
 const HOSTILE: &str = "<img src=x onerror='document.title = \"run\"'>";
-/// Helpers for scripts in the page. They act on what the user sees.
-const HELPERS: &str = r"
-    const text = (id) => byId(id).textContent;
-    const linkOf = (name) => [...byId('names').querySelectorAll('a')].find((link) => link.textContent === name);
-    const fill = (id, value) => { byId(id).value = value; byId(id).dispatchEvent(new Event('input')); };
-    const button = (label) => document.querySelector(`#cluster button[aria-label='${label}']`);
-    let question = null;
-    let agrees = true;
-    window.confirm = (text) => { question = text; return agrees; };
-";
+/// More presses of Tab than any view has controls.
+const TABS_MAX: usize = 100;
+
+/// The console as a user sees it. The names of controls are their labels.
+struct Console {
+    browser: Browser,
+}
+
+impl Console {
+    /// `None` if there is no browser.
+    fn open(url: &str) -> Option<Console> {
+        let Some(browser) = Browser::start() else {
+            report("SKIPPED: there is no chromium, so the console was NOT tried in a browser");
+            return None;
+        };
+        let mut console = Console { browser };
+        console.load(url);
+        Some(console)
+    }
+
+    fn load(&mut self, url: &str) {
+        self.browser.open(url);
+        self.browser.wait("document.querySelector('#view > *') !== null");
+        self.browser.run(include_str!("browser/helpers.js"));
+    }
+
+    /// Waits until the page shows this text. A row of a table is its cells with a space between them.
+    fn sees(&mut self, text: &str) {
+        self.browser.wait(&format!("pageText().includes({})", json!(text)));
+    }
+
+    fn shows(&mut self, text: &str) -> bool {
+        self.browser.run(&format!("pageText().includes({})", json!(text))) == true
+    }
+
+    fn offers(&mut self, label: &str) -> bool {
+        self.browser.run(&format!("control({}) !== undefined", json!(label))) == true
+    }
+
+    /// Waits for a control, and clicks it.
+    fn click(&mut self, label: &str) {
+        self.browser.wait(&format!("click({})", json!(label)));
+    }
+
+    /// Answers the question of a dialog.
+    fn answer(&mut self, question: &str, label: &str) {
+        self.sees(question);
+        self.click(label);
+        self.browser.wait("document.querySelector('dialog') === null");
+    }
+
+    fn fill(&mut self, label: &str, text: &str) {
+        self.browser.wait(&format!("fill({}, {})", json!(label), json!(text)));
+    }
+
+    /// Waits until a field has this text.
+    fn has_value(&mut self, label: &str, text: &str) {
+        self.browser.wait(&format!("control({})?.value === {}", json!(label), json!(text)));
+    }
+
+    /// Presses Tab until the control has the focus.
+    fn tab_to(&mut self, label: &str) {
+        let label = json!(label);
+        self.browser.wait(&format!("control({label}) !== undefined"));
+        for _ in 0..TABS_MAX {
+            if self.browser.run(&format!("document.activeElement === control({label})")) == true {
+                return;
+            }
+            self.browser.press("Tab");
+        }
+        panic!("the keyboard does not reach {label}");
+    }
+
+    /// Uses a link or a button with the keyboard.
+    fn enter(&mut self, label: &str) {
+        self.tab_to(label);
+        self.browser.press("Enter");
+    }
+
+    /// Follows a link that downloads a file, and returns the file's content.
+    fn download(&mut self, label: &str) -> Vec<u8> {
+        let directory = tempfile::tempdir().expect("a scratch directory");
+        self.browser.download_to(directory.path());
+        self.click(label);
+        let name = self.browser.run(&format!("control({}).download", json!(label)));
+        let path = directory.path().join(name.as_str().expect("the link names its file"));
+        // The browser may reserve the name with an empty file.
+        wait_for("the download", || std::fs::read(&path).ok().filter(|content| !content.is_empty()))
+    }
+
+    /// The view fits a wide and a narrow window, and axe-core finds no serious fault in either scheme.
+    fn check_view(&mut self) {
+        if self.browser.run("typeof axe") == "undefined" {
+            let axe = std::env::var("KEVA_AXE").expect("scripts/check.sh browser sets it");
+            self.browser.run(&(read(axe) + ";null"));
+        }
+        for (width, scheme) in [(390, "dark"), (1440, "light")] {
+            self.browser.emulate(width, scheme);
+            assert_eq!(self.browser.run("faults()"), json!([]), "{width} pixels, {scheme}");
+        }
+    }
+}
+
+fn url(cluster: &Cluster, node: usize) -> String {
+    format!("http://{}/", cluster.client_address(node))
+}
 
 fn put(client: &mut HttpClient, key: &str, value: &str) {
     let path = format!("/v1/storage/key/{key}");
@@ -31,163 +132,7 @@ fn put(client: &mut HttpClient, key: &str, value: &str) {
 }
 
 fn get(client: &mut HttpClient, key: &str) -> String {
-    let answer = client.ask("GET", &format!("/v1/storage/key/{key}"), &[], b"");
-    answer.text().to_owned()
-}
-
-#[test]
-#[ignore = "needs a browser: apt-get install chromium"]
-fn keys_are_browsed_and_edited() {
-    let Some(mut browser) = Browser::start() else {
-        return report("SKIPPED: there is no chromium, so the page at / was NOT tried in a browser");
-    };
-    let mut cluster = Cluster::start(3);
-    let leader = cluster.leader();
-    let position = cluster.others(leader)[0];
-    let mut client = cluster.client(position);
-    for (key, value) in [("app/colour", "blue"), ("app/deep/er", "1"), ("page", HOSTILE), ("%3Cimg%3E", "")] {
-        put(&mut client, key, value);
-    }
-    browser.open(&format!("http://{}/", cluster.client_address(position)));
-    browser.run(HELPERS);
-
-    browser.wait(r"/^Writes: \d.*Reads: \d/.test(text('graphs'))");
-
-    browser.wait(r"/^Keys4.*Memory of this node[\d.]+ MiB of \d/.test(text('figures'))");
-
-    // The help opens beside the status, and its links leave the selection of keys alone.
-    browser.run(r#"document.querySelector('#manual [href="/help/members"]').click()"#);
-    browser.wait("document.activeElement.matches('#topic h1')");
-    browser.run("document.querySelector('#topic nav a').click()");
-    browser.wait("document.activeElement.matches('#topic h2') && location.href.endsWith('/')");
-
-    // Navigates through the tree of keys.
-    browser.wait("linkOf('app/') && linkOf('page') && linkOf('<img>') && true");
-    browser.run("linkOf('app/').click()");
-    browser.wait("linkOf('deep/') && linkOf('colour') && true");
-    browser.run("linkOf('colour').click()");
-    browser.wait("text('key') === 'app/colour' && text('value') === 'blue'");
-
-    // Another client writes first.
-    browser.run("byId('edit').click()");
-    put(&mut client, "app/colour", "green");
-    browser.run("fill('draft', 'red'); byId('editor').requestSubmit()");
-    browser.wait("text('notice').startsWith('Not saved') && text('value') === 'green'");
-    assert_eq!(get(&mut client, "app/colour"), "green");
-    // A double click, and a third one when the node has answered.
-    browser.run(
-        "const plain = fetch;
-        window.fetch = async (path, options) => {
-            const answer = await plain(path, options);
-            if (options?.method === 'PUT') setTimeout(() => draft && byId('editor').requestSubmit());
-            return answer;
-        };
-        byId('editor').requestSubmit(); byId('editor').requestSubmit()",
-    );
-    browser.wait("text('notice') === 'Saved.' && text('value') === 'red' && byId('editor').hidden");
-    assert_eq!(get(&mut client, "app/colour"), "red");
-
-    // Changes by other clients appear at once.
-    put(&mut client, "app/new", "1");
-    put(&mut client, "app/colour", "white");
-    browser.wait("linkOf('new') && text('value') === 'white' && text('notice') === 'Saved.'");
-    browser.run("byId('delete').click()");
-    browser.wait("question === 'Delete app/colour?' && text('notice') === 'Deleted.' && !linkOf('colour')");
-    assert_eq!(get(&mut client, "app/colour"), "");
-
-    // A value is shown as text, even if it looks like HTML.
-    browser.run("linkOf('new').click(); fill('prefix', 'pa')");
-    browser.wait("linkOf('page') && !linkOf('new')");
-    browser.run("linkOf('page').click()");
-    browser.wait("text('key') === 'page'");
-    assert_eq!(browser.run("text('value')"), HOSTILE);
-    assert_eq!(browser.run("document.title.startsWith('Keva') && !document.querySelector('img')"), true);
-
-    // Indenting deeply nested JSON does not fill the memory.
-    put(&mut client, "pages", &["[".repeat(10_000), "]".repeat(10_000)].concat());
-    browser.wait("linkOf('pages') && true");
-    browser.run("linkOf('pages').click()");
-    browser.wait("text('value').startsWith('[\\n  [\\n    [')");
-    assert_eq!(browser.run("text('value').length < 2000000"), true);
-    browser.run("linkOf('page').click()");
-    browser.wait("text('key') === 'page'");
-
-    // The page still works after the leader is killed, and reports the failure.
-    cluster.node(leader).kill();
-    let names = (1..=3).map(|number| format!("host{number}")).collect::<Vec<_>>();
-    let problem = format!("text('problems').startsWith('{} is down')", names[leader]);
-    browser.wait(&format!("{problem} && text('summary').startsWith('degraded')"));
-    put(&mut client, "page", "after");
-    browser.wait("text('value') === 'after'");
-    cluster.node(position).kill();
-    browser.wait("!byId('gone').hidden");
-}
-
-#[test]
-#[ignore = "needs a browser: apt-get install chromium"]
-fn an_administrator_changes_the_cluster_after_a_question() {
-    let Some(mut browser) = Browser::start() else {
-        return report("SKIPPED: there is no chromium, so the page's buttons were NOT tried");
-    };
-    let (secret, web) = (Secret::random(), Token::random());
-    let mut cluster = Cluster::create(&ClusterOptions::new(3).settings("secret_file = 'keva.secret'\n"));
-    write(cluster.directory().join("keva.secret"), secret.to_text());
-    let hash = web.hash();
-    append_config(
-        &cluster,
-        &format!("[anonymous]\nread = ['']\n[[token]]\nname = 'web'\nsha256 = '{hash}'\nwrite = ['a']\n"),
-    );
-    cluster.start_all();
-    let leader = cluster.leader();
-    let [next, dead] = cluster.others(leader)[..] else { panic!("three nodes") };
-    let [next_name, dead_name] = [next, dead].map(|position| format!("host{}", position + 1));
-    let (transfer, remove) =
-        (format!("button('Make leader: {next_name}')"), format!("button('Remove: {dead_name}')"));
-    cluster.node(dead).kill();
-
-    for (token, is_administrator) in [(web, false), (Token::root(&secret), true)] {
-        browser.open(&format!("http://{}/", cluster.client_address(leader)));
-        browser.run(HELPERS);
-        browser.wait("document.querySelectorAll('[data-offer]').length === 2");
-        assert_eq!(browser.run("byId('cluster').querySelector('button')"), Value::Null);
-        // From now on, requests carry the token as if the user had typed it. Those for `/` do not: it needs none.
-        browser.run(&format!(
-            "var plain = fetch, writes = 0;
-            window.fetch = (url, options) => {{
-                if (options?.method) {{ writes += 1; options.headers = {{ Authorization: 'Bearer {}' }}; }}
-                return plain(url, options);
-            }};
-            byId('log-in').click()",
-            token.as_str()
-        ));
-        browser.wait("byId('log-in').hidden");
-        assert_eq!(browser.run("byId('cluster').querySelector('button') !== null"), is_administrator);
-    }
-
-    browser.run(&format!("writes = 0; agrees = false; {transfer}.click(); {remove}.click()"));
-    assert_eq!(browser.run(&format!("question.startsWith('Remove {dead_name} from') && !isChanging")), true);
-    // The focus survives a refresh that changes the page.
-    browser.run(&format!("{remove}.focus(); var before = text('problems')"));
-    browser.wait("text('problems') !== before");
-    assert_eq!(browser.run(&format!("document.activeElement === {remove} && writes === 0")), true);
-
-    // What was asked no longer holds when the user agrees.
-    browser.run(&format!(
-        "agrees = true; {remove}.parentElement.dataset.question = 'Outdated?'; {remove}.click()"
-    ));
-    browser.wait("text('outcome').startsWith('Not removed: the cluster has changed') && writes === 0");
-    // The node refuses.
-    browser.run(&format!("{remove}.parentElement.dataset.node = 'other'; {remove}.click()"));
-    browser.wait(r#"text('outcome').startsWith('Not removed: no node is called "other"')"#);
-
-    browser.run(&format!("writes = 0; {transfer}.click(); {transfer}.click()"));
-    browser.wait(&format!("text('outcome') === '{next_name} is now the leader.' && writes === 1"));
-    assert_eq!(cluster.wait_leader(&[leader, next]), next);
-    browser.wait(&format!("{remove} !== null"));
-    browser.run(&format!("{remove}.click()"));
-    browser.wait(&format!(
-        "text('outcome') === '{dead_name} was removed.' && !text('cluster').includes('{dead_name}')"
-    ));
+    client.ask("GET", &format!("/v1/storage/key/{key}"), &[], b"").text()
 }
 
 const INSIDE: &str = "BROWSER_TEST_INSIDE";
@@ -239,7 +184,7 @@ fn a_browser_on_another_host_is_redirected_to_https() {
     file.write_all(b"[anonymous]\nread = ['public/']\n").expect("write the settings");
     cluster.start_node(0);
     browser.open(&format!("http://{address}/#public/"));
-    browser.wait("document.title === 'Keva: host1' && !byId('log-in').hidden");
-    browser.run("byId('log-in').click()");
+    browser.wait("document.querySelector('#viewer button') !== null");
+    browser.run("document.querySelector('#viewer button').click()");
     browser.wait_address(&format!("https://{address}/#public/"));
 }

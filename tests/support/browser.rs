@@ -1,6 +1,7 @@
 //! Headless Chromium, controlled through the DevTools protocol.
 
 use std::io::{BufRead as _, BufReader, Write as _};
+use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use serde_json::{Value, json};
@@ -80,10 +81,52 @@ impl Browser {
         wait_until(url, || self.call("Target.getTargetInfo", json!({}))["targetInfo"]["url"] == url);
     }
 
-    /// Evaluates a script in the page, and returns its result.
+    /// Sends this token with every request, as if the user had typed it when the browser asked.
+    pub fn use_token(&mut self, token: &str) {
+        self.call("Network.enable", json!({}));
+        let headers = json!({ "Authorization": format!("Bearer {token}") });
+        self.call("Network.setExtraHTTPHeaders", json!({ "headers": headers }));
+    }
+
+    /// Saves downloads in this directory.
+    pub fn download_to(&mut self, directory: &Path) {
+        self.call("Browser.setDownloadBehavior", json!({ "behavior": "allow", "downloadPath": directory }));
+    }
+
+    /// Sets the width of the window, and `light` or `dark`.
+    pub fn emulate(&mut self, width: u32, scheme: &str) {
+        let size = json!({ "width": width, "height": 800, "deviceScaleFactor": 1, "mobile": false });
+        self.call("Emulation.setDeviceMetricsOverride", size);
+        let features = json!([{ "name": "prefers-color-scheme", "value": scheme }]);
+        self.call("Emulation.setEmulatedMedia", json!({ "features": features }));
+    }
+
+    /// Presses `Tab`, `Enter`, `Escape` or `/`.
+    pub fn press(&mut self, key: &str) {
+        let (code, text) = match key {
+            "Tab" => (9, ""),
+            "Enter" => (13, "\r"),
+            "Escape" => (27, ""),
+            "/" => (191, "/"),
+            _ => panic!("there is no key {key} here"),
+        };
+        for kind in ["keyDown", "keyUp"] {
+            let event = json!({ "type": kind, "key": key, "windowsVirtualKeyCode": code, "text": text });
+            self.call("Input.dispatchKeyEvent", event);
+        }
+    }
+
+    /// Types into the element that has the focus.
+    pub fn type_text(&mut self, text: &str) {
+        self.call("Input.insertText", json!({ "text": text }));
+    }
+
+    /// Evaluates a script in the page, and returns its result. A promise is awaited.
     pub fn run(&mut self, script: &str) -> Value {
-        let mut answer =
-            self.call("Runtime.evaluate", json!({ "expression": script, "returnByValue": true }));
+        let mut answer = self.call(
+            "Runtime.evaluate",
+            json!({ "expression": script, "returnByValue": true, "awaitPromise": true }),
+        );
         assert!(answer["exceptionDetails"].is_null(), "{script}: {answer}");
         answer["result"]["value"].take()
     }

@@ -1,28 +1,68 @@
-// Shows help topics beside the status. The URL stays as it is, because its fragment belongs to the key browser.
+// The view "Help": the pages of `/help`, with links that stay in the console.
 
-let shownTopic = null;
+import { ask, messageOf } from "./api.js";
+import { byId, make } from "./dom.js";
+import { addressOf } from "./links.js";
+import { showFailure } from "./live.js";
 
-async function showTopic({ pathname, hash }) {
-  // A link within a topic has the path of this page.
-  if (pathname !== location.pathname && pathname !== shownTopic) {
-    const answer = await ask(pathname, { headers: { Accept: "text/html" } });
-    const article = new DOMParser().parseFromString(await answer.text(), "text/html").getElementById("help");
-    // The IDs of headings must not collide with those of this page.
-    for (const heading of article.querySelectorAll("[id]")) Object.assign(heading, { id: `help-${heading.id}`, tabIndex: -1 });
-    byId("topic").replaceChildren(article);
-    shownTopic = pathname;
+const FIRST_TOPIC = "commands";
+
+/** @param {Element} parent @param {string} shownTopic */
+function keepLinksInConsole(parent, shownTopic) {
+  for (const link of parent.querySelectorAll("a")) {
+    const [isLocal, topic, section] =
+      /^(?:\/help\/([a-z]+))?(?:#(.*))?$/.exec(link.getAttribute("href") ?? "") ?? [];
+    if (isLocal) {
+      link.href = addressOf("help", { topic: topic ?? shownTopic, section });
+    }
   }
-  const heading = byId(`help-${hash.slice(1)}`) ?? byId("topic").querySelector("h1");
-  heading.focus({ preventScroll: true });
-  heading.scrollIntoView({ container: "nearest" });
 }
 
-byId("manual").addEventListener("click", (event) => {
-  const link = event.target.closest("a");
-  const isBeside = getComputedStyle(byId("manual")).position === "sticky";
-  // Other links, and all links on a narrow screen, open a page of their own.
-  if (!link || link.origin !== location.origin || event.ctrlKey || event.metaKey || event.shiftKey) return;
-  if (!isBeside && link.pathname !== location.pathname) return;
-  event.preventDefault();
-  showTopic(link).catch(() => location.assign(link));
-});
+/** @param {string} topic @param {AbortSignal} signal */
+async function readArticle(topic, signal) {
+  const response = await ask(
+    `/help/${encodeURIComponent(topic)}`,
+    {},
+    { headers: { Accept: "text/html" }, signal },
+  );
+  const article = new DOMParser().parseFromString(await response.text(), "text/html").getElementById("help");
+  if (!article) {
+    throw new Error("the answer is not a help page");
+  }
+
+  keepLinksInConsole(article, topic);
+  // The IDs of its headings must not collide with those of the console.
+  for (const heading of article.querySelectorAll("[id]")) {
+    heading.id = `help-${heading.id}`;
+    heading.setAttribute("tabindex", "-1");
+  }
+  // They scroll sideways, which must work with the keyboard.
+  for (const wide of article.querySelectorAll("pre, table")) {
+    wide.setAttribute("tabindex", "0");
+  }
+  return article;
+}
+
+/** @param {HTMLElement} view @param {URLSearchParams} parameters @param {AbortSignal} viewSignal */
+export async function showHelp(view, parameters, viewSignal) {
+  const topic = parameters.get("topic") ?? FIRST_TOPIC;
+  const template = /** @type {HTMLTemplateElement} */ (byId("topics"));
+  const topics = make("nav", { "aria-label": "Topics" }, template.content.cloneNode(true));
+  topics.querySelector(`[href="/help/${CSS.escape(topic)}"]`)?.setAttribute("aria-current", "page");
+  keepLinksInConsole(topics, topic);
+  const manual = make("div", { class: "manual" }, topics);
+  view.append(manual);
+
+  try {
+    manual.append(await readArticle(topic, viewSignal));
+  } catch (error) {
+    if (!viewSignal.aborted) {
+      showFailure(`There is no help here: ${messageOf(error)}`);
+    }
+    return;
+  }
+
+  const section = document.getElementById(`help-${parameters.get("section")}`);
+  section?.scrollIntoView();
+  (section ?? manual.querySelector("h1"))?.focus({ preventScroll: true });
+}

@@ -2,7 +2,6 @@
 
 use crate::api::action::{Action, Subject, Submission};
 use crate::api::failure::not_applied;
-use crate::api::request::HttpRequest;
 use crate::api::request::headers::{ALLOW_READ, check_method, preferred};
 use crate::api::request::query::{Query, bad_parameter};
 use crate::api::request::target::no_such_path;
@@ -11,7 +10,6 @@ use crate::api::status::cluster::{no_such_node, render_remove, render_transfer};
 use crate::api::status::health::render_ready;
 use crate::api::status::page;
 use crate::api::status::view::NodeView;
-use crate::config::Rights;
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, TEXT};
@@ -34,13 +32,8 @@ pub enum StatusPage {
     Cluster,
     /// The leader's name, as text.
     Leader,
-    /// The page for browsers.
-    Html {
-        /// The client's rights. The page offers only what they allow.
-        rights: Rights,
-        /// The client sent no token, and may get more rights by logging in.
-        is_anonymous: bool,
-    },
+    /// The console, for browsers.
+    Html,
     /// The metrics, for Prometheus.
     Metrics,
 }
@@ -51,7 +44,7 @@ pub fn describe(page: StatusPage, view: &NodeView<'_>) -> Response {
     match page {
         StatusPage::Cluster => crate::api::status::cluster::describe(view),
         StatusPage::Leader => crate::api::status::cluster::leader(view),
-        StatusPage::Html { rights, is_anonymous } => page::html(view, &rights, is_anonymous),
+        StatusPage::Html => page::console(view),
         StatusPage::Metrics => crate::api::status::metrics::metrics(view),
     }
 }
@@ -85,13 +78,11 @@ fn status_page(head: &RequestHead<'_, '_>, query: &str, page: StatusPage) -> Res
 }
 
 /// `/`.
-pub(crate) fn root(request: &HttpRequest<'_>, query: &str) -> Result<Action, Problem> {
-    let HttpRequest { head, grant, .. } = *request;
+pub(crate) fn root(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     if !prefers_html(head) {
         return constant(head, query, page::text(page::ROOT));
     }
-    let rights = grant.rights().cloned().unwrap_or_default();
-    status_page(head, query, StatusPage::Html { rights, is_anonymous: grant.is_anonymous() })
+    status_page(head, query, StatusPage::Html)
 }
 
 /// `/help`.

@@ -87,7 +87,7 @@ pub(crate) struct ClusterJson {
 }
 
 impl ClusterJson {
-    /// The colour that the summary also has on the status page, from fields that nodes of every version send.
+    /// The colour that the summary also has in the console, from fields that nodes of every version send.
     fn colour(&self) -> Style {
         let is_degraded = self.failures_tolerated == 0 && self.quorum > 1;
         if !self.works {

@@ -1,0 +1,239 @@
+// The view "Access": the tokens and their rights. A new token is made in the browser, and the cluster gets only its hash.
+
+import { ask } from "./api.js";
+import { button, code, emptyState, field, focusHeading, make, nameInput, renew, table } from "./dom.js";
+import { helpLink } from "./links.js";
+import { keepCurrent } from "./live.js";
+import { act, confirmAction, tell } from "./notices.js";
+import { logIn, viewer } from "./session.js";
+
+/** @typedef {{name: string, read: string[], write: string[], source: string}} Token */
+
+const TOKEN_BYTES = 32;
+/** @type {[string, string][]} */
+const TOKEN_COLUMNS = [
+  ["Token", "who"],
+  ["May read", "rights"],
+  ["May write", "rights"],
+  ["Stored in", "verb extra"],
+  ["Action", "action"],
+];
+
+/** The access files of new tokens. They stay until they are closed, even while another view is shown. */
+const newFiles = make("div", { class: "stack" });
+
+/** @param {string[]} prefixes */
+function rightsCell(prefixes) {
+  const parts = prefixes.map((prefix) =>
+    prefix ? code(prefix) : make("span", { class: "badge" }, "all keys"),
+  );
+  return make("td", { class: "rights" }, ...parts);
+}
+
+/** @param {string} name @param {() => void} refresh */
+function removeToken(name, refresh) {
+  return act("removed", async () => {
+    const details = "Clients that use it are refused within a second. This cannot be undone.";
+    const agrees = await confirmAction(`Remove the token ${name}?`, "Remove", details);
+    if (agrees) {
+      await ask(`/v1/access/${encodeURIComponent(name)}`, {}, { method: "DELETE" }).finally(refresh);
+      return `The token ${name} was removed.`;
+    }
+  });
+}
+
+/** @param {Token} token @param {() => void} refresh */
+function tokenRow({ name, read, write, source }, refresh) {
+  const isRemovable = source === "cluster" && name !== "root";
+  const remove = button("Remove", () => removeToken(name, refresh), {
+    "aria-label": `Remove the token ${name}`,
+  });
+  return make(
+    "tr",
+    { "data-id": `${source} ${name}` },
+    make("td", { class: "who" }, make("b", {}, name)),
+    rightsCell(read),
+    rightsCell(write),
+    make("td", { class: "verb extra" }, source),
+    make("td", { class: "action" }, isRemovable && remove),
+  );
+}
+
+/** Stores a new token, and returns its access file. @param {string} name @param {string[]} read @param {string[]} write */
+async function createToken(name, read, write) {
+  // This comes first, so that no token is stored whose file cannot be made.
+  const rest = await (await ask("/v1/access", { file: "" })).text();
+
+  const random = btoa(String.fromCharCode(...crypto.getRandomValues(new Uint8Array(TOKEN_BYTES))));
+  const token = `keva_${random.replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "")}`;
+  const digest = new Uint8Array(await crypto.subtle.digest("SHA-256", new TextEncoder().encode(token)));
+  const sha256 = [...digest].map((byte) => byte.toString(16).padStart(2, "0")).join("");
+  const body = JSON.stringify({ sha256, read, write });
+  await ask(`/v1/access/${encodeURIComponent(name)}`, {}, { method: "PUT", body });
+  return `${rest}header = "Authorization: Bearer ${token}"\n`;
+}
+
+/** @param {string} name @param {string} text */
+function accessFilePanel(name, text) {
+  const file = `${name}.access`;
+  const href = URL.createObjectURL(new Blob([text], { type: "application/octet-stream" }));
+  const close = () => {
+    URL.revokeObjectURL(href);
+    panel.remove();
+    focusHeading();
+  };
+
+  const copy = () => act("copied", () => navigator.clipboard.writeText(text).then(() => "Copied."));
+  const download = make("a", { href, download: file, class: "button primary" }, `Download ${file}`);
+  const panel = make(
+    "section",
+    { class: "card good" },
+    make("h2", {}, `The token ${name} is ready`),
+    make(
+      "p",
+      {},
+      "Save its access file now: the cluster has only a hash of the token, and cannot show it again.",
+    ),
+    make("div", { class: "toolbar" }, download, button("Copy", copy), button("Close", close)),
+    make(
+      "p",
+      {},
+      "On the application's host, run ",
+      code(`chmod 600 ${file}`),
+      ". Then use ",
+      code(`keva --access-file ${file}`),
+      " or ",
+      code(`curl -K ${file}`),
+      ".",
+    ),
+  );
+  return panel;
+}
+
+/** A text with one prefix on each line, and a choice of all keys. @param {string} label @param {string} example */
+function prefixesField(label, example) {
+  const text = make("textarea", {
+    rows: 2,
+    placeholder: example,
+    autocapitalize: "none",
+    spellcheck: "false",
+  });
+  const all = make("input", { type: "checkbox", "aria-label": `${label}: all keys` });
+  all.addEventListener("change", () => {
+    text.disabled = all.checked;
+  });
+
+  const lines = () => text.value.split("\n").map((line) => line.trim());
+  return {
+    element: make(
+      "div",
+      {},
+      field(`${label} (one prefix on each line)`, text),
+      make("label", {}, all, " all keys"),
+    ),
+    prefixes: () => (all.checked ? [""] : lines().filter((line) => line !== "")),
+  };
+}
+
+/** @param {() => Token[]} knownTokens @param {() => void} refresh */
+function tokenForm(knownTokens, refresh) {
+  const name = nameInput({ required: true, placeholder: "for example web" });
+  const read = prefixesField("May read", "for example app/");
+  const write = prefixesField("May write and read", "for example visits/");
+  const fields = make("div", { class: "fields" }, field("Name", name), read.element, write.element);
+  const form = make(
+    "form",
+    { class: "card form" },
+    make("h2", {}, "Add a token"),
+    fields,
+    make("button", { class: "primary" }, "Add token"),
+  );
+
+  form.addEventListener("submit", (event) => {
+    event.preventDefault();
+    act("added", async () => {
+      if (read.prefixes().length + write.prefixes().length === 0) {
+        tell("Not added: give the token at least one prefix, such as app/.", "bad");
+        return undefined;
+      }
+      if (knownTokens().some((token) => token.name === name.value)) {
+        tell(`Not added: the token ${name.value} exists. Choose another name, or remove it first.`, "bad");
+        return undefined;
+      }
+
+      const text = await createToken(name.value, read.prefixes(), write.prefixes()).finally(refresh);
+      newFiles.prepend(accessFilePanel(name.value, text));
+      newFiles.querySelector("a")?.focus();
+      name.value = "";
+      return undefined;
+    });
+  });
+  return form;
+}
+
+function ownRights() {
+  const own = { name: viewer.name ?? "no token", read: viewer.read, write: viewer.write };
+  const row = make(
+    "tr",
+    {},
+    make("td", { class: "who" }, make("b", {}, own.name)),
+    rightsCell(own.read),
+    rightsCell(own.write),
+  );
+  const advice = make(
+    "p",
+    { class: "quiet" },
+    "These are your rights. Only the root token may list, add and remove tokens. ",
+  );
+  if (viewer.name === null) {
+    advice.append(button("Log in", logIn));
+  }
+  return [table(TOKEN_COLUMNS.slice(0, 3), [row]), advice];
+}
+
+/** @param {HTMLElement} view @param {URLSearchParams} _parameters @param {AbortSignal} viewSignal */
+export function showAccess(view, _parameters, viewSignal) {
+  view.append(make("div", { class: "heading" }, make("h1", { tabindex: -1 }, "Access")));
+  if (!viewer.checks_tokens) {
+    const advice = [
+      "Every client that reaches it may do everything. To change that, see ",
+      helpLink("security", "", "security"),
+      ".",
+    ];
+    view.append(emptyState("This node checks no tokens", ...advice));
+    return;
+  }
+  if (!viewer.root) {
+    view.append(...ownRights());
+    return;
+  }
+
+  const list = make("div");
+  /** @type {Token[]} */
+  let known = [];
+  const refresh = keepCurrent(viewSignal, async (signal) => {
+    /** @type {{tokens: Token[]}} */
+    const { tokens } = await (await ask("/v1/access", { timeout: "2s" }, { signal })).json();
+    known = tokens;
+    const rows = tokens.map((token) => tokenRow(token, refresh));
+    renew(list, table(TOKEN_COLUMNS, rows));
+    return undefined;
+  });
+
+  // A page that came over plain HTTP could have been changed on its way, and browsers give it no SHA-256.
+  const insecure = emptyState(
+    "Tokens cannot be added here",
+    "Open this page with https://, or run ",
+    code("keva access add"),
+    ".",
+  );
+  view.append(
+    make(
+      "div",
+      { class: "stack" },
+      list,
+      newFiles,
+      isSecureContext ? tokenForm(() => known, refresh) : insecure,
+    ),
+  );
+}

@@ -1,0 +1,151 @@
+// Requests to the node that has served this page. The browser adds the viewer's token.
+
+/**
+ * @typedef {object} Listed A key in a listing.
+ * @property {string} key
+ * @property {number} revision
+ * @property {number} size
+ * @property {number} [ttl]
+ * @property {string} [writer]
+ * @property {string} [written]
+ * @property {string | null} [preview]
+ */
+/** @typedef {{folder: string, count: number, more?: boolean}} Folder */
+/** @typedef {{revision: number, keys: Listed[], folders?: Folder[], next: string | null}} Page */
+/** @typedef {{value?: string, value_base64?: string}} EncodedValue */
+/** @typedef {EncodedValue & {revision: number, kept: boolean, content_type?: string}} Previous */
+/**
+ * @typedef {object} Change
+ * @property {string} key
+ * @property {number} revision
+ * @property {"put" | "delete"} event
+ * @property {boolean} latest
+ * @property {Previous | null} [previous] `null` if the change created the key.
+ * @property {string} [writer]
+ * @property {string} [written]
+ */
+/** @typedef {{revision: number, changes: Change[], dropped?: number, next: string | null}} HistoryPage */
+/** @typedef {Record<string, string | number | undefined>} Query A flag is an empty string. */
+
+export const KEYS_PATH = "/v1/storage/keys";
+const ACCEPT_JSON = { Accept: "application/json" };
+
+/** A refusal by the node. */
+export class ApiError extends Error {
+  /** @param {Response} response @param {{detail?: string, code?: string, applied?: string}} problem */
+  constructor(response, problem) {
+    super(problem.detail ?? `the node answers with status ${response.status}`);
+    this.status = response.status;
+    this.code = problem.code;
+    this.hadNoEffect = response.status < 500 || problem.applied === "no";
+  }
+}
+
+/** What the requests have shown about the node. */
+export const connection = {
+  /** It cannot reach a majority, so reads use its own copy. */
+  isCutOff: false,
+  /** Its clock, less that of the browser. */
+  clockOffsetMs: 0,
+};
+
+/** @param {string} key */
+export function keyPath(key) {
+  return `/v1/storage/key/${encodeURIComponent(key)}`;
+}
+
+/** @param {Query} query */
+export function queryText(query) {
+  const parameters = new URLSearchParams();
+  for (const [name, value] of Object.entries(query)) {
+    if (value !== undefined) {
+      parameters.set(name, String(value));
+    }
+  }
+  const text = parameters.toString();
+  return text && `?${text}`;
+}
+
+/** Absolute, because browsers refuse relative URLs if that of the page has a password. @param {string} target */
+export function urlOf(target) {
+  return location.origin + target;
+}
+
+/** Throws an `ApiError` for a refusal. @param {string} path @param {Query} query @param {RequestInit} options */
+export async function ask(path, query = {}, options = {}) {
+  const response = await fetch(urlOf(path + queryText(query)), options);
+  const date = response.headers.get("Date");
+  if (date) {
+    connection.clockOffsetMs = Date.parse(date) - Date.now();
+  }
+  if (response.ok || response.status === 304) {
+    return response;
+  }
+  throw new ApiError(response, await response.json().catch(() => ({})));
+}
+
+/**
+ * Reads the latest state, or the node's own copy if no majority answers.
+ * @param {string} path @param {Query} query @param {RequestInit} options
+ */
+export async function read(path, query, options) {
+  try {
+    if (!connection.isCutOff) {
+      return await ask(path, { ...query, timeout: "2s" }, options);
+    }
+  } catch (error) {
+    if (!(error instanceof ApiError && error.status === 503)) {
+      throw error;
+    }
+    connection.isCutOff = true;
+  }
+  return ask(path, { ...query, consistency: "stale" }, options);
+}
+
+/**
+ * The pages of a listing or a history. Stop reading when you have enough.
+ * @template {{next: string | null}} P
+ * @param {string} path @param {Query} query @param {AbortSignal | null} signal
+ * @returns {AsyncGenerator<P>}
+ */
+export async function* pages(path, query, signal) {
+  let after;
+  do {
+    const response = await read(path, { ...query, after }, { headers: ACCEPT_JSON, signal });
+    /** @type {P} */
+    const page = await response.json();
+    yield page;
+    after = page.next ?? undefined;
+  } while (after !== undefined);
+}
+
+/** @param {Query} query @param {AbortSignal | null} signal @returns {AsyncGenerator<Page>} */
+export function keyPages(query, signal) {
+  return pages(KEYS_PATH, query, signal);
+}
+
+/** @param {string} path @param {Query} query @param {AbortSignal | null} signal @returns {AsyncGenerator<HistoryPage>} */
+export function historyPages(path, query, signal) {
+  return pages(path, { history: "", ...query }, signal);
+}
+
+/** The condition that a key has this revision, or for 0 that it does not exist. @param {number} revision */
+export function conditionOn(revision) {
+  /** @type {Record<string, string>} */
+  const headers = revision ? { "If-Match": `"${revision}"` } : { "If-None-Match": "*" };
+  return headers;
+}
+
+/** @param {unknown} error */
+export function isConflict(error) {
+  return error instanceof ApiError && error.status === 412;
+}
+
+/** @param {unknown} error */
+export function messageOf(error) {
+  if (error instanceof ApiError) {
+    return error.message;
+  }
+  // This is how `fetch` reports a failure of the network.
+  return error instanceof TypeError ? "this node does not answer" : String(error);
+}

@@ -1,0 +1,76 @@
+// Numbers, times and names as people read them.
+
+import { connection } from "./api.js";
+import { make } from "./dom.js";
+
+/** @type {[string, number][]} */
+const SIZE_UNITS = [
+  ["GiB", 2 ** 30],
+  ["MiB", 2 ** 20],
+  ["KiB", 2 ** 10],
+];
+/** @type {[string, number][]} */
+const TIME_UNITS = [
+  ["d", 86400],
+  ["h", 3600],
+  ["min", 60],
+];
+
+/** @param {number} count @param {string} noun */
+export function counted(count, noun) {
+  return `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`;
+}
+
+/** @param {number} bytes */
+export function sizeText(bytes) {
+  for (const [name, unit] of SIZE_UNITS) {
+    if (bytes >= unit) {
+      return `${(bytes / unit).toFixed(1)} ${name}`;
+    }
+  }
+  return `${bytes} B`;
+}
+
+/** @param {number} seconds */
+export function durationText(seconds) {
+  for (const [name, unit] of TIME_UNITS) {
+    if (seconds >= 2 * unit) {
+      return `${Math.round(seconds / unit)} ${name}`;
+    }
+  }
+  return `${seconds} s`;
+}
+
+/** How long ago a write was, by the node's clock. @param {string | undefined} written */
+export function age(written) {
+  if (!written) {
+    return "";
+  }
+  const seconds = Math.round((Date.now() + connection.clockOffsetMs - Date.parse(written)) / 1000);
+  const text = seconds < 2 ? "just now" : `${durationText(seconds)} ago`;
+  return make("time", { datetime: written, title: new Date(written).toLocaleString() }, text);
+}
+
+/** The part of a key up to its last slash. @param {string} key */
+export function folderOf(key) {
+  return key.slice(0, key.lastIndexOf("/") + 1);
+}
+
+/** The longest prefix of all keys that ends with a slash. @param {string[]} keys */
+export function commonFolder(keys) {
+  let folder = folderOf(keys[0]);
+  for (const key of keys) {
+    while (!key.startsWith(folder)) {
+      folder = folderOf(folder.slice(0, -1));
+    }
+  }
+  return folder;
+}
+
+/** The cell of a table with the beginning of a value. @param {string | null | undefined} preview */
+export function previewCell(preview) {
+  if (preview) {
+    return make("td", { class: "value" }, preview);
+  }
+  return make("td", { class: "value" }, make("i", {}, preview === "" ? "empty" : "binary"));
+}

@@ -1,0 +1,86 @@
+// The line of health on top of every view, and the state of the cluster behind it.
+
+import { ApiError, ask, connection } from "./api.js";
+import { byId, renew } from "./dom.js";
+
+/**
+ * @typedef {object} Member
+ * @property {string} identity
+ * @property {string} number
+ * @property {boolean} votes
+ * @property {boolean} [leads]
+ * @property {"voter" | "joining" | "copy" | "lost"} state
+ * @property {string} address
+ * @property {number} user_port
+ * @property {boolean} connected
+ * @property {string | null} version
+ * @property {{role: string | null, behind: number | null, disk_full: boolean | null, reaches: string[] | null}} seen
+ */
+/** @typedef {{code: string, node: string | null, text: string}} Problem */
+/**
+ * @typedef {object} Cluster
+ * @property {string} summary
+ * @property {boolean} works
+ * @property {number} failures_tolerated
+ * @property {number} quorum
+ * @property {Problem[]} problem_details
+ * @property {string[]} notes
+ * @property {string} node
+ * @property {string | null} leader
+ * @property {string | null} cluster
+ * @property {number} term
+ * @property {number} level
+ * @property {number} keys
+ * @property {{versions: number, oldest_written: string | null} | null} history
+ * @property {Member[]} members
+ */
+
+const STATUS_TIMEOUT_MS = 5000;
+
+/** It sends the event "change" after each attempt to read the state. */
+export const health = Object.assign(new EventTarget(), {
+  /** The last known state. @type {Cluster | null} */
+  cluster: null,
+  /** Since when the node does not answer. @type {Date | null} */
+  lostAt: null,
+  /** The node has refused the viewer's token. */
+  isRefused: false,
+});
+
+/** @param {Cluster} cluster */
+function gradeOf(cluster) {
+  const voters = cluster.members.filter((member) => member.votes).length;
+  if (!cluster.works) {
+    return "bad";
+  }
+  return cluster.problem_details.length > 0 || (cluster.failures_tolerated === 0 && voters > 1)
+    ? "warn"
+    : "good";
+}
+
+/** @param {string} grade @param {string} text */
+function showHealth(grade, text) {
+  byId("health").className = grade;
+  byId("summary").title = text;
+  renew(byId("summary"), text);
+}
+
+export async function refreshHealth() {
+  try {
+    const response = await ask("/v1/cluster", {}, { signal: AbortSignal.timeout(STATUS_TIMEOUT_MS) });
+    /** @type {Cluster} */
+    const cluster = await response.json();
+    health.cluster = cluster;
+    health.lostAt = null;
+    connection.isCutOff = cluster.leader === null;
+
+    const [problem] = cluster.works ? cluster.problem_details : [];
+    showHealth(gradeOf(cluster), problem ? `${cluster.summary}; ${problem.text}` : cluster.summary);
+  } catch (error) {
+    health.lostAt ??= new Date();
+    health.isRefused = error instanceof ApiError && error.status === 401;
+    const silence = `this node has not answered since ${health.lostAt.toLocaleTimeString()}: try another node`;
+    showHealth("bad", error instanceof ApiError ? error.message : silence);
+  }
+  health.dispatchEvent(new Event("change"));
+}

@@ -1,0 +1,212 @@
+// The view of one key, and the form for a new one.
+
+/** @import {Item} from "./editor.js" */
+import { ask, conditionOn, isConflict, keyPath, read, urlOf } from "./api.js";
+import { button, code, emptyState, focusHeading, make, renew } from "./dom.js";
+import { Editor, LOCK_WARNING, missingItem } from "./editor.js";
+import { age, durationText, sizeText } from "./format.js";
+import { health } from "./health.js";
+import { addressOf, pathHeading } from "./links.js";
+import { keepCurrent } from "./live.js";
+import { act, confirmAction, tell } from "./notices.js";
+import { mayRead, mayWrite } from "./session.js";
+import { putFile, uploadButton } from "./upload.js";
+import { hexDump, lineEndOf, textOf } from "./value.js";
+import { readVersions, versionList } from "./versions.js";
+
+/** Longer text is shown in part, and cannot be edited here. */
+const TEXT_BYTES_MAX = 1 << 20;
+const DUMP_BYTES_MAX = 4096;
+
+/** A value is fetched again only if it has changed. @param {Item} known @param {AbortSignal} signal */
+async function readItem(known, signal) {
+  let response = await read(keyPath(known.key), {}, { method: known.revision ? "HEAD" : "GET", signal });
+  const revisionOf = () => Number(/\d+/.exec(response.headers.get("ETag") ?? "0")?.[0]);
+  const isKnown = known.revision > 0 && revisionOf() === known.revision;
+  if (known.revision && !isKnown) {
+    response = await read(keyPath(known.key), {}, { signal });
+  }
+
+  const { headers } = response;
+  const writer = headers.get("Keva-Writer");
+  /** @type {Item} */
+  const item = {
+    key: known.key,
+    revision: response.status === 204 ? 0 : revisionOf(),
+    bytes: isKnown ? known.bytes : new Uint8Array(await response.arrayBuffer()),
+    type: headers.get("Content-Type"),
+    ttl: headers.has("Keva-TTL") ? Number(headers.get("Keva-TTL")) : null,
+    writer,
+    written: headers.get("Keva-Written"),
+  };
+  return { item, revision: Number(headers.get("Keva-Revision")) };
+}
+
+/** @param {Item} item */
+function isEditable({ key, bytes }) {
+  const text = bytes.length <= TEXT_BYTES_MAX ? textOf(bytes) : null;
+  return mayWrite(key) && text !== null && lineEndOf(text) !== null;
+}
+
+/** @param {Item} item */
+function factsOf({ revision, bytes, type, ttl, writer, written }) {
+  if (!revision) {
+    return [make("li", {}, "This key does not exist.")];
+  }
+  return [
+    written && make("li", {}, "written ", age(written), writer && " by ", writer && make("b", {}, writer)),
+    ttl !== null && make("li", {}, `expires in ${durationText(ttl)}`),
+    make("li", {}, sizeText(bytes.length)),
+    make("li", {}, type),
+    make("li", {}, `revision ${revision}`),
+  ];
+}
+
+/** @param {Item} item */
+function valueView({ bytes }) {
+  const text = textOf(bytes);
+  const limit = text === null ? DUMP_BYTES_MAX : TEXT_BYTES_MAX;
+  const shown = text === null ? hexDump(bytes.subarray(0, limit)) : text.slice(0, limit);
+  const rest = bytes.length > limit ? "\n… Download the value to see the rest." : "";
+  const attributes = {
+    class: text === null ? "card dump" : "card",
+    tabindex: 0,
+    role: "region",
+    "aria-label": "Value",
+  };
+  return make("pre", attributes, shown + rest);
+}
+
+/** Runs a write that needs the key unchanged. @param {string} outcome @param {Promise<unknown>} write */
+async function unlessChanged(outcome, write) {
+  try {
+    await write;
+    return `Key ${outcome}.`;
+  } catch (error) {
+    if (!isConflict(error)) {
+      throw error;
+    }
+    tell(`Not ${outcome}: the key was changed meanwhile. Check its new value.`, "bad");
+  }
+}
+
+/** @param {Item} item @param {() => void} refresh */
+function deleteKey({ key, revision, ttl }, refresh) {
+  return act("deleted", async () => {
+    const agrees = await confirmAction(
+      `Delete ${key}?`,
+      "Delete",
+      ttl !== null && `${LOCK_WARNING} This cannot be undone.`,
+    );
+    if (agrees) {
+      const write = ask(keyPath(key), {}, { method: "DELETE", headers: conditionOn(revision) });
+      return unlessChanged("deleted", write.finally(refresh));
+    }
+  });
+}
+
+/** @param {Item} item @param {File} file @param {() => void} refresh */
+function replaceValue({ key, revision, ttl }, file, refresh) {
+  return act("replaced", async () => {
+    const question = `Replace the value of ${key}?`;
+    const agrees = await confirmAction(
+      question,
+      "Replace",
+      `It becomes ${file.name}, ${sizeText(file.size)}.`,
+      ttl !== null && ` ${LOCK_WARNING} Afterwards the key does not expire.`,
+    );
+    if (agrees) {
+      return unlessChanged("replaced", putFile(key, file, revision).finally(refresh));
+    }
+  });
+}
+
+/** Why the key cannot be shown, or `null`. @param {string} key */
+function obstacleTo(key) {
+  if (!mayRead(key)) {
+    return emptyState("You may not read this key", "Access shows your rights.");
+  }
+  if (key === "" || key === "." || key === "..") {
+    return emptyState(
+      "A browser cannot put this key into a URL",
+      "Use ",
+      code("keva get"),
+      " and ",
+      code("keva put"),
+      ".",
+    );
+  }
+  return null;
+}
+
+/** @param {HTMLElement} view @param {URLSearchParams} parameters @param {AbortSignal} viewSignal */
+export function showKey(view, parameters, viewSignal) {
+  const key = parameters.get("key") ?? "";
+  const obstacle = obstacleTo(key);
+  if (obstacle) {
+    view.append(make("div", { class: "heading" }, pathHeading(key)), obstacle);
+    return;
+  }
+
+  let item = missingItem(key);
+  /** @type {Editor | null} */
+  let editor = null;
+  const facts = make("ul", { class: "facts" });
+  const value = make("div");
+  const versions = make("section", { "aria-label": "Versions" });
+
+  const download = make(
+    "a",
+    { href: urlOf(keyPath(key)), download: key.split("/").at(-1) || "value", class: "button" },
+    "Download",
+  );
+  const upload =
+    mayWrite(key) && uploadButton("Upload", false, ([file]) => replaceValue(item, file, refresh));
+  const remove = mayWrite(key) && button("Delete", () => deleteKey(item, refresh), { class: "danger" });
+  const tools = make("div", { class: "toolbar", hidden: true }, download, upload, remove);
+
+  const showValue = () => {
+    if (isEditable(item) && !editor) {
+      editor = new Editor(item, refresh);
+      value.replaceChildren(editor.form);
+    }
+    editor?.follow(item);
+    if (!isEditable(item) && !editor?.isEdited) {
+      editor = null;
+      renew(value, item.revision > 0 && valueView(item));
+    }
+  };
+  const refresh = keepCurrent(viewSignal, async (signal) => {
+    const hasHistory = mayWrite(key) && health.cluster?.history;
+    const [latest, changes] = await Promise.all([
+      readItem(item, signal),
+      hasHistory ? readVersions(key, signal) : [],
+    ]);
+    item = latest.item;
+
+    if (!item.revision && tools.contains(document.activeElement)) {
+      focusHeading();
+    }
+    tools.hidden = !item.revision;
+    renew(facts, ...factsOf(item));
+    showValue();
+    renew(
+      versions,
+      ...(changes.length > 0 ? [make("h2", {}, "Versions"), versionList(changes, item, refresh)] : []),
+    );
+    return { prefix: key, revision: latest.revision };
+  });
+
+  view.append(make("div", { class: "heading" }, pathHeading(key), tools), facts, value, versions);
+}
+
+/** @param {HTMLElement} view @param {URLSearchParams} parameters */
+export function showNewKey(view, parameters) {
+  const editor = new Editor(missingItem(""), (key) => location.replace(addressOf("key", { key })));
+  if (!editor.isEdited) {
+    editor.name.value = parameters.get("prefix") ?? "";
+  }
+
+  view.append(make("div", { class: "heading" }, make("h1", { tabindex: -1 }, "New key")), editor.form);
+  editor.name.focus();
+}

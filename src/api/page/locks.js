@@ -1,0 +1,160 @@
+// The view "Locks": the keys with a time to live, such as locks and registered services, and the clients in line.
+
+/** @import {Listed} from "./api.js" */
+import { KEYS_PATH, keyPages, pages } from "./api.js";
+import { button, code, emptyState, make, nameInput, renew, table } from "./dom.js";
+import { age, durationText, previewCell } from "./format.js";
+import { health } from "./health.js";
+import { addressOf, keyLink } from "./links.js";
+import { keepCurrent } from "./live.js";
+import { readableParts } from "./session.js";
+
+/** @typedef {{place: number, value?: string, writer?: string, node?: string}} Waiter */
+/** @typedef {{line: string, waiters: Waiter[]}} Line A lock, or the prefix of slots. */
+
+const LOCK_ROWS = 200;
+const WAITERS_SHOWN_MAX = 50;
+/** Lines exist from this format level on. */
+const LINES_LEVEL = 3;
+/** @type {[string, string][]} */
+const LOCK_COLUMNS = [
+  ["Key", "name"],
+  ["Holder or value", "value"],
+  ["Client", "who extra"],
+  ["Since", "when extra"],
+  ["Expires in", "when"],
+];
+
+/** @param {string} search @param {number} rowsMax @param {AbortSignal} signal */
+async function findHeld(search, rowsMax, signal) {
+  /** @type {Listed[]} */
+  const held = [];
+  for (const prefix of readableParts("")) {
+    const query = { prefix, has_ttl: "", preview: "", contains: search || undefined, limit: LOCK_ROWS };
+    for await (const page of keyPages(query, signal)) {
+      held.push(...page.keys);
+      if (page.next !== null && held.length >= rowsMax) {
+        return { held, hasMore: true };
+      }
+    }
+  }
+  return { held, hasMore: false };
+}
+
+/** @param {string} search @param {number} rowsMax @param {AbortSignal} signal */
+async function findLines(search, rowsMax, signal) {
+  /** @type {Line[]} */
+  const lines = [];
+  const hasLines = (health.cluster?.level ?? 0) >= LINES_LEVEL;
+  for (const prefix of hasLines ? readableParts("") : []) {
+    /** @type {AsyncGenerator<{lines: Line[], next: string | null}>} */
+    const linePages = pages(KEYS_PATH, { prefix, waiters: "" }, signal);
+    for await (const page of linePages) {
+      lines.push(...page.lines.filter(({ line }) => line.toLowerCase().includes(search.toLowerCase())));
+      if (lines.length >= rowsMax) {
+        return lines;
+      }
+    }
+  }
+  return lines;
+}
+
+/** @param {Listed} listed */
+function heldRow({ key, preview, writer, written, ttl }) {
+  return make(
+    "tr",
+    { "data-id": `key ${key}` },
+    make("td", { class: "name" }, keyLink(key)),
+    previewCell(preview),
+    make("td", { class: "who extra" }, writer),
+    make("td", { class: "when extra" }, age(written)),
+    make("td", { class: "when" }, ttl !== undefined && durationText(ttl)),
+  );
+}
+
+/** @param {string | null | undefined} value @param {string} [writer] @param {string} [node] */
+function clientText(value, writer, node) {
+  const details = [writer && `client ${writer}`, node && `at ${node}`].filter(Boolean).join(", ");
+  const name = make("span", { class: "value", title: value ?? "" }, value || "a client");
+  return [name, " ", make("span", { class: "quiet" }, details)];
+}
+
+/** @param {Line} line @param {Listed[]} held */
+function lineCard({ line, waiters }, held) {
+  const isSlots = line.endsWith("/");
+  const link = isSlots ? make("a", { href: addressOf("keys", { prefix: line }) }, line) : keyLink(line);
+  const holders = held.filter(({ key }) => (isSlots ? key.startsWith(line) : key === line));
+  const heldBy = holders.map(({ preview, writer }) =>
+    make("p", {}, "Held by ", ...clientText(preview, writer)),
+  );
+  const places = waiters
+    .slice(0, WAITERS_SHOWN_MAX)
+    .map(({ value, writer, node }) => make("li", {}, ...clientText(value, writer, node)));
+  const rest = waiters.length - places.length;
+  return make(
+    "section",
+    { class: "card line", "data-id": line },
+    make("h3", { class: "name" }, link),
+    ...heldBy,
+    make("p", {}, "Waiting, in this order:"),
+    make("ol", {}, ...places),
+    rest > 0 && make("p", { class: "quiet" }, `and ${rest} more`),
+  );
+}
+
+/** @param {string} search */
+function noLocks(search) {
+  if (search) {
+    return emptyState("No lock matches", "No key with a time to live has ", code(search), " in its name.");
+  }
+  const examples = [code("keva lock"), " and ", code("keva hold")];
+  return emptyState(
+    "Nothing is held",
+    "Keys with a time to live appear here, such as those of ",
+    ...examples,
+    ".",
+  );
+}
+
+/** @param {HTMLElement} view @param {URLSearchParams} parameters @param {AbortSignal} viewSignal */
+export function showLocks(view, parameters, viewSignal) {
+  const search = nameInput({
+    type: "search",
+    "aria-label": "Search names",
+    placeholder: "Search names",
+    maxlength: 256,
+  });
+  search.value = parameters.get("search") ?? "";
+  const list = make("div");
+  let rowsMax = LOCK_ROWS;
+
+  const showMore = () => {
+    rowsMax += LOCK_ROWS;
+    refresh();
+  };
+  // Neither a renewal nor a new waiter is a change of a key, so this view polls.
+  const refresh = keepCurrent(viewSignal, async (signal) => {
+    const found = await Promise.all([
+      findHeld(search.value, rowsMax, signal),
+      findLines(search.value, rowsMax, signal),
+    ]);
+    const [{ held, hasMore }, lines] = found;
+    const waiting = make("div", { class: "lines" }, ...lines.map((line) => lineCard(line, held)));
+    renew(
+      list,
+      lines.length > 0 && make("div", { "data-id": "lines" }, make("h2", {}, "Waiting in line"), waiting),
+      lines.length > 0 && held.length > 0 && make("h2", { "data-id": "title" }, "Held or registered"),
+      held.length > 0 && table(LOCK_COLUMNS, held.map(heldRow)),
+      held.length + lines.length === 0 && noLocks(search.value),
+      hasMore && button("Show more", showMore, { class: "more" }),
+    );
+    return undefined;
+  });
+  search.addEventListener("input", () => {
+    history.replaceState(null, "", addressOf("locks", { search: search.value || undefined }));
+    refresh();
+  });
+
+  const tools = make("div", { class: "toolbar" }, search);
+  view.append(make("div", { class: "heading" }, make("h1", { tabindex: -1 }, "Locks"), tools), list);
+}

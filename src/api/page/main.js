@@ -1,0 +1,87 @@
+// Starts the console, and shows the view that the URL names.
+
+import { showAccess } from "./access.js";
+import { messageOf } from "./api.js";
+import { showChanges } from "./changes.js";
+import { takeSample } from "./charts.js";
+import { showCluster } from "./cluster.js";
+import { byId, focusHeading } from "./dom.js";
+import { health, refreshHealth } from "./health.js";
+import { showHelp } from "./help.js";
+import { showKey, showNewKey } from "./key.js";
+import { showKeys } from "./keys.js";
+import { currentAddress } from "./links.js";
+import { pause, showFailure } from "./live.js";
+import { showLocks } from "./locks.js";
+import { loadViewer } from "./session.js";
+
+/** @typedef {(view: HTMLElement, parameters: URLSearchParams, signal: AbortSignal) => unknown} Show It ends with `signal`. */
+
+const HEALTH_REFRESH_MS = 2000;
+/** Each view with its tab. @type {Map<string, [Show, string]>} */
+const VIEWS = new Map([
+  ["keys", [showKeys, "keys"]],
+  ["key", [showKey, "keys"]],
+  ["new", [showNewKey, "keys"]],
+  ["locks", [showLocks, "locks"]],
+  ["changes", [showChanges, "changes"]],
+  ["cluster", [showCluster, "cluster"]],
+  ["access", [showAccess, "access"]],
+  ["help", [showHelp, "help"]],
+]);
+
+let shownView = new AbortController();
+
+function showView() {
+  shownView.abort();
+  shownView = new AbortController();
+  const { view, parameters } = currentAddress();
+  const [show, tab] = VIEWS.get(view) ?? [showKeys, "keys"];
+
+  for (const link of byId("tabs").querySelectorAll("a")) {
+    link.ariaCurrent = link.hash === `#/${tab}` ? "page" : null;
+  }
+  showFailure("");
+  byId("notice").querySelector(".bad")?.remove();
+  byId("stale").hidden = true;
+  byId("view").replaceChildren();
+  scrollTo(0, 0);
+  show(byId("view"), parameters, shownView.signal);
+}
+
+async function refreshNode() {
+  // The line of health reports a node that does not answer.
+  await takeSample().catch(() => {});
+  await refreshHealth();
+}
+
+async function start() {
+  const [loaded] = await Promise.allSettled([loadViewer(), refreshNode()]);
+  showView();
+  if (loaded.status === "rejected") {
+    showFailure(`Your rights are unknown, so reload this page later: ${messageOf(loaded.reason)}`);
+  }
+
+  addEventListener("hashchange", () => {
+    showView();
+    // The link that had the focus may be gone, and a screen reader must hear of the new view.
+    if (!byId("view").contains(document.activeElement)) {
+      focusHeading();
+    }
+  });
+  // After a 401, the browser would ask for a token at each attempt.
+  while (!health.isRefused) {
+    await pause(HEALTH_REFRESH_MS);
+    await refreshNode();
+  }
+}
+
+addEventListener("keydown", (event) => {
+  const isTyping = event.target instanceof Element && event.target.matches("input, textarea");
+  const search = byId("view").querySelector("input[type=search]");
+  if (event.key === "/" && !isTyping && search instanceof HTMLInputElement) {
+    event.preventDefault();
+    search.focus();
+  }
+});
+start();

@@ -1,0 +1,75 @@
+// Who the viewer is, and what the viewer may do. The console offers nothing else.
+
+import { ApiError, ask, messageOf } from "./api.js";
+import { button, byId, make, renew } from "./dom.js";
+import { tell } from "./notices.js";
+
+/** The answer of `/v1/whoami`. */
+export const viewer = {
+  /** @type {string | null} */
+  name: null,
+  /** @type {string[]} */
+  read: [],
+  /** @type {string[]} */
+  write: [],
+  root: false,
+  checks_tokens: true,
+};
+
+/** @param {string} name A key or a prefix. */
+export function mayWrite(name) {
+  return viewer.write.some((prefix) => name.startsWith(prefix));
+}
+
+/** @param {string} name A key or a prefix. */
+export function mayRead(name) {
+  return mayWrite(name) || viewer.read.some((prefix) => name.startsWith(prefix));
+}
+
+/** Those prefixes that no other one contains, sorted. @param {string[]} prefixes */
+function outermost(prefixes) {
+  const unique = [...new Set(prefixes)].sort();
+  return unique.filter((prefix) => !unique.some((other) => other !== prefix && prefix.startsWith(other)));
+}
+
+/** The parts of a prefix that the viewer may read. @param {string} prefix */
+export function readableParts(prefix) {
+  if (mayRead(prefix)) {
+    return [prefix];
+  }
+  return outermost([...viewer.read, ...viewer.write].filter((part) => part.startsWith(prefix)));
+}
+
+export async function loadViewer() {
+  const response = await ask("/v1/whoami");
+  Object.assign(viewer, await response.json());
+  showViewer();
+}
+
+function showViewer() {
+  const canLogIn = viewer.checks_tokens && viewer.name === null;
+  const name = viewer.name && make("a", { href: "#/access", title: "Your token" }, viewer.name);
+  renew(byId("viewer"), name, canLogIn && button("Log in", logIn));
+  byId("changes-tab").hidden = viewer.write.length === 0;
+}
+
+/** The node answers 401, so the browser asks for a token, and sends it from then on. */
+export async function logIn() {
+  try {
+    const response = await ask("/v1/whoami", { login: "" });
+    Object.assign(viewer, await response.json());
+  } catch (error) {
+    if (error instanceof ApiError && error.code === "https-needed") {
+      const secure = new URL(location.href);
+      secure.protocol = "https:";
+      secure.port = location.port || "80";
+      location.assign(secure);
+    } else {
+      tell(`Not logged in: ${messageOf(error)}`, "bad");
+    }
+    return;
+  }
+
+  showViewer();
+  dispatchEvent(new HashChangeEvent("hashchange"));
+}

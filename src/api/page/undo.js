@@ -1,0 +1,168 @@
+// Takes back one write, by the rules of `keva undo`: a key is written only if it is still as that write left it.
+
+/** @import {Change} from "./api.js" */
+import { ask, conditionOn, historyPages, isConflict, KEYS_PATH, keyPages, keyPath } from "./api.js";
+import { byId, code, make } from "./dom.js";
+import { commonFolder, counted } from "./format.js";
+import { act, confirmAction, tell } from "./notices.js";
+import { readableParts } from "./session.js";
+import { bytesOf } from "./value.js";
+
+const BATCH_KEYS_MAX = 1000;
+/** A character takes at most three bytes, so a batch stays below the 1 MiB of a transaction. */
+const BATCH_CHARACTERS_MAX = 250_000;
+const NAMES_SHOWN_MAX = 8;
+const VALUE_SHOWN_LENGTH_MAX = 80;
+/** `keva undo` checks the locks and members of the tools that keep keys here. */
+const TOOL_PREFIXES = (byId("view").dataset.toolPrefixes ?? "").split(" ");
+
+/** @param {Change} change */
+export function canUndo({ latest, previous }) {
+  return latest && (previous === null || previous?.kept === true);
+}
+
+/** @param {Change[]} changes */
+async function keysWithTtl(changes) {
+  const keys = changes.map((change) => change.key);
+  const found = new Set();
+  for (const prefix of readableParts(keys.length === 1 ? keys[0] : commonFolder(keys))) {
+    for await (const page of keyPages({ prefix, has_ttl: "" }, null)) {
+      for (const { key } of page.keys) {
+        found.add(key);
+      }
+    }
+  }
+  return found;
+}
+
+/** Reads what a write has changed, and what of it can be undone. @param {number} revision @param {Scope} scope */
+async function planUndo(revision, { key, prefix }) {
+  /** @type {Change[]} */
+  const changes = [];
+  let dropped = 0;
+  const path = key === undefined ? KEYS_PATH : keyPath(key);
+  for await (const page of historyPages(path, { prefix, rev: revision, values: "" }, null)) {
+    changes.push(...page.changes);
+    dropped = Math.max(dropped, page.dropped ?? 0);
+  }
+
+  const withTtl = changes.length > 0 ? await keysWithTtl(changes) : new Set();
+  const steps = changes.filter((change) => canUndo(change) && !withTtl.has(change.key));
+  return { steps, leftAlone: changes.length - steps.length + dropped };
+}
+
+/** @param {Change[]} steps */
+function transactionOf(steps) {
+  const conditions = steps.map(({ key, event, revision }) => {
+    return event === "put" ? { key, rev: revision } : { key, absent: true };
+  });
+  const operations = steps.map(({ key, previous }) => {
+    if (!previous) {
+      return { delete: key };
+    }
+    const { value, value_base64, content_type } = previous;
+    return { put: key, value, value_base64, content_type };
+  });
+  return `{"if":${JSON.stringify(conditions)},"then":${JSON.stringify(operations)}}`;
+}
+
+/** A value that is too large for a transaction. @param {Change} step */
+function putPrevious({ key, event, revision, previous }) {
+  const headers = conditionOn(event === "put" ? revision : 0);
+  if (previous?.content_type) {
+    headers["Content-Type"] = previous.content_type;
+  }
+  return ask(keyPath(key), {}, { method: "PUT", headers, body: bytesOf(previous ?? {}) });
+}
+
+/** Halves the steps until they fit, and until a key that has changed is alone. @param {Change[]} steps @param {{done: number}} progress */
+async function writeSteps(steps, progress) {
+  const body = steps.length <= BATCH_KEYS_MAX ? transactionOf(steps) : null;
+  const fits = body !== null && body.length <= BATCH_CHARACTERS_MAX;
+  if (fits || steps.length === 1) {
+    try {
+      await (fits ? ask("/v1/storage/txn", {}, { method: "POST", body }) : putPrevious(steps[0]));
+      progress.done += steps.length;
+      return;
+    } catch (error) {
+      if (!isConflict(error)) {
+        throw error;
+      }
+    }
+  }
+
+  if (steps.length > 1) {
+    const half = Math.ceil(steps.length / 2);
+    await writeSteps(steps.slice(0, half), progress);
+    await writeSteps(steps.slice(half), progress);
+  }
+}
+
+/** @param {Change["previous"]} previous */
+function outcomeOf(previous) {
+  if (!previous) {
+    return [" is deleted"];
+  }
+  const { value } = previous;
+  if (!value) {
+    return [" gets its earlier value"];
+  }
+  const shown = value.length > VALUE_SHOWN_LENGTH_MAX ? `${value.slice(0, VALUE_SHOWN_LENGTH_MAX)} …` : value;
+  return [" gets its earlier value: ", code(shown)];
+}
+
+/** @param {Change[]} steps @param {number} leftAlone */
+function describePlan(steps, leftAlone) {
+  const items = steps.slice(0, NAMES_SHOWN_MAX).map(({ key, previous }) => {
+    return make("li", {}, code(key), ...outcomeOf(previous));
+  });
+  const rest = steps.length - items.length;
+  const reasons = "changed again, with a time to live, or without a kept value";
+  return [
+    make("ul", {}, ...items, rest > 0 && make("li", {}, `and ${counted(rest, "more key")}`)),
+    leftAlone > 0 && make("p", {}, `Left alone: ${counted(leftAlone, "key")} (${reasons}).`),
+  ];
+}
+
+/** @typedef {{key?: string, prefix?: string}} Scope Without both: all keys that the viewer may write. */
+
+/** @param {number} revision @param {Scope} scope @param {() => void} refresh */
+export function undoWrite(revision, scope, refresh) {
+  const progress = { done: 0 };
+  return act("completely undone", async () => {
+    const { steps, leftAlone } = await planUndo(revision, scope);
+    if (steps.length === 0) {
+      tell(
+        "Not undone: its keys were changed again, have a time to live, or their old values are not kept.",
+        "bad",
+      );
+      return;
+    }
+    if (steps.some(({ key }) => TOOL_PREFIXES.some((prefix) => key.startsWith(prefix)))) {
+      tell(
+        `Not undone: Terraform or Patroni may be using these keys. Run keva undo --rev ${revision}, which checks that.`,
+        "bad",
+      );
+      return;
+    }
+    const agrees = await confirmAction(
+      `Undo revision ${revision}?`,
+      "Undo",
+      ...describePlan(steps, leftAlone),
+    );
+    if (!agrees) {
+      return;
+    }
+
+    await writeSteps(steps, progress).finally(refresh);
+    const changed = steps.length - progress.done;
+    if (changed > 0) {
+      tell(
+        `Undone for ${counted(progress.done, "key")}. Left alone: ${counted(changed, "key")} changed meanwhile.`,
+        "bad",
+      );
+      return;
+    }
+    return `Undone for ${counted(progress.done, "key")}.`;
+  });
+}

@@ -1,0 +1,70 @@
+// The versions of one key: who has changed it, when, and how.
+
+/** @import {Change} from "./api.js" */
+/** @import {Item} from "./editor.js" */
+import { historyPages, keyPath } from "./api.js";
+import { diffView } from "./diff.js";
+import { button, make } from "./dom.js";
+import { age } from "./format.js";
+import { canUndo, undoWrite } from "./undo.js";
+import { bytesOf } from "./value.js";
+
+/** @param {Change} change */
+export function verbOf({ event, previous }) {
+  if (event === "delete") {
+    return "deleted";
+  }
+  return previous === null ? "created" : "changed";
+}
+
+/** Newest first. @param {string} key @param {AbortSignal} signal */
+export async function readVersions(key, signal) {
+  /** @type {Change[]} */
+  const changes = [];
+  for await (const page of historyPages(keyPath(key), { values: "" }, signal)) {
+    changes.push(...page.changes);
+  }
+  return changes;
+}
+
+/** `null` if the value is not kept. @param {Change} change @param {Change[]} changes @param {Item} item */
+function valueAfter(change, changes, item) {
+  if (change.event === "delete") {
+    return new Uint8Array();
+  }
+  if (change.revision === item.revision) {
+    return item.bytes;
+  }
+  const next = changes.find(({ previous }) => previous?.revision === change.revision);
+  return bytesOf(next?.previous ?? {});
+}
+
+/** @param {Change[]} changes @param {Item} item @param {() => void} refresh */
+export function versionList(changes, item, refresh) {
+  const entries = changes.map((change) => {
+    const { key, revision, writer, written, previous } = change;
+    const before = previous === null ? new Uint8Array() : bytesOf(previous ?? {});
+    const after = valueAfter(change, changes, item);
+    const diff =
+      before && after ? diffView(before, after) : make("p", { class: "quiet" }, "This value is not kept.");
+
+    const who = make(
+      "span",
+      {},
+      make("b", {}, writer ?? "An unknown client"),
+      ` ${verbOf(change)} it `,
+      age(written),
+    );
+    const undo =
+      canUndo(change) && item.ttl === null && button("Undo", () => undoWrite(revision, { key }, refresh));
+    const head = make(
+      "div",
+      { class: "toolbar" },
+      who,
+      make("span", { class: "quiet" }, `revision ${revision}`),
+      undo,
+    );
+    return make("li", { class: "card", "data-id": revision }, head, diff);
+  });
+  return make("ol", { class: "versions" }, ...entries);
+}

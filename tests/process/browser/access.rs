@@ -1,0 +1,117 @@
+//! The view Access, and what the other views offer with root's token, a narrow token and none.
+
+use keva::secrets::{Secret, Token};
+
+use super::{Console, url};
+use crate::program::{append_config, keva, outcome, write};
+use support::cluster::{Cluster, ClusterOptions};
+
+/// A node with a secret, and root's token.
+fn start(anonymous: &str) -> (Cluster, Token) {
+    let secret = Secret::random();
+    let mut cluster = Cluster::create(&ClusterOptions::new(1).settings("secret_file = 'keva.secret'\n"));
+    write(cluster.directory().join("keva.secret"), secret.to_text());
+    append_config(&cluster, &format!("[anonymous]\n{anonymous}\n"));
+    cluster.start_all();
+
+    let root = Token::root(&secret);
+    let bearer = format!("Bearer {}", root.as_str());
+    for key in ["app/a", "other/a", "public/a", "visits/a"] {
+        let path = format!("/v1/storage/key/{key}");
+        assert_eq!(cluster.client(0).ask("PUT", &path, &[("Authorization", &bearer)], b"1").status, 200);
+    }
+    (cluster, root)
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn root_adds_a_token_whose_viewer_is_offered_only_its_rights() {
+    let (cluster, root) = start("");
+    let address = cluster.client_address(0);
+    let Some(mut console) = Console::open(&url(&cluster, 0)) else { return };
+    console.browser.use_token(root.as_str());
+    console.click("Log in");
+    console.click("root");
+
+    console.fill("Name", "web");
+    console.enter("Add token");
+    console.sees("Not added: give the token at least one prefix");
+    console.fill("May read (one prefix on each line)", "app/\n\n<img>\n");
+    console.fill("May write and read (one prefix on each line)", "visits/");
+    console.enter("Add token");
+    console.sees("app/<img> visits/ cluster Remove");
+    console.check_view();
+    console.click("Keys");
+    console.click("Access");
+    write(cluster.directory().join("web.access"), console.download("Download web.access"));
+    let run = |words: &str| outcome(keva(cluster.directory()).args(words.split(' ')));
+    assert_eq!(run("get app/a --access-file web.access --timeout 4m"), (0, "1".into(), String::new()));
+
+    let (_, token, _) = run("access show web.access --token");
+    let mut narrow = Console::open(&format!("http://{address}/")).expect("there is a browser");
+    narrow.browser.use_token(token.trim());
+    narrow.click("Log in");
+    check_narrow_offers(&mut narrow);
+
+    console.click("Remove the token web");
+    console.answer("Remove the token web?", "Remove");
+    console.sees("The token web was removed.");
+    assert!(!console.offers("Remove the token root"));
+    assert_eq!(run("get app/a --access-file web.access").0, 1);
+}
+
+fn check_narrow_offers(console: &mut Console) {
+    console.sees("app/ 1 key visits/ 1 key");
+    assert!(!console.shows("other/") && !console.offers("Upload"));
+    console.fill("Search names", "/a");
+    console.sees("visits/a 1");
+    assert!(console.shows("app/a 1") && !console.shows("other/a"));
+
+    console.click("app/a");
+    console.sees("revision");
+    assert!(console.offers("Download") && !console.shows("Versions") && !console.shows("root"));
+    assert!(!console.offers("Save") && !console.offers("Delete") && !console.offers("Upload"));
+
+    console.click("Keys");
+    console.click("New key");
+    console.has_value("Key", "visits/");
+    console.fill("Key", "visits/b");
+    console.click("Save");
+    console.sees("web created it");
+
+    console.click("Changes");
+    console.sees("root created visits/a");
+    assert!(console.shows("web created visits/b") && !console.shows("app/a"));
+    console.click("Locks");
+    console.sees("Nothing is held");
+    console.click("Cluster");
+    console.sees("Load of host1");
+    assert!(!console.offers("Download a backup"));
+    console.click("Access");
+    console.sees("These are your rights.");
+    assert!(!console.offers("Add token"));
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_viewer_without_a_token_only_reads_what_is_public() {
+    let (cluster, _) = start("read = ['public/']");
+    let Some(mut console) = Console::open(&url(&cluster, 0)) else { return };
+    console.sees("public/");
+    console.sees("a 1 1 B");
+    for label in ["New key", "Upload", "Changes"] {
+        assert!(!console.offers(label), "{label}");
+    }
+
+    for (address, text) in [
+        ("keys?prefix=app/", "You may not read these keys"),
+        ("key?key=app/a", "You may not read this key"),
+        ("changes", "You may not see changes"),
+        ("access", "no token public/"),
+    ] {
+        console.browser.run(&format!("location.hash = '#/{address}'"));
+        console.sees(text);
+    }
+    assert!(console.offers("Log in"));
+    console.check_view();
+}

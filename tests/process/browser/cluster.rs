@@ -1,0 +1,78 @@
+//! The view Cluster, and the line of health.
+
+use super::{Console, put, url};
+use support::cluster::Cluster;
+
+fn name(position: usize) -> String {
+    format!("host{}", position + 1)
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_follower_shows_and_changes_the_whole_cluster() {
+    let mut cluster = Cluster::start(3);
+    let leader = cluster.leader();
+    let [own, other] = cluster.others(leader)[..] else { panic!("three nodes") };
+    put(&mut cluster.client(own), "a", "1");
+    let Some(mut console) = Console::open(&format!("{}#/cluster", url(&cluster, own))) else { return };
+
+    console.sees("Healthy: reads and writes work");
+    console.sees(&format!("{} leader 0 has space", name(leader)));
+    console.sees(&format!("{} follower 0 has space", name(other)));
+    console.sees(&format!("Load of {} Write requests 0 per second", name(own)));
+    assert_eq!(console.browser.run("document.querySelectorAll('line.working').length"), 3);
+    assert!(!console.offers(&format!("Make leader: {}", name(leader))));
+    console.check_view();
+    assert!(console.download("Download a backup").starts_with(b"{\"keva_snapshot\""));
+
+    // What was asked no longer holds when the viewer agrees.
+    let remove = format!("Remove: {}", name(other));
+    assert!(!console.offers(&remove));
+    cluster.node(other).kill();
+    console.sees(&format!("Start Keva on {}", name(other)));
+    console.click(&remove);
+    cluster.start_node(other);
+    console.sees("Healthy: reads and writes work");
+    console.answer(&format!("Remove {} from the cluster?", name(other)), "Remove");
+    console.sees("Not removed: the cluster has changed meanwhile.");
+
+    console.enter(&format!("Make leader: {}", name(own)));
+    console.sees("Writes pause until");
+    console.enter("Make leader");
+    console.sees(&format!("{} is now the leader.", name(own)));
+
+    cluster.node(other).kill();
+    console.sees("Degraded: reads and writes work");
+    console.browser.wait("document.querySelectorAll('line.broken').length === 2");
+    console.click(&remove);
+    console.answer("2 of the 2 remaining voters", "Remove");
+    console.sees(&format!("{} was removed.", name(other)));
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_node_without_a_majority_shows_its_copy_and_the_way_out() {
+    let mut cluster = Cluster::start(3);
+    put(&mut cluster.client(0), "a", "kept");
+    let Some(mut console) = Console::open(&url(&cluster, 0)) else { return };
+    console.sees("a kept");
+
+    cluster.kill_at_once(&[1, 2]);
+    console.sees("You see its own copy");
+    console.sees("Reads and writes do not work");
+    assert!(console.shows("a kept"));
+    console.click("Cluster");
+    console.sees("Start host2 or host3");
+    assert!(console.shows("keva recover --yes") && !console.offers("Remove: host2"));
+    console.check_view();
+    assert!(console.download("Download this node's copy").starts_with(b"{\"keva_snapshot\""));
+
+    console.click("Keys");
+    cluster.start_node(1);
+    put(&mut cluster.client(0), "b", "new");
+    console.sees("b new");
+    console.browser.wait("!pageText().includes('its own copy')");
+
+    cluster.node(0).kill();
+    console.sees("This node has not answered since");
+}

@@ -1,0 +1,67 @@
+// Runs in the console's page, for the tests. It acts only on what a user sees.
+
+/** @typedef {{id: string, impact: string, nodes: {html: string}[]}} Violation */
+/** @typedef {{axe: {run: () => Promise<{violations: Violation[]}>}}} WithAxe */
+
+(() => {
+  /** @type {string[]} */
+  const errors = [];
+  addEventListener("error", (event) => errors.push(event.message));
+  addEventListener("unhandledrejection", (event) => errors.push(String(event.reason)));
+  addEventListener("securitypolicyviolation", (event) => errors.push(event.violatedDirective));
+
+  // biome-ignore lint/performance/useDomNodeTextContent: hidden text must not count
+  const pageText = () => document.body.innerText.replace(/\s+/g, " ");
+
+  /** The first visible control with this label. An open dialog hides the others. @param {string} label */
+  function control(label) {
+    const scope = document.querySelector("dialog") ?? document;
+    /** @type {HTMLInputElement[]} */
+    const controls = Array.from(scope.querySelectorAll("a, button, input, textarea"));
+    return controls.find((element) => {
+      const name = element.ariaLabel ?? element.labels?.[0]?.textContent ?? element.textContent;
+      return element.checkVisibility() && name?.trim() === label;
+    });
+  }
+
+  /** Returns whether there is such a control. @param {string} label */
+  function click(label) {
+    const element = control(label);
+    element?.click();
+    return element !== undefined;
+  }
+
+  /** @param {string} label @param {string} text */
+  function fill(label, text) {
+    const element = control(label);
+    if (element) {
+      element.value = text;
+      element.dispatchEvent(new Event("input", { bubbles: true }));
+    }
+    return element !== undefined;
+  }
+
+  /** Chooses a file for the button Upload. @param {string} name @param {number[]} bytes @param {string} type */
+  function upload(name, bytes, type) {
+    const files = new DataTransfer();
+    files.items.add(new File([new Uint8Array(bytes)], name, { type }));
+    const input = /** @type {HTMLInputElement} */ (control("Upload")?.nextElementSibling);
+    input.files = files.files;
+    input.dispatchEvent(new Event("change"));
+  }
+
+  async function faults() {
+    const { violations } = await /** @type {WithAxe} */ (/** @type {unknown} */ (window)).axe.run();
+    const serious = violations.filter(({ impact }) => impact === "serious" || impact === "critical");
+    const found = [...errors, ...serious.map(({ id, nodes }) => `${id}: ${nodes[0].html}`)];
+    if (document.documentElement.scrollWidth > innerWidth) {
+      found.push("the page is wider than the window");
+    }
+    if (document.querySelector("img") || !document.title.startsWith("Keva")) {
+      found.push("text has become markup");
+    }
+    return found;
+  }
+
+  Object.assign(window, { pageText, control, click, fill, upload, faults });
+})();

@@ -1,0 +1,199 @@
+//! The views Keys and Help, and the view of one key.
+
+use super::{Console, HOSTILE, get, put, url};
+use support::cluster::Cluster;
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn keys_are_browsed_searched_uploaded_and_downloaded() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    let Some(mut console) = Console::open(&url(&cluster, 0)) else { return };
+    console.sees("No keys here yet");
+
+    for (key, value) in
+        [("app/colour", "blue"), ("app/deep/Colours", "1"), ("%3Cimg%3E%2F%3Cimg%3E", HOSTILE)]
+    {
+        put(&mut client, key, value);
+    }
+    console.sees("<img>/ 1 key app/ 2 keys");
+    console.click("<img>/");
+    console.sees(&format!("<img> {HOSTILE} {} B 127.0.0.1", HOSTILE.len()));
+    console.check_view();
+    console.click("<img>");
+    console.has_value("Value", HOSTILE);
+    console.sees("127.0.0.1 created it");
+    console.check_view();
+
+    console.click("Keys");
+    console.fill("Search names", "COLOUR");
+    console.sees("app/deep/Colours 1 1 B");
+    assert!(console.shows("app/colour blue 4 B") && !console.shows("<img>"));
+
+    // A bookmark of an earlier release.
+    console.browser.run("location.hash = '#prefix=app/'");
+    console.sees("deep/ 1 key colour blue");
+    console.browser.run("upload('logo.png', [0, 255, 1], 'image/png')");
+    console.sees("logo.png binary 3 B");
+    console.browser.run("upload('colour', [65], '')");
+    console.sees("Not uploaded, because the key exists: colour.");
+
+    console.click("logo.png");
+    console.sees("000000 00 ff 01");
+    console.browser.run("upload('new.png', [0, 2], 'image/png')");
+    console.answer("Replace the value of app/logo.png?", "Replace");
+    console.sees("2 B image/png");
+    assert_eq!(console.download("Download"), [0, 2]);
+    assert_eq!(get(&mut client, "app/colour"), "blue");
+
+    let puts = Vec::from_iter((0..250).map(|number| format!(r#"{{"put":"many/{number:03}/k","value":""}}"#)));
+    let body = format!(r#"{{"then":[{}]}}"#, puts.join(","));
+    assert_eq!(client.ask("POST", "/v1/storage/txn", &[], body.as_bytes()).status, 200);
+    console.click("Keys");
+    console.click("many/");
+    console.sees("199/ 1 key Show more");
+    console.click("Show more");
+    console.sees("199/ 1 key 200/ 1 key");
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn an_edit_overwrites_no_other_change() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    put(&mut client, "a", "one\r\ntwo\r\n");
+    let Some(mut console) = Console::open(&format!("{}#/key?key=a", url(&cluster, 0))) else { return };
+
+    console.has_value("Value", "one\ntwo\n");
+    put(&mut client, "a", "one\r\n2\r\n");
+    console.has_value("Value", "one\n2\n");
+
+    // The other client is faster than the page learns of it.
+    console.fill("Value", "mine\n2\n");
+    put(&mut client, "a", "theirs\r\n2\r\n");
+    console.click("Save");
+    console.sees("Not saved: the key was changed meanwhile.");
+    console.sees("changed by 127.0.0.1 while you were editing");
+    console.sees("like this: - theirs + mine 2");
+    console.check_view();
+    assert_eq!(get(&mut client, "a"), "theirs\r\n2\r\n");
+
+    // The edit survives a visit to another view.
+    console.click("Locks");
+    console.sees("Nothing is held");
+    console.browser.run("history.back()");
+    console.has_value("Value", "mine\n2\n");
+    console.click("Save my text anyway");
+    console.sees("Saved.");
+    assert_eq!(get(&mut client, "a"), "mine\r\n2\r\n");
+
+    console.sees("Undo - theirs + mine");
+    console.click("Undo");
+    console.answer("a gets its earlier value", "Undo");
+    console.has_value("Value", "theirs\n2\n");
+
+    // A double click saves once.
+    console.fill("Value", "[{\"n\": 12345678901234567890}]");
+    console.sees("Valid JSON");
+    console.click("Indent JSON");
+    console.browser.run("click('Save'); click('Save')");
+    console.sees("Saved.");
+    assert_eq!(get(&mut client, "a"), "[\r\n  {\r\n    \"n\": 12345678901234567890\r\n  }\r\n]");
+
+    console.fill("Value", "{\"n\": }");
+    console.sees("Not valid JSON");
+    console.click("Save");
+    console.answer("This is not valid JSON.", "Cancel");
+    console.click("Delete");
+    console.answer("Delete a?", "Delete");
+    console.sees("This key was deleted while you were editing");
+    console.click("Discard my text");
+    console.has_value("Value", "");
+    assert_eq!(get(&mut client, "a"), "");
+
+    // A text field would change these line ends.
+    put(&mut client, "a", "mixed\r\nline\nends");
+    console.sees("mixed line ends");
+    assert!(!console.offers("Save"));
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn drafts_are_kept_and_saved_with_the_latest_type_and_time_to_live() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    put(&mut client, "a?ttl=5d", "1");
+    let Some(mut console) = Console::open(&format!("{}#/key?key=a", url(&cluster, 0))) else { return };
+    console.has_value("Value", "1");
+    console.fill("Value", "mine");
+
+    console.click("Keys");
+    console.click("New key");
+    console.fill("Key", "b");
+    console.fill("Time to live", "1h");
+    console.click("Keys");
+    // A node would guess another type for this value.
+    let json = "application/json; charset=utf-8";
+    assert_eq!(client.ask("PUT", "/v1/storage/key/a", &[("Content-Type", json)], b"2").status, 200);
+    console.click("a");
+    console.has_value("Value", "mine");
+    console.click("Save my text anyway");
+    console.sees("Saved.");
+    let saved = client.ask("GET", "/v1/storage/key/a", &[], b"");
+    assert_eq!(
+        (saved.text().as_str(), saved.header("content-type"), saved.header("keva-ttl")),
+        ("mine", Some(json), None)
+    );
+
+    console.click("Keys");
+    console.click("New key");
+    console.has_value("Key", "b");
+    console.has_value("Time to live", "1h");
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn the_keyboard_is_enough() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    let Some(mut console) = Console::open(&url(&cluster, 0)) else { return };
+
+    console.enter("New key");
+    console.browser.wait("document.activeElement === control('Key')");
+    console.browser.type_text("b/typed");
+    console.tab_to("Value");
+    console.browser.type_text("text");
+    console.tab_to("Time to live");
+    console.browser.type_text("5h");
+    console.check_view();
+    console.enter("Save");
+    console.sees("expires in");
+    assert_eq!(get(&mut client, "b/typed"), "text");
+
+    // The focus stays on its key while others come.
+    console.enter("b/");
+    console.tab_to("typed");
+    put(&mut client, "b/first", "1");
+    console.sees("first 1");
+    assert_eq!(console.browser.run("document.activeElement === control('typed')"), true);
+    console.browser.press("/");
+    console.browser.type_text("fir");
+    console.browser.wait("control('typed') === undefined");
+
+    console.enter("first");
+    console.enter("Delete");
+    console.sees("Delete b/first?");
+    console.check_view();
+    console.browser.press("Escape");
+    console.browser.wait("document.activeElement === control('Delete') && !document.querySelector('dialog')");
+    console.browser.press("Enter");
+    console.sees("Delete b/first?");
+    console.enter("Delete");
+    console.sees("Key deleted.");
+    console.browser.wait("document.activeElement.matches('h1')");
+
+    console.enter("Help");
+    console.enter("Undo a change");
+    console.browser.wait("document.activeElement.id === 'help-undo-a-change'");
+    console.check_view();
+}

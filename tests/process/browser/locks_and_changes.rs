@@ -1,0 +1,85 @@
+//! The views Locks and Changes.
+
+use super::{Console, get, put, url};
+use support::cluster::Cluster;
+use support::http_client::Request;
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn holders_and_waiters_are_shown_in_their_order() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    put(&mut client, "plain", "no lock");
+    put(&mut client, "lock/a?ttl=5d", "<img src=x>");
+    let Some(mut console) = Console::open(&format!("{}#/locks", url(&cluster, 0))) else { return };
+    console.sees("lock/a <img src=x> 127.0.0.1");
+
+    let mut waiters = Vec::new();
+    for name in ["zeta", "<img>"] {
+        let mut waiter = cluster.client(0);
+        let target = "/v1/storage/key/lock/a?if_absent&ttl=5d&wait=5m";
+        waiter.start(&Request::new("PUT", target, &[], name.as_bytes())).expect("it is sent");
+        waiters.push(waiter);
+        console.sees(&format!("{name} client 127.0.0.1"));
+    }
+    console.sees("in this order: zeta client 127.0.0.1, at host1 <img> client");
+    assert!(!console.shows("plain"));
+    console.check_view();
+
+    assert_eq!(client.ask("DELETE", "/v1/storage/key/lock/a", &[], b"").status, 200);
+    console.sees("Held by zeta client 127.0.0.1 Waiting, in this order: <img> client");
+    console.fill("Search names", "other");
+    console.sees("No lock matches");
+
+    console.fill("Search names", "");
+    console.click("lock/a");
+    console.fill("Value", "oops");
+    console.click("Save");
+    console.answer("If a client holds it, that client loses it.", "Cancel");
+    assert_eq!(get(&mut client, "lock/a"), "zeta");
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn an_undo_brings_back_only_what_was_not_written_since() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    let Some(mut console) = Console::open(&format!("{}#/changes", url(&cluster, 0))) else { return };
+    console.sees("No changes yet");
+
+    let large = vec![0xff; 900_000];
+    let typed = [("Content-Type", "image/png")];
+    assert_eq!(client.ask("PUT", "/v1/storage/key/a/large", &typed, &large).status, 200);
+    for key in ["a/%3Cimg%3E", "a/before", "a/during"] {
+        put(&mut client, key, "old");
+    }
+    let deletion = client.ask("DELETE", "/v1/storage/keys?prefix=a/", &[], b"");
+    let undo = format!("Undo revision {}", deletion.revision().expect("a write has one"));
+    put(&mut client, "a/before", "new");
+    console.sees("127.0.0.1 created a/before");
+    console.sees("127.0.0.1 deleted 4 keys in a/");
+    console.check_view();
+
+    console.enter(&undo);
+    console.sees("Left alone: 1 key");
+    put(&mut client, "a/during", "new");
+    console.enter("Undo");
+    console.sees("Undone for 2 keys. Left alone: 1 key changed meanwhile.");
+    assert_eq!(
+        ["a/%3Cimg%3E", "a/before", "a/during"].map(|key| get(&mut client, key)),
+        ["old", "new", "new"]
+    );
+    let restored = client.ask("GET", "/v1/storage/key/a/large", &[], b"");
+    assert!(restored.body == large && restored.header("content-type") == Some("image/png"));
+
+    // These could take a lock away from its holder, or change a state under Terraform.
+    put(&mut client, "held", "old");
+    for (target, reason) in
+        [("held?ttl=1h", "have a time to live"), ("terraform/x/state", "Run keva undo --rev")]
+    {
+        let answer = client.ask("PUT", &format!("/v1/storage/key/{target}"), &[], b"new");
+        console.click(&format!("Undo revision {}", answer.revision().expect("a write has one")));
+        console.sees(reason);
+    }
+    assert_eq!(["held", "terraform/x/state"].map(|key| get(&mut client, key)), ["new", "new"]);
+}
