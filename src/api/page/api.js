@@ -10,7 +10,7 @@
  * @property {string} [written]
  * @property {string | null} [preview]
  */
-/** @typedef {{folder: string, count: number, more?: boolean}} Folder */
+/** @typedef {{folder: string, count: number}} Folder */
 /** @typedef {{revision: number, keys: Listed[], folders?: Folder[], next: string | null}} Page */
 /** @typedef {{value?: string, value_base64?: string}} EncodedValue */
 /** @typedef {EncodedValue & {revision: number, kept: boolean, content_type?: string}} Previous */

@@ -49,13 +49,13 @@ async function findKeys(prefix, search, rowsMax, signal) {
 }
 
 /** @param {Folder} folder @param {string} base */
-function folderRow({ folder, count, more }, base) {
+function folderRow({ folder, count }, base) {
   const link = make(
     "a",
     { href: addressOf("keys", { prefix: folder }), class: "folder" },
     folder.slice(base.length),
   );
-  const keys = make("td", { class: "quiet" }, `${more ? "over " : ""}${counted(count, "key")}`);
+  const keys = make("td", { class: "quiet" }, counted(count, "key"));
   const others = KEY_COLUMNS.slice(2).map(([, kind]) => make("td", { class: kind }));
   return make("tr", { "data-id": `folder ${folder}` }, make("td", { class: "name" }, link), keys, ...others);
 }
