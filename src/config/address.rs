@@ -14,7 +14,7 @@ const WILDCARD: &str =
 /// Parses and normalizes an address: an IP address (not wildcard, broadcast or multicast), or a host name,
 /// which is returned in lower case without a trailing dot. Equal results mean the same host, but different
 /// results may too. The error text is meant to follow the address.
-pub(super) fn parse_address(text: &str) -> Result<String, &'static str> {
+pub(crate) fn parse_address(text: &str) -> Result<String, &'static str> {
     if text == "*" {
         return Err(WILDCARD);
     }

@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 pub use self::access::{AccessSettings, ROOT, Rights, TokenSettings, pattern_hint};
+pub(crate) use self::address::parse_address;
 use self::check::check_host_name;
 pub use self::check::check_identity;
 pub use self::clients::{Trust, member_address, nodes_for_clients};

@@ -69,4 +69,5 @@ fn the_access_file_begins_with_the_address_that_was_asked() {
     assert_eq!(nodes("proxy.example:8443"), format!("http://proxy.example:8443,{members}"));
     let first = members.split(',').next().unwrap().strip_prefix("http://").unwrap();
     assert_eq!(nodes(first), members);
+    assert_eq!(nodes("h;$(x):1"), members, "it is no address");
 }

@@ -3,7 +3,7 @@
 use crate::api::request::HttpRequest;
 use crate::api::request::target::authority;
 use crate::api::responder::{Answer, NodeState, Responder};
-use crate::config::{host_and_port, member_address, nodes_for_clients, parse_host_and_port};
+use crate::config::{host_and_port, member_address, nodes_for_clients, parse_address, parse_host_and_port};
 use crate::http::response::{Response, SANDBOX, TEXT};
 use crate::http::status::Status;
 use crate::replica::io::Reply;
@@ -23,8 +23,8 @@ impl FileResponder {
         let default_port = if request.is_tls { HTTPS_PORT } else { HTTP_PORT };
         let named = String::from_utf8_lossy(authority(request.head));
         let asked_at = match parse_host_and_port(&named, default_port) {
-            Some((host, port)) => host_and_port(&host, port),
-            None => String::from("localhost"),
+            Some((host, port)) if parse_address(&host).is_ok() => host_and_port(&host, port),
+            _ => String::from("localhost"),
         };
         FileResponder { asked_at }
     }

@@ -1,6 +1,6 @@
 // The view "Access": the tokens and their rights. A new token is made in the browser, and the cluster gets only its hash.
 
-import { ask } from "./api.js";
+import { ask, connection } from "./api.js";
 import { button, code, emptyState, field, focusHeading, make, nameInput, renew, table } from "./dom.js";
 import { helpLink } from "./links.js";
 import { keepCurrent } from "./live.js";
@@ -212,6 +212,11 @@ export function showAccess(view, _parameters, viewSignal) {
   /** @type {Token[]} */
   let known = [];
   const refresh = keepCurrent(viewSignal, async (signal) => {
+    if (connection.isCutOff) {
+      renew(list, emptyState("The tokens cannot be listed now", "That needs a majority of the nodes."));
+      return undefined;
+    }
+
     /** @type {{tokens: Token[]}} */
     const { tokens } = await (await ask("/v1/access", { timeout: "2s" }, { signal })).json();
     known = tokens;

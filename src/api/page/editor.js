@@ -171,7 +171,7 @@ export class Editor {
       this.ttl.value = ttl === null ? "" : `${Math.max(1, ttl)}s`;
     }
 
-    const isJson = this.isMeantAsJson();
+    const isJson = this.text.value !== "" && this.isMeantAsJson();
     const problem = isJson ? jsonProblem(this.text.value) : null;
     this.check.className = `check ${problem ? "bad" : "good"}`;
     renew(this.check, isJson && (problem ? `Not valid JSON: ${problem}` : "Valid JSON"));

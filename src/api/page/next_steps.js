@@ -68,8 +68,18 @@ function nextStep({ code: problem, node }) {
 function recoverySteps(cluster) {
   const voters = cluster.members.filter((member) => member.votes);
   const missing = voters.filter((member) => !isUp(member, cluster)).map((member) => member.identity);
-  if (cluster.works || cluster.cluster === null || voters.length - missing.length >= cluster.quorum) {
+  if (cluster.leader !== null || cluster.cluster === null) {
     return null;
+  }
+  if (voters.length - missing.length >= cluster.quorum) {
+    const advice =
+      "An election takes seconds. If this lasts, a node may be frozen although its links are up: check each host.";
+    return make(
+      "section",
+      { class: "card bad" },
+      make("h2", {}, "The nodes have no leader"),
+      make("p", {}, advice),
+    );
   }
 
   return make(
