@@ -315,7 +315,13 @@ impl Attempt {
             let key = &waiter.request.key;
             let value = String::from_utf8_lossy(&waiter.request.value);
             text += &format!("{place} {key} {value}\n");
-            objects.push(json!({"place": place, "key": key, "joined": waiter.joined, "value": value}));
+            let mut object = json!({"place": place, "key": key, "joined": waiter.joined, "value": value});
+            if let Some(attribution) = &waiter.attribution
+                && env.checks.record.anonymous.may_write(key)
+            {
+                object["writer"] = json!(&*attribution.writer);
+            }
+            objects.push(object);
         }
 
         let mut body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();

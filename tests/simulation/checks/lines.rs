@@ -22,7 +22,7 @@ pub(crate) struct Waiter {
     pub(crate) request: Rc<Acquisition>,
     idempotency_key: Option<String>,
     /// That of the entry that gave it its place, and the logical time of that entry.
-    attribution: Option<Rc<Attribution>>,
+    pub(crate) attribution: Option<Rc<Attribution>>,
     joined_ms: u64,
 }
 
