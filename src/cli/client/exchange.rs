@@ -34,8 +34,8 @@ pub(super) struct Exchange<'a> {
     moves_on: bool,
     /// Since when the nodes refuse a token that has worked before.
     token_refused_at: Option<BootTime>,
-    /// A node has refused the token, or has a key that is not pinned.
-    was_denied: bool,
+    /// A connection has failed for another reason than a key that is not pinned.
+    has_missed_node: bool,
 }
 
 impl<'a> Exchange<'a> {
@@ -49,7 +49,7 @@ impl<'a> Exchange<'a> {
             has_begun: false,
             moves_on: false,
             token_refused_at: None,
-            was_denied: false,
+            has_missed_node: false,
         }
     }
 
@@ -265,6 +265,7 @@ impl Client {
             Err(AttemptError::NotSent(error)) => error.kind() == ErrorKind::InvalidData,
             Err(AttemptError::Unknown(_)) => false,
         };
+        let is_missed = matches!(result, Err(AttemptError::NotSent(_))) && !is_denied;
         let is_broken =
             matches!(&result, Err(AttemptError::Unknown(error)) if error.kind() != ErrorKind::WouldBlock);
 
@@ -278,7 +279,7 @@ impl Client {
             Err(error) => exchange.retry.on_error(attempt, endpoint, &error),
         }
 
-        exchange.was_denied |= is_denied;
+        exchange.has_missed_node |= is_missed;
         let has_new_access = self.read_access_file_again(is_denied, exchange.has_open());
         if has_new_access {
             exchange.retry.forget_refusals();
@@ -371,7 +372,7 @@ impl Client {
 
         let mut failure = exchange.retry.failure(has_open);
         let has_file_nodes = self.file_nodes.as_ref().is_some_and(|nodes| !nodes.is_empty());
-        if has_file_nodes && exchange.retry.reaches_no_node() && !exchange.was_denied {
+        if has_file_nodes && exchange.retry.reaches_no_node() && exchange.has_missed_node {
             failure.reason += "; if the nodes in the access file are outdated, update it or use --endpoint";
         }
         Err(failure)
