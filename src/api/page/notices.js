@@ -6,9 +6,10 @@ import { button, byId, make } from "./dom.js";
 
 const SUCCESS_SHOWN_MS = 6000;
 
+/** The body's class while an action is in progress. A second click must not start it again. */
+const ACTING = "acting";
+
 let noticeTimer = 0;
-/** An action is in progress, so a second click must not start it again. */
-let isActing = false;
 
 /** A failure stays until it is closed. @param {string} text @param {"good" | "bad" | "busy"} kind */
 export function tell(text, kind = "good") {
@@ -29,11 +30,11 @@ export function tell(text, kind = "good") {
  * @param {string} outcome @param {() => Promise<string | undefined>} action
  */
 export async function act(outcome, action) {
-  if (isActing) {
+  if (document.body.classList.contains(ACTING)) {
     return;
   }
 
-  isActing = true;
+  document.body.classList.add(ACTING);
   byId("notice").replaceChildren();
   try {
     const text = await action();
@@ -44,7 +45,7 @@ export async function act(outcome, action) {
     const hadNoEffect = error instanceof ApiError && error.hadNoEffect;
     tell(`${hadNoEffect ? "Not" : "Possibly"} ${outcome}: ${messageOf(error)}`, "bad");
   } finally {
-    isActing = false;
+    document.body.classList.remove(ACTING);
   }
 }
 

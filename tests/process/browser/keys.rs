@@ -92,11 +92,12 @@ fn an_edit_overwrites_no_other_change() {
     console.answer("a gets its earlier value", "Undo");
     console.has_value("Value", "theirs\n2\n");
 
-    // A double click saves once.
+    // A double click saves once, and the button shows that it is busy.
     console.fill("Value", "[{\"n\": 12345678901234567890}]");
     console.sees("Valid JSON");
     console.click("Indent JSON");
-    console.browser.run("click('Save'); click('Save')");
+    let double_click = "click('Save'), click('Save'), getComputedStyle(control('Save')).cursor";
+    assert_eq!(console.browser.run(double_click), "progress");
     console.sees("Saved.");
     assert_eq!(get(&mut client, "a"), "[\r\n  {\r\n    \"n\": 12345678901234567890\r\n  }\r\n]");
 
