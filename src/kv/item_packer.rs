@@ -18,12 +18,12 @@ use crate::kv::packed_page::{RECORD_BYTES_MAX, Record};
 use crate::limits::KEY_BYTES_MAX;
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
+use crate::util::varint::{VARINT_BYTES_MAX, push_varint, take_varint};
 
 /// A value up to this length stands in the record. Copying it costs about as much as sharing it.
 const INLINE_BYTES_MAX: usize = 176;
 const NUMBERS_MAX: usize = 7;
-const NUMBER_BYTES_MAX: usize = 10;
-const BODY_BYTES_MAX: usize = 1 + NUMBERS_MAX * NUMBER_BYTES_MAX + INLINE_BYTES_MAX;
+const BODY_BYTES_MAX: usize = 1 + NUMBERS_MAX * VARINT_BYTES_MAX + INLINE_BYTES_MAX;
 
 const _: () = assert!(KEY_BYTES_MAX + BODY_BYTES_MAX <= RECORD_BYTES_MAX);
 
@@ -31,8 +31,6 @@ const EXPIRES: u8 = 1;
 const HAS_LEASE: u8 = 1 << 1;
 const HAS_TYPE: u8 = 1 << 2;
 const HAS_ATTRIBUTION: u8 = 1 << 3;
-/// Set in each byte of a number but the last.
-const CONTINUES: u8 = 1 << 7;
 
 /// The space in which the body of a record is built.
 pub(super) type Body = ArrayVec<u8, BODY_BYTES_MAX>;
@@ -126,25 +124,12 @@ pub(super) fn has_ttl(body: &[u8]) -> bool {
     body[0] & EXPIRES != 0
 }
 
-fn push_number(body: &mut Body, mut number: u64) {
-    while number >= u64::from(CONTINUES) {
-        body.push(number.to_le_bytes()[0] | CONTINUES);
-        number >>= 7;
-    }
-    body.push(number.to_le_bytes()[0]);
+fn push_number(body: &mut Body, number: u64) {
+    push_varint(number, |byte| body.push(byte));
 }
 
 fn take_number(bytes: &mut &[u8]) -> u64 {
-    let mut number = 0;
-    let mut shift = 0;
-    loop {
-        let byte = bytes.split_off_first().expect("a record holds whole numbers");
-        number |= u64::from(byte & !CONTINUES) << shift;
-        if byte & CONTINUES == 0 {
-            return number;
-        }
-        shift += 7;
-    }
+    take_varint(bytes).expect("a record holds whole numbers")
 }
 
 fn take_text<T: Ord + Clone>(bytes: &mut &[u8], texts: &Interner<T>) -> T {

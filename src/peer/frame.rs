@@ -6,7 +6,7 @@
 //!          crc: CRC-32C over len, header_len and header; len: bytes of header and tail
 //! ```
 //!
-//! All numbers are little-endian `u32`. The header is the envelope in MessagePack: see [`HeaderForm`]. Bulk
+//! All numbers are little-endian `u32`. The header is the envelope, in one of two [forms](HeaderForm). Bulk
 //! data (log entries, forwarded payloads, snapshot chunks) goes into the tail unchanged, so that no encoder
 //! copies it. Entries have their own checksums. Payloads and chunks get one each: `| len | crc | payload |`.
 //!
@@ -15,13 +15,16 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use arrayvec::ArrayVec;
+use serde::Serialize;
 
 use crate::limits::{
     FRAME_BYTES_MAX, FRAME_HEADER_BYTES_MAX, PAYLOAD_BYTES_MAX, SNAPSHOT_CHUNK_BYTES, WRITES_IN_FLIGHT_MAX,
 };
 use crate::peer::send_queue::{SEND_SLICE_BYTES, SendQueue};
-use crate::peer::short_header::{SHORT_HEADER_MARKER, SHORT_HEADERS_LEVEL, ShortHeader};
+use crate::peer::short_header::{
+    SHORT_HEADERS_LEVEL, decode_short_header, encode_short_header, is_short_header,
+};
 use crate::raft::entry::{Entries, EntryError};
 use crate::raft::message::{Envelope, Message};
 use crate::raft::types::NodeId;
@@ -31,6 +34,8 @@ use crate::util::pack::unpack;
 /// Bytes before a frame's header.
 pub const FRAME_PREFIX_BYTES: usize = 12;
 const PAYLOAD_PREFIX_BYTES: usize = 8;
+/// Enough for the lengths and any short header.
+const JOINED_CRC_BYTES_MAX: usize = 64;
 
 /// Why bytes are not a valid frame. The link must be closed, because the start of the next frame is unknown.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -63,7 +68,7 @@ pub enum FrameError {
 /// How the headers on a link are written. Every frame shows its own form, so the receiver need not know.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HeaderForm {
-    /// With field names and node IDs. Every release reads it.
+    /// MessagePack, with field names and node IDs. Every release reads it.
     Named,
     /// Without them, for the messages that have such a form: see `short_header.rs`.
     Short,
@@ -120,14 +125,14 @@ fn take_large_tail(message: &mut Message) -> Option<Arc<Vec<u8>>> {
 fn encode_header(envelope: &Envelope, form: HeaderForm, out: &mut Vec<u8>) -> usize {
     out.extend_from_slice(&[0; FRAME_PREFIX_BYTES]);
     let start = out.len();
-    let encoded = if form == HeaderForm::Short
-        && let Some(header) = ShortHeader::of(envelope)
-    {
-        rmp_serde::encode::write(out, &header)
-    } else {
-        envelope.serialize(&mut rmp_serde::Serializer::new(&mut *out).with_struct_map())
+    let is_encoded = match form {
+        HeaderForm::Short => encode_short_header(envelope, out),
+        HeaderForm::Named => false,
     };
-    encoded.expect("an envelope can always be encoded into a Vec");
+    if !is_encoded {
+        let mut serializer = rmp_serde::Serializer::new(&mut *out).with_struct_map();
+        envelope.serialize(&mut serializer).expect("an envelope can always be encoded into a Vec");
+    }
     out.len() - start
 }
 
@@ -146,6 +151,14 @@ fn fill_prefix(frame: &mut [u8], header_len: usize, shared_len: usize) {
 }
 
 fn frame_crc(len: &[u8], header_len_and_header: &[u8]) -> u32 {
+    // For so few bytes, a second call of the checksum costs more than a copy.
+    if len.len() + header_len_and_header.len() <= JOINED_CRC_BYTES_MAX {
+        let mut covered = ArrayVec::<u8, JOINED_CRC_BYTES_MAX>::new();
+        for part in [len, header_len_and_header] {
+            covered.try_extend_from_slice(part).expect("both parts fit");
+        }
+        return crc32c::crc32c(&covered);
+    }
     crc32c::crc32c_append(crc32c::crc32c(len), header_len_and_header)
 }
 
@@ -249,16 +262,17 @@ pub fn decode_frame(bytes: &[u8], from: NodeId, to: NodeId) -> Result<Option<(En
 
     let end = FRAME_PREFIX_BYTES + len;
     let Some(tail) = bytes.get(header_end..end) else { return Ok(None) };
-    let mut envelope = if header.first() == Some(&SHORT_HEADER_MARKER) {
-        decode_header::<ShortHeader>(header)?.into_envelope(from, to)
-    } else {
-        decode_header(header)?
-    };
+    let mut envelope = decode_header(header, from, to)?;
     decode_tail(&mut envelope.message, tail)?;
     Ok(Some((envelope, end)))
 }
 
-fn decode_header<'a, T: Deserialize<'a>>(header: &'a [u8]) -> Result<T, FrameError> {
+fn decode_header(header: &[u8], from: NodeId, to: NodeId) -> Result<Envelope, FrameError> {
+    if is_short_header(header) {
+        let decoded = decode_short_header(header, from, to);
+        return decoded.ok_or_else(|| FrameError::Header("it is no valid short header".into()));
+    }
+
     let decoded = unpack(header).map_err(|error| FrameError::Header(error.to_string()))?;
     decoded.ok_or_else(|| FrameError::Header("it has trailing bytes".into()))
 }

@@ -13,3 +13,4 @@ pub mod signals;
 pub mod text;
 pub mod time;
 pub mod uptime;
+pub(crate) mod varint;

@@ -62,26 +62,54 @@ fn short_headers_stay_as_they_are() {
     for (message, header) in [
         (
             Message::Heartbeat { commit_index: Index(4), round, is_full: true, time, troubles: Vec::new() },
-            &b"H\x94\x04\x05\xc3\x09"[..],
+            &b"H\x03\x04\x05\x01\x09"[..],
         ),
         (
-            Message::HeartbeatResponse { round, is_full: true, moved: Vec::new(), state_max: Some(7) },
-            b"h\x93\x05\xc3\x07",
+            Message::HeartbeatResponse { round, is_full: true, moved: Vec::new(), state_max: Some(300) },
+            b"h\x03\x05\x01\xac\x02",
         ),
         (
             Message::AppendEntries { prev, entries: Entries::default(), commit_index: Index(4) },
-            b"A\x92\x92\x02\x08\x04",
+            b"A\x03\x02\x08\x04",
         ),
-        (Message::AppendEntriesResponse { outcome: accepted }, b"a\x91\x04"),
-        (Message::ReadIndex { context }, b"R\x91\x06"),
-        (Message::ReadIndexResponse { context, index: Index(4) }, b"r\x92\x06\x04"),
-        (Message::Forward { payloads: Vec::new() }, b"F\x90"),
+        (Message::AppendEntriesResponse { outcome: accepted }, b"a\x03\x04"),
+        (Message::ReadIndex { context }, b"R\x03\x06"),
+        (Message::ReadIndexResponse { context, index: Index(4) }, b"r\x03\x06\x04"),
+        (Message::Forward { payloads: Vec::new() }, b"F\x03"),
     ] {
         let envelope = Envelope { from: NodeId(1), to: NodeId(2), term: Term(3), message };
         let mut frame = Vec::new();
         encode_frame(&envelope, HeaderForm::Short, &mut frame);
-        assert_eq!(frame, with_header(&[b"\x92\x03\x81\xa1", header].concat(), &[]), "{envelope:?}");
+        assert_eq!(frame, with_header(header, &[]), "{envelope:?}");
         assert_eq!(decode(&frame), Ok(Some(envelope)));
+    }
+}
+
+#[test]
+fn an_invalid_short_header_is_refused() {
+    let is_refused = |header: &[u8]| matches!(decode(&with_header(header, &[])), Err(FrameError::Header(_)));
+    for header in
+        [&b"Z\x03"[..], b"F", b"F\x83", b"F\x03\x00", b"a\x03", b"h\x03\x05\x02", b"H\x03\0\0\0\0\0"]
+    {
+        assert!(is_refused(header), "{header:?}");
+    }
+
+    // The positions of the counters: the receiver increments them.
+    let largest = b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01";
+    let rows: [(&[u8], &[usize]); 6] = [
+        (b"H\0\0\0\0\0", &[1, 2, 3, 5]),
+        (b"h\0\0\0\0", &[1, 2]),
+        (b"A\0\0\0\0", &[1, 2, 3, 4]),
+        (b"a\0\0", &[1, 2]),
+        (b"R\0\0", &[1]),
+        (b"r\0\0\0", &[1, 3]),
+    ];
+    for (header, counters) in rows {
+        assert!(!is_refused(header), "{header:?}");
+        for &position in counters {
+            let changed = [&header[..position], largest, &header[position + 1..]].concat();
+            assert!(is_refused(&changed), "{changed:?}");
+        }
     }
 }
 
