@@ -37,6 +37,7 @@ mod items;
 mod key_changes;
 pub mod leases;
 pub mod lines;
+mod max_set;
 pub mod outcome;
 mod packed_map;
 mod packed_page;

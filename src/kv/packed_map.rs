@@ -18,6 +18,8 @@ pub(super) struct PackedMap {
     /// No group and no page is empty.
     groups: Vec<Group>,
     len: usize,
+    /// The location of the last slot, which is often wanted again. It may be out of date.
+    last_slot: Location,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -89,8 +91,20 @@ impl PackedMap {
     }
 
     pub(super) fn slot(&mut self, key: &[u8]) -> Slot<'_> {
-        let location = self.locate(key);
+        let location = if self.is_at(self.last_slot, key) {
+            Location { is_occupied: true, ..self.last_slot }
+        } else {
+            self.locate(key)
+        };
+        self.last_slot = location;
         Slot { map: self, location }
+    }
+
+    /// Whether the key is at a location that may no longer exist.
+    fn is_at(&self, location: Location, key: &[u8]) -> bool {
+        let Some(group) = self.groups.get(location.group) else { return false };
+        let Some(page) = group.pages.get(location.page) else { return false };
+        location.record < page.len() && page.key(location.record) == key
     }
 
     /// Adds a key without a body, for a map that is used as a set.

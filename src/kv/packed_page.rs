@@ -73,6 +73,10 @@ impl Page {
         self.key_at(0)
     }
 
+    pub(super) fn key(&self, position: usize) -> &[u8] {
+        self.key_at(usize::from(self.starts[position]))
+    }
+
     /// The position of a key, or else the position at which it belongs.
     pub(super) fn search(&self, key: &[u8]) -> Result<usize, usize> {
         self.starts.binary_search_by(|start| self.key_at(usize::from(*start)).cmp(key))

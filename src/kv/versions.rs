@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
+use crate::kv::max_set::MaxSet;
 use crate::kv::version::{Position, Version, VersionLimits};
 use crate::kv::version_format::version_bytes;
 use crate::kv::version_index::{Summaries, Summary, VersionIndex};
@@ -37,7 +38,7 @@ pub struct Versions {
     by_key: VersionIndex,
     creations: BTreeSet<Position>,
     /// One element for each key that has earlier versions.
-    earlier: BTreeSet<Earlier>,
+    earlier: MaxSet<Earlier>,
     bytes: u64,
     creation_bytes: u64,
     earlier_bytes: u64,
@@ -72,7 +73,7 @@ impl Default for Versions {
             dropped: BTreeMap::new(),
             by_key: VersionIndex::default(),
             creations: BTreeSet::new(),
-            earlier: BTreeSet::new(),
+            earlier: MaxSet::default(),
             bytes: 0,
             creation_bytes: 0,
             earlier_bytes: 0,
@@ -222,7 +223,7 @@ impl Versions {
         if self.creation_bytes > share {
             self.creations.first().copied()
         } else if self.earlier_bytes > share {
-            self.earlier.last().map(|earlier| earlier.oldest)
+            self.earlier.greatest().map(|earlier| earlier.oldest)
         } else {
             self.oldest()
         }
