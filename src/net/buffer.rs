@@ -35,7 +35,7 @@ impl Buffer {
     /// Whether the queue is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.len() == 0
+        self.start == self.bytes.len()
     }
 
     /// The size of the allocation, in bytes.

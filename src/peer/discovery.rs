@@ -36,7 +36,7 @@ use std::net::SocketAddr;
 use crate::limits::{ADDRESS_TIMEOUT_MS, PEER_REDIAL_MS_MAX, PEER_REDIAL_MS_MIN, REFUSALS_REMEMBERED_MAX};
 use crate::net::slab::Key;
 use crate::peer::greeting::GreetingError;
-use crate::peer::link::{Direction, Link, LinkError};
+use crate::peer::link::{Direction, LinkError};
 use crate::peer::peer::{Outgoing, Peer, PeerKind, has_joined, is_contact_name};
 use crate::peer::peers::{PeerEvent, Peers};
 use crate::raft::members::Member;
@@ -52,6 +52,9 @@ pub const PEER_OUTAGE_GRACE_MS: u64 = 2_000;
 /// A node logs a warning after this many consecutive links to a peer closed right after opening. A few do so
 /// during bootstrap, because nodes repeat the handshake when they become members.
 pub const BRIEF_LINKS_BEFORE_WARNING: u32 = 5;
+/// Milliseconds between two comparisons of the configured names with the table. It keeps them out of most
+/// turns of a busy node.
+const COMPARISON_PAUSE_MS: u64 = 100;
 
 impl Peers {
     // ---- searching ------------------------------------------------------------------------------
@@ -87,6 +90,17 @@ impl Peers {
     /// Whether a peer has the ID or the name of this configured node.
     fn is_in_table(&self, configured: &Member) -> bool {
         self.peers.iter().any(|peer| peer.id == configured.id || peer.name == configured.name)
+    }
+
+    fn search_for_unmatched(&mut self, now: Millis) {
+        if now < self.next_comparison_at || self.identity.membership.is_none() {
+            return;
+        }
+
+        self.next_comparison_at = now.after(COMPARISON_PAUSE_MS);
+        if self.has_unmatched_configured() {
+            self.add_contacts(now);
+        }
     }
 
     /// Whether some configured nodes or addresses do not seem to be members. They may form a related cluster.
@@ -125,19 +139,10 @@ impl Peers {
             self.add_contacts(now);
         }
         self.expire_related_nodes(now);
-        // The time is checked first to keep the comparison of names out of most turns.
-        let may_search = self.next_search_at <= now && self.identity.membership.is_some();
-        if may_search && self.has_unmatched_configured() {
-            self.add_contacts(now);
-        }
+        self.search_for_unmatched(now);
 
-        for key in self.links.keys() {
-            let deadline = self.links.get(key).and_then(Link::deadline);
-            if let Some((at, error)) = deadline
-                && at <= now
-            {
-                self.fail(now, key, error);
-            }
+        while let Some((key, error)) = self.overdue_link(now) {
+            self.fail(now, key, error);
         }
 
         for index in 0..self.peers.len() {
@@ -149,8 +154,23 @@ impl Peers {
         }
     }
 
+    fn overdue_link(&self, now: Millis) -> Option<(Key, LinkError)> {
+        for (key, link) in self.links.iter() {
+            if let Some((at, error)) = link.deadline()
+                && at <= now
+            {
+                return Some((key, error));
+            }
+        }
+        None
+    }
+
     /// Removes the guests and spent contacts that have no link left.
     fn remove_unwanted(&mut self, now: Millis) {
+        if !self.peers.iter().any(Peer::is_removable) {
+            return;
+        }
+
         let removes_guest = self.peers.iter().any(|peer| peer.kind == PeerKind::Guest && peer.is_removable());
         self.peers.retain(|peer| !peer.is_removable());
         if !removes_guest {

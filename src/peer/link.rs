@@ -289,6 +289,11 @@ impl Link {
         self.stage = LinkStage::Up(peer, process_id);
     }
 
+    /// Whether bytes wait to be sent.
+    pub(super) fn has_output(&self) -> bool {
+        !self.output.is_empty() || !self.wire.is_empty()
+    }
+
     /// Writes queued bytes until the socket is full.
     pub(super) fn flush(&mut self) -> Result<(), LinkError> {
         while self.is_writable {

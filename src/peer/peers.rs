@@ -95,7 +95,7 @@ pub struct Peers {
     pub(super) peers: Vec<Peer>,
     pub(super) links: Slab<Link>,
     /// Links whose sockets may have more to read.
-    readable: Vec<Key>,
+    readable: VecDeque<Key>,
     /// Events for the replica, oldest first.
     pub events: VecDeque<PeerEvent>,
     /// This node is about to found a cluster, so it dials back any member of an existing one: see
@@ -112,6 +112,8 @@ pub struct Peers {
     silence_ms: u64,
     /// The earliest time at which more nodes to contact may be added.
     pub(super) next_search_at: Millis,
+    /// When the configured names are next compared with the table.
+    pub(super) next_comparison_at: Millis,
     pub(super) rng: Rng,
     pub(super) unknown_sender_warnings: Throttle,
     /// By node name: why that node refused this one, or was refused. Cleared when a link comes up.
@@ -149,7 +151,7 @@ impl Peers {
             network,
             peers: Vec::new(),
             links: Slab::default(),
-            readable: Vec::new(),
+            readable: VecDeque::new(),
             events: VecDeque::new(),
             is_about_to_found: false,
             own_address: None,
@@ -157,6 +159,7 @@ impl Peers {
             redial_backoff_ms_max: heartbeat_ms.clamp(PEER_REDIAL_MS_MIN, PEER_REDIAL_MS_MAX),
             silence_ms: silence_ms.clamp(PEER_SILENCE_MS_MIN, PEER_SILENCE_MS_MAX),
             next_search_at: Millis(0),
+            next_comparison_at: Millis(0),
             rng: Rng::new(seed),
             unknown_sender_warnings: Throttle::default(),
             refusals: BTreeMap::new(),
@@ -247,14 +250,15 @@ impl Peers {
         let Some(link) = self.links.get_mut(key) else { return };
         if !link.is_readable && link.stage != LinkStage::Connecting {
             link.is_readable = true;
-            self.readable.push(key);
+            self.readable.push_back(key);
         }
     }
 
     /// Reads from all readable links, up to a limit for each.
     pub fn read(&mut self, now: Millis) {
-        let readable = std::mem::take(&mut self.readable);
-        for key in readable {
+        // A link that is queued again waits for the next turn.
+        for _ in 0..self.readable.len() {
+            let Some(key) = self.readable.pop_front() else { break };
             self.read_link(now, key);
         }
     }
@@ -280,7 +284,7 @@ impl Peers {
         }
         match may_have_more {
             Ok(false) => {}
-            Ok(true) => self.readable.push(key),
+            Ok(true) => self.readable.push_back(key),
             Err(error) => self.fail(now, key, error),
         }
     }
@@ -412,6 +416,9 @@ impl Peers {
 
     pub(super) fn flush_link(&mut self, now: Millis, key: Key) {
         let Some(link) = self.links.get_mut(key) else { return };
+        if !link.has_output() {
+            return;
+        }
         if let Err(error) = link.flush() {
             self.fail(now, key, error);
         }

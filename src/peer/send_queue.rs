@@ -32,6 +32,10 @@ impl SendQueue {
         self.front.len() + rests.sum::<usize>()
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.front.is_empty() && self.shared.is_empty()
+    }
+
     /// The end of the queue, for writing in place. The caller must only append.
     pub(super) fn tail(&mut self) -> &mut Vec<u8> {
         match self.shared.back_mut() {

@@ -332,6 +332,10 @@ impl<S: Storage> Raft<S> {
     /// Sends each peer the entries that it lacks, as far as flow control allows. A peer that gets no entries
     /// gets the commit index when that is due.
     pub(super) fn replicate(&mut self, now: Millis) -> Result<()> {
+        if !self.is_leader() {
+            return Ok(());
+        }
+
         let peers = self.members.peers().clone();
         for &peer in peers.iter() {
             for sent in 0..MESSAGES_AT_ONCE_MAX {
@@ -458,6 +462,10 @@ impl<S: Storage> Raft<S> {
     /// 8). The leader counts its own log only up to its last sync.
     pub(super) fn maybe_commit(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
+        if self.commit_index == self.storage.last_index() {
+            return;
+        }
+
         let reached = leader.reached(self.members.latest(), self.durability.index(), Progress::match_index);
         let is_of_current_term = self.storage.term(reached) == Some(self.hard_state.term);
         if reached > self.commit_index && is_of_current_term {

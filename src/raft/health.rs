@@ -56,7 +56,8 @@ impl<S: Storage> Raft<S> {
     /// On the leader: whether this peer has not answered for an election timeout.
     #[must_use]
     pub fn is_silent(&self, now: Millis, peer: NodeId) -> bool {
-        let Some((_, progress)) = self.peers().find(|(id, _)| *id == peer) else { return true };
+        let Role::Leader(leader) = &self.role else { return true };
+        let Some(progress) = leader.progress.get(&peer) else { return true };
         now - progress.last_contact >= self.config.election_timeout_ms
     }
 

@@ -17,6 +17,8 @@ use crate::util::time::Millis;
 /// This node's role in its current term.
 #[derive(Clone, Debug, Hash)]
 #[allow(clippy::large_enum_variant, reason = "a node has only one role")]
+// Every turn asks for the role many times, and a tag of its own is the quickest to read.
+#[repr(u8)]
 pub(super) enum Role {
     Follower(Follower),
     /// Holds the pre-vote responses received so far.
@@ -84,7 +86,10 @@ impl Leader {
             Some(progress) => of_peer(progress),
             None => leader_value,
         };
-        let mut values: ArrayVec<T, MEMBERS_MAX> = members.voters().map(value_of).collect();
+        let mut values = ArrayVec::<T, MEMBERS_MAX>::new();
+        for voter in members.voters() {
+            values.push(value_of(voter));
+        }
         reached_by_majority(&mut values)
     }
 }

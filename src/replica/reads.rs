@@ -114,6 +114,10 @@ impl Reads {
     /// Sends one query for all reads that have none, unless too many queries are open. `ask` returns whether
     /// it could send the query.
     pub(crate) fn maybe_ask(&mut self, now: Millis, ask: impl FnOnce(ReadContext) -> bool) {
+        if self.covered_number == self.last_number {
+            return;
+        }
+
         if self.queries.len() >= READ_CONTEXTS_ASKED_MAX {
             // A query whose reads have all ended needs no response.
             let waiting = &self.waiting;

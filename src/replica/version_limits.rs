@@ -47,6 +47,14 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     fn memory_limit_for_versions(&self, now: Millis, logged: Option<u64>) -> Option<u64> {
+        // Most turns end here: even the limits that do not count are far away.
+        let needed_soon = self.store.memory_bytes() + 2 * self.store.versions().keep_bytes();
+        let fits_here = self.memory.is_none_or(|memory| needed_soon <= memory.data_bytes_max);
+        let fits_peers = self.leadership.state_bytes_max.values().all(|limit| needed_soon <= *limit);
+        if logged.is_none() && fits_here && fits_peers {
+            return None;
+        }
+
         let lowest = self.data_limits(now).map(|(_, limit)| limit).min().unwrap_or(u64::MAX);
         if let Some(limit) = logged
             && (lowest == limit || (lowest > limit && !self.knows_all_limits(now)))
@@ -54,7 +62,6 @@ impl<S: NodeStorage> Replica<S> {
             return logged;
         }
 
-        let needed_soon = self.store.memory_bytes() + 2 * self.store.versions().keep_bytes();
         if needed_soon > lowest { Some(lowest) } else { None }
     }
 
@@ -70,14 +77,17 @@ impl<S: NodeStorage> Replica<S> {
             return Some(VERSIONS_BYTES_ON_FULL_DISK);
         }
 
-        let live_peers = || self.raft.peers().filter(|(id, _)| !self.raft.is_silent(now, *id));
-        if storage.is_full() || live_peers().any(|(_, progress)| progress.is_full() == Some(true)) {
+        let live_peer_reports = |is_full: Option<bool>| {
+            let mut peers = self.raft.peers();
+            peers.any(|(id, progress)| progress.is_full() == is_full && !self.raft.is_silent(now, id))
+        };
+        if storage.is_full() || live_peer_reports(Some(true)) {
             let limit = logged.unwrap_or(u64::MAX);
             return Some(limit.min(VERSIONS_BYTES_ON_ONE_FULL_DISK));
         }
 
         let limit = logged?;
-        if live_peers().any(|(_, progress)| progress.is_full().is_none()) {
+        if live_peer_reports(None) {
             return logged;
         }
         let free_bytes = storage.usage().space.map_or(u64::MAX, |space| space.free_bytes);

@@ -79,8 +79,9 @@ pub fn run<S: NodeStorage>(
     notify_ready();
 
     let events = Events::with_capacity(POLL_EVENTS_MAX);
-    let mut event_loop = EventLoop { poll, events, tcp, clock, signals, listeners, memory, node };
-    while !event_loop.node.is_done(clock.now()) {
+    let mut event_loop =
+        EventLoop { poll, events, tcp, clock, signals, listeners, memory, date_ends_at: Millis(0), node };
+    while !event_loop.is_done() {
         event_loop.turn()?;
     }
 
@@ -103,13 +104,19 @@ struct EventLoop<S: NodeStorage> {
     signals: Signals,
     listeners: Listeners,
     memory: Memory,
+    /// When the wall clock's current second ends.
+    date_ends_at: Millis,
     node: Node<S>,
 }
 
 impl<S: NodeStorage> EventLoop<S> {
+    fn is_done(&self) -> bool {
+        self.node.is_stopping() && self.node.is_done(self.clock.now())
+    }
+
     fn turn(&mut self) -> Result<(), RunError> {
-        self.wait()?;
-        self.take_events()?;
+        let woken_at = self.wait()?;
+        self.take_events(woken_at)?;
 
         let clock = self.clock;
         let context = Rc::clone(&self.node.context);
@@ -127,16 +134,17 @@ impl<S: NodeStorage> EventLoop<S> {
         Ok(())
     }
 
-    /// Waits for an event or the next deadline. Does not block if work is left.
+    /// Waits for an event or the next deadline. Does not block if work is left. Returns the time afterwards.
     ///
     /// The last turn may have been long, so this reads the clock again.
-    fn wait(&mut self) -> Result<(), RunError> {
-        let now = self.clock.now();
+    fn wait(&mut self) -> Result<Millis, RunError> {
+        let turn_end = self.clock.elapsed();
+        let now = Clock::millis(turn_end);
         let node_deadline = if self.node.has_work() { now } else { self.node.next_deadline() };
         let deadline = node_deadline.min(self.listeners.next_deadline());
         let timeout = Duration::from_millis(deadline - now);
         let is_making_snapshot = self.node.replica.raft().storage().snapshot_draft().is_some();
-        self.node.turns.end(self.clock.elapsed(), is_making_snapshot);
+        self.node.turns.end(turn_end, is_making_snapshot);
 
         // If clients and peers share this processor, yielding lets more requests arrive. Otherwise each turn
         // would find only one or two requests, and send a whole round of messages for them. On an idle
@@ -152,18 +160,26 @@ impl<S: NodeStorage> EventLoop<S> {
             return Err(RunError::System { action: "wait for sockets", source });
         }
 
-        self.node.turns.begin(self.clock.elapsed());
-        // The wall clock is only shown to people, so a wrong one does no harm.
-        if let Ok(since_epoch) = SystemTime::now().duration_since(UNIX_EPOCH) {
-            self.node.context.set_date(since_epoch.as_secs());
+        let turn_start = self.clock.elapsed();
+        self.node.turns.begin(turn_start);
+        let woken_at = Clock::millis(turn_start);
+        if self.date_ends_at <= woken_at {
+            self.update_date(woken_at);
         }
-        Ok(())
+        Ok(woken_at)
+    }
+
+    /// The wall clock is only shown to people, so a wrong one does no harm.
+    fn update_date(&mut self, now: Millis) {
+        let Ok(since_epoch) = SystemTime::now().duration_since(UNIX_EPOCH) else { return };
+        self.node.context.set_date(since_epoch.as_secs());
+        // Rounded down: a turn in the last millisecond of a second reads the wall clock again.
+        self.date_ends_at = now.after(u64::from(999 - since_epoch.subsec_millis()));
     }
 
     /// Dispatches the poll's events. The first signal starts a clean shutdown; the second one ends the
     /// process.
-    fn take_events(&mut self) -> Result<(), RunError> {
-        let now = self.clock.now();
+    fn take_events(&mut self, now: Millis) -> Result<(), RunError> {
         let mut has_signal = false;
         for event in &self.events {
             match Source::of(event.token()) {

@@ -56,7 +56,7 @@ impl<S: NodeStorage> Replica<S> {
             self.waits.stop(revision, &mut self.replies);
         }
         // A cluster that was given up renews no keys, so it would grant those that are still held.
-        if self.leaderless_deadline() <= now || self.is_cluster_given_up() {
+        if self.waits.has_clients() && (self.leaderless_deadline() <= now || self.is_cluster_given_up()) {
             self.waits.give_up_all(revision, &mut self.replies);
         }
         self.waits.give_up_overdue(now, revision, &mut self.replies);
@@ -134,10 +134,10 @@ impl<S: NodeStorage> Replica<S> {
             return Ok(());
         }
 
-        let time = self.clock.read(now);
         let processes = self.store.lines().processes();
         let gone: Vec<WriteId> = processes.filter(|owner| self.is_process_gone(now, *owner)).collect();
         for WriteId { origin, incarnation, .. } in gone {
+            let time = self.clock.read(now);
             let command = Command::DropWaiters { origin, incarnation };
             let Some(index) = self.propose_command(now, time, command)? else { break };
             self.leadership.dropping = index;

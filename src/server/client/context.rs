@@ -43,7 +43,7 @@ impl ClientContext {
         }
     }
 
-    /// Sets the wall-clock time, in seconds since 1970. Call this at the start of every turn.
+    /// Sets the wall-clock time, in seconds since 1970. Call this before the first turn of each second.
     pub fn set_date(&self, second: u64) {
         // The end of the year 9999: the format has only four digits for the year.
         let second = second.min(253_402_300_799);

@@ -346,7 +346,7 @@ impl<D: Directory> Segment<D> {
     pub(crate) fn write(&mut self) -> Result<(), StorageError> {
         /// Growing a buffer copies it, so the next one has capacity for a batch this many times as large as
         /// the last.
-        const HEADROOM: usize = 4;
+        const HEADROOM: usize = 2;
         /// The limit is checked after a record is added, so the buffer can exceed it by its last record.
         const CAPACITY_MAX: usize = LOG_BUFFER_BYTES_MAX + LOG_BUFFER_BYTES_MAX / 8;
 
