@@ -70,7 +70,7 @@ pub enum FrameError {
 pub enum HeaderForm {
     /// MessagePack, with field names and node IDs. Every release reads it.
     Named,
-    /// Without them, for the messages that have such a form: see `short_header.rs`.
+    /// A letter and varints, for the messages that have such a form: see `short_header.rs`.
     Short,
 }
 
