@@ -296,8 +296,7 @@ impl World {
         if process.node.step() != Step::Read || plan.snapshot_log_bytes > 1 << 30 {
             return;
         }
-        let live = process.node.replica.store().snapshot_bytes();
-        checks.snapshots.check_space(plan, node, live, &self.disks[node]);
+        checks.snapshots.check_space(plan, node, &process.node.replica, &self.disks[node]);
     }
 
     /// A node that was asked to stop is done.

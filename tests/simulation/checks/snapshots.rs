@@ -119,7 +119,14 @@ impl Snapshots {
     }
 
     /// Checks the size of a node's files against the size of its data.
-    pub(crate) fn check_space(&mut self, plan: &Plan, node: usize, live: u64, disk: &SimDisk) {
+    pub(crate) fn check_space(
+        &mut self,
+        plan: &Plan,
+        node: usize,
+        replica: &Replica<SimStorage>,
+        disk: &SimDisk,
+    ) {
+        let live = data_bytes(replica);
         let names = disk.names();
         let bytes_of = |is_aside: bool| {
             let named = names.iter().filter(|name| name.starts_with("damaged-") == is_aside);
@@ -157,6 +164,17 @@ impl Snapshots {
             (false, false) => 64 << 10,
         };
         3 * live + files(2 * log + plan.log_margin_bytes) + 6 * segment + on_their_way
+    }
+}
+
+/// The size of a node's data. While the node loads an installed snapshot, that is more than it has in memory.
+fn data_bytes(replica: &Replica<SimStorage>) -> u64 {
+    let store = replica.store();
+    match replica.raft().storage().snapshot() {
+        Some(loading) if loading.last.index > store.applied_index() => {
+            loading.bytes.max(store.snapshot_bytes())
+        }
+        _ => store.snapshot_bytes(),
     }
 }
 
