@@ -199,6 +199,18 @@ impl Peers {
 
     /// Gives the peer `old_id` the ID from its greeting. Fails if another peer already has that ID.
     pub(super) fn assign_id(&mut self, now: Millis, old_id: NodeId, id: NodeId) -> Result<(), LinkError> {
+        let peer = self.peer_mut(old_id);
+        if old_id == id && peer.is_id_known {
+            return Ok(());
+        }
+
+        // After a power cut, the link from the earlier process stays open for seconds. It would keep the old
+        // ID in the table.
+        if let Some(incoming) = peer.incoming {
+            peer.incoming = None;
+            self.fail(now, incoming, LinkError::Replaced);
+        }
+
         if old_id != id
             && let Some(known) = self.find_peer(id)
         {
@@ -207,15 +219,6 @@ impl Peers {
             known.set_wanted(true);
             self.peer_mut(old_id).set_wanted(false);
             return Err(LinkError::Replaced);
-        }
-
-        let peer = self.peer_mut(old_id);
-        if old_id == id && peer.is_id_known {
-            return Ok(());
-        }
-        if let Some(incoming) = peer.incoming {
-            peer.incoming = None;
-            self.fail(now, incoming, LinkError::Replaced);
         }
 
         let peer = self.peer_mut(old_id);

@@ -190,6 +190,35 @@ fn new_hosts_with_equal_names_are_told_apart() {
     run_until(&mut nodes, "both", |nodes| nodes[1..].iter().all(|node| nodes[0].is_connected_to(node.id())));
 }
 
+/// A host of the list loses its power and its disk, so its link to this node stays open. It comes back with a new ID, and
+/// greets first. The old ID must not be dialled any more: each attempt would replace the link to the new one.
+#[test]
+fn an_open_link_does_not_keep_a_replaced_host_in_the_table() {
+    let here = listen(0);
+    let own = here.local_address().port();
+    let there = TcpListener::bind((LOOPBACK, 0)).unwrap();
+    there.set_nonblocking(true).unwrap();
+    let port = there.local_addr().unwrap().port();
+    let known = identity(1, 1);
+    let member = Member { name: "pi".into(), address: ADDRESS_UNKNOWN.into(), keva_port: port, ..known.own };
+    let old = Identity { own: member, membership: None, claim: ListClaim::new(&["list".into()]), ..known };
+
+    let mut nodes = vec![listed_node(here, "attic", &[port])];
+    let link_to_old = Puppet::welcome(&mut nodes[0], &there, &old);
+    let mut link_from_old = Puppet::greet(&nodes[0], &old);
+    run_until(&mut nodes, "the welcome", |_| link_from_old.stream.peek(&mut [0]).is_ok());
+
+    drop(there);
+    nodes.push(listed_node(listen(port), "pi", &[own]));
+    run_until(&mut nodes, "the new ID", |nodes| nodes[0].is_connected_to(port.into()));
+
+    drop(link_to_old);
+    run_until(&mut nodes, "the old link to be closed", |_| link_from_old.is_closed());
+    run_until(&mut nodes, "only the new ID to be left", |nodes| {
+        nodes[0].peers.status().count() == 1 && nodes[0].is_connected_to(port.into())
+    });
+}
+
 /// A node that is not yet a member, and whose membership is older than all current nodes, keeps dialling the hosts of its
 /// keva.toml.
 #[test]
