@@ -31,6 +31,7 @@ Options:
 
 Stages, in the order in which they run. Where a script is named, it has --help and options for longer runs.
   quick:   format         rustfmt
+           references     each planted bug still fits the source
            scripts        shellcheck, actionlint, and the options of the scripts (tests/scripts.sh)
            python         ruff and mypy
            javascript     Biome and TypeScript, for the console and the client in "keva help clients"
@@ -67,7 +68,7 @@ EOF
 }
 
 # Each stage is a function named check_STAGE.
-readonly LINTS=(format scripts python javascript lints)
+readonly LINTS=(format references scripts python javascript lints)
 readonly COMMIT=("${LINTS[@]}" night-lints documentation tests api browser alerts doors upgrade)
 readonly NIGHT=("${COMMIT[@]}" simulator mutants states oracle chaos hosts manifests patroni powercut fuzz)
 readonly ALL=("${NIGHT[@]}" release demo package container fresh)
@@ -137,6 +138,15 @@ check_format() {
     for package in "${SEPARATE_PACKAGES[@]}"; do
         cargo fmt --check --manifest-path "$package/Cargo.toml"
     done
+}
+
+# The slow stages quote other files. This notices at once when those have changed.
+check_references() {
+    if get python3 && python3 -c 'import tomllib' 2>/dev/null; then
+        scripts/mutants.sh --check
+    else
+        skip "Python 3.11 or later is missing: the planted bugs were NOT compared with the source; install it"
+    fi
 }
 
 check_scripts() {

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Explores every state that small clusters can reach: see --help.
-# Needs Rust.
+# Needs Rust, and Python 3.11 or later.
 set -euo pipefail
 # With CDPATH set, cd may choose another directory, and prints its name.
 unset CDPATH

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests the tests: every planted bug must be found. See --help.
-# Needs Rust.
+# Needs Rust, and Python 3.11 or later.
 set -euo pipefail
 # With CDPATH set, cd may choose another directory, and prints its name.
 unset CDPATH
@@ -20,6 +20,7 @@ Options:
   --jobs N     how many bugs at a time [default: 2]
   --quick      leave out the bugs that other tests than the simulator look for
   --list       print the names of the bugs; with BUG, today's name of a bug from an earlier release
+  --check      only check that each bug still fits the source; compiles nothing
   --copy       only write the copy of the source that has all of them, and print where it is
   --seed N     run this seed only, with one bug
   --trace      with --seed: print all that happens
@@ -59,7 +60,7 @@ name_of() {
 }
 
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
-seeds=5000 start=1 jobs=2 quick=0 only_list=0 only_copy=0
+seeds=5000 start=1 jobs=2 quick=0 only_list=0 only_check=0 only_copy=0
 bugs=() seed=() showing=() plan=()
 while (($# > 0)); do
     case $1 in
@@ -69,6 +70,7 @@ while (($# > 0)); do
         ;;
     --list) only_list=1 ;;
     --quick) quick=1 ;;
+    --check) only_check=1 ;;
     --copy) only_copy=1 ;;
     --trace | --shrink) showing+=("$1") ;;
     --with | --without)
@@ -101,12 +103,19 @@ fi
 ((${#seed[@]} == 0 || ${#bugs[@]} == 1)) || usage_error "--seed takes one bug"
 ((${#showing[@]} == 0 || ${#seed[@]} > 0)) || usage_error "${showing[0]} goes with --seed"
 
+if ! python3 -c 'import tomllib' 2>/dev/null; then
+    echo 'mutants.sh: Python 3.11 or later is missing; install it (apt-get install python3)' >&2
+    exit 2
+fi
+if ((only_check)); then
+    python3 tests/mutants/plant.py
+    printf 'all %d planted bugs fit the source\n' "$(all_bugs | wc -l)"
+    exit
+fi
+
 target=$(realpath -m -- "${CARGO_TARGET_DIR:-target}")
 copy=$target/tmp/planted
-written=$(cargo test --locked --quiet --test mutants -- --ignored) || {
-    printf '%s\n' "$written" >&2
-    exit 1
-}
+python3 tests/mutants/plant.py --below "$target/tmp"
 if ((only_copy)); then
     printf '%s\n' "$copy"
     exit

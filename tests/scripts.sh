@@ -243,6 +243,27 @@ case_quick_mutants_are_those_for_the_simulator() {
     said 'all 1 bugs were found'
 }
 
+case_a_planted_bug_must_fit_exactly_once() {
+    commit_tier_is references
+    rm bin/python3
+    cp "$ROOT/tests/mutants/plant.py" tests/mutants
+    printf '%s\n' '[[a-rule]]' "file = 'src/a.rs'" "code = 'f(a, b)'" "broken = 'a'" >tests/mutants/rules.toml
+    ends_with 1 .ci/run
+    said 'a-rule: there is no src/a.rs'
+
+    install -D <(echo 'f(a, c)') src/a.rs
+    ends_with 1 .ci/run
+    said 'a-rule: src/a.rs has 0 times'
+    echo 'f(a, b) + f(a, b)' >src/a.rs
+    ends_with 1 .ci/run
+    said 'a-rule: src/a.rs has 2 times'
+
+    echo '1 + f( a, b, )' >src/a.rs
+    ends_with 0 scripts/mutants.sh --copy
+    [[ $(<target/tmp/planted/src/a.rs) == '1 + (if ::keva::planted("a-rule") { a } else { f( a, b, ) })' ]]
+    [[ ! -s calls ]]
+}
+
 case_a_program_without_a_time_in_its_version_is_packaged() {
     local version
     mkdir src

@@ -1,0 +1,159 @@
+"""Checks that each bug in rules.toml fits the source. With a directory, also plants them in a copy there.
+
+Planted bugs show that the tests find what they are meant to find: see scripts/mutants.sh. In the copy, the
+environment variable KEVA_MUTANT switches one on. The program itself has none of them.
+"""
+
+import argparse
+import re
+import sys
+import tomllib
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+COPIED = ("Cargo.toml", "Cargo.lock", "src", "tests")
+NO_WARNINGS = b"#![allow(warnings)] "
+# Appended to lib.rs in the copy.
+SWITCH = b"""
+extern crate self as keva;
+
+#[cfg(not(debug_assertions))]
+compile_error!("planted bugs must not get into a release build");
+
+/// Whether this bug is planted.
+pub fn planted(name: &str) -> bool {
+    static SELECTED: std::sync::OnceLock<String> = std::sync::OnceLock::new();
+    SELECTED.get_or_init(|| std::env::var("KEVA_MUTANT").unwrap_or_default()) == name
+}
+"""
+
+
+@dataclass
+class Place:
+    """An entry of rules.toml: one piece of code that a bug replaces."""
+
+    bug: str
+    file: str
+    code: str
+    broken: str
+    after: str = ""
+    test: str = ""
+    simulator: str = ""
+
+
+def read_places() -> list[Place]:
+    bugs = tomllib.loads((ROOT / "tests/mutants/rules.toml").read_text("utf-8"))
+    return [Place(bug, **entry) for bug in sorted(bugs) for entry in bugs[bug]]
+
+
+@cache
+def condense(text: str) -> tuple[str, list[int]]:
+    """Removes whitespace and trailing commas. Also returns the position of each remaining character."""
+    positions = [found.start() for found in re.finditer(r"[^\s,]|,(?!\s*[)\]}])", text)]
+    return "".join(text[position] for position in positions), positions
+
+
+def find(text: str, place: Place) -> list[tuple[int, int]]:
+    """The start and end of each occurrence of the place's code."""
+    condensed, positions = condense(text)
+    before = condense(place.after)[0]
+    wanted = condense(place.after + place.code)[0]
+    starts = [found.start() for found in re.finditer(f"(?={re.escape(wanted)})", condensed)]
+    return [(positions[start + len(before)], positions[start + len(wanted) - 1] + 1) for start in starts]
+
+
+def problems_of(place: Place) -> list[str]:
+    files = [place.file]
+    if place.test:
+        program, *modules = place.test.split()
+        files += [f"tests/{program}/{module.removesuffix('::')}.rs" for module in ("main", *modules)]
+    missing = [f"there is no {file}" for file in files if not (ROOT / file).is_file()]
+    if missing:
+        return missing
+
+    count = len(find((ROOT / place.file).read_text("utf-8"), place))
+    if count != 1:
+        return [f"{place.file} has {count} times: {place.after} {place.code}"]
+    return []
+
+
+def plant(text: str, places: list[Place]) -> str:
+    """Pieces may contain each other."""
+    insertions = []
+    for place in places:
+        [(start, end)] = find(text, place)
+        opening = f'if ::keva::planted("{place.bug}") {{ {place.broken} }} else {{ '
+        closing = " }"
+        is_statement = place.code.rstrip().endswith((";", "}"))
+        if not is_statement:
+            opening = f"({opening}"
+            closing = f"{closing})"
+        # At one position the shorter piece ends first, and the longer one begins first.
+        insertions.append((end, end - start, closing))
+        insertions.append((start, sys.maxsize - (end - start), opening))
+
+    insertions.sort(key=lambda insertion: insertion[:2])
+    for position, _, insertion in reversed(insertions):
+        text = text[:position] + insertion + text[position:]
+    return text
+
+
+def planted_content(name: str, places: list[Place]) -> bytes:
+    content = (ROOT / name).read_bytes()
+    here = [place for place in places if place.file == name]
+    if here:
+        content = plant(content.decode(), here).encode()
+    if name == "src/lib.rs":
+        return NO_WARNINGS + content + SWITCH
+    if name == "tests/model/model.rs":
+        return NO_WARNINGS + content
+    return content
+
+
+def copied_files(root: Path) -> set[str]:
+    paths = [path for name in COPIED for path in (root / name, *root.glob(f"{name}/**/*"))]
+    return {str(path.relative_to(root)) for path in paths if path.is_file()}
+
+
+def write_copy(copy: Path, places: list[Place]) -> None:
+    """Writes only the files that have changed, to limit recompilation."""
+    names = copied_files(ROOT)
+    for name in copied_files(copy) - names:
+        (copy / name).unlink()
+    for name in names:
+        content = planted_content(name, places)
+        target = copy / name
+        if not target.exists() or target.read_bytes() != content:
+            target.parent.mkdir(parents=True, exist_ok=True)
+            target.write_bytes(content)
+
+
+def write_list(file: Path, places: list[Place]) -> None:
+    """A line for each bug: its name, the test that finds it, and options for the simulator."""
+    lines: dict[str, str] = {}
+    for place in places:
+        lines.setdefault(place.bug, f"{place.bug}|{place.test}|{place.simulator}\n")
+    file.write_text("".join(lines.values()))
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--below", type=Path, help="write planted/ and planted.list into this directory")
+    directory = parser.parse_args().below
+
+    places = read_places()
+    problems = [f"{place.bug}: {problem}" for place in places for problem in problems_of(place)]
+    if problems:
+        sys.exit(
+            "Planted bugs no longer fit the source. Give their entries in tests/mutants/rules.toml the code "
+            "that the source has now, exactly once, and the same bug in it:\n" + "\n".join(problems)
+        )
+    if directory:
+        write_copy(directory / "planted", places)
+        write_list(directory / "planted.list", places)
+
+
+if __name__ == "__main__":
+    main()
