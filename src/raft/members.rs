@@ -34,7 +34,7 @@ const VERSION: u8 = 1;
 /// A program that adds a format has a higher level. A cluster's level rises only with the first stored token
 /// or an upgrade, and only if all members support it. So nodes can be upgraded one at a time in any order,
 /// and can be downgraded until then.
-pub const LEVEL: u16 = 3;
+pub const LEVEL: u16 = 4;
 /// The format level that every release supports.
 pub const LEVEL_FIRST: u16 = 1;
 

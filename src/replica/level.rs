@@ -4,12 +4,14 @@
 //! read it. The leader checks them again, and raises the cluster's level directly before the command. It does
 //! so only for a write that will take effect, because no node can be downgraded afterwards.
 //!
-//! The first stored token raises the level to 2. Only [`Command::Upgrade`] raises it further.
+//! The first stored token raises the level to 2. Only [`Command::Upgrade`] raises it further: to the
+//! highest level that all members support. Its entry is the same for every level, and has level 3. Only the
+//! configuration before it says which level begins.
 
 use std::collections::BTreeMap;
 
-use crate::kv::command::{Command, Write};
-use crate::kv::payload::Payload;
+use crate::kv::command::{COORDINATION_LEVEL, Command, Write};
+use crate::kv::payload::{Payload, level_of};
 use crate::kv::tokens::TOKENS_LEVEL;
 use crate::limits::MEMBERS_MAX;
 use crate::raft::members::{LEVEL, LEVEL_FIRST, Member};
@@ -22,6 +24,9 @@ use crate::replica::proposals::Proposal;
 use crate::replica::replica::Replica;
 use crate::replica::writes::level_placeholder;
 use crate::util::time::{LogicalTime, Millis};
+
+/// The lowest level that an upgrade reaches, or at which a new cluster may begin.
+pub(super) const UPGRADE_LEVEL_MIN: u16 = COORDINATION_LEVEL;
 
 /// What greetings have said about levels. The configuration may lag: a leader of level 1 writes no supported
 /// levels.
@@ -80,10 +85,30 @@ impl<S: NodeStorage> Replica<S> {
 
     /// Whether [`Command::Upgrade`] would raise the level.
     pub(super) fn can_upgrade(&self) -> bool {
-        if self.cluster_level() >= LEVEL || !self.has_joined() {
-            return false;
+        let level = self.common_level();
+        self.has_joined() && level >= UPGRADE_LEVEL_MIN && level > self.cluster_level()
+    }
+
+    /// The highest level that this program and all members support.
+    fn common_level(&self) -> u16 {
+        let members = self.raft.configuration().members();
+        members.iter().map(|member| self.supported_level(member)).fold(LEVEL, u16::min)
+    }
+
+    /// On the leader: the level that the cluster must have before this payload is appended.
+    pub(super) fn level_for(&self, payload: &[u8]) -> u16 {
+        // A command without fields is encoded as its name. This spares other writes the decoding.
+        if payload.ends_with(b"Upgrade")
+            && let Ok(Payload { id, write, .. }) = Payload::decode(payload)
+            && write.command == Command::Upgrade
+        {
+            // A process that has ended may have run a release whose upgrade meant level 3.
+            let origin = self.raft.last_met(id.origin);
+            if origin.is_some_and(|origin| origin.process_id.incarnation == id.incarnation) {
+                return self.common_level().max(UPGRADE_LEVEL_MIN);
+            }
         }
-        self.raft.configuration().members().iter().all(|member| self.supported_level(member) >= LEVEL)
+        level_of(payload)
     }
 
     /// The level that a member's latest known process supports.
@@ -145,7 +170,7 @@ impl<S: NodeStorage> Replica<S> {
         // The origin of an attribution may have seen an upgrade that was not committed.
         let may_raise = write.level() == write.command.level();
         if refusal.is_none() && may_raise && self.store.sessions().is_newer(id) {
-            return self.raise_level_and_propose(now, write.command.level(), payload, time);
+            return self.raise_level_and_propose(now, self.level_for(payload), payload, time);
         }
 
         let old_nodes = match refusal {

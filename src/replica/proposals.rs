@@ -1,7 +1,7 @@
 //! How writes get into the log: the leader proposes them, and every other node forwards them to the leader.
 
 use crate::kv::command::Write;
-use crate::kv::payload::{Payload, deadline_of, idempotency_key_of, level_of, stamp, stamp_wall_clock};
+use crate::kv::payload::{Payload, deadline_of, idempotency_key_of, stamp, stamp_wall_clock};
 use crate::limits::STANDSTILL_MS;
 use crate::raft::message::Message;
 use crate::raft::raft::ProposeError;
@@ -139,7 +139,7 @@ impl<S: NodeStorage> Replica<S> {
         payload: &mut HeldPayload,
         time: LogicalTime,
     ) -> Result<Proposal, StorageError> {
-        if level_of(payload) > self.level() {
+        if self.level_for(payload) > self.level() {
             return self.propose_at_new_level(now, payload, time);
         }
 

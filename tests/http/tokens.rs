@@ -135,7 +135,7 @@ fn a_waiter_is_withdrawn_when_its_token_or_its_right_ends() {
 fn only_root_upgrades() {
     let mut client = client(LEVEL_FIRST);
     ask(&mut client, "secret", "PUT /v1/access/web", &body("one", &[""]));
-    for (token, status, level) in [("one", 403, 2), ("file", 403, 2), ("derived", 200, 3)] {
+    for (token, status, level) in [("one", 403, 2), ("file", 403, 2), ("derived", 200, LEVEL)] {
         assert_eq!(ask(&mut client, token, "POST /v1/cluster/upgrade", "").status, status, "{token}");
         assert_eq!(client.node.replica.cluster_level(), level, "{token}");
     }

@@ -36,10 +36,10 @@ fn renewals_and_lines_need_the_upgrade() {
 
     for _ in 0..2 {
         let answer = client.tell("POST", &format!("{UPGRADE}?timeout=1s"), "", "");
-        assert_eq!((answer.status, answer.json()), (200, json!({"level": 3})));
+        assert_eq!((answer.status, answer.json()), (200, json!({"level": 4})));
     }
-    assert_eq!(level_status(&mut client), json!([3, false]));
-    assert_eq!(client.metric("keva_format_level"), 3.0);
+    assert_eq!(level_status(&mut client), json!([4, false]));
+    assert_eq!(client.metric("keva_format_level"), 4.0);
     for (method, target) in requests {
         assert_eq!(client.tell(method, target, "", "").status, 200, "{target}");
     }
@@ -65,4 +65,20 @@ fn a_refused_upgrade_names_the_old_nodes() {
     assert_eq!(answer.problem(), (409, "nodes-too-old".into()));
     assert!(answer.member("detail").contains("host2"));
     assert_eq!(level_status(&mut client), json!([1, false]));
+}
+
+#[test]
+fn an_upgrade_reaches_the_level_of_the_oldest_member() {
+    let mut client = Client::at_level(LEVEL_FIRST, context());
+    for level_max in [3, 4] {
+        let other = Member { level_max, votes: false, may_vote: false, ..node(2, "host2") };
+        client.node.replica.handle_peer_info(client.now, peer_info(other)).unwrap();
+        assert_eq!(level_status(&mut client)[1], true);
+
+        for _ in 0..2 {
+            let answer = client.tell("POST", UPGRADE, "", "");
+            assert_eq!((answer.status, answer.json()), (200, json!({"level": level_max})));
+        }
+        assert_eq!(level_status(&mut client), json!([level_max, false]));
+    }
 }

@@ -130,6 +130,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
         &[
             "api::keys::content_type",
             "api::tools::live_keys",
+            "raft::members::LEVEL",
             "config",
             "secrets",
             "logging",

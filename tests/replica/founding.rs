@@ -58,7 +58,8 @@ fn nothing_is_founded_over_lost_data() {
 
 #[test]
 fn a_new_cluster_begins_at_the_newest_level_unless_a_founder_is_older() {
-    for (level_max, level) in [(LEVEL, LEVEL), (2, LEVEL_FIRST), (1, LEVEL_FIRST)] {
+    for (level_max, level) in [(LEVEL + 1, LEVEL), (LEVEL, LEVEL), (3, 3), (2, LEVEL_FIRST), (1, LEVEL_FIRST)]
+    {
         let mut replica = new_node(2, u64::MAX, false);
         let mut other = second(false);
         other.member.level_max = level_max;

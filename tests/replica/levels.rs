@@ -1,5 +1,5 @@
 //! The format level rises with the first write that needs it, and only if every member can apply that write. Only
-//! an upgrade raises it to 3.
+//! an upgrade raises it to 3 or 4.
 
 use std::sync::atomic::Ordering;
 
@@ -146,6 +146,40 @@ fn an_upgrade_waits_for_the_last_old_member() {
     let applicant = Member { level_max: 2, ..member(NodeId(4), ELECTION_TIMEOUT_MS) };
     let configuration = cluster.replica(leader).raft().configuration();
     assert_eq!(check_applicant(configuration, |_| PeerHealth::default(), &applicant), Err(JoinError::TooOld));
+}
+
+#[test]
+fn only_an_upgrade_with_new_members_begins_level_4() {
+    let (mut cluster, [leader, follower, old]) = Cluster::upgraded(11, |cluster| cluster.first_level = 3);
+    greet(&mut cluster, leader, old, 3);
+    for id in [leader, follower, old] {
+        assert_eq!(cluster.ask(id, write_of(Command::Upgrade)), WRITTEN);
+    }
+    assert_eq!(states(&mut cluster), [(3, false); 3]);
+
+    greet(&mut cluster, leader, old, 4);
+    assert_eq!(cluster.ask(follower, add_token()), WRITTEN);
+    cluster.ask(follower, write_of(Command::ForgetPrefix { prefix: "Upgrade".into() }));
+    assert_eq!(states(&mut cluster), [(3, true); 3]);
+
+    assert_eq!(cluster.ask(follower, write_of(Command::Upgrade)), WRITTEN);
+    assert_eq!(states(&mut cluster), [(4, true); 3]);
+}
+
+/// The last old node forwards an upgrade, and gets the new program before the leader appends that write.
+#[test]
+fn the_upgrade_of_an_earlier_process_means_level_3() {
+    let (mut cluster, [leader, sender, _]) = Cluster::of_three(12);
+    let id = WriteId { origin: sender, incarnation: cluster.incarnation(sender), seq: 1 };
+    cluster.crash(sender);
+    cluster.start(sender);
+    greet(&mut cluster, leader, sender, 4);
+
+    let payload = Payload { id, time: LogicalTime(0), write: Command::Upgrade.into() }.encode();
+    let message = Message::Forward { payloads: vec![payload] };
+    cluster.inject(Envelope { from: sender, to: leader, term: Default::default(), message });
+    cluster.run(20);
+    assert_eq!(states(&mut cluster), [(3, false); 3]);
 }
 
 /// Until the first token, the cluster of this test also checks that every message is readable at level 1.

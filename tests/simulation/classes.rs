@@ -126,13 +126,15 @@ pub(crate) enum Class {
     History,
     /// Some nodes have `leads = false`: mostly one, at times several or all.
     Tiebreakers,
+    /// Without `Upgrade`: the cluster is founded at format level 3. In half of the runs, operators upgrade it.
+    Level3,
 }
 
 /// What operators do.
-pub(crate) const DUTIES: [Class; 3] = [Class::Backups, Class::HandOvers, Class::Removals];
+pub(crate) const DUTIES: [Class; 4] = [Class::Backups, Class::HandOvers, Class::Removals, Class::Level3];
 
 /// All kinds, in the order of their bits.
-pub(crate) const CLASSES: [Class; 58] = [
+pub(crate) const CLASSES: [Class; 59] = [
     Class::Delay,
     Class::Loss,
     Class::Reset,
@@ -191,6 +193,7 @@ pub(crate) const CLASSES: [Class; 58] = [
     Class::Upgrade,
     Class::History,
     Class::Tiebreakers,
+    Class::Level3,
 ];
 
 impl Class {

@@ -162,6 +162,7 @@ marks! {
     HostSlept: "host slept for seconds",
     UpgradeNeeded: "request refused below format level 3",
     Upgraded: "cluster upgraded",
+    UpgradedFromLevel3: "cluster upgraded from format level 3",
     RenewalLogged: "renewal written to the log",
     RenewedInMemory: "key renewed in the leader's memory",
     PrefixRenewedInMemory: "prefix renewed in the leader's memory",

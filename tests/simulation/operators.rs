@@ -1,4 +1,4 @@
-//! Operators: clients that take backups (some slowly), transfer leadership and remove nodes, through any node.
+//! Operators: clients that take backups (some slowly), transfer leadership, remove nodes and upgrade, through any node.
 
 use fastrand::Rng;
 
@@ -28,6 +28,7 @@ enum AdminRequest {
     Removal {
         of: usize,
     },
+    Upgrade,
 }
 
 /// The part of a backup that has arrived.
@@ -67,7 +68,11 @@ impl Operator {
     pub(crate) fn new(number: usize, plan: &Plan) -> Operator {
         let mut rng = stream(plan.seed, 6000 + number as u64);
         let index = plan.users + plan.watchers + number;
-        let duties = DUTIES.into_iter().filter(|class| plan.classes.has(*class));
+        let mut duties: Vec<Class> = DUTIES.into_iter().filter(|class| plan.classes.has(*class)).collect();
+        let stays_at_level_3 = plan.seed.is_multiple_of(2);
+        if stays_at_level_3 {
+            duties.retain(|duty| *duty != Class::Level3);
+        }
         Operator {
             index,
             host: plan.nodes + index,
@@ -82,7 +87,7 @@ impl Operator {
             call: 0,
             give_up_at: u64::MAX,
             asleep_until: 0,
-            duties: duties.collect(),
+            duties,
             is_final: false,
             alarm: Alarm::new(index),
         }
@@ -92,8 +97,8 @@ impl Operator {
     pub(crate) fn start_final(&mut self, env: &mut Env, load: &Load) {
         self.is_final = true;
         self.asleep_until = 0;
-        // No node is removed from now on.
-        self.duties.retain(|duty| *duty != Class::Removals);
+        // No node is removed from now on, and the level stays.
+        self.duties.retain(|duty| !matches!(duty, Class::Removals | Class::Level3));
         if load.targets.len() == 1 || env.plan.may_have_one_voter() {
             // There is no node to transfer leadership to.
             self.duties.retain(|duty| *duty != Class::HandOvers);
@@ -154,6 +159,12 @@ impl Operator {
         let request = match self.duties[self.rng.usize(..self.duties.len())] {
             Class::Backups => AdminRequest::Backup { is_stale: self.rng.u32(..3) == 0 },
             Class::Removals => AdminRequest::Removal { of: self.rng.usize(..env.plan.nodes) },
+            // Seldom, so that the cluster first works at level 3 for a while.
+            Class::Level3 if self.rng.u32(..4) > 0 => return self.leave(env),
+            Class::Level3 => {
+                env.checks.members.may_have_level_4 = true;
+                AdminRequest::Upgrade
+            }
             _ => {
                 let any = load.targets[self.rng.usize(..load.targets.len())];
                 AdminRequest::TransferLeader { to: self.rng.bool().then_some(any) }
@@ -174,6 +185,7 @@ impl Operator {
             }
             AdminRequest::TransferLeader { to: None } => "POST /v1/cluster/leader?".to_owned(),
             AdminRequest::Removal { of } => format!("DELETE /v1/cluster/members/{}?", name_of(of)),
+            AdminRequest::Upgrade => "POST /v1/cluster/upgrade?".to_owned(),
         };
         let timeout_ms = env.plan.timeout_ms;
         let mut head = format!("{line}timeout={timeout_ms}ms HTTP/1.1\r\nHost: localhost\r\n");
@@ -220,6 +232,7 @@ impl Operator {
                     match request {
                         AdminRequest::Removal { of } => self.finish_removal(env, of, &answer),
                         AdminRequest::TransferLeader { to } => self.finish_transfer(env, to, &answer),
+                        AdminRequest::Upgrade => finish_upgrade(env, &answer),
                         AdminRequest::Backup { .. } => unreachable!("it is no stream"),
                     }
                     return self.leave(env);
@@ -338,5 +351,16 @@ impl Operator {
         let is_so = is_so || env.plan.classes.has(Class::Namesake);
         assert!(is_so, "leadership was reported as transferred to {name:?}, which did not lead");
         self.succeed(Class::HandOvers);
+    }
+}
+
+/// The level stays at 3 while a member is not known to support more.
+fn finish_upgrade(env: &mut Env, answer: &Answer) {
+    match (answer.head.status, &answer.body[..]) {
+        (200, br#"{"level":4}"#) => env.mark(Mark::UpgradedFromLevel3),
+        (200, br#"{"level":3}"#) | (408 | 503 | 504 | 507, _) => {}
+        // Operators may lack the root token.
+        (401 | 403, _) if env.plan.classes.has(Class::Scripts) => {}
+        _ => panic!("unexpected response to an upgrade: {answer:?}"),
     }
 }

@@ -286,7 +286,10 @@ impl Plan {
         // A node that founds a cluster alone meets no node of an earlier release.
         let voters = (0..self.founders).filter(|node| self.read_only != Some(*node));
         if voters.count() < 2 {
-            self.classes = self.classes.without(Class::Upgrade);
+            self.classes = self.classes.without(Class::Upgrade).without(Class::Level3);
+        }
+        if self.classes.has(Class::Upgrade) {
+            self.classes = self.classes.without(Class::Level3);
         }
     }
 

@@ -140,11 +140,16 @@ impl Node {
         }
     }
 
-    /// [`Class::Upgrade`]: until there is a cluster, each node takes the others for nodes that lack level 3.
+    /// Until there is a cluster, each node may take the others for nodes of an earlier release.
     fn pretend_earlier_release(&mut self, env: &Env) {
-        let is_founding = env.plan.classes.has(Class::Upgrade) && env.checks.record.len() == 0;
-        if is_founding && let Some(PeerEvent::Greeted(other)) = self.process().node.peers.events.front_mut() {
+        if env.checks.record.len() > 0 {
+            return;
+        }
+        let Some(PeerEvent::Greeted(other)) = self.process().node.peers.events.front_mut() else { return };
+        if env.plan.classes.has(Class::Upgrade) {
             other.member.level_max = TOKENS_LEVEL;
+        } else if env.plan.classes.has(Class::Level3) {
+            other.member.level_max = 3;
         }
     }
 

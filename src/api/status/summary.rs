@@ -3,6 +3,7 @@
 use crate::api::status::problems::{ClusterProblem, problems};
 use crate::api::status::view::NodeView;
 use crate::api::status::waiting;
+use crate::kv::command::HISTORY_LEVEL;
 use crate::replica::io::{MemberStatus, RoleName};
 
 /// The status as one node sees it. The leader has the most complete view.
@@ -130,9 +131,13 @@ fn notes(view: &NodeView<'_>) -> Vec<String> {
     }
 
     if view.status.can_upgrade {
-        notes.push(String::from(
-            "all nodes support history, renewals and waiting in line; `keva upgrade` turns them on, with no \
-             way back to an older Keva",
+        let features = if view.status.level < HISTORY_LEVEL {
+            "history, renewals and waiting in line"
+        } else {
+            "newer formats"
+        };
+        notes.push(format!(
+            "all nodes support {features}; `keva upgrade` turns them on, with no way back to an older Keva"
         ));
     }
     notes

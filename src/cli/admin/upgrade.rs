@@ -6,14 +6,15 @@ use serde::Deserialize;
 use crate::cli::client::Client;
 use crate::cli::client::request::Request;
 use crate::cli::failure::Failure;
-use crate::cli::process::output::print_line;
+use crate::cli::process::output::{print_line, warn};
+use crate::raft::members::LEVEL;
 
 /// The arguments of `keva upgrade`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = "\
 A cluster that an older release has created keeps its formats, so that its nodes can go back to that \
-release. This command raises it to format level 3. Run it when all nodes have the new release, and you want \
-to keep it. keva status says when it is possible.
+release. This command raises it to the highest format level that all members support: 4 with this release. \
+Run it when all nodes have the new release, and you want to keep it. keva status says when it is possible.
 
 After the upgrade:
   - No node can go back to an older release. Older keva commands and scripts keep working.
@@ -21,6 +22,7 @@ After the upgrade:
   - Clients can wait in line and share slots: keva lock, and keva put with --wait or --slots.
   - Each change has a writer and a time, and the value that it replaces is kept: keva history and keva undo.
     To delete a secret with its earlier values, use keva rm --forget.
+  - From level 4 on, a node that was removed while it was joining stays removed.
 
 The cluster keeps working meanwhile. A second run changes nothing. If the cluster checks tokens, this \
 command needs the root token:
@@ -29,7 +31,7 @@ pub struct Upgrade {}
 
 #[derive(Deserialize)]
 struct UpgradedJson {
-    level: u32,
+    level: u16,
 }
 
 impl Upgrade {
@@ -38,6 +40,12 @@ impl Upgrade {
         // It needs no idempotency key, because a repetition changes nothing.
         let request = Request::new("POST", "/v1/cluster/upgrade", Vec::new());
         let UpgradedJson { level } = client.execute_as_root(&request, "the upgrade")?.parse()?;
+        if level < LEVEL {
+            warn(&format!(
+                "not all members are known to support format level {LEVEL}; update and start all \
+                 nodes, then run keva upgrade again"
+            ));
+        }
         print_line(format!(
             "the cluster has format level {level}: its nodes cannot go back to an older release\n\
              clients can renew keys without writing to the disk, wait in line for locks, and share slots\n\

@@ -26,6 +26,7 @@ use crate::raft::quorum::majority;
 use crate::raft::storage::{NodeStorage, StorageError};
 use crate::raft::types::{ClusterId, NodeId};
 use crate::replica::cluster::join_list::{self, ListClaim, NewNode, election_text, pause_text};
+use crate::replica::level::UPGRADE_LEVEL_MIN;
 use crate::replica::replica::Replica;
 use crate::util::loopback::is_loopback;
 use crate::util::time::Millis;
@@ -264,9 +265,10 @@ impl Bootstrap {
         let mut founders = Configuration::new(self.config.cluster, self.config.cluster_name.clone(), members);
 
         // A new cluster has no older release to go back to. A missing node must support the level too.
-        let mut known = self.met.iter().map(|other| &other.member).chain([&self.config.own]);
-        if known.all(|member| member.level_max >= LEVEL) {
-            founders.level = LEVEL;
+        let known = self.met.iter().map(|other| &other.member).chain([&self.config.own]);
+        let level = known.map(|member| member.level_max).fold(LEVEL, u16::min);
+        if level >= UPGRADE_LEVEL_MIN {
+            founders.level = level;
         }
         Some(founders)
     }

@@ -99,7 +99,7 @@ fn old_and_new_clients_share_a_lock_before_and_after_the_upgrade() {
     caller.check(&["upgrade"], 1, "", "root");
     for _ in 0..2 {
         let (code, output, errors) = caller.start(&upgrade).end();
-        assert!(code == Some(0) && output.starts_with("the cluster has format level 3"), "{output}{errors}");
+        assert!(code == Some(0) && output.starts_with("the cluster has format level 4"), "{output}{errors}");
     }
     wait_turns(&cluster, &mut contenders);
     caller.check(&["lock", "pool", "--slots", "2", "--", "true"], 0, "", "");

@@ -9,6 +9,7 @@ use keva::raft::types::{Index, NodeId, Term};
 
 use super::safety::Checks;
 use crate::node::host_index;
+use crate::plan::{Class, Plan};
 use support::storage_fixture::SimStorage;
 
 /// A committed configuration.
@@ -35,9 +36,15 @@ pub(crate) struct Members {
     pub(crate) unwanted: BTreeSet<String>,
     /// All configuration entries, committed or not.
     written: BTreeSet<(Index, Term)>,
+    /// `false` while a cluster that was founded at level 3 has not been asked to upgrade.
+    pub(crate) may_have_level_4: bool,
 }
 
 impl Members {
+    pub(super) fn new(plan: &Plan) -> Members {
+        Members { may_have_level_4: !plan.classes.has(Class::Level3), ..Members::default() }
+    }
+
     /// A node has this entry in its log.
     pub(super) fn on_written(&mut self, entry: &Entry<'_>) {
         if entry.kind() == EntryKind::Configuration {
@@ -58,6 +65,7 @@ impl Members {
         }
         let members =
             Configuration::decode(entry.payload()).expect("only valid configurations are committed");
+        assert!(members.level < 4 || self.may_have_level_4, "no operator has asked for {members:?}");
         for member in members.members() {
             // A node that never learned that it was a member may ask to join again, and the next leader does not know
             // it. It may also return if it was only replaced by another node of the same name.

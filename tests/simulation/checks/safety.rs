@@ -70,7 +70,7 @@ pub(crate) struct Checks {
     pub(crate) forwarded: BTreeSet<(usize, u64)>,
     /// No more faults happen.
     pub(crate) is_calm: bool,
-    /// The cluster was founded at level 3, or a client has asked for that level.
+    /// The cluster was founded at level 3 or higher, or a client has asked for that level.
     pub(crate) may_be_upgraded: bool,
     /// When a client was first told that the upgrade is done, in ticks.
     pub(crate) upgraded_at: u64,
@@ -85,7 +85,7 @@ impl Checks {
             snapshots: Snapshots::new(plan),
             leaders: BTreeMap::new(),
             leadership: Leadership::new(plan),
-            members: Members::default(),
+            members: Members::new(plan),
             votes: BTreeMap::new(),
             entries: BTreeMap::new(),
             bytes: BTreeMap::new(),
