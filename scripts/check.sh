@@ -8,6 +8,8 @@ shopt -s lastpipe
 unset CDPATH
 # shellcheck source=scripts/tools.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/tools.bash"
+# shellcheck source=tests/excerpts.bash
+source "$ROOT/tests/excerpts.bash"
 
 usage() {
     cat <<'EOF'
@@ -31,7 +33,7 @@ Options:
 
 Stages, in the order in which they run. Where a script is named, it has --help and options for longer runs.
   quick:   format         rustfmt
-           references     each planted bug still fits the source
+           references     each planted bug fits the source; each block that a script takes from README or help exists once
            scripts        shellcheck, actionlint, and the options of the scripts (tests/scripts.sh)
            python         ruff and mypy
            javascript     Biome and TypeScript, for the console and the client in "keva help clients"
@@ -147,6 +149,7 @@ check_references() {
     else
         skip "Python 3.11 or later is missing: the planted bugs were NOT compared with the source; install it"
     fi
+    check_excerpts
 }
 
 check_scripts() {
@@ -154,7 +157,7 @@ check_scripts() {
     tests/scripts.sh
 
     if get shellcheck; then
-        shellcheck scripts/*.sh scripts/*.bash src/*.sh tests/*.sh tests/hosts/* tests/doors/*.{sh,bash} .ci/run
+        shellcheck scripts/*.sh scripts/*.bash src/*.sh tests/*.{sh,bash} tests/hosts/* tests/doors/*.{sh,bash} .ci/run
     else
         skip "shellcheck is missing: the shell scripts were NOT checked; install it (apt-get install shellcheck)"
     fi
@@ -204,14 +207,14 @@ check_javascript() {
     )
 }
 
-# extract_clients DIRECTORY: writes the files that "keva help clients" shows. Each block names its file in its first line.
+# extract_clients DIRECTORY: writes the files that "keva help clients" shows.
 extract_clients() {
     rm -rf -- "$1"
     mkdir -p -- "$1"
-    directory=$1 awk '
-        /^```(python|js)$/ { getline; name = $2; sub(/:$/, "", name); file = ENVIRON["directory"] "/" name }
-        /^```$/ { file = "" }
-        file { print > file }' src/help/clients.md
+    excerpt python-client >"$1/keva.py"
+    excerpt python-example >"$1/example.py"
+    excerpt javascript-client >"$1/keva.mjs"
+    excerpt javascript-example >"$1/example.mjs"
 }
 
 # Warnings are denied after `--` and not in RUSTFLAGS, which would recompile every dependency.
@@ -434,14 +437,13 @@ check_package() {
     printf '%s\n' '127.0.0.1 localhost' '192.0.2.11 host1' '192.0.2.12 host2' '192.0.2.13 host3' >"$root/etc/hosts"
     echo host1 >"$root/etc/hostname"
     scripts/package.sh --program "$target/release/keva" --out "$root/root"
-    cp tests/installed.sh "$root/root"
-    sed "s/amd64/$(dpkg --print-architecture)/" README.md >"$root/root/README.md"
+    cp -r --parents Cargo.toml README.md src/help tests/{excerpts.bash,installed.sh} "$root/srv"
     boot "$root" >"$root.log" 2>&1 &
     # Init is the only child of the command that makes its namespaces.
     # shellcheck disable=SC2016
     if init=$(timeout 30 sh -c 'until grep -o "[0-9]*" "/proc/$1/task/$1/children"; do sleep 0.1; done' - "$!") &&
         timeout 60 sh -c 'until [ "$(nsenter -t "$1" -m -p -r -w systemctl is-system-running --wait)" = running ]; do sleep 0.1; done' - "$init" 2>/dev/null; then
-        nsenter -t "$init" -m -u -i -n -p -r -w env -i HOME=/root PATH=/usr/sbin:/usr/bin:/sbin:/bin /root/installed.sh || result=$?
+        nsenter -t "$init" -m -u -i -n -p -r -w env -i HOME=/root PATH=/usr/sbin:/usr/bin:/sbin:/bin /srv/tests/installed.sh || result=$?
     else
         cat "$root.log" >&2
         skip "the package was NOT installed: a Debian does not boot in namespaces here; see above"
@@ -509,7 +511,7 @@ default_ulimits = ["nofile=1024:1024", "nproc=1024:1024"]
 TEXT
     printf '[network]\nnetwork_backend = "netavark"\nnetwork_config_dir = "%s/networks"\n' "$directory" >>"$directory/containers.conf"
     printf '[storage]\ndriver = "vfs"\ngraphroot = "%s/images"\nrunroot = "%s/run"\n' "$directory" "$directory" >"$directory/storage.conf"
-    lines=$(sed -n '/^podman /p' src/help/install.md | sed "s:target/package/::; s/amd64/$(dpkg --print-architecture)/")
+    lines=$(excerpt container | sed "s:target/package/::; s/amd64/$(dpkg --print-architecture)/")
     health_check=$(sed -n 's/^ *test: \[CMD,\(.*\)\]$/\1/p' scripts/package/compose.yml | tr -d , | grep .)
     # The node is alone on its network, and ends with the shell.
     CONTAINERS_CONF=$directory/containers.conf CONTAINERS_STORAGE_CONF=$directory/storage.conf \
@@ -576,12 +578,13 @@ check_fresh() {
         return 0
     fi
     mapfile -d '' -t settings < <(env -0 | grep -z -i -E '^(CARGO_(HTTP|NET|REGISTR|SOURCE)[^=]*|[a-z]+_proxy)=')
-    local users=(newcomer) commands=('scripts/cluster.sh demo')
+    local users=(newcomer) commands
+    commands=("$(excerpt demo)")
     if [[ -z $all ]]; then
         users+=(root)
-        commands+=(scripts/check.sh)
+        commands+=("$(excerpt all-tests)")
     fi
-    commands+=('cargo install --locked --git URL')
+    commands+=("$(excerpt cargo-install)")
     for user in "${users[@]}"; do
         rm -rf -- "$root"
         cp -a --reflink=auto -- "$target/package/debian" "$root"

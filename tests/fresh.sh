@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Does what README.md says on its first screen, as a newcomer whose Debian has Rust and nothing else.
 # `scripts/check.sh fresh` makes one, with a clone of the repository in /srv/keva, and runs this there as root.
-# Arguments: the newcomer's name, and the commands.
+# Arguments: the newcomer's name, and the commands, which check.sh takes from README.md.
 set -eEuo pipefail
 
 user=$1
@@ -47,8 +47,6 @@ if [[ $user != root ]]; then
     printf '%s ALL=(ALL) NOPASSWD: ALL\n' "$user" >/etc/sudoers.d/newcomer
 fi
 for line in "$@"; do
-    # Nothing is tried here that README.md does not say.
-    grep -qxF -- "$line" README.md
     # An address of its own keeps the demo away from other clusters on this host.
     line=${line/% demo/ demo --address $address}
     read -ra words <<<"${line/% URL/ file:///srv/keva}"

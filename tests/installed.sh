@@ -2,31 +2,26 @@
 # Does what README.md and the help say to do with an installed Keva, line by line, on a booted Debian that has nothing else.
 # `scripts/check.sh package` boots one, with the package in the home directory, and runs this there as root.
 set -eEuo pipefail
-
-# The commands of the first block in the standard input that contains this.
-block() {
-    awk -v text="$1" '
-        !inside && /^```./ { inside = 1; lines = ""; next }
-        inside && /^```$/ { inside = 0; if (index(lines, text)) { printf "%s", lines; exit } }
-        inside { sub(/^[$>] /, ""); lines = lines $0 "\n" }'
-}
+# shellcheck source=tests/excerpts.bash
+source "$(dirname -- "${BASH_SOURCE[0]}")/excerpts.bash"
 
 sudo() {
     DEBIAN_FRONTEND=noninteractive "$@"
 }
 
 trap 'journalctl --no-pager --unit keva' ERR
-readme=$HOME/README.md
 cd
 # The last line of the block is the expected output.
-lines=$(block 'apt install' <"$readme" | sed 's:target/package/::')
-[[ $(eval "$(head -n -1 <<<"$lines")"; kill %1 %2 %3; wait) == *"$(tail -n 1 <<<"$lines")" ]]
+expected=$(excerpt trial-nodes | tail -n 1)
+run_excerpt trial-nodes "s:target/package/::; s/amd64/$(dpkg --print-architecture)/" >trial.log
+[[ $(tail -n 1 trial.log) == "$expected" ]]
+kill %1 %2 %3
+wait
 echo 'installed, and three nodes tried on one host'
 
-manual=$(keva help install)
-block "address='192.0.2.11'" <<<"$manual" >keva.toml
-eval "$(block 'keva secret' <<<"$manual")"
-eval "$(block 'keva.toml keva.secret /etc/keva' <<<"$manual")"
+excerpt cluster-settings >keva.toml
+run_excerpt cluster-secret
+run_excerpt start-service
 # The other hosts are network namespaces.
 ip link add lan type bridge
 ip address add 192.0.2.11/24 dev lan
@@ -38,7 +33,7 @@ for number in 2 3; do
     ip link set "$host" master lan up
     ip -netns "$host" address add "192.0.2.1$number/24" dev lan
     ip -netns "$host" link set lan up
-    line=$(block '--config-file ./keva.toml' <<<"$manual")
+    line=$(excerpt start-node)
     eval "ip netns exec $host ${line//host1/$host} --working-directory $host-data &"
 done
 export KEVA_ENDPOINT=host1:8380 KEVA_ACCESS_FILE=$HOME/root.access
@@ -49,7 +44,8 @@ echo 'three nodes with a secret, one of them a service'
 # What the example reloads.
 printf '[Service]\nExecStart=sleep infinity\nExecReload=cp /etc/app.conf /run/app.conf\n' >/etc/systemd/system/app.service
 systemctl start app
-eval "$(block 'systemctl reload app' <<<"$(keva help commands)") &"
+line=$(excerpt reload-service)
+eval "$line &"
 keva put app/config new
 timeout 30 sh -c 'until grep -qx new /run/app.conf; do sleep 0.1; done' 2>/dev/null
 echo 'a service got its configuration'
@@ -77,7 +73,7 @@ rm /usr/sbin/policy-rc.d
 echo 'an upgrade obeyed policy-rc.d'
 
 systemctl stop keva
-eval "$(keva help disks | block 'keva check')" | tail -n 1
+run_excerpt check-files | tail -n 1
 apt-get purge -y keva >/dev/null
 [[ ! -e /usr/bin/keva ]]
 echo 'removed'

@@ -33,6 +33,7 @@ enter_new_copy() {
     cd -- "$SCRATCH/$1"
     cp -a "$ROOT"/{.ci,Cargo.toml,scripts} .
     cp "$ROOT/tests/mutants/rules.toml" tests/mutants
+    cp "$ROOT/tests/excerpts.bash" tests
     touch calls output
     PATH=$PWD/bin:$PATH
     stub_cargo
@@ -262,6 +263,35 @@ case_a_planted_bug_must_fit_exactly_once() {
     ends_with 0 scripts/mutants.sh --copy
     [[ $(<target/tmp/planted/src/a.rs) == '1 + (if ::keva::planted("a-rule") { a } else { f( a, b, ) })' ]]
     [[ ! -s calls ]]
+}
+
+# change_is_noticed FILE SED_SCRIPT MESSAGE
+change_is_noticed() {
+    sed -i "$2" "$1"
+    ends_with 1 .ci/run
+    said "$3"
+    cp "$ROOT/$1" "$1"
+}
+
+# shellcheck disable=SC2016 # for sed
+case_a_block_of_the_help_must_exist_exactly_once() {
+    commit_tier_is references
+    env -C "$ROOT" cp -r --parents README.md src/help tests/{doors,hosts,installed.sh} "$PWD"
+    ends_with 0 .ci/run
+
+    change_is_noticed src/help/disks.md 's/keva check/keva verify/' 'check-files: src/help/disks.md has 0 matches'
+    change_is_noticed src/help/tools.md '$a```yaml\nhttp_sd_configs:\n```' 'prometheus-settings: src/help/tools.md has 2 matches'
+    change_is_noticed README.md '/^scripts.check.sh$/d' 'all-tests: README.md has 0 matches'
+    change_is_noticed Cargo.toml 's/^version = .*/version = "9.9.9"/' 'keva_9.9.9_amd64.deb'
+    change_is_noticed tests/installed.sh '$arun_excerpt typo' 'nothing is called typo'
+    change_is_noticed tests/installed.sh '/check-files/d' 'no script uses check-files'
+    change_is_noticed tests/installed.sh '$agrep keva README.md' 'read a page by themselves'
+}
+
+case_the_manifests_and_the_help_name_the_image_of_this_version() {
+    local version
+    version=$("$ROOT/src/version.sh")
+    [[ $(grep -ohE '\bkeva[:_][0-9]+\.[0-9.]+' scripts/package/*.yml "$ROOT/src/help/install.md" | tr _ : | sort -u) == "keva:${version%%+*}" ]]
 }
 
 case_a_program_without_a_time_in_its_version_is_packaged() {

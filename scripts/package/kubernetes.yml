@@ -33,7 +33,8 @@ metadata:
 spec:
   serviceName: keva
   replicas: 3
-  # The first pod cannot become ready without the others.
+  # The first pod cannot become ready without the others. With this policy, an update stops a pod even while another one is
+  # down: apply changes as "Upgrade in Kubernetes" in keva help install says.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app.kubernetes.io/name: keva}

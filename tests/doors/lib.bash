@@ -1,16 +1,19 @@
 # shellcheck shell=bash
 # A cluster with a secret on loopback, for tests of the tools in a help page. Load it with `source`.
 #
-# KEVA_BIN names the program, and TOPIC the page if it is not "tools". The test runs in a new directory, which is kept
-# only if the test fails.
+# KEVA_BIN names the program. The test runs in a new directory, which is kept only if the test fails.
 set -Eeuo pipefail
 unset CDPATH
+# shellcheck source=tests/excerpts.bash
+source "$(dirname -- "${BASH_SOURCE[0]}")/../excerpts.bash"
 
-PAGE=$(realpath -- "$(dirname -- "${BASH_SOURCE[0]}")/../../src/help/${TOPIC:-tools}.md")
 KEVA_BIN=$(realpath -- "${KEVA_BIN:?must name the program}")
 SCRATCH=$(mktemp -d)
 # Node N has the address $NETWORK.N, so that tests can run side by side.
-readonly PAGE SCRATCH NETWORK=127.$((RANDOM % 254 + 1)).$((RANDOM % 256))
+readonly SCRATCH NETWORK=127.$((RANDOM % 254 + 1)).$((RANDOM % 256))
+# For `sed -E`: gives the hosts of the help the addresses of this cluster.
+# shellcheck disable=SC2034 # the tests use it
+readonly OWN_ADDRESSES="s/host([123]):/$NETWORK.\\1:/g"
 # Seconds for one condition or command.
 readonly PATIENCE=120
 # By number: the process of each node.
@@ -36,19 +39,6 @@ unset $(compgen -e | grep -i -E '^(TF_|KEVA_[^B])|_proxy$')
 export HOME=$SCRATCH XDG_CONFIG_HOME=$SCRATCH XDG_DATA_HOME=$SCRATCH
 
 keva() { "$KEVA_BIN" "$@"; }
-
-# block HEADING LANGUAGE: the code in that section of the help page, with the addresses of this cluster.
-block() {
-    sed -n "/^## $1/,/^## /p" "$PAGE" | sed -n "/^\`\`\`$2/,/^\`\`\`\$/{/^\`\`\`/!p}" |
-        sed -E "s/host([123]):/$NETWORK.\1:/g" | grep ''
-}
-
-# Runs the commands in a section of the help page.
-follow() {
-    local commands
-    commands=$(block "$1" console | sed -n 's/^[$>] //p')
-    eval "$commands" >>commands.log 2>&1
-}
 
 # Repeats a command until it succeeds.
 wait_until() {

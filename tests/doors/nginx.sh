@@ -1,15 +1,11 @@
 #!/usr/bin/env bash
 # The upstreams of nginx follow three web servers, as src/help/programs.md says.
-TOPIC=programs
 # shellcheck source=tests/doors/lib.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/lib.bash"
 
-# The commands of the help page: the first line for a web server, and the others for the host with nginx.
-commands() { block 'Upstreams for nginx' sh | sed "s|/etc/nginx|$SCRATCH/nginx|g"; }
-
 start_web_server() {
     local command
-    command=$(commands | sed -n "1{s/host1/host$1/; s/192.0.2.11/$NETWORK.$1/g; p}")
+    command=$(excerpt nginx-web-server | sed "s/host1/host$1/; s/192.0.2.11/$NETWORK.$1/g")
     mkdir "www$1"
     echo "$1" >"www$1/index.html"
     NUMBER=$1 ADDRESS=$NETWORK.$1 setsid sh -c "exec $command" >>web.log 2>&1 &
@@ -53,7 +49,7 @@ export KEVA_ENDPOINT=$NETWORK.1:8380,$NETWORK.2:8380,$NETWORK.3:8380
 start_cluster
 export KEVA_ACCESS_FILE=$SCRATCH/root.access
 start_nginx
-commands | sed '1d; $s/^/exec /' >proxy.sh
+excerpt nginx-proxy | sed -e "s|/etc/nginx|$SCRATCH/nginx|g" -e '$s/^/exec /' >proxy.sh
 sh proxy.sh >proxy.log 2>&1 &
 holders=()
 for number in 1 2 3; do start_web_server "$number"; done

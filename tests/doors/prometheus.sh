@@ -7,8 +7,8 @@ source "$(dirname -- "${BASH_SOURCE[0]}")/lib.bash"
 shows() { [[ $(curl -sSf --max-time 5 "http://$NETWORK.1:9090/$1") =~ $2 ]]; }
 
 start_cluster
-follow Prometheus
-block Prometheus yaml | sed 's/interval: .*/interval: 200ms/' >prometheus.yml
+run_excerpt prometheus-targets "$OWN_ADDRESSES" >>commands.log 2>&1
+excerpt prometheus-settings | sed -E "$OWN_ADDRESSES; s/interval: .*/interval: 200ms/" >prometheus.yml
 prometheus --config.file prometheus.yml --storage.tsdb.path data --web.listen-address "$NETWORK.1:9090" >prometheus.log 2>&1 &
 wait_until shows api/v1/targets "\"instance\":\"$NETWORK.2:9100\",\"job\":\"hosts\",\"room\":\"cellar\""
 

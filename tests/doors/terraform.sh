@@ -137,7 +137,7 @@ case_state_is_too_large() {
 
 # use_backend LOCK_PATH [SETTING...]: the block of the help page, with this path after the lock's address, and more settings.
 use_backend() {
-    block Terraform hcl | sed -E "/lock_address/s|\"$|$1\"|" >backend.tf
+    excerpt terraform-backend | sed -E "$OWN_ADDRESSES; /lock_address/s|\"$|$1\"|" >backend.tf
     local settings=("${@:2}")
     tool init -reconfigure "${settings[@]/#/-backend-config=}"
 }
@@ -174,8 +174,8 @@ case_post_and_delete_at_the_state() { with_other_methods posted '' lock_method=P
 case_put_for_state_and_lock() { with_other_methods put '' update_method=PUT lock_method=PUT unlock_method=DELETE; }
 
 start_cluster
-follow Terraform
-block Terraform hcl >backend.tf
+run_excerpt terraform-token "$OWN_ADDRESSES" >>commands.log 2>&1
+excerpt terraform-backend | sed -E "$OWN_ADDRESSES" >backend.tf
 # terraform_data is built in, so no provider is downloaded.
 cat >main.tf <<'TEXT'
 variable "word" {}

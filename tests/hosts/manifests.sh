@@ -5,6 +5,8 @@
 set -eEuo pipefail
 # shellcheck source=tests/hosts/lib.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/lib.bash"
+# shellcheck source=tests/excerpts.bash
+source "$(dirname -- "${BASH_SOURCE[0]}")/../excerpts.bash"
 KEVA_BIN=$(realpath -- "${KEVA_BIN:?must name the program}")
 PATH=${KEVA_BIN%/*}:$PATH
 PACKAGE=$(realpath -- "$(dirname -- "${BASH_SOURCE[0]}")/../../scripts/package")
@@ -49,9 +51,8 @@ case_kubernetes() {
     kubectl create namespace shop
     kubectl label namespace shop pod-security.kubernetes.io/{enforce,warn}=restricted
 
-    keva secret keva.secret
-    kubectl create secret generic keva --from-file=keva.secret
-    kubectl apply --validate=strict --warnings-as-errors -f "$PACKAGE/kubernetes.yml"
+    # Without a kubelet, no rollout ends.
+    run_excerpt kubernetes-install "s|-f scripts/package|--validate=strict --warnings-as-errors -f '$PACKAGE'|; s/rollout status/& --watch=false/"
 
     # Pods are checked more strictly than their template. All three must exist although none is ready.
     wait_until shows pods '{range .items[*]}{.spec.hostname}.{.spec.subdomain} {end}' 'keva-0.keva keva-1.keva keva-2.keva '

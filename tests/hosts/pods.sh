@@ -5,6 +5,8 @@
 set -eEuo pipefail
 # shellcheck source=tests/hosts/lib.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/lib.bash"
+# shellcheck source=tests/excerpts.bash
+source "$(dirname -- "${BASH_SOURCE[0]}")/../excerpts.bash"
 KEVA_BIN=$(realpath -- "${KEVA_BIN:?must name the program}")
 PATH=${KEVA_BIN%/*}:$PATH
 PACKAGE=$(realpath -- "$(dirname -- "${BASH_SOURCE[0]}")/../../scripts/package")
@@ -139,6 +141,29 @@ case_rolling_update() {
         wait_until probe readiness "keva-$ordinal"
     done
     all_are_ready
+}
+
+# Runs the commands of the help where port forwarding leads. Their kubectl only records its arguments.
+upgrade() {
+    local commands
+    commands=$(excerpt kubernetes-upgrade)
+    cp app/root.access keva-0
+    on keva-0 sh -c "kubectl() { echo \"\$*\" >>kubectl.log; }; $commands"
+}
+
+is_degraded() { [[ $(ask status --endpoint keva-2.keva) == *degraded* ]]; }
+
+# Kubernetes would stop the last pod, whatever state the others have.
+case_no_upgrade_while_a_pod_is_down() {
+    found
+    upgrade
+    grep '^apply ' keva-0/kubectl.log
+    rm keva-0/kubectl.log
+
+    delete_pod keva-1 KILL
+    wait_until is_degraded
+    if upgrade; then return 1; fi
+    [[ ! -e keva-0/kubectl.log ]]
 }
 
 # The name server still has the old address, as a cache would.

@@ -1,0 +1,98 @@
+# shellcheck shell=bash
+# All that scripts take from README and the help. Load it with `source`.
+# The stage "references" of scripts/check.sh checks the table and its uses, and runs none of the commands.
+
+EXCERPTS_ROOT=$(realpath -- "$(dirname -- "${BASH_SOURCE[0]}")/..")
+readonly EXCERPTS_ROOT
+
+# The columns: name, page, language, text. Exactly one block of that language must contain the text. With "line" as the
+# language, exactly one line in all blocks must be the text. VERSION stands for the version in Cargo.toml.
+readonly EXCERPTS="\
+demo                  README.md             line     scripts/cluster.sh demo
+all-tests             README.md             line     scripts/check.sh
+cargo-install         README.md             line     cargo install --locked --git URL
+trial-nodes           README.md             console  apt install ./target/package/keva_VERSION_amd64.deb
+container             src/help/install.md   sh       podman load -i target/package/keva_VERSION_amd64.tar
+kubernetes-install    src/help/install.md   sh       kubectl create secret generic keva --from-file
+kubernetes-upgrade    src/help/install.md   sh       kubectl apply -f scripts/package/kubernetes.yml &&
+cluster-settings      src/help/install.md   toml     address='192.0.2.11'
+cluster-secret        src/help/install.md   console  keva token --config-file keva.toml root root.access
+start-service         src/help/install.md   sh       keva.toml keva.secret /etc/keva
+start-node            src/help/install.md   line     keva --config-file ./keva.toml --node-identity host1
+reload-service        src/help/commands.md  sh       /etc/app.conf && systemctl reload app
+check-files           src/help/disks.md     sh       keva check --working-directory /var/lib/keva
+nginx-web-server      src/help/programs.md  sh       keva hold web/host1 192.0.2.11:8080
+nginx-proxy           src/help/programs.md  sh       cat > upstreams.sh
+terraform-token       src/help/tools.md     console  keva access add terraform
+terraform-backend     src/help/tools.md     hcl      /v1/terraform/home
+prometheus-targets    src/help/tools.md     console  keva access add prometheus
+prometheus-settings   src/help/tools.md     yaml     http_sd_configs
+caddy-configuration   src/help/tools.md     console  keva access add caddy
+caddy-loader          src/help/tools.md     json     /caddy/config
+python-client         src/help/clients.md   python   # keva.py:
+python-example        src/help/clients.md   python   # example.py
+javascript-client     src/help/clients.md   js       // keva.mjs:
+javascript-example    src/help/clients.md   js       // example.mjs"
+
+# excerpt NAME: prints the block or line. Bash ignores its failure inside an argument, so assign it to a variable first.
+excerpt() {
+    local page language text version
+    if ! read -r _ page language text < <(grep -- "^$1 " <<<"$EXCERPTS"); then
+        echo "nothing is called $1 in tests/excerpts.bash; add a row for it" >&2
+        return 1
+    fi
+    version=$(sed -n 's/^version = "\(.*\)"$/\1/p; /^version/q' "$EXCERPTS_ROOT/Cargo.toml")
+
+    text=${text//VERSION/$version} awk -v name="$1" -v page="$page" -v language="$language" '
+        BEGIN { text = ENVIRON["text"] }
+        !fence && /^```/ { fence = $1; block = ""; next }
+        /^```$/ {
+            if (fence == "```" language && index(block, text)) { count++; found = block }
+            fence = ""
+        }
+        fence { block = block $0 "\n" }
+        fence && language == "line" && $0 == text { count++; found = $0 "\n" }
+        END {
+            if (count == 1) { printf "%s", found; exit }
+            printf "%s: %s has %d matches (%s) for: %s\n", name, page, count, language, text > "/dev/stderr"
+            print "Change the page or the row in tests/excerpts.bash, so that there is exactly one." > "/dev/stderr"
+            exit 1
+        }' "$EXCERPTS_ROOT/$page"
+}
+
+# run_excerpt NAME [SED_SCRIPT]: runs the commands in this shell, after the script has adapted them.
+run_excerpt() {
+    local commands
+    commands=$(excerpt "$1" | sed -E "${2:-}") || return
+    # A console block has prompts, and the output of its commands.
+    if [[ $commands == '$ '* ]]; then commands=$(sed -n 's/^[$>] //p' <<<"$commands"); fi
+    eval "$commands"
+}
+
+# The lines of the other shell scripts, without comments. tests/scripts.sh has wrong uses on purpose.
+script_lines() {
+    grep -rnv --include='*.sh' --include='*.bash' --exclude=excerpts.bash --exclude=scripts.sh '^ *#' \
+        "$EXCERPTS_ROOT"/{scripts,tests}
+}
+
+# Each name that a script uses leads to one block, each row is used, and no script searches a page by itself.
+check_excerpts() {
+    local used name code=0
+    used=$(script_lines | grep -oP '\b(run_)?excerpt \K[^ );]+' | sort -u)
+    for name in $used; do
+        excerpt "$name" >/dev/null || code=1
+    done
+
+    while read -r name _; do
+        if ! grep -qxF -- "$name" <<<"$used"; then
+            echo "no script uses $name; remove its row from tests/excerpts.bash" >&2
+            code=1
+        fi
+    done <<<"$EXCERPTS"
+
+    if script_lines | grep -E '(\b(awk|cat|grep|head|sed|tail) |<).*\.md\b|\(keva help|keva help \w+ *[|>]' >&2; then
+        echo 'these lines read a page by themselves; add a row to tests/excerpts.bash, and use that' >&2
+        code=1
+    fi
+    return "$code"
+}
