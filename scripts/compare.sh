@@ -15,8 +15,9 @@ output and exit code of each command. Only what differs between two runs of one 
 durations, versions and addresses, and the revisions of a cluster with several nodes.
 
 New JSON fields are listed, and pass. Any other difference fails, unless tests/compare/known/COMMIT.toml gives its
-reason, where COMMIT ends the version of OLD. An entry there that explains no difference fails too. So does an
-operation in /v1/openapi.json or a command in keva --help that was not tried with success.
+reason, and COMMIT.txt has exactly that new answer: see README.md there. COMMIT ends the version of OLD, or is in its
+file name. A reason that states no answer, or explains no difference, fails too. So does an operation in
+/v1/openapi.json or a command in keva --help that was not tried with success.
 
 Not tested: clients on other hosts, full disks, and the log of a node.
 
@@ -25,6 +26,7 @@ Exit code: 0 if the programs agree, 1 if they do not, 2 for wrong usage.
 Options:
   --only NAME     run only the scenarios whose name begins with NAME; skips the checks for completeness
   --known FILE    the known differences [default: tests/compare/known/COMMIT.toml, if it exists]
+  --record        write the new answers that have a reason to the .txt beside that file; review them with git diff
   --save DIR      write all answers, after masking, to DIR/old.txt and DIR/new.txt
   -h, --help      print this
 
@@ -47,6 +49,7 @@ while (($# > 0)); do
         usage
         exit
         ;;
+    --record) options+=("$1") ;;
     --only | --known | --save)
         (($# > 1)) || die "$1 takes a value; see scripts/compare.sh --help"
         options+=("$1=$2")

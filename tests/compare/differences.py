@@ -1,43 +1,7 @@
-"""Compares two answers, and looks a difference up among the known ones."""
+"""Compares two answers."""
 
 import difflib
 import json
-import re
-import tomllib
-from dataclasses import dataclass, field
-from pathlib import Path
-
-
-@dataclass
-class Known:
-    """An entry of a file in known/."""
-
-    reason: str
-    # Regular expressions. One must be found in the name of the case.
-    cases: list[str]
-    # Regular expressions for the lines that may differ, with their - or + in front. Default: all lines.
-    lines: list[str] = field(default_factory=lambda: [""])
-    explained: set[str] = field(default_factory=set)
-
-    def explains(self, case: str, line: str) -> bool:
-        is_meant = any(re.search(pattern, case) for pattern in self.cases)
-        return is_meant and any(re.search(pattern, line) for pattern in self.lines)
-
-
-def read_known(file: Path) -> list[Known]:
-    return [Known(**entry) for entry in tomllib.loads(file.read_text()).get("difference", [])]
-
-
-def is_explained(case: str, diff: list[str], known: list[Known]) -> bool:
-    result = True
-    for line in diff:
-        if line.startswith(("-", "+")):
-            entries = [entry for entry in known if entry.explains(case, line)]
-            for entry in entries:
-                entry.explained.add(case)
-            if not entries:
-                result = False
-    return result
 
 
 def compare(old: list[str], new: list[str], new_fields: set[str]) -> list[str]:

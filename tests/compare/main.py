@@ -14,8 +14,9 @@ import one_node
 import three_nodes
 from cluster import Cluster
 from completeness import untried
-from differences import Known, compare, is_explained, read_known
 from notation import HERE
+from reasons import read_changes, read_known, without_answer, write_changes
+from report import report_differences, report_wrong_answers
 from session import Record, Session
 
 FILES = ("routes", "keys", "listings", "transactions", "terraform", "terraform-locks", "patroni")
@@ -50,7 +51,7 @@ SCENARIOS: dict[str, Callable[[Session], None]] = {
     **{f"rights-{client}": partial(one_node.rights, client) for client in CLIENTS},
 }
 SESSIONS_AT_ONCE = 6
-DIFF_LINES_MAX = 40
+KNOWN = HERE / "known"
 
 
 def version_of(program: Path) -> str:
@@ -102,34 +103,19 @@ def merge(records: list[Record]) -> Record:
     return merged
 
 
-def report_differences(old: Record, new: Record, known: list[Known]) -> int:
-    """Returns the number of cases that differ without a reason."""
-    count = 0
-    first_cases: dict[str, str] = {}
-    for case in old.answers | new.answers:
-        fields: set[str] = set()
-        diff = compare(old.answers.get(case, ["(not run)"]), new.answers.get(case, ["(not run)"]), fields)
-        for name in sorted(fields):
-            first_cases.setdefault(name, case)
-        if not is_explained(case, diff, known):
-            count += 1
-            print(f"DIFFERENT {case}", *diff[:DIFF_LINES_MAX], sep="\n    ")
-            if len(diff) > DIFF_LINES_MAX:
-                print(f"    ... and {len(diff) - DIFF_LINES_MAX} more lines; see --save")
-
-    for name, case in first_cases.items():
-        print(f"new field {name}, first in {case}")
-    for entry in known:
-        if entry.explained:
-            print(f"known, in {len(entry.explained)} cases: {entry.reason}")
-    return count
-
-
-def gaps(new: Record, known: list[Known]) -> list[str]:
+def untried_in(new: Record) -> list[str]:
     openapi = new.answers["routes: GET /v1/openapi.json"][1]
     help_text = new.answers["help: keva --help"][1]
-    missing = [f"no case succeeds with {name}" for name in untried(openapi, help_text, new.successes)]
-    return missing + [f"no longer differs: {entry.reason}" for entry in known if not entry.explained]
+    return [f"no case succeeds with {name}" for name in untried(openapi, help_text, new.successes)]
+
+
+def known_file_of(program: Path) -> Path | None:
+    """Releases may share a version number, and a debug build has no commit in its version."""
+    version = version_of(program.resolve())
+    for file in sorted(KNOWN.glob("*.toml")):
+        if version.endswith(file.stem) or file.stem in program.name:
+            return file
+    return None
 
 
 def save(record: Record, file: Path) -> None:
@@ -137,33 +123,61 @@ def save(record: Record, file: Path) -> None:
     file.write_text("".join("\n".join([f"=== {case}", *parts, ""]) for case, parts in record.answers.items()))
 
 
-def main() -> int:
+def parse(arguments: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="compare.sh")
     parser.add_argument("old", type=Path)
     parser.add_argument("new", type=Path)
     parser.add_argument("--only", default="")
     parser.add_argument("--known", type=Path)
+    parser.add_argument("--record", action="store_true")
     parser.add_argument("--save", type=Path)
-    options = parser.parse_args()
+    options = parser.parse_args(arguments)
 
-    names = [name for name in SCENARIOS if name.startswith(options.only)]
-    if not names:
+    options.names = [name for name in SCENARIOS if name.startswith(options.only)]
+    if not options.names:
         parser.error(f"the scenarios are {', '.join(SCENARIOS)}")
     if options.known and not options.known.is_file():
         parser.error(f"there is no file {options.known}")
-    commit = version_of(options.old.resolve()).rpartition(".")[2]
-    file = options.known or HERE / "known" / f"{commit}.toml"
-    known = read_known(file) if file.exists() else []
+    options.known = options.known or known_file_of(options.old)
+    if options.record and options.only:
+        parser.error("--record needs all scenarios; leave out --only")
+    if options.record and not (options.known and options.known.suffix == ".toml"):
+        parser.error("--record needs a .toml file with reasons; name it with --known")
+    return options
 
-    old, new = play_all(names, options.old.resolve(), options.new.resolve())
+
+def main(arguments: list[str]) -> int:
+    options = parse(arguments)
+    known = []
+    recorded = None
+    if options.known:
+        print(f"the known differences are in {options.known}")
+        known = read_known(options.known)
+        if options.known.suffix == ".toml" and options.known.with_suffix(".txt").exists():
+            recorded = read_changes(options.known.with_suffix(".txt"))
+    unstated = without_answer(known, recorded)
+    if unstated and not options.record:
+        print("FAILED these reasons do not state the new answer; see --record:", *unstated, sep="\n    ")
+        return 1
+
+    old, new = play_all(options.names, options.old.resolve(), options.new.resolve())
     if options.save:
         save(old, options.save / "old.txt")
         save(new, options.save / "new.txt")
 
-    count = report_differences(old, new, known)
+    changes, count = report_differences(old, new, known)
     failures = old.failures + new.failures
-    if not failures and not options.only:
-        failures = gaps(new, known)
+    is_complete = not failures and not options.only
+    if options.record and is_complete:
+        write_changes(options.known.with_suffix(".txt"), changes)
+        recorded = changes
+    if recorded is not None:
+        count += report_wrong_answers(changes, recorded)
+    if is_complete:
+        failures += untried_in(new)
+        failures += [f"no longer differs: {reason}" for reason in without_answer(known, changes)]
+        failures += [f"recorded, but not run: {case}" for case in recorded or {} if case not in changes]
+
     for failure in failures:
         print(f"FAILED {failure}")
     print(f"{len(new.answers)} cases, {count} unexplained differences, {len(failures)} other failures")
@@ -174,6 +188,6 @@ if __name__ == "__main__":
     # Ends like Ctrl-C, so that the nodes are stopped.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
-        sys.exit(main())
+        sys.exit(main(sys.argv[1:]))
     except KeyboardInterrupt:
         sys.exit(130)
