@@ -35,7 +35,7 @@ Stages, in the order in which they run. Where a script is named, it has --help a
   quick:   format         rustfmt
            references     each planted bug fits the source; each block that a script takes from README or help exists once
            scripts        shellcheck, actionlint, and the options of the scripts (tests/scripts.sh)
-           python         ruff and mypy
+           python         ruff, mypy, and the tests of compare.sh
            javascript     Biome and TypeScript, for the console and the client in "keva help clients"
            lints          clippy
            units          the quick tests, which need neither a cluster nor a disk; "tests" includes them
@@ -59,6 +59,7 @@ Stages, in the order in which they run. Where a script is named, it has --help a
            powercut       hundreds of power cuts under the storage, on a real file system (powercut.sh)
            fuzz           millions of broken inputs for every decoder (fuzz.sh)
   all:     release        the optimized program
+           compare        its answers differ from those of earlier releases only as recorded (compare.sh)
            demo           a cluster of three nodes with that program
            package        a clean Debian installs the package and follows the instructions
            container      the container image, with the documented commands
@@ -73,7 +74,7 @@ EOF
 readonly LINTS=(format references scripts python javascript lints)
 readonly COMMIT=("${LINTS[@]}" night-lints documentation tests api browser alerts doors upgrade)
 readonly NIGHT=("${COMMIT[@]}" simulator mutants states oracle chaos hosts manifests patroni powercut fuzz)
-readonly ALL=("${NIGHT[@]}" release demo package container fresh)
+readonly ALL=("${NIGHT[@]}" release compare demo package container fresh)
 # Not in the workspace: see the Cargo.toml of each.
 readonly SEPARATE_PACKAGES=(tests/model tests/oracle tests/powercut)
 readonly CARGO_TEST=(cargo test --locked --no-fail-fast)
@@ -118,6 +119,10 @@ follow() {
 
         if [[ $line =~ SKIPPED:?\ ([^!]*[^!\ ]) ]]; then
             skip "${BASH_REMATCH[1]}" 2>/dev/null
+        elif [[ $line == 'running 0 tests' && $* == *--ignored* ]]; then
+            # Cargo passes if a filter matches nothing.
+            echo "check.sh: no test matches: $*; correct the name in this script" >&2
+            code=1
         elif [[ $line =~ ^test\ ([^\ ]+)\ .*\ FAILED$ ]]; then
             failed_tests+=(" -- --exact ${BASH_REMATCH[1]}")
         elif [[ $line =~ ^error:\ test\ failed,\ to\ rerun\ pass\ \`(.*)\` ]]; then
@@ -183,6 +188,7 @@ check_python() {
     "$tools/bin/ruff" format --config tests/pyproject.toml --no-cache --check "${files[@]}"
     "$tools/bin/ruff" check --config tests/pyproject.toml --no-cache "${files[@]}"
     "$tools/bin/mypy" --config-file tests/pyproject.toml --cache-dir "$tools/cache" "${files[@]}"
+    "$tools/bin/python" -B tests/compare/test_reasons.py
 }
 
 check_javascript() {
@@ -289,8 +295,12 @@ check_mutants() { scripts/mutants.sh; }
 check_states() { scripts/model.sh; }
 check_oracle() { scripts/oracle.sh; }
 check_chaos() { scripts/chaos.sh --minutes 5; }
-check_powercut() { follow scripts/powercut.sh; }
 check_fuzz() { scripts/fuzz.sh; }
+
+check_powercut() {
+    follow scripts/powercut.sh
+    follow scripts/powercut.sh --mutants
+}
 
 check_hosts() {
     if ! { get ip && has_namespaces && get dnsmasq; }; then
@@ -371,7 +381,7 @@ check_alerts() {
         skip "promtool is missing: the rules for Prometheus were NOT tried; install it (apt-get install prometheus)"
         return 0
     fi
-    cargo test --locked --test process alerts -- --ignored
+    follow cargo test --locked --test process alerts -- --ignored
 }
 
 check_doors() {
@@ -423,10 +433,6 @@ from_conda() {
 # Everything that tests/installed.sh does.
 check_package() {
     local root init result=0
-    if systemd-analyze --help 2>/dev/null | grep -q -e --offline; then
-        # At most 1.5 of 10 is open to the unit.
-        systemd-analyze security --offline=true --threshold=15 scripts/package/keva.service | tail -n 1
-    fi
     if ! has_namespaces || ! make_debian "$target/package/debian"; then
         skip "the package was NOT installed in a clean Debian: that needs root, debootstrap, iproute2, Debian's packages and network namespaces"
         return 0
@@ -494,8 +500,8 @@ boot() {
 # Runs the commands for containers in src/help/install.md.
 check_container() {
     local directory=$target/package/container lines health_check
-    if ! { get podman && get runc && get podman-compose && get aardvark-dns && has_namespaces; }; then
-        skip "the image for containers was NOT tried: that needs root, podman, podman-compose, aardvark-dns, runc, iproute2 and network namespaces"
+    if ! { get podman && get runc && get podman-compose && get aardvark-dns && get iptables && has_namespaces; }; then
+        skip "the image for containers was NOT tried: that needs root, podman, podman-compose, aardvark-dns, iptables, runc, iproute2 and network namespaces"
         return 0
     fi
     rm -rf -- "$directory"
@@ -513,8 +519,8 @@ TEXT
     printf '[storage]\ndriver = "vfs"\ngraphroot = "%s/images"\nrunroot = "%s/run"\n' "$directory" "$directory" >"$directory/storage.conf"
     lines=$(excerpt container | sed "s:target/package/::; s/amd64/$(dpkg --print-architecture)/")
     health_check=$(sed -n 's/^ *test: \[CMD,\(.*\)\]$/\1/p' scripts/package/compose.yml | tr -d , | grep .)
-    # The node is alone on its network, and ends with the shell.
-    CONTAINERS_CONF=$directory/containers.conf CONTAINERS_STORAGE_CONF=$directory/storage.conf \
+    # The node is alone on its network, and ends with the shell. Health checks get no timers in the systemd of this host.
+    DISABLE_HC_SYSTEMD=true CONTAINERS_CONF=$directory/containers.conf CONTAINERS_STORAGE_CONF=$directory/storage.conf \
         unshare --net --pid --fork --mount-proc bash -ec "
             ip link set lo up
             cd -- '$directory'
@@ -529,8 +535,20 @@ TEXT
     rm -rf -- "$directory"
 }
 
-# The older programs are built from the history once, and kept.
-check_upgrade() {
+check_upgrade() { with_each_release try_upgrade; }
+check_compare() { with_each_release compare_answers; }
+
+try_upgrade() {
+    KEVA_OLDER_BIN=$2 KEVA_OLDER_RELEASE=$1 follow cargo test --locked --test process upgrade -- --ignored
+}
+
+compare_answers() {
+    # The scenarios store tokens, which the first release cannot do.
+    if [[ $1 != c0db91e ]]; then scripts/compare.sh "$2" "$target/release/keva"; fi
+}
+
+# with_each_release FUNCTION: calls it with the short commit and the program, which is built from the history once, and kept.
+with_each_release() {
     local commit program
     for commit in "${RELEASES[@]}"; do
         program=$target/upgrade/programs/keva-$commit
@@ -541,7 +559,7 @@ check_upgrade() {
             fi
             build_release "$commit" "$program"
         fi
-        KEVA_OLDER_BIN=$program KEVA_OLDER_RELEASE=${commit:0:7} follow cargo test --locked --test process upgrade -- --ignored
+        "$1" "${commit:0:7}" "$program"
     done
     rm -rf -- "$target/upgrade/build"
 }

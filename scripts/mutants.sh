@@ -161,6 +161,16 @@ fi
 
 results=$(mktemp -d)
 trap 'rm -rf -- "$results"' EXIT
+
+# A test that fails anyway would seem to find every bug.
+for bug in "${bugs[@]}"; do tests_for "$bug"; done | sed '/^$/d' | sort -u | while read -ra words; do
+    if ! KEVA_MUTANT='' "${programs[${words[0]}]}" "${words[@]:1}" >"$results/no bug" 2>&1 </dev/null; then
+        tail -n 20 "$results/no bug" >&2
+        printf 'mutants.sh: the test "%s" fails without a planted bug; repair that first\n' "${words[*]}" >&2
+        exit 1
+    fi
+done
+
 look_for() {
     local advice=("${plan[@]}") test
     read -ra test < <(tests_for "$1" && echo)

@@ -19,6 +19,9 @@ kill %1 %2 %3
 wait
 echo 'installed, and three nodes tried on one host'
 
+# At most 1.5 of 10 is open to the unit.
+systemd-analyze security --offline=true --threshold=15 /usr/lib/systemd/system/keva.service | tail -n 1
+
 excerpt cluster-settings >keva.toml
 run_excerpt cluster-secret
 run_excerpt start-service

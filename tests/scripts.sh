@@ -244,6 +244,36 @@ case_quick_mutants_are_those_for_the_simulator() {
     said 'all 1 bugs were found'
 }
 
+case_a_test_that_always_fails_finds_no_bug() {
+    echo '[[a-rule]]' >tests/mutants/rules.toml
+    install -D <(echo 'a-rule|kv|') target/tmp/planted.list
+    stub_cargo "printf '\"kind\":[\"test\"],\"name\":\"%s\",\"executable\":\"$PWD/bin/kv\"\n' kv simulation"
+    stub kv 'exit 101'
+    ends_with 1 scripts/mutants.sh
+    said 'fails without a planted bug'
+    # shellcheck disable=SC2016
+    stub kv '[[ -z $KEVA_MUTANT ]]'
+    ends_with 0 scripts/mutants.sh
+}
+
+case_a_stage_whose_filter_matches_no_test_fails() {
+    stub promtool ''
+    stub_cargo 'echo running 0 tests'
+    ends_with 1 scripts/check.sh alerts
+    said 'no test matches'
+}
+
+case_the_bugs_for_the_model_and_the_power_cuts_exist() {
+    local script
+    for script in model powercut; do
+        (
+            eval "$(sed -n '/^readonly MUTANTS=(/,/)$/p' "scripts/$script.sh")"
+            ((${#MUTANTS[@]} > 0))
+            ends_with 0 scripts/mutants.sh --list "${MUTANTS[@]%% *}"
+        )
+    done
+}
+
 case_a_planted_bug_must_fit_exactly_once() {
     commit_tier_is references
     rm bin/python3

@@ -18,6 +18,7 @@ ALWAYS: Masks = [
     (r"(?<!\.)\b[0-9a-f]{16}\b", "<ID>"),
     (r"by process \d+", "by process <ID>"),
     (r"(?s)(?<=BEGIN CERTIFICATE-----\n).*?(?=\n-----END)", "<certificate>"),
+    (r"^# keva-ca: \S{44} \S+$", "# keva-ca: <key> <certificate>"),
     (r'"crc32c":"[0-9a-f]{8}"', '"crc32c":"<checksum>"'),
     (r'("last_contact_ms": ?)\d+', r'\1"<duration>"'),
     (rf"^((?!keva_(?:{STEADY_METRICS})\b)(?:keva|process)_\w+(?:{{.*}})?) [\d.e+-]+$", r"\1 <value>"),
@@ -44,7 +45,7 @@ BENCH: Masks = [(r"\d+ per second", "<n> per second"), (r"[\d.]+ ms", "<duration
 
 # The length of these bodies depends on something that is masked, so HEAD cannot show it.
 VARYING_LENGTH = re.compile(
-    r"HEAD /(|help|v1/cluster|v1/version|v1/openapi.json|metrics|.*text/html)(\?|$| )"
+    r"HEAD /(|help|v1/access\?file|v1/cluster|v1/version|v1/openapi.json|metrics|.*text/html)(\?|$| )"
 )
 
 

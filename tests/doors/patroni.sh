@@ -244,7 +244,10 @@ has_full_disk() {
     ask "$1" /v1/cluster | grep -E '"disk_full": ?true'
 }
 
-has_no_leader_key() { [[ $(keva keys service/postgres/) != */leader* ]]; }
+has_no_leader_key() {
+    local keys
+    keys=$(keva keys service/postgres/) && [[ $keys != */leader* ]]
+}
 
 # The standby that must take over uses the node whose disk is full.
 fill_keva_disk() {

@@ -124,7 +124,8 @@ case_debian_hosts_file() {
     # The others must have stored addresses at which they reach each other.
     stop 1
     wait_until ask 2 put greeting 'without host1'
-    [[ $(page 3) != *127.0.1.1* ]]
+    page 3 >members
+    [[ $(<members) != *127.0.1.1* ]]
 }
 
 case_restart_of_all() {
@@ -180,7 +181,9 @@ case_other_data_after() {
     says 1 'different clusters'
     ask 1 put greeting 'without host3'
     wait_until has_their_data 3
-    [[ $(cluster_of 3) != "$(cluster_of 1)" ]]
+    cluster_of 1 >our-cluster
+    cluster_of 3 >their-cluster
+    [[ $(<our-cluster) != "$(<their-cluster)" ]]
 }
 
 two_of_five() {
