@@ -37,6 +37,11 @@ const VERSION: u8 = 1;
 pub const LEVEL: u16 = 4;
 /// The format level that every release supports.
 pub const LEVEL_FIRST: u16 = 1;
+/// From this format level on, the configuration lists removed nodes. An older leader would drop the list.
+const REMOVALS_LEVEL: u16 = 4;
+
+/// How many removed nodes a configuration remembers. Each adds nine bytes to every later configuration.
+const REMOVED_MAX: usize = 128;
 
 /// The placeholder for a node that was not told its own address. It is replaced by the address at which peers
 /// see the node.
@@ -104,6 +109,10 @@ pub struct Configuration {
     pub level: u16,
     /// Sorted by ID, without duplicates.
     members: Vec<Member>,
+    /// The nodes that the operator has removed, oldest first. One that was still catching up does not know
+    /// that it was a member, and asks to join again. At most [`REMOVED_MAX`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    removed: Vec<NodeId>,
 }
 
 /// What a node tells its peers about the cluster that its data belongs to.
@@ -201,7 +210,12 @@ impl Configuration {
     #[must_use]
     pub fn with_members(&self, mut members: Vec<Member>) -> Configuration {
         members.sort_by_key(|member| member.id);
-        Configuration { members, cluster_name: self.cluster_name.clone(), ..*self }
+        Configuration {
+            members,
+            cluster_name: self.cluster_name.clone(),
+            removed: self.removed.clone(),
+            ..*self
+        }
     }
 
     /// Encodes the configuration as the payload of an entry.
@@ -234,6 +248,9 @@ impl Configuration {
     pub(super) fn check(&self) -> Result<(), &'static str> {
         if self.members.len() > MEMBERS_MAX {
             return Err("has too many members");
+        }
+        if self.removed.len() > REMOVED_MAX {
+            return Err("has too many removed nodes");
         }
         if !self.members.is_sorted_by(|member, next| member.id < next.id) {
             return Err("is not sorted by node ID");
@@ -295,6 +312,22 @@ impl Configuration {
         let mut other = self.clone();
         other.members.retain(|member| member.id != id);
         other
+    }
+
+    /// Records that the operator has removed the node `id`, if the level allows it.
+    pub(super) fn remember_removal(&mut self, id: NodeId) {
+        if self.level < REMOVALS_LEVEL {
+            return;
+        }
+        if self.removed.len() == REMOVED_MAX {
+            self.removed.remove(0);
+        }
+        self.removed.push(id);
+    }
+
+    /// Whether the removal of the node `id` is on record.
+    pub(super) fn has_removed(&self, id: NodeId) -> bool {
+        self.removed.contains(&id)
     }
 
     /// This configuration with the members' own updates applied. An update cannot change a vote, and one that

@@ -215,6 +215,11 @@ impl<S: Storage> Raft<S> {
     pub fn raise_level(&mut self, now: Millis, level: u16, bytes: usize) -> Result<bool> {
         let mut next = self.members.latest.clone();
         next.level = next.level.max(level);
+        if let Role::Leader(leader) = &self.role {
+            for id in leader.removed.iter().filter(|id| self.members.latest.get(**id).is_none()) {
+                next.remember_removal(*id);
+            }
+        }
 
         let both_entries_bytes = 2 * ENTRY_HEADER_BYTES + next.encode().len() + bytes;
         let fits = self.storage.reserve(both_entries_bytes, Purpose::Essential)?;
@@ -233,7 +238,8 @@ impl<S: Storage> Raft<S> {
 
         let is_committed = self.members.index <= self.commit_index;
         let Role::Leader(leader) = &mut self.role else { return Err(JoinError::NoLeader) };
-        let is_removed = leader.removed.contains(&member.id) && self.members.latest.get(member.id).is_none();
+        let is_on_record = self.members.latest.has_removed(member.id) || leader.removed.contains(&member.id);
+        let is_removed = is_on_record && self.members.latest.get(member.id).is_none();
         if !is_removed {
             leader.applicants.insert(member.id, member);
         } else if is_committed {
@@ -420,7 +426,10 @@ impl<S: Storage> Raft<S> {
                 continue;
             }
             next = next.without(member.id);
-            if let Role::Leader(leader) = &mut self.role {
+            next.remember_removal(member.id);
+            if !next.has_removed(member.id)
+                && let Role::Leader(leader) = &mut self.role
+            {
                 leader.removed.insert(member.id);
             }
         }

@@ -52,8 +52,8 @@ pub(super) struct Leader {
     pub(super) applicants: BTreeMap<NodeId, Member>,
     /// Recent requests to remove a member, by name.
     pub(super) removals: BTreeMap<String, Removal>,
-    /// The members that this leader removed on request. One that was still catching up may not know that it
-    /// had been a member, and asks to join again.
+    /// The members that this leader removed on request below format level 4, where the configuration cannot
+    /// remember them.
     pub(super) removed: BTreeSet<NodeId>,
     /// The heartbeat round that members must answer before the planned change of votes is made. See
     /// `membership`.

@@ -15,6 +15,7 @@ mod links;
 mod lost_leadership;
 mod memory;
 mod reads;
+mod removals;
 mod renewals;
 mod retries;
 mod revocation;

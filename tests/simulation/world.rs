@@ -341,7 +341,7 @@ impl World {
             let id = process.node.replica.raft().id();
             // A leader that did not know of the removal may have admitted the node again.
             let members = &env.checks.members;
-            let is_so = members.is_gone(id) || members.unwanted.contains(&name_of(node));
+            let is_so = members.is_gone(id) || members.returned.contains(&id);
             assert!(is_so, "node{} is told that it was removed", node + 1);
             self.nodes[node].is_removed = true;
             env.mark(Mark::RemovedTold);

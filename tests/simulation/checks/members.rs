@@ -28,6 +28,8 @@ pub(crate) struct Members {
     configurations: Vec<CommittedConfiguration>,
     /// Former members, each with the position of the first configuration without it.
     gone: BTreeMap<NodeId, (Member, usize)>,
+    /// Former members that were admitted again.
+    pub(crate) returned: BTreeSet<NodeId>,
     /// Until this time a removal may be in progress.
     pub(crate) removing_until: u64,
     /// Nodes that know that they have been members.
@@ -67,16 +69,19 @@ impl Members {
             Configuration::decode(entry.payload()).expect("only valid configurations are committed");
         assert!(members.level < 4 || self.may_have_level_4, "no operator has asked for {members:?}");
         for member in members.members() {
-            // A node that never learned that it was a member may ask to join again, and the next leader does not know
-            // it. It may also return if it was only replaced by another node of the same name.
+            // A node that never learned that it was a member may ask to join again. It may return if it was only replaced
+            // by another node of the same name. Below level 4, the next leader does not know of its removal either.
             let may_return = |(gone, list): &(Member, usize)| {
                 let CommittedConfiguration { term, members, .. } = &self.configurations[*list];
                 let gave_way = members.members().iter().any(|it| it.name == gone.name);
-                !self.arrived.contains(&member.id) && (gave_way || *term < entry.term())
+                let is_forgotten = members.level < 4 && *term < entry.term();
+                !self.arrived.contains(&member.id) && (gave_way || is_forgotten)
             };
             let is_new = self.gone.get(&member.id).is_none_or(may_return);
             assert!(is_new, "{} is a member again: {members:?}", member.id);
-            self.gone.remove(&member.id);
+            if self.gone.remove(&member.id).is_some() {
+                self.returned.insert(member.id);
+            }
         }
         if let Some(last) = self.configurations.last() {
             assert!(last.members.voters_apart(&members) <= 1, "from {:?} to {members:?}", last.members);

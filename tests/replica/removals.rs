@@ -1,0 +1,88 @@
+//! A node that is removed before it learns that it was a member keeps asking to join.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use keva::kv::command::Command;
+use keva::raft::members::Member;
+use keva::raft::message::{Envelope, JoinError, Message};
+use keva::raft::storage::Storage as _;
+use keva::raft::types::{NodeId, Term};
+use keva::replica::io::{Outcome, Request};
+
+use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, WRITTEN, node, write_of};
+use support::members::member;
+
+const NAME: &str = "late";
+
+/// A node that receives nothing asks to join. Returns `true` if it becomes a member, and `false` if it is told
+/// that it was removed.
+fn joins(cluster: &mut Cluster, id: NodeId) -> bool {
+    let is_refused = Rc::new(Cell::new(false));
+    let seen = Rc::clone(&is_refused);
+    cluster.lose(move |envelope| {
+        if envelope.message == (Message::JoinResponse { id, error: JoinError::Removed }) {
+            seen.set(true);
+        }
+        envelope.to > node(3)
+    });
+
+    let leader = cluster.await_leader();
+    cluster.settle();
+    let member = Box::new(Member { name: NAME.into(), ..member(id, ELECTION_TIMEOUT_MS) });
+    cluster.inject(Envelope { from: id, to: leader, term: Term(0), message: Message::Join { member } });
+    cluster.run_until("the leader decides", |cluster| {
+        is_refused.get() || cluster.replica(leader).raft().configuration().get(id).is_some()
+    });
+    !is_refused.get()
+}
+
+fn join_and_remove(cluster: &mut Cluster, id: NodeId) {
+    assert!(joins(cluster, id));
+    let leader = cluster.await_leader();
+    assert_eq!(cluster.ask(leader, Request::Remove { name: NAME.into() }), Outcome::Removed);
+}
+
+#[test]
+fn a_removal_outlasts_the_leader_and_the_log() {
+    let (mut cluster, ids) = Cluster::upgraded(1, |cluster| {
+        cluster.snapshot_log_bytes = 2_000;
+        cluster.maintenance_budget = Some(1 << 20);
+    });
+    join_and_remove(&mut cluster, node(9));
+    let removed_at = cluster.replica(ids[0]).raft().configuration_index();
+    for _ in 0..20 {
+        cluster.write(ids[0], "k", &"v".repeat(500));
+    }
+
+    for id in ids {
+        assert!(cluster.replica(id).raft().storage().log_start().index > removed_at);
+        cluster.end(id);
+    }
+    cluster.start_all();
+    assert!(!joins(&mut cluster, node(9)));
+    assert!(joins(&mut cluster, node(10)), "the same host with an empty directory");
+}
+
+#[test]
+fn a_removal_at_level_3_is_stored_only_by_the_upgrade() {
+    let (mut cluster, [leader, ..]) = Cluster::upgraded(2, |cluster| cluster.first_level = 3);
+    let before = cluster.replica(leader).raft().configuration().encode();
+    join_and_remove(&mut cluster, node(9));
+    assert_eq!(cluster.replica(leader).raft().configuration().encode(), before);
+    assert!(!joins(&mut cluster, node(9)));
+
+    assert_eq!(cluster.ask(leader, write_of(Command::Upgrade)), WRITTEN);
+    cluster.crash(leader);
+    assert!(!joins(&mut cluster, node(9)));
+}
+
+#[test]
+fn only_the_last_128_removals_are_remembered() {
+    let (mut cluster, _) = Cluster::upgraded(3, |_| {});
+    for number in 0..=128 {
+        join_and_remove(&mut cluster, node(1_000 - number));
+    }
+    assert!(!joins(&mut cluster, node(999)));
+    assert!(joins(&mut cluster, node(1_000)));
+}
