@@ -309,7 +309,7 @@ impl<S: Storage> Raft<S> {
         self.maybe_snapshot_full_peer(from)
     }
 
-    pub(super) fn broadcast_heartbeat(&mut self) {
+    pub(crate) fn broadcast_heartbeat(&mut self) {
         let peers = self.members.peers().clone();
         for &peer in peers.iter() {
             self.send_heartbeat(peer);

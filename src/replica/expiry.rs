@@ -56,6 +56,8 @@ impl<S: NodeStorage> Replica<S> {
             self.leadership.logged_time = written;
             self.leadership.deadlines.start(self.clock.read(now));
             self.suspect_former_leader();
+            // Followers hold their writes back until they have this time.
+            self.raft.broadcast_heartbeat();
         }
     }
 

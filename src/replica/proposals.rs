@@ -245,7 +245,8 @@ impl<S: NodeStorage> Replica<S> {
         loop {
             self.refuse_until_one_fits(now)?;
 
-            let time = self.clock.read_if_heard(self.raft.term(), now);
+            // Without the leader's time, a write would have no deadline, and could take effect much later.
+            let Some(time) = self.clock.read_if_heard(self.raft.term(), now) else { return Ok(()) };
             let payloads = self.writes.take_forward(now, time);
             if payloads.is_empty() {
                 return Ok(());

@@ -260,9 +260,9 @@ impl Writes {
     }
 
     /// The payloads for the next `Forward` message: at most [`FORWARD_BYTES_MAX`] bytes, but at least one
-    /// payload if any is waiting. `time` is the logical time, if known. Each payload carries its client's
+    /// payload if any is waiting. `time` is the leader's logical time. Each payload carries its client's
     /// deadline, because the message may be delayed.
-    pub(crate) fn take_forward(&mut self, now: Millis, time: Option<LogicalTime>) -> Vec<Vec<u8>> {
+    pub(crate) fn take_forward(&mut self, now: Millis, time: LogicalTime) -> Vec<Vec<u8>> {
         let mut payloads = Vec::new();
         let mut bytes = 0;
         while let Some(seq) = self.next_to_offer(now) {
@@ -273,8 +273,8 @@ impl Writes {
 
             bytes += payload.len();
             let mut payload = payload.to_vec();
-            let logical_deadline = time.map(|time| time.after(*deadline - now));
-            stamp_deadline(&mut payload, logical_deadline);
+            let logical_deadline = time.after(*deadline - now);
+            stamp_deadline(&mut payload, Some(logical_deadline));
             payloads.push(payload);
             self.mark_offered(seq);
         }

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use keva::kv::command::{Command, Write};
-use keva::kv::payload::Payload;
+use keva::kv::payload::{Payload, deadline_of};
 use keva::kv::session::WriteId;
 use keva::limits::STANDSTILL_MS;
 use keva::raft::message::{Envelope, Message};
@@ -114,6 +114,46 @@ fn a_forward_that_comes_too_late_is_dropped() {
         cluster.inject(forward);
         cluster.run(20);
         assert_eq!(cluster.read(leader, "k"), Some(value.into()), "after {pause} ms");
+    }
+}
+
+/// A node knows a leader before it knows that leader's time: after an election, and after its own restart.
+#[test]
+fn no_write_is_forwarded_without_a_deadline() {
+    for restarts_leader in [true, false] {
+        let (mut cluster, [leader, follower, _]) = Cluster::of_three(13);
+        cluster.settle();
+        cluster.lose(|envelope| matches!(envelope.message, Message::Heartbeat { time, .. } if time.0 > 0));
+        let restarted = if restarts_leader { leader } else { follower };
+        cluster.crash(restarted);
+        cluster.start(restarted);
+        let tickets: Vec<_> = cluster.ids().into_iter().map(|id| cluster.start_write(id, "k", "v")).collect();
+        cluster.await_leader();
+        cluster.run(5);
+
+        cluster.heal();
+        for ticket in tickets {
+            assert_eq!(cluster.await_reply(ticket).outcome, WRITTEN);
+        }
+        let mut deadlines = Vec::new();
+        for envelope in &cluster.sent {
+            if let Message::Forward { payloads } = &envelope.message {
+                deadlines.extend(payloads.iter().map(|payload| deadline_of(payload)));
+            }
+        }
+        assert!(deadlines.len() >= 2 && !deadlines.contains(&None), "{deadlines:?}");
+    }
+}
+
+/// Otherwise the writes of its followers would wait for the next periodic heartbeat.
+#[test]
+fn a_new_leader_sends_its_time_at_once() {
+    let (cluster, [_, first, second]) = Cluster::of_three(14);
+    for follower in [first, second] {
+        let mut sent = cluster.sent.iter().filter(|envelope| envelope.to == follower);
+        assert!(
+            sent.any(|envelope| matches!(envelope.message, Message::Heartbeat { time, .. } if time.0 > 0))
+        );
     }
 }
 

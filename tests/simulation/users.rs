@@ -227,6 +227,9 @@ impl User {
         await_write(env, load, what);
         if let Some(tag) = what.tag(load) {
             env.checks.record.writers.on_sent(tag, client_address(self.host).to_string());
+            if !self.pending.is_empty() {
+                env.checks.record.late.on_queued(tag);
+            }
         }
         self.pending.push_back(Pending { what, call, asked_at: env.now, give_up_at: env.now + timeout_us });
     }
@@ -315,6 +318,9 @@ impl User {
         let end = env.network.borrow_mut().read(socket, &mut self.input);
         while let Some(answer) = Answer::take(&mut self.input) {
             let pending = self.pending.pop_front().expect("an answer answers a request");
+            if let Some(next) = self.pending.front() {
+                await_write(env, load, next.what);
+            }
             let took = env.now - pending.asked_at;
             assert!(
                 took <= load.prompt_us,

@@ -3,8 +3,10 @@
 //!
 //! A node cannot know how long a request was in transit, and does not notice a pause shorter than [`STANDSTILL_MS`].
 //! The check allows that much. It is off in runs where requests are slow for other reasons.
+//!
+//! The timeout of a pipelined write begins when the requests before it are answered, or when its user gives up.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use keva::limits::STANDSTILL_MS;
 
@@ -17,6 +19,8 @@ pub(crate) struct LateWrites {
     granted: Option<u64>,
     /// By tag: when each write was first sent, and until when its user waited for it.
     awaited: BTreeMap<u64, (u64, u64)>,
+    /// The writes whose users still wait for an earlier answer on the same connection.
+    queued: BTreeSet<u64>,
     /// The time and tag of the most recently sent write in the log.
     newest: (u64, u64),
 }
@@ -33,12 +37,20 @@ impl LateWrites {
     /// A user sends a write, or has waited for it until now.
     pub(crate) fn on_awaited(&mut self, tag: u64, now: u64) {
         self.awaited.entry(tag).or_insert((now, now)).1 = now;
+        self.queued.remove(&tag);
+    }
+
+    /// The write was sent behind a request that has no answer yet.
+    pub(crate) fn on_queued(&mut self, tag: u64) {
+        self.queued.insert(tag);
     }
 
     /// The next log entry applies the write. `leapt`: the total error of the clocks.
     pub(crate) fn on_executed(&mut self, tag: u64, leapt: u64) {
         let (first, last) = self.awaited[&tag];
-        if let Some(granted) = self.granted {
+        if let Some(granted) = self.granted
+            && !self.queued.contains(&tag)
+        {
             let (asked, newer) = self.newest;
             assert!(
                 asked <= last + granted + leapt,
