@@ -1,7 +1,7 @@
 //! The `keva` program: parses the command line, then runs a node or a subcommand.
 
 use std::io::Write as _;
-use std::net::{TcpStream, ToSocketAddrs as _};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -32,6 +32,7 @@ use keva::storage::{
     watch_for_bus_errors,
 };
 use keva::util::entropy::entropy;
+use keva::util::lookup::socket_addresses;
 use keva::util::loopback::is_loopback;
 use keva::util::rng::Rng;
 use rustix::termios::tcgetwinsize;
@@ -304,10 +305,10 @@ fn check_majority_is_lost(own_id: NodeId, can_start: bool, members: &[Member]) -
 
 /// Whether anything listens at a member's `keva_port`.
 fn accepts_connections(member: &Member) -> bool {
-    let Ok(mut addresses) = (member.address.as_str(), member.keva_port).to_socket_addrs() else {
+    let Ok(addresses) = socket_addresses(&member.address, member.keva_port) else {
         return false;
     };
-    addresses.any(|address| TcpStream::connect_timeout(&address, RECOVER_CONNECT_TIMEOUT).is_ok())
+    addresses.iter().any(|address| TcpStream::connect_timeout(address, RECOVER_CONNECT_TIMEOUT).is_ok())
 }
 
 /// `keva check`: the report goes to standard output, the verdict is the exit code.

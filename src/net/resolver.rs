@@ -2,14 +2,16 @@
 //!
 //! IP addresses and `localhost` need no lookup. The operating system resolves all other names. That can take
 //! seconds if a name server does not answer, so it runs on a separate thread. A name is looked up at the
-//! start, and again (with backoff) only while its node cannot be reached.
+//! start, and again (with backoff) only while its node cannot be reached. A link-local address without
+//! an interface is treated like a name, because interfaces come and go.
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::thread;
 
+use crate::util::lookup::{lacks_interface, socket_addresses};
 use crate::util::time::Millis;
 
 /// Shortest pause between two lookups of a peer's host name, in milliseconds. It doubles up to the maximum,
@@ -77,8 +79,9 @@ impl PeerAddress {
     /// All addresses, if they may belong to several hosts. One for IPv4 and one for IPv6 count as one host.
     #[must_use]
     pub fn of_several_hosts(&self) -> Option<&[SocketAddr]> {
-        let ipv4_count = self.addresses.iter().filter(|address| address.is_ipv4()).count();
-        let ipv6_count = self.addresses.len() - ipv4_count;
+        let ips: BTreeSet<IpAddr> = self.addresses.iter().map(SocketAddr::ip).collect();
+        let ipv4_count = ips.iter().filter(|ip| ip.is_ipv4()).count();
+        let ipv6_count = ips.len() - ipv4_count;
         if ipv4_count > 1 || ipv6_count > 1 { Some(&self.addresses) } else { None }
     }
 
@@ -91,6 +94,15 @@ impl PeerAddress {
     #[must_use]
     pub fn host(&self) -> &str {
         &self.host
+    }
+
+    /// The host as other hosts know it. The number of an interface has a meaning only on this one.
+    pub(crate) fn host_without_interface(&self) -> &str {
+        self.host.split_once('%').map_or(&self.host, |(address, _)| address)
+    }
+
+    pub(crate) fn differs_only_in_interface(&self, other: &PeerAddress) -> bool {
+        self.host_without_interface() == other.host_without_interface() && self.port == other.port
     }
 
     /// Whether it was created with this host and port.
@@ -210,7 +222,7 @@ impl PeerAddress {
 fn start_lookup(host: String, port: u16) -> io::Result<Receiver<io::Result<Vec<SocketAddr>>>> {
     let (sender, answer) = channel();
     let look_up = move || {
-        let found = (host, port).to_socket_addrs().map(Iterator::collect);
+        let found = socket_addresses(&host, port);
         // The receiver is gone if the peer was removed or the node has stopped.
         let _ = sender.send(found);
     };
@@ -222,8 +234,13 @@ fn start_lookup(host: String, port: u16) -> io::Result<Receiver<io::Result<Vec<S
 /// `/etc/hosts`.
 fn known_addresses(host: &str, port: u16) -> Vec<SocketAddr> {
     let without_brackets = host.trim_start_matches('[').trim_end_matches(']');
-    if let Ok(ip) = without_brackets.parse::<IpAddr>() {
-        return vec![SocketAddr::new(ip, port)];
+    if let Ok(ip) = without_brackets.parse::<Ipv4Addr>() {
+        return vec![(ip, port).into()];
+    }
+    if let Ok(address) = format!("[{without_brackets}]:{port}").parse()
+        && !lacks_interface(&address)
+    {
+        return vec![address];
     }
     if host.eq_ignore_ascii_case("localhost") {
         return vec![(Ipv4Addr::LOCALHOST, port).into(), (Ipv6Addr::LOCALHOST, port).into()];
@@ -231,8 +248,18 @@ fn known_addresses(host: &str, port: u16) -> Vec<SocketAddr> {
     Vec::new()
 }
 
+/// The host of a socket address, for [`PeerAddress::new`]. A link-local address keeps its interface.
+pub(crate) fn host_of(address: SocketAddr) -> String {
+    match address {
+        SocketAddr::V6(address) if address.scope_id() != 0 => {
+            format!("{}%{}", address.ip(), address.scope_id())
+        }
+        _ => address.ip().to_canonical().to_string(),
+    }
+}
+
 fn list(addresses: &[SocketAddr]) -> String {
-    let ips: Vec<String> = addresses.iter().map(|address| address.ip().to_string()).collect();
+    let ips: Vec<String> = addresses.iter().copied().map(host_of).collect();
     ips.join(", ")
 }
 
@@ -288,6 +315,14 @@ mod tests {
 
         address.handle_success();
         assert!(!address.wants_lookup(Millis(1 << 40)));
+    }
+
+    #[test]
+    fn a_link_local_address_on_several_interfaces_is_one_host() {
+        let mut address = PeerAddress::new("fe80::7", 370);
+        assert!(address.wants_lookup(Millis(0)));
+        address.handle_lookup(Ok(vec![socket("[fe80::7%2]:370"), socket("[fe80::7%3]:370")]), Millis(0));
+        assert_eq!(address.of_several_hosts(), None);
     }
 
     /// Otherwise the same addresses would be tried again and again, and others never.

@@ -145,7 +145,7 @@ impl Peers {
             peer.name == member.name && peer.addresses.contains(&member.address, member.keva_port)
         };
         if !self.peers.iter().any(is_same_host) {
-            guest.addresses.prefer_alternate();
+            guest.addresses.prefer_reported();
         }
         self.peers.push(guest);
         Ok(())

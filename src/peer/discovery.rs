@@ -22,7 +22,7 @@
 //!
 //! A new peer is dialled at once. After a failure it is redialled with exponential backoff (`redial_pause`),
 //! or after the longest pause if one node refused the other. A hello from the peer ends the pause. Each peer
-//! has up to two addresses, which are tried in turn: see [`Addresses`](super::addresses::Addresses). Once
+//! has up to three addresses, which are tried in turn: see [`Addresses`](super::addresses::Addresses). Once
 //! connected, `handshake.rs` takes over.
 //!
 //! # When a peer is lost

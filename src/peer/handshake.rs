@@ -133,7 +133,8 @@ impl Peers {
     /// Another node has dialled this one.
     fn handle_hello(&mut self, now: Millis, key: Key, hello: &Hello) -> Result<(), LinkError> {
         let Member { id, process_id, .. } = hello.member;
-        let remote = self.link_mut(key).remote.ip();
+        let mut source = self.link_mut(key).remote;
+        source.set_port(hello.member.keva_port);
 
         // This process has dialled itself through a contact. The dialling end handles that when it gets the
         // welcome.
@@ -161,9 +162,10 @@ impl Peers {
         }
 
         self.admit(now, &hello.member)?;
-        self.peer_mut(id).addresses.add_reported(&hello.member.address, hello.member.keva_port, remote);
+        self.peer_mut(id).addresses.add_reported(&hello.member.address, hello.member.keva_port);
+        self.peer_mut(id).addresses.add_observed(source);
         self.refuse_if_stale(now, id, process_id)?;
-        self.peer_mut(id).addresses.handle_hello(remote, hello.member.keva_port);
+        self.peer_mut(id).addresses.handle_hello(source);
         self.accept_link(now, key, hello);
         Ok(())
     }
@@ -302,7 +304,7 @@ impl Peers {
             if let Some(known) = self.find_peer(answering.id) {
                 // The known node takes over from the contact, and is redialled even while it is down.
                 known.set_wanted(true);
-                known.addresses.add(&remote.ip().to_string(), remote.port());
+                known.addresses.add_observed(remote);
             }
             return Err(LinkError::Replaced);
         }

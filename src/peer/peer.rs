@@ -84,7 +84,7 @@ impl Peer {
     /// else `member`.
     pub(super) fn new(member: &Member, configured: &Member) -> Peer {
         let mut addresses = Addresses::new(&configured.address, configured.keva_port);
-        addresses.add(&member.address, member.keva_port);
+        addresses.add_reported(&member.address, member.keva_port);
         Peer {
             kind: PeerKind::of(&member.name, true),
             id: member.id,
@@ -162,7 +162,7 @@ impl Peer {
         if !member.name.is_empty() {
             self.set_name(&member.name);
         }
-        self.addresses.add(&member.address, member.keva_port);
+        self.addresses.add_reported(&member.address, member.keva_port);
     }
 
     /// Schedules the next attempt for `until`.

@@ -6,6 +6,7 @@
 use std::net::SocketAddr;
 
 use crate::limits::{MEMBERS_MAX, PEER_REDIAL_MS_MAX};
+use crate::net::resolver::host_of;
 use crate::peer::peer::{Peer, PeerKind};
 use crate::peer::peers::Peers;
 use crate::raft::members::Member;
@@ -61,7 +62,7 @@ impl Peers {
         let contact = Member {
             id: NodeId(self.rng.range(1, u64::MAX)),
             name: address.to_string(),
-            address: address.ip().to_string(),
+            address: host_of(address),
             keva_port: address.port(),
             process_id: ProcessId::default(),
             ..self.identity.own.clone()

@@ -5,6 +5,8 @@ pub mod entropy;
 pub mod files;
 pub mod hash;
 pub mod histogram;
+#[doc(hidden)]
+pub mod lookup;
 pub mod loopback;
 pub mod pack;
 pub mod percent;

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Debug};
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::{SocketAddr, TcpStream};
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
@@ -14,6 +14,7 @@ use crate::limits::USER_PORT_DEFAULT;
 use crate::secrets::AccessFile;
 #[cfg(feature = "tls")]
 use crate::secrets::tls::{self, ClientStream};
+use crate::util::lookup::socket_addresses;
 use crate::util::loopback::is_loopback;
 
 /// The node to use if neither `--endpoint` nor the access file names any.
@@ -189,7 +190,7 @@ impl Endpoint {
 
 /// Looks up a host, and records its addresses in `known`.
 fn resolve(host: &str, port: u16, known: &Mutex<Vec<SocketAddr>>) -> io::Result<()> {
-    let found = (host, port).to_socket_addrs()?.collect();
+    let found = socket_addresses(host, port)?;
     let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
     update_addresses(&mut known, found);
     Ok(())
