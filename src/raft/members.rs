@@ -37,6 +37,8 @@ const VERSION: u8 = 1;
 pub const LEVEL: u16 = 4;
 /// The format level that every release supports.
 pub const LEVEL_FIRST: u16 = 1;
+/// The lowest format level that an upgrade reaches.
+pub(crate) const UPGRADE_LEVEL_MIN: u16 = 3;
 /// From this format level on, the configuration lists removed nodes. An older leader would drop the list.
 const REMOVALS_LEVEL: u16 = 4;
 

@@ -10,11 +10,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::kv::command::{COORDINATION_LEVEL, Command, Write};
+use crate::kv::command::{Command, Write};
 use crate::kv::payload::{Payload, level_of};
 use crate::kv::tokens::TOKENS_LEVEL;
 use crate::limits::MEMBERS_MAX;
-use crate::raft::members::{LEVEL, LEVEL_FIRST, Member};
+use crate::raft::members::{LEVEL, LEVEL_FIRST, Member, UPGRADE_LEVEL_MIN};
 use crate::raft::storage::{NodeStorage, StorageError};
 use crate::raft::types::{ClusterId, NodeId, ProcessId};
 use crate::replica::cluster::bootstrap::PeerInfo;
@@ -24,9 +24,6 @@ use crate::replica::proposals::Proposal;
 use crate::replica::replica::Replica;
 use crate::replica::writes::level_placeholder;
 use crate::util::time::{LogicalTime, Millis};
-
-/// The lowest level that an upgrade reaches, or at which a new cluster may begin.
-pub(super) const UPGRADE_LEVEL_MIN: u16 = COORDINATION_LEVEL;
 
 /// What greetings have said about levels. The configuration may lag: a leader of level 1 writes no supported
 /// levels.

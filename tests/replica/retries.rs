@@ -24,6 +24,7 @@ fn assert_recognizes_retry(cluster: &mut Cluster, id: NodeId) {
 #[test]
 fn an_attempt_that_was_forwarded_is_a_sign() {
     let (mut cluster, [_, follower, _]) = Cluster::of_three(1);
+    cluster.settle();
     cluster.isolate(follower);
     assert_eq!(cluster.ask(follower, named("first")), Outcome::OutcomeUnknown);
     assert_recognizes_retry(&mut cluster, follower);

@@ -20,13 +20,12 @@
 use std::collections::BTreeSet;
 
 use crate::limits::{JOIN_PAUSE_MS, MEMBERS_MAX};
-use crate::raft::members::{Configuration, LEVEL, Member, Membership};
+use crate::raft::members::{Configuration, LEVEL, Member, Membership, UPGRADE_LEVEL_MIN};
 use crate::raft::message::JoinError;
 use crate::raft::quorum::majority;
 use crate::raft::storage::{NodeStorage, StorageError};
 use crate::raft::types::{ClusterId, NodeId};
 use crate::replica::cluster::join_list::{self, ListClaim, NewNode, election_text, pause_text};
-use crate::replica::level::UPGRADE_LEVEL_MIN;
 use crate::replica::replica::Replica;
 use crate::util::loopback::is_loopback;
 use crate::util::time::Millis;

@@ -494,6 +494,9 @@ impl Checks {
         let is_listed = replica.membership().is_some_and(|it| it.listed > Index(0));
         if is_listed && !self.members.is_gone(raft.id()) {
             self.members.arrived.insert(raft.id());
+        } else if !is_listed {
+            // A power cut may undo the write that recorded its membership.
+            self.members.arrived.remove(&raft.id());
         }
         let is_settled = (Index(1)..=raft.commit_index()).contains(&raft.configuration_index());
         // A removed node may not know of its removal.
