@@ -90,7 +90,11 @@ readonly target=$CARGO_TARGET_DIR
 # Programs that the checks download, and do not install in the system.
 readonly FETCHED=$target/programs
 # The commits of the releases that today's nodes must work with.
-readonly RELEASES=(c0db91e0cc6d429ddb086ea3bedb8297f6b6785b ecee644d9e34357c98efcdadf56e1d131d3b28e7)
+readonly RELEASES=(
+    c0db91e0cc6d429ddb086ea3bedb8297f6b6785b
+    ecee644d9e34357c98efcdadf56e1d131d3b28e7
+    0d3dfb853a9b4734fcfdf4650ddfbcb64998464e
+)
 # What a machine may lack even with --strict, and why.
 declare -rA MAY_LACK=(
     [micromamba]='Debian has neither Terraform nor OpenTofu nor actionlint nor kube-apiserver, nor the micromamba that installs them'
@@ -539,7 +543,10 @@ check_upgrade() { with_each_release try_upgrade; }
 check_compare() { with_each_release compare_answers; }
 
 try_upgrade() {
-    KEVA_OLDER_BIN=$2 KEVA_OLDER_RELEASE=$1 follow cargo test --locked --test process upgrade -- --ignored
+    # Some tests depend on the format level at which the release creates a cluster.
+    local other_tests=below_level_3
+    if [[ $1 == c0db91e || $1 == ecee644 ]]; then other_tests=at_level_3; fi
+    KEVA_OLDER_BIN=$2 KEVA_OLDER_RELEASE=$1 follow cargo test --locked --test process upgrade -- --ignored --skip "$other_tests"
 }
 
 compare_answers() {

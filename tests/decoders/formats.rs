@@ -3,8 +3,8 @@
 //! ignore. Nothing else may change.
 //!
 //! `links/` has recorded links between nodes: the response to the greeting, the greeting, and all messages. `level-1.*` are
-//! from c0db91e, and `level-2.*` from ecee644, in a cluster that stores tokens. Nodes of those releases must also be able to
-//! read what is stored and sent now at their level.
+//! from c0db91e, `level-2.*` from ecee644, in a cluster that stores tokens, and `level-3.*` from 0d3dfb8. Nodes of those
+//! releases must also be able to read what is stored and sent now at their level.
 //!
 //! After an addition, run `cargo test --test decoders -- --ignored keep` and commit the new samples.
 
@@ -71,6 +71,14 @@ fn files(directory: &Path, prefix: &str) -> Vec<Vec<u8>> {
     files
 }
 
+/// An encoded configuration of the newest level.
+fn members_with_removals() -> Vec<u8> {
+    let mut fields = serde_json::to_value(voters(3, 1_000)).expect("plain data");
+    fields["level"] = LEVEL.into();
+    fields["removed"] = vec![9, 8].into();
+    serde_json::from_value::<Configuration>(fields).expect("a configuration").encode()
+}
+
 /// Samples of the current formats.
 fn samples() -> Samples {
     let rng = &mut Rng::new(7);
@@ -96,7 +104,7 @@ fn samples() -> Samples {
         opening: Seal::open(&secret).1.into(),
         secret: secret.to_text(),
         frames: (0..4 * frame::KINDS).map(|number| frame::frame(rng, number % frame::KINDS).into()).collect(),
-        members: voters(3, 1_000).encode().into(),
+        members: members_with_removals().into(),
         payloads: (0..320).map(|_| payload::valid(rng).into()).collect(),
         states: (0..5)
             .map(|_| snapshot::valid(rng))
@@ -201,6 +209,16 @@ fn check_frame(old: &[u8]) -> (Envelope, usize) {
     (envelope, len)
 }
 
+/// A short header has no field names, so its bytes must stay.
+fn check_short_frame(old: &[u8]) -> (Envelope, usize) {
+    let (envelope, len) =
+        decode_frame(old, NodeId(1), NodeId(2)).expect("messages stay").expect("it is whole");
+    let mut new = Vec::new();
+    encode_frame(&envelope, HeaderForm::Short, &mut new);
+    assert_eq!(new, old[..len]);
+    (envelope, len)
+}
+
 fn check_link(samples: &Samples) {
     samples.greetings.iter().for_each(|old| assert_eq!(check_greeting(old), old.len()));
     samples.frames.iter().for_each(|old| assert_eq!(check_frame(old).1, old.len()));
@@ -290,7 +308,7 @@ fn recorded_messages(level: u16) -> Vec<Envelope> {
             rest = &rest[check_greeting(rest)..];
         }
         while !rest.is_empty() {
-            let (envelope, len) = check_frame(rest);
+            let (envelope, len) = if level < 3 { check_frame(rest) } else { check_short_frame(rest) };
             messages.push(envelope);
             rest = &rest[len..];
         }
@@ -303,15 +321,16 @@ fn recorded_links_are_understood() {
     recorded_messages(1).iter().for_each(level_1::check_message);
 }
 
-#[test]
-fn recorded_links_with_tokens_are_understood() {
+/// Checks the entries on the recorded links of a level, and returns their commands.
+fn recorded_commands(level: u16) -> Vec<Command> {
     let mut commands = Vec::new();
-    for envelope in recorded_messages(2) {
+    for envelope in recorded_messages(level) {
         let Message::AppendEntries { entries, .. } = envelope.message else { continue };
         for entry in entries.iter() {
             if entry.kind() == EntryKind::Configuration {
                 let members = Configuration::decode(entry.payload()).expect("lists of members stay");
                 assert_grown(&entry.payload()[1..], &members.encode()[1..]);
+                assert!(level < 3 || members.encode() == entry.payload(), "{members:?} has other bytes");
             } else if entry.kind() == EntryKind::Command {
                 let payload = Payload::decode(entry.payload()).expect("commands stay");
                 assert_eq!(payload.encode(), entry.payload());
@@ -319,7 +338,20 @@ fn recorded_links_with_tokens_are_understood() {
             }
         }
     }
+    commands
+}
+
+#[test]
+fn recorded_links_with_tokens_are_understood() {
+    let commands = recorded_commands(2);
     assert!(commands.iter().any(|command| command.level() == 2), "{commands:?}");
+}
+
+#[test]
+fn recorded_links_of_level_3_are_understood() {
+    let commands = recorded_commands(3);
+    assert!(commands.contains(&Command::Upgrade), "{commands:?}");
+    assert!(commands.iter().any(|command| command.wait_ms().is_some()), "{commands:?}");
 }
 
 #[test]

@@ -9,6 +9,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use keva::raft::members::LEVEL;
+use keva::replica::recover::read_state;
+use keva::storage::{DataDir, salvage};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
@@ -154,7 +157,7 @@ fn check_damage(directory: &Path, backup: &str) {
 /// The way of an operator from an old directory to a new cluster of three nodes.
 #[test]
 fn what_earlier_versions_stored_goes_on() {
-    for name in ["4e41987", "c0db91e", "ecee644"] {
+    for name in ["4e41987", "c0db91e", "ecee644", "0d3dfb8"] {
         let sample = Sample::read(name);
         let mut cluster = Cluster::create(&ClusterOptions::new(3));
         let (old, saved) = (cluster.directory().join("old"), cluster.directory().join("saved"));
@@ -187,7 +190,7 @@ fn what_earlier_versions_stored_goes_on() {
     }
 }
 
-/// The tokens of the sample ecee644. `gone` was removed and `late` was replaced after the last snapshot.
+/// The tokens of the samples since ecee644. `gone` was removed and `late` was replaced after the last snapshot.
 fn check_tokens(cluster: &Cluster) {
     for (token, method, key, status) in [
         ("keva_root", "PUT", "other", 200),
@@ -205,7 +208,13 @@ fn check_tokens(cluster: &Cluster) {
 
 #[test]
 fn the_directory_and_the_backup_of_a_release_with_tokens_go_on() {
-    let sample = Sample::read("ecee644");
+    for (name, level) in [("ecee644", 2), ("0d3dfb8", 3)] {
+        check_directory_and_backup(&Sample::read(name), level);
+    }
+}
+
+/// The directory keeps its `level`. A cluster that is made from the backup is new.
+fn check_directory_and_backup(sample: &Sample, level: u16) {
     let settings = "secret_file = 'keva.secret'\n[anonymous]\nread = ['']\n";
     let mut cluster = crate::secrets::create(&ClusterOptions::new(1).settings(settings));
     let [old, new, saved] = ["old", "new", "saved"].map(|name| cluster.directory().join(name));
@@ -215,7 +224,7 @@ fn the_directory_and_the_backup_of_a_release_with_tokens_go_on() {
         keva(&["restore", "--working-directory", text(&new), "--node-identity", "host1", text(&saved)]);
     assert_eq!(code, 0, "{said}");
 
-    for directory in [old, new] {
+    for (directory, level) in [(old, level), (new, LEVEL)] {
         cluster.node(0).set_working_directory(&directory);
         cluster.start_node(0);
         let backup = cluster.client(0).ask("GET", "/v1/snapshot", &[], b"").text();
@@ -224,8 +233,21 @@ fn the_directory_and_the_backup_of_a_release_with_tokens_go_on() {
         };
         assert_eq!(without_ttl(&backup), without_ttl(&sample.saved));
         check_tokens(&cluster);
+        assert_eq!(cluster.client(0).ask("GET", "/v1/cluster", &[], b"").json()["level"], level);
         cluster.node(0).kill();
     }
+}
+
+/// Its snapshot and its log each have versions, forgotten values, a lease, a slot and a waiter. The hash is the one
+/// that the code of 0d3dfb8 computes for this directory.
+#[test]
+fn a_directory_of_level_3_gives_the_state_that_its_release_had() {
+    let scratch = tempfile::tempdir().expect("there is space");
+    let directory = scratch.path().join("old");
+    unpack_sample("0d3dfb8", &directory);
+    let found =
+        DataDir::open_to_read(&directory).and_then(|files| salvage(files, false)).expect("it is sound");
+    assert_eq!(read_state(&found.storage).expect("formats stay").state_hash(), 0x5de6_dc67_3201_753d);
 }
 
 #[test]

@@ -1,8 +1,11 @@
 //! Nodes and commands of two versions in one cluster: today's, and those of an earlier release. `scripts/check.sh upgrade`
-//! builds each release, and says in `KEVA_OLDER_BIN` where it is.
+//! builds each release, and says in `KEVA_OLDER_BIN` where it is. It runs the tests with `at_level_3` or `below_level_3` in
+//! their names only with the releases that create such clusters.
 
 #[cfg(feature = "tls")]
-mod locks;
+mod at_level_3;
+#[cfg(feature = "tls")]
+mod below_level_3;
 
 use std::fs::File;
 use std::os::unix::fs::symlink;
@@ -57,7 +60,7 @@ keva status --json | grep summary
 keva status --strict
 "#;
 
-/// The commands that only today's program has.
+/// The commands that the releases before 0d3dfb8 lack.
 const NEW_COMMANDS: &str = r#"
 mkdir in
 printf one > in/name
@@ -276,7 +279,7 @@ fn nodes_go_back_to_a_release_that_knows_their_formats() {
 
 #[test]
 #[ignore = "scripts/check.sh upgrade builds the older program"]
-fn older_nodes_refuse_the_commands_of_the_history() {
+fn nodes_below_level_3_refuse_the_commands_of_the_history() {
     let cluster = start_older_nodes(SETTINGS);
     let shell = Shell::new(&[cluster.client_address(0)]);
     shell.run(&["put", "key", "value"]);

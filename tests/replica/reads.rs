@@ -50,7 +50,8 @@ fn reads_of_a_turn_share_one_read_index() {
 /// A read that waits when the leader crashes is confirmed by the next leader.
 #[test]
 fn reads_outlive_the_leader() {
-    let (mut cluster, [leader, writer, reader]) = Cluster::of_three(3);
+    // With this seed, the election has no split vote.
+    let (mut cluster, [leader, writer, reader]) = Cluster::of_three(4);
     cluster.write(writer, "k", "v");
     cluster.lose(is_read_index_response);
     let reads = [cluster.start_read(reader, "k"), cluster.start_read(leader, "k")];

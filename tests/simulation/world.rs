@@ -11,7 +11,7 @@ use crate::env::{Env, Event};
 use crate::faults::{Death, Faults, Order};
 use crate::holders::Holder;
 use crate::marks::{Mark, Marks};
-use crate::node::{Halt, Node, name_of};
+use crate::node::{Halt, Node};
 use crate::operators::Operator;
 use crate::plan::{CLASSES, Class, Plan, stream};
 use crate::script::Script;
