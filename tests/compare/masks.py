@@ -31,6 +31,7 @@ ALWAYS: Masks = [
 SEVERAL_NODES: Masks = [
     (r'^(Keva-Revision: |X-Etcd-Index: |ETag: (?:W/)?"|id: |term: )\d+', r"\1<n>"),
     (r'("(?:revision|modifiedIndex|term|commit|applied|last|configuration)": ?)\d+', r'\1"<n>"'),
+    (r'("oldest_revision": ?)\d+', r'\1"<n>"'),
     (r'("(?:match|lag|behind|last_contact_ms)": ?)(?:\d+|null|"<duration>")', r'\1"<n>"'),
     (r"\b(revision|term|entry|entries:|entries 1 to|committed,|up to) \d+", r"\1 <n>"),
     (r"for (\d+ seconds?|less than a second)", "for <duration>"),
