@@ -166,7 +166,8 @@ check_scripts() {
     tests/scripts.sh
 
     if get shellcheck; then
-        shellcheck scripts/*.sh scripts/*.bash src/*.sh tests/*.{sh,bash} tests/hosts/* tests/doors/*.{sh,bash} .ci/run
+        shellcheck scripts/*.sh scripts/*.bash src/*.sh tests/*.{sh,bash} tests/hosts/* tests/doors/*.{sh,bash} .ci/run \
+            tests/process/slips/*.sh
     else
         skip "shellcheck is missing: the shell scripts were NOT checked; install it (apt-get install shellcheck)"
     fi

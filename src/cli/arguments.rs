@@ -9,11 +9,12 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 
-#[cfg(feature = "tls")]
 use crate::cli::admin::token::ClusterFiles;
 use crate::cli::admin::token::TokenArguments;
 use crate::cli::command::ClientCommand;
 use crate::cli::failure::Failure;
+#[cfg(feature = "tls")]
+use crate::cli::slips::names::warn_of_empty_prefix;
 use crate::config::{NodeArguments, ShellSyntax, WORKING_DIRECTORY_DEFAULT};
 
 const EXAMPLES: &str = "\
@@ -213,6 +214,13 @@ impl Arguments {
         }
         if let Some(problem) = shell_error(&matches) {
             return Err(Failure::usage(problem));
+        }
+        // Only here does an empty --prefix differ from none.
+        if let Some(("import" | "restore" | "undo", command)) = matches.subcommand()
+            && command.value_source("prefix") == Some(ValueSource::CommandLine)
+            && let Some(prefix) = command.get_one::<String>("prefix")
+        {
+            warn_of_empty_prefix(prefix);
         }
         Arguments::from_arg_matches(&matches).map_err(|error| parser_exit(&error, &words))
     }

@@ -75,7 +75,7 @@ pub enum ClientCommand {
     Backup(WithOptions<Backup>),
     /// Restore a backup into a running cluster, or create a new cluster from it
     Restore(WithOptions<Restore>),
-    /// Write the keys of a .env file, or of an export from Keva, Consul or etcd
+    /// Write the keys of a .env, .properties or JSON file, or of an export from Keva, Consul or etcd
     Import(WithOptions<Import>),
     /// Run a command while holding a lock
     Lock(WithOptions<Lock>),

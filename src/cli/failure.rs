@@ -51,6 +51,10 @@ impl Failure {
         Failure::failed(format!("cannot write {}: {error}", path.display()))
     }
 
+    pub(super) fn no_thread(error: &io::Error) -> Failure {
+        Failure::failed(format!("cannot start a thread: {error}; raise the limit of processes (ulimit -u)"))
+    }
+
     /// Exits silently with 0: the output is complete, or its reader has left, as in `keva keys | head -1`.
     pub(super) fn output_closed() -> Failure {
         Failure { code: 0, reason: String::new() }

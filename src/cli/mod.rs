@@ -7,8 +7,9 @@
 //! | `history` | `history` and `undo` |
 //! | `lock` | `lock`, `hold` and `once`, which tie a key to a running command |
 //! | `backup` | `backup` and `restore`, and the reader of a backup file |
-//! | `import` | `import`, and the readers of the files of Consul, etcd and `.env` |
+//! | `import` | `import`, and the readers of the exports of Consul and etcd, and of settings files |
 //! | `admin` | `status`, `remove`, `upgrade`, `access`, `token`, `secret` and `bench` |
+//! | `slips` | notices a mistyped name, an empty variable, and the wrong file or directory |
 //! | `client` | the HTTP client that these commands share: endpoints, requests, retries and failover |
 //! | `process` | what they need from the operating system: input, output, signals, child processes, time |
 //!
@@ -35,6 +36,7 @@ pub(crate) mod keys;
 pub(crate) mod lock;
 mod manual;
 pub(crate) mod process;
+mod slips;
 
 pub use self::admin::token::{ClusterFiles, write_secret};
 pub use self::arguments::{Arguments, Command};

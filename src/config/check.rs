@@ -89,6 +89,11 @@ impl Config {
         let file = toml::from_str(text).map_err(|error| source.parse_error(&error))?;
         source.config(file).map_err(|mistake| source.describe(&mistake))
     }
+
+    /// Whether the text is a configuration file with a `[[node]]`, even if its values are not valid.
+    pub(crate) fn lists_nodes(text: &str) -> bool {
+        toml::from_str::<File>(text).is_ok_and(|file| !file.node.is_empty())
+    }
 }
 
 impl Source<'_> {

@@ -21,6 +21,8 @@ const NODE_TABLE: &str = "a node's table begins with [[node]], with two brackets
 /// Invisible characters that come with text copied from a web page or a chat.
 const INVISIBLE: &[char] =
     &['\u{a0}', '\u{ad}', '\u{200b}', '\u{200c}', '\u{200d}', '\u{200e}', '\u{2060}', '\u{feff}'];
+/// The values that may have several lines, and what ends each.
+const VALUE_ENDS: [(&str, &str); 4] = [("list", "]"), ("table", "}"), ("text", "'''"), ("text", "\"\"\"")];
 /// A Markdown code fence.
 const FENCE: &str = "```";
 /// Comment markers of other languages.
@@ -33,6 +35,10 @@ impl Source<'_> {
         let Some(span) = error.span() else { return format!("{}: {plain}", self.path.display()) };
         let number = self.line(span.clone());
         let line = self.text.lines().nth(number - 1).unwrap_or_default().trim();
+
+        if let Some((start, problem)) = unclosed_value(self.text, number) {
+            return format!("{}:{start}: {problem}", self.path.display());
+        }
 
         let problem = if is_unknown_setting(error) {
             unknown_setting(error.message())
@@ -108,6 +114,42 @@ fn one_line(error: &toml::de::Error) -> String {
 /// The parser's errors have no kind, so only their text tells them apart.
 fn is_unknown_setting(error: &toml::de::Error) -> bool {
     error.message().starts_with("unknown field")
+}
+
+/// Finds a value that lacks only its end. The parser reads on, and so blames a later line that is right.
+/// Returns the first line of the value, and the problem.
+fn unclosed_value(text: &str, error_line: usize) -> Option<(usize, String)> {
+    if text.parse::<toml::Table>().is_ok() {
+        return None;
+    }
+
+    let lines: Vec<&str> = text.lines().collect();
+    let mut number = 1;
+    for statement in lines.chunk_by(|_, next| !begins_statement(next)) {
+        if number > error_line {
+            break;
+        }
+        for (noun, end) in VALUE_ENDS {
+            let closed = format!("{}\n{end}", statement.join("\n"));
+            if closed.parse::<toml::Table>().is_ok() {
+                let problem =
+                    format!("the {noun} that begins in this line is not closed; write {end} at its end");
+                return Some((number, problem));
+            }
+        }
+        number += statement.len();
+    }
+    None
+}
+
+/// Whether the line is a table header, or begins a setting.
+fn begins_statement(line: &str) -> bool {
+    let is_name = |character: char| character.is_ascii_alphanumeric() || character == '_';
+    let line = line.trim_start();
+    if line.starts_with('[') {
+        return line.trim_start_matches(['[', ' ']).starts_with(char::is_alphabetic);
+    }
+    line.trim_start_matches(is_name).trim_start().starts_with('=')
 }
 
 /// The text of a line that is a comment in another language, or the end of one.

@@ -51,6 +51,11 @@ impl Token {
         Some(Token(text.to_owned()))
     }
 
+    /// Whether it looks like a token that Keva has generated.
+    pub(crate) fn is_of_keva(&self) -> bool {
+        self.0.starts_with(TOKEN_PREFIX)
+    }
+
     /// The text that clients send.
     #[must_use]
     pub fn as_str(&self) -> &str {

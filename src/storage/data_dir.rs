@@ -20,7 +20,7 @@ use crate::storage::open::is_known_name;
 use crate::util::files::sync_name;
 
 /// The file whose lock protects the whole directory.
-const LOCK_NAME: &str = "LOCK";
+pub(super) const LOCK_NAME: &str = "LOCK";
 
 /// A locked working directory. The lock is released when the last clone is dropped, or when the process ends
 /// for any reason.

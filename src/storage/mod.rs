@@ -15,6 +15,7 @@
 //!  set_aside         moves a damaged log away, so that the other nodes can replace it
 //!  identity          the name of the node that owns the directory
 //!  data_dir          the working directory on a real disk, and its lock
+//!  names             tells a node's files from others
 //!  offline/          check, salvage, single_node: start on a DryRun, which changes no file
 //! ```
 //!
@@ -73,6 +74,7 @@ mod hard_state;
 mod identity;
 pub(crate) mod log;
 mod log_storage;
+pub(crate) mod names;
 pub(crate) mod offline;
 mod open;
 mod recovery;

@@ -90,6 +90,10 @@ fn common_mistakes_are_explained() {
         ("cluster = 'test'", "wait_time = 3", ":1: wait_time belongs below [[node]]"),
         ("cluster = 'test'", "[limits]\nsegment_size = 1", ":2: segment_size belongs below [storage]"),
         ("cluster = 'test'", "[[limits]]\nidle_timeout = 1", ":1: write [limits], with one bracket"),
+        ("cluster = 'test'", "[anonymous]\nread = ['a/',\n[limits]", ":2: the list that begins in this line"),
+        ("cluster = 'test'", "[anonymous]\nread = [\n'a=/' # ]\nwrite = []", ":2: the list that begins"),
+        ("cluster = 'test'", "anonymous = { read = []", ":1: the table that begins in this line"),
+        ("cluster = 'test'", "cluster = \"\"\"test\"", ":1: the text that begins in this line"),
         ("cluster = 'test'", "[limits]\n[storage]\n[limits]", "a table [limits] above"),
         (
             "cluster = 'test'",

@@ -131,6 +131,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
             "api::keys::content_type",
             "api::tools::live_keys",
             "raft::members::LEVEL",
+            "storage::names",
             "config",
             "secrets",
             "logging",

@@ -308,7 +308,7 @@ fn a_refusal_changes_no_file() {
 #[test]
 fn lost_rights_are_named() {
     let cluster = start(ClusterOptions::new(1));
-    succeed(&cluster, "access add web --read app/ --read shop/a --write logs/");
+    succeed(&cluster, "access add web --read app/ --read shop/a/ --write logs/");
     let (code, _, errors) = outcome(&mut command(&cluster, "access add web --read logs/ --write shop/"));
     assert!(code == 0 && errors.contains("loses its right to read app/ and write logs/;"), "{errors}");
 }

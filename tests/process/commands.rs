@@ -270,14 +270,18 @@ fn odd_keys(shell: &Shell, cluster: &Cluster) {
     ];
     keys.sort_unstable();
     for key in keys {
-        shell.run(&["put", key, key]);
+        if key.ends_with('/') {
+            shell.fail(&["put", key, key], 0, "ends with a slash");
+        } else {
+            shell.run(&["put", key, key]);
+        }
     }
     let lines = |keys: &[&str]| keys.iter().map(|key| format!("{key}\n")).collect::<String>();
     assert_eq!(shell.run(&["keys", "odd/"]), lines(&keys));
     for key in keys {
         assert_eq!(shell.run(&["get", key]), key);
     }
-    shell.run(&["put", "odd/line\nodd/", "x", "--ttl", "1h"]);
+    shell.fail(&["put", "odd/line\nodd/", "x", "--ttl", "1h"], 0, "ends with a slash");
     assert_eq!(shell.fail(&["keys", "odd/"], 1, "left out 1 keys that have a newline"), lines(&keys));
     let listed = shell.run(&["keys", "-0", "odd/l"]);
     assert_eq!(listed, "odd/line\nodd/\0");
@@ -297,7 +301,7 @@ fn odd_keys(shell: &Shell, cluster: &Cluster) {
     assert!(shell.in_terminal("keys --json escape/", &[]).contains(r#""escape/\u009b2J""#));
     control_characters(shell, cluster);
     // The time to live may pass between two listings.
-    shell.run(&["put", "odd/line\nodd/", "x"]);
+    shell.fail(&["put", "odd/line\nodd/", "x"], 0, "ends with a slash");
     let json: Value = serde_json::from_str(&shell.run(&["keys", "--json", "odd/"])).expect("JSON");
     let listing =
         cluster.client(0).ask("GET", "/v1/storage/keys?prefix=odd/", &[("Accept", "application/json")], b"");

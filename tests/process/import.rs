@@ -208,9 +208,9 @@ fn a_missing_right_for_the_first_or_the_last_key_is_found_before_any_write() {
     use crate::access::{assert_fails, start, succeed};
 
     let cluster = start(ClusterOptions::new(1));
-    succeed(&cluster, "access add web --read= --write M");
+    succeed(&cluster, "access add web --read= --write M_");
     for key in ["A", "Z"] {
-        write(cluster.directory().join("file"), format!("M=longest\n{key}=1"));
+        write(cluster.directory().join("file"), format!("M_=longest\n{key}=1"));
         let reason = format!("nothing was imported: cannot write {key}");
         assert_fails(&cluster, "import file --dry-run --access-file web.access --timeout 4m", 1, &reason);
     }

@@ -42,6 +42,8 @@ mod scripts;
 mod secrets;
 mod settings;
 mod signals;
+#[cfg(feature = "tls")]
+mod slips;
 mod stored;
 mod strangers;
 mod system;

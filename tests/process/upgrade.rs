@@ -377,8 +377,8 @@ fn nodes_can_go_back_until_the_first_token_is_added() {
     (0..3).for_each(|node| assert_all_there(&mut cluster.client(node), &written));
 
     switch(&mut cluster, &[0, 1, 2], &today);
-    succeed(&cluster, "access add web --write a");
-    succeed(&cluster, "put a 1 --access-file web.access");
+    succeed(&cluster, "access add web --write a/");
+    succeed(&cluster, "put a/b 1 --access-file web.access");
     stop(&mut cluster, 0);
     let offset = cluster.node(0).log_length();
     cluster.node(0).set_program(&older);

@@ -157,6 +157,9 @@ pub(super) fn write_key_with_preview(
     out: &mut Vec<u8>,
 ) {
     begin_key(listed, time, grant, out);
+    if listed.lease.is_some() {
+        out.extend_from_slice(b",\"renewed\":true");
+    }
     out.extend_from_slice(b",\"preview\":");
     write_optional(preview(listed.value.unwrap_or_default(), listed.size), out);
     out.push(b'}');

@@ -15,6 +15,7 @@ use crate::cli::client::{Client, ClientOptions};
 use crate::cli::failure::Failure;
 use crate::cli::process::output::{print, print_json, print_line, warn};
 use crate::cli::process::table::{aligned, quoted};
+use crate::cli::slips::names::suggestion;
 use crate::config::ROOT;
 use crate::config::check::check_token_name;
 use crate::secrets::{AccessFile, Keyring, Token};
@@ -146,7 +147,7 @@ impl Add {
         check_token_name(&self.name).map_err(Failure::usage)?;
         let path = self.path()?;
         self.rights.refuse_for_root(&self.name)?;
-        self.rights.warn_of_patterns();
+        self.rights.warn_of_slips();
 
         let pending = PendingFile::open(&path)?;
         // An interrupted run may have replaced the token that this run was given.
@@ -158,6 +159,10 @@ impl Add {
 
         let mut session = credentials.log_in(options)?;
         self.refuse_other_token(&path, pending.old.as_ref(), &session.tokens)?;
+        // With a file, --replace also serves to overwrite a token that was removed.
+        if self.replace && pending.old.is_none() {
+            self.warn_unless_known(&session.tokens);
+        }
 
         let nodes = fetch_nodes(&mut session.client, &credentials);
         let warning = pending.old.as_ref().and_then(|old| dropped_node_warning(&path, &old.notes, &nodes));
@@ -201,6 +206,14 @@ impl Add {
         let is_replaced = known.is_some() && (self.replace || has_file);
         let verb = if is_replaced { "replaced" } else { "added" };
         self.report(verb, path, has_file, known, rights)
+    }
+
+    fn warn_unless_known(&self, tokens: &[TokenJson]) {
+        let name = &self.name;
+        if !self.is_root() && !tokens.iter().any(|token| token.name == *name) {
+            let meant = suggestion(name, tokens.iter().map(|token| token.name.as_str()));
+            warn(&format!("there is no token {name} to replace, so all tokens stay valid{meant}"));
+        }
     }
 
     fn is_root(&self) -> bool {

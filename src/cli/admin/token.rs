@@ -7,6 +7,7 @@ use clap::Args;
 
 use crate::cli::failure::Failure;
 use crate::cli::process::output::{warn, warn_unless_private};
+use crate::cli::slips::names::{ends_in_word, warn_of_missing_slash};
 use crate::config::{Config, ROOT, TokenSettings, pattern_hint};
 use crate::secrets::{AccessFile, AccessNotes, Keyring, Token, is_public};
 use crate::util::files::read_small;
@@ -60,10 +61,12 @@ impl RightsOptions {
         Ok(())
     }
 
-    pub(crate) fn warn_of_patterns(&self) {
+    pub(crate) fn warn_of_slips(&self) {
         for prefix in self.read.iter().chain(&self.write) {
             if let Some(hint) = pattern_hint(prefix) {
                 warn(&hint);
+            } else if ends_in_word(prefix) {
+                warn_of_missing_slash(prefix, &format!("{prefix}-other"));
             }
         }
     }
@@ -185,7 +188,7 @@ impl TokenArguments {
 
     /// Writes a new token, and prints its table.
     fn create(&self, config: &Config) -> Result<(), Failure> {
-        self.rights.warn_of_patterns();
+        self.rights.warn_of_slips();
         let token = Token::random();
         let table = self.table(&token);
         self.check_table(&table)?;

@@ -31,6 +31,8 @@ use crate::cli::failure::Failure;
 use crate::cli::process::output::{escape_json, print_line, warn, warn_unless_private};
 use crate::cli::process::progress::Progress;
 use crate::cli::process::signals::Signals;
+use crate::cli::slips::files::describe_needed_file;
+use crate::limits::BACKUP_BEGINNING;
 use crate::util::files::{has_name, replace, sync, with_suffix};
 
 /// A working node never pauses this long while it sends a snapshot.
@@ -218,10 +220,28 @@ fn write_to_path<R: BufRead>(
 
     // Replace the target of a symbolic link, not the link.
     let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_path_buf());
+    if let Some(description) = describe_needed_file(&target) {
+        let shown = path.display();
+        return Err(Failure::usage(format!(
+            "{shown} is {description}, and stays as it is; name another file"
+        )));
+    }
+    if has_other_content(&target) {
+        warn(&format!("replacing {}, which is not a backup", path.display()));
+    }
+
     let temp = temp_path(&target);
     let (path, keys) = save(&temp, || Ok((snapshot, target)), signals)?;
     warn_unless_private(&path);
     print_line(keys)
+}
+
+/// Whether the file exists, and is neither empty nor the beginning of a backup.
+fn has_other_content(path: &Path) -> bool {
+    let Ok(file) = File::open(path) else { return false };
+    let mut beginning = Vec::new();
+    let read = file.take(BACKUP_BEGINNING.len() as u64).read_to_end(&mut beginning);
+    read.is_ok() && !BACKUP_BEGINNING.as_bytes().starts_with(&beginning)
 }
 
 /// Where the backup for `path` is written first: beside it, unless this user may write the file but not its

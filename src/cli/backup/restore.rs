@@ -21,6 +21,10 @@ use crate::cli::client::request::Request;
 use crate::cli::failure::Failure;
 use crate::cli::process::output::{print_line, warn};
 use crate::cli::process::progress::Progress;
+use crate::cli::slips::dry_run::WriteCheck;
+use crate::cli::slips::names::{
+    ends_in_word, is_in_other_folder, is_similar, suggestion, warn_of_missing_slash,
+};
 use crate::config::pattern_hint;
 
 fn help() -> String {
@@ -32,8 +36,8 @@ Get some keys back, after a look at what would change:
   keva restore --merge --prefix app/ FILE
 
 A cluster without keys gets all keys of the backup. In any other cluster, these are skipped and named: \
-{tool_keys}, and keys with a time to live that exist now. Other keys with a time to live, such as released \
-locks, are created again and named.
+{tool_keys}, and existing keys that are in use or expire within a day. Missing keys with a time to live, \
+such as released locks, are created again and named.
 
 New revisions continue after the revision of the backup, so that clients that compare revisions, such as \
 lock holders, keep working. A running cluster can catch up by at most {GAP_MAX} revisions. If the gap is \
@@ -117,6 +121,7 @@ impl Restore {
         let written = write_keys(&mut client, self.key_lines()?, in_use.as_ref(), self.dry_run, RESTORE)?;
 
         if self.dry_run {
+            self.check_writes(&mut client)?;
             warn(&format!(
                 "dry run: would restore {written} of {} keys; nothing was written",
                 contents.selected
@@ -186,12 +191,55 @@ impl Restore {
         snapshot.check_end().map_err(|reason| self.refusal(reason))?;
 
         if selected == 0 && !self.prefix.is_empty() {
-            match pattern_hint(&self.prefix) {
-                Some(hint) => warn(&hint),
-                None => warn(&format!("the backup has no key that begins with {}", self.prefix)),
-            }
+            self.warn_of_unknown_prefix()?;
+        } else if ends_in_word(&self.prefix)
+            && let Some(key) = self.find_key(|key| is_in_other_folder(key, &self.prefix))?
+        {
+            warn_of_missing_slash(&self.prefix, &key);
         }
         Ok(contents)
+    }
+
+    fn warn_of_unknown_prefix(&self) -> Result<(), Failure> {
+        let prefix = &self.prefix;
+        if let Some(hint) = pattern_hint(prefix) {
+            warn(&hint);
+            return Ok(());
+        }
+
+        let depth = prefix.split_inclusive('/').count();
+        let beginning = |key: &str| key.split_inclusive('/').take(depth).collect::<String>();
+        let similar_key = self.find_key(|key| is_similar(prefix, &beginning(key)))?;
+        let meant = similar_key.as_deref().map(beginning);
+        warn(&format!(
+            "the backup has no key that begins with {prefix}{}",
+            suggestion(prefix, meant.as_deref())
+        ));
+        Ok(())
+    }
+
+    /// The first such key of the file, with the prefix or not.
+    fn find_key(&self, is_wanted: impl Fn(&str) -> bool) -> Result<Option<String>, Failure> {
+        let whole = Restore { prefix: String::new(), ..self.clone() };
+        let mut snapshot = self.open()?;
+        while let Some(line) = whole.next_key_line(&mut snapshot).map_err(|reason| self.refusal(reason))? {
+            if is_wanted(&line.key) {
+                return Ok(Some(line.key));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Warns of a key that the nodes would refuse.
+    fn check_writes(&self, client: &mut Client) -> Result<(), Failure> {
+        let mut check = WriteCheck::new(client);
+        let mut snapshot = self.open()?;
+        while let Some(line) = self.next_key_line(&mut snapshot).map_err(|reason| self.refusal(reason))? {
+            let saved = line.decode().map_err(|reason| self.refusal(reason))?;
+            check.add(&saved.key, saved.value.len());
+        }
+        check.finish(client);
+        Ok(())
     }
 
     /// Whether the key of this line has the prefix. A line that cannot be parsed is reported later, by the

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::cli::backup::restore_in_use::{InUse, Skip};
+use crate::cli::backup::restore_in_use::{InUse, LOCK_TTL_MAX, Skip};
 use crate::cli::backup::snapshot_file::decode_value;
 use crate::cli::backup::stopped_node::SavedKey;
 use crate::cli::client::Client;
@@ -13,6 +13,8 @@ use crate::cli::client::batch::{OPERATION_BYTES_MAX, large_put, transaction};
 use crate::cli::client::request::Request;
 use crate::cli::duration::ttl;
 use crate::cli::failure::Failure;
+use crate::cli::lock::lock_key::is_holder_name;
+use crate::cli::lock::usage::Usage;
 
 /// One key of a backup.
 pub(crate) struct KeyLine {
@@ -44,6 +46,15 @@ impl KeyLine {
         Ok(KeyLine { key: put, has_ttl: ttl.is_some(), json })
     }
 
+    /// Whether the key may have been a lock when the file was written.
+    fn may_be_lock(&self) -> bool {
+        if !self.has_ttl {
+            return false;
+        }
+        let Ok(SavedKey { value, ttl_ms: Some(ttl_ms), .. }) = self.decode() else { return false };
+        u128::from(ttl_ms) <= LOCK_TTL_MAX.as_millis() || str::from_utf8(&value).is_ok_and(is_holder_name)
+    }
+
     pub(crate) fn decode(&self) -> Result<SavedKey, String> {
         let json: ValueJson = serde_json::from_slice(&self.json).map_err(|error| error.to_string())?;
         let value = decode_value(json.value, json.value_base64)?;
@@ -69,7 +80,7 @@ pub(super) struct BatchWriter<'a> {
     pub(super) in_use: Option<&'a InUse>,
     /// Decide about each key, and write nothing.
     pub(super) is_dry_run: bool,
-    /// A key with a time to live in the file overwrites no key.
+    /// A key of the file that may be a lock overwrites no key.
     pub(super) may_have_old_locks: bool,
     /// Without this, each key is written only if it is absent.
     pub(super) may_overwrite: bool,
@@ -86,13 +97,12 @@ impl BatchWriter<'_> {
         let mut existing = BTreeMap::new();
         if let Some(in_use) = self.in_use {
             let keys = batch.iter().map(|line| line.key.as_str()).collect();
-            existing = in_use.existing(client, &keys)?;
+            existing = in_use.usage(client, &keys)?;
         }
 
         let mut selected = Vec::new();
         for line in batch {
-            let has_ttl_now = existing.get(&line.key).map(|listed| listed.ttl.is_some());
-            let decision = self.decide(&line, has_ttl_now);
+            let decision = self.decide(&line, existing.get(&line.key).copied());
             if self.is_dry_run || matches!(decision, Decision::Skip(_)) {
                 done.push((line, decision));
             } else {
@@ -102,18 +112,18 @@ impl BatchWriter<'_> {
         self.write(client, selected, done)
     }
 
-    /// `has_ttl_now` is `None` if the key does not exist.
-    fn decide(self, line: &KeyLine, has_ttl_now: Option<bool>) -> Decision {
+    /// `usage` is `None` if the key does not exist.
+    fn decide(self, line: &KeyLine, usage: Option<Usage>) -> Decision {
         if let Some(in_use) = self.in_use
             && let Some(reason) = in_use.reason_to_skip(&line.key)
         {
             return Decision::Skip(reason);
         }
 
-        let Some(has_ttl_now) = has_ttl_now else { return Decision::Create };
-        let may_be_old_lock = self.may_have_old_locks && line.has_ttl;
-        if has_ttl_now {
-            Decision::Skip(Skip::HasTtl)
+        let Some(usage) = usage else { return Decision::Create };
+        let may_be_old_lock = self.may_have_old_locks && line.may_be_lock();
+        if usage.may_be_held(LOCK_TTL_MAX) {
+            Decision::Skip(Skip::Held(usage))
         } else if may_be_old_lock || !self.may_overwrite {
             Decision::Skip(Skip::Exists)
         } else {
@@ -210,7 +220,10 @@ mod tests {
         for may_overwrite in [false, true] {
             let writer =
                 BatchWriter { in_use: None, is_dry_run: false, may_have_old_locks: false, may_overwrite };
-            assert_eq!(matches!(writer.decide(&line(1), Some(false)), Decision::Overwrite), may_overwrite);
+            assert_eq!(
+                matches!(writer.decide(&line(1), Some(Usage::Permanent)), Decision::Overwrite),
+                may_overwrite
+            );
 
             let small = writer.request(&[(line(1), Decision::Create)]).expect("a key");
             let body: serde_json::Value = serde_json::from_slice(&small.body).expect("JSON");

@@ -5,8 +5,8 @@
 //! restore knows of single tools.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use serde::Deserialize;
 use serde_json::Value;
 
 use crate::api::tools::live_keys::{Directories, LIVE_KEYS, Locks, ToolKeys};
@@ -14,8 +14,12 @@ use crate::cli::admin::founding::fetch_after_founding;
 use crate::cli::client::Client;
 use crate::cli::client::request::{KEYS_PATH, Request, key_path};
 use crate::cli::failure::Failure;
-use crate::cli::keys::listing::{PageJson, each_page};
+use crate::cli::keys::listing::{ListedJson, PageJson, each_page, range_of};
+use crate::cli::lock::usage::{Usage, find_usage};
 use crate::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX};
+
+/// A key that expires within this time may be a lock that was taken with curl.
+pub(super) const LOCK_TTL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Why a key of the backup is not written.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -24,21 +28,10 @@ pub(crate) enum Skip {
     Lock { reason: &'static str },
     /// The key is in this directory of a tool, which has a live member.
     LiveDirectory { directory: String, reason: &'static str },
-    /// The key has a time to live now.
-    HasTtl,
+    /// A client holds the key, or may hold it.
+    Held(Usage),
     /// The key exists, and its line may only create it.
     Exists,
-}
-
-/// A key of a listing.
-#[derive(Deserialize, Debug)]
-pub(crate) struct ListedJson {
-    key: String,
-    pub(crate) revision: u64,
-    pub(crate) size: u64,
-    pub(crate) ttl: Option<u64>,
-    pub(crate) writer: Option<String>,
-    pub(crate) written: Option<String>,
 }
 
 /// What uses the keys with a prefix, in a cluster that has keys.
@@ -81,14 +74,7 @@ impl InUse {
         keys: &BTreeSet<&str>,
     ) -> Result<BTreeMap<String, ListedJson>, Failure> {
         let mut existing = BTreeMap::new();
-        let Some(first) = keys.first() else { return Ok(existing) };
-        let last = keys.last().expect("there is a first key");
-
-        let mut request = listing(&self.prefix).parameter("start", first);
-        // The end is exclusive, and may be no longer than a key.
-        if last.len() < KEY_BYTES_MAX {
-            request = request.parameter("end", format!("{last} "));
-        }
+        let Some(request) = range_of(&self.prefix, keys) else { return Ok(existing) };
         each_page(client, request, |page: PageJson<ListedJson>| {
             for listed in page.keys {
                 if keys.contains(listed.key.as_str()) {
@@ -98,6 +84,15 @@ impl InUse {
             Ok(())
         })?;
         Ok(existing)
+    }
+
+    /// Like [`InUse::existing`], with the usage of each key.
+    pub(crate) fn usage(
+        &self,
+        client: &mut Client,
+        keys: &BTreeSet<&str>,
+    ) -> Result<BTreeMap<String, Usage>, Failure> {
+        find_usage(client, &self.prefix, keys)
     }
 
     /// Why this key is never written, whether or not it exists now.

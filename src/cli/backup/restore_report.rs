@@ -21,8 +21,8 @@ pub(crate) struct Task {
     pub(crate) unfinished: &'static str,
     /// The option with which a second run finishes the work.
     pub(crate) continuation: &'static str,
-    /// A key with a time to live in the file may be a lock that was released since. So it overwrites no key,
-    /// and is named when it is created.
+    /// A key with a time to live in the file may be a lock that was released since. So it is named when it
+    /// is created, and overwrites no key if it looks like a lock.
     pub(crate) may_have_old_locks: bool,
     /// Without this, a key that another client creates meanwhile keeps its value.
     pub(crate) may_overwrite: bool,
@@ -81,7 +81,8 @@ impl Report {
         }
 
         match decision {
-            Decision::Create | Decision::Overwrite => self.count_written(line),
+            Decision::Create => self.count_created(line),
+            Decision::Overwrite => self.written += 1,
             Decision::Skip(reason) => self.skip(&line.key, reason),
         }
         Ok(())
@@ -100,7 +101,7 @@ impl Report {
     }
 
     /// Counts the key, and names it if it may be a lock that its holder has released since the backup.
-    fn count_written(&mut self, line: &KeyLine) {
+    fn count_created(&mut self, line: &KeyLine) {
         self.written += 1;
         if !self.task.may_have_old_locks || !self.is_in_use || !line.has_ttl {
             return;
@@ -129,11 +130,9 @@ impl Report {
 
         let warning = match reason {
             Skip::Lock { reason } => format!("skipping {key}: {reason}"),
-            Skip::HasTtl => format!(
-                "skipping {key}: it exists and has a time to live, as locks do. To {} it, delete it \
-                 first",
-                self.task.name
-            ),
+            Skip::Held(usage) => {
+                format!("skipping {key}: {usage}. To {} it, delete it first", self.task.name)
+            }
             Skip::Exists if self.task.may_overwrite => format!(
                 "skipping {key}: it exists, and its copy in the file has a time to live, as locks do. To {} \
                  it, delete it first",

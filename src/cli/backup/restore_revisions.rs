@@ -48,7 +48,12 @@ pub(crate) fn advance_revision(client: &Client, first: u64, target: u64) -> Resu
             let mut client = client.another();
             // Only the first thread prints messages.
             client.notice.is_off = number > 0;
-            writers.push(scope.spawn(move || gap.close(client)));
+            match thread::Builder::new().spawn_scoped(scope, move || gap.close(client)) {
+                Ok(writer) => writers.push(writer),
+                Err(error) if writers.is_empty() => return vec![Err(Failure::no_thread(&error))],
+                // Fewer writers only take longer.
+                Err(_) => break,
+            }
         }
         writers.into_iter().map(|writer| writer.join().expect("a panic aborts the process")).collect()
     });

@@ -7,6 +7,8 @@ use std::collections::VecDeque;
 use std::thread::{self, Scope, ScopedJoinHandle};
 use std::time::Duration;
 
+use rustix::process::{Resource, getrlimit};
+
 use crate::cli::backup::restore_batch::{BatchWriter, Decision, KeyLine};
 use crate::cli::backup::restore_in_use::InUse;
 use crate::cli::backup::restore_report::{Report, Task};
@@ -17,6 +19,8 @@ use crate::cli::process::boot_time::BootTime;
 
 /// Most batches in flight. Each needs a connection.
 const BATCHES_IN_FLIGHT_MAX: usize = 16;
+/// Open files that the command needs besides the connections of its batches.
+const OTHER_FILES_MAX: u64 = 16;
 /// A batch is slow if it takes longer than this, or than its share of the timeout.
 const QUICK_MAX: Duration = Duration::from_secs(1);
 
@@ -30,7 +34,7 @@ pub(crate) fn write_keys(
     task: Task,
 ) -> Result<u64, Failure> {
     let window = Window::new(client.timeout);
-    let mut others: Vec<Client> = (1..BATCHES_IN_FLIGHT_MAX).map(|_| client.sibling()).collect();
+    let mut others: Vec<Client> = (1..connections_max()).map(|_| client.sibling()).collect();
     // The client that has a connection is taken first.
     let mut idle_clients: Vec<&mut Client> = others.iter_mut().collect();
     idle_clients.push(client);
@@ -55,6 +59,12 @@ pub(crate) fn write_keys(
         sent.and(received)?;
         Ok(pipeline.report.finish())
     })
+}
+
+/// The connections that fit within `ulimit -n`. Idle ones stay open, so waiting for a free file is no help.
+fn connections_max() -> usize {
+    let files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    files_max.saturating_sub(OTHER_FILES_MAX).clamp(1, BATCHES_IN_FLIGHT_MAX as u64) as usize
 }
 
 /// How many batches may be in flight. Where a link or a disk is the limit, further batches only wait for each
@@ -131,18 +141,20 @@ impl Pipeline<'_, '_> {
         if may_repeat_key || is_large {
             self.receive_all()?;
         }
-        while self.in_flight.len() >= self.window.size {
+        while self.in_flight.len() >= self.window.size || self.idle_clients.is_empty() {
             self.receive_oldest()?;
         }
 
         let writer = self.writer;
-        let client = self.idle_clients.pop().expect("there is a client for each batch of the window");
-        self.in_flight.push_back(self.scope.spawn(move || {
+        let client = self.idle_clients.pop().expect("the loop has waited for one");
+        let spawned = thread::Builder::new().spawn_scoped(self.scope, move || {
             let begun = BootTime::now();
             let mut done = Vec::new();
             let result = writer.restore(client, batch, &mut done);
             FinishedBatch { client, done, result, took: begun.elapsed() }
-        }));
+        });
+        let thread = spawned.map_err(|error| self.report.task.interrupted_by(&Failure::no_thread(&error)))?;
+        self.in_flight.push_back(thread);
         Ok(())
     }
 

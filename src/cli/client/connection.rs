@@ -167,6 +167,25 @@ impl Connection {
         Ok(head)
     }
 
+    /// Sends a request without its body, so that it has no effect. The status is 100 if the node would read
+    /// the body (RFC 9110, section 10.1.1).
+    pub(crate) fn offer(
+        mut self,
+        endpoint: &Endpoint,
+        request: Request,
+        timeout: Duration,
+    ) -> io::Result<ReplyHead> {
+        assert!(!request.body.is_empty(), "without a body, the request would be complete");
+        let request = request.header("Expect", "100-continue");
+        let bytes = encode(endpoint, &request, timeout)?;
+
+        self.set_silence(timeout)?;
+        let stream = self.stream.get_mut();
+        stream.write_all(&bytes[..bytes.len() - request.body.len()])?;
+        stream.flush()?;
+        self.read_any_head()
+    }
+
     /// Sends a small request `count` times before it reads the replies. Returns their bodies, whatever their
     /// status.
     pub(crate) fn pipeline(
@@ -195,11 +214,7 @@ impl Connection {
     /// 15.2).
     fn read_head(&mut self) -> io::Result<ReplyHead> {
         for _ in 0..=INTERIM_HEADS_MAX {
-            let mut bytes = Vec::new();
-            while !bytes.ends_with(b"\r\n\r\n") {
-                self.read_line(&mut bytes)?;
-            }
-            let head = ReplyHead::parse(&bytes)?;
+            let head = self.read_any_head()?;
             if !matches!(head.status, 100..200) {
                 return Ok(head);
             }
@@ -207,11 +222,19 @@ impl Connection {
         Err(malformed("too many interim responses; is this the user_port?"))
     }
 
+    fn read_any_head(&mut self) -> io::Result<ReplyHead> {
+        let mut bytes = Vec::new();
+        while !bytes.ends_with(b"\r\n\r\n") {
+            self.read_line(&mut bytes)?;
+        }
+        ReplyHead::parse(&bytes)
+    }
+
     /// Appends a line to `bytes`, up to the size limit of a head.
     fn read_line(&mut self, bytes: &mut Vec<u8>) -> io::Result<()> {
         let space = REQUEST_HEAD_BYTES_MAX.saturating_sub(bytes.len());
-        (&mut self.stream).take(space as u64).read_until(b'\n', bytes)?;
-        if bytes.ends_with(b"\n") {
+        let count = (&mut self.stream).take(space as u64).read_until(b'\n', bytes)?;
+        if count > 0 && bytes.ends_with(b"\n") {
             Ok(())
         } else if bytes.len() >= REQUEST_HEAD_BYTES_MAX {
             Err(malformed("the response head is too long; is this the user_port?"))
@@ -227,8 +250,7 @@ impl Connection {
         match httparse::parse_chunk_size(&line) {
             Ok(httparse::Status::Complete((_, 0))) => {
                 // Keva sends no trailers, but a proxy might.
-                while line != b"\r\n" {
-                    line.clear();
+                while !line.ends_with(b"\n\r\n") {
                     self.read_line(&mut line)?;
                 }
                 Ok(BodyRest::Bytes(0))
@@ -439,6 +461,10 @@ mod tests {
         let endless = format!("HTTP/1.1 200 OK\r\nA: {}", "x".repeat(REQUEST_HEAD_BYTES_MAX));
         let rows = [
             (String::new(), cut),
+            ("HTTP/1.1 200 OK\r\n".into(), cut),
+            ("not a web server\n".into(), cut),
+            ("\n".repeat(REQUEST_HEAD_BYTES_MAX + 1), "head is too long"),
+            (format!("{chunked}0\r\n{}", "A: b\r\n".repeat(REQUEST_HEAD_BYTES_MAX)), "head is too long"),
             ("HTTP/1.1 200 OK\r\nContent-".into(), cut),
             ("HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nab".into(), cut),
             ("HTTP/1.1 200 OK\r\nContent-Length: x\r\n\r\nab".into(), "invalid Content-Length"),

@@ -17,6 +17,8 @@ const PASSING: [&str; 4] = ["is-needed", "nodes-too-old", "authentication-off", 
 pub(crate) const UNAUTHORIZED: u16 = 401;
 /// The status for a condition that is false.
 pub(crate) const CONDITION_FAILED: u16 = 412;
+/// The status for a value that is too large.
+pub(crate) const TOO_LARGE: u16 = 413;
 /// The status for a full disk, and for the limit of memory.
 pub(crate) const FULL: u16 = 507;
 /// What to do about a node that does not know a request of format level 3.

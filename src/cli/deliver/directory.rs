@@ -11,8 +11,8 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, CWD, Mode, OFlags, XattrFlags};
-use rustix::fs::{fgetxattr, fremovexattr, fsetxattr, linkat, mkdirat, openat, renameat, unlinkat};
+use rustix::fs::{AtFlags, CWD, Mode, OFlags, StatxAttributes, StatxFlags, XattrFlags};
+use rustix::fs::{fgetxattr, fremovexattr, fsetxattr, linkat, mkdirat, openat, renameat, statx, unlinkat};
 use rustix::io::Errno;
 
 use crate::cli::failure::Failure;
@@ -22,8 +22,10 @@ use crate::util::files::sync;
 
 /// Git's own files, which are neither pushed, written nor deleted.
 pub(super) const GIT_FOLDER: &str = ".git";
-/// The name of a new file, until it takes the place of the old one.
-pub(super) const TEMP_NAME: &str = ".keva-pull";
+/// The folder at the top of a volume that belongs to `fsck`. Only root can read it.
+pub(super) const LOST_AND_FOUND: &str = "lost+found";
+/// With a number, the name of a new file or folder until it is put in its place.
+const TEMP_NAME: &str = ".keva-pull";
 /// Most files and folders in a scan. With more, the directory is probably the wrong one.
 const SCAN_ENTRIES_MAX: usize = 1_000_000;
 /// The umask takes permissions away from these.
@@ -35,6 +37,21 @@ const KEPT_MODE_BITS: u32 = 0o777;
 const ACCESS_LIST: &str = "system.posix_acl_access";
 /// Longest extended attribute on Linux.
 const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
+
+pub(super) fn temp_name(number: usize) -> String {
+    format!("{TEMP_NAME}-{number}")
+}
+
+/// Earlier releases used the name without a number.
+pub(super) fn is_temp_name(name: &str) -> bool {
+    let Some(rest) = name.strip_prefix(TEMP_NAME) else { return false };
+    rest.is_empty() || rest.strip_prefix('-').is_some_and(|number| number.parse::<usize>().is_ok())
+}
+
+/// Whether the path is, or is in, what a pull has written aside.
+pub(super) fn is_temporary(path: &Path) -> bool {
+    path.iter().filter_map(OsStr::to_str).any(is_temp_name)
+}
 
 /// What a name in a directory stands for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -71,6 +88,17 @@ impl Kind {
 
 /// Paths below a directory. A folder comes directly before its content.
 pub(super) type Tree = BTreeMap<PathBuf, Kind>;
+
+/// A file to write.
+pub(super) struct NewFile<'a> {
+    /// Where it belongs.
+    pub(super) path: &'a Path,
+    pub(super) content: &'a [u8],
+    /// A file is there, whose permissions it gets.
+    pub(super) replaces: bool,
+    /// The mode that the user has asked for.
+    pub(super) mode: Option<u32>,
+}
 
 /// An open directory. The paths of its methods are relative, and have no `.` or `..`.
 pub(super) struct Directory {
@@ -130,10 +158,49 @@ impl Directory {
         Ok(bytes)
     }
 
-    /// Creates or replaces a file in one step. Its folder must exist.
-    pub(super) fn write(&self, path: &Path, content: &[u8]) -> Result<(), Failure> {
-        let written = self.parent(path).and_then(|(folder, name)| replace(&folder, name, content));
-        written.map_err(|error| self.failure("write", path, &error))
+    /// The permissions of a file.
+    pub(super) fn mode(&self, path: &Path) -> Result<u32, Failure> {
+        let metadata = self.full_path(path).symlink_metadata();
+        Ok(metadata.map_err(|error| self.failure("read", path, &error))?.mode() & KEPT_MODE_BITS)
+    }
+
+    /// Whether a file system, or a part of one, is mounted at this path.
+    pub(super) fn is_mount(&self, path: &Path) -> bool {
+        let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::NO_AUTOMOUNT;
+        if let Ok(status) = statx(&self.handle, path, flags, StatxFlags::empty())
+            && status.stx_attributes_mask.contains(StatxAttributes::MOUNT_ROOT)
+        {
+            return status.stx_attributes.contains(StatxAttributes::MOUNT_ROOT);
+        }
+
+        // Before Linux 5.8, only the device tells. On an overlay, that of a file differs anyway.
+        let Ok(inner) = self.full_path(path).symlink_metadata() else { return false };
+        inner.is_dir() && self.handle.metadata().is_ok_and(|top| top.dev() != inner.dev())
+    }
+
+    /// Writes a file at the free path `temp`, whose folder must exist.
+    pub(super) fn write_aside(&self, new: &NewFile<'_>, temp: &Path) -> Result<(), Failure> {
+        let failure = |error| self.failure("write", new.path, &error);
+        let mut old = None;
+        if new.replaces {
+            let (folder, name) = self.parent(new.path).map_err(failure)?;
+            old = Some(open_existing(&folder, name).map_err(failure)?);
+        }
+
+        let (folder, name) = self.parent(temp).map_err(failure)?;
+        if write_unnamed(&folder, name, new, old.as_ref()).is_ok() {
+            return Ok(());
+        }
+        // Some file systems have no files without a name. Other errors occur in the second attempt, too.
+        write_named(&folder, name, new, old.as_ref()).map_err(failure)
+    }
+
+    /// Gives `temp` the name of `path`, in one step. Both are in the same folder.
+    pub(super) fn rename(&self, temp: &Path, path: &Path) -> Result<(), Failure> {
+        let temp_name = temp.file_name().expect("the path ends with a name");
+        let renamed =
+            self.parent(path).and_then(|(folder, name)| Ok(renameat(&folder, temp_name, &folder, name)?));
+        renamed.map_err(|error| self.failure("write", path, &error))
     }
 
     pub(super) fn create_folder(&self, path: &Path) -> Result<(), Failure> {
@@ -155,6 +222,10 @@ impl Directory {
     pub(super) fn sync_folder(&self, path: &Path) -> Result<(), Failure> {
         let synced = self.open_folder(path).and_then(|folder| sync(&folder));
         synced.map_err(|error| self.failure("sync", path, &error))
+    }
+
+    pub(super) fn full_path(&self, path: &Path) -> PathBuf {
+        self.path.join(path)
     }
 
     /// A path as the user knows it.
@@ -190,59 +261,37 @@ fn open_existing(folder: &File, name: &OsStr) -> io::Result<File> {
     Ok(openat(folder, name, flags, Mode::empty())?.into())
 }
 
-fn replace(folder: &File, name: &OsStr, content: &[u8]) -> io::Result<()> {
-    let old = match open_existing(folder, name) {
-        Ok(file) => Some(file),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        Err(error) => return Err(error),
-    };
-    let remove_temp = || unlinkat(folder, TEMP_NAME, AtFlags::empty());
-
-    // A pull that was killed may have left it. If it stays, the next step says so.
-    let _ = remove_temp();
-    let mut written = write_unnamed(folder, content, old.as_ref());
-    if written.is_err() {
-        // Some file systems have no files without a name. Other errors occur in the second attempt, too.
-        written = write_named(folder, content, old.as_ref());
-    }
-
-    let replaced = written.and_then(|()| Ok(renameat(folder, TEMP_NAME, folder, name)?));
-    if replaced.is_err() {
-        // It may not exist.
-        let _ = remove_temp();
-    }
-    replaced
-}
-
 /// Creates the temporary file. It gets its name only when it is whole, so even `kill -9` leaves no part.
-fn write_unnamed(folder: &File, content: &[u8], old: Option<&File>) -> io::Result<()> {
+fn write_unnamed(folder: &File, name: &OsStr, new: &NewFile<'_>, old: Option<&File>) -> io::Result<()> {
     let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
     let file = File::from(openat(folder, ".", flags, FILE_MODE)?);
-    fill(&file, content, old)?;
+    fill(&file, new, old)?;
 
     let unnamed = format!("/proc/self/fd/{}", file.as_raw_fd());
-    Ok(linkat(CWD, unnamed, folder, TEMP_NAME, AtFlags::SYMLINK_FOLLOW)?)
+    Ok(linkat(CWD, unnamed, folder, name, AtFlags::SYMLINK_FOLLOW)?)
 }
 
-fn write_named(folder: &File, content: &[u8], old: Option<&File>) -> io::Result<()> {
+fn write_named(folder: &File, name: &OsStr, new: &NewFile<'_>, old: Option<&File>) -> io::Result<()> {
     let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC;
-    // The old file may be a secret, so no other user may open the new one first.
-    let mode = if old.is_some() { Mode::RUSR | Mode::WUSR } else { FILE_MODE };
-    fill(&File::from(openat(folder, TEMP_NAME, flags, mode)?), content, old)
+    // It may be a secret, so no other user may open it first.
+    let mode = if old.is_some() || new.mode.is_some() { Mode::RUSR | Mode::WUSR } else { FILE_MODE };
+    fill(&File::from(openat(folder, name, flags, mode)?), new, old)
 }
 
-fn fill(mut file: &File, content: &[u8], old: Option<&File>) -> io::Result<()> {
+fn fill(mut file: &File, new: &NewFile<'_>, old: Option<&File>) -> io::Result<()> {
     if let Some(old) = old {
-        keep_permissions(file, old)?;
+        keep_permissions(file, old, new.mode)?;
+    } else if let Some(mode) = new.mode {
+        file.set_permissions(Permissions::from_mode(mode))?;
     }
 
-    file.write_all(content)?;
+    file.write_all(new.content)?;
     // Otherwise a power cut could leave the new name with half of the content.
     sync(file)
 }
 
-/// Lets no user read `file` who could not read `old`, or fails.
-fn keep_permissions(file: &File, old: &File) -> io::Result<()> {
+/// Lets no user read `file` who could not read `old`, or fails. `mode` replaces that of `old`.
+fn keep_permissions(file: &File, old: &File, mode: Option<u32>) -> io::Result<()> {
     let wanted = old.metadata()?;
     if file.metadata()?.gid() != wanted.gid() {
         fchown(file, None, Some(wanted.gid())).map_err(|error| {
@@ -258,7 +307,7 @@ fn keep_permissions(file: &File, old: &File) -> io::Result<()> {
         Err(error) => return Err(error.into()),
     }
 
-    let mode = wanted.mode() & KEPT_MODE_BITS;
+    let mode = mode.unwrap_or(wanted.mode() & KEPT_MODE_BITS);
     if file.metadata()?.mode() & KEPT_MODE_BITS != mode {
         file.set_permissions(Permissions::from_mode(mode))?;
     }
@@ -272,6 +321,10 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
+
+    fn replacement(path: &Path) -> NewFile<'_> {
+        NewFile { path, content: b"new", replaces: true, mode: None }
+    }
 
     /// As if the links had appeared after the scan.
     #[test]
@@ -287,11 +340,13 @@ mod tests {
         let directory = Directory::open(inside.path()).expect("it exists");
         for path in ["folder/secret", "file"].map(Path::new) {
             assert!(directory.read(path, 9).is_err());
-            assert!(directory.write(path, b"new").is_err());
+            assert!(directory.write_aside(&replacement(path), Path::new("temp")).is_err());
         }
         assert!(directory.create_folder(Path::new("folder/new")).is_err());
         assert!(directory.remove(Path::new("folder/secret"), Kind::File).is_err());
-        assert_eq!(directory.write(Path::new("other"), b"new"), Ok(()));
+        let other = NewFile { replaces: false, ..replacement(Path::new("other")) };
+        assert!(directory.write_aside(&other, Path::new(TEMP_NAME)).is_err());
+        assert_eq!(directory.write_aside(&other, Path::new("temp")), Ok(()));
 
         assert_eq!(fs::read_dir(outside.path()).expect("it exists").count(), 1);
         assert_eq!(fs::read(&secret).expect("it exists"), b"old");
@@ -317,7 +372,9 @@ mod tests {
         let set = fsetxattr(&old, ACCESS_LIST, &list, XattrFlags::empty());
         // A file system without lists must work, too.
         assert!(matches!(set, Ok(()) | Err(Errno::OPNOTSUPP)), "{set:?}");
-        Directory::open(scratch.path()).expect("it exists").write(Path::new("secret"), b"").expect("space");
+        let directory = Directory::open(scratch.path()).expect("it exists");
+        directory.write_aside(&replacement(Path::new("secret")), Path::new("temp")).expect("space");
+        directory.rename(Path::new("temp"), Path::new("secret")).expect("both exist");
 
         let mut kept = vec![0; list.len()];
         let read = fgetxattr(File::open(path).expect("it exists"), ACCESS_LIST, &mut kept);
@@ -332,7 +389,8 @@ mod tests {
             old.set_permissions(Permissions::from_mode(0o4750)).expect("it is ours");
 
             let folder = File::open(scratch.path()).expect("it exists");
-            write(&folder, b"new", Some(&old)).expect("there is space");
+            write(&folder, TEMP_NAME.as_ref(), &replacement(Path::new("old")), Some(&old))
+                .expect("there is space");
             let temp = scratch.path().join(TEMP_NAME);
             assert_eq!(fs::read(&temp).expect("it has its name"), b"new");
             assert_eq!(temp.metadata().expect("it exists").mode() & 0o7777, 0o750);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::cli::deliver::directory::{GIT_FOLDER, TEMP_NAME};
+use crate::cli::deliver::directory::{GIT_FOLDER, is_temp_name};
 use crate::cli::deliver::prefix::Entry;
 use crate::cli::failure::Failure;
 use crate::cli::process::table::quoted;
@@ -42,7 +42,7 @@ fn problem_of_part(part: &str) -> Option<String> {
         Some(String::from("it ends with a slash, or has two in a row"))
     } else if part == "." || part == ".." {
         Some(format!("it has the part \"{part}\""))
-    } else if part.eq_ignore_ascii_case(GIT_FOLDER) || part == TEMP_NAME {
+    } else if part.eq_ignore_ascii_case(GIT_FOLDER) || is_temp_name(part) {
         // Git runs programs that its folder names, and some file systems ignore case.
         Some(format!("keva never writes {part}"))
     } else if part.contains('\0') {

@@ -2,10 +2,14 @@
 
 mod directory;
 pub(super) mod env;
+mod exclude;
 mod file_names;
 mod prefix;
 pub(super) mod pull;
+mod pull_guard;
 mod pull_plan;
+mod pull_writer;
 pub(super) mod push;
+mod push_files;
 mod report;
 mod variables;

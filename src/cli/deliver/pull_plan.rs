@@ -1,22 +1,31 @@
-//! Finds what makes a directory equal to the keys, and does it. Every conflict shows before the first write.
+//! Finds what makes a directory equal to the keys. Every conflict shows before the first write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use crate::cli::deliver::directory::{Directory, GIT_FOLDER, Kind, TEMP_NAME, Tree};
+use crate::cli::deliver::directory::{
+    Directory, GIT_FOLDER, Kind, LOST_AND_FOUND, NewFile, Tree, is_temporary,
+};
 use crate::cli::deliver::prefix::Entry;
 use crate::cli::deliver::report::{Action, Report};
 use crate::cli::failure::Failure;
-use crate::cli::process::progress::Progress;
 
-/// The steps of a pull, in their order.
+/// The changes of a pull.
 #[derive(Default)]
 pub(super) struct PullPlan<'a> {
-    /// A folder comes after its content.
-    removals: Vec<(PathBuf, Kind)>,
-    new_folders: Vec<&'a Path>,
-    writes: Vec<Entry<'a>>,
+    /// What a killed pull has left.
+    pub(super) leftovers: Tree,
+    /// A folder comes before those in it.
+    pub(super) new_folders: Vec<&'a Path>,
+    pub(super) writes: Vec<NewFile<'a>>,
+    /// What is deleted because a key needs its name.
+    pub(super) obstacles: Tree,
+    /// All else that is deleted.
+    pub(super) surplus: Tree,
+    /// The mount points in the directory. Nothing is deleted there.
+    pub(super) mounts: BTreeSet<PathBuf>,
     pub(super) report: Report,
+    mode: Option<u32>,
 }
 
 /// The files and folders that the keys need, each with one of its keys.
@@ -28,13 +37,22 @@ impl<'a> PullPlan<'a> {
         entries: &[Entry<'a>],
         directory: Option<&Directory>,
         deletes: bool,
+        mode: Option<u32>,
     ) -> Result<PullPlan<'a>, Failure> {
         let wanted = wanted(entries);
-        let mut plan = PullPlan::default();
+        let mut plan = PullPlan { mode, ..PullPlan::default() };
         let mut tree = Tree::new();
         if let Some(directory) = directory {
-            tree = directory.scan(|folder| deletes || wanted.contains_key(folder))?;
-            plan.add_removals(&mut tree, &wanted, deletes);
+            tree = directory.scan(|folder| {
+                wanted.contains_key(folder)
+                    || is_temporary(folder)
+                    || (deletes && may_empty(directory, folder))
+            })?;
+            plan.leftovers = tree.extract_if(.., |path, _| is_temporary(path)).collect();
+            if deletes {
+                plan.mounts = tree.keys().filter(|path| directory.is_mount(path)).cloned().collect();
+                plan.add_removals(&mut tree, &wanted);
+            }
         }
 
         for (path, (kind, entry)) in wanted {
@@ -42,8 +60,11 @@ impl<'a> PullPlan<'a> {
                 None if kind == Kind::Folder => plan.new_folders.push(path),
                 None => plan.add_write(Action::Create, entry),
                 Some((directory, found)) if *found != kind => {
-                    let advice =
-                        if deletes { "it holds .git: move it" } else { "remove that, or use --delete" };
+                    let advice = if deletes {
+                        "it holds .git, or belongs to another file system: move it"
+                    } else {
+                        "remove that, or use --delete"
+                    };
                     return Err(entry.failure(&format!(
                         "needs {} at {}, which is {}; {advice}",
                         kind.text(),
@@ -58,66 +79,69 @@ impl<'a> PullPlan<'a> {
         Ok(plan)
     }
 
-    /// Takes out of `tree` what a killed pull has left, and with `deletes` all that is not wanted.
-    fn add_removals(&mut self, tree: &mut Tree, wanted: &Wanted<'_>, deletes: bool) {
-        let git_folders = tree.keys().filter(|path| path.ends_with(GIT_FOLDER));
-        let kept: BTreeSet<PathBuf> =
-            git_folders.flat_map(|path| path.ancestors()).map(Path::to_owned).collect();
+    /// Takes out of `tree` all that is not wanted.
+    fn add_removals(&mut self, tree: &mut Tree, wanted: &Wanted<'_>) {
+        let mut kept = BTreeSet::new();
+        for path in tree.keys() {
+            let is_mounted = path.ancestors().any(|folder| self.mounts.contains(folder));
+            if is_mounted || path.ends_with(GIT_FOLDER) || path.starts_with(LOST_AND_FOUND) {
+                kept.extend(path.ancestors().map(Path::to_owned));
+            }
+        }
         let is_surplus = |path: &PathBuf, found: &mut Kind| {
-            let is_leftover = path.ends_with(TEMP_NAME) && *found == Kind::File;
             let is_wanted = wanted.get(path.as_path()).is_some_and(|(kind, _)| kind == found);
-            is_leftover || (deletes && !is_wanted && !kept.contains(path))
+            !is_wanted && !kept.contains(path)
         };
 
+        // Where a file system ignores case, a late deletion of the old name would hit the new file.
+        let folded = |path: &Path| path.to_string_lossy().to_lowercase();
+        let needed_names: BTreeSet<String> = wanted.keys().map(|path| folded(path)).collect();
         for (path, kind) in tree.extract_if(.., is_surplus) {
-            if kind != Kind::Folder && !path.ends_with(TEMP_NAME) {
+            if kind != Kind::Folder {
                 self.report.actions.push((Action::Delete, path.to_string_lossy().into_owned()));
             }
-            self.removals.push((path, kind));
+            let is_in_obstacle = path.parent().is_some_and(|folder| self.obstacles.contains_key(folder));
+            if is_in_obstacle || needed_names.contains(&folded(&path)) {
+                self.obstacles.insert(path, kind);
+            } else {
+                self.surplus.insert(path, kind);
+            }
         }
-        self.removals.reverse();
     }
 
     fn compare(&mut self, directory: &Directory, entry: Entry<'a>) -> Result<(), Failure> {
-        let content = directory.read(Path::new(entry.name), entry.value.len())?;
-        if content == entry.value {
+        let path = Path::new(entry.name);
+        let has_mode = self.mode.is_none() || self.mode == Some(directory.mode(path)?);
+        if has_mode && directory.read(path, entry.value.len())? == entry.value {
             self.report.unchanged += 1;
-        } else {
-            self.add_write(Action::Change, entry);
+            return Ok(());
         }
+
+        if directory.is_mount(path) {
+            let shown = directory.shown(path);
+            return Err(
+                entry.failure(&format!("cannot replace {shown}, which is mounted; mount its folder instead"))
+            );
+        }
+        self.add_write(Action::Change, entry);
         Ok(())
     }
 
     fn add_write(&mut self, action: Action, entry: Entry<'a>) {
         self.report.actions.push((action, entry.name.to_owned()));
-        self.writes.push(entry);
+        let replaces = action == Action::Change;
+        self.writes.push(NewFile {
+            path: Path::new(entry.name),
+            content: entry.value,
+            replaces,
+            mode: self.mode,
+        });
     }
+}
 
-    pub(super) fn execute(&self, directory: &Directory) -> Result<(), Failure> {
-        let mut touched_folders = BTreeSet::new();
-        for (path, kind) in &self.removals {
-            directory.remove(path, *kind)?;
-            touched_folders.remove(path.as_path());
-            touched_folders.extend(path.parent());
-        }
-        for path in &self.new_folders {
-            directory.create_folder(path)?;
-            touched_folders.extend(path.parent());
-        }
-
-        let mut progress = Progress::start("writing files");
-        for (done, entry) in (0..).zip(&self.writes) {
-            progress.report(done, self.writes.len() as u64);
-            let path = Path::new(entry.name);
-            directory.write(path, entry.value)?;
-            touched_folders.extend(path.parent());
-        }
-
-        for folder in touched_folders {
-            directory.sync_folder(folder)?;
-        }
-        Ok(())
-    }
+fn may_empty(directory: &Directory, folder: &Path) -> bool {
+    let mut folders = folder.ancestors().filter(|path| !path.as_os_str().is_empty());
+    !folder.starts_with(LOST_AND_FOUND) && !folders.any(|path| directory.is_mount(path))
 }
 
 fn wanted<'a>(entries: &[Entry<'a>]) -> Wanted<'a> {

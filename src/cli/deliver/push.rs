@@ -1,44 +1,48 @@
 //! `keva push`.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
 
+use crate::cli::backup::restore_in_use::lock_reason;
 use crate::cli::client::Client;
 use crate::cli::client::batch::{Batch, OPERATION_BYTES_MAX, large_put, put_operation, transaction};
+use crate::cli::client::reply::TOO_LARGE;
 use crate::cli::client::request::Request;
-use crate::cli::deliver::directory::{Directory, GIT_FOLDER, Kind, TEMP_NAME};
 use crate::cli::deliver::file_names::{check_folders, check_names};
-use crate::cli::deliver::prefix::{Entry, Prefix};
+use crate::cli::deliver::prefix::Entry;
+use crate::cli::deliver::push_files::{FileSelection, Files};
 use crate::cli::deliver::report::{Action, Report};
 use crate::cli::failure::Failure;
-use crate::cli::keys::key_set::{KeySet, SET_BYTES_MAX};
+use crate::cli::keys::key_set::KeySet;
+use crate::cli::lock::usage::find_usage;
 use crate::cli::process::output::{print_line, warn};
 use crate::cli::process::progress::Progress;
 use crate::cli::process::table::quoted;
-use crate::limits::{KEY_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN, TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX};
+use crate::cli::slips::dry_run::{WriteCheck, too_large};
+use crate::cli::slips::files::CredentialFinder;
+use crate::cli::slips::names::warn_of_empty_prefix;
+use crate::limits::{TRANSACTION_BODY_BYTES_MIN, TRANSACTION_OPERATIONS_MAX};
 
-/// The status for a value that is too large.
-const TOO_LARGE: u16 = 413;
+/// `--delete` leaves a key that expires within this time. It may be a lock that was not renewed yet, and
+/// otherwise it goes by itself.
+const EXPIRES_SOON: Duration = Duration::from_secs(10 * 60);
 
 /// The arguments of `keva push`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = "\
 Each file becomes one key. Only keys that differ are written. Up to 1,000 changes with 1 MiB are one \
 transaction, so other clients see all of them or none; keva warns if a push is larger. Nothing is written if \
-the directory has no files, or has a symbolic link. keva leaves out .git.
+the directory has no files, or has a symbolic link. keva leaves out .git, the cluster's secret and the \
+access file in use. It neither changes nor deletes a key that is in use, such as a held lock.
 
   keva push conf.d nginx/ --delete")]
 pub struct Push {
-    /// The directory with the files
-    directory: PathBuf,
-
-    /// The files become keys that begin with this prefix and a slash
-    #[arg(value_parser = Prefix::parse)]
-    prefix: Prefix,
+    #[command(flatten)]
+    selection: FileSelection,
 
     /// Delete all keys with the prefix that have no file
     #[arg(long)]
@@ -48,9 +52,6 @@ pub struct Push {
     #[arg(long)]
     dry_run: bool,
 }
-
-/// The contents of the files, by key.
-type Files = BTreeMap<String, Vec<u8>>;
 
 /// The write of one key.
 struct Write<'a> {
@@ -78,11 +79,28 @@ impl<'a> Write<'a> {
 impl Push {
     /// Writes the files as keys.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
-        let files = self.read_files()?;
-        let set = KeySet::read(&mut client, &self.prefix.0)?;
-        self.check_result(&files, &set)?;
+        let prefix = &self.selection.prefix.0;
+        warn_of_empty_prefix(prefix);
+        let files = self.selection.read(&CredentialFinder::new(&client))?;
+        let set = KeySet::read(&mut client, prefix)?;
 
-        let (report, writes) = self.compare(&files, &set);
+        let (mut report, mut writes) = self.compare(&files, &set);
+        let spared = self.find_spared(&mut client, &writes, &set)?;
+        writes.retain(|write| !spared.contains(write.key));
+        report.actions.retain(|(_, key)| !spared.contains(key.as_str()));
+        report.unchanged += spared.len();
+        self.check_result(&files, &set, &writes)?;
+
+        self.selection.warn_of_unused_patterns(&files, &set);
+        files.warn_of_readers(&set);
+        if self.dry_run {
+            let mut check = WriteCheck::new(&mut client);
+            for write in &writes {
+                check.add(write.key, write.value.map_or(0, <[u8]>::len));
+            }
+            check.finish(&client);
+        }
+
         let batches = into_batches(writes);
         if batches.len() > 1 {
             warn(&format!(
@@ -100,86 +118,58 @@ impl Push {
         print_line(text)
     }
 
-    fn read_files(&self) -> Result<Files, Failure> {
-        let shown = quoted(&self.directory.to_string_lossy());
-        let directory = Directory::open(&self.directory).map_err(|error| {
-            Failure::usage(format!(
-                "cannot read the directory {shown}: {error}; name the directory first, then the prefix"
-            ))
-        })?;
-
-        let mut files = Files::new();
-        let mut total_bytes = 0;
-        for (path, kind) in directory.scan(|_| true)? {
-            if kind == Kind::Folder || path.ends_with(GIT_FOLDER) || path.ends_with(TEMP_NAME) {
-                continue;
-            }
-
-            let (key, content) = self.read_file(&directory, &path, kind)?;
-            total_bytes += key.len() + content.len();
-            if total_bytes > SET_BYTES_MAX {
-                let size = SET_BYTES_MAX >> 30;
-                return Err(Failure::failed(format!(
-                    "{shown} has more than {size} GiB; name another directory"
-                )));
-            }
-            files.insert(key, content);
-        }
-
-        if files.is_empty() {
-            let advice = "to delete keys, use keva rm --prefix";
-            return Err(Failure::failed(format!("{shown} has no files, so nothing was changed; {advice}")));
-        }
-        Ok(files)
-    }
-
-    /// The key and the value of a file.
-    fn read_file(
+    /// The keys of these writes that other clients are using. Each is named.
+    fn find_spared<'a>(
         &self,
-        directory: &Directory,
-        path: &Path,
-        kind: Kind,
-    ) -> Result<(String, Vec<u8>), Failure> {
-        let refuse = |problem: &str| Err(Failure::failed(format!("{} {problem}", directory.shown(path))));
-        // A link in a checked-out repository could publish any file of this host.
-        if kind != Kind::File {
-            return refuse(&format!("is {}; remove it, or replace it with a file", kind.text()));
-        }
-        let Some(name) = path.to_str() else { return refuse("has a name that is not UTF-8; rename it") };
+        client: &mut Client,
+        writes: &[Write<'a>],
+        set: &KeySet,
+    ) -> Result<BTreeSet<&'a str>, Failure> {
+        let existing =
+            writes.iter().map(|write| write.key).filter(|key| set.values.contains_key(*key)).collect();
+        let usages = find_usage(client, &self.selection.prefix.0, &existing)?;
 
-        let key = format!("{}{name}", self.prefix.0);
-        if key.len() > KEY_BYTES_MAX {
-            return refuse(&format!("would have a key of more than {KEY_BYTES_MAX} bytes; shorten its path"));
-        }
+        let mut spared = BTreeSet::new();
+        for write in writes {
+            let is_deletion = write.value.is_none();
+            let Some(usage) = usages.get(write.key) else {
+                // A lock that was just released may have a new holder by the time of the deletion.
+                if is_deletion {
+                    spared.insert(write.key);
+                }
+                continue;
+            };
 
-        let content = directory.read(path, VALUE_BYTES_MAX)?;
-        if content.len() > VALUE_BYTES_MAX {
-            return refuse(&format!(
-                "is larger than a value can be ({} MiB); remove it",
-                VALUE_BYTES_MAX >> 20
-            ));
+            let lock_ttl_max = if is_deletion { EXPIRES_SOON } else { Duration::ZERO };
+            let reason = match lock_reason(write.key) {
+                Some(reason) => reason.to_owned(),
+                None if usage.may_be_held(lock_ttl_max) => usage.to_string(),
+                None => continue,
+            };
+            warn(&format!("leaving {} as it is: {reason}; keva rm deletes it", quoted(write.key)));
+            spared.insert(write.key);
         }
-        Ok((key, content))
+        Ok(spared)
     }
 
     /// Refuses a push whose files could not be pulled.
-    fn check_result(&self, files: &Files, set: &KeySet) -> Result<(), Failure> {
+    fn check_result(&self, files: &Files, set: &KeySet, writes: &[Write<'_>]) -> Result<(), Failure> {
+        let prefix = &self.selection.prefix;
         let mut entries = Vec::new();
-        for (key, value) in files {
-            entries.push(Entry { key, name: &key[self.prefix.0.len()..], value });
+        for (key, value) in &files.contents {
+            entries.push(Entry { key, name: &key[prefix.0.len()..], value });
         }
         check_names(&entries)?;
 
-        if !self.delete {
-            entries.extend(self.prefix.entries(set));
-        }
+        let written: BTreeSet<&str> = writes.iter().map(|write| write.key).collect();
+        entries.extend(prefix.entries(set).into_iter().filter(|entry| !written.contains(entry.key)));
         check_folders(&entries)
     }
 
     fn compare<'a>(&self, files: &'a Files, set: &'a KeySet) -> (Report, Vec<Write<'a>>) {
         let mut report = Report::default();
         let mut writes = Vec::new();
-        for (key, content) in files {
+        for (key, content) in &files.contents {
             let action = match set.values.get(key) {
                 None => Action::Create,
                 Some(value) if **value != **content => Action::Change,
@@ -193,7 +183,7 @@ impl Push {
         }
 
         for key in set.values.keys() {
-            if self.delete && !files.contains_key(key) {
+            if self.delete && self.selection.has_no_file(key, files) {
                 report.actions.push((Action::Delete, key.clone()));
                 writes.push(Write::new(key, None));
             }
@@ -254,10 +244,7 @@ fn send(client: &mut Client, batches: &[Vec<Write<'_>>]) -> Result<u64, Failure>
 fn write(client: &mut Client, batch: &[Write<'_>]) -> Result<u64, Failure> {
     let reply = client.fetch(&request(batch))?;
     if reply.head.status == TOO_LARGE {
-        let largest = quoted(batch[0].key);
-        return Err(Failure::failed(format!(
-            "the value of {largest} is too large; raise max_value_size of the nodes"
-        )));
+        return Err(Failure::failed(too_large(batch[0].key)));
     }
     if !reply.is_success() {
         return Err(reply.into_failure());

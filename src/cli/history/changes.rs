@@ -15,7 +15,7 @@ use crate::limits::PAGE_KEYS_DEFAULT;
 
 /// The keys whose changes are meant.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Scope<'a> {
+pub(crate) enum Scope<'a> {
     Key(&'a str),
     Prefix(&'a str),
     /// All keys that the client may write.
@@ -168,6 +168,12 @@ pub(super) struct Changes {
     pub(super) changes: Vec<Change>,
     /// For one write: how many of its changes the history no longer has, within the scope or not.
     pub(super) dropped: u64,
+}
+
+/// Whether the history has a change in this scope.
+pub(crate) fn has_changes(client: &mut Client, scope: Scope<'_>) -> Result<bool, Failure> {
+    let query = Query { scope, revision: None, limit: Some(1), with_values: false };
+    Ok(!query.read(client)?.changes.is_empty())
 }
 
 impl Query<'_> {

@@ -3,7 +3,7 @@
 //! An undo is the client's work. It reads the changes of one write with the values that they replaced, and
 //! writes those values again, each on the condition that its key has not changed since.
 
-mod changes;
+pub(crate) mod changes;
 mod diff;
 pub(crate) mod list;
 mod next_command;

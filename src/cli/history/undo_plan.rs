@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use crate::api::keys::content_type::guessed_content_type;
-use crate::cli::backup::restore_in_use::{InUse, ListedJson, Skip, guarding_lock, may_list};
+use crate::cli::backup::restore_in_use::{InUse, Skip, guarding_lock, may_list};
 use crate::cli::client::Client;
 use crate::cli::client::request::{Request, key_path};
 use crate::cli::failure::Failure;
 use crate::cli::history::changes::{Change, Event, OldValue, Previous};
+use crate::cli::keys::listing::ListedJson;
 use crate::cli::process::output::warn;
 use crate::cli::process::table::quoted;
 
@@ -41,6 +42,7 @@ pub(super) enum Obstacle {
     /// The key was changed while the undo ran.
     ChangedMeanwhile,
     ValueGone,
+    HasTtl,
     InUse(Skip),
     /// This lock of a tool protects the key, and is held.
     Locked(String),
@@ -136,7 +138,7 @@ fn decide(
     } else if !has_previous {
         Obstacle::ValueGone
     } else if now.is_some_and(|now| now.ttl.is_some()) {
-        Obstacle::InUse(Skip::HasTtl)
+        Obstacle::HasTtl
     } else {
         return Ok(StepState::Pending);
     };

@@ -112,7 +112,8 @@ pub(super) fn explain(step: &Step, obstacle: &Obstacle) -> String {
         Obstacle::ChangedMeanwhile | Obstacle::InUse(Skip::Exists) => {
             String::from("another client changed it during the undo")
         }
-        Obstacle::InUse(Skip::HasTtl) => String::from("it has a time to live now, as locks do"),
+        Obstacle::InUse(Skip::Held(usage)) => usage.to_string(),
+        Obstacle::HasTtl => String::from("it has a time to live now, as locks do"),
         Obstacle::InUse(Skip::Lock { reason }) => return (*reason).to_owned(),
         Obstacle::InUse(Skip::LiveDirectory { directory, reason }) => {
             return format!("it is one of the keys in {}: {reason}", quoted(directory));

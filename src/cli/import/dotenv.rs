@@ -2,9 +2,10 @@
 //!
 //! The format has no specification. This reader follows what shells, Docker Compose and the dotenv libraries
 //! agree on, and refuses a line where they do not and a guess could change a value. Unlike them, it never
-//! replaces a variable or runs a command. Its errors quote no value, because values are often passwords.
+//! reads the environment or runs a command. Its errors quote no value, because values are often passwords.
 
-use crate::cli::import::entry::{Entry, check_count};
+use crate::cli::import::entry::{Doubt, Entry, check_count};
+use crate::cli::import::expand::{Expanded, Expander};
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 /// The quotes that word processors and chat programs put in.
@@ -15,7 +16,8 @@ const NO_ASSIGNMENT: &str = "expected NAME=value, a comment or an empty line; if
 const BAD_NAME: &str = "a name consists of letters, digits, _, . and -; put # before a line to skip it";
 
 /// The variables in the order of the file. An error begins with the line.
-pub(super) fn read(text: &str) -> Result<Vec<Entry>, String> {
+pub(super) fn read(text: &str, expands: bool) -> Result<Vec<Entry>, String> {
+    let mut expander = Expander::new(expands);
     let text = text.replace("\r\n", "\n");
     let mut entries = Vec::new();
     let mut rest = text.as_str();
@@ -31,7 +33,7 @@ pub(super) fn read(text: &str) -> Result<Vec<Entry>, String> {
             continue;
         }
 
-        let (entry, after) = assignment(rest).map_err(|problem| {
+        let (entry, after) = assignment(rest, &mut expander).map_err(|problem| {
             let before = &text[..text.len() - rest.len()];
             format!("line {}: {problem}", before.matches('\n').count() + 1)
         })?;
@@ -51,7 +53,7 @@ fn is_blank(character: char) -> bool {
 }
 
 /// Reads the assignment at the beginning of `text`. Returns it, and the text after its last line.
-fn assignment(text: &str) -> Result<(Entry, &str), String> {
+fn assignment<'a>(text: &'a str, expander: &mut Expander) -> Result<(Entry, &'a str), String> {
     let (line, _) = split_line(text);
     let (left, _) = line.split_once('=').ok_or(NO_ASSIGNMENT)?;
     let words: Vec<&str> = left.split_whitespace().collect();
@@ -65,7 +67,7 @@ fn assignment(text: &str) -> Result<(Entry, &str), String> {
     let right = &text[left.len() + 1..];
     let start = right.trim_start_matches(is_blank);
     let is_exported = words.len() == 2;
-    let mut value = Value::default();
+    let mut value = ValueReader { expander, out: Expanded::default(), doubt: None };
     let read = if start.starts_with(['"', '\'']) {
         value.read_quoted(start)
     } else {
@@ -73,19 +75,22 @@ fn assignment(text: &str) -> Result<(Entry, &str), String> {
     };
     let rest = read.map_err(|problem| format!("the value of {name} {problem}"))?;
 
-    let Value { text, has_substitution } = value;
-    Ok((Entry { key: name.to_owned(), value: text.into_bytes(), has_substitution, ..Entry::default() }, rest))
+    let ValueReader { out: Expanded { text, has_substitution }, doubt, .. } = value;
+    expander.define(name, &text);
+    let entry =
+        Entry { key: name.to_owned(), value: text.into_bytes(), has_substitution, doubt, ..Entry::default() };
+    Ok((entry, rest))
 }
 
 /// A value while it is read. Each `read_` method returns the text after what it has read, or a problem that
 /// follows the words "the value of NAME".
-#[derive(Default)]
-struct Value {
-    text: String,
-    has_substitution: bool,
+struct ValueReader<'e> {
+    expander: &'e mut Expander,
+    out: Expanded,
+    doubt: Option<Doubt>,
 }
 
-impl Value {
+impl ValueReader<'_> {
     /// A value without quotes ends with its line, or at a comment. A backslash is an ordinary character.
     fn read_bare<'a>(&mut self, text: &'a str, is_exported: bool) -> Result<&'a str, &'static str> {
         let (line, rest) = split_line(text);
@@ -106,82 +111,109 @@ impl Value {
             return Err("seems to be followed by another variable; give each a line, or use quotes");
         }
 
-        self.has_substitution = value.char_indices().any(|(position, _)| is_substitution(&value[position..]));
-        value.clone_into(&mut self.text);
+        if !is_windows_path(value) {
+            if value.ends_with('\\') {
+                self.doubt = Some(Doubt::ContinuedLine);
+            } else if value.split('\\').skip(1).any(is_java_escape) {
+                self.doubt = Some(Doubt::JavaEscape);
+            }
+        }
+        self.expander.append(value, &mut self.out)?;
         Ok(rest)
     }
 
-    /// A value in quotes may have several lines, and several parts as in `'it'\''s'`.
+    /// The dotenv libraries take `\'` in single quotes for a quote. That counts if a shell's reading fails.
     fn read_quoted<'a>(&mut self, text: &'a str) -> Result<&'a str, &'static str> {
+        let result = self.read_as_shell(text);
+        if result.is_ok() {
+            return result;
+        }
+        let Some(inside) = text.strip_prefix('\'') else { return result };
+        let mut quotes = inside.match_indices('\'').map(|(position, _)| position);
+        let Some(end) = quotes.find(|position| !inside[..*position].ends_with('\\')) else { return result };
+
+        self.out = Expanded { text: inside[..end].replace("\\'", "'"), has_substitution: false };
+        skip_comment(text, &inside[end + 1..]).or(result)
+    }
+
+    /// A value in quotes may have several lines, and several parts as in `'it'\''s'`.
+    fn read_as_shell<'a>(&mut self, text: &'a str) -> Result<&'a str, &'static str> {
         let mut rest = text;
         loop {
             if let Some(inside) = rest.strip_prefix('\'') {
                 let (part, after) = inside.split_once('\'').ok_or("lacks its closing quote (')")?;
-                self.text.push_str(part);
+                self.out.text.push_str(part);
                 rest = after;
             } else if let Some(inside) = rest.strip_prefix('"') {
                 rest = self.read_double_quoted(inside)?;
             } else if let Some(after) = rest.strip_prefix("\\'") {
-                self.text.push('\'');
+                self.out.text.push('\'');
                 rest = after;
             } else {
                 break;
             }
         }
 
-        let (line, after) = split_line(rest);
-        let surplus = line.trim_start();
-        // Without the blank, this may be the opening quote of a later value, as in `COLOR="#fff"`.
-        let is_comment = surplus.starts_with('#') && line.starts_with(is_blank);
-        if surplus.is_empty() || is_comment {
-            return Ok(after);
-        }
-        if self.text.contains('\n') {
-            return Err("ends in a later line, before other text; is its closing quote missing?");
-        }
-        Err("has text after its closing quote; inside double quotes, write a double quote as \\\"")
+        skip_comment(text, rest)
     }
 
     /// `text` follows the opening quote.
     fn read_double_quoted<'a>(&mut self, text: &'a str) -> Result<&'a str, &'static str> {
-        let mut characters = text.char_indices();
-        while let Some((position, character)) = characters.next() {
-            if character == '"' {
-                return Ok(&text[position + 1..]);
-            }
-            if character != '\\' {
-                self.has_substitution |= is_substitution(&text[position..]);
-                self.text.push(character);
-                continue;
+        let mut rest = text;
+        while let Some(position) = rest.find(['"', '\\']) {
+            self.expander.append(&rest[..position], &mut self.out)?;
+            let mut characters = rest[position..].chars();
+            if characters.next() == Some('"') {
+                return Ok(characters.as_str());
             }
 
-            let Some((_, escaped)) = characters.next() else { break };
+            let Some(escaped) = characters.next() else { break };
+            rest = characters.as_str();
             match escaped {
                 'n' | 'r' | 't' if is_windows_path(text) => {
                     return Err("is a Windows path with \\n, \\r or \\t; use single quotes, or write \\\\");
                 }
-                'n' => self.text.push('\n'),
-                'r' => self.text.push('\r'),
-                't' => self.text.push('\t'),
-                '"' | '\\' | '$' | '`' => self.text.push(escaped),
+                'n' => self.out.text.push('\n'),
+                'r' => self.out.text.push('\r'),
+                't' => self.out.text.push('\t'),
+                '"' | '\\' | '$' | '`' => self.out.text.push(escaped),
                 '\n' => return Err("has a backslash at the end of a line; delete it, or write \\\\"),
-                _ => self.text.extend(['\\', escaped]),
+                _ => self.out.text.extend(['\\', escaped]),
             }
         }
         Err("lacks its closing quote (\")")
     }
 }
 
-/// Whether a shell would replace the beginning of `text`.
-fn is_substitution(text: &str) -> bool {
+/// `text` begins with a value in quotes, and `rest` follows its closing quote. Returns the next lines.
+fn skip_comment<'a>(text: &str, rest: &'a str) -> Result<&'a str, &'static str> {
+    let written = &text[..text.len() - rest.len()];
+    let has_lines = written.contains('\n');
+    let (line, after) = split_line(rest);
+    let surplus = line.trim_start();
+
+    // Without a blank, the quote may be a part of the value, or open a later one, as in `COLOR="#fff"`.
+    let quote = &written[written.len() - 1..];
+    let is_closed = line.starts_with(is_blank) || (!has_lines && !line.contains(quote));
+    if surplus.is_empty() || (surplus.starts_with('#') && is_closed) {
+        return Ok(after);
+    }
+    if has_lines {
+        return Err("ends in a later line, before other text; is its closing quote missing?");
+    }
+    Err("has text after its closing quote; inside double quotes, write a double quote as \\\"")
+}
+
+/// `text` follows a backslash.
+fn is_java_escape(text: &str) -> bool {
     match text.as_bytes() {
-        [b'$', next, ..] => next.is_ascii_alphabetic() || b"_{(".contains(next),
-        [b'`', ..] => true,
+        [b':' | b'=' | b'#' | b'!', ..] => true,
+        [b'u', rest @ ..] => rest.get(..4).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit)),
         _ => false,
     }
 }
 
-fn is_windows_path(text: &str) -> bool {
+pub(super) fn is_windows_path(text: &str) -> bool {
     matches!(text.as_bytes(), [drive, b':', b'\\', ..] if drive.is_ascii_alphabetic())
 }
 
@@ -191,7 +223,7 @@ mod tests {
     use crate::cli::import::entry::ENTRIES_MAX;
 
     fn pairs(text: &str) -> Vec<(String, String)> {
-        let entries = read(text).unwrap_or_else(|problem| panic!("{text:?}: {problem}"));
+        let entries = read(text, false).unwrap_or_else(|problem| panic!("{text:?}: {problem}"));
         entries.into_iter().map(|entry| (entry.key, String::from_utf8(entry.value).expect("text"))).collect()
     }
 
@@ -201,6 +233,9 @@ mod tests {
             ("A=", ""),
             ("A= # a comment", ""),
             ("A=''", ""),
+            (r"A='Ann\'s \'b\''#c", "Ann's 'b'"),
+            (r"A='b\'#c'", "b'#c"),
+            ("A=\"b\"#it's c", "b"),
             ("  export\tA = b c  ", "b c"),
             ("\u{feff}A=b", "b"),
             ("A=#fff", "#fff"),
@@ -235,6 +270,7 @@ mod tests {
             ("secret", "expected NAME=value"),
             ("A: secret", "expected NAME=value"),
             ("=secret", "a name consists of"),
+            ("A=\"b\"#secret\"", "text after its closing quote"),
             ("set A=secret", "a name consists of"),
             ("$env:A=secret", "a name consists of"),
             ("A=\"secret", "lacks its closing quote"),
@@ -251,7 +287,7 @@ mod tests {
             ("export A=secret B=c", "another variable"),
         ];
         for (line, reason) in rows {
-            let problem = read(&format!("Z='1\r\n2'\r\n\r\n{line}")).expect_err(line);
+            let problem = read(&format!("Z='1\r\n2'\r\n\r\n{line}"), false).expect_err(line);
             assert!(problem.starts_with("line 4: ") && problem.contains(reason), "{line:?}: {problem}");
             assert!(!problem.contains("secret"), "{problem}");
         }
@@ -270,13 +306,34 @@ mod tests {
         ];
         for (written, value, has_substitution) in rows {
             let entry = Entry { key: "A".into(), value: value.into(), has_substitution, ..Entry::default() };
-            assert_eq!(read(&format!("A={written}")), Ok(vec![entry]), "{written}");
+            assert_eq!(read(&format!("A={written}"), false), Ok(vec![entry]), "{written}");
         }
     }
 
     #[test]
+    fn variables_of_earlier_lines_are_replaced_on_request() {
+        let rows = [
+            ("$B/${B}c", "b/bc", false),
+            (r#""$B\$B\\$B"'$B'"#, r"b$B\b$B", false),
+            ("${EMPTY:-c}${EMPTY-d}${B:-e}${NONE-${NONE:-$B}}", "cbb", false),
+            ("$LITERAL", "$B", false),
+            ("$PATH ${LATER} $A", "$PATH ${LATER} $A", true),
+            (r"$$B \$B ${B%c} ${B", r"$$B \$B ${B%c} ${B", true),
+        ];
+        for (written, value, has_substitution) in rows {
+            let entries =
+                read(&format!("B=b\nEMPTY=\nLITERAL='$B'\nA={written}\nLATER=1"), true).expect(written);
+            let entry = Entry { key: "A".into(), value: value.into(), has_substitution, ..Entry::default() };
+            assert_eq!(entries[3], entry, "{written}");
+        }
+
+        let doubling = format!("A=a\n{}", "A=$A$A\n".repeat(30));
+        assert!(read(&doubling, true).is_err_and(|problem| problem.contains("grows too long")));
+    }
+
+    #[test]
     fn the_number_of_variables_is_limited() {
-        let problem = read(&"A=\n".repeat(ENTRIES_MAX + 1)).err();
+        let problem = read(&"A=\n".repeat(ENTRIES_MAX + 1), false).err();
         assert_eq!(problem.as_deref(), Some("it has more than 1000000 keys; import one prefix at a time"));
     }
 }

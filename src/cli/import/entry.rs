@@ -21,6 +21,41 @@ pub(super) struct Entry {
     pub(super) has_flags: bool,
     /// The value of a `.env` file has what a shell would replace, such as `$HOME`.
     pub(super) has_substitution: bool,
+    pub(super) doubt: Option<Doubt>,
+}
+
+/// Why a value may not be what its author meant.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Doubt {
+    ContinuedLine,
+    JavaEscape,
+    DroppedBackslash,
+    CommentInValue,
+    NoSeparator,
+    KeptQuotes,
+    Null,
+}
+
+impl Doubt {
+    /// Follows a list of keys.
+    pub(super) fn text(self) -> &'static str {
+        match self {
+            Doubt::ContinuedLine => {
+                "had a backslash at the end of the line: it stays, and the next line is not joined. Write \
+                 the value in one line, or use --format properties"
+            }
+            Doubt::JavaEscape => {
+                "had an escape of a .properties file: that stays as it is written; use --format properties"
+            }
+            Doubt::DroppedBackslash => "had a single backslash, which Java drops; --format env keeps it",
+            Doubt::CommentInValue => {
+                "had a # in the value, which Java keeps; with --format env, it begins a comment"
+            }
+            Doubt::NoSeparator => "had no = after the name: Java takes the first word of the line for it",
+            Doubt::KeptQuotes => "had quotes around the value, which Java keeps; --format env removes them",
+            Doubt::Null => "had null as the value: it is imported as an empty value",
+        }
+    }
 }
 
 /// When a key would have been deleted where it comes from.

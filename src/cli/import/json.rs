@@ -25,7 +25,8 @@ use crate::cli::process::table::{counted, quoted};
 /// not show the session itself.
 const CONSUL_LOCK_FLAGS: [u64; 2] = [0x2ddc_cbc0_58a5_0c18, 0xe0f6_9a2b_aa41_4de0];
 
-const EXPECTED: &str = "the output of keva get --prefix, consul kv export or etcdctl get -w json";
+const EXPECTED: &str = "the output of keva get --prefix, consul kv export or etcdctl get -w json, or \
+                        one JSON object of settings (--format json)";
 
 /// The program that has written an object.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -160,7 +161,7 @@ impl ObjectJson {
                 Some(Source::Etcd) => self.of_etcd(&key),
                 None => Err(format!(
                     "the value of {} may be text or base64; add --format keva for text, --format consul for \
-                     base64, or --format etcd if the key is base64 too",
+                     base64, --format etcd if the key is base64 too, or --format json for settings",
                     quoted(&key)
                 )),
             };

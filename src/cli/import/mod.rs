@@ -1,19 +1,23 @@
-//! `keva import`: writes the keys of a file from Keva, Consul or etcd, or of a `.env` file.
+//! `keva import`: writes the keys of a file from Keva, Consul or etcd, or of a file of settings.
 //!
-//! `dotenv` and `json` read the whole file, and `plan` checks all its keys. Then the cluster is asked whether
+//! `format` has the whole file read, and `plan` checks all its keys. Then the cluster is asked whether
 //! it takes them. Only then are they written, by the batches of `keva restore`.
 
 mod dotenv;
 mod entry;
+mod expand;
+mod format;
 mod json;
+mod json_object;
 mod plan;
+mod properties;
 
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Read as _};
 use std::path::{Path, PathBuf};
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 
 use crate::cli::backup::restore_batch::KeyLine;
 use crate::cli::backup::restore_in_use::{InUse, has_keys, skipped_tool_keys};
@@ -24,14 +28,13 @@ use crate::cli::client::batch::{large_put, put_operation};
 use crate::cli::client::request::in_millis;
 use crate::cli::failure::Failure;
 use crate::cli::import::entry::Entry;
-use crate::cli::import::json::Source;
-use crate::cli::import::plan::{KeyList, Plan, PlanOptions, Write};
+use crate::cli::import::format::ReadOptions;
+use crate::cli::import::plan::{Plan, PlanOptions, Write};
 use crate::cli::process::output::{print_line, warn};
 use crate::cli::process::progress::Progress;
-use crate::cli::process::table::{counted, quoted};
+use crate::cli::process::table::{NameList, counted, quoted};
 use crate::config::pattern_hint;
 use crate::config::units::show_bytes;
-use crate::util::text::decode;
 
 /// Largest file. All its keys are in memory, because a pipe cannot be read a second time.
 const FILE_BYTES_MAX: u64 = 1 << 30;
@@ -49,7 +52,7 @@ Examples:
   keva get --prefix app/ | keva import - --strip-prefix app/ --prefix staging/
 
 The whole file is checked before the first write. Even with --overwrite, these are skipped and named: \
-{tool_keys}, and keys that exist and have a time to live, now or in an export of Keva.
+{tool_keys}, and existing keys that are in use or expire within a day.
 
 More help, and the way back to etcd, Consul and .env: keva help commands"
     )
@@ -59,8 +62,8 @@ More help, and the way back to etcd, Consul and .env: keva help commands"
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = help())]
 pub struct Import {
-    /// A .env file, or the output of keva get --prefix, consul kv export or etcdctl get -w json; - is
-    /// standard input
+    /// A .env or .properties file, a JSON object, or the output of keva get --prefix, consul kv export or
+    /// etcdctl get -w json; - is standard input
     file: PathBuf,
 
     #[command(flatten)]
@@ -78,17 +81,8 @@ pub struct Import {
     #[arg(long)]
     allow_empty: bool,
 
-    /// The format of the file [default: recognized by the content]
-    #[arg(long)]
-    format: Option<Format>,
-}
-
-#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-enum Format {
-    Keva,
-    Consul,
-    Etcd,
-    Env,
+    #[command(flatten)]
+    reading: ReadOptions,
 }
 
 impl Import {
@@ -169,19 +163,7 @@ impl Import {
         if bytes.starts_with(b"\x1f\x8b") {
             return Err(self.refusal("it is compressed; unpack it first, with gunzip"));
         }
-        let text = decode(&bytes).map_err(|error| {
-            let advice = "save the file as UTF-8, for example with iconv -f LATIN1 -t UTF-8";
-            self.refusal(format!("line {}: it is not UTF-8; {advice}", error.line))
-        })?;
-
-        let entries = match self.format {
-            Some(Format::Keva) => json::read(&text, Some(Source::Keva)),
-            Some(Format::Consul) => json::read(&text, Some(Source::Consul)),
-            Some(Format::Etcd) => json::read(&text, Some(Source::Etcd)),
-            None if text.trim_start().starts_with(['{', '[']) => json::read(&text, None),
-            Some(Format::Env) | None => dotenv::read(&text),
-        };
-        entries.map_err(|problem| self.refusal(problem))
+        self.reading.read(&self.file, &bytes).map_err(|problem| self.refusal(problem))
     }
 
     /// Such a file usually comes from a mistake in the command that has written it.
@@ -233,11 +215,11 @@ impl Import {
 
     fn refuse_existing(&self, client: &mut Client, in_use: &InUse, plan: &Plan) -> Result<(), Failure> {
         let keys = plan.writes.keys().map(String::as_str).collect();
-        let mut existing = KeyList::default();
+        let mut existing = NameList::default();
         for key in in_use.existing(client, &keys)?.keys() {
             existing.add(key);
         }
-        let Some(existing) = existing.describe() else { return Ok(()) };
+        let Some(existing) = existing.describe("key") else { return Ok(()) };
 
         let problem = format!("the cluster has {existing} of the file already");
         if self.dry_run {

@@ -7,12 +7,11 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::cli::duration::ttl;
-use crate::cli::import::entry::{Entry, Expiry};
-use crate::cli::process::table::{counted, quoted};
+use crate::cli::import::entry::{Doubt, Entry, Expiry};
+use crate::cli::process::table::{NameList, quoted};
+use crate::cli::slips::names::ends_in_word;
 use crate::limits::{KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
 
-/// Most keys that one message names.
-const NAMED_KEYS_MAX: usize = 3;
 /// How much of a key that is too long is shown.
 const SHOWN_KEY_CHARS: usize = 60;
 
@@ -43,41 +42,19 @@ pub(super) struct Write {
     pub(super) ttl: Option<Duration>,
 }
 
-/// Some keys, for a message about them.
-#[derive(Default, Debug)]
-pub(super) struct KeyList {
-    count: u64,
-    first: Vec<String>,
-}
-
-impl KeyList {
-    pub(super) fn add(&mut self, key: &str) {
-        self.count += 1;
-        if self.first.len() < NAMED_KEYS_MAX {
-            self.first.push(quoted(key));
-        }
-    }
-
-    /// As in `5 keys (a, b, c, ...)`. `None` without keys.
-    pub(super) fn describe(&self) -> Option<String> {
-        if self.count == 0 {
-            return None;
-        }
-        let more = if self.count > self.first.len() as u64 { ", ..." } else { "" };
-        Some(format!("{} ({}{more})", counted(self.count, "key"), self.first.join(", ")))
-    }
-}
-
 /// All writes of an import.
 #[derive(Default, Debug)]
 pub(super) struct Plan {
     pub(super) writes: BTreeMap<String, Write>,
     /// A key of Keva had a time to live, so it may be a lock.
     pub(super) has_exported_ttl: bool,
-    leased: KeyList,
-    with_flags: KeyList,
-    with_substitution: KeyList,
-    repeated: KeyList,
+    leased: NameList,
+    with_flags: NameList,
+    with_substitution: NameList,
+    repeated: NameList,
+    with_surplus_slash: NameList,
+    with_cut_name: NameList,
+    doubtful: BTreeMap<Doubt, NameList>,
 }
 
 impl Plan {
@@ -113,6 +90,10 @@ impl Plan {
         }
         check_limits(&key, &entry)?;
 
+        self.check_joint(&key, name, options);
+        if let Some(doubt) = entry.doubt {
+            self.doubtful.entry(doubt).or_default().add(&key);
+        }
         if entry.has_flags {
             self.with_flags.add(&key);
         }
@@ -133,6 +114,19 @@ impl Plan {
         Ok(())
     }
 
+    /// Notes a missing or surplus slash where the prefix meets `name`, the rest of the key.
+    fn check_joint(&mut self, key: &str, name: &str, options: &PlanOptions) {
+        let strips_word = ends_in_word(&options.strip_prefix);
+        if name.starts_with('/') {
+            let is_copy = options.strip_prefix.ends_with('/');
+            if (options.prefix.ends_with('/') && !is_copy) || (options.prefix.is_empty() && strips_word) {
+                self.with_surplus_slash.add(key);
+            }
+        } else if strips_word && !name.is_empty() {
+            self.with_cut_name.add(key);
+        }
+    }
+
     /// What the file says and the cluster does not get. One line for each kind.
     pub(super) fn warnings(&self, options: &PlanOptions) -> Vec<String> {
         let leased = if options.skip_leased {
@@ -146,13 +140,20 @@ impl Plan {
         let kinds = [
             (&self.leased, leased),
             (&self.with_flags, "had flags in Consul: Keva has none, so only the value is imported"),
-            (&self.with_substitution, "had $NAME, $(...) or `...` in the value: that stays as it is written"),
+            (
+                &self.with_substitution,
+                "had $NAME, $(...) or `...` in the value: that stays as it is written; --expand replaces \
+                 only variables of earlier lines",
+            ),
+            (&self.with_surplus_slash, "got one slash too many: use a --strip-prefix that ends with a slash"),
+            (&self.with_cut_name, "lost a part of a name, because --strip-prefix has no slash at its end"),
             (&self.repeated, "had different values in the file: the last one counts"),
         ];
 
         let mut warnings = Vec::new();
-        for (keys, text) in kinds {
-            if let Some(keys) = keys.describe() {
+        let doubts = self.doubtful.iter().map(|(doubt, keys)| (keys, doubt.text()));
+        for (keys, text) in kinds.into_iter().chain(doubts) {
+            if let Some(keys) = keys.describe("key") {
                 warnings.push(format!("{keys} {text}"));
             }
         }
@@ -241,8 +242,8 @@ mod tests {
 
     #[test]
     fn a_message_names_only_the_first_keys() {
-        let mut keys = KeyList::default();
+        let mut keys = NameList::default();
         ["a", "b\n", "c", "d"].into_iter().for_each(|key| keys.add(key));
-        assert_eq!(keys.describe().as_deref(), Some(r#"4 keys (a, "b\n", c, ...)"#));
+        assert_eq!(keys.describe("key").as_deref(), Some(r#"4 keys (a, "b\n", c, ...)"#));
     }
 }

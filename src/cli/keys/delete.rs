@@ -7,7 +7,13 @@ use crate::cli::client::Client;
 use crate::cli::client::reply::Reply;
 use crate::cli::client::request::{KEYS_PATH, Request, key_path};
 use crate::cli::failure::Failure;
+use crate::cli::history::changes::Scope;
+use crate::cli::keys::delete_slips::{warn_of_other_keys, warn_of_remaining_keys, warn_unless_known};
+use crate::cli::keys::listing::{ListedJson, PageJson, each_page};
 use crate::cli::process::output::print_line;
+use crate::cli::process::table::{counted, quoted};
+use crate::cli::slips::dry_run::WriteCheck;
+use crate::cli::slips::names::warn_of_empty_prefix;
 
 /// The arguments of `keva delete`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -28,6 +34,10 @@ pub struct Delete {
     /// undone. Copies remain in files for a while: see keva help security
     #[arg(long)]
     forget: bool,
+
+    /// Print the keys that would be deleted, and change nothing
+    #[arg(long)]
+    dry_run: bool,
 }
 
 /// The reply to a delete by prefix.
@@ -39,15 +49,60 @@ struct DeletedJson {
 impl Delete {
     /// Deletes one key or all keys with a prefix.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
-        if let Some(key) = &self.key {
+        match (&self.key, &self.prefix) {
+            (Some(key), _) => self.delete_key(&mut client, key),
+            (None, Some(prefix)) => self.delete_prefix(&mut client, prefix),
+            (None, None) => unreachable!("the parser requires one of them"),
+        }
+    }
+
+    fn delete_key(&self, client: &mut Client, key: &str) -> Result<(), Failure> {
+        if self.forget {
+            warn_unless_known(client, Scope::Key(key))?;
+        }
+        if self.dry_run {
+            self.show_key(client, key)?;
+        } else {
             let request = Request::delete(&key_path(key)).maybe_parameter("if_rev", self.if_rev);
-            self.execute(&mut client, request)?;
-            return Ok(());
+            self.execute(client, request)?;
+        }
+        warn_of_remaining_keys(client, key);
+        Ok(())
+    }
+
+    fn delete_prefix(&self, client: &mut Client, prefix: &String) -> Result<(), Failure> {
+        if prefix.is_empty() {
+            return Err(Failure::usage(
+                "the prefix is missing or empty; to delete every key use DELETE /v1/storage/keys?all",
+            ));
+        }
+        warn_of_empty_prefix(prefix);
+        warn_of_other_keys(client, prefix)?;
+        if self.forget {
+            warn_unless_known(client, Scope::Prefix(prefix))?;
+        }
+        if self.dry_run {
+            return show_prefix(client, prefix);
         }
 
-        let request = Request::delete(KEYS_PATH).prefix(self.prefix.as_ref());
-        let DeletedJson { deleted } = self.execute(&mut client, request)?.parse()?;
+        let request = Request::delete(KEYS_PATH).prefix(Some(prefix));
+        let DeletedJson { deleted } = self.execute(client, request)?.parse()?;
         print_line(deleted)
+    }
+
+    /// The dry run for one key.
+    fn show_key(&self, client: &mut Client, key: &str) -> Result<(), Failure> {
+        let revision = client.execute(&Request::get(&key_path(key)))?.head.etag();
+        if let Some(required) = self.if_rev
+            && revision != Some(required)
+        {
+            return Err(Failure::failed(format!("the key {} is not at revision {required}", quoted(key))));
+        }
+
+        if revision.is_some() {
+            print_line(format!("to delete  {}", quoted(key)))?;
+        }
+        finish_dry_run(client, key, u64::from(revision.is_some()))
     }
 
     fn execute(&self, client: &mut Client, request: Request) -> Result<Reply, Failure> {
@@ -62,4 +117,24 @@ impl Delete {
         }
         if reply.is_success() { Ok(reply) } else { Err(reply.into_failure()) }
     }
+}
+
+/// The dry run for a prefix.
+fn show_prefix(client: &mut Client, prefix: &String) -> Result<(), Failure> {
+    let mut count = 0;
+    each_page(client, Request::get(KEYS_PATH).prefix(Some(prefix)), |page: PageJson<ListedJson>| {
+        for listed in page.keys {
+            print_line(format!("to delete  {}", quoted(&listed.key)))?;
+            count += 1;
+        }
+        Ok(())
+    })?;
+    finish_dry_run(client, prefix, count)
+}
+
+fn finish_dry_run(client: &mut Client, key_or_prefix: &str, count: u64) -> Result<(), Failure> {
+    let mut check = WriteCheck::new(client);
+    check.add(key_or_prefix, 0);
+    check.finish(client);
+    print_line(format!("{} to delete", counted(count, "key")))
 }

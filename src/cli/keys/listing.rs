@@ -4,6 +4,7 @@
 //! or if it ends early. They continue after the last key that has arrived, each at its own revision.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::time::Duration;
 
@@ -13,9 +14,10 @@ use serde_json::{Map, Value};
 
 use crate::cli::backup::snapshot_file::LINE_BYTES_MAX;
 use crate::cli::client::connection::Connection;
-use crate::cli::client::request::Request;
+use crate::cli::client::request::{KEYS_PATH, Request};
 use crate::cli::client::{Client, Opened};
 use crate::cli::failure::Failure;
+use crate::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX};
 
 /// Longest pause in a stream. A node sends the next keys as soon as the last ones were read.
 const SILENCE: Duration = Duration::from_secs(5);
@@ -29,6 +31,17 @@ pub(crate) struct PageJson<K> {
     pub(crate) keys: Vec<K>,
     /// The last key of this page, if more pages follow.
     next: Option<String>,
+}
+
+/// A key of a page.
+#[derive(Deserialize, Debug)]
+pub(crate) struct ListedJson {
+    pub(crate) key: String,
+    pub(crate) revision: u64,
+    pub(crate) size: u64,
+    pub(crate) ttl: Option<u64>,
+    pub(crate) writer: Option<String>,
+    pub(crate) written: Option<String>,
 }
 
 /// One key of a listing, without its value.
@@ -163,6 +176,19 @@ fn with_value_last(mut fields: Map<String, Value>) -> String {
 
     let unclosed = others.strip_suffix('}').expect("it is an object");
     format!("{unclosed},\"{name}\":{value}}}")
+}
+
+/// The listing from the first of these keys to the last. `None` without keys.
+pub(crate) fn range_of(prefix: &str, keys: &BTreeSet<&str>) -> Option<Request> {
+    let first = keys.first()?;
+    let last = keys.last()?;
+    let listing = Request::get(KEYS_PATH).parameter("prefix", prefix).parameter("limit", PAGE_KEYS_MAX);
+    let mut request = listing.parameter("start", first);
+    // The end is exclusive, and may be no longer than a key.
+    if last.len() < KEY_BYTES_MAX {
+        request = request.parameter("end", format!("{last} "));
+    }
+    Some(request)
 }
 
 /// Calls `take` with each page of a listing.

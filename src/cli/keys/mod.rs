@@ -1,6 +1,7 @@
 //! The commands that read, write and watch keys.
 
 pub(crate) mod delete;
+mod delete_slips;
 pub(crate) mod edit;
 pub(crate) mod get;
 pub(crate) mod key_set;

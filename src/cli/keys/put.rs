@@ -1,6 +1,6 @@
 //! `keva put`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, value_parser};
@@ -13,7 +13,10 @@ use crate::cli::duration::{duration_or_zero, ttl};
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::input::{read_input, refuse_empty};
-use crate::cli::process::output::print;
+use crate::cli::process::output::{print, warn};
+use crate::cli::process::table::quoted;
+use crate::cli::slips::files::CredentialFinder;
+use crate::cli::slips::names::warn_of_unfinished_key;
 use crate::limits::SLOTS_MAX;
 
 /// A grant that comes sooner is not confirmed. Otherwise a key with a tiny TTL would be written again and
@@ -76,6 +79,7 @@ impl Put {
     /// Sets a value, appends to it, or adds a number to it.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         let request = self.request()?;
+        self.warn_of_slips(&client, &request.body);
         let mut reply = match self.wait {
             Some(wait) => self.wait_in_line(&mut client, request, BootTime::now() + wait)?,
             None => client.fetch(&request)?,
@@ -90,6 +94,22 @@ impl Put {
             print(&reply.body)?;
         }
         Ok(())
+    }
+
+    fn warn_of_slips(&self, client: &Client, value: &[u8]) {
+        // Consul marks a folder with such a key and no value.
+        if !value.is_empty() {
+            warn_of_unfinished_key(&self.key);
+        }
+
+        let name = self.file.as_deref().unwrap_or(Path::new(&self.key));
+        if let Some(credential) = CredentialFinder::new(client).recognize(name, value) {
+            let key = quoted(&self.key);
+            warn(&format!(
+                "the value is {}, and every reader of {key} gets it; to take it back: keva rm {key} --forget",
+                credential.text()
+            ));
+        }
     }
 
     fn wait_in_line(

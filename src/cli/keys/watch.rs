@@ -19,6 +19,7 @@ use crate::cli::process::input::memory_file;
 use crate::cli::process::output::{exit_when_output_closes, print_json, warn};
 use crate::cli::process::running_command::RunningCommand;
 use crate::cli::process::signals::Signals;
+use crate::cli::process::table::quoted;
 
 /// The arguments of `keva watch`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -117,14 +118,19 @@ impl Watch {
     /// Prints each set of keys, or runs the command for it.
     fn follow_sets(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
         let prefix = self.prefix.clone().expect("--all requires --prefix");
-        let mut mirror = Mirror::start(client, prefix, self.settle, signals)?;
+        let mut mirror = Mirror::start(client, prefix.clone(), self.settle, signals)?;
+        let mut set = mirror.next(signals)?;
+        if set.values.is_empty() {
+            warn(&format!("no key begins with {} yet; check the prefix with keva keys", quoted(&prefix)));
+        }
+
         loop {
-            let set = mirror.next(signals)?;
             if self.command.is_empty() {
                 print_json(&set.to_json())?;
             } else {
                 run_for_set(&self.command, set.revision, &set.to_json(), signals)?;
             }
+            set = mirror.next(signals)?;
         }
     }
 

@@ -20,6 +20,9 @@ use crate::cli::process::boot_time::wait_readable;
 use crate::cli::process::output::warn;
 use crate::cli::process::running_command::{IDLE_WAIT, RunningCommand};
 use crate::cli::process::signals::Signals;
+use crate::cli::process::table::quoted;
+use crate::cli::slips::lookup::{find_permanent, first_keys, look_before};
+use crate::cli::slips::names::warn_of_unfinished_key;
 
 /// Pause after a failed request.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -134,7 +137,8 @@ impl CommandState {
 
 impl Hold {
     /// Keeps a key alive while a command runs.
-    pub(crate) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
+    pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
+        self.warn_of_slips(&mut client)?;
         let timeout = client.timeout;
         let state = CommandState::new(self.check.is_none())?;
         let mut key = HeldKey::new(client, &self.key, &self.value, self.ttl);
@@ -168,6 +172,20 @@ impl Hold {
             warn(&format!("cannot delete \"{}\"; it will expire: {reason}", self.key));
         }
         command?.exit_result()
+    }
+
+    fn warn_of_slips(&self, client: &mut Client) -> Result<(), Failure> {
+        warn_of_unfinished_key(&self.key);
+        let listed = look_before(client, &first_keys(&self.key, 1))?;
+        if let Some(permanent) = find_permanent(&listed, &self.key) {
+            let key = quoted(&self.key);
+            warn(&format!(
+                "{key} is a permanent key, which keva hold replaces and then deletes; if you meant another \
+                 key, the history may have the old value: keva get --at {} {key}",
+                permanent.revision
+            ));
+        }
+        Ok(())
     }
 
     /// Runs the check, if there is one, again and again until the command has exited.

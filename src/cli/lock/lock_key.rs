@@ -55,6 +55,14 @@ fn holder_name() -> String {
     format!("{host}:{}:{}", std::process::id(), random_name())
 }
 
+/// Whether [`holder_name`] can have made this value.
+pub(crate) fn is_holder_name(value: &str) -> bool {
+    let parts: Vec<&str> = value.splitn(3, ':').collect();
+    let [host, process, random] = parts[..] else { return false };
+    let is_random_name = random.len() == 32 && random.bytes().all(|byte| byte.is_ascii_hexdigit());
+    !host.contains('/') && process.parse::<u32>().is_ok() && is_random_name
+}
+
 impl LockKey {
     /// Does not contact the cluster.
     pub(crate) fn new(client: Client, key: &str, ttl: Duration) -> LockKey {

@@ -12,6 +12,9 @@ use crate::cli::lock::lock_key::{LockKey, RELEASE_TIMEOUT};
 use crate::cli::process::output::warn;
 use crate::cli::process::running_command::{IDLE_WAIT, RunningCommand};
 use crate::cli::process::signals::Signals;
+use crate::cli::process::table::quoted;
+use crate::cli::slips::lookup::{find_permanent, first_keys, look_after};
+use crate::cli::slips::names::warn_of_unfinished_key;
 
 const HELP: &str = "\
 Use this for a job that is in the crontab of many hosts. The first host to create the key runs the command. \
@@ -54,6 +57,7 @@ pub struct Once {
 impl Once {
     /// Runs the command if this process is the first to create the key.
     pub(crate) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
+        warn_of_unfinished_key(&self.key);
         let timeout = client.timeout;
         let mut key = LockKey::new(client, &self.key, self.ttl);
 
@@ -63,6 +67,7 @@ impl Once {
         if taken != Ok(true) {
             signals.end_at_once(true);
             taken?;
+            warn_if_permanent(&mut key);
             return Ok(());
         }
         if signals.is_pending() {
@@ -90,6 +95,16 @@ impl Once {
             release(&mut key, timeout);
         }
         command?.exit_result()
+    }
+}
+
+fn warn_if_permanent(key: &mut LockKey) {
+    let listed = look_after(&mut key.client, first_keys(&key.key, 1));
+    if find_permanent(&listed, &key.key).is_some() {
+        warn(&format!(
+            "the key {} never expires, so the command never runs; name another key, or delete this one",
+            quoted(&key.key)
+        ));
     }
 }
 

@@ -95,7 +95,7 @@ impl Signals {
         let signals = Signals::new()?;
         let state = Arc::clone(&signals.state);
         let waker = signals.waker.try_clone()?;
-        thread::spawn(move || {
+        let spawned = thread::Builder::new().spawn(move || {
             for signal in incoming.forever().filter_map(signal_of) {
                 if let Some(fault) = take_sent_fault() {
                     lock(&state).receive(fault);
@@ -104,6 +104,7 @@ impl Signals {
                 let _ = (&waker).write(&[0]);
             }
         });
+        spawned.map_err(|error| io::Error::other(Failure::no_thread(&error)))?;
         Ok(signals)
     }
 

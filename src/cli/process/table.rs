@@ -6,6 +6,8 @@ pub(crate) const BOLD: Style = Style::new().bold();
 pub(crate) const PLAIN: Style = Style::new();
 /// The cell for a value that is not known, or does not exist.
 pub(crate) const UNKNOWN: &str = "-";
+/// Most names in one message.
+const NAMES_MAX: usize = 3;
 
 pub(crate) fn painted(text: &str, style: Style, has_colours: bool) -> String {
     if has_colours { format!("{style}{text}{style:#}") } else { text.to_owned() }
@@ -21,6 +23,31 @@ pub(crate) fn quoted(text: &str) -> String {
 /// A number with its noun: `1 key`, `2 keys`.
 pub(crate) fn counted(number: u64, noun: &str) -> String {
     if number == 1 { format!("1 {noun}") } else { format!("{number} {noun}s") }
+}
+
+/// Some keys or files, for a message about them.
+#[derive(Default, Debug)]
+pub(crate) struct NameList {
+    count: u64,
+    first: Vec<String>,
+}
+
+impl NameList {
+    pub(crate) fn add(&mut self, name: &str) {
+        self.count += 1;
+        if self.first.len() < NAMES_MAX {
+            self.first.push(quoted(name));
+        }
+    }
+
+    /// As in `5 keys (a, b, c, ...)`. `None` without names.
+    pub(crate) fn describe(&self, noun: &str) -> Option<String> {
+        if self.count == 0 {
+            return None;
+        }
+        let more = if self.count > self.first.len() as u64 { ", ..." } else { "" };
+        Some(format!("{} ({}{more})", counted(self.count, noun), self.first.join(", ")))
+    }
 }
 
 /// Aligns the rows in columns.

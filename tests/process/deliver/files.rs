@@ -77,11 +77,14 @@ fn a_thousand_files_make_the_way_there_and_back() {
     assert_eq!(revision(&cluster), before);
 
     let pull = caller.start(&["pull", "site/", "out"]);
-    wait_until("the pull to write files", || caller.directory.join("out/0/-n").exists());
+    wait_until("the pull to write files", || {
+        caller.directory.join("out/.keva-pull-0/-n").exists() || caller.directory.join("out/0").exists()
+    });
     pull.send(Signal::KILL);
     pull.end();
     for (path, content) in files(&caller, "out") {
-        let is_whole_temp = path.ends_with(".keva-pull") && originals.values().any(|whole| *whole == content);
+        let is_whole_temp = path.to_string_lossy().starts_with(".keva-pull-")
+            && originals.values().any(|whole| *whole == content);
         assert!(is_whole_temp || originals[&path] == content, "{path:?}");
     }
 

@@ -1,0 +1,67 @@
+//! The patterns of `keva push --exclude`.
+
+use std::path::Path;
+
+use glob::{MatchOptions, Pattern};
+
+const OPTIONS: MatchOptions = MatchOptions {
+    case_sensitive: true,
+    require_literal_separator: true,
+    require_literal_leading_dot: false,
+};
+
+/// As in `.gitignore`: a name at any depth, or with a slash before its end, a path from the top.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Exclude {
+    pub(super) text: String,
+    pattern: Pattern,
+}
+
+impl Exclude {
+    pub(super) fn parse(text: &str) -> Result<Exclude, String> {
+        let name = text.trim_end_matches('/');
+        if name.is_empty() {
+            return Err(String::from("it must not be empty"));
+        }
+
+        let path = if name.contains('/') {
+            name.trim_start_matches("./").trim_start_matches('/').to_owned()
+        } else {
+            format!("**/{name}")
+        };
+        let pattern = Pattern::new(&path).map_err(|error| error.msg)?;
+        Ok(Exclude { text: text.to_owned(), pattern })
+    }
+
+    /// Whether it matches the path, or one of its folders.
+    pub(super) fn matches(&self, path: &Path) -> bool {
+        path.ancestors().any(|path| self.pattern.matches_with(&path.to_string_lossy(), OPTIONS))
+    }
+
+    /// A pattern such as `*~` is a precaution. Any other is meant to match something.
+    pub(super) fn is_precaution(&self) -> bool {
+        self.text.contains(['*', '?', '[']) && !self.text.contains('/')
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_matches_at_any_depth_and_a_path_from_the_top() {
+        let rows = [
+            ("*.key", "a/.b.key", "a.key.pub"),
+            ("cache/", "a/cache/b", "a/cached"),
+            (".*", ".env", "a.env"),
+            ("/a", "a/b", "b/a"),
+            ("./a/*.c", "a/b.c", "a/b/d.c"),
+            ("a/**/d", "a/b/c/d", "b/a/d"),
+        ];
+        for (text, matching, other) in rows {
+            let exclude = Exclude::parse(text).expect("a pattern");
+            assert!(exclude.matches(Path::new(matching)), "{text}");
+            assert!(!exclude.matches(Path::new(other)), "{text}");
+        }
+    }
+}

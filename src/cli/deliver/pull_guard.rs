@@ -1,0 +1,76 @@
+//! Stops a pull that is aimed at the wrong directory.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use rustix::fs::{Access, access};
+
+use crate::cli::deliver::directory::{Directory, Kind};
+use crate::cli::deliver::pull_plan::PullPlan;
+use crate::cli::failure::Failure;
+use crate::cli::process::output::warn;
+use crate::cli::process::table::quoted;
+use crate::cli::slips::files::{
+    CREDENTIAL_BYTES_MAX, Credential, CredentialFinder, describe_special_directory, has_secret_name,
+};
+use crate::storage::names::is_node_file;
+
+const ADVICE: &str = "name another directory, or add --force";
+
+/// Refuses `--delete` for a directory of the system or a home directory.
+pub(super) fn check_directory(path: &Path) -> Result<(), Failure> {
+    let Some(description) = describe_special_directory(path) else { return Ok(()) };
+    let shown = quoted(&path.to_string_lossy());
+    Err(Failure::usage(format!("--delete would empty {shown}, which is {description}; {ADVICE}")))
+}
+
+/// Refuses to delete a secret, and to delete or overwrite a node's data.
+pub(super) fn check_plan(
+    plan: &PullPlan<'_>,
+    directory: &Directory,
+    finder: &CredentialFinder,
+) -> Result<(), Failure> {
+    let refuse = |verb: &str, path: &Path, description: &str| {
+        let shown = directory.shown(path);
+        Err(Failure::usage(format!("the pull would {verb} {shown}, which is {description}; {ADVICE}")))
+    };
+
+    for (path, kind) in plan.obstacles.iter().chain(&plan.surplus) {
+        if is_node_file(&directory.full_path(path)) {
+            return refuse("delete", path, "a file of a node");
+        }
+        if *kind == Kind::File && is_secret(directory, path, finder) {
+            return refuse("delete", path, Credential::Secret.text());
+        }
+    }
+    for file in &plan.writes {
+        if is_node_file(&directory.full_path(file.path)) {
+            return refuse("write", file.path, "a file of a node");
+        }
+    }
+    Ok(())
+}
+
+fn is_secret(directory: &Directory, path: &Path, finder: &CredentialFinder) -> bool {
+    match directory.read(path, CREDENTIAL_BYTES_MAX) {
+        Ok(content) => finder.recognize(path, &content) == Some(Credential::Secret),
+        // A user may delete a file that only the node's user can read.
+        Err(_) => has_secret_name(path),
+    }
+}
+
+/// For a dry run: names the first folder that this user cannot change.
+pub(super) fn warn_unless_writable(plan: &PullPlan<'_>, directory: &Path) {
+    let mut folders = BTreeSet::new();
+    folders.extend(plan.writes.iter().filter_map(|file| file.path.parent()));
+    folders.extend(plan.obstacles.keys().chain(plan.surplus.keys()).filter_map(|path| path.parent()));
+
+    for folder in folders {
+        let path = directory.join(folder);
+        let existing = path.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new("."));
+        if let Err(error) = access(existing, Access::WRITE_OK) {
+            warn(&format!("a real run would fail: {}", Failure::cannot_write(existing, &error.into())));
+            return;
+        }
+    }
+}

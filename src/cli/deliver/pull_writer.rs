@@ -1,0 +1,114 @@
+//! Carries out a pull: writes all new files aside, then renames them, then deletes.
+//!
+//! Files belong together, as a certificate and its key do. So all that needs space or time happens before the
+//! first old file is touched. A new folder is written aside with its whole content.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use crate::cli::deliver::directory::{Directory, Kind, Tree, temp_name};
+use crate::cli::deliver::pull_plan::PullPlan;
+use crate::cli::failure::Failure;
+use crate::cli::process::progress::Progress;
+use crate::cli::process::signals::Signals;
+
+/// What is written aside.
+#[derive(Default)]
+struct Staging<'a> {
+    /// The temporary path for each final one.
+    renames: BTreeMap<&'a Path, PathBuf>,
+    /// All temporary paths, also those in new folders.
+    created: Tree,
+}
+
+/// A signal takes effect only when the directory has all old files or all new ones.
+pub(super) fn execute(plan: &PullPlan<'_>, directory: &Directory, signals: &Signals) -> Result<(), Failure> {
+    remove_all(directory, &plan.leftovers)?;
+
+    signals.end_at_once(false);
+    let mut staging = Staging::default();
+    let result = match staging.write(plan, directory, signals) {
+        Ok(()) => staging.put_in_place(plan, directory).map_err(|failure| {
+            Failure::failed(format!("{failure}; the pull is incomplete: fix that, and pull again"))
+        }),
+        Err(failure) => Err(Failure::failed(format!("{failure}; no file was changed"))),
+    };
+    if result.is_err() {
+        for (path, kind) in staging.created.iter().rev() {
+            // The next pull removes what stays.
+            let _ = directory.remove(path, *kind);
+        }
+    }
+    signals.end_at_once(true);
+    result
+}
+
+impl<'a> Staging<'a> {
+    fn write(
+        &mut self,
+        plan: &PullPlan<'a>,
+        directory: &Directory,
+        signals: &Signals,
+    ) -> Result<(), Failure> {
+        for path in &plan.new_folders {
+            directory.create_folder(&self.add(path, Kind::Folder))?;
+        }
+
+        let mut progress = Progress::start("writing files");
+        for (done, file) in (0..).zip(&plan.writes) {
+            if signals.is_pending() {
+                return Err(Failure::failed("a signal has stopped the pull"));
+            }
+            progress.report(done, plan.writes.len() as u64);
+            directory.write_aside(file, &self.add(file.path, Kind::File))?;
+        }
+
+        for (path, kind) in &self.created {
+            if *kind == Kind::Folder {
+                directory.sync_folder(path)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Chooses the temporary path for a new file or folder.
+    fn add(&mut self, path: &'a Path, kind: Kind) -> PathBuf {
+        let new_folder = path.ancestors().find_map(|folder| self.renames.get_key_value(folder));
+        let temp = if let Some((folder, temp_folder)) = new_folder {
+            temp_folder.join(path.strip_prefix(folder).expect("it is an ancestor"))
+        } else {
+            let temp = path.with_file_name(temp_name(self.renames.len()));
+            self.renames.insert(path, temp.clone());
+            temp
+        };
+        self.created.insert(temp.clone(), kind);
+        temp
+    }
+
+    fn put_in_place(&self, plan: &PullPlan<'_>, directory: &Directory) -> Result<(), Failure> {
+        remove_all(directory, &plan.obstacles)?;
+        let mut folders = BTreeSet::new();
+        for (path, temp) in &self.renames {
+            directory.rename(temp, path)?;
+            folders.extend(path.parent());
+        }
+        // Otherwise a power cut could keep the deletions, and lose the new files.
+        for folder in folders {
+            directory.sync_folder(folder)?;
+        }
+        remove_all(directory, &plan.surplus)
+    }
+}
+
+fn remove_all(directory: &Directory, tree: &Tree) -> Result<(), Failure> {
+    let mut folders = BTreeSet::new();
+    for (path, kind) in tree.iter().rev() {
+        directory.remove(path, *kind)?;
+        folders.remove(path.as_path());
+        folders.extend(path.parent());
+    }
+    for folder in folders {
+        directory.sync_folder(folder)?;
+    }
+    Ok(())
+}

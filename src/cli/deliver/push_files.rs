@@ -1,0 +1,218 @@
+//! Reads the files of a push, and leaves out those that must not become keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+
+use crate::cli::deliver::directory::{Directory, GIT_FOLDER, Kind, LOST_AND_FOUND, Tree, is_temporary};
+use crate::cli::deliver::exclude::Exclude;
+use crate::cli::deliver::prefix::Prefix;
+use crate::cli::failure::Failure;
+use crate::cli::keys::key_set::{KeySet, SET_BYTES_MAX};
+use crate::cli::process::output::warn;
+use crate::cli::process::table::{NameList, quoted};
+use crate::cli::slips::files::{Credential, CredentialFinder, describe_special_directory};
+use crate::cli::slips::names::suggestion;
+use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::storage::names::is_node_file;
+
+/// The bit of a mode that lets all users read.
+const READ_BY_OTHERS: u32 = 0o004;
+
+/// Which files become which keys.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+pub(super) struct FileSelection {
+    /// The directory with the files
+    directory: PathBuf,
+
+    /// The files become keys that begin with this prefix and a slash
+    #[arg(value_parser = Prefix::parse)]
+    pub(super) prefix: Prefix,
+
+    /// Leave out these files and folders, and keep their keys: a name such as '*.key', or a path such as
+    /// tls/old; may be repeated
+    #[arg(long, value_name = "PATTERN", value_parser = Exclude::parse)]
+    exclude: Vec<Exclude>,
+
+    /// Also push the cluster's secret and the access file in use
+    #[arg(long)]
+    include_secrets: bool,
+}
+
+/// The files of a push, by key.
+#[derive(Default)]
+pub(super) struct Files {
+    pub(super) contents: BTreeMap<String, Vec<u8>>,
+    /// The credentials that were left out.
+    withheld: BTreeSet<String>,
+    /// Access files, and the data of a node.
+    confidential: BTreeSet<String>,
+    /// Other files that not all users can read.
+    private: BTreeSet<String>,
+    /// The excluded paths, without the content of excluded folders.
+    excluded: Vec<PathBuf>,
+}
+
+impl FileSelection {
+    pub(super) fn read(&self, finder: &CredentialFinder) -> Result<Files, Failure> {
+        let shown = quoted(&self.directory.to_string_lossy());
+        let directory = Directory::open(&self.directory).map_err(|error| {
+            Failure::usage(format!(
+                "cannot read the directory {shown}: {error}; name the directory first, then the prefix"
+            ))
+        })?;
+        if let Some(description) = describe_special_directory(&self.directory) {
+            warn(&format!("{shown} is {description}; is a variable empty?"));
+        }
+
+        let mut files = Files::default();
+        let mut total_bytes = 0;
+        for (path, kind) in self.scan(&directory)? {
+            if self.is_excluded(&path) {
+                files.excluded.push(path);
+                continue;
+            }
+            if kind == Kind::Folder || path.ends_with(GIT_FOLDER) || is_temporary(&path) {
+                continue;
+            }
+
+            let (key, content) = self.read_file(&directory, &path, kind)?;
+            total_bytes += key.len() + content.len();
+            if total_bytes > SET_BYTES_MAX {
+                let size = SET_BYTES_MAX >> 30;
+                return Err(Failure::failed(format!(
+                    "{shown} has more than {size} GiB; name another directory"
+                )));
+            }
+
+            let credential = finder.recognize(&path, &content);
+            if let Some(own @ (Credential::Secret | Credential::OwnAccessFile)) = credential
+                && !self.include_secrets
+            {
+                let file = directory.shown(&path);
+                warn(&format!("leaving out {file}, which is {}; --include-secrets pushes it", own.text()));
+                files.withheld.insert(key);
+                continue;
+            }
+            if credential == Some(Credential::OtherAccessFile) || is_node_file(&directory.full_path(&path)) {
+                files.confidential.insert(key.clone());
+            } else if directory.mode(&path)? & READ_BY_OTHERS == 0 {
+                files.private.insert(key.clone());
+            }
+            files.contents.insert(key, content);
+        }
+
+        if files.contents.is_empty() {
+            let advice = "to delete keys, use keva rm --prefix";
+            return Err(Failure::failed(format!(
+                "{shown} has no files to push, so nothing was changed; {advice}"
+            )));
+        }
+        Ok(files)
+    }
+
+    fn scan(&self, directory: &Directory) -> Result<Tree, Failure> {
+        directory.scan(|folder| {
+            let is_of_volume =
+                folder.ends_with(LOST_AND_FOUND) && fs::read_dir(directory.full_path(folder)).is_err();
+            !is_of_volume && !self.is_excluded(folder)
+        })
+    }
+
+    /// The key and the value of a file.
+    fn read_file(
+        &self,
+        directory: &Directory,
+        path: &Path,
+        kind: Kind,
+    ) -> Result<(String, Vec<u8>), Failure> {
+        let refuse = |problem: &str| Err(Failure::failed(format!("{} {problem}", directory.shown(path))));
+        // A link in a checked-out repository could publish any file of this host.
+        if kind != Kind::File {
+            return refuse(&format!("is {}; replace it with a file, or use --exclude", kind.text()));
+        }
+        let Some(name) = path.to_str() else { return refuse("has a name that is not UTF-8; rename it") };
+
+        let key = format!("{}{name}", self.prefix.0);
+        if key.len() > KEY_BYTES_MAX {
+            return refuse(&format!("would have a key of more than {KEY_BYTES_MAX} bytes; shorten its path"));
+        }
+
+        let content = directory.read(path, VALUE_BYTES_MAX)?;
+        if content.len() > VALUE_BYTES_MAX {
+            return refuse(&format!(
+                "is larger than a value can be ({} MiB); remove it, or use --exclude",
+                VALUE_BYTES_MAX >> 20
+            ));
+        }
+        Ok((key, content))
+    }
+
+    fn is_excluded(&self, path: &Path) -> bool {
+        self.exclude.iter().any(|exclude| exclude.matches(path))
+    }
+
+    fn name_of<'a>(&self, key: &'a str) -> &'a str {
+        key.strip_prefix(&self.prefix.0).unwrap_or(key)
+    }
+
+    /// Whether `--delete` takes this key.
+    pub(super) fn has_no_file(&self, key: &str, files: &Files) -> bool {
+        let has_file = files.contents.contains_key(key) || files.withheld.contains(key);
+        !has_file && !self.is_excluded(Path::new(self.name_of(key)))
+    }
+
+    /// A mistyped pattern publishes the file that it should have left out.
+    pub(super) fn warn_of_unused_patterns(&self, files: &Files, set: &KeySet) {
+        for exclude in &self.exclude {
+            let matches_file = files.excluded.iter().any(|path| exclude.matches(path));
+            let matches_key = set.values.keys().any(|key| exclude.matches(Path::new(self.name_of(key))));
+            if !matches_file && !matches_key && !exclude.is_precaution() {
+                let meant = suggestion(&exclude.text, files.contents.keys().map(|key| self.name_of(key)));
+                warn(&format!(
+                    "--exclude {} matches no path within the directory{meant}",
+                    quoted(&exclude.text)
+                ));
+            }
+        }
+    }
+}
+
+impl Files {
+    /// Names what the readers of the prefix should perhaps not get. An unchanged file is not named again.
+    pub(super) fn warn_of_readers(&self, set: &KeySet) {
+        for key in &self.withheld {
+            if set.values.contains_key(key) {
+                let key = quoted(key);
+                warn(&format!(
+                    "the key {key} exists already, and stays; to delete it: keva rm {key} --forget"
+                ));
+            }
+        }
+
+        if let Some(keys) = self.describe_changed(&self.confidential, set) {
+            warn(&format!(
+                "every reader of the prefix gets the tokens or the data of a node in {keys}; --exclude \
+                 leaves files out"
+            ));
+        }
+        if let Some(keys) = self.describe_changed(&self.private, set) {
+            warn(&format!(
+                "private files lose their permissions in {keys}: every reader of the prefix gets them; pull \
+                 them with --mode 600, or use --exclude"
+            ));
+        }
+    }
+
+    fn describe_changed(&self, keys: &BTreeSet<String>, set: &KeySet) -> Option<String> {
+        let mut changed = NameList::default();
+        for key in keys {
+            if set.values.get(key).is_none_or(|value| **value != *self.contents[key]) {
+                changed.add(key);
+            }
+        }
+        changed.describe("key")
+    }
+}

@@ -1,0 +1,124 @@
+//! `--expand`: replaces `${NAME}` with the value from an earlier line. The environment is never read, so no
+//! secret of the importing host gets into a key.
+
+use std::collections::BTreeMap;
+
+/// Most bytes that all replacements of a file insert. Each line can multiply the length of the one before.
+const INSERTED_BYTES_MAX: usize = 64 << 20;
+/// Longest `${...}`. This also bounds the depth of defaults within defaults.
+const REFERENCE_BYTES_MAX: usize = 1024;
+
+/// The variables of the lines so far.
+#[derive(Default)]
+pub(super) struct Expander {
+    is_on: bool,
+    values: BTreeMap<String, String>,
+    inserted_bytes: usize,
+}
+
+/// A value while it is read.
+#[derive(Default)]
+pub(super) struct Expanded {
+    pub(super) text: String,
+    /// It still has something that a shell would replace.
+    pub(super) has_substitution: bool,
+}
+
+/// Follows the words "the value of NAME".
+type Problem = &'static str;
+
+impl Expander {
+    pub(super) fn new(is_on: bool) -> Expander {
+        Expander { is_on, ..Expander::default() }
+    }
+
+    pub(super) fn define(&mut self, name: &str, value: &str) {
+        if self.is_on {
+            self.values.insert(name.to_owned(), value.to_owned());
+        }
+    }
+
+    /// Appends `text` to `out`. What cannot be replaced stays as it is written.
+    pub(super) fn append(&mut self, text: &str, out: &mut Expanded) -> Result<(), Problem> {
+        let mut rest = text;
+        while let Some(position) = rest.find(['$', '`']) {
+            out.text += &rest[..position];
+            rest = &rest[position..];
+
+            // Shells escape with a backslash, and Docker Compose with a second dollar sign.
+            let is_escaped = text[..text.len() - rest.len()].ends_with(['\\', '$']);
+            if self.is_on
+                && !is_escaped
+                && let Some((reference, after)) = split_reference(rest)
+            {
+                let is_replaced = self.replace(reference, out)?;
+                if is_replaced {
+                    rest = after;
+                    continue;
+                }
+            }
+            out.has_substitution |= is_substitution(rest);
+            out.text += &rest[..1];
+            rest = &rest[1..];
+        }
+        out.text += rest;
+        Ok(())
+    }
+
+    /// `reference` is `NAME`, `NAME:-default` or `NAME-default`. Returns whether it has a value.
+    fn replace(&mut self, reference: &str, out: &mut Expanded) -> Result<bool, Problem> {
+        // A name in a .properties file may have dots and dashes.
+        let (name, operator) =
+            if self.values.contains_key(reference) { (reference, "") } else { split_name(reference) };
+        let default = operator.strip_prefix(":-").or(operator.strip_prefix('-'));
+        if !operator.is_empty() && default.is_none() {
+            return Ok(false);
+        }
+
+        if let Some(value) = self.values.get(name)
+            && !(value.is_empty() && operator.starts_with(':'))
+        {
+            self.inserted_bytes += value.len();
+            if self.inserted_bytes > INSERTED_BYTES_MAX {
+                return Err(
+                    "grows too long when its variables are replaced; import the file without --expand",
+                );
+            }
+            out.text += value;
+            return Ok(true);
+        }
+
+        let Some(default) = default else { return Ok(false) };
+        self.append(default, out)?;
+        Ok(true)
+    }
+}
+
+/// For a text that begins with `$NAME` or `${...}`: the name or what is in the braces, and the rest.
+fn split_reference(text: &str) -> Option<(&str, &str)> {
+    let Some(inside) = text.strip_prefix("${") else { return text.strip_prefix('$').map(split_name) };
+    let mut depth = 0;
+    for (position, byte) in inside.bytes().enumerate().take(REFERENCE_BYTES_MAX) {
+        match byte {
+            b'}' if depth == 0 => return Some((&inside[..position], &inside[position + 1..])),
+            b'}' => depth -= 1,
+            b'{' => depth += 1,
+            _ => {}
+        }
+    }
+    None
+}
+
+fn split_name(text: &str) -> (&str, &str) {
+    let end = text.find(|character: char| !character.is_ascii_alphanumeric() && character != '_');
+    text.split_at(end.unwrap_or(text.len()))
+}
+
+/// Whether a shell would replace the beginning of `text`.
+fn is_substitution(text: &str) -> bool {
+    match text.as_bytes() {
+        [b'$', next, ..] => next.is_ascii_alphabetic() || b"_{(".contains(next),
+        [b'`', ..] => true,
+        _ => false,
+    }
+}

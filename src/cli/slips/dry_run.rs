@@ -1,0 +1,71 @@
+//! Tells a dry run what the nodes would refuse, without a write that would raise the revision.
+
+use serde::Deserialize;
+
+use crate::cli::client::Client;
+use crate::cli::client::batch::large_put;
+use crate::cli::client::connection::Connection;
+use crate::cli::client::reply::TOO_LARGE;
+use crate::cli::client::request::Request;
+use crate::cli::process::output::warn;
+use crate::cli::process::table::quoted;
+use crate::config::Rights;
+
+#[derive(Deserialize)]
+struct CallerJson {
+    write: Vec<String>,
+}
+
+/// Collects the writes of a dry run.
+pub(crate) struct WriteCheck {
+    rights: Rights,
+    first_forbidden: Option<String>,
+    largest_key: String,
+    largest_bytes: usize,
+}
+
+impl WriteCheck {
+    pub(crate) fn new(client: &mut Client) -> WriteCheck {
+        let caller = client.execute(&Request::get("/v1/whoami")).and_then(|reply| reply.parse());
+        let rights = match caller {
+            Ok(CallerJson { write }) => Rights { read: Vec::new(), write },
+            // An older node does not tell.
+            Err(_) => Rights::all(),
+        };
+        WriteCheck { rights, first_forbidden: None, largest_key: String::new(), largest_bytes: 0 }
+    }
+
+    pub(crate) fn add(&mut self, key: &str, value_bytes: usize) {
+        if self.first_forbidden.is_none() && !self.rights.may_write(key) {
+            self.first_forbidden = Some(key.to_owned());
+        }
+        if value_bytes > self.largest_bytes {
+            self.largest_key = key.to_owned();
+            self.largest_bytes = value_bytes;
+        }
+    }
+
+    /// Warns if a real run would fail.
+    pub(crate) fn finish(self, client: &Client) {
+        if let Some(key) = &self.first_forbidden {
+            let key = quoted(key);
+            warn(&format!("a real run would fail: this client may not write {key}; use another access file"));
+        } else if self.is_too_large(client) {
+            warn(&format!("a real run would fail: {}", too_large(&self.largest_key)));
+        }
+    }
+
+    fn is_too_large(&self, client: &Client) -> bool {
+        if self.largest_bytes == 0 {
+            return false;
+        }
+        let endpoint = client.endpoint();
+        let request = large_put(&self.largest_key, vec![0; self.largest_bytes], None);
+        let Ok(connection) = Connection::open(endpoint, client.timeout) else { return false };
+        connection.offer(endpoint, request, client.timeout).is_ok_and(|head| head.status == TOO_LARGE)
+    }
+}
+
+pub(crate) fn too_large(key: &str) -> String {
+    format!("the value of {} is too large; raise max_value_size of the nodes", quoted(key))
+}

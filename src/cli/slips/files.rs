@@ -1,0 +1,161 @@
+//! Recognizes the files and directories that a command must not destroy or publish by mistake.
+
+use std::env;
+use std::path::Path;
+
+use crate::cli::client::Client;
+use crate::config::Config;
+use crate::secrets::{AccessFile, Keyring, Secret, Token};
+use crate::storage::names::is_node_file;
+use crate::util::files::read_small;
+use crate::util::text::decode;
+
+/// A longer file is neither a secret nor an access file.
+pub(crate) const CREDENTIAL_BYTES_MAX: usize = 64 << 10;
+/// The name that the manual gives the secret file.
+const SECRET_NAME: &str = "keva.secret";
+
+/// The directories that hold the files of many programs.
+const SYSTEM_DIRECTORIES: &[&str] = &[
+    "/bin",
+    "/boot",
+    "/dev",
+    "/etc",
+    "/home",
+    "/lib",
+    "/lib32",
+    "/lib64",
+    "/media",
+    "/mnt",
+    "/opt",
+    "/proc",
+    "/run",
+    "/sbin",
+    "/srv",
+    "/sys",
+    "/tmp",
+    "/usr",
+    "/usr/bin",
+    "/usr/include",
+    "/usr/lib",
+    "/usr/lib64",
+    "/usr/libexec",
+    "/usr/local",
+    "/usr/sbin",
+    "/usr/share",
+    "/var",
+    "/var/cache",
+    "/var/lib",
+    "/var/log",
+    "/var/spool",
+    "/var/tmp",
+];
+
+/// Says what the directory is, if it belongs to the system or is a user's home, however its path is spelled.
+pub(crate) fn describe_special_directory(path: &Path) -> Option<&'static str> {
+    let real = path.canonicalize().ok()?;
+    let is_same = |known: &Path| known.canonicalize().is_ok_and(|known| known == real);
+    let Some(name) = real.file_name() else { return Some("the root directory") };
+
+    if is_same(Path::new("/root")) || is_same(&Path::new("/home").join(name)) {
+        Some("a home directory")
+    } else if SYSTEM_DIRECTORIES.iter().map(Path::new).any(is_same) {
+        Some("a system directory")
+    } else {
+        None
+    }
+}
+
+/// Says what the file is, if a node or a client may need it.
+pub(crate) fn describe_needed_file(path: &Path) -> Option<&'static str> {
+    if is_node_file(path) {
+        return Some("a file of a node");
+    }
+
+    let bytes = read_small(path).ok()?;
+    let text = decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));
+    if Keyring::parse(&text).is_ok() {
+        Some("a secret")
+    } else if AccessFile::parse(&text).is_ok() {
+        Some("an access file")
+    } else if path.ends_with("keva.toml") || Config::lists_nodes(&text) {
+        Some("the configuration of a node")
+    } else {
+        None
+    }
+}
+
+/// A file that gives access to a cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Credential {
+    Secret,
+    OwnAccessFile,
+    OtherAccessFile,
+}
+
+impl Credential {
+    pub(crate) fn text(self) -> &'static str {
+        match self {
+            Credential::Secret => "the secret of a cluster",
+            Credential::OwnAccessFile => "the access file in use",
+            Credential::OtherAccessFile => "an access file",
+        }
+    }
+}
+
+/// Recognizes credentials by their content, so that a copy counts too.
+pub(crate) struct CredentialFinder {
+    access: Option<AccessFile>,
+}
+
+impl CredentialFinder {
+    pub(crate) fn new(client: &Client) -> CredentialFinder {
+        CredentialFinder { access: client.endpoint().access.clone() }
+    }
+
+    pub(crate) fn recognize(&self, path: &Path, content: &[u8]) -> Option<Credential> {
+        if content.len() > CREDENTIAL_BYTES_MAX {
+            return None;
+        }
+        let text = decode(content).unwrap_or_else(|_| String::from_utf8_lossy(content));
+
+        // A checksum and the secrets of many programs have 64 hexadecimal digits too.
+        if let Ok(keyring) = Keyring::parse(&text)
+            && (has_secret_name(path) || self.is_of_cluster(&keyring) || is_in_environment(&keyring))
+        {
+            return Some(Credential::Secret);
+        }
+
+        let token = AccessFile::parse(&text).ok()?.token;
+        if self.access.as_ref().is_some_and(|own| own.token == token) {
+            Some(Credential::OwnAccessFile)
+        } else if token.is_of_keva() {
+            Some(Credential::OtherAccessFile)
+        } else {
+            None
+        }
+    }
+
+    /// Whether the token or a pinned key of this client is derived from one of the secrets.
+    fn is_of_cluster(&self, keyring: &Keyring) -> bool {
+        let Some(access) = &self.access else { return false };
+        let has_token = keyring.iter().any(|secret| Token::root(secret) == access.token);
+        has_token || keyring.pins().iter().any(|pin| access.pins.contains(pin))
+    }
+}
+
+/// Also true for `keva.secret.old`.
+pub(crate) fn has_secret_name(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| name.to_string_lossy().contains(SECRET_NAME))
+}
+
+fn is_in_environment(keyring: &Keyring) -> bool {
+    let path = env::var_os("KEVA_SECRET_FILE").unwrap_or_default();
+    let path = Path::new(&path);
+    // Reading a pipe could block.
+    if !path.is_file() {
+        return false;
+    }
+    let Ok(named) = Keyring::read(path) else { return false };
+    keyring.iter().map(Secret::id).any(|id| named.find(id).is_some())
+}
