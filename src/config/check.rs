@@ -94,6 +94,12 @@ impl Config {
     pub(crate) fn lists_nodes(text: &str) -> bool {
         toml::from_str::<File>(text).is_ok_and(|file| !file.node.is_empty())
     }
+
+    /// The value of `secret_file` in the text, even if other settings are not valid.
+    pub(crate) fn secret_file_in(text: &str) -> Option<String> {
+        let table: toml::Table = toml::from_str(text).ok()?;
+        table.get("secret_file")?.as_str().map(String::from)
+    }
 }
 
 impl Source<'_> {

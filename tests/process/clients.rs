@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use crate::access::{bearer, start, succeed};
 use crate::program::{outcome, write};
-use crate::readme::blocks;
+use crate::readme::{block_with, blocks};
 use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, report, wait_until};
 use support::node_process::NodeProcess;
 
@@ -119,8 +119,7 @@ fn kill_leader_during_a_write(cluster: &mut Cluster, language: &Language) {
 /// Runs the page's example, while one node is down.
 fn run_example(cluster: &Cluster, language: &Language) {
     let name = format!(" example.{}", language.extension);
-    let block = blocks(language.fence).into_iter().find(|lines| lines[0].ends_with(&name));
-    let mut source = block.expect("the page has an example").join("\n");
+    let mut source = block_with(language.fence, &name).join("\n");
     for node in 0..cluster.len() {
         source = source.replace(&format!("https://host{}:8380", node + 1), &url(cluster, node));
     }

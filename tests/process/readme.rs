@@ -47,6 +47,22 @@ pub(crate) fn blocks(info: &str) -> Vec<Vec<&'static str>> {
     blocks
 }
 
+/// The only block with this info string whose first line has `part`.
+#[track_caller]
+pub(crate) fn block_with(info: &str, part: &str) -> Vec<&'static str> {
+    let mut found = blocks(info);
+    found.retain(|block| block.first().is_some_and(|line| line.contains(part)));
+    assert!(!found.is_empty(), "no block of {info} has {part} in its first line");
+    assert!(found.len() == 1, "several blocks of {info} have {part} in their first line");
+    found.remove(0)
+}
+
+#[test]
+#[should_panic(expected = "several blocks")]
+fn an_ambiguous_block_is_refused() {
+    block_with("console", "$ keva");
+}
+
 fn examples(info: &str) -> Vec<Example> {
     examples_in(&blocks(info).concat())
 }
@@ -152,7 +168,7 @@ fn execute(
 fn strangers_get_nothing_as_the_readme_says() {
     let addresses = [(); 3].map(|()| LoopbackAddress::take());
     let scratch = tempfile::tempdir().expect("a scratch directory");
-    let mut configuration = blocks("toml").remove(0).join("\n") + "\n";
+    let mut configuration = block_with("toml", "secret_file=").join("\n") + "\n";
     for (number, address) in addresses.iter().enumerate() {
         configuration = configuration.replace(&format!("192.0.2.1{}", number + 1), &address.ip().to_string());
     }

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use rustix::process::Signal;
 
 use crate::metrics::metrics;
-use crate::readme::{blocks, command_with};
+use crate::readme::{block_with, command_with};
 use support::caller::{Caller, Running, check_end};
 use support::cluster::{Cluster, wait_for, wait_until};
 use support::node_process::NodeProcess;
@@ -189,8 +189,7 @@ fn an_announcement_changes_the_key_only_if_it_is_gone() {
 
     // The server had another address before its restart. It starts with the calls of the example.
     assert_eq!(caller.ask("PUT", &format!("{KEYS}/{ENTRY}?ttl=1h"), "192.0.2.6:80").0, 200);
-    let block = blocks("console").into_iter().find(|block| block[0].starts_with("$ entry="));
-    let commands = block.expect("the recipe has this example").into_iter();
+    let commands = block_with("console", "$ entry=").into_iter();
     let commands = commands.filter_map(|line| line.strip_prefix("$ "));
     let calls: Vec<&str> = commands.filter(|command| !command.contains(['=', ' '])).collect();
     run(&caller, &format!("exec > /dev/null\n{functions}\n{}", calls.join("\n")), "");
@@ -208,8 +207,7 @@ fn an_announcement_changes_the_key_only_if_it_is_gone() {
 fn a_frozen_server_leaves_the_list_and_returns() {
     let (_cluster, caller) = start(1);
     let mut server = Cluster::start(1);
-    let block = blocks("sh").into_iter().find(|block| block[0].starts_with("keva hold services/"));
-    let command = block.expect("the recipe has this command").join("\n");
+    let command = block_with("sh", "keva hold services/").join("\n");
     let command = replaced(&command, "keva hold", "exec \"$keva\" hold");
     let command = replaced(&command, "--ttl 15s", "--ttl 1s");
     let command = replaced(&command, "localhost:80/", &format!("{}/livez", server.client_address(0)));

@@ -38,9 +38,13 @@ impl Exclude {
         path.ancestors().any(|path| self.pattern.matches_with(&path.to_string_lossy(), OPTIONS))
     }
 
-    /// A pattern such as `*~` is a precaution. Any other is meant to match something.
-    pub(super) fn is_precaution(&self) -> bool {
-        self.text.contains(['*', '?', '[']) && !self.text.contains('/')
+    /// A name such as `*~` or `node_modules` may be a precaution. A path is meant to match something.
+    pub(super) fn is_path(&self) -> bool {
+        self.text.trim_end_matches('/').contains('/')
+    }
+
+    pub(super) fn has_wildcard(&self) -> bool {
+        self.text.contains(['*', '?', '['])
     }
 }
 

@@ -9,10 +9,12 @@ use crate::cli::deliver::directory::{Directory, Kind};
 use crate::cli::deliver::pull_plan::PullPlan;
 use crate::cli::failure::Failure;
 use crate::cli::process::output::warn;
-use crate::cli::process::table::quoted;
+use crate::cli::process::table::{NameList, quoted};
 use crate::cli::slips::files::{
-    CREDENTIAL_BYTES_MAX, Credential, CredentialFinder, describe_special_directory, has_secret_name,
+    CREDENTIAL_BYTES_MAX, Credential, CredentialFinder, READ_BY_OTHERS, describe_special_directory,
+    is_secret_path,
 };
+use crate::secrets::Keyring;
 use crate::storage::names::is_node_file;
 
 const ADVICE: &str = "name another directory, or add --force";
@@ -35,6 +37,7 @@ pub(super) fn check_plan(
         Err(Failure::usage(format!("the pull would {verb} {shown}, which is {description}; {ADVICE}")))
     };
 
+    let mut possible_secrets = NameList::default();
     for (path, kind) in plan.obstacles.iter().chain(&plan.surplus) {
         if is_node_file(&directory.full_path(path)) {
             return refuse("delete", path, "a file of a node");
@@ -42,20 +45,42 @@ pub(super) fn check_plan(
         if *kind == Kind::File && is_secret(directory, path, finder) {
             return refuse("delete", path, Credential::Secret.text());
         }
+        if *kind == Kind::File && looks_like_secret(directory, path) {
+            possible_secrets.add(&path.to_string_lossy());
+        }
     }
     for file in &plan.writes {
         if is_node_file(&directory.full_path(file.path)) {
             return refuse("write", file.path, "a file of a node");
         }
     }
+
+    if let Some(files) = possible_secrets.describe("private file") {
+        warn(&format!(
+            "--delete takes {files} in the form of a cluster's secret; if a node needs such a file, copy it \
+             from another node"
+        ));
+    }
     Ok(())
 }
 
+/// As `keva secret` writes it. That is no reason to refuse: an earlier pull may have written the secret of
+/// another program.
+fn looks_like_secret(directory: &Directory, path: &Path) -> bool {
+    let is_private = directory.mode(path).is_ok_and(|mode| mode & READ_BY_OTHERS == 0);
+    if !is_private {
+        return false;
+    }
+    let Ok(content) = directory.read(path, CREDENTIAL_BYTES_MAX) else { return false };
+    Keyring::parse(&String::from_utf8_lossy(&content)).is_ok()
+}
+
 fn is_secret(directory: &Directory, path: &Path, finder: &CredentialFinder) -> bool {
+    let full_path = directory.full_path(path);
     match directory.read(path, CREDENTIAL_BYTES_MAX) {
-        Ok(content) => finder.recognize(path, &content) == Some(Credential::Secret),
+        Ok(content) => finder.recognize(&full_path, &content) == Some(Credential::Secret),
         // A user may delete a file that only the node's user can read.
-        Err(_) => has_secret_name(path),
+        Err(_) => is_secret_path(&full_path),
     }
 }
 

@@ -13,13 +13,10 @@ use crate::cli::failure::Failure;
 use crate::cli::keys::key_set::{KeySet, SET_BYTES_MAX};
 use crate::cli::process::output::warn;
 use crate::cli::process::table::{NameList, quoted};
-use crate::cli::slips::files::{Credential, CredentialFinder, describe_special_directory};
+use crate::cli::slips::files::{Credential, CredentialFinder, READ_BY_OTHERS, describe_special_directory};
 use crate::cli::slips::names::suggestion;
 use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::storage::names::is_node_file;
-
-/// The bit of a mode that lets all users read.
-const READ_BY_OTHERS: u32 = 0o004;
 
 /// Which files become which keys.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -87,7 +84,7 @@ impl FileSelection {
                 )));
             }
 
-            let credential = finder.recognize(&path, &content);
+            let credential = finder.recognize(&directory.full_path(&path), &content);
             if let Some(own @ (Credential::Secret | Credential::OwnAccessFile)) = credential
                 && !self.include_secrets
             {
@@ -169,8 +166,15 @@ impl FileSelection {
         for exclude in &self.exclude {
             let matches_file = files.excluded.iter().any(|path| exclude.matches(path));
             let matches_key = set.values.keys().any(|key| exclude.matches(Path::new(self.name_of(key))));
-            if !matches_file && !matches_key && !exclude.is_precaution() {
-                let meant = suggestion(&exclude.text, files.contents.keys().map(|key| self.name_of(key)));
+            if matches_file || matches_key {
+                continue;
+            }
+
+            let paths = files.contents.keys().map(|key| self.name_of(key));
+            let names = paths.flat_map(|path| path.split('/').chain([path]));
+            let meant = suggestion(exclude.text.trim_end_matches('/'), names);
+            let is_typo = !meant.is_empty() && !exclude.has_wildcard();
+            if is_typo || exclude.is_path() {
                 warn(&format!(
                     "--exclude {} matches no path within the directory{meant}",
                     quoted(&exclude.text)

@@ -36,7 +36,7 @@ pub(super) struct ReadOptions {
 
 impl ReadOptions {
     /// The keys in the order of the file.
-    pub(super) fn read(&self, path: &Path, bytes: &[u8]) -> Result<Vec<Entry>, String> {
+    pub(super) fn read(&self, path: &Path, bytes: &[u8], overwrites: bool) -> Result<Vec<Entry>, String> {
         let is_properties = match self.format {
             Some(format) => format == Format::Properties,
             None => path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("properties")),
@@ -47,22 +47,22 @@ impl ReadOptions {
             Some(Format::Keva) => json::read(&text, Some(Source::Keva)),
             Some(Format::Consul) => json::read(&text, Some(Source::Consul)),
             Some(Format::Etcd) => json::read(&text, Some(Source::Etcd)),
-            Some(Format::Env) => self.read_env(&text),
+            Some(Format::Env) => self.read_env(&text, overwrites),
             Some(Format::Properties) => properties::read(&text, self.expand),
             Some(Format::Json) => json_object::read(&text),
             None => self
-                .read_any(&text, is_properties)
+                .read_any(&text, is_properties, overwrites)
                 .map_err(|problem| name_other_format(&text).unwrap_or(problem)),
         }
     }
 
-    fn read_any(&self, text: &str, is_properties: bool) -> Result<Vec<Entry>, String> {
+    fn read_any(&self, text: &str, is_properties: bool, overwrites: bool) -> Result<Vec<Entry>, String> {
         if json_object::is_settings(text) {
             json_object::read(text)
         } else if text.trim_start().starts_with(['{', '[']) {
             json::read(text, None)
         } else if !is_properties {
-            self.read_env(text)
+            self.read_env(text, overwrites)
         } else if text.lines().any(is_for_shell)
             && let Ok(entries) = dotenv::read(text, self.expand)
         {
@@ -72,15 +72,17 @@ impl ReadOptions {
             );
             Ok(entries)
         } else {
-            properties::read(text, self.expand)
+            properties::read(&properties::trim_line_ends(text), self.expand)
         }
     }
 
-    fn read_env(&self, text: &str) -> Result<Vec<Entry>, String> {
+    fn read_env(&self, text: &str, overwrites: bool) -> Result<Vec<Entry>, String> {
         let entries = dotenv::read(text, self.expand)?;
         let mut names = NameList::default();
         for entry in &entries {
-            if entry.key.contains(|character: char| character.is_ascii_lowercase()) {
+            let has_small_letters = entry.key.contains(|character: char| character.is_ascii_lowercase());
+            // A regular job needs --overwrite. It hears only of names that are known to fail in capitals.
+            if has_small_letters && (!overwrites || entry.key.ends_with("_proxy")) {
                 names.add(&entry.key);
             }
         }

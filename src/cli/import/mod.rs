@@ -163,7 +163,7 @@ impl Import {
         if bytes.starts_with(b"\x1f\x8b") {
             return Err(self.refusal("it is compressed; unpack it first, with gunzip"));
         }
-        self.reading.read(&self.file, &bytes).map_err(|problem| self.refusal(problem))
+        self.reading.read(&self.file, &bytes, self.overwrite).map_err(|problem| self.refusal(problem))
     }
 
     /// Such a file usually comes from a mistake in the command that has written it.

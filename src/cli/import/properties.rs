@@ -36,6 +36,18 @@ pub(super) fn read(text: &str, expands: bool) -> Result<Vec<Entry>, String> {
     Ok(entries)
 }
 
+/// Removes the blanks at the end of each line, unless a backslash comes before them. Java keeps them, but
+/// they are invisible and seldom meant.
+pub(super) fn trim_line_ends(text: &str) -> String {
+    let mut result = String::new();
+    for line in text.lines() {
+        let trimmed = line.trim_end_matches(BLANKS);
+        result += if ends_in_escape(trimmed) { line } else { trimmed };
+        result.push('\n');
+    }
+    result
+}
+
 fn ends_in_escape(text: &str) -> bool {
     let backslashes = text.len() - text.trim_end_matches('\\').len();
     backslashes % 2 == 1

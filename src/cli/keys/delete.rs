@@ -1,5 +1,7 @@
 //! `keva delete`.
 
+use std::io::{IsTerminal as _, stderr};
+
 use clap::Args;
 use serde::Deserialize;
 
@@ -66,7 +68,10 @@ impl Delete {
             let request = Request::delete(&key_path(key)).maybe_parameter("if_rev", self.if_rev);
             self.execute(client, request)?;
         }
-        warn_of_remaining_keys(client, key);
+        // A script may well delete `user/1` and keep `user/1/name`. It gets no warning, and no second request.
+        if key.ends_with(['*', '/']) || self.dry_run || stderr().is_terminal() {
+            warn_of_remaining_keys(client, key);
+        }
         Ok(())
     }
 

@@ -4,6 +4,7 @@ mod check;
 mod held_key;
 pub(crate) mod hold;
 pub(crate) mod lock_key;
+mod mixed_slots;
 pub(crate) mod once;
 pub(crate) mod renewer;
 pub(crate) mod usage;
@@ -17,18 +18,12 @@ use clap::{Args, value_parser};
 use crate::cli::client::Client;
 use crate::cli::duration::{duration_or_zero, lock_ttl};
 use crate::cli::failure::Failure;
-use crate::cli::lock::lock_key::{LockKey, RELEASE_TIMEOUT, is_holder_name};
+use crate::cli::lock::lock_key::{LockKey, RELEASE_TIMEOUT};
 use crate::cli::lock::renewer::Renewer;
-use crate::cli::process::output::warn;
 use crate::cli::process::running_command::RunningCommand;
 use crate::cli::process::signals::Signals;
-use crate::cli::process::table::quoted;
-use crate::cli::slips::lookup::{NEIGHBOURS_MAX, first_keys, look_after};
 use crate::cli::slips::names::warn_of_unfinished_key;
 use crate::limits::SLOTS_MAX;
-
-/// Longest delay of the command for the sake of a warning.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 const HELP: &str = "\
 The lock is a key. keva waits in line until it can create the key, renews it while the command runs, and \
@@ -113,33 +108,6 @@ impl Lock {
         command.exit_result()
     }
 
-    /// A lock with slots and one without have different keys. Each looks after its grant, so the later one
-    /// sees the other.
-    fn warn_of_other_form(&self, lock: &mut LockKey) {
-        let time = lock.until_renewal().min(LOOKUP_TIMEOUT);
-        if time.is_zero() {
-            return;
-        }
-        lock.client.retry_for(time);
-
-        let name = self.key.strip_suffix('/').unwrap_or(&self.key);
-        let is_mixed = if self.slots.is_some() {
-            let keys = look_after(&mut lock.client, first_keys(name, 1));
-            keys.iter().any(|listed| listed.key == name && listed.ttl.is_some())
-        } else {
-            let folder = format!("{name}/");
-            let keys = look_after(&mut lock.client, first_keys(&folder, NEIGHBOURS_MAX));
-            keys.iter().filter_map(|listed| listed.key.strip_prefix(&folder)).any(is_holder_name)
-        };
-        if is_mixed {
-            warn(&format!(
-                "{} is held both with and without --slots, so both commands run; give all of them the same \
-                 --slots",
-                quoted(name)
-            ));
-        }
-    }
-
     /// Takes the lock and starts the command.
     fn start(&self, client: Client, signals: &Signals) -> Result<(Renewer, RunningCommand), Failure> {
         let mut lock = LockKey::new(client, &self.key, self.ttl);
@@ -149,7 +117,7 @@ impl Lock {
             warn_of_unfinished_key(&self.key);
         }
         waiting::take(&mut lock, self.wait, signals)?;
-        self.warn_of_other_form(&mut lock);
+        let lookup_client = lock.client.another();
 
         let environment = [
             ("KEVA_LOCK_KEY", lock.key.clone()),
@@ -166,7 +134,10 @@ impl Lock {
         };
 
         match command {
-            Ok(command) => Ok((renewer, command)),
+            Ok(command) => {
+                mixed_slots::warn_later(lookup_client, &self.key, self.slots.is_some(), self.ttl);
+                Ok((renewer, command))
+            }
             Err(failure) => {
                 // Nothing has relied on the lock.
                 let _ = renewer.release(RELEASE_TIMEOUT, signals);

@@ -1,7 +1,7 @@
 //! Recognizes the files and directories that a command must not destroy or publish by mistake.
 
 use std::env;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::cli::client::Client;
 use crate::config::Config;
@@ -14,6 +14,10 @@ use crate::util::text::decode;
 pub(crate) const CREDENTIAL_BYTES_MAX: usize = 64 << 10;
 /// The name that the manual gives the secret file.
 const SECRET_NAME: &str = "keva.secret";
+/// The name that the manual gives the configuration file.
+const CONFIG_NAME: &str = "keva.toml";
+/// The bit of a mode that lets all users read.
+pub(crate) const READ_BY_OTHERS: u32 = 0o004;
 
 /// The directories that hold the files of many programs.
 const SYSTEM_DIRECTORIES: &[&str] = &[
@@ -78,7 +82,7 @@ pub(crate) fn describe_needed_file(path: &Path) -> Option<&'static str> {
         Some("a secret")
     } else if AccessFile::parse(&text).is_ok() {
         Some("an access file")
-    } else if path.ends_with("keva.toml") || Config::lists_nodes(&text) {
+    } else if path.ends_with(CONFIG_NAME) || Config::lists_nodes(&text) {
         Some("the configuration of a node")
     } else {
         None
@@ -121,7 +125,7 @@ impl CredentialFinder {
 
         // A checksum and the secrets of many programs have 64 hexadecimal digits too.
         if let Ok(keyring) = Keyring::parse(&text)
-            && (has_secret_name(path) || self.is_of_cluster(&keyring) || is_in_environment(&keyring))
+            && (is_secret_path(path) || self.is_of_cluster(&keyring) || is_in_environment(&keyring))
         {
             return Some(Credential::Secret);
         }
@@ -144,14 +148,35 @@ impl CredentialFinder {
     }
 }
 
-/// Also true for `keva.secret.old`.
-pub(crate) fn has_secret_name(path: &Path) -> bool {
-    path.file_name().is_some_and(|name| name.to_string_lossy().contains(SECRET_NAME))
+/// Whether the file has the usual name, as `keva.secret.old` does too, or a `keva.toml` beside or above it
+/// names it.
+pub(crate) fn is_secret_path(path: &Path) -> bool {
+    if path.file_name().is_some_and(|name| name.to_string_lossy().contains(SECRET_NAME)) {
+        return true;
+    }
+    let Ok(real) = path.canonicalize() else { return false };
+    let configs = real.ancestors().skip(1).map(|folder| folder.join(CONFIG_NAME));
+    configs.filter_map(|config| secret_path_of(&config)).any(|named| named == real)
+}
+
+/// The canonical path of the secret file that a configuration file names.
+fn secret_path_of(config: &Path) -> Option<PathBuf> {
+    // Opening a pipe could block.
+    if !config.is_file() {
+        return None;
+    }
+    let bytes = read_small(config).ok()?;
+    let name = Config::secret_file_in(&decode(&bytes).ok()?)?;
+    config.with_file_name(name).canonicalize().ok()
 }
 
 fn is_in_environment(keyring: &Keyring) -> bool {
-    let path = env::var_os("KEVA_SECRET_FILE").unwrap_or_default();
-    let path = Path::new(&path);
+    let direct = env::var_os("KEVA_SECRET_FILE").map(PathBuf::from);
+    let configured = env::var_os("KEVA_CONFIG_FILE").and_then(|config| secret_path_of(Path::new(&config)));
+    direct.iter().chain(&configured).any(|path| is_in_file(keyring, path))
+}
+
+fn is_in_file(keyring: &Keyring, path: &Path) -> bool {
     // Reading a pipe could block.
     if !path.is_file() {
         return false;

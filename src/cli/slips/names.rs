@@ -32,7 +32,13 @@ pub(crate) fn ends_in_word(prefix: &str) -> bool {
 /// Whether the key has the prefix, but is in a folder with a longer name, as `app-prod/db` for `app`.
 pub(crate) fn is_in_other_folder(key: &str, prefix: &str) -> bool {
     let Some(rest) = key.strip_prefix(prefix) else { return false };
-    ends_in_word(prefix) && rest.contains('/') && !rest.starts_with('/')
+    ends_in_word(prefix) && rest.contains('/') && !rest.starts_with('/') && !continues_date(prefix, rest)
+}
+
+/// As `-31` does for `log/2026-01`, which is meant to select all days of the month.
+fn continues_date(prefix: &str, rest: &str) -> bool {
+    let Some(next) = rest.strip_prefix('-') else { return false };
+    prefix.ends_with(char::is_numeric) && next.starts_with(char::is_numeric)
 }
 
 pub(crate) fn warn_of_missing_slash(prefix: &str, other_key: &str) {

@@ -44,6 +44,28 @@ mounted() {
 # Runs keva without the privileges of root.
 unprivileged() { unshare -U "$KEVA" "$@"; }
 
+# Prints how many requests of this keva command succeed.
+requests() {
+    before=$(successes)
+    keva "$@" > /dev/null
+    # The first request for the metrics counts too.
+    echo $(($(successes) - before - 1))
+}
+
+successes() {
+    curl -sSK "$KEVA_ACCESS_FILE" "$KEVA_ENDPOINT/metrics" | sed -n 's/^keva_http_requests_total{.*"2xx"} //p'
+}
+
+# Waits until the node has counted $1 successful requests, without those of this wait.
+await_successes() {
+    for own in $(seq 0 9999); do
+        if [ $(($(successes) - own)) -ge "$1" ]; then
+            return
+        fi
+    done
+    echo 'the requests have not come' >&2
+}
+
 # Runs keva while another client waits in line for the key $1.
 awaited() {
     "$KEVA" put "$1" next --if-absent --wait 4m 2> /dev/null &
