@@ -49,6 +49,7 @@ Stages, in the order in which they run. Where a script is named, it has --help a
            doors          Terraform, OpenTofu, Prometheus, Caddy and nginx, set up as the help says (tests/doors)
            upgrade        nodes and commands of each earlier release, mixed with these
   night:   simulator      whole clusters in virtual time, with faults of disks, links, clocks and processes (sim.sh)
+           semver         no public Rust item of the last release is gone or changed (cargo-semver-checks)
            mutants        planted bugs, one for each safety rule: the checks must find each (mutants.sh)
            states         every state of small clusters (model.sh); the stage "model" checks only the smallest ones
            oracle         the same schedules through Keva's Raft and through another implementation (oracle.sh)
@@ -73,7 +74,7 @@ EOF
 # Each stage is a function named check_STAGE.
 readonly LINTS=(format references scripts python javascript lints)
 readonly COMMIT=("${LINTS[@]}" night-lints documentation tests api browser alerts doors upgrade)
-readonly NIGHT=("${COMMIT[@]}" simulator mutants states oracle chaos hosts manifests patroni powercut fuzz)
+readonly NIGHT=("${COMMIT[@]}" simulator semver mutants states oracle chaos hosts manifests patroni powercut fuzz)
 readonly ALL=("${NIGHT[@]}" release compare demo package container fresh)
 # Not in the workspace: see the Cargo.toml of each.
 readonly SEPARATE_PACKAGES=(tests/model tests/oracle tests/powercut)
@@ -86,6 +87,8 @@ readonly WAITING_TESTS=(--test=chaos --test=peers --test=process)
 readonly NIGHT_SEEDS=10000
 # Cases for each operation and kind of test: see scripts/api.sh.
 readonly API_EXAMPLES=15
+# It must know the JSON format of the installed rustdoc.
+readonly SEMVER_CHECKS_VERSION=0.51.0
 readonly target=$CARGO_TARGET_DIR
 # Programs that the checks download, and do not install in the system.
 readonly FETCHED=$target/programs
@@ -579,20 +582,63 @@ get_commit() {
         GIT_TERMINAL_PROMPT=0 git fetch --quiet --depth 1 origin "$1"
 }
 
+# extract_release COMMIT DIRECTORY
+extract_release() {
+    rm -rf -- "$2"
+    mkdir -p -- "$2"
+    # With the times of the commit, cargo could take the files for those that it has compiled for another release.
+    git archive "$1" | tar -x --touch -C "$2"
+    # Otherwise cargo takes it for a part of this workspace.
+    grep -qxF '[workspace]' "$2/Cargo.toml" || printf '\n[workspace]\n' >>"$2/Cargo.toml"
+}
+
 # build_release COMMIT PROGRAM
 build_release() {
     local source=$target/upgrade/source build=$target/upgrade/build
-    rm -rf -- "$source"
-    mkdir -p -- "$source" "${2%/*}"
-    # With the times of the commit, cargo could take the files for those that it has compiled for another release.
-    git archive "$1" | tar -x --touch -C "$source"
-    # Otherwise cargo takes it for a part of this workspace.
-    grep -qxF '[workspace]' "$source/Cargo.toml" || printf '\n[workspace]\n' >>"$source/Cargo.toml"
+    extract_release "$1" "$source"
+    mkdir -p -- "${2%/*}"
 
     # In one target directory, two sources with the same version number would replace each other's program.
     CARGO_INCREMENTAL=0 cargo build --locked --bin keva --manifest-path "$source/Cargo.toml" --target-dir "$build"
     mv -- "$build/debug/keva" "$2"
     rm -rf -- "$source"
+}
+
+check_semver() {
+    local PATH=$PATH:$FETCHED/semver/bin commit=${RELEASES[-1]} directory=$target/semver
+    if ! get_commit "$commit"; then
+        skip "this copy lacks the release ${commit:0:7}: the public Rust items were NOT compared with it; use a full clone"
+        return 0
+    fi
+    if ! get_semver_checks; then
+        skip "cargo-semver-checks is missing: the public Rust items were NOT compared; install it (cargo install --locked cargo-semver-checks)"
+        return 0
+    fi
+
+    extract_release "$commit" "$directory/source"
+    describe_items "$directory/source" "$directory/release.json"
+    describe_items . "$directory/today.json"
+    # By the version numbers alone, a step from 0.2 to 0.3 may break everything.
+    cargo-semver-checks semver-checks --release-type minor \
+        --baseline-rustdoc "$directory/release.json" --current-rustdoc "$directory/today.json"
+}
+
+# Optimizing it would take much longer than it saves.
+get_semver_checks() {
+    ! has cargo-semver-checks || return 0
+    [[ -n $install ]] &&
+        cargo install --locked --debug --config 'profile.dev.package."*".opt-level=0' --config profile.dev.debug=false \
+            --root "$FETCHED/semver" --target-dir "$FETCHED/semver/build" "cargo-semver-checks@$SEMVER_CHECKS_VERSION" &&
+        rm -rf -- "$FETCHED/semver/build"
+}
+
+# describe_items SOURCE FILE: writes rustdoc's JSON. cargo-semver-checks would do that without the lock file.
+describe_items() {
+    # In the usual target directory, RUSTC_BOOTSTRAP would make the other stages compile dependencies again.
+    local build=$target/semver/build
+    RUSTC_BOOTSTRAP=1 cargo rustdoc --locked --lib --manifest-path "$1/Cargo.toml" --target-dir "$build" \
+        -Z unstable-options --output-format json -- --document-private-items --document-hidden-items --cap-lints allow
+    mv -- "$build/doc/keva.json" "$2"
 }
 
 # Everything that tests/fresh.sh does, in a new Debian for each user.
