@@ -62,6 +62,7 @@ Stages, in the order in which they run. Where a script is named, it has --help a
   all:     release        the optimized program
            compare        its answers differ from those of earlier releases only as recorded (compare.sh)
            demo           a cluster of three nodes with that program
+           memory         full nodes in control groups of 64 and 256 MiB, ten minutes each beside greedy clients
            package        a clean Debian installs the package and follows the instructions
            container      the container image, with the documented commands
            fresh          a Debian with only Rust runs the first commands of README.md on what is committed, as root and
@@ -75,7 +76,7 @@ EOF
 readonly LINTS=(format references scripts python javascript lints)
 readonly COMMIT=("${LINTS[@]}" night-lints documentation tests api browser alerts doors upgrade)
 readonly NIGHT=("${COMMIT[@]}" simulator semver mutants states oracle chaos hosts manifests patroni powercut fuzz)
-readonly ALL=("${NIGHT[@]}" release compare demo package container fresh)
+readonly ALL=("${NIGHT[@]}" release compare demo memory package container fresh)
 # Not in the workspace: see the Cargo.toml of each.
 readonly SEPARATE_PACKAGES=(tests/model tests/oracle tests/powercut)
 readonly CARGO_TEST=(cargo test --locked --no-fail-fast)
@@ -351,6 +352,19 @@ check_patroni() {
 
 check_release() {
     cargo build --locked --release --bin keva
+}
+
+check_memory() {
+    local mebibytes code=0
+    check_release
+    for mebibytes in 64 256; do
+        KEVA_BIN=$target/release/keva python3 -B tests/memory/full_nodes.py --mebibytes "$mebibytes" || code=$?
+        if ((code == 3)); then
+            skip "no node ran under a memory limit: that needs root and control groups"
+            return 0
+        fi
+    done
+    return "$code"
 }
 
 check_demo() {

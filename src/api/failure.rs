@@ -14,7 +14,9 @@ pub(crate) const DISK_FULL: &str = "disk-full";
 pub(crate) fn not_applied(reason: NotApplied) -> Problem {
     match reason {
         NotApplied::Overloaded => {
-            unavailable("overloaded", "this node has too many pending requests; try again soon")
+            let detail = "this node has too many pending requests, or too little memory for the response; try again \
+                          soon, or read less at once";
+            unavailable("overloaded", detail)
         }
         NotApplied::NoLeader => {
             let detail = "no leader could be reached in time, so the request had no effect; try again";
@@ -184,8 +186,8 @@ pub(crate) fn refused(refusal: &Refusal) -> Problem {
         }
         Refusal::LineFull => {
             let detail = format!(
-                "this line has {LINE_WAITERS_MAX} waiters, or all lines together would need more than {} \
-                 MiB; try again later, or with a shorter value",
+                "this line has {LINE_WAITERS_MAX} waiters, or this client has its share of the {} MiB for all \
+                 lines; try again later, or with a shorter value",
                 LINES_BYTES_MAX >> 20
             );
             (Status::CONFLICT, "line-full", detail)

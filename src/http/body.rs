@@ -14,7 +14,7 @@ pub const TRAILER_BYTES_MAX: usize = 4 << 10;
 
 /// The initial buffer size. A client that announces a large body but does not send it must not use much
 /// memory.
-const RESERVE_BYTES: usize = 16 << 10;
+const RESERVE_BYTES: usize = 2 << 10;
 
 /// Decodes one body incrementally.
 #[derive(Debug)]
@@ -102,6 +102,16 @@ impl BodyDecoder {
         self.bytes.capacity()
     }
 
+    /// Bytes still to come in the body or the current chunk.
+    pub(crate) fn left(&self) -> usize {
+        usize::try_from(self.left).unwrap_or(usize::MAX)
+    }
+
+    /// The size of the body as far as the client has announced it, in bytes.
+    pub(crate) fn announced(&self) -> u64 {
+        self.total
+    }
+
     /// The body's bytes. Empty if the decoder skipped them.
     #[must_use]
     pub fn into_bytes(self) -> Vec<u8> {
@@ -128,8 +138,7 @@ impl BodyDecoder {
 
     /// Consumes content bytes and returns their number.
     fn take(&mut self, input: &[u8]) -> usize {
-        let left = usize::try_from(self.left).unwrap_or(usize::MAX);
-        let count = left.min(input.len());
+        let count = self.left().min(input.len());
         if self.keeps_bytes {
             self.reserve(count);
             self.bytes.extend_from_slice(&input[..count]);

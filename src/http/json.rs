@@ -51,16 +51,39 @@ fn has_few_long_escapes(value: &[u8]) -> bool {
     4 * long_escapes <= value.len().max(1024)
 }
 
+/// The value as a string, unless it is sent as base64.
+fn as_text(value: &[u8]) -> Option<&str> {
+    let text = std::str::from_utf8(value).ok()?;
+    if has_few_long_escapes(value) { Some(text) } else { None }
+}
+
+fn base64_len(value: &[u8]) -> usize {
+    value.len().div_ceil(3) * 4
+}
+
+/// The length of a value in JSON, without its quotes and the name of its field.
+pub(crate) fn value_len(value: &[u8]) -> usize {
+    if as_text(value).is_none() {
+        return base64_len(value);
+    }
+    let escaped_len = |byte: &u8| match *byte {
+        byte if has_long_escape(byte) => 6,
+        ..b' ' | b'"' | b'\\' => 2,
+        _ => 1,
+    };
+    value.iter().map(escaped_len).sum()
+}
+
 /// Writes a comma and the field `value`, or `value_base64` if the value is not text.
 pub(crate) fn write_value(value: &[u8], out: &mut Vec<u8>) {
-    if let Ok(text) = std::str::from_utf8(value)
-        && has_few_long_escapes(value)
-    {
+    if let Some(text) = as_text(value) {
         out.extend_from_slice(b",\"value\":");
         write_string(text, out);
     } else {
         out.extend_from_slice(b",\"value_base64\":\"");
-        out.extend_from_slice(BASE64.encode(value).as_bytes());
+        let start = out.len();
+        out.resize(start + base64_len(value), 0);
+        BASE64.encode_slice(value, &mut out[start..]).expect("there is room for it");
         out.push(b'"');
     }
 }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::IDENTITY_BYTES_MAX;
 use crate::util::bytes::u64_at;
+use crate::util::fair_queue::ClientId;
 
 /// The format level from which writes have an attribution, and keys have versions.
 pub const HISTORY_LEVEL: u16 = 3;
@@ -58,6 +59,11 @@ impl From<Writer> for String {
     fn from(writer: Writer) -> String {
         Arc::unwrap_or_clone(writer.0)
     }
+}
+
+/// The client of a write with this attribution.
+pub(crate) fn client_of(attribution: Option<&Attribution>) -> ClientId {
+    attribution.map_or(ClientId::default(), |attribution| ClientId::of(&attribution.writer))
 }
 
 impl Attribution {

@@ -19,6 +19,16 @@ use crate::limits::{
 use crate::raft::types::{Incarnation, Index, NodeId};
 use crate::util::pack::shared_bytes;
 
+/// The format level from which stored outcomes can expire early.
+pub(crate) const OUTCOME_EXPIRY_LEVEL: u16 = 4;
+/// Marks the revision of an outcome in a [`Command::Expire`].
+pub(super) const IS_OUTCOME: u64 = 1 << 62;
+
+/// The revision of the outcome that an expiry names. `None` if it names a key.
+pub(super) fn outcome_revision(named: Index) -> Option<Index> {
+    named.0.checked_sub(IS_OUTCOME).map(Index)
+}
+
 /// A command with its optional idempotency key and attribution.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Write {
@@ -99,7 +109,7 @@ pub enum Command {
     },
     /// Run several writes and reads atomically, depending on conditions.
     Transaction(Transaction),
-    /// Delete expired keys. Only the leader proposes this.
+    /// Delete expired keys, or stored outcomes (see `outcome_expiry.rs`). Only the leader proposes this.
     Expire {
         /// At most `EXPIRIES_MAX` keys, each with the revision that the leader saw expire. A key that was
         /// written again since then is kept.
@@ -319,6 +329,9 @@ impl Command {
     #[must_use]
     pub fn level(&self) -> u16 {
         match self {
+            Command::Expire { keys } if keys.iter().any(|(_, named)| outcome_revision(*named).is_some()) => {
+                OUTCOME_EXPIRY_LEVEL
+            }
             Command::Put { .. }
             | Command::Delete { .. }
             | Command::Append { .. }

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::kv::condition::{Condition, Requirement};
+use crate::kv::key_marks::Keys;
 
 /// The format level from which a cluster has leases and lines.
 pub const COORDINATION_LEVEL: u16 = 3;
@@ -72,6 +73,14 @@ impl Renewal {
         match &self.target {
             RenewalTarget::Key { key, .. } | RenewalTarget::Value { key, .. } => key,
             RenewalTarget::Prefix { prefix } => prefix,
+        }
+    }
+
+    /// The keys that it may renew or write.
+    pub(crate) fn keys(&self) -> Keys<'_> {
+        match &self.target {
+            RenewalTarget::Key { key, .. } | RenewalTarget::Value { key, .. } => Keys::One(key),
+            RenewalTarget::Prefix { prefix } => Keys::Prefix(prefix),
         }
     }
 

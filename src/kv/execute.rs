@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::kv::command::{Command, Condition, Write, ensure};
+use crate::kv::attribution::client_of;
+use crate::kv::command::{Command, Condition, Write, ensure, outcome_revision};
 use crate::kv::history::ChangeKind;
 use crate::kv::idempotency::{Record, RetryId, StoredOutcome, decode_outcome, fingerprint};
 use crate::kv::item::Item;
@@ -14,6 +15,7 @@ use crate::kv::session::WriteId;
 use crate::kv::store::Store;
 use crate::kv::transaction::{Overlay, Writes};
 use crate::raft::types::Index;
+use crate::util::fair_queue::ClientId;
 
 impl Store {
     /// Executes the write of the entry at `index`, unless its idempotency key was used before. Returns `None`
@@ -58,8 +60,8 @@ impl Store {
             _ => self.run_command(index, id, command, retry_id.is_some()),
         };
         let outcome = result.unwrap_or_else(Applied::Refused);
-        if outcome != Applied::Waiting {
-            self.remember(index, retry_id, &outcome);
+        if retry_id.is_some() && outcome != Applied::Waiting {
+            self.remember(index, retry_id, client_of(self.attribution.as_ref()), &outcome);
         }
         Some(outcome)
     }
@@ -80,11 +82,18 @@ impl Store {
     }
 
     /// Stores the outcome of a write for its retries, if it has an idempotency key.
-    pub(super) fn remember(&mut self, revision: Index, retry_id: Option<RetryId>, outcome: &Applied) {
+    pub(super) fn remember(
+        &mut self,
+        revision: Index,
+        retry_id: Option<RetryId>,
+        client: ClientId,
+        outcome: &Applied,
+    ) {
         let Some(RetryId { key, fingerprint }) = retry_id else { return };
         let time = self.logical_time;
         let outcome = StoredOutcome::of(outcome);
-        let is_new = self.idempotency.push(Record { key: key.into(), fingerprint, time, revision, outcome });
+        let is_new =
+            self.idempotency.push(Record { key: key.into(), fingerprint, time, revision, outcome, client });
         assert!(is_new, "a key that is remembered is not executed again");
         self.idempotency.evict(time);
     }
@@ -173,6 +182,11 @@ impl Store {
     /// Deletes those of `keys` that have expired and still have the revision that the leader saw.
     fn expire(&mut self, index: Index, keys: Vec<(String, Index)>) {
         for (key, revision) in keys {
+            if let Some(revision) = outcome_revision(revision) {
+                self.idempotency.forget(&key, revision);
+                continue;
+            }
+
             let Some(item) = self.items.get(&key) else { continue };
             let has_expired = item.expires_at.is_some_and(|end| end <= self.logical_time);
             if item.revision == revision && has_expired {

@@ -5,14 +5,20 @@
 //! of them is marked, so a reader knows when it has the whole entry. An entry yields at most one change per
 //! key.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::vec::Drain;
 
 use crate::kv::attribution::Attribution;
 use crate::kv::item::Item;
+use crate::kv::key_marks::{KeyMarks, Keys};
 use crate::kv::range::KeyRange;
 use crate::raft::types::Index;
+
+/// Most gaps that a history remembers. It then begins after the oldest.
+const GAPS_MAX: usize = 16;
+/// Most bytes of forgotten names that are collected before one search finds the changes of all.
+const FORGOTTEN_BYTES_MAX: usize = 128 << 10;
 
 /// A change to one key.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -41,6 +47,14 @@ pub enum ChangeKind {
 }
 
 impl Change {
+    /// The length of the new value, in bytes.
+    pub(crate) fn value_len(&self) -> usize {
+        match &self.kind {
+            ChangeKind::Put(item) => item.value.len(),
+            ChangeKind::Delete | ChangeKind::Expire => 0,
+        }
+    }
+
     /// The size that counts towards limits, in bytes: the struct, its key, its value and its content type.
     fn bytes(&self) -> usize {
         let content = match &self.kind {
@@ -60,6 +74,10 @@ pub(super) struct Changes {
     pub(super) bytes: usize,
     /// If the changes exceed this size, all of them are discarded.
     pub(super) bytes_max: Option<usize>,
+    /// The number of changes, including discarded ones.
+    pub(super) count: usize,
+    /// The lowest and the highest key of the discarded changes.
+    discarded: Option<(Arc<str>, Arc<str>)>,
 }
 
 impl Changes {
@@ -69,24 +87,37 @@ impl Changes {
         const CAPACITY_KEPT: usize = 4;
         self.list.clear();
         self.list.shrink_to(CAPACITY_KEPT);
+        self.count = 0;
+        self.discarded = None;
         self.bytes = 0;
     }
 
     /// Adds a change. It replaces an earlier one of the same key: a grant follows the deletion that freed it.
     pub(super) fn push(&mut self, change: Change) {
         self.bytes = self.bytes.saturating_add(change.bytes());
+        self.count += 1;
+        if let Some((lowest, highest)) = &mut self.discarded {
+            if change.key > *highest {
+                *highest = change.key;
+            } else if change.key < *lowest {
+                *lowest = change.key;
+            }
+            return;
+        }
+
         match self.list.binary_search_by(|earlier| earlier.key.cmp(&change.key)) {
             Ok(position) => self.list[position] = change,
             Err(position) => self.list.insert(position, change),
         }
-        if self.is_over_limit() {
-            self.list = Vec::new();
+        if self.bytes_max.is_some_and(|bytes_max| self.bytes > bytes_max) {
+            let list = std::mem::take(&mut self.list);
+            self.discarded = Some((Arc::clone(&list[0].key), Arc::clone(&list[list.len() - 1].key)));
         }
     }
 
     /// Takes the changes of the completed entry. Returns `None` if they exceeded the limit.
     pub(super) fn take(&mut self) -> Option<Drain<'_, Change>> {
-        let is_over_limit = self.is_over_limit();
+        let is_over_limit = self.discarded.is_some() && self.bytes > 0;
         self.bytes = 0;
         if let Some(last) = self.list.last_mut() {
             last.is_last = true;
@@ -98,8 +129,13 @@ impl Changes {
         Some(self.list.drain(..))
     }
 
-    fn is_over_limit(&self) -> bool {
-        self.bytes_max.is_some_and(|bytes_max| self.bytes > bytes_max)
+    pub(super) fn take_discarded_range(&mut self) -> Option<KeyRange> {
+        let (lowest, highest) = self.discarded.take()?;
+        Some(KeyRange {
+            start: Some(lowest.to_string()),
+            end: Some(format!("{highest}\0")),
+            ..KeyRange::default()
+        })
     }
 }
 
@@ -111,15 +147,30 @@ pub struct History {
     first: u64,
     bytes: usize,
     bytes_max: usize,
-    /// Every change above this revision is in `changes`.
+    /// Every change above this revision is in `changes`, except those of `gaps`.
     floor: Index,
+    /// The entries that had too many changes to keep, oldest first, each with the range of its keys.
+    gaps: VecDeque<(Index, KeyRange)>,
+    /// The keys that were forgotten since the last [`History::erase_forgotten`], and when.
+    forgotten: KeyMarks,
+    /// The sequence numbers of the changes whose values were erased.
+    erased: BTreeSet<u64>,
 }
 
 impl History {
     /// An empty history that starts after revision `floor`.
     #[must_use]
     pub fn new(floor: Index, bytes_max: usize) -> History {
-        History { changes: VecDeque::new(), first: 1, bytes: 0, bytes_max, floor }
+        History {
+            changes: VecDeque::new(),
+            first: 1,
+            bytes: 0,
+            bytes_max,
+            floor,
+            gaps: VecDeque::new(),
+            forgotten: KeyMarks::default(),
+            erased: BTreeSet::new(),
+        }
     }
 
     /// Adds the changes of one entry, in key order. If the limit is exceeded, the oldest changes are dropped,
@@ -165,6 +216,81 @@ impl History {
         count
     }
 
+    /// Withholds the values that these keys had before `revision`. Unlike [`History::forget`], this needs no
+    /// search of its own, and keeps the changes of other keys.
+    pub(crate) fn withhold(&mut self, keys: Keys<'_>, revision: Index) {
+        self.forgotten.mark(keys, revision);
+        if self.forgotten.bytes() > FORGOTTEN_BYTES_MAX {
+            self.erase_forgotten();
+        }
+    }
+
+    /// Whether no client may receive this change, which has this sequence number.
+    pub(crate) fn is_withheld(&self, number: u64, change: &Change) -> bool {
+        self.erased.contains(&number) || is_forgotten(change, &self.forgotten)
+    }
+
+    /// Frees the values that are withheld.
+    pub(crate) fn erase_forgotten(&mut self) {
+        let forgotten = std::mem::take(&mut self.forgotten);
+        if forgotten.bytes() == 0 {
+            return;
+        }
+        for (change, number) in self.changes.iter_mut().zip(self.first..) {
+            if is_forgotten(change, &forgotten) {
+                self.bytes -= change.bytes();
+                change.kind = ChangeKind::Delete;
+                self.bytes += change.bytes();
+                self.erased.insert(number);
+            }
+        }
+    }
+
+    /// Records that the changes of an entry were too many to keep. All were in `range`.
+    pub(crate) fn push_gap(&mut self, revision: Index, range: KeyRange) {
+        if self.gaps.len() == GAPS_MAX
+            && let Some((oldest, _)) = self.gaps.pop_front()
+        {
+            while self.changes.front().is_some_and(|change| change.revision < oldest) {
+                self.drop_oldest();
+            }
+            self.floor = self.floor.max(oldest);
+        }
+        self.gaps.push_back((revision, range));
+    }
+
+    /// The revision of the newest gap.
+    pub(crate) fn last_gap(&self) -> Index {
+        self.gaps.back().map_or(Index(0), |(revision, _)| *revision)
+    }
+
+    /// Whether a gap after the revision `after` may hide a change in this range.
+    pub(crate) fn has_gap(&self, after: Index, range: &KeyRange) -> bool {
+        self.gaps.iter().any(|(revision, gap)| *revision > after && gap.overlaps(range))
+    }
+
+    /// The size of the changes, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+
+    /// Drops the oldest changes up to the revision `last`, until at most `bytes` are left.
+    pub(crate) fn shrink_to(&mut self, bytes: usize, last: Index) {
+        if self.bytes <= bytes {
+            return;
+        }
+        while self.bytes > bytes && self.changes.front().is_some_and(|change| change.revision <= last) {
+            self.drop_oldest();
+        }
+        if self.changes.capacity() > 3 * self.changes.len() {
+            self.changes.shrink_to_fit();
+        }
+    }
+
     /// Drops the changes of the oldest entry.
     fn drop_oldest(&mut self) {
         let oldest = self.changes.front().expect("a history with bytes has changes").revision;
@@ -173,14 +299,18 @@ impl History {
             self.first += 1;
         }
         self.floor = oldest;
+        while self.erased.first().is_some_and(|number| *number < self.first) {
+            self.erased.pop_first();
+        }
     }
 
-    /// Drops all changes, and restarts after revision `floor`. Used when a snapshot has replaced the state,
-    /// or when an entry had too many changes to keep.
+    /// Drops all changes, and restarts after revision `floor`. Used when a snapshot has replaced the state.
     pub fn clear(&mut self, floor: Index) {
         self.first = self.next_number();
         self.changes.clear();
         self.bytes = 0;
+        self.gaps.clear();
+        self.erased.clear();
         self.floor = floor;
     }
 
@@ -220,4 +350,8 @@ impl History {
         let offset = usize::try_from(offset).ok()?;
         self.changes.get(offset)
     }
+}
+
+fn is_forgotten(change: &Change, forgotten: &KeyMarks) -> bool {
+    matches!(change.kind, ChangeKind::Put(_)) && forgotten.latest(&change.key) > Some(change.revision)
 }

@@ -1,6 +1,7 @@
 //! Reads the versions: pages of changes, and the item that a key had at a revision.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::ops::{Bound, RangeBounds as _};
 use std::sync::Arc;
 
@@ -8,10 +9,13 @@ use crate::kv::attribution::Attribution;
 use crate::kv::item::Item;
 use crate::kv::store::{PAGE_BYTES_MAX, Store};
 use crate::kv::version::{Before, Position, Version};
+use crate::limits::KEY_VERSIONS_MAX;
 use crate::raft::types::Index;
 
 /// Most versions that one page looks at. That is more than the default budget holds.
 pub const SCANNED_VERSIONS_MAX: usize = 32 << 10;
+/// The versions of up to this many keys are found by key, and sorted. For more, a page searches all versions.
+const SORTED_KEYS_MAX: usize = 1 << 10;
 /// Estimated bytes of metadata for each listed change.
 const CHANGE_OVERHEAD_BYTES: usize = 128;
 
@@ -163,6 +167,15 @@ impl Store {
                 changes.retain(|change| positions.contains(&change.position));
                 HistoryPage::of(changes.into_iter().map(|change| (change.position, Some(change))), query)
             }
+            HistoryScope::Prefixes(prefixes) if self.keys_with_versions(prefixes) <= SORTED_KEYS_MAX => {
+                let found = prefixes.iter().flat_map(|prefix| self.versions.with_prefix(prefix, None));
+                let sorted: BTreeSet<Position> = found.map(|(_, position)| position).collect();
+                let versions = sorted.range(positions).rev().map(|position| self.versions.at(*position));
+                HistoryPage::of(
+                    versions.map(|version| (version.position, Some(self.listed_change(version)))),
+                    query,
+                )
+            }
             HistoryScope::Prefixes(prefixes) => {
                 let candidates = self.versions.within(positions).rev().map(|version| {
                     let is_wanted = prefixes.iter().any(|prefix| version.key.starts_with(prefix));
@@ -179,6 +192,21 @@ impl Store {
             page.dropped = self.versions.dropped_of(revision);
         }
         page
+    }
+
+    fn keys_with_versions(&self, prefixes: &[String]) -> usize {
+        prefixes.iter().map(|prefix| self.versions.count_keys_with_prefix(prefix)).sum()
+    }
+
+    /// The most versions that a page of this query looks at.
+    pub(crate) fn versions_scanned_by(&self, query: &HistoryQuery) -> usize {
+        let keys = match &query.scope {
+            HistoryScope::Key(_) => 1,
+            HistoryScope::Prefixes(prefixes) => self.keys_with_versions(prefixes),
+        };
+        let scanned_max =
+            if keys <= SORTED_KEYS_MAX { keys * KEY_VERSIONS_MAX } else { SCANNED_VERSIONS_MAX };
+        scanned_max.min(self.versions.count())
     }
 
     /// All that is known of a key's changes, newest first.

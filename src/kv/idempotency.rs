@@ -19,6 +19,7 @@ use crate::limits::{
     IDEMPOTENT_OUTCOME_BYTES_MAX,
 };
 use crate::raft::types::Index;
+use crate::util::fair_queue::ClientId;
 use crate::util::pack::pack;
 use crate::util::time::LogicalTime;
 
@@ -43,7 +44,7 @@ pub(super) struct RetryId {
 }
 
 /// The stored outcome of one write.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Record {
     /// The idempotency key.
     pub(super) key: Arc<str>,
@@ -54,6 +55,18 @@ pub(super) struct Record {
     /// The index of the write's entry.
     pub(super) revision: Index,
     pub(super) outcome: StoredOutcome,
+    /// The client of the write. It is not part of the state, and a snapshot does not have it.
+    pub(super) client: ClientId,
+}
+
+impl PartialEq for Record {
+    fn eq(&self, other: &Record) -> bool {
+        self.key == other.key
+            && self.fingerprint == other.fingerprint
+            && self.time == other.time
+            && self.revision == other.revision
+            && self.outcome == other.outcome
+    }
 }
 
 /// An outcome, in the form that needs less memory.
@@ -102,7 +115,7 @@ impl PartialEq for StoredOutcome {
 
 impl Record {
     /// The record's size in a snapshot, in bytes.
-    fn bytes(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         (RECORD_HEADER_BYTES + self.key.len() + self.outcome.encoded_len()) as u64
     }
 }
@@ -133,11 +146,12 @@ impl Idempotency {
         replaced.is_none()
     }
 
-    /// Removes the record of a write that was undone, so that a retry is executed.
+    /// Removes the record of a write that was undone or has expired early. A retry is executed.
     pub(super) fn forget(&mut self, key: &str, revision: Index) {
-        let is_recorded = |record: &Arc<Record>| record.revision == revision && *record.key == *key;
-        let Some(position) = self.records.iter().rposition(is_recorded) else { return };
-        let record = self.records.remove(position).expect("just found");
+        let first = self.records.partition_point(|record| record.revision < revision);
+        let mut of_entry = self.records.range(first..).take_while(|record| record.revision == revision);
+        let Some(offset) = of_entry.position(|record| *record.key == *key) else { return };
+        let record = self.records.remove(first + offset).expect("just found");
         self.bytes -= record.bytes();
         self.by_key.remove(key);
     }

@@ -16,7 +16,6 @@ pub(super) const LEASE_BYTES: usize = 16;
 const KEY_OVERHEAD_BYTES: usize = 96;
 const CONTENT_TYPE_OVERHEAD_BYTES: usize = 32;
 const TTL_OVERHEAD_BYTES: usize = 64;
-/// The lease, and the deadline that a leader keeps for it.
 const LEASE_OVERHEAD_BYTES: usize = 192;
 /// Most bytes of memory that an item needs besides its key, value and content type.
 pub(crate) const ITEM_MEMORY_OVERHEAD_BYTES_MAX: u64 =
@@ -32,6 +31,12 @@ pub(crate) fn memory_bytes(key: &str, value_len: usize, content_type: Option<&st
         bytes += TTL_OVERHEAD_BYTES + key.len();
     }
     bytes as u64
+}
+
+/// What the lease of a key counts for, in bytes. A leader of Keva 0.2.0 needs that much, and the budget of the
+/// versions depends on it. On this node, the bytes that any key with a TTL counts for cover its lease too.
+pub(super) fn lease_memory_bytes(key: &str) -> u64 {
+    (LEASE_OVERHEAD_BYTES + key.len()) as u64
 }
 
 /// A key's value and metadata.
@@ -98,7 +103,7 @@ impl Item {
         let has_ttl = self.expires_at.is_some();
         let mut bytes = memory_bytes(key, self.value.len(), self.content_type.as_deref(), has_ttl);
         if self.lease.is_some() {
-            bytes += (LEASE_OVERHEAD_BYTES + key.len()) as u64;
+            bytes += lease_memory_bytes(key);
         }
         bytes
     }

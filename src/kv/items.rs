@@ -4,7 +4,7 @@
 
 use std::ops::Bound;
 
-use crate::kv::item::{Item, extra_bytes, item_bytes};
+use crate::kv::item::{Item, extra_bytes, item_bytes, lease_memory_bytes};
 use crate::kv::item_packer::{Body, ItemPacker, has_ttl};
 use crate::kv::packed_map::PackedMap;
 use crate::kv::packed_page::Record;
@@ -24,20 +24,21 @@ struct Derived {
     bytes: u64,
     extra_bytes: u64,
     memory_bytes: u64,
-    /// The keys that have a time to live and no lease, each as its [`expiry_key`].
+    /// The keys that have a time to live and no lease, each as an [`index_key`] with its expiry time.
     by_expiry: PackedMap,
-    /// The keys that have a lease.
+    /// The keys that have a lease, each as an [`index_key`] with the entry of its lease.
     leased: PackedMap,
+    lease_bytes: u64,
 }
 
-/// The expiry time followed by the key. The time is big-endian, so the earliest comes first.
-fn expiry_key(end: LogicalTime, key: &str) -> Vec<u8> {
-    [&end.0.to_be_bytes(), key.as_bytes()].concat()
+/// A number followed by the key. The number is big-endian, so the lowest comes first.
+fn index_key(number: u64, key: &str) -> Vec<u8> {
+    [&number.to_be_bytes(), key.as_bytes()].concat()
 }
 
-fn split_expiry_key(record: Record<'_>) -> (LogicalTime, &str) {
-    let (end, key) = record.key.split_first_chunk().expect("it begins with a time");
-    (LogicalTime(u64::from_be_bytes(*end)), text(key))
+fn split_index_key(record: Record<'_>) -> (u64, &str) {
+    let (number, key) = record.key.split_first_chunk().expect("it begins with a number");
+    (u64::from_be_bytes(*number), text(key))
 }
 
 fn text(key: &[u8]) -> &str {
@@ -49,10 +50,11 @@ impl Derived {
         self.bytes += item_bytes(key, item);
         self.extra_bytes += extra_bytes(item);
         self.memory_bytes += item.memory_bytes(key);
-        if item.lease.is_some() {
-            self.leased.add_key(key.as_bytes());
+        if let Some(lease) = &item.lease {
+            self.leased.add_key(&index_key(lease.entry.0, key));
+            self.lease_bytes += lease_memory_bytes(key);
         } else if let Some(end) = item.expires_at {
-            self.by_expiry.add_key(&expiry_key(end, key));
+            self.by_expiry.add_key(&index_key(end.0, key));
         }
     }
 
@@ -60,10 +62,11 @@ impl Derived {
         self.bytes -= item_bytes(key, item);
         self.extra_bytes -= extra_bytes(item);
         self.memory_bytes -= item.memory_bytes(key);
-        if item.lease.is_some() {
-            self.leased.slot(key.as_bytes()).clear();
+        if let Some(lease) = &item.lease {
+            self.leased.slot(&index_key(lease.entry.0, key)).clear();
+            self.lease_bytes -= lease_memory_bytes(key);
         } else if let Some(end) = item.expires_at {
-            self.by_expiry.slot(&expiry_key(end, key)).clear();
+            self.by_expiry.slot(&index_key(end.0, key)).clear();
         }
     }
 }
@@ -135,6 +138,10 @@ impl Items {
         self.map.count_between(first.as_bytes(), end.as_bytes()) as u64
     }
 
+    pub(super) fn count_with_prefix(&self, prefix: &str) -> usize {
+        self.map.count_with_prefix(prefix.as_bytes())
+    }
+
     pub(super) fn first_key(&self) -> Option<&str> {
         self.map.first().map(|record| text(record.key))
     }
@@ -149,9 +156,15 @@ impl Items {
         self.derived.leased.len() as u64
     }
 
-    /// The keys after `after` that have a lease, in order.
-    pub(super) fn leased_after(&self, after: &str) -> impl Iterator<Item = &str> {
-        self.derived.leased.iter_from(Bound::Excluded(after.as_bytes())).map(|record| text(record.key))
+    /// The keys whose lease is of the entry `first` or a later one, each after that entry, in order.
+    pub(super) fn leased_from(&self, first: Index) -> impl Iterator<Item = (Index, &str)> {
+        let records = self.derived.leased.iter_from(Bound::Included(&first.0.to_be_bytes()));
+        records.map(split_index_key).map(|(entry, key)| (Index(entry), key))
+    }
+
+    /// The part of [`Items::memory_bytes`] that is for leases.
+    pub(super) fn lease_bytes(&self) -> u64 {
+        self.derived.lease_bytes
     }
 
     /// Sets a key, and returns its previous item.
@@ -190,14 +203,14 @@ impl Items {
 
     /// The earliest expiry time of any key without a lease.
     pub(super) fn next_expiry(&self) -> Option<LogicalTime> {
-        let (end, _) = split_expiry_key(self.derived.by_expiry.first()?);
-        Some(end)
+        let (end, _) = split_index_key(self.derived.by_expiry.first()?);
+        Some(LogicalTime(end))
     }
 
     /// The keys without a lease that have expired at `now`, with their revisions, earliest first.
     pub(super) fn expired(&self, now: LogicalTime) -> impl Iterator<Item = (String, Index)> {
-        let by_expiry = self.derived.by_expiry.iter_from(Bound::Unbounded).map(split_expiry_key);
-        by_expiry.take_while(move |(end, _)| *end <= now).map(move |(_, key)| {
+        let by_expiry = self.derived.by_expiry.iter_from(Bound::Unbounded).map(split_index_key);
+        by_expiry.take_while(move |(end, _)| *end <= now.0).map(move |(_, key)| {
             let item = self.get(key).expect("the expiry index holds only existing keys");
             (key.to_owned(), item.revision)
         })
@@ -257,7 +270,9 @@ mod tests {
             assert_eq!(items.bytes(), all().map(|(key, item)| item_bytes(key, &item)).sum::<u64>());
 
             let (leased, unleased): (Vec<_>, Vec<_>) = all().partition(|(_, item)| item.lease.is_some());
-            assert!(items.leased_after("").eq(leased.iter().map(|(key, _)| *key)));
+            let mut indexed: Vec<&str> = items.leased_from(Index(0)).map(|(_, key)| key).collect();
+            indexed.sort_unstable();
+            assert!(indexed.into_iter().eq(leased.iter().map(|(key, _)| *key)));
             let mut expiring = Vec::from_iter(unleased.iter().filter_map(|(key, item)| Some((item.expires_at?, *key))));
             expiring.sort_unstable();
             assert_eq!(items.next_expiry(), expiring.first().map(|(end, _)| *end));

@@ -4,7 +4,6 @@
 //! The versions are trimmed after each single key. So they never exceed their budget, and the result does not
 //! depend on the size of the steps in which a node applies an entry.
 
-use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::kv::history::{Change, ChangeKind};
@@ -82,30 +81,32 @@ impl Store {
         None
     }
 
-    /// Searches up to `max` versions, and removes the values of keys with the prefix. When all are searched,
-    /// deletes up to `max` such keys. Returns `None` if there may be more to do.
+    /// Removes the values from up to `max` versions of keys with the prefix. When none is left, deletes up to
+    /// `max` such keys. Returns `None` if there may be more to do.
     pub(super) fn forget_prefix(&mut self, revision: Index, prefix: &str, max: usize) -> Option<Applied> {
         let progress = self.progress.get_or_insert_default();
-        let first = progress.searched.map_or(Bound::Unbounded, Bound::Excluded);
-        let end = Bound::Excluded(Position::first_of(revision));
-
-        let mut found = Vec::new();
-        let mut searched = 0;
-        for version in self.versions.within((first, end)).take(max) {
-            if version.key.starts_with(prefix) {
-                found.push(version.position);
+        // The versions that the deletions add have no values.
+        if progress.deleted == 0 {
+            let mut found = Vec::new();
+            let mut last = None;
+            let after = progress.searched.as_ref().map(|(key, position)| (key.as_str(), *position));
+            for (key, position) in self.versions.with_prefix(prefix, after).take(max) {
+                found.push(position);
+                last = Some((key, position));
             }
-            progress.searched = Some(version.position);
-            searched += 1;
-        }
-        for position in found {
-            self.versions.forget(position);
+            if let Some((key, position)) = last {
+                progress.searched = Some((key.to_owned(), position));
+            }
+
+            self.scanned += found.len();
+            for position in &found {
+                self.versions.forget(*position);
+            }
+            if found.len() == max {
+                return None;
+            }
         }
 
-        self.scanned += searched;
-        if searched == max {
-            return None;
-        }
         let outcome = self.remove_prefix(revision, prefix, OldValue::Forget, max)?;
         self.views.forget(&KeyRange::prefix(prefix));
         Some(outcome)
@@ -131,7 +132,8 @@ impl Store {
         let exists = matches!(change.kind, ChangeKind::Put(_));
         self.views.on_change(&change.key, old.as_ref(), exists);
         self.lines.find_affected(&change.key, &mut self.due_lines);
-        if old.as_ref().is_some_and(|old| old.lease.is_some()) {
+        if let Some(lease) = old.as_ref().and_then(|old| old.lease.as_deref()) {
+            self.replaced_leases.push(*lease);
             self.lease_changes.push(Arc::clone(&change.key));
         }
 

@@ -102,8 +102,8 @@ impl Store {
 
     /// Executes the renewal of the entry at `index`.
     pub(super) fn renew(&mut self, index: Index, renewal: Renewal) -> Applied {
-        if let RenewalTarget::Prefix { prefix } = &renewal.target {
-            self.scanned += self.items.keys_with_prefix(prefix).take(RENEWED_PREFIX_KEYS_MAX).count();
+        if matches!(renewal.target, RenewalTarget::Prefix { .. }) {
+            self.scanned += self.keys_scanned_by(&renewal.target);
         }
 
         let (keys, outcome) = match self.plan_renewal(&renewal) {
@@ -132,6 +132,9 @@ impl Store {
             let old = self.items.put(&key, &item);
             self.views.on_change(&key, old.as_ref(), true);
             self.lease_changes.push(key);
+            if let Some(lease) = old.and_then(|old| old.lease) {
+                self.replaced_leases.push(*lease);
+            }
         }
         outcome
     }
@@ -158,7 +161,29 @@ impl Store {
 
     /// The keys after `after` that have a lease, in order.
     pub fn leased_after(&self, after: &str) -> impl Iterator<Item = &str> {
-        self.items.leased_after(after)
+        let items = self.items.iter_from(Bound::Excluded(after));
+        items.filter(|(_, item)| item.lease.is_some()).map(|(key, _)| key)
+    }
+
+    /// The keys that still have the lease of this entry, in order.
+    pub(crate) fn leased_by(&self, entry: Index) -> impl Iterator<Item = &str> {
+        self.items.leased_from(entry).take_while(move |(other, _)| *other == entry).map(|(_, key)| key)
+    }
+
+    /// An item with the first lease that was logged after the entry `after`.
+    pub(crate) fn next_leased(&self, after: Index) -> Option<Item> {
+        let (_, key) = self.items.leased_from(after.next()).next()?;
+        self.items.get(key)
+    }
+
+    /// The part of [`Store::memory_bytes`] that is for leases. This node does not use it.
+    pub(crate) fn lease_bytes(&self) -> u64 {
+        self.items.lease_bytes()
+    }
+
+    /// The lease of each key that has lost one in the last step of [`Store::apply_some`].
+    pub(crate) fn replaced_leases(&self) -> &[Lease] {
+        &self.replaced_leases
     }
 
     /// The keys whose lease the last step of [`Store::apply_some`] has set or ended.

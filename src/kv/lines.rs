@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::kv::attribution::client_of;
 use crate::kv::command::{Acquisition, Attribution, check_acquisition, check_key, slot_prefix};
 use crate::kv::idempotency::RetryId;
 use crate::kv::item::memory_bytes;
@@ -15,6 +16,7 @@ use crate::kv::range::KeyRange;
 use crate::kv::session::WriteId;
 use crate::limits::{IDEMPOTENCY_KEY_BYTES_MAX, LINE_WAITERS_MAX, LINES_BYTES_MAX, RECENT_GRANTS_MAX};
 use crate::raft::types::{Incarnation, Index, NodeId};
+use crate::util::fair_queue::ClientId;
 use crate::util::pack::{element_len, pack_elements, unpack_elements};
 use crate::util::time::LogicalTime;
 
@@ -113,6 +115,8 @@ pub struct Lines {
     by_owner: BTreeMap<WriteId, Index>,
     by_idempotency_key: BTreeMap<String, Index>,
     memory_bytes: u64,
+    /// The memory of each client that has waiters.
+    by_client: BTreeMap<ClientId, u64>,
     /// The length of [`Lines::encode_waiters`].
     waiters_len: usize,
     /// Oldest first. At most [`RECENT_GRANTS_MAX`].
@@ -135,7 +139,7 @@ impl Lines {
     }
 
     /// The approximate memory of the waiters, in bytes.
-    pub(super) fn memory_bytes(&self) -> u64 {
+    pub(crate) fn memory_bytes(&self) -> u64 {
         self.memory_bytes
     }
 
@@ -165,7 +169,20 @@ impl Lines {
     /// The revision of a recent grant to this write.
     #[must_use]
     pub fn granted_at(&self, owner: WriteId) -> Option<Index> {
-        self.grants.iter().rfind(|grant| grant.owner == owner).map(|grant| grant.revision)
+        self.grant_to(owner).map(|grant| grant.revision)
+    }
+
+    pub(super) fn grant_to(&self, owner: WriteId) -> Option<&Grant> {
+        self.grants.iter().rfind(|grant| grant.owner == owner)
+    }
+
+    pub(super) fn acquisitions(&self) -> impl Iterator<Item = &Acquisition> {
+        self.waiters.values().map(|waiter| &waiter.acquisition)
+    }
+
+    /// The part of [`Lines::memory_bytes`] that the waiters of one client have.
+    pub(crate) fn memory_bytes_of(&self, client: ClientId) -> u64 {
+        self.by_client.get(&client).copied().unwrap_or(0)
     }
 
     pub(super) fn with_idempotency_key(&self, key: &str) -> Option<&Waiter> {
@@ -236,9 +253,12 @@ impl Lines {
     /// The first lines of a range: at most `limit`, and none after the one that reaches `bytes_max`. A lock and
     /// slots with the same name count as one line, as in [`Lines::list`].
     pub(super) fn page(&self, range: &KeyRange, limit: usize, bytes_max: usize) -> LinesPage {
-        // `LINES_BYTES_MAX` allows only a few thousand lines.
-        let all_names = self.names().map(LineName::as_str);
-        let names: BTreeSet<&str> = all_names.filter(|name| range.contains(name)).collect();
+        let mut names = BTreeSet::new();
+        for kind in [LineName::Lock, LineName::Slots] {
+            let later = self.by_line.range(kind(range.prefix.clone())..).map(|(name, _)| name.as_str());
+            let below = later.take_while(|name| name.starts_with(&range.prefix));
+            names.extend(below.filter(|name| range.contains(name)));
+        }
 
         let mut page = LinesPage::default();
         for name in names {
@@ -283,7 +303,9 @@ impl Lines {
         if let Some(retry_id) = &waiter.retry_id {
             self.by_idempotency_key.insert(retry_id.key.clone(), joined);
         }
-        self.memory_bytes += waiter_memory_bytes(&waiter.acquisition);
+        let bytes = waiter_memory_bytes(&waiter.acquisition);
+        self.memory_bytes += bytes;
+        *self.by_client.entry(client_of(waiter.attribution.as_ref())).or_default() += bytes;
         self.waiters_len += element_len(&waiter);
         self.waiters.insert(joined, waiter);
     }
@@ -301,7 +323,13 @@ impl Lines {
         if let Some(retry_id) = &waiter.retry_id {
             self.by_idempotency_key.remove(&retry_id.key);
         }
-        self.memory_bytes -= waiter_memory_bytes(&waiter.acquisition);
+        let bytes = waiter_memory_bytes(&waiter.acquisition);
+        self.memory_bytes -= bytes;
+        let client = client_of(waiter.attribution.as_ref());
+        match self.memory_bytes_of(client) - bytes {
+            0 => self.by_client.remove(&client),
+            left => self.by_client.insert(client, left),
+        };
         self.waiters_len -= element_len(&waiter);
         waiter
     }

@@ -86,6 +86,12 @@ impl PackedMap {
         in_groups + self.position_in_group(end) - self.position_in_group(first)
     }
 
+    /// The number of keys that begin with `prefix`, if only text follows it. It visits none of them.
+    pub(super) fn count_with_prefix(&self, prefix: &[u8]) -> usize {
+        // UTF-8 never has this byte.
+        self.count_between(prefix, &[prefix, &[u8::MAX]].concat())
+    }
+
     fn position_in_group(&self, location: Location) -> usize {
         records_in(&self.groups[location.group].pages[..location.page]) + location.record
     }

@@ -41,7 +41,7 @@ const IS_DEADLINE: u64 = 1 << 62;
 /// The highest version of a payload. A payload's version is the [`level`](Write::level) of its write. It
 /// covers the encoding, the validation rules, and the limits that affect outcomes. All nodes must agree on
 /// these: see `limits`.
-const VERSION: u8 = 3;
+const VERSION: u8 = 4;
 
 /// Why a payload cannot be decoded.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -200,6 +200,22 @@ fn wall_clock_field(payload: &[u8]) -> Range<usize> {
     start + 1..start + ATTRIBUTION_HEADER_BYTES
 }
 
+/// Whether a valid payload holds a [`Command::Acquire`]. It is not decoded.
+pub(crate) fn is_acquisition(payload: &[u8]) -> bool {
+    /// MessagePack has a variant as a map with one element, whose key is the name.
+    const BEGINNING: &[u8] = b"\x81\xa7Acquire";
+
+    if level_of(payload) < HISTORY_LEVEL {
+        return false;
+    }
+    let body = &payload[HEADER_BYTES + idempotency_key_of(payload).len()..];
+    let attribution_len = match usize::from(body[0]) {
+        0 => 1,
+        writer_len => ATTRIBUTION_HEADER_BYTES + writer_len,
+    };
+    body[attribution_len..].starts_with(BEGINNING)
+}
+
 /// Writes the client's deadline, if known, into an encoded payload. The leader replaces it with the proposal
 /// time.
 ///
@@ -297,7 +313,7 @@ mod tests {
     /// version, and nodes that support both versions.
     #[test]
     fn these_limits_are_part_of_the_format() {
-        assert_eq!((VERSION, snapshot::VERSION), (3, 5));
+        assert_eq!((VERSION, snapshot::VERSION), (4, 5));
         assert_eq!([RENEWED_KEYS_MAX, RENEWED_PREFIX_KEYS_MAX], [256, 10_000]);
         assert_eq!([LINE_WAITERS_MAX, RECENT_GRANTS_MAX], [1_024, 1_024]);
         assert_eq!([LEASE_HORIZON_MS, LINES_BYTES_MAX, SLOTS_MAX.into()], [600_000, 4_194_304, 1_000]);

@@ -48,6 +48,21 @@ impl KeyRange {
         self.after.as_deref().is_none_or(|after| key > after)
     }
 
+    /// Whether a key can be in both ranges.
+    pub(crate) fn overlaps(&self, other: &KeyRange) -> bool {
+        let lowest = self.lowest().max(other.lowest());
+        self.contains(&lowest) && other.contains(&lowest)
+    }
+
+    /// The lowest key that the range can have.
+    fn lowest(&self) -> String {
+        match self.first() {
+            Bound::Included(key) => key.to_owned(),
+            Bound::Excluded(key) => format!("{key}\0"),
+            Bound::Unbounded => String::new(),
+        }
+    }
+
     /// Whether the range includes every possible key.
     #[must_use]
     pub fn is_whole(&self) -> bool {

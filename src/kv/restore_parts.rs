@@ -21,6 +21,7 @@ use crate::limits::{
 };
 use crate::raft::types::{Incarnation, Index, NodeId};
 use crate::util::bytes::{u16_at, u32_at, u64_at};
+use crate::util::fair_queue::ClientId;
 use crate::util::time::LogicalTime;
 
 impl Restore {
@@ -121,6 +122,7 @@ impl Restore {
         ensure(decode_outcome(outcome).is_some(), broken("has an invalid outcome"))?;
 
         Ok(Record {
+            client: ClientId::default(),
             key: key.into(),
             fingerprint,
             time,

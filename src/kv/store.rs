@@ -11,7 +11,7 @@ use crate::kv::count::Count;
 use crate::kv::frozen_view::FrozenView;
 use crate::kv::history::{Change, Changes};
 use crate::kv::idempotency::Idempotency;
-use crate::kv::item::{ITEM_HEADER_BYTES, Item};
+use crate::kv::item::{ITEM_HEADER_BYTES, Item, Lease};
 use crate::kv::item_format::hash_item;
 use crate::kv::items::Items;
 use crate::kv::lines::{LineName, Lines};
@@ -59,6 +59,8 @@ pub struct Store {
     pub(super) changes: Changes,
     /// See [`Store::lease_changes`].
     pub(super) lease_changes: Vec<Arc<str>>,
+    /// See [`Store::replaced_leases`].
+    pub(super) replaced_leases: Vec<Lease>,
     /// See [`Store::scanned`].
     pub(super) scanned: usize,
     /// See [`Store::ended_waits`].
@@ -76,8 +78,8 @@ pub struct Store {
 pub(super) struct Progress {
     /// The number of keys that it has deleted.
     pub(super) deleted: u64,
-    /// The last version that it has searched for values to forget.
-    pub(super) searched: Option<Position>,
+    /// The key and position of the last version that it has searched for values to forget.
+    pub(super) searched: Option<(String, Position)>,
 }
 
 impl PartialEq for Store {
@@ -113,6 +115,7 @@ impl Store {
 
         let Payload { id, time, write } = payload;
         self.lease_changes.clear();
+        self.replaced_leases.clear();
         self.ended_waits.clear();
         self.scanned = 0;
         // A partly applied entry has begun in an earlier call.
@@ -172,6 +175,16 @@ impl Store {
     /// applied. Returns `None` if they were discarded because of their size.
     pub fn take_changes(&mut self) -> Option<Drain<'_, Change>> {
         self.changes.take()
+    }
+
+    /// The range of the keys that the last entry has changed, if its changes were discarded.
+    pub(crate) fn take_discarded_range(&mut self) -> Option<KeyRange> {
+        self.changes.take_discarded_range()
+    }
+
+    /// How many keys the last entry has changed.
+    pub(crate) fn changed(&self) -> usize {
+        self.changes.count
     }
 
     /// Whether a write with this idempotency key has a stored outcome, or waits in line.

@@ -1,6 +1,8 @@
 //! For each key, a summary of each of its versions. The summaries are packed, because every write reads and
 //! changes them.
 
+use std::ops::Bound;
+
 use arrayvec::ArrayVec;
 
 use crate::kv::packed_map::PackedMap;
@@ -58,6 +60,23 @@ impl VersionIndex {
         let mut summaries = Summaries::new();
         decode_all(self.0.get(key.as_bytes()), &mut summaries);
         summaries
+    }
+
+    /// The keys from `first` on, in order, with their summaries.
+    pub(super) fn iter_from<'a>(
+        &'a self,
+        first: &str,
+    ) -> impl Iterator<Item = (&'a str, Summaries)> + use<'a> {
+        self.0.iter_from(Bound::Included(first.as_bytes())).map(|record| {
+            let key = std::str::from_utf8(record.key).expect("keys are inserted as text");
+            let mut summaries = Summaries::new();
+            decode_all(Some(record), &mut summaries);
+            (key, summaries)
+        })
+    }
+
+    pub(super) fn count_with_prefix(&self, prefix: &str) -> usize {
+        self.0.count_with_prefix(prefix.as_bytes())
     }
 
     /// Lets `change` edit the summaries of a key.

@@ -142,6 +142,28 @@ impl Versions {
         self.all.range(range).map(|(_, version)| &**version)
     }
 
+    pub(super) fn at(&self, position: Position) -> &Version {
+        &self.all[&position]
+    }
+
+    /// The versions of the keys with a prefix, in the order of key and position, that come after `after`.
+    pub(super) fn with_prefix<'a>(
+        &'a self,
+        prefix: &'a str,
+        after: Option<(&'a str, Position)>,
+    ) -> impl Iterator<Item = (&'a str, Position)> {
+        let first = after.map_or(prefix, |(key, _)| key);
+        let keys = self.by_key.iter_from(first).take_while(move |(key, _)| key.starts_with(prefix));
+        let versions = keys
+            .flat_map(|(key, summaries)| summaries.into_iter().map(move |summary| (key, summary.position)));
+        versions.skip_while(move |version| Some(*version) <= after)
+    }
+
+    /// How many keys with this prefix have versions.
+    pub(super) fn count_keys_with_prefix(&self, prefix: &str) -> usize {
+        self.by_key.count_with_prefix(prefix)
+    }
+
     fn oldest(&self) -> Option<Position> {
         self.all.first_key_value().map(|(position, _)| *position)
     }
@@ -203,6 +225,9 @@ impl Versions {
 
     /// Removes the replaced value from a version.
     pub(super) fn forget(&mut self, position: Position) {
+        if self.at(position).kept().is_none() {
+            return;
+        }
         let version = Arc::unwrap_or_clone(self.remove(position));
         self.insert(version.without_value());
     }

@@ -9,6 +9,7 @@ use crate::kv::frozen_view::FrozenView;
 use crate::kv::item::Item;
 use crate::kv::items::Items;
 use crate::kv::range::KeyRange;
+use crate::kv::store::Store;
 use crate::kv::versions::Versions;
 
 /// Most bytes of keys and values that are kept for the backup and all listings, because they changed before a
@@ -35,6 +36,8 @@ pub(super) struct Views {
     pub(super) discarded: Vec<Items>,
     /// Likewise, the versions of replaced states.
     pub(super) discarded_versions: Vec<Versions>,
+    /// The memory for the saved items of scans, if the node has a limit.
+    scans_bytes_max: Option<u64>,
 }
 
 impl Views {
@@ -58,12 +61,33 @@ impl Views {
     /// Slow clients must not make the node keep copies of all data. Listings give way to the backup, because
     /// their clients can continue with pages.
     fn limit_saved_bytes(&mut self) {
-        while self.scans.values().map(|scan| scan.saved.bytes()).sum::<u64>() > BACKUP_ASIDE_BYTES_MAX {
+        while self.saves_too_much() {
+            // The memory is needed now, so it is freed at once. The limit bounds that work.
+            if self.discarded.pop().is_some() {
+                continue;
+            }
             let holders = self.scans.iter().filter(|(_, scan)| scan.saved.bytes() > 0);
             let largest = holders.max_by_key(|(id, scan)| (**id != ScanId::Backup, scan.saved.bytes()));
             let (&id, _) = largest.expect("some scan holds these bytes");
-            self.end_scan(id);
+            self.scans.remove(&id);
         }
+    }
+
+    fn saves_too_much(&self) -> bool {
+        if self.scans.values().all(|scan| scan.saved.bytes() == 0) {
+            return false;
+        }
+        let is_over_share = self.scans_bytes_max.is_some_and(|bytes_max| self.scans_bytes() > bytes_max);
+        is_over_share || self.saved().map(Items::bytes).sum::<u64>() > BACKUP_ASIDE_BYTES_MAX
+    }
+
+    fn scans_bytes(&self) -> u64 {
+        self.saved().map(Items::memory_bytes).sum()
+    }
+
+    /// The items that scans hold, and those that are not freed yet.
+    fn saved(&self) -> impl Iterator<Item = &Items> {
+        self.scans.values().map(|scan| &scan.saved).chain(&self.discarded)
     }
 
     /// Ends the listings that have yet to send an old value of a key in the range.
@@ -93,5 +117,23 @@ impl Views {
         while let Some(&id) = self.scans.keys().next() {
             self.end_scan(id);
         }
+    }
+}
+
+impl Store {
+    /// Sets the memory for the old items that scans have yet to send, in bytes.
+    pub(crate) fn limit_scans(&mut self, bytes_max: u64) {
+        self.views.scans_bytes_max = Some(bytes_max);
+        self.views.limit_saved_bytes();
+    }
+
+    /// The memory of the old items that scans hold, in bytes.
+    pub(crate) fn scans_bytes(&self) -> u64 {
+        self.views.scans_bytes()
+    }
+
+    /// The memory of the old items that the snapshot in progress has yet to write, in bytes.
+    pub(crate) fn snapshot_saved_bytes(&self) -> u64 {
+        self.views.capture.as_ref().map_or(0, |capture| capture.view.saved.memory_bytes())
     }
 }

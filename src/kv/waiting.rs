@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::kv::attribution::client_of;
 use crate::kv::command::Acquisition;
 use crate::kv::history::ChangeKind;
 use crate::kv::idempotency::RetryId;
@@ -55,11 +56,7 @@ impl Store {
         let acquisition = &waiter.acquisition;
         self.lines.check_slots(acquisition)?;
 
-        let passes = match self.items.get(&acquisition.key) {
-            Some(_) => !acquisition.if_absent,
-            None => self.vacancies(acquisition) > 0,
-        };
-        if passes {
+        if self.passes(acquisition) {
             self.write_for(waiter.joined, waiter);
             return Ok(Applied::Written);
         }
@@ -70,6 +67,14 @@ impl Store {
         self.lines.check_room(acquisition)?;
         self.lines.insert(waiter);
         Ok(Applied::Waiting)
+    }
+
+    /// Whether the acquisition would write its key without waiting.
+    pub(crate) fn passes(&self, acquisition: &Acquisition) -> bool {
+        match self.items.get(&acquisition.key) {
+            Some(_) => !acquisition.if_absent,
+            None => self.vacancies(acquisition) > 0,
+        }
     }
 
     /// Handles a write that has the idempotency key of a waiter: it takes over that place. Returns `None` if
@@ -101,7 +106,7 @@ impl Store {
         let waiter = self.lines.remove(joined);
         let outcome = self.why_not_granted(&waiter.acquisition);
         // A delayed attempt must not get the key after its client was told that the time is up.
-        self.remember(index, waiter.retry_id, &outcome);
+        self.remember(index, waiter.retry_id, client_of(waiter.attribution.as_ref()), &outcome);
         self.ended_waits.push((owner, WaitEnd::Applied(outcome)));
     }
 
@@ -185,7 +190,7 @@ impl Store {
             return if self.items.contains(&acquisition.key) { 0 } else { 1 };
         };
         let slots = acquisition.slots.expect("its line has slots") as usize;
-        slots - self.items.keys_with_prefix(&prefix).take(slots).count()
+        slots.saturating_sub(self.items.count_with_prefix(&prefix))
     }
 
     fn why_not_granted(&self, acquisition: &Acquisition) -> Applied {
@@ -197,7 +202,12 @@ impl Store {
 
     fn grant(&mut self, index: Index, joined: Index) {
         let waiter = self.lines.remove(joined);
-        self.remember(index, waiter.retry_id.clone(), &Applied::Written);
+        self.remember(
+            index,
+            waiter.retry_id.clone(),
+            client_of(waiter.attribution.as_ref()),
+            &Applied::Written,
+        );
         self.ended_waits.push((waiter.owner, WaitEnd::Applied(Applied::Written)));
         self.write_for(index, waiter);
     }

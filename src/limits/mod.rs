@@ -6,6 +6,7 @@
 //!
 //! The first section has no limits, but names and formats for modules that must not import each other.
 
+pub(crate) mod memory;
 mod moved;
 mod relations;
 
@@ -150,6 +151,8 @@ pub const FORWARD_BYTES_MAX: usize = 512 << 10;
 /// Most payload bytes of unanswered client writes on one node. Above this, clients get 503. The largest value
 /// must fit.
 pub const WRITES_IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
+/// A write with more bytes of work than this is large, and may have to wait for its turn.
+pub(crate) const SMALL_WRITE_BYTES_MAX: usize = 4 << 10;
 /// Most unanswered client writes on one node, to bound memory. Above this, clients get 503.
 pub const WRITES_IN_FLIGHT_MAX: usize = 16 << 10;
 /// Most payload bytes of forwarded writes that a leader holds while it cannot propose them. More are dropped.
@@ -157,6 +160,10 @@ pub const FORWARDS_HELD_BYTES_MAX: usize = 64 << 20;
 /// Most bytes of committed entries applied in one turn, to keep turns short. At least one entry is always
 /// applied.
 pub const APPLY_BYTES_PER_TURN_MAX: usize = 4 << 20;
+/// Each key that an entry changes counts as at least this many of those bytes.
+pub(crate) const APPLY_BYTES_PER_CHANGED_KEY: usize = 1 << 10;
+/// Each key, waiter or version that an entry only looks at counts as this many.
+pub(crate) const APPLY_BYTES_PER_SCANNED_KEY: usize = 128;
 
 /// Longest request head (request line and headers), in bytes. Above this, clients get 431.
 pub const REQUEST_HEAD_BYTES_MAX: usize = 16 << 10;

@@ -78,6 +78,13 @@ impl Buffer {
         }
     }
 
+    /// Frees the allocation if the queue is empty.
+    pub(crate) fn release(&mut self) {
+        if self.is_empty() {
+            *self = Buffer::new();
+        }
+    }
+
     fn compact(&mut self, count: usize) {
         let is_full = self.bytes.len() + count > self.bytes.capacity();
         let needs_space = is_full || self.start > KEEP_BYTES_MAX;

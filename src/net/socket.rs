@@ -78,6 +78,12 @@ pub trait Socket: Read + Debug {
         0
     }
 
+    /// About how many bytes the socket holds in buffers of this process.
+    #[doc(hidden)]
+    fn buffered_bytes(&self) -> usize {
+        0
+    }
+
     /// Sends a prefix of `bytes`, and returns its length.
     ///
     /// # Errors

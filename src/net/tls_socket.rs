@@ -21,6 +21,9 @@ pub const TLS_HANDSHAKES_PER_TURN_MAX: usize = 8;
 /// response.
 pub const TLS_WRITE_BYTES_MAX: usize = 16 << 10;
 
+/// A larger buffer is freed when all is sent, because the connection may be idle then.
+const CIPHERTEXT_KEPT_BYTES_MAX: usize = 1 << 10;
+
 /// The first byte of a TLS connection (RFC 8446, section 5.1). No HTTP request starts with it.
 const HANDSHAKE_RECORD: u8 = 0x16;
 
@@ -50,6 +53,8 @@ struct Session {
     unreported: usize,
     /// Bytes received since the last plaintext.
     overhead_bytes: usize,
+    /// Plaintext bytes that are decrypted but not yet read.
+    unread: usize,
     /// See [`Socket::take_effort`].
     effort: usize,
     /// Shut down the writing half after `ciphertext` is sent.
@@ -69,7 +74,15 @@ impl Session {
         let mut tls = ServerConnection::new(Arc::clone(config)).map_err(io::Error::other)?;
         tls.read_tls(&mut [HANDSHAKE_RECORD].as_slice())?;
         let ciphertext = Buffer::new();
-        Ok(Session { tls, ciphertext, unreported: 0, overhead_bytes: 1, effort: 0, is_ending: false })
+        Ok(Session {
+            tls,
+            ciphertext,
+            unreported: 0,
+            overhead_bytes: 1,
+            unread: 0,
+            effort: 0,
+            is_ending: false,
+        })
     }
 
     /// Returns `WouldBlock` only when no plaintext is buffered, because no event would announce buffered
@@ -83,6 +96,7 @@ impl Session {
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(0),
                 result => {
                     self.overhead_bytes = 0;
+                    self.unread = self.unread.saturating_sub(*result.as_ref().unwrap_or(&0));
                     return result;
                 }
             }
@@ -107,6 +121,9 @@ impl Session {
         }
 
         let result = self.tls.process_new_packets();
+        if let Ok(state) = &result {
+            self.unread = state.plaintext_bytes_to_read();
+        }
         if self.tls.wants_write() {
             self.effort += CLIENTS_READ_BYTES_PER_TURN_MAX / TLS_HANDSHAKES_PER_TURN_MAX;
             // The rest is sent after the next event.
@@ -149,6 +166,9 @@ impl Session {
             }
         }
 
+        if self.ciphertext.capacity() > CIPHERTEXT_KEPT_BYTES_MAX {
+            self.ciphertext.release();
+        }
         if self.is_ending {
             self.is_ending = false;
             socket.shut_down_write()?;
@@ -194,6 +214,14 @@ impl Socket for TlsSocket {
     fn take_effort(&mut self) -> usize {
         match &mut self.protocol {
             Protocol::Tls(session) => std::mem::take(&mut session.effort),
+            _ => 0,
+        }
+    }
+
+    fn buffered_bytes(&self) -> usize {
+        match &self.protocol {
+            // A record that is partly received, the plaintext of the last one, and what is not sent yet.
+            Protocol::Tls(session) => session.overhead_bytes + session.unread + session.ciphertext.capacity(),
             _ => 0,
         }
     }

@@ -366,7 +366,7 @@ impl<S: Storage> Raft<S> {
         }
 
         let is_probing = !progress.is_replicating();
-        let is_paused = progress.is_paused();
+        let is_paused = progress.is_paused() || progress.bytes_in_flight() >= self.in_flight_bytes_max;
         let needs_probe = std::mem::take(&mut progress.needs_probe);
         let has_entries = next <= last_index && !is_paused;
         let may_probe = is_probing && !is_paused;

@@ -192,6 +192,14 @@ impl Progress {
         awaits_answer || self.is_backing_off()
     }
 
+    /// The bytes of the entries that the peer has not acknowledged.
+    pub(super) fn bytes_in_flight(&self) -> usize {
+        match &self.mode {
+            ProgressMode::Replicate { in_flight } => in_flight.bytes(),
+            ProgressMode::Probe { .. } | ProgressMode::Snapshot(_) => 0,
+        }
+    }
+
     /// When to send `commit_index` to the peer even without entries. `None` if it was sent already, or if the
     /// peer is not in Replicate mode.
     pub(super) fn commit_due_at(&self, commit_index: Index, delay_ms: u64) -> Option<Millis> {

@@ -87,6 +87,8 @@ pub struct Synced {
 #[derive(Clone, Debug)]
 pub struct Raft<S: Storage> {
     pub(super) config: Config,
+    /// Most unacknowledged bytes of entries for one peer, as far as memory allows. Its link may hold them all.
+    pub(crate) in_flight_bytes_max: usize,
     /// The log, the newest snapshot and the hard state.
     pub(super) storage: S,
     /// Term and vote as last written to `storage`, durable or not. The term never decreases, and a vote does
@@ -150,6 +152,7 @@ impl<S: Storage> Raft<S> {
         }
 
         let mut raft = Raft {
+            in_flight_bytes_max: usize::MAX,
             timer: ElectionTimer::new(config.election_timeout_ms, config.seed, now),
             config,
             storage,

@@ -273,6 +273,10 @@ pub trait NodeStorage: Storage {
         Ok(())
     }
 
+    /// Sets the memory for writes that wait for a busy disk, in bytes. Above this, the node waits for the disk.
+    #[doc(hidden)]
+    fn limit_queue(&mut self, _bytes_max: usize) {}
+
     /// Records durably whether this node is the sole voter. A sole voter must not start over, because no
     /// other node is sure to have its data.
     ///

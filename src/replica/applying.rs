@@ -2,11 +2,12 @@
 //! for them.
 
 use crate::kv::command::{Command, Write};
+use crate::kv::key_marks::Keys;
 use crate::kv::outcome::Applied;
 use crate::kv::payload::Payload;
-use crate::kv::range::KeyRange;
 use crate::kv::store::Store;
-use crate::limits::APPLY_BYTES_PER_TURN_MAX;
+use crate::limits::memory::Share;
+use crate::limits::{APPLY_BYTES_PER_CHANGED_KEY, APPLY_BYTES_PER_SCANNED_KEY, APPLY_BYTES_PER_TURN_MAX};
 use crate::raft::entry::{Entry, EntryKind};
 use crate::raft::storage::{NodeStorage, SnapshotMeta, StorageError};
 use crate::raft::types::{Index, Term};
@@ -18,11 +19,9 @@ use crate::util::time::Millis;
 /// Each entry counts as at least this many bytes of [`APPLY_BYTES_PER_TURN_MAX`]. Applying a small entry
 /// takes about as long as copying them.
 pub const APPLY_BYTES_PER_ENTRY_MIN: usize = 4 << 10;
-/// Each key, waiter or change that an entry only looks at counts as this many bytes.
-const APPLY_BYTES_PER_SCANNED_KEY: usize = 128;
 
 /// The payload of a committed command. An error stops the node.
-fn decode_committed(entry: Entry<'_>) -> Result<Payload, StorageError> {
+pub(super) fn decode_committed(entry: Entry<'_>) -> Result<Payload, StorageError> {
     Payload::decode(entry.payload()).map_err(|error| {
         StorageError::Refused(format!(
             "entry {} is committed, but this version of Keva cannot apply it: {error}. Skipping it would \
@@ -39,8 +38,9 @@ struct CommandTraits {
     /// A write that becomes a renewal if its value is unchanged.
     is_rewrite: bool,
     line_step: Option<LineStep>,
-    /// The keys whose values must be forgotten.
-    forgotten: Option<KeyRange>,
+    is_for_prefix: bool,
+    /// The key or the prefix whose values must be forgotten.
+    forgotten: Option<String>,
 }
 
 impl CommandTraits {
@@ -50,9 +50,11 @@ impl CommandTraits {
             is_token_change: matches!(command, Command::Token(_)),
             is_rewrite: matches!(command, Command::Renew(renewal) if renewal.is_rewrite()),
             line_step: LineStep::of(write),
+            is_for_prefix: matches!(command, Command::DeletePrefix { .. } | Command::ForgetPrefix { .. }),
             forgotten: match command {
-                Command::Forget { key, .. } => Some(KeyRange::key(key)),
-                Command::ForgetPrefix { prefix } => Some(KeyRange::prefix(prefix)),
+                Command::Forget { key: name, .. } | Command::ForgetPrefix { prefix: name } => {
+                    Some(name.clone())
+                }
                 _ => None,
             },
         }
@@ -72,20 +74,59 @@ impl<S: NodeStorage> Replica<S> {
     /// Applies committed entries in order until the turn's budget is used up. The others follow in later
     /// turns.
     pub(super) fn apply_committed(&mut self, now: Millis) -> Result<(), StorageError> {
-        if self.restoring.is_none() {
+        let before = self.store.applied_index();
+        if self.restoring.is_some() {
+            self.look_ahead = None;
+        } else if before < self.raft.commit_index() {
             self.apply_within_budget(now)?;
+            self.update_shares();
+            // The watchers have yet to get the changes of this turn.
+            self.history.shrink_to(self.shares.bytes(Share::Changes), before);
+            if self.store.applied_index() == before {
+                self.look_further_ahead()?;
+                self.delay_expiries(now);
+            } else {
+                self.look_ahead = None;
+            }
         }
+        self.note_caught_up();
         self.forget_applied_keys();
         Ok(())
     }
 
     fn apply_within_budget(&mut self, now: Millis) -> Result<(), StorageError> {
+        // All that has waited for a long entry is served before the next one begins.
+        if !self.store.is_settled() {
+            self.apply_next(now)?;
+            return Ok(());
+        }
+
+        let bytes_max = APPLY_BYTES_PER_TURN_MAX.min(self.shares.bytes(Share::Changes) / 2);
         let mut bytes = 0;
-        while self.store.applied_index() < self.raft.commit_index() && bytes < APPLY_BYTES_PER_TURN_MAX {
+        while self.store.applied_index() < self.raft.commit_index()
+            && bytes < bytes_max
+            && !self.waits_for_snapshot()
+        {
             let Some(work) = self.apply_next(now)? else { break };
             bytes += work.max(APPLY_BYTES_PER_ENTRY_MIN);
         }
         Ok(())
+    }
+
+    /// The size above which watchers get a `reset` instead of the changes of an entry. Only those of a prefix can be
+    /// much larger than the entry's values.
+    fn changes_bytes_max(&self, traits: &CommandTraits) -> usize {
+        let bytes_max = self.history.bytes_max();
+        if traits.is_for_prefix { bytes_max.min(self.shares.bytes(Share::Changes) / 2) } else { bytes_max }
+    }
+
+    /// The work for the entry that was just applied, which has this size and this outcome, in bytes.
+    fn work_done(&self, entry_bytes: usize, applied: &Applied) -> usize {
+        let changed = self.store.changed().max(self.store.lease_changes().len());
+        let written = entry_bytes
+            .max(self.store.changes_bytes())
+            .max(changed.saturating_mul(APPLY_BYTES_PER_CHANGED_KEY));
+        written.saturating_add(applied.read_bytes() + self.store.scanned() * APPLY_BYTES_PER_SCANNED_KEY)
     }
 
     /// Forgets the idempotency keys of the proposed entries that are applied: the state knows them now.
@@ -114,19 +155,20 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.storage().release(entry);
         let id = payload.id;
         let traits = CommandTraits::of(&payload.write);
+        let old_tokens = if traits.is_token_change { Some(self.store.tokens().clone()) } else { None };
+        self.store.set_changes_max(self.changes_bytes_max(&traits));
         let applied = self.store.apply_some(index, payload, self.keys_per_turn);
         self.leadership.deadlines.on_applied(&self.store);
         let Some(applied) = applied else { return Ok(None) };
 
         self.snapshots.on_applied(bytes);
-        let mut scanned = self.store.scanned();
-        if let Some(range) = &traits.forgotten
+        if let Some(name) = &traits.forgotten
             && matches!(applied, Applied::Written | Applied::Deleted(_))
         {
-            scanned += self.history.forget(range);
+            let keys = if traits.is_for_prefix { Keys::Prefix(name) } else { Keys::One(name) };
+            self.history.withhold(keys, index);
         }
-        let scan_bytes = scanned * APPLY_BYTES_PER_SCANNED_KEY;
-        let work = bytes.max(self.store.changes_bytes()) + applied.read_bytes() + scan_bytes;
+        let work = self.work_done(bytes, &applied);
         if traits.is_rewrite && applied.has_renewed() {
             self.renewed.extend(self.store.lease_changes().iter().map(ToString::to_string));
         }
@@ -150,8 +192,9 @@ impl<S: NodeStorage> Replica<S> {
 
         // After a restart without a majority, this node serves stale reads and its status by the tokens that
         // it has applied.
-        if traits.is_token_change {
+        if let Some(old_tokens) = old_tokens {
             self.raft.keep_committed(index)?;
+            self.read_rights.on_change(index, &old_tokens, self.store.tokens());
         }
         Ok(Some(work))
     }
@@ -164,9 +207,11 @@ impl<S: NodeStorage> Replica<S> {
         }
 
         let index = self.store.applied_index();
-        match self.store.take_changes() {
-            Some(changes) => self.history.push(changes),
-            None => self.history.clear(index),
+        if let Some(changes) = self.store.take_changes() {
+            self.history.push(changes);
+        }
+        if let Some(range) = self.store.take_discarded_range() {
+            self.history.push_gap(index, range);
         }
         self.end_waits();
     }
@@ -203,7 +248,10 @@ impl<S: NodeStorage> Replica<S> {
         let after = store.applied_index();
         assert!(before < after, "an installed snapshot must move the state forward: {before} to {after}");
 
+        self.read_rights.on_change(after, self.store.tokens(), store.tokens());
         self.store.replace(store);
+        self.look_ahead = None;
+        self.update_shares();
         self.clock.on_installed(snapshot.last.term, self.store.logical_time(), now);
         self.history.clear(after);
         self.snapshots.on_restored();

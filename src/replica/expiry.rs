@@ -18,6 +18,8 @@ use crate::util::time::{LogicalTime, Millis};
 /// Most expiry entries that are proposed but not yet applied, so that mass expiry does not crowd out client
 /// writes.
 pub const EXPIRIES_IN_FLIGHT_MAX: usize = 16;
+/// The same for stored outcomes. These must go as fast as all nodes together can write.
+const OUTCOME_EXPIRIES_IN_FLIGHT_MAX: usize = 64;
 /// While keys have a TTL and no lease, the leader logs the time at least this often, in milliseconds. After
 /// all nodes were stopped, keys expire later by the downtime, plus at most this much.
 pub const TIME_CHECKPOINT_MS: u64 = 60_000;
@@ -28,6 +30,19 @@ pub const UPKEEP_PAUSE_MS: u64 = 100;
 
 /// Times are rounded down to milliseconds, so a TTL may really start and end almost one millisecond later.
 const ROUNDING_MS: u64 = 1;
+
+/// A time in which the leader applied no entry, although some were committed. The other nodes probably stall too,
+/// and renewals may wait there. So no key expires meanwhile, nor for as long again, up to an election timeout.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Stall {
+    /// The last entry that was applied before.
+    applied: Index,
+    began_at: Millis,
+    /// The logical time at the beginning.
+    time: LogicalTime,
+    /// When keys expire again.
+    until: Millis,
+}
 
 impl<S: NodeStorage> Replica<S> {
     /// The logical time on this node, for computing the remaining TTL of a key. On the leader it is the time
@@ -85,6 +100,7 @@ impl<S: NodeStorage> Replica<S> {
         }
 
         let time = self.clock.read(now);
+        self.propose_outcome_expiries(now, time)?;
         if self.expiry_deadline() <= now {
             self.propose_expiries(now, time)?;
         } else if self.tick_deadline() <= now
@@ -101,16 +117,24 @@ impl<S: NodeStorage> Replica<S> {
 
     /// Proposes several entries at once: even on a slow disk, keys must be removed as fast as they expire.
     fn propose_expiries(&mut self, now: Millis, time: LogicalTime) -> Result<(), StorageError> {
-        let expired_by = LogicalTime(time.0.saturating_sub(ROUNDING_MS));
-        let expired = self.store.expired(expired_by, EXPIRIES_MAX * EXPIRIES_IN_FLIGHT_MAX);
+        let mut decided_to = time.min(self.leadership.renewals.undecided_since());
+        if let Some(stall) = self.current_stall(now) {
+            decided_to = decided_to.min(stall.time);
+        }
+        let expired_by = LogicalTime(decided_to.0.saturating_sub(ROUNDING_MS));
+        // Each kind of key gets half of the entries, if both need them.
+        let has_expired_leases = self.leadership.deadlines.next().is_some_and(|at| at <= expired_by);
+        let entries_max =
+            if has_expired_leases { EXPIRIES_IN_FLIGHT_MAX / 2 } else { EXPIRIES_IN_FLIGHT_MAX };
+        let expired = self.store.expired(expired_by, EXPIRIES_MAX * entries_max);
         for keys in expired.chunks(EXPIRIES_MAX) {
             let command = Command::Expire { keys: keys.to_vec() };
             let Some(index) = self.propose_command(now, time, command)? else { return Ok(()) };
             self.leadership.expiring = Some(index);
         }
 
-        for _ in 0..EXPIRIES_IN_FLIGHT_MAX {
-            let keys = self.leadership.deadlines.expired(expired_by);
+        for _ in expired.len().div_ceil(EXPIRIES_MAX)..EXPIRIES_IN_FLIGHT_MAX {
+            let keys = self.leadership.deadlines.expired(&self.store, expired_by);
             if keys.is_empty() {
                 break;
             }
@@ -120,6 +144,43 @@ impl<S: NodeStorage> Replica<S> {
             self.leadership.deadlines.mark_expiring(&keys);
         }
         Ok(())
+    }
+
+    /// Lets stored outcomes expire if a voter lacks the memory for them.
+    fn propose_outcome_expiries(&mut self, now: Millis, time: LogicalTime) -> Result<(), StorageError> {
+        if self.leadership.expiring_outcomes > self.store.applied_index() {
+            return Ok(());
+        }
+        let Some(limit) = self.exceeded_outcomes_limit(now) else { return Ok(()) };
+
+        // An eighth more, so that not every write needs such an entry.
+        let surplus =
+            self.store.surplus_outcomes(limit - limit / 8, EXPIRIES_MAX * OUTCOME_EXPIRIES_IN_FLIGHT_MAX);
+        for keys in surplus.chunks(EXPIRIES_MAX) {
+            let Some(index) = self.propose_command(now, time, Command::Expire { keys: keys.to_vec() })?
+            else {
+                break;
+            };
+            self.leadership.expiring_outcomes = index;
+        }
+        Ok(())
+    }
+
+    /// Records that this turn has completed no entry. A series of stalls must not keep all keys forever, so each
+    /// entry begins a new one.
+    pub(super) fn delay_expiries(&mut self, now: Millis) {
+        let applied = self.store.applied_index();
+        let mut stall = match self.leadership.stall {
+            Some(stall) if stall.applied == applied => stall,
+            Some(stall) if now < stall.until => return,
+            _ => Stall { applied, began_at: now, time: self.clock.read(now), until: now },
+        };
+        stall.until = now.after((now - stall.began_at).min(self.raft.election_timeout_ms()));
+        self.leadership.stall = Some(stall);
+    }
+
+    fn current_stall(&self, now: Millis) -> Option<Stall> {
+        self.leadership.stall.filter(|stall| stall.applied == self.store.applied_index() || now < stall.until)
     }
 
     /// Proposes one of the leader's own commands. `None`: it must be tried again later.
@@ -158,7 +219,17 @@ impl<S: NodeStorage> Replica<S> {
 
         let expiries = [self.store.next_expiry(), self.leadership.deadlines.next()];
         let Some(expiry) = expiries.into_iter().flatten().min() else { return Millis::NEVER };
-        self.clock.when(expiry.after(ROUNDING_MS))
+        let expired_at = expiry.after(ROUNDING_MS);
+        // A renewal that has come in time may be for this key.
+        if expired_at > self.leadership.renewals.undecided_since() {
+            return Millis::NEVER;
+        }
+        match self.leadership.stall {
+            Some(stall) if expired_at <= stall.time => self.clock.when(expired_at),
+            Some(stall) if stall.applied == self.store.applied_index() => Millis::NEVER,
+            Some(stall) => self.clock.when(expired_at).max(stall.until),
+            None => self.clock.when(expired_at),
+        }
     }
 
     /// When an entry without any other effect is due. A waiter may need one to pass. And the time must be in

@@ -8,6 +8,7 @@ use crate::kv::session::{Sessions, WriteId};
 use crate::limits::FORWARDS_HELD_BYTES_MAX;
 use crate::raft::in_flight::InFlight;
 use crate::raft::types::{Index, NodeId};
+use crate::replica::expiry::Stall;
 use crate::replica::renewal::deadlines::Deadlines;
 use crate::replica::renewal::inbox::RenewalInbox;
 use crate::util::time::{LogicalTime, Millis};
@@ -45,6 +46,14 @@ pub(crate) struct Leadership {
     /// The index of the last proposed expiry entry. Further expiries wait until it is applied, because until
     /// then the state still shows the keys that it removes.
     pub(super) expiring: Option<Index>,
+    /// Set when the state machine has stalled: see [`Stall`].
+    pub(super) stall: Option<Stall>,
+    /// The index of the last proposed entry that lets stored outcomes expire.
+    pub(super) expiring_outcomes: Index,
+    /// Above the overdraft: the last entry that may use memory which it frees elsewhere.
+    pub(super) trading: Index,
+    /// The acquisitions that are proposed and not applied yet, with the memory that each needs as a waiter.
+    pub(super) joining: InFlight,
     /// An entry with a time of this term is applied. Only then may the leader renew keys in memory: later
     /// leaders continue from that time, or lag behind it.
     pub(super) has_applied_time: bool,

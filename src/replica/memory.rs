@@ -3,16 +3,17 @@
 //! The rule: **a write is refused by what the keys need, never by what a process happens to use.** The memory
 //! of keys and values is computed, so it is the same on all nodes, and deleting keys always frees it. Each
 //! node derives from its memory limit how much the keys may have, and reports that in its heartbeat
-//! responses. The rest of its limit is a reserve for requests, the history of watches and stored
-//! outcomes. Versions use what the keys leave: see `version_limits.rs`.
+//! responses. The rest of its limit is a reserve: see `shares.rs`.
+//! Versions use what the keys leave: see `version_limits.rs`.
 
 use crate::kv::command::{Command, HISTORY_LEVEL};
 use crate::kv::item::ITEM_MEMORY_OVERHEAD_BYTES_MAX;
 use crate::limits::TRANSACTION_OPERATIONS_MAX;
+use crate::limits::memory::Share;
 use crate::raft::storage::NodeStorage;
 use crate::raft::types::NodeId;
 use crate::replica::io::MemoryUse;
-use crate::replica::needs_space::memory_growth;
+use crate::replica::needs_space::{memory_growth, net_memory_growth};
 use crate::replica::replica::Replica;
 use crate::util::time::Millis;
 
@@ -43,6 +44,7 @@ impl<S: NodeStorage> Replica<S> {
     /// Records this node's memory limit, and how much its process uses.
     pub fn set_memory_use(&mut self, memory: MemoryUse) {
         self.memory = Some(memory);
+        self.update_shares();
     }
 
     /// The approximate memory of keys and versions in bytes, including old keys that are still being freed.
@@ -120,5 +122,35 @@ impl<S: NodeStorage> Replica<S> {
         }
 
         if growth + self.pending_growth_max() > room { Fit::Undecided } else { Fit::Yes }
+    }
+
+    /// On the leader: whether a command fits that makes no value longer.
+    ///
+    /// It may need memory all the same: for a time to live, for more keys of the same total size, or because an
+    /// entry before it deletes what it seems to replace. The overdraft covers that for a while.
+    pub(super) fn judge_replacement(&mut self, now: Millis, command: &Command) -> Fit {
+        let Some(lowest) = self.data_limits(now).map(|(_, limit)| limit).min() else { return Fit::Yes };
+        let overdraft = self.shares_of(lowest).bytes(Share::Overdraft) as u64;
+        let used_bytes = self.counted_bytes() - self.store.lease_bytes();
+        if used_bytes <= lowest.saturating_add(overdraft) {
+            return Fit::Yes;
+        }
+
+        let applied = self.store.applied_index();
+        if self.leadership.trading > applied {
+            return Fit::Undecided;
+        }
+        if memory_growth(&self.store, command) == 0 {
+            return Fit::Yes;
+        }
+        if net_memory_growth(&self.store, command) > 0 {
+            return Fit::No;
+        }
+        // It adds to one key what it takes from another. No other entry may count on that memory.
+        if self.raft.last_index() > applied {
+            return Fit::Undecided;
+        }
+        self.leadership.trading = applied.next();
+        Fit::Yes
     }
 }

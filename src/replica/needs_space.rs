@@ -79,7 +79,7 @@ pub(super) fn memory_growth(store: &Store, command: &Command) -> u64 {
             let content_type = content_type.as_deref().or(current_type);
             item_growth(store, key, value_len, content_type, *ttl_ms)
         }
-        Command::Add { key, ttl_ms, .. } => item_growth(store, key, NUMBER_BYTES, None, *ttl_ms),
+        Command::Add { key, ttl_ms, .. } => item_growth(store, key, counter_len(store, key), None, *ttl_ms),
         Command::Transaction(Transaction { then, otherwise, .. }) => {
             let otherwise = otherwise.as_deref().unwrap_or_default();
             branch_growth(store, then).max(branch_growth(store, otherwise))
@@ -111,6 +111,38 @@ pub(super) fn memory_growth(store: &Store, command: &Command) -> u64 {
     }
 }
 
+/// Like [`memory_growth`], but what a transaction frees is subtracted.
+pub(super) fn net_memory_growth(store: &Store, command: &Command) -> u64 {
+    let Command::Transaction(Transaction { then, otherwise, .. }) = command else {
+        return memory_growth(store, command);
+    };
+    net_branch_growth(store, then).max(net_branch_growth(store, otherwise.as_deref().unwrap_or_default()))
+}
+
+fn net_branch_growth(store: &Store, operations: &[Operation]) -> u64 {
+    let mut after: BTreeMap<&str, u64> = BTreeMap::new();
+    for operation in operations {
+        let bytes = match operation {
+            Operation::Put { key, value, content_type, ttl_ms } => {
+                memory_bytes(key, value.len(), content_type.as_deref(), ttl_ms.is_some())
+            }
+            Operation::Add { key, ttl_ms, .. } => {
+                memory_bytes(key, counter_len(store, key), None, ttl_ms.is_some())
+            }
+            Operation::Delete { .. } => 0,
+            Operation::Get { .. } => continue,
+        };
+        after.insert(operation.key(), bytes);
+    }
+    let before: u64 = after.keys().filter_map(|key| Some(store.get(key)?.memory_bytes(key))).sum();
+    after.values().sum::<u64>().saturating_sub(before)
+}
+
+/// The length of a counter's value. A digit that it gains is not worth a refusal.
+fn counter_len(store: &Store, key: &str) -> usize {
+    store.get(key).map_or(NUMBER_BYTES, |item| item.value.len())
+}
+
 fn branch_growth(store: &Store, operations: &[Operation]) -> u64 {
     operations.iter().map(|operation| operation_growth(store, operation)).sum()
 }
@@ -120,7 +152,7 @@ fn operation_growth(store: &Store, operation: &Operation) -> u64 {
         Operation::Put { key, value, content_type, ttl_ms } => {
             item_growth(store, key, value.len(), content_type.as_deref(), *ttl_ms)
         }
-        Operation::Add { key, ttl_ms, .. } => item_growth(store, key, NUMBER_BYTES, None, *ttl_ms),
+        Operation::Add { key, ttl_ms, .. } => item_growth(store, key, counter_len(store, key), None, *ttl_ms),
         Operation::Delete { .. } | Operation::Get { .. } => 0,
     }
 }

@@ -1,18 +1,22 @@
 //! How writes get into the log: the leader proposes them, and every other node forwards them to the leader.
 
-use crate::kv::command::Write;
-use crate::kv::payload::{Payload, deadline_of, idempotency_key_of, stamp, stamp_wall_clock};
-use crate::limits::STANDSTILL_MS;
+use crate::kv::command::{Command, Write};
+use crate::kv::payload::{
+    Payload, deadline_of, id_of, idempotency_key_of, is_acquisition, stamp, stamp_wall_clock,
+};
+use crate::limits::memory::Share;
+use crate::limits::{SMALL_WRITE_BYTES_MAX, STANDSTILL_MS};
 use crate::raft::message::Message;
 use crate::raft::raft::ProposeError;
 use crate::raft::storage::{NodeStorage, Purpose, StorageError};
 use crate::raft::types::{EntryId, Index, NodeId};
 use crate::replica::held_payload::{HeldPayload, LARGE_PAYLOAD_BYTES_MIN};
 use crate::replica::io::{NotApplied, Outcome};
+use crate::replica::lines::waiter_bytes;
 use crate::replica::memory::Fit;
 use crate::replica::needs_space::grows;
 use crate::replica::replica::Replica;
-use crate::replica::writes::placeholder;
+use crate::replica::writes::{line_full_placeholder, placeholder};
 use crate::util::time::{LogicalTime, Millis};
 
 /// The result of an attempt to append a payload.
@@ -38,6 +42,12 @@ impl<S: NodeStorage> Replica<S> {
 
         self.raft.handle_forwarded_request(now, from);
         for payload in payloads {
+            // The other nodes hold large writes back, unless they run an older release.
+            let (held_bytes, _) = self.leadership.in_flight();
+            if payload.len() > SMALL_WRITE_BYTES_MAX && held_bytes > self.shares.bytes(Share::Writes) {
+                continue;
+            }
+
             // Checked here because an entry that cannot be decoded would stop every node that applies it.
             match Payload::decode(&payload) {
                 Ok(Payload { id, .. }) if id.seq == 0 => {
@@ -144,22 +154,55 @@ impl<S: NodeStorage> Replica<S> {
         }
 
         let is_near_limit = self.is_near_memory_limit(now, payload.len());
-        if is_near_limit
-            && let Ok(Payload { id, write, .. }) = Payload::decode(payload)
-            && self.grows(&write)
-        {
-            match self.judge_growth(now, &write.command) {
+        if is_near_limit && let Ok(Payload { write, .. }) = Payload::decode(payload) {
+            let fit = if self.grows(&write) {
+                self.judge_growth(now, &write.command)
+            } else if self.is_retry(&write) {
+                Fit::Yes
+            } else {
+                self.judge_replacement(now, &write.command)
+            };
+            match fit {
                 Fit::Yes => {}
                 Fit::Undecided => return Ok(Proposal::NotNow),
-                Fit::No => {
-                    let write = placeholder(NotApplied::OutOfMemory).into();
-                    let mut refusal = HeldPayload::Own(Payload { id, time, write }.encode());
-                    return self.propose(&mut refusal, time);
-                }
+                Fit::No => return self.propose_instead(payload, placeholder(NotApplied::OutOfMemory), time),
             }
         }
-
+        if is_acquisition(payload) {
+            return self.propose_acquisition(payload, time);
+        }
         self.propose(payload, time)
+    }
+
+    /// Appends an acquisition, or a placeholder if its client may not have another waiter.
+    fn propose_acquisition(
+        &mut self,
+        payload: &mut HeldPayload,
+        time: LogicalTime,
+    ) -> Result<Proposal, StorageError> {
+        let Payload { write, .. } = Payload::decode(payload).expect("it was checked on arrival");
+        match self.judge_waiter(&write) {
+            Fit::Yes => {}
+            Fit::Undecided => return Ok(Proposal::NotNow),
+            Fit::No => return self.propose_instead(payload, line_full_placeholder(), time),
+        }
+
+        let proposal = self.propose(payload, time)?;
+        if let Proposal::Appended(index) = proposal {
+            self.leadership.joining.add(index, waiter_bytes(&write) as usize);
+        }
+        Ok(proposal)
+    }
+
+    /// Appends a placeholder with the ID of the refused write.
+    fn propose_instead(
+        &mut self,
+        refused: &[u8],
+        placeholder: Command,
+        time: LogicalTime,
+    ) -> Result<Proposal, StorageError> {
+        let payload = Payload { id: id_of(refused), time, write: placeholder.into() }.encode();
+        self.propose(&mut HeldPayload::Own(payload), time)
     }
 
     /// Appends one placeholder per origin, for its newest write that did not fit on the disk. Does nothing
@@ -195,7 +238,8 @@ impl<S: NodeStorage> Replica<S> {
         payload: &mut HeldPayload,
         time: LogicalTime,
     ) -> Result<Proposal, StorageError> {
-        if !self.leadership.has_capacity(payload.len()) {
+        let is_share_used = self.leadership.uncommitted.bytes() > self.shares.bytes(Share::Writes) / 2;
+        if is_share_used || !self.leadership.has_capacity(payload.len()) {
             return Ok(Proposal::NotNow);
         }
 
@@ -293,8 +337,12 @@ impl<S: NodeStorage> Replica<S> {
     /// would wrongly conclude that nothing was written. A follower does not recognize the retry until it has
     /// applied the first attempt.
     fn grows(&self, write: &Write) -> bool {
-        let is_retry = write.idempotency_key.as_ref().is_some_and(|key| self.is_proposed(key));
-        !is_retry && grows(&self.store, write)
+        !self.is_retry(write) && grows(&self.store, write)
+    }
+
+    /// Whether an earlier attempt of this write is applied, or proposed by this leader.
+    pub(super) fn is_retry(&self, write: &Write) -> bool {
+        write.idempotency_key.as_ref().is_some_and(|key| self.store.remembers(key) || self.is_proposed(key))
     }
 
     /// Whether this leader has proposed a write with this idempotency key that is not applied yet.

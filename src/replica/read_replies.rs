@@ -2,9 +2,11 @@
 //! is long.
 
 use crate::kv::command::{COORDINATION_LEVEL, HISTORY_LEVEL};
-use crate::kv::history_page::SCANNED_VERSIONS_MAX;
+use crate::kv::key_marks::Keys;
 use crate::raft::storage::NodeStorage;
-use crate::replica::io::{HistoryQuery, Item, Listing, Outcome, Request};
+use crate::raft::types::Index;
+use crate::replica::io::{HistoryQuery, Item, KeyRange, Listing, Outcome, Reply, Request, ScanId};
+use crate::replica::look_ahead::LookAhead;
 use crate::replica::reads::Read;
 use crate::replica::replica::Replica;
 
@@ -23,25 +25,72 @@ fn value_reply(item: Option<Item>) -> (Outcome, usize) {
     (Outcome::Value(item), bytes)
 }
 
+/// Whether the entries that are not applied yet leave the reply to this request as it is.
+fn is_unaffected(request: &Request, ahead: &LookAhead) -> bool {
+    match request {
+        Request::Barrier | Request::OwnBarrier => true,
+        Request::Read { key, .. } => ahead.is_unchanged(Keys::One(key)),
+        Request::List {
+            range,
+            listing: Listing::Page { .. } | Listing::Whole | Listing::Selected(_),
+            ..
+        } => ahead.is_unchanged(Keys::Prefix(&range.prefix)),
+        _ => false,
+    }
+}
+
 impl<S: NodeStorage> Replica<S> {
     /// Answers reads until the turn's budget is used up. The others follow in later turns.
     pub(super) fn answer_ready_reads(&mut self) {
+        let mut bytes = 0;
         // A prefix delete that spans several turns must not be visible before it is complete, nor may
         // discarded keys seem to be missing.
-        if !self.store.is_settled() {
-            return;
+        if self.store.is_settled() {
+            let applied = self.store.applied_index();
+            while bytes < READ_BYTES_PER_TURN_MAX {
+                let Some(read) = self.reads.take_ready(applied) else { break };
+                bytes += self.answer_read(read, applied);
+            }
+            self.advance_count();
         }
 
-        let mut bytes = 0;
-        while bytes < READ_BYTES_PER_TURN_MAX {
-            let Some(read) = self.reads.take_ready(self.store.applied_index()) else { break };
-            bytes += self.answer_read(read);
+        while bytes < READ_BYTES_PER_TURN_MAX
+            && let Some(ahead) = &self.look_ahead
+        {
+            let Some(read) = self.reads.take_ahead(ahead.index, |request| is_unaffected(request, ahead))
+            else {
+                break;
+            };
+            bytes += self.answer_read(read, ahead.index);
         }
-        self.advance_count();
+    }
+
+    /// Begins a scan of the current state, which a client reads piece by piece while later entries are
+    /// applied. Call it right after a read was answered: the state is settled then.
+    ///
+    /// # Panics
+    /// When the state is not settled.
+    pub fn begin_scan(&mut self, id: ScanId, range: KeyRange) {
+        self.store.begin_scan(id, range);
+    }
+
+    /// See [`Store::advance_scan`].
+    pub fn advance_scan(
+        &mut self,
+        id: ScanId,
+        budget: usize,
+        visit: impl FnMut(&str, &Item) -> usize,
+    ) -> Option<bool> {
+        self.store.advance_scan(id, budget, visit)
+    }
+
+    /// Drops the rest of a scan.
+    pub fn end_scan(&mut self, id: ScanId) {
+        self.store.end_scan(id);
     }
 
     /// Answers one read, and returns the approximate size of the reply in bytes.
-    fn answer_read(&mut self, read: Read) -> usize {
+    fn answer_read(&mut self, read: Read, revision: Index) -> usize {
         let (outcome, bytes) = match read.request {
             Request::Barrier | Request::OwnBarrier => (Outcome::Reached, 0),
             Request::Read { key, .. } => value_reply(self.store.get(&key)),
@@ -94,7 +143,7 @@ impl<S: NodeStorage> Replica<S> {
             Request::Write(_) => unreachable!("writes are not queued as reads"),
         };
 
-        self.answer(read.ticket, outcome);
+        self.replies.push(Reply { ticket: read.ticket, revision, outcome });
         bytes + ANSWER_OVERHEAD_BYTES
     }
 
@@ -102,7 +151,7 @@ impl<S: NodeStorage> Replica<S> {
     fn read_history(&self, query: &HistoryQuery) -> (Outcome, usize) {
         let page = self.store.changes_page(query);
         let bytes: usize = page.changes.iter().map(|change| change.bytes(query.with_values)).sum();
-        let scanned_max = self.store.versions().count().min(SCANNED_VERSIONS_MAX);
+        let scanned_max = self.store.versions_scanned_by(query);
         (Outcome::History(page), bytes + scanned_max * SCANNED_RECORD_BYTES)
     }
 

@@ -17,6 +17,8 @@ use crate::limits::READ_CONTEXTS_ASKED_MAX;
 use crate::raft::message::ReadContext;
 use crate::raft::types::Index;
 use crate::replica::io::{KeyRange, Listing, NotApplied, Outcome, Reply, Request, Ticket};
+use crate::replica::submission::Caller;
+use crate::util::fair_queue::FairQueue;
 use crate::util::rng::Rng;
 use crate::util::time::Millis;
 
@@ -42,14 +44,20 @@ pub(crate) struct Reads {
     queries: VecDeque<Query>,
     /// The reads by number.
     waiting: BTreeMap<u64, Read>,
-    /// The confirmed reads by read index, except those in `counting`.
+    /// The confirmed reads by read index, except those in `ready` and `counting`.
     by_index: BTreeSet<(Index, u64)>,
     /// Exactly one element for each read in `waiting`.
     by_deadline: BTreeSet<(Millis, u64)>,
     /// Exactly one element for each read in `waiting`.
     by_ticket: BTreeMap<Ticket, u64>,
-    /// Count requests that are ready, in order. The first one is being counted.
-    counting: VecDeque<u64>,
+    /// The reads whose index is applied.
+    ready: FairQueue<u64>,
+    /// Count requests that are ready. The first one is being counted.
+    counting: FairQueue<u64>,
+    /// The highest revision at which a read was answered ahead of the applied state. A stale read is no older.
+    answered_to: Index,
+    /// The last read that [`Reads::take_ahead`] has looked at.
+    ahead_cursor: u64,
     /// A query is repeated after this many milliseconds without a response.
     retry_after: u64,
 }
@@ -69,6 +77,9 @@ pub(crate) struct Read {
     pub(crate) ticket: Ticket,
     pub(crate) request: Request,
     pub(crate) deadline: Millis,
+    caller: Caller,
+    /// It is in `ready` or `counting`.
+    is_queued: bool,
     /// The read index: the read may be answered once this is applied. `None`: not confirmed yet.
     confirmed: Option<Index>,
 }
@@ -86,6 +97,7 @@ impl Reads {
         ticket: Ticket,
         request: Request,
         deadline: Millis,
+        caller: Caller,
     ) -> Result<(), NotApplied> {
         let waiting_max = match &request {
             Request::OwnBarrier => usize::MAX,
@@ -101,13 +113,12 @@ impl Reads {
         let number = self.last_number;
         let mut confirmed = None;
         if request.is_stale() {
-            // Any applied state will do.
-            confirmed = Some(Index(0));
-            self.by_index.insert((Index(0), number));
+            confirmed = Some(self.answered_to);
+            self.by_index.insert((self.answered_to, number));
         }
         self.by_ticket.insert(ticket, number);
         self.by_deadline.insert((deadline, number));
-        self.waiting.insert(number, Read { ticket, request, deadline, confirmed });
+        self.waiting.insert(number, Read { ticket, request, deadline, caller, is_queued: false, confirmed });
         Ok(())
     }
 
@@ -179,27 +190,42 @@ impl Reads {
         }
     }
 
-    /// Takes a read that can be answered from the state at `applied`. Count requests are not returned but
-    /// queued for [`Reads::counting`].
+    /// Takes a read that can be answered from the state at `applied`. Clients take turns. Count requests are not
+    /// returned but queued for [`Reads::counting`].
     pub(crate) fn take_ready(&mut self, applied: Index) -> Option<Read> {
-        loop {
-            let (index, number) = *self.by_index.first()?;
-            if index > applied {
-                return None;
-            }
-            let request = &self.waiting[&number].request;
-            let is_count = matches!(request, Request::List { listing: Listing::Count, .. });
-            if !is_count {
-                return Some(self.remove(number));
-            }
+        while let Some(&(index, number)) = self.by_index.first()
+            && index <= applied
+        {
             self.by_index.pop_first();
-            self.counting.push_back(number);
+            let read = self.waiting.get_mut(&number).expect("a confirmed read waits");
+            read.is_queued = true;
+            let is_count = matches!(read.request, Request::List { listing: Listing::Count, .. });
+            let queue = if is_count { &mut self.counting } else { &mut self.ready };
+            queue.push(read.caller.client, number);
         }
+        let number = self.ready.pop()?;
+        Some(self.remove_unqueued(number))
+    }
+
+    /// Takes a read that may be answered at `index`, which is not applied yet, if its request is wanted. Each call
+    /// continues the search of the last one. `None`: that has reached the end, and begins again.
+    pub(crate) fn take_ahead(&mut self, index: Index, is_wanted: impl Fn(&Request) -> bool) -> Option<Read> {
+        let found = self.waiting.range(self.ahead_cursor + 1..).find(|(_, read)| {
+            let is_covered = read.confirmed.is_some_and(|confirmed| confirmed <= index);
+            is_covered && read.caller.needs_only_reply && is_wanted(&read.request)
+        });
+        let Some((&number, _)) = found else {
+            self.ahead_cursor = 0;
+            return None;
+        };
+        self.ahead_cursor = number;
+        self.answered_to = self.answered_to.max(index);
+        Some(self.remove(number))
     }
 
     /// Whether any read can make progress with the state at `applied`.
     pub(crate) fn has_ready(&self, applied: Index) -> bool {
-        if !self.counting.is_empty() {
+        if !self.ready.is_empty() || !self.counting.is_empty() {
             return true;
         }
         self.by_index.first().is_some_and(|(index, _)| *index <= applied)
@@ -219,8 +245,8 @@ impl Reads {
     /// # Panics
     /// When no request is being counted.
     pub(crate) fn end_counting(&mut self) -> Ticket {
-        let number = *self.counting.front().expect("a range is being counted");
-        self.remove(number).ticket
+        let number = self.counting.pop().expect("a range is being counted");
+        self.remove_unqueued(number).ticket
     }
 
     /// Fails the reads whose index is above `committed`.
@@ -239,11 +265,9 @@ impl Reads {
             && deadline <= now
         {
             let read = self.remove(number);
-            // A read with index 0 waits for no leader, only for its share of a turn.
-            let reason = match read.confirmed {
-                Some(Index(0)) => NotApplied::Overloaded,
-                _ => NotApplied::NoLeader,
-            };
+            // These wait for no leader, only for their share of a turn.
+            let has_only_queued = read.request.is_stale() || read.confirmed == Some(Index(0));
+            let reason = if has_only_queued { NotApplied::Overloaded } else { NotApplied::NoLeader };
             replies.push(Reply { ticket: read.ticket, revision, outcome: Outcome::NotApplied(reason) });
         }
     }
@@ -256,15 +280,21 @@ impl Reads {
     }
 
     fn remove(&mut self, number: u64) -> Read {
+        let read = self.remove_unqueued(number);
+        if read.is_queued {
+            self.ready.remove(read.caller.client, &number);
+            self.counting.remove(read.caller.client, &number);
+        } else if let Some(index) = read.confirmed {
+            self.by_index.remove(&(index, number));
+        }
+        read
+    }
+
+    /// Removes a read that is not in `by_index`, `ready` or `counting`.
+    fn remove_unqueued(&mut self, number: u64) -> Read {
         let read = self.waiting.remove(&number).expect("only waiting reads end");
         self.by_deadline.remove(&(read.deadline, number));
         self.by_ticket.remove(&read.ticket);
-        if let Some(index) = read.confirmed {
-            self.by_index.remove(&(index, number));
-        }
-        if let Request::List { listing: Listing::Count, .. } = &read.request {
-            self.counting.retain(|other| *other != number);
-        }
         read
     }
 

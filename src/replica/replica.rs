@@ -5,9 +5,8 @@
 //! again.
 
 use crate::kv::history::History;
-use crate::kv::range::KeyRange;
 use crate::kv::store::Store;
-use crate::kv::views::ScanId;
+use crate::limits::memory::Shares;
 use crate::raft::message::{Envelope, Message, Trouble};
 use crate::raft::raft::{Config, Raft};
 use crate::raft::storage::{NodeStorage, StorageError};
@@ -16,10 +15,12 @@ use crate::replica::clock::Clock;
 use crate::replica::cluster::bootstrap::{Bootstrap, BootstrapConfig, check_cluster};
 use crate::replica::cluster::membership::MembershipState;
 use crate::replica::cluster::requests::ClusterRequests;
-use crate::replica::io::{Item, MemoryUse, Outcome, Reply, Ticket, TurnOutput};
+use crate::replica::io::{MemoryUse, Outcome, Reply, Ticket, TurnOutput};
 use crate::replica::leadership::Leadership;
 use crate::replica::level::Levels;
 use crate::replica::lines::waits::Waits;
+use crate::replica::look_ahead::LookAhead;
+use crate::replica::read_rights::ReadRights;
 use crate::replica::reads::{Reads, before_first_context};
 use crate::replica::renewal::outbox::RenewalOutbox;
 use crate::replica::restore::{Restoring, restore};
@@ -74,6 +75,11 @@ pub struct Replica<S: NodeStorage> {
     pub(super) keys_per_turn: usize,
     /// This node's memory limit. `None` until it is set.
     pub(super) memory: Option<MemoryUse>,
+    /// How the limit is divided now.
+    pub(super) shares: Shares,
+    /// Set while the state machine is stalled.
+    pub(super) look_ahead: Option<LookAhead>,
+    pub(super) read_rights: ReadRights,
 
     /// Client writes that wait for their entry to be applied.
     pub(super) writes: Writes,
@@ -132,8 +138,7 @@ impl<S: NodeStorage> Replica<S> {
     pub fn new(config: ReplicaConfig, storage: S, now: Millis) -> Result<Replica<S>, StorageError> {
         assert!(config.bootstrap.own.is_met(), "incarnations start at 1");
 
-        let mut store = restore(&storage)?;
-        store.set_changes_max(config.history_bytes);
+        let store = restore(&storage)?;
 
         let Config { id, seed, election_timeout_ms, .. } = config.raft;
         let before_first = before_first_context(seed);
@@ -172,6 +177,9 @@ impl<S: NodeStorage> Replica<S> {
             leader_heard_at: None,
             last_leader: None,
             memory: None,
+            shares: Shares::new(u64::MAX, 0),
+            look_ahead: None,
+            read_rights: ReadRights::default(),
             snapshots: Snapshots::new(config.snapshot_log_bytes),
             replies: Vec::new(),
             renewed: Vec::new(),
@@ -312,7 +320,7 @@ impl<S: NodeStorage> Replica<S> {
     #[must_use]
     pub fn next_deadline(&self) -> Millis {
         let has_work_left = self.restoring.is_some()
-            || self.raft.commit_index() > self.store.applied_index()
+            || (self.raft.commit_index() > self.store.applied_index() && !self.waits_for_snapshot())
             || self.reads.has_ready(self.store.applied_index())
             || self.has_renewal_work()
             || self.store.has_discarded()
@@ -448,30 +456,6 @@ impl<S: NodeStorage> Replica<S> {
     #[must_use]
     pub fn store(&self) -> &Store {
         &self.store
-    }
-
-    /// Begins a scan of the current state, which a client reads piece by piece while later entries are
-    /// applied. Call it right after a read was answered: the state is settled then.
-    ///
-    /// # Panics
-    /// When the state is not settled.
-    pub fn begin_scan(&mut self, id: ScanId, range: KeyRange) {
-        self.store.begin_scan(id, range);
-    }
-
-    /// See [`Store::advance_scan`].
-    pub fn advance_scan(
-        &mut self,
-        id: ScanId,
-        budget: usize,
-        visit: impl FnMut(&str, &Item) -> usize,
-    ) -> Option<bool> {
-        self.store.advance_scan(id, budget, visit)
-    }
-
-    /// Drops the rest of a scan.
-    pub fn end_scan(&mut self, id: ScanId) {
-        self.store.end_scan(id);
     }
 
     /// The latest changes of keys, in the order of the log.

@@ -35,7 +35,7 @@ impl<S: NodeStorage> Replica<S> {
         }
 
         let mut replies = std::mem::take(&mut self.replies);
-        let unsettled = self.unsettled_keys()?;
+        let unsettled = self.unsettled_among(&refused.values().map(|key| &**key).collect())?;
         for reply in &mut replies {
             let Some(key) = refused.get(&reply.ticket) else { continue };
             let is_applied = std::str::from_utf8(key).is_ok_and(|key| self.store.remembers(key));
@@ -47,9 +47,10 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// The idempotency keys of the writes that may still take effect.
-    fn unsettled_keys(&self) -> Result<BTreeSet<&[u8]>, StorageError> {
-        let mut keys: BTreeSet<&[u8]> = self.writes.offered_keys().collect();
+    /// Those of these idempotency keys that belong to a write which may still take effect.
+    fn unsettled_among(&self, wanted: &BTreeSet<&[u8]>) -> Result<BTreeSet<&[u8]>, StorageError> {
+        let mut keys: BTreeSet<&[u8]> =
+            self.writes.offered_keys().filter(|key| wanted.contains(key)).collect();
 
         let storage = self.raft.storage();
         // While a snapshot is loaded, the log begins after the applied index.
@@ -58,7 +59,7 @@ impl<S: NodeStorage> Replica<S> {
         let mut bytes = 0;
         while index > settled && bytes < SEARCH_BYTES_MAX {
             let entry = storage.entry(index)?;
-            if entry.kind() == EntryKind::Command {
+            if entry.kind() == EntryKind::Command && wanted.contains(idempotency_key_of(entry.payload())) {
                 keys.insert(idempotency_key_of(entry.payload()));
             }
             bytes += entry.bytes().len();

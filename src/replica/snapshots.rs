@@ -207,6 +207,7 @@ impl<S: NodeStorage> Replica<S> {
     /// # Errors
     /// When the storage fails.
     pub fn maintain(&mut self) -> Result<(), StorageError> {
+        self.history.erase_forgotten();
         if let Some(failure) = &mut self.snapshots.failure {
             failure.rounds += 1;
         }

@@ -4,7 +4,17 @@ use crate::kv::command::{Command, HISTORY_LEVEL};
 use crate::raft::storage::NodeStorage;
 use crate::replica::io::{NotApplied, Outcome, Request, Ticket};
 use crate::replica::replica::Replica;
+use crate::util::fair_queue::ClientId;
 use crate::util::time::Millis;
+
+/// What the replica must know of the sender of a request.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Caller {
+    pub(crate) client: ClientId,
+    /// After the reply, the caller reads only the tokens of the state. So the reply may be ahead of the applied
+    /// keys: see `look_ahead.rs`.
+    pub(crate) needs_only_reply: bool,
+}
 
 impl<S: NodeStorage> Replica<S> {
     /// Accepts a client's request. Each ticket gets exactly one reply, unless it is cancelled. The reply
@@ -14,7 +24,19 @@ impl<S: NodeStorage> Replica<S> {
     /// # Panics
     /// When a write breaks a rule of [`Command::check`], or the ticket is
     /// waiting already.
-    pub fn submit(&mut self, now: Millis, ticket: Ticket, mut request: Request, deadline: Millis) {
+    pub fn submit(&mut self, now: Millis, ticket: Ticket, request: Request, deadline: Millis) {
+        self.submit_for(Caller::default(), now, ticket, request, deadline);
+    }
+
+    /// Like [`Replica::submit`], for a known caller.
+    pub(crate) fn submit_for(
+        &mut self,
+        caller: Caller,
+        now: Millis,
+        ticket: Ticket,
+        mut request: Request,
+        deadline: Millis,
+    ) {
         assert!(!self.is_waiting(ticket), "{ticket:?} is waiting already; each request needs its own ticket");
 
         if let Some(reason) = self.refusal(now, &request, deadline) {
@@ -41,7 +63,7 @@ impl<S: NodeStorage> Replica<S> {
                 self.renewals.add(ticket, write, deadline)
             }
             Request::Write(write) => self.writes.add(now, Some(ticket), write, deadline),
-            request => self.reads.add(ticket, request, deadline),
+            request => self.reads.add(ticket, request, deadline, caller),
         };
         if let Err(reason) = queued {
             self.answer(ticket, Outcome::NotApplied(reason));

@@ -10,9 +10,12 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::kv::command::{Command, Operation, Requirement, Transaction, Write};
+use crate::kv::outcome::{Applied, Refusal};
 use crate::kv::payload::{Payload, id_of, idempotency_key_of, is_same_write, stamp_deadline};
 use crate::kv::session::WriteId;
-use crate::limits::{FORWARD_BYTES_MAX, WRITES_IN_FLIGHT_BYTES_MAX, WRITES_IN_FLIGHT_MAX};
+use crate::limits::{
+    FORWARD_BYTES_MAX, SMALL_WRITE_BYTES_MAX, WRITES_IN_FLIGHT_BYTES_MAX, WRITES_IN_FLIGHT_MAX,
+};
 use crate::raft::entry::Entries;
 use crate::raft::types::{Incarnation, Index, NodeId};
 use crate::replica::held_payload::{HeldPayload, LARGE_PAYLOAD_BYTES_MIN};
@@ -44,6 +47,8 @@ pub(crate) struct Writes {
     /// The idempotency keys of the latest writes that ended with an unknown outcome. At most
     /// [`UNKNOWN_KEYS_MAX`].
     unknown_keys: VecDeque<Box<[u8]>>,
+    /// The large writes of `waiting` whose client has disconnected, with their payload bytes.
+    abandoned: BTreeMap<u64, usize>,
     /// The idempotency keys of the writes that were refused in this turn: see `retries.rs`.
     pub(super) refused_keys: BTreeMap<Ticket, Box<[u8]>>,
 }
@@ -84,6 +89,12 @@ pub(crate) fn level_placeholder(old_nodes: Vec<String>) -> Command {
     Command::Transaction(Transaction { conditions, then: Vec::new(), otherwise })
 }
 
+/// The placeholder for a write whose client has too much in the lines.
+pub(crate) fn line_full_placeholder() -> Command {
+    let otherwise = Some(vec![Operation::Get { key: "line".into() }]);
+    Command::Transaction(Transaction { otherwise, ..Transaction::default() })
+}
+
 /// The members that a [`level_placeholder`] names, if it is one and names any.
 fn old_nodes_in(command: &Command) -> Option<Vec<String>> {
     let Command::Transaction(Transaction { conditions, .. }) = command else { return None };
@@ -106,6 +117,9 @@ fn overtaken_outcome(payload: &[u8], has_same_id: bool) -> Outcome {
         return Outcome::NodesTooOld(names);
     }
 
+    if has_same_id && write.command == line_full_placeholder() {
+        return Outcome::Applied(Applied::Refused(Refusal::LineFull));
+    }
     for reason in [NotApplied::DiskFull, NotApplied::OutOfMemory] {
         if write.command == placeholder(reason) {
             return Outcome::NotApplied(reason);
@@ -127,6 +141,7 @@ impl Writes {
             by_ticket: BTreeMap::new(),
             bytes: 0,
             unknown_keys: VecDeque::new(),
+            abandoned: BTreeMap::new(),
             refused_keys: BTreeMap::new(),
         }
     }
@@ -407,12 +422,15 @@ impl Writes {
         write.ticket = None;
         if !write.may_be_in_log {
             self.remove(seq);
+        } else if write.payload.len() > SMALL_WRITE_BYTES_MAX {
+            self.abandoned.insert(seq, write.payload.len());
         }
     }
 
     fn remove(&mut self, seq: u64) -> PendingWrite {
         let write = self.waiting.remove(&seq).expect("only waiting writes end");
         self.by_deadline.remove(&(write.deadline, seq));
+        self.abandoned.remove(&seq);
         self.bytes -= write.payload.len();
         if let Some(ticket) = write.ticket {
             self.by_ticket.remove(&ticket);
@@ -432,6 +450,10 @@ impl Writes {
     /// Whether a client waits for an answer.
     pub(crate) fn has_clients(&self) -> bool {
         !self.by_ticket.is_empty()
+    }
+
+    pub(crate) fn abandoned_bytes(&self) -> usize {
+        self.abandoned.values().sum()
     }
 
     /// How many writes wait, and their payload bytes.

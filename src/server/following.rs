@@ -14,6 +14,7 @@ use crate::replica::io::{
 };
 use crate::server::node::Node;
 use crate::server::requests::HUB_TICKET;
+use crate::server::scans::LISTINGS_MAX;
 use crate::watch::{Outlets, Subscription, WaitOutcome};
 
 impl<S: NodeStorage> Node<S> {
@@ -45,6 +46,7 @@ impl<S: NodeStorage> Node<S> {
             StreamSource::Changes(subscription) => self.begin_watch(ticket, subscription),
             StreamSource::Backup => self.scans.begin_backup(ticket, &mut self.replica, time),
             StreamSource::Listing(listing) => {
+                self.make_room_for_listing(ticket);
                 let writer = ListingWriter::new(&listing, revision, time, self.pin_grant(ticket));
                 self.scans.begin_listing(ticket, &mut self.replica, listing.range, writer)
             }
@@ -52,6 +54,17 @@ impl<S: NodeStorage> Node<S> {
         match begun {
             Ok(()) => self.clients.begin_stream(self.now, ticket, response),
             Err(problem) => self.refuse(ticket, problem),
+        }
+    }
+
+    /// If no further listing may begin, ends one of a client that has clearly more of them.
+    fn make_room_for_listing(&mut self, ticket: Ticket) {
+        if self.scans.listings() < LISTINGS_MAX {
+            return;
+        }
+        if let Some(displaced) = self.clients.displaced_by(ticket, self.scans.listing_tickets()) {
+            self.scans.forget(displaced, &mut self.replica);
+            Outlets::close(&mut self.clients, displaced);
         }
     }
 
@@ -66,8 +79,14 @@ impl<S: NodeStorage> Node<S> {
         {
             subscription.since = Some(Index(0));
         }
-        subscription.writer_prefixes = self.pin_grant(ticket).write_prefixes().to_vec();
+        let grant = self.pin_grant(ticket);
+        subscription.writer_prefixes = grant.write_prefixes().to_vec();
+        let range = Rc::clone(&subscription.range);
         self.hub.follow(self.now, ticket, subscription, self.replica.history(), self.replica.store());
+        if grant.may_see_history(&range.prefix).is_err() {
+            self.hub
+                .set_readable_since(ticket, self.replica.readable_since(grant.stored_name(), &range.prefix));
+        }
         Ok(())
     }
 
@@ -179,7 +198,7 @@ impl<S: NodeStorage> Node<S> {
         let range = (*subscription.range).clone();
         let request = Request::List { range, listing, consistency: Consistency::Stale };
         self.clients.expect_reply(ticket, Delivery::Once(waiter));
-        self.replica.submit(self.now, ticket, request, self.deadline(None, 0));
+        self.replica.submit_for(self.caller(ticket, true), self.now, ticket, request, self.deadline(None, 0));
     }
 
     fn current_value(&self, ticket: Ticket, key: &str) -> Reply {

@@ -10,8 +10,10 @@ pub mod scans;
 pub(crate) mod system;
 
 mod following;
+mod large_writes;
 mod node_state;
 mod requests;
+mod response_size;
 pub(crate) mod revocation;
 pub(crate) mod setup;
 pub(crate) mod status_tracker;

@@ -16,6 +16,7 @@ use crate::replica::io::{NodeStorage, ReplicaStatus, Reply, StorageError};
 use crate::replica::replica::Replica;
 use crate::server::client::ClientContext;
 use crate::server::client::clients::Clients;
+use crate::server::large_writes::LargeWrites;
 use crate::server::requests::HUB_TICKET;
 use crate::server::revocation::{Revocation, TRUST_TICKET};
 use crate::server::scans::Scans;
@@ -96,6 +97,7 @@ pub struct Node<S: NodeStorage> {
     pub scans: Scans,
     pub(super) tracker: StatusTracker,
     pub(super) revocation: Revocation,
+    pub(super) large_writes: LargeWrites,
     /// Bytes of the node's own snapshot that are written in one turn.
     snapshot_bytes: usize,
     /// When maintenance is due.
@@ -150,6 +152,7 @@ impl<S: NodeStorage> Node<S> {
             turns: TurnTimes::default(),
             tracker,
             revocation: Revocation::default(),
+            large_writes: LargeWrites::default(),
             step: Step::Read,
             now,
             is_asked_to_stop: false,
@@ -246,6 +249,7 @@ impl<S: NodeStorage> Node<S> {
     fn read(&mut self) {
         self.peers.read(self.now);
         self.renew_trust();
+        self.clients.limit_memory(self.replica.connections_bytes_max());
         self.clients.read(self.now);
         // This comes last, so that requests that arrived before the signal are answered.
         if self.is_asked_to_stop {
@@ -269,13 +273,17 @@ impl<S: NodeStorage> Node<S> {
             Some(PeerEvent::Lost { peer }) => self.replica.handle_peer_lost(self.now, peer),
             None => {
                 let Some((ticket, action)) = self.clients.take_call() else { return Ok(false) };
-                self.admit(ticket, action);
+                match self.clients.admit_surplus(ticket, &action) {
+                    Ok(()) => self.admit_or_queue(ticket, action),
+                    Err(problem) => self.refuse(ticket, problem),
+                }
             }
         }
         Ok(true)
     }
 
     fn handle_deadlines(&mut self) -> Result<(), StorageError> {
+        self.advance_large_writes();
         self.submit_hub_barrier();
         self.replica.handle_deadline(self.now)?;
         self.peers.handle_deadline(self.now);
@@ -349,6 +357,7 @@ impl<S: NodeStorage> Node<S> {
             self.replica.maintain()?;
         }
         self.forget_cancelled();
+        self.release_window();
         Ok(())
     }
 
@@ -357,6 +366,7 @@ impl<S: NodeStorage> Node<S> {
             self.replica.cancel(ticket);
             self.hub.remove(ticket);
             self.revocation.held.remove(&ticket);
+            self.large_writes.cancel(ticket);
             self.scans.forget(ticket, &mut self.replica);
         }
     }
@@ -371,6 +381,7 @@ impl<S: NodeStorage> Node<S> {
             || self.clients.has_work()
             || self.replica.has_snapshot_to_write()
             || self.scans.has_work()
+            || self.may_start_large_write()
             || self.hub.has_work(self.replica.history())
     }
 
@@ -394,6 +405,7 @@ impl<S: NodeStorage> Node<S> {
             self.clients.next_deadline(),
             self.hub.next_deadline(),
             self.trust_deadline(),
+            self.large_writes.next_deadline(),
             self.stop_by,
             Some(self.maintenance_at),
         ];

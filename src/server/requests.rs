@@ -1,10 +1,11 @@
 //! From a client's request to its response. The request goes to the replica with a ticket. The reply becomes
 //! a response, or starts a stream or a wait.
 
-use crate::api::action::{Action, Delivery, Effect, Submission};
+use crate::api::action::{Action, Delivery, Effect, Subject, Submission};
 use crate::api::responder::{Answer, NodeState as _, failure, is_failure, render};
 use crate::http::problem::Problem;
 use crate::replica::io::{Attribution, NodeStorage, NotApplied, Outcome, Reply, Request, Ticket};
+use crate::replica::submission::Caller;
 use crate::server::node::Node;
 use crate::util::time::Millis;
 
@@ -52,8 +53,11 @@ impl<S: NodeStorage> Node<S> {
         let pending = &self.clients.waiting[&ticket];
         let standstill_ms = if pending.effect == Effect::None { 0 } else { pending.standstill_ms };
         let deadline = self.deadline(submission.timeout_ms, standstill_ms);
-        let immediate_outcome = self.immediate_outcome(&submission, deadline);
+        let immediate_outcome = self.immediate_outcome(ticket, &submission, deadline);
 
+        let is_plain_read =
+            matches!(submission.delivery, Delivery::Once(_)) && submission.subject == Subject::Request;
+        let caller = self.caller(ticket, is_plain_read);
         let Submission { mut request, mut delivery, .. } = submission;
         if let Request::Write(write) = &mut request {
             let writer = self.clients.waiting[&ticket].writer().into();
@@ -67,11 +71,11 @@ impl<S: NodeStorage> Node<S> {
 
         match immediate_outcome {
             Some(outcome) => self.answer_at_once(ticket, request, outcome),
-            None => self.replica.submit(self.now, ticket, request, deadline),
+            None => self.replica.submit_for(caller, self.now, ticket, request, deadline),
         }
     }
 
-    fn answer_at_once(&mut self, ticket: Ticket, request: Request, outcome: Outcome) {
+    pub(super) fn answer_at_once(&mut self, ticket: Ticket, request: Request, outcome: Outcome) {
         if let Request::Write(write) = &request
             && let Outcome::NotApplied(reason) = &outcome
         {
@@ -83,12 +87,21 @@ impl<S: NodeStorage> Node<S> {
     }
 
     /// The outcome of a request that need not go to the replica.
-    fn immediate_outcome(&self, submission: &Submission, deadline: Millis) -> Option<Outcome> {
+    fn immediate_outcome(
+        &self,
+        ticket: Ticket,
+        submission: &Submission,
+        deadline: Millis,
+    ) -> Option<Outcome> {
         // The request timed out during a standstill. The client has given up, and may have sent newer
         // requests since.
         if deadline <= self.now {
             return Some(Outcome::NotApplied(NotApplied::TooLate));
         }
+        if !self.has_room_for_reads(ticket, &submission.request) {
+            return Some(Outcome::NotApplied(NotApplied::Overloaded));
+        }
+
         let is_stopping = self.stop_by.is_some();
         if is_stopping && submission.subject.is_probe() {
             return Some(Outcome::NotApplied(NotApplied::Stopping));
@@ -99,6 +112,10 @@ impl<S: NodeStorage> Node<S> {
             return Some(Outcome::Reached);
         }
         None
+    }
+
+    pub(super) fn caller(&self, ticket: Ticket, needs_only_reply: bool) -> Caller {
+        Caller { client: self.clients.waiting[&ticket].client_id, needs_only_reply }
     }
 
     pub(super) fn deadline(&self, timeout_ms: Option<u64>, standstill_ms: u64) -> Millis {
@@ -126,6 +143,10 @@ impl<S: NodeStorage> Node<S> {
 
         // The connection may have closed in this turn.
         let Some(delivery) = self.clients.take_delivery(ticket) else { return };
+        if let Err(problem) = self.make_room_for(ticket, &reply.outcome) {
+            return self.refuse(ticket, problem);
+        }
+
         match delivery {
             Delivery::Once(responder) => self.respond(ticket, render(&*responder, reply, self)),
             _ if is_failure(&reply.outcome) => self.refuse(ticket, failure(&reply.outcome, self)),

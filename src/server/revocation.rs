@@ -36,6 +36,7 @@ use crate::http::problem::Problem;
 use crate::http::status::Status;
 use crate::limits::TOKENS_TRUSTED_MS;
 use crate::replica::io::{Applied, NodeStorage, NotApplied, Outcome, Reply, Request, TOKENS_LEVEL, Ticket};
+use crate::replica::submission::Caller;
 use crate::server::client::clients::PendingRequest;
 use crate::server::node::Node;
 use crate::util::time::Millis;
@@ -143,8 +144,9 @@ impl<S: NodeStorage> Node<S> {
     /// Makes the request wait for a barrier, and with it the later ones of its connection.
     pub(super) fn hold(&mut self, ticket: Ticket, action: Action, deadline: Millis) {
         self.clients.set_held(ticket, true);
+        let caller = self.caller(ticket, !self.depends_on_state(&action));
         self.revocation.held.insert(ticket, HeldRequest { since: self.now, action });
-        self.replica.submit(self.now, ticket, Request::Barrier, deadline);
+        self.replica.submit_for(caller, self.now, ticket, Request::Barrier, deadline);
     }
 
     /// Checks a request against the rights that its token has now.
@@ -329,7 +331,14 @@ impl<S: NodeStorage> Node<S> {
         {
             self.revocation.renewing_since = Some(now);
             self.revocation.renew_at = now.after(TOKENS_RENEWAL_MS);
-            self.replica.submit(now, TRUST_TICKET, Request::OwnBarrier, now.after(TOKENS_TRUSTED_MS));
+            let caller = Caller { needs_only_reply: true, ..Caller::default() };
+            self.replica.submit_for(
+                caller,
+                now,
+                TRUST_TICKET,
+                Request::OwnBarrier,
+                now.after(TOKENS_TRUSTED_MS),
+            );
         } else if !self.stores_tokens() {
             self.renew_trust_by_contact();
         }
@@ -373,7 +382,10 @@ impl<S: NodeStorage> Node<S> {
             // A change that was admitted may take effect, so it waits for its outcome. A write that waits in
             // line can be withdrawn. A held request is checked later.
             let can_be_ended = matches!(pending.effect, Effect::None | Effect::Wait);
-            if !can_be_ended || self.revocation.held.contains_key(ticket) {
+            if !can_be_ended
+                || self.revocation.held.contains_key(ticket)
+                || self.large_writes.is_waiting(*ticket)
+            {
                 continue;
             }
             if let Err(problem) = self.check_continuing(*ticket, pending) {

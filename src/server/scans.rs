@@ -76,6 +76,11 @@ impl Scans {
         self.running.len() - usize::from(self.has_backup())
     }
 
+    /// The requests of these listings.
+    pub(super) fn listing_tickets(&self) -> impl Iterator<Item = Ticket> {
+        self.running.iter().filter(|(_, scan)| scan.id != ScanId::Backup).map(|(ticket, _)| *ticket)
+    }
+
     /// The number of listings that were aborted because their state was no longer there.
     #[must_use]
     pub fn aborted_listings(&self) -> u64 {

@@ -2,6 +2,7 @@
 
 pub mod bytes;
 pub mod entropy;
+pub(crate) mod fair_queue;
 pub mod files;
 pub mod hash;
 pub mod histogram;

@@ -11,7 +11,11 @@ use crate::replica::io::{Consistency, History, Store, Ticket};
 use crate::util::time::Millis;
 use crate::watch::event::SharedEvents;
 use crate::watch::finder::Finder;
+use crate::watch::serving::WATCH_WAKE_BYTES;
 use crate::watch::watcher::{Dump, Subscription, WaitFor, WaitOutcome, WatchKind, Watcher};
+
+/// The budget of a turn while the connections have little memory, in bytes.
+const TURN_BYTES_MIN: usize = 1 << 20;
 
 /// The connections to which events and other streams are written. Calls with an unknown ticket are ignored.
 pub trait Outlets {
@@ -24,6 +28,11 @@ pub trait Outlets {
     fn close(&mut self, id: Ticket);
     /// Ends a stream normally, after everything was sent.
     fn end(&mut self, now: Millis, id: Ticket);
+    /// For how many further bytes the connections have memory.
+    #[doc(hidden)]
+    fn spare_bytes(&self) -> usize {
+        usize::MAX
+    }
 }
 
 /// All watchers, by the tickets of their requests. The hub uses no sockets and is deterministic.
@@ -49,6 +58,8 @@ pub struct Hub {
     pub(super) recipients: Vec<Ticket>,
     /// All changes up to this revision are dispatched.
     pub revision: Index,
+    /// The last gap in the history that was handled.
+    last_gap: Index,
     pub(super) shared: SharedEvents,
     outcomes: Vec<(Ticket, WaitOutcome)>,
 }
@@ -61,6 +72,8 @@ pub(super) struct Turn<'a> {
     pub(super) outlets: &'a mut dyn Outlets,
     /// The remaining budget of this turn, in bytes of events.
     pub(super) budget: usize,
+    /// A new change is sent at once only to a stream that then has at most this many unsent bytes.
+    pub(super) stream_share: usize,
 }
 
 /// A read barrier that confirms that this node is up to date.
@@ -87,6 +100,7 @@ impl Hub {
             next: history.next_number(),
             recipients: Vec::new(),
             revision: store.applied_index(),
+            last_gap: history.last_gap(),
             shared: SharedEvents::default(),
             outcomes: Vec::new(),
         }
@@ -129,6 +143,7 @@ impl Hub {
 
         // `None`: the history no longer has all the changes that the watcher needs.
         let number = match subscription.since {
+            Some(since) if history.has_gap(since, &subscription.range) => None,
             Some(since) => history.number_after(since),
             None => Some(history.next_number()),
         };
@@ -143,6 +158,7 @@ impl Hub {
             subscription,
             behind: Some(behind),
             dump: if needs_dump { Some(Dump::Reset) } else { None },
+            readable_since: Index(0),
             owes_bookmark: is_stream,
             is_ready: false,
             last_sent: now,
@@ -155,6 +171,12 @@ impl Hub {
         assert!(before.is_none(), "each watcher has its own ticket");
         self.set_timer(id, due_at);
         self.make_ready(id);
+    }
+
+    /// Sets the revision from which on a new watcher's client had its right. Instead of an earlier change that is
+    /// outdated, it gets a dump.
+    pub(crate) fn set_readable_since(&mut self, id: Ticket, revision: Index) {
+        self.watchers.get_mut(&id).expect("the watcher exists").readable_since = revision;
     }
 
     /// Removes a watcher, if it exists.
@@ -189,14 +211,16 @@ impl Hub {
 
     /// Dispatches changes and handles due timers, within the budget of one turn.
     pub fn pump(&mut self, now: Millis, history: &History, store: &Store, outlets: &mut dyn Outlets) {
+        self.notice_gap(history, store);
+        let budget = outlets.spare_bytes().clamp(TURN_BYTES_MIN, WATCH_BYTES_PER_TURN_MAX);
+        let stream_share = (budget / 2 / self.watchers.len().max(1)).max(WATCH_WAKE_BYTES);
+        let mut turn = Turn { now, history, store, outlets, budget, stream_share };
+        self.dispatch_changes(&mut turn);
         // Watchers must not see the store while a removal is only partly applied, or its keys are discarded.
         if !store.is_settled() {
             return;
         }
-        self.notice_gap(history, store);
 
-        let mut turn = Turn { now, history, store, outlets, budget: WATCH_BYTES_PER_TURN_MAX };
-        self.dispatch_changes(&mut turn);
         self.confirm_idle(&mut turn);
         self.find_due(&mut turn);
         self.serve_ready(&mut turn);
@@ -278,29 +302,41 @@ impl Hub {
         self.recipients.clear();
     }
 
-    /// Detects changes that left the history before they were dispatched: a snapshot was installed, or more
-    /// was applied at once than the history holds. Streams then restart with a dump, and long polls read the
-    /// store again.
+    /// Detects changes that the history lacks although they were not dispatched, and restarts the watchers that may
+    /// miss one. Those are all, if a snapshot was installed or more was applied at once than the history holds.
     fn notice_gap(&mut self, history: &History, store: &Store) {
-        if history.floor() <= self.revision {
+        let misses_all = history.floor() > self.revision;
+        if misses_all {
+            self.skip_to_end(history);
+            self.revision = store.applied_index();
+        } else {
             self.next = self.next.max(history.first_number());
+        }
+        if !misses_all && history.last_gap() <= self.last_gap {
             return;
         }
 
-        self.skip_to_end(history);
-        self.revision = store.applied_index();
-
-        let mut ids: Vec<Ticket> = self.watchers.keys().copied().collect();
+        let affected = self
+            .watchers
+            .iter()
+            .filter(|(_, watcher)| misses_all || history.has_gap(self.last_gap, &watcher.subscription.range));
+        let mut ids: Vec<Ticket> = affected.map(|(id, _)| *id).collect();
         ids.sort_unstable();
         for id in ids {
-            let watcher = self.watchers.get_mut(&id).expect("just listed");
-            match watcher.subscription.kind {
-                WatchKind::Wait(_) => self.finish(id, WaitOutcome::Unknown),
-                WatchKind::Stream(_) => {
-                    watcher.behind = None;
-                    watcher.dump = Some(Dump::Reset);
-                    self.make_ready(id);
-                }
+            self.restart(id);
+        }
+        self.last_gap = history.last_gap();
+    }
+
+    /// Lets a stream begin again with a dump, and a long poll read the store again.
+    pub(super) fn restart(&mut self, id: Ticket) {
+        let watcher = self.watchers.get_mut(&id).expect("the watcher exists");
+        match watcher.subscription.kind {
+            WatchKind::Wait(_) => self.finish(id, WaitOutcome::Unknown),
+            WatchKind::Stream(_) => {
+                watcher.behind = None;
+                watcher.dump = Some(Dump::Reset);
+                self.make_ready(id);
             }
         }
     }

@@ -64,10 +64,7 @@ impl Hub {
             while turn.budget > 0
                 && let Some(id) = self.recipients.pop()
             {
-                let Some(watcher) = self.watchers.get(&id) else { continue };
-                if watcher.behind.is_none() {
-                    self.offer(turn, id, self.next, change);
-                }
+                self.dispatch(turn, id, change);
             }
             if self.recipients.is_empty() {
                 self.next += 1;
@@ -80,11 +77,36 @@ impl Hub {
         };
     }
 
+    /// Offers the next change to a watcher that is up to date. A stream that has had its share of the turn falls
+    /// behind instead, and takes turns with the other such streams. So many watchers of busy keys do not delay the
+    /// changes of other keys.
+    fn dispatch(&mut self, turn: &mut Turn<'_>, id: Ticket, change: &Change) {
+        let Some(watcher) = self.watchers.get_mut(&id) else { return };
+        if watcher.behind.is_some() {
+            return;
+        }
+
+        if watcher.is_stream()
+            && let Some(unsent) = turn.outlets.unsent_bytes(id)
+            && unsent + change.value_len() > turn.stream_share
+            && watcher.wants(change)
+        {
+            turn.spend(0);
+            watcher.behind = Some(self.next);
+            return self.make_ready(id);
+        }
+        self.offer(turn, id, self.next, change);
+    }
+
     /// Sends a change to a watcher that subscribes to it. If its buffer is full, the watcher falls behind.
     fn offer(&mut self, turn: &mut Turn<'_>, id: Ticket, number: u64, change: &Change) -> Slice {
         let watcher = self.watchers.get_mut(&id).expect("an indexed watcher exists");
         if !watcher.wants(change) {
             return Slice::Done;
+        }
+        if turn.history.is_withheld(number, change) || watcher.predates_right(change, turn.store) {
+            self.restart(id);
+            return Slice::Stuck;
         }
 
         match watcher.subscription.kind {

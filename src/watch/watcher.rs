@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use crate::limits::{WATCH_BUFFER_BYTES_MAX, WATCH_COMMENT_GRID_MS, WATCH_COMMENT_MS};
 use crate::raft::types::Index;
-use crate::replica::io::{Change, ChangeKind, Consistency, History, KeyRange};
+use crate::replica::io::{Change, ChangeKind, Consistency, History, KeyRange, Store};
 use crate::util::time::Millis;
 use crate::watch::event::{Format, Resume, WriterVisibility};
 
@@ -129,6 +129,8 @@ pub(super) struct Watcher {
     pub(super) behind: Option<u64>,
     /// The dump in progress.
     pub(super) dump: Option<Dump>,
+    /// The client may not have had its right before this revision.
+    pub(super) readable_since: Index,
     /// A bookmark is to be sent as soon as the watcher is up to date.
     pub(super) owes_bookmark: bool,
     /// The watcher is in `Hub::ready`.
@@ -172,6 +174,12 @@ impl Watcher {
             Some(Dump::Keys(Some(last))) => *change.key <= **last,
         };
         is_awaited && is_dumped && self.subscription.range.contains(&change.key)
+    }
+
+    /// Whether the change shows a value or a key that may have been gone before the client could read it.
+    pub(super) fn predates_right(&self, change: &Change, store: &Store) -> bool {
+        change.revision <= self.readable_since
+            && store.get(&change.key).is_none_or(|item| item.revision != change.revision)
     }
 
     /// Whether this change is the watcher's last one of its revision, so that the client can resume from it.

@@ -304,11 +304,11 @@ fn wrong_parameters_of_lines() {
 }
 
 #[test]
-fn all_lines_together_hold_4_mib() {
+fn one_client_gets_seven_eighths_of_the_4_mib_for_all_lines() {
     let mut client = with_holder();
     let value = "v".repeat(VALUE_BYTES_MAX);
     let line: Vec<Pipe> =
-        (0..(4 << 20) / VALUE_BYTES_MAX).map(|_| join(&mut client, LOCK, "", &value)).collect();
+        (0..(4 << 20) / 8 * 7 / VALUE_BYTES_MAX).map(|_| join(&mut client, LOCK, "", &value)).collect();
     assert_eq!(client.ask(put(LOCK, &value)).problem(), (409, "line-full".into()));
     client.hang_up(&line[0]);
     join(&mut client, LOCK, "", &value);

@@ -283,9 +283,12 @@ fn payloads_that_are_cut_or_damaged_are_refused() {
     let good = raw(&put("k", "v"), 1);
     assert!(Payload::decode(&good).is_ok());
     let mut newer = good.clone();
-    for (version, error) in
-        [(2, PayloadError::Header), (3, PayloadError::Header), (4, PayloadError::Version(4))]
-    {
+    for (version, error) in [
+        (2, PayloadError::Header),
+        (3, PayloadError::Header),
+        (4, PayloadError::Header),
+        (5, PayloadError::Version(5)),
+    ] {
         newer[32] = version;
         assert_eq!(Payload::decode(&newer), Err(error));
     }

@@ -190,7 +190,9 @@ fn a_grant_does_not_bring_back_a_forgotten_value() {
 #[test]
 fn a_page_may_be_empty_before_the_end() {
     let mut state = Machine::after(vec![Command::KeepVersions { bytes: 32 << 20 }]);
-    state.run_as("web", put("wanted", "v"));
+    for prefix in ["wanted/a", "wanted/b"] {
+        state.run_as("web", import(prefix, 600));
+    }
     for batch in 0..SCANNED_VERSIONS_MAX.div_ceil(1_000) {
         state.run_as("importer", import(&format!("{batch}/"), 1_000));
     }
@@ -199,6 +201,13 @@ fn a_page_may_be_empty_before_the_end() {
     let query = HistoryQuery { scope, revision: None, after: None, limit: 10, with_values: false };
     let first = state.store.changes_page(&query);
     assert!(first.changes.is_empty() && first.next.is_some());
-    let second = state.store.changes_page(&HistoryQuery { after: first.next, ..query });
-    assert_eq!((second.changes.len(), second.next), (1, None));
+    let second = state.store.changes_page(&HistoryQuery { after: first.next, ..query.clone() });
+    assert_eq!(second.changes.len(), 10);
+
+    let scope = HistoryScope::Prefixes(vec!["wanted/a".into()]);
+    assert_eq!(
+        state.store.changes_page(&HistoryQuery { scope, ..query }).changes.len(),
+        10,
+        "few keys need no search"
+    );
 }

@@ -14,6 +14,7 @@ mod lines;
 mod links;
 mod lost_leadership;
 mod memory;
+mod neighbours;
 mod reads;
 mod removals;
 mod renewals;

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use keva::kv::command::{Command, Operation};
 use keva::kv::payload::Payload;
 use keva::kv::session::WriteId;
-use keva::limits::LEASE_HORIZON_MS;
+use keva::limits::{EXPIRIES_IN_FLIGHT_MAX, EXPIRIES_MAX, LEASE_HORIZON_MS};
 use keva::raft::message::{Envelope, Message};
 use keva::raft::types::{Index, NodeId};
 use keva::replica::io::{Applied, Outcome, Request};
@@ -243,4 +243,38 @@ fn a_renewal_whose_response_is_lost_is_sent_again() {
     cluster.heal();
     let outcome = cluster.await_reply(ticket).outcome;
     assert!(matches!(outcome, Outcome::Applied(Applied::Renewed(_))), "{outcome:?}");
+}
+
+#[test]
+fn the_renewal_of_one_key_does_not_keep_the_others_of_its_prefix() {
+    let (mut cluster, [leader, ..]) = with_lease(1, 400);
+    write_with_ttl(&mut cluster, leader, "k2", 400);
+    cluster.ask(leader, write_of(renew_prefix("k", 400)));
+    for _ in 0..3 {
+        cluster.run(200);
+        renew_at(&mut cluster, leader, 400);
+    }
+    assert_eq!(cluster.read(leader, "k2"), None);
+}
+
+/// The leader's clock passes all deadlines at once, and its entries are not committed.
+#[test]
+fn expiries_with_and_without_leases_share_their_limit() {
+    let (mut cluster, [leader, ..]) = with_lease(1, 400);
+    for batch in 0..EXPIRIES_IN_FLIGHT_MAX {
+        let put = |number| Operation::Put {
+            key: format!("{batch}/{number}"),
+            value: Vec::new(),
+            content_type: None,
+            ttl_ms: Some(400),
+        };
+        cluster.ask(leader, write_of(when(Vec::new(), (0..EXPIRIES_MAX).map(put).collect())));
+    }
+
+    let later = cluster.clock(leader).after(1_000);
+    let replica = cluster.replica_mut(leader);
+    let before = replica.status().last_index;
+    replica.drain_immediate(later, &mut Vec::new()).expect("memory works");
+    let entries = (replica.status().last_index.0 - before.0) as usize;
+    assert!((2..=EXPIRIES_IN_FLIGHT_MAX).contains(&entries), "{entries} entries");
 }

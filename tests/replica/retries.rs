@@ -73,3 +73,19 @@ fn a_forwarded_write_is_not_refused_for_lack_of_space() {
     assert_eq!(cluster.await_reply(ticket).outcome, Outcome::OutcomeUnknown);
     assert_eq!(cluster.read(leader, "k"), Some("v".into()));
 }
+
+#[test]
+fn a_refusal_needs_no_memory_for_the_other_writes() {
+    let (mut cluster, [_, follower, _]) = Cluster::of_three(1);
+    cluster.settle();
+    cluster.isolate(follower);
+    for number in 0..2_000 {
+        cluster.submit(follower, named(&number.to_string()), TIMEOUT_MS);
+    }
+    cluster.run(2);
+    let heap = allocation_counter::measure(|| {
+        let ticket = cluster.submit(follower, named("late"), 0);
+        assert_eq!(cluster.await_reply(ticket).outcome, not_applied(NotApplied::NoLeader));
+    });
+    assert!(heap.bytes_max < 20_000, "{heap:?}");
+}

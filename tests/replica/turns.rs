@@ -120,7 +120,7 @@ fn a_backup_is_forgotten_in_turns() {
     let value = "v".repeat(200);
     let mut writes: Vec<Write> = (1..=6).map(|number| put(&format!("k{number}"), &value).into()).collect();
     // This value uses up the first turn. It also pushes the other values out of the history of changes.
-    writes.push(put("long", &"v".repeat(HISTORY_BYTES_DEFAULT)).into());
+    writes.push(put("long", &"v".repeat(HISTORY_BYTES_DEFAULT - 200)).into());
     writes.push(Command::DeletePrefix { prefix: "k".into() }.into());
     let payloads: Vec<_> = writes.into_iter().zip(1..).map(|(write, seq)| payload_of(seq, write)).collect();
     let mut replica = restarted_on(&payloads);

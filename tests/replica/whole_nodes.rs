@@ -18,7 +18,7 @@ use support::memory_storage::{Faults, MemoryStorage};
 pub(crate) use support::pipe::Pipe;
 
 /// Milliseconds between two turns, and the delay of each message.
-const TURN_MS: u64 = 5;
+pub(crate) const TURN_MS: u64 = 5;
 
 /// How a cluster is set up.
 #[derive(Clone, Copy)]
@@ -30,6 +30,7 @@ pub(crate) struct Setup {
     /// The format level at which the cluster begins.
     pub(crate) level: u16,
     pub(crate) election_timeout_ms: u64,
+    pub(crate) keys_per_turn: usize,
 }
 
 impl Default for Setup {
@@ -39,6 +40,7 @@ impl Default for Setup {
             fourth_may_vote: None,
             level: LEVEL,
             election_timeout_ms: ELECTION_TIMEOUT_MS,
+            keys_per_turn: 1,
         }
     }
 }
@@ -59,6 +61,7 @@ pub(crate) struct World {
     /// `None`: the nodes check no tokens.
     secret: Option<Secret>,
     founders: Configuration,
+    keys_per_turn: usize,
 }
 
 /// A request in the form of `METHOD TARGET`. An empty token is left out.
@@ -94,6 +97,7 @@ impl World {
             lose: Box::new(|_| false),
             delay: |_| false,
             barriers: 0,
+            keys_per_turn: setup.keys_per_turn,
             troubled: 0,
             root: Token::root(&secret).as_str().into(),
             secret: if setup.is_open { None } else { Some(secret) },
@@ -114,6 +118,7 @@ impl World {
         config.bootstrap = bootstrap(id, &self.founders);
         config.raft.founders = Some(self.founders.clone());
         config.raft.election_timeout_ms = config.bootstrap.own.wait_time_ms;
+        config.keys_per_turn = self.keys_per_turn;
         config.raft.seed = id.0 + self.now.0;
         config
     }
@@ -202,7 +207,7 @@ impl World {
         pipe
     }
 
-    fn write(&mut self, node: usize, pipe: &Pipe, text: &str) {
+    pub(crate) fn write(&mut self, node: usize, pipe: &Pipe, text: &str) {
         pipe.send(&mut self.nodes[node], self.now, text.as_bytes());
     }
 

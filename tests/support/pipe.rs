@@ -23,6 +23,8 @@ pub struct PipeState {
     input: VecDeque<u8>,
     /// What the node has sent.
     pub output: Vec<u8>,
+    /// The client discards what arrives after this many bytes.
+    pub output_bytes_max: Option<usize>,
     /// The client has closed its writing half.
     pub is_input_ended: bool,
     /// The node has closed its writing half.
@@ -105,7 +107,9 @@ impl Socket for Pipe {
         if self.state().is_full {
             return Err(ErrorKind::WouldBlock.into());
         }
-        self.state().output.extend_from_slice(bytes);
+        let mut state = self.state();
+        let room = state.output_bytes_max.unwrap_or(usize::MAX).saturating_sub(state.output.len());
+        state.output.extend_from_slice(&bytes[..bytes.len().min(room)]);
         Ok(bytes.len())
     }
 

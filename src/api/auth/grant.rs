@@ -64,6 +64,11 @@ impl Grant {
         self.name.as_deref().filter(|name| !name.is_empty())
     }
 
+    /// The name of the token, if the cluster stores it.
+    pub(crate) fn stored_name(&self) -> Option<&str> {
+        if matches!(self.source(), Some(Source::Cluster(_))) { self.token_name() } else { None }
+    }
+
     /// The prefixes that the client may write.
     pub(crate) fn write_prefixes(&self) -> &[String] {
         self.rights.as_ref().map_or(&[], |rights| &rights.write)

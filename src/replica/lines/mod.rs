@@ -8,17 +8,32 @@
 
 pub(super) mod waits;
 
-use crate::kv::command::Command;
+use crate::kv::attribution::client_of;
+use crate::kv::command::{Command, Write};
+use crate::kv::lines::waiter_memory_bytes;
 use crate::kv::outcome::{Applied, WaitEnd};
 use crate::kv::session::WriteId;
+use crate::limits::LINES_BYTES_MAX;
 use crate::raft::storage::{NodeStorage, StorageError};
 use crate::replica::io::{NotApplied, Outcome, Ticket};
+use crate::replica::memory::Fit;
 use crate::replica::replica::Replica;
 use crate::util::time::Millis;
 
 /// A node that has no leader for this many election timeouts sends its waiters' clients to another node. A
 /// normal failover takes up to two.
 const WAIT_WITHOUT_LEADER_ELECTIONS: u64 = 3;
+
+/// In the last of these bytes for all lines, no client may have more than it leaves free.
+const LINES_RESERVE_BYTES: u64 = LINES_BYTES_MAX / 8;
+
+/// The memory that a write needs if it has to wait in line.
+pub(super) fn waiter_bytes(write: &Write) -> u64 {
+    match &write.command {
+        Command::Acquire(acquisition) if acquisition.wait_ms.is_some() => waiter_memory_bytes(acquisition),
+        _ => 0,
+    }
+}
 
 impl<S: NodeStorage> Replica<S> {
     // ---- on the client's node -------------------------------------------------------------------
@@ -114,6 +129,29 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     // ---- on the leader --------------------------------------------------------------------------
+
+    /// Whether the write leaves room in the lines for other clients.
+    pub(super) fn judge_waiter(&mut self, write: &Write) -> Fit {
+        let applied = self.store.applied_index();
+        self.leadership.joining.free_to(applied);
+        let Command::Acquire(acquisition) = &write.command else { return Fit::Yes };
+
+        let lines = self.store.lines();
+        let own_bytes = lines.memory_bytes_of(client_of(write.attribution.as_ref()));
+        let leaves_room = |added: u64| {
+            let left = LINES_BYTES_MAX.saturating_sub(lines.memory_bytes() + added);
+            left >= LINES_RESERVE_BYTES.min(own_bytes + added)
+        };
+        let bytes = waiter_bytes(write);
+        if bytes == 0 || leaves_room(bytes + self.leadership.joining.bytes() as u64) || self.is_retry(write) {
+            return Fit::Yes;
+        }
+
+        if !leaves_room(bytes) && !self.store.passes(acquisition) {
+            return Fit::No;
+        }
+        if self.raft.last_index() > applied { Fit::Undecided } else { Fit::Yes }
+    }
 
     /// A new leader knows for how long the former one has been silent. So after a power cut there, the lock
     /// does not go to each of that node's waiters in turn.

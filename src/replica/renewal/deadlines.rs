@@ -1,7 +1,9 @@
-//! The leader's deadlines of the keys that have a lease.
+//! The leader's deadlines of leases.
+//!
+//! The keys that one entry has renewed share a lease, and expire together. The state knows the keys of each lease,
+//! so a deadline needs no copy of them, and renewals fit into the memory of a full node.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use crate::kv::item::{Item, Lease};
 use crate::kv::store::Store;
@@ -9,53 +11,41 @@ use crate::limits::EXPIRIES_MAX;
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
 
-/// The deadlines of one leadership. Empty until the node starts leading.
+/// The deadlines of one leadership, by the entry of each lease. Empty until the node starts leading.
 #[derive(Debug, Default)]
 pub(crate) struct Deadlines {
     /// When this node started leading.
     leading_since: Option<LogicalTime>,
-    /// While the leases of earlier leaders are loaded: the last key that is done.
-    loaded_to: Option<String>,
-    by_key: BTreeMap<Arc<str>, Deadline>,
-    /// The keys of `by_key` whose expiry is not proposed. Keys that were renewed together are neighbours.
-    by_time: BTreeSet<(LogicalTime, Index, Arc<str>)>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Deadline {
-    at: LogicalTime,
-    lease: Lease,
-    /// The key's expiry is proposed.
-    is_expiring: bool,
+    /// While the leases of earlier leaders are loaded: the last one that is done.
+    loaded_to: Option<Index>,
+    by_lease: BTreeMap<Index, LogicalTime>,
+    /// The leases of `by_lease` whose expiry is not proposed.
+    by_time: BTreeSet<(LogicalTime, Index)>,
 }
 
 impl Deadlines {
     /// This node starts leading at `time`.
     pub(crate) fn start(&mut self, time: LogicalTime) {
         self.leading_since = Some(time);
-        self.loaded_to = Some(String::new());
+        self.loaded_to = Some(Index(0));
     }
 
-    /// Whether every key with a lease has its deadline.
+    /// Whether every lease has its deadline.
     pub(crate) fn is_loaded(&self) -> bool {
         self.leading_since.is_some() && self.loaded_to.is_none()
     }
 
-    /// Gives at most `keys_max` further keys the deadline that no renewal by an earlier leader exceeds.
-    pub(crate) fn load(&mut self, store: &Store, keys_max: usize) {
+    /// Gives at most `leases_max` further leases the deadline that no renewal by an earlier leader exceeds.
+    pub(crate) fn load(&mut self, store: &Store, leases_max: usize) {
         let Some(since) = self.leading_since else { return };
-        let Some(after) = self.loaded_to.take() else { return };
-
-        let keys: Vec<&str> = store.leased_after(&after).take(keys_max).collect();
-        for &key in &keys {
-            let (lease, horizon) = store.get(key).as_ref().and_then(lease_of).expect("the key has a lease");
-            // A key that is known already was renewed in this term.
-            if !self.by_key.contains_key(key) {
-                self.set(key, horizon.min(since.after(lease.ttl_ms)), lease);
+        for _ in 0..leases_max {
+            let Some(after) = self.loaded_to.take() else { return };
+            let Some((lease, horizon)) = store.next_leased(after).as_ref().and_then(lease_of) else { return };
+            // A lease that is known already is of this term.
+            if !self.by_lease.contains_key(&lease.entry) {
+                self.set(lease.entry, horizon.min(since.after(lease.ttl_ms)));
             }
-        }
-        if keys.len() == keys_max {
-            self.loaded_to = keys.last().map(ToString::to_string);
+            self.loaded_to = Some(lease.entry);
         }
     }
 
@@ -65,45 +55,52 @@ impl Deadlines {
             return;
         }
 
-        // The keys of one renewal get the same deadline, so that they expire together.
-        let mut at = LogicalTime(0);
-        let mut renewed = Vec::new();
-        for key in store.lease_changes() {
-            let earlier = self.remove(key);
-            let Some((lease, _)) = store.get(key).as_ref().and_then(lease_of) else { continue };
-            at = at.max(store.logical_time().after(lease.ttl_ms));
-            // The key may have been renewed in memory while the entry was on its way.
-            if let Some(earlier) = earlier
-                && earlier.lease.ttl_ms == lease.ttl_ms
-            {
-                at = at.max(earlier.at);
+        let renewed = store.lease_changes().iter().find_map(|key| store.get(key)?.lease);
+        if let Some(lease) = renewed {
+            let mut at = store.logical_time().after(lease.ttl_ms);
+            // A key may have been renewed in memory while the entry was on its way.
+            for earlier in store.replaced_leases() {
+                if earlier.ttl_ms == lease.ttl_ms
+                    && let Some(earlier_at) = self.by_lease.get(&earlier.entry)
+                {
+                    at = at.max(*earlier_at);
+                }
             }
-            renewed.push((key, lease));
+            self.set(lease.entry, at);
         }
 
-        for (key, lease) in renewed {
-            self.set(key, at, lease);
+        for earlier in store.replaced_leases() {
+            if store.leased_by(earlier.entry).next().is_none() {
+                self.remove(earlier.entry);
+            }
         }
     }
 
     /// Renews all `keys` at `time`, or none if that needs an entry. Returns whether it did.
-    pub(crate) fn extend(&mut self, keys: &[(&str, Item)], ttl_ms: u64, time: LogicalTime) -> bool {
+    pub(crate) fn extend(
+        &mut self,
+        store: &Store,
+        keys: &[(&str, Item)],
+        ttl_ms: u64,
+        time: LogicalTime,
+    ) -> bool {
         let at = time.after(ttl_ms);
         let Some((lease, horizon)) = keys.first().and_then(|(_, item)| lease_of(item)) else { return false };
         if lease.ttl_ms != ttl_ms || at > horizon {
             return false;
         }
 
-        // Only keys that share their lease are certain to expire together.
-        let is_extensible = |deadline: &Deadline| deadline.lease == lease && !deadline.is_expiring;
-        if !keys.iter().all(|(key, _)| self.by_key.get(*key).is_some_and(is_extensible)) {
+        let is_whole_lease = store.leased_by(lease.entry).eq(keys.iter().map(|(key, _)| *key));
+        if !is_whole_lease || self.is_expiring(lease.entry) {
             return false;
         }
-
-        for (key, _) in keys {
-            self.set(key, at, lease);
-        }
+        self.set(lease.entry, at);
         true
+    }
+
+    /// Whether the expiry of a lease is proposed.
+    fn is_expiring(&self, lease: Index) -> bool {
+        self.by_lease.get(&lease).is_none_or(|at| !self.by_time.contains(&(*at, lease)))
     }
 
     /// The earliest deadline whose expiry is not proposed.
@@ -111,52 +108,44 @@ impl Deadlines {
         if !self.is_loaded() {
             return None;
         }
-        self.by_time.first().map(|(at, ..)| *at)
+        self.by_time.first().map(|(at, _)| *at)
     }
 
-    /// The keys for one entry that have expired at `time`, each with the entry of its lease. Keys that were
-    /// renewed together are not split up.
-    pub(crate) fn expired(&self, time: LogicalTime) -> Vec<(String, Index)> {
-        if !self.is_loaded() {
-            return Vec::new();
-        }
-
-        let due = self.by_time.iter().take_while(|(at, ..)| *at <= time);
-        let due: Vec<_> = due.take(EXPIRIES_MAX + 1).collect();
+    /// The keys for one entry that have expired at `time`, each with the entry of its lease. The keys of a lease
+    /// are not split up.
+    pub(crate) fn expired(&self, store: &Store, time: LogicalTime) -> Vec<(String, Index)> {
         let mut keys = Vec::new();
-        for group in
-            due.chunk_by(|(at, entry, _), (next_at, next_entry, _)| at == next_at && entry == next_entry)
-        {
-            if keys.len() + group.len() > EXPIRIES_MAX && !keys.is_empty() {
+        if !self.is_loaded() {
+            return keys;
+        }
+        for &(_, lease) in self.by_time.iter().take_while(|(at, _)| *at <= time) {
+            let group: Vec<&str> = store.leased_by(lease).take(EXPIRIES_MAX).collect();
+            if keys.len() + group.len() > EXPIRIES_MAX {
                 break;
             }
-            keys.extend(group.iter().map(|(_, entry, key)| (key.to_string(), *entry)));
+            keys.extend(group.into_iter().map(|key| (key.to_owned(), lease)));
         }
-        keys.truncate(EXPIRIES_MAX);
         keys
     }
 
     /// Records that the expiry of these keys is proposed. Either it removes a key, or an entry before it has
     /// changed the key's lease. Both reach [`Deadlines::on_applied`].
     pub(crate) fn mark_expiring(&mut self, keys: &[(String, Index)]) {
-        for (key, _) in keys {
-            let (key, deadline) = self.by_key.remove_entry(key.as_str()).expect("it was just due");
-            self.by_time.remove(&(deadline.at, deadline.lease.entry, Arc::clone(&key)));
-            self.by_key.insert(key, Deadline { is_expiring: true, ..deadline });
+        for (_, lease) in keys {
+            self.by_time.remove(&(self.by_lease[lease], *lease));
         }
     }
 
-    fn set(&mut self, key: &str, at: LogicalTime, lease: Lease) {
-        self.remove(key);
-        let key = Arc::<str>::from(key);
-        self.by_time.insert((at, lease.entry, Arc::clone(&key)));
-        self.by_key.insert(key, Deadline { at, lease, is_expiring: false });
+    fn set(&mut self, lease: Index, at: LogicalTime) {
+        self.remove(lease);
+        self.by_time.insert((at, lease));
+        self.by_lease.insert(lease, at);
     }
 
-    fn remove(&mut self, key: &str) -> Option<Deadline> {
-        let (key, deadline) = self.by_key.remove_entry(key)?;
-        self.by_time.remove(&(deadline.at, deadline.lease.entry, key));
-        Some(deadline)
+    fn remove(&mut self, lease: Index) {
+        if let Some(at) = self.by_lease.remove(&lease) {
+            self.by_time.remove(&(at, lease));
+        }
     }
 }
 

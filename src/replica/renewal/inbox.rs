@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::kv::command::{Renewal, RenewalTarget};
-use crate::limits::{FORWARDS_HELD_BYTES_MAX, READ_CONTEXTS_ASKED_MAX, RENEWED_KEYS_MAX};
+use crate::kv::command::Renewal;
+use crate::limits::{FORWARDS_HELD_BYTES_MAX, READ_CONTEXTS_ASKED_MAX};
 use crate::raft::message::ReadContext;
 use crate::raft::types::{Index, NodeId};
+use crate::util::fair_queue::{ClientId, FairQueue};
+use crate::util::time::LogicalTime;
 
 /// Bytes of memory for each renewal in addition to its payload.
 const RENEWAL_OVERHEAD_BYTES: usize = 256;
@@ -16,19 +18,15 @@ pub(crate) struct AskedRenewal {
     pub(crate) from: NodeId,
     /// Identifies it on that node.
     pub(crate) seq: u64,
+    pub(crate) client: ClientId,
+    /// When it has reached the leader.
+    pub(crate) arrived_at: LogicalTime,
     pub(crate) renewal: Box<Renewal>,
     /// The size of its payload.
     pub(crate) bytes: usize,
 }
 
-impl AskedRenewal {
-    /// About how many keys the decision looks at.
-    pub(crate) fn cost_in_keys(&self) -> usize {
-        if matches!(self.renewal.target, RenewalTarget::Prefix { .. }) { RENEWED_KEYS_MAX } else { 1 }
-    }
-}
-
-/// Each renewal moves from `unasked` through `asked` to `confirmed`.
+/// Each renewal moves from `unasked` through `asked` and `confirmed` to `ready`.
 #[derive(Debug, Default)]
 pub(crate) struct RenewalInbox {
     unasked: Vec<AskedRenewal>,
@@ -36,6 +34,9 @@ pub(crate) struct RenewalInbox {
     asked: BTreeMap<ReadContext, Vec<AskedRenewal>>,
     /// Each with the index that must be applied first.
     confirmed: VecDeque<(Index, AskedRenewal)>,
+    ready: FairQueue<AskedRenewal>,
+    /// How many of them have arrived at each time.
+    arrivals: BTreeMap<LogicalTime, usize>,
     /// The memory of all of them. At most [`FORWARDS_HELD_BYTES_MAX`].
     bytes: usize,
 }
@@ -50,6 +51,7 @@ impl RenewalInbox {
         }
 
         self.bytes = bytes;
+        *self.arrivals.entry(renewal.arrived_at).or_default() += 1;
         match read_index {
             Some(index) => self.confirmed.push_back((index, renewal)),
             None => self.unasked.push(renewal),
@@ -75,15 +77,62 @@ impl RenewalInbox {
 
     /// Whether a renewal can be decided from the state at `applied`.
     pub(crate) fn has_ready(&self, applied: Index) -> bool {
-        self.confirmed.front().is_some_and(|(index, _)| *index <= applied)
+        !self.ready.is_empty() || self.confirmed.front().is_some_and(|(index, _)| *index <= applied)
     }
 
+    /// The next renewal that can be decided from the state at `applied`. Clients take turns.
     pub(crate) fn take_ready(&mut self, applied: Index) -> Option<AskedRenewal> {
-        if !self.has_ready(applied) {
-            return None;
+        while let Some((_, renewal)) = self.confirmed.pop_front_if(|(index, _)| *index <= applied) {
+            self.ready.push(renewal.client, renewal);
         }
-        let (_, renewal) = self.confirmed.pop_front()?;
-        self.bytes -= RENEWAL_OVERHEAD_BYTES + renewal.bytes;
+        let renewal = self.ready.pop()?;
+        self.on_taken(&renewal);
         Some(renewal)
+    }
+
+    /// Takes the confirmed renewals with a read index up to `index` that are wanted, from each client in turn.
+    pub(crate) fn take_ahead(
+        &mut self,
+        index: Index,
+        mut is_wanted: impl FnMut(&Renewal) -> bool,
+    ) -> Vec<AskedRenewal> {
+        let mut all = FairQueue::default();
+        while let Some(renewal) = self.ready.pop() {
+            all.push(renewal.client, (Index(0), renewal));
+        }
+        for (read_index, renewal) in self.confirmed.drain(..) {
+            all.push(renewal.client, (read_index, renewal));
+        }
+
+        let mut taken = Vec::new();
+        while let Some((read_index, renewal)) = all.pop() {
+            if read_index <= index && is_wanted(&renewal.renewal) {
+                self.on_taken(&renewal);
+                taken.push(renewal);
+            } else {
+                self.confirmed.push_back((read_index, renewal));
+            }
+        }
+        self.confirmed.make_contiguous().sort_by_key(|(read_index, _)| *read_index);
+        taken
+    }
+
+    fn on_taken(&mut self, renewal: &AskedRenewal) {
+        self.bytes -= RENEWAL_OVERHEAD_BYTES + renewal.bytes;
+        let count = self.arrivals.get_mut(&renewal.arrived_at).expect("its arrival was counted");
+        *count -= 1;
+        if *count == 0 {
+            self.arrivals.remove(&renewal.arrived_at);
+        }
+    }
+
+    /// When the oldest renewal has arrived. Without one, the end of time.
+    pub(crate) fn undecided_since(&self) -> LogicalTime {
+        self.arrivals.first_key_value().map_or(LogicalTime(u64::MAX), |(time, _)| *time)
+    }
+
+    /// The memory of all renewals, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
     }
 }

@@ -21,6 +21,8 @@
 //!
 //! # How late a key can expire
 //!
+//! No key expires while a renewal that has arrived before its deadline waits for its decision.
+//!
 //! Each change of leader can add `T`, because the new leader cannot know of the last renewal. `H` bounds the
 //! sum.
 
@@ -28,11 +30,13 @@ pub(super) mod deadlines;
 pub(super) mod inbox;
 pub(super) mod outbox;
 
-use crate::kv::command::{COORDINATION_LEVEL, Command, Renewal, check_key};
+use crate::kv::attribution::client_of;
+use crate::kv::command::{COORDINATION_LEVEL, Command, Renewal, Write, check_key};
 use crate::kv::idempotency::{decode_outcome, encode_outcome};
 use crate::kv::leases::RenewalPlan;
 use crate::kv::outcome::Applied;
 use crate::kv::payload::Payload;
+use crate::limits::memory::Share;
 use crate::raft::message::Message;
 use crate::raft::storage::NodeStorage;
 use crate::raft::types::{Index, NodeId, Term};
@@ -104,14 +108,27 @@ impl<S: NodeStorage> Replica<S> {
         if !self.raft.is_leader() || !is_member || self.is_cluster_given_up() {
             return;
         }
-        let decoded = Payload::decode(payload).map(|Payload { id, write, .. }| (id.seq, write.command));
-        let Ok((seq, Command::Renew(renewal))) = decoded else {
+        let decoded = Payload::decode(payload).map(|Payload { id, write, .. }| (id.seq, write));
+        let Ok((seq, Write { command: Command::Renew(renewal), attribution, .. })) = decoded else {
             return log::warn!("dropping an invalid renewal from {from}");
         };
 
         self.raft.handle_forwarded_request(now, from);
+        // Its node sends it again.
+        if self.leadership.renewals.bytes() > self.shares.bytes(Share::Writes) {
+            return;
+        }
         let read_index = self.raft.read_index_with(from, term);
-        self.leadership.renewals.add(AskedRenewal { from, seq, renewal, bytes: payload.len() }, read_index);
+        let client = client_of(attribution.as_ref());
+        let asked = AskedRenewal {
+            from,
+            seq,
+            client,
+            arrived_at: self.clock.read(now),
+            renewal,
+            bytes: payload.len(),
+        };
+        self.leadership.renewals.add(asked, read_index);
     }
 
     /// Starts one read barrier for the renewals that have none.
@@ -128,28 +145,50 @@ impl<S: NodeStorage> Replica<S> {
 
     /// Decides the renewals whose barrier has passed, until the turn's budget is used up.
     pub(super) fn decide_renewals(&mut self, now: Millis) {
-        let revision = self.store.applied_index();
-        let mut keys_left = self.keys_per_turn;
-        while keys_left > 0 && self.may_decide_renewals() {
-            let Some(asked) = self.leadership.renewals.take_ready(revision) else { break };
-            keys_left = keys_left.saturating_sub(asked.cost_in_keys());
+        if !self.may_decide_renewals() {
+            return;
+        }
 
-            let AskedRenewal { from, seq, renewal, .. } = asked;
-            let outcome = self.renew_in_memory(now, &renewal);
-            if renewal.is_rewrite() && outcome.as_ref().is_some_and(Applied::has_renewed) {
-                self.announce_renewal(renewal.name());
+        let applied = self.store.applied_index();
+        let mut keys_left = self.keys_per_turn;
+        while keys_left > 0 && self.store.is_settled() {
+            let Some(asked) = self.leadership.renewals.take_ready(applied) else { break };
+            keys_left = keys_left.saturating_sub(self.store.keys_scanned_by(&asked.renewal.target));
+            self.decide_renewal(now, asked, applied);
+        }
+
+        let Some(ahead) = &self.look_ahead else { return };
+        let revision = ahead.index;
+        let unaffected = self.leadership.renewals.take_ahead(revision, |renewal| {
+            if keys_left == 0 || !ahead.is_unchanged(renewal.keys()) {
+                return false;
             }
-            if from == self.raft.id() {
-                self.on_decision(now, seq, revision, outcome);
-            } else {
-                let outcome = outcome.map(|outcome| encode_outcome(&outcome).into()).unwrap_or_default();
-                self.raft.send(from, Message::RenewResponse { seq, revision, outcome });
-            }
+            keys_left = keys_left.saturating_sub(self.store.keys_scanned_by(&renewal.target));
+            true
+        });
+        for asked in unaffected {
+            self.decide_renewal(now, asked, revision);
+        }
+    }
+
+    /// Decides a renewal whose keys are as they are at `revision`, and tells its node.
+    fn decide_renewal(&mut self, now: Millis, asked: AskedRenewal, revision: Index) {
+        let AskedRenewal { from, seq, renewal, .. } = asked;
+        let outcome = self.renew_in_memory(now, &renewal);
+        if renewal.is_rewrite() && outcome.as_ref().is_some_and(Applied::has_renewed) {
+            self.announce_renewal(renewal.name());
+        }
+
+        if from == self.raft.id() {
+            self.on_decision(now, seq, revision, outcome);
+        } else {
+            let outcome = outcome.map(|outcome| encode_outcome(&outcome).into()).unwrap_or_default();
+            self.raft.send(from, Message::RenewResponse { seq, revision, outcome });
         }
     }
 
     fn may_decide_renewals(&self) -> bool {
-        self.is_leading() && self.store.is_settled() && self.leadership.deadlines.is_loaded()
+        self.is_leading() && self.leadership.deadlines.is_loaded()
     }
 
     /// Whether the next turn has something to do for renewals, even without input.
@@ -170,7 +209,8 @@ impl<S: NodeStorage> Replica<S> {
             return None;
         }
 
-        let is_extended = self.leadership.deadlines.extend(&keys, renewal.ttl_ms?, self.clock.read(now));
+        let is_extended =
+            self.leadership.deadlines.extend(&self.store, &keys, renewal.ttl_ms?, self.clock.read(now));
         if is_extended { Some(outcome) } else { None }
     }
 

@@ -1,6 +1,6 @@
 //! The table of client connections: their requests, responses and resource limits.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -9,27 +9,37 @@ use rustc_hash::FxHashMap;
 use crate::api::{Action, Answer, Delivery};
 use crate::http::response::Response;
 use crate::limits::{
-    CLIENT_WRITE_BYTES_PER_TURN_MAX, CLIENTS_READ_BYTES_PER_TURN_MAX, CLIENTS_REFUSED_MAX,
-    IDEMPOTENCY_MS_MIN, READ_BYTES_MAX, WATCHERS_PER_TURN_MAX,
+    CLIENT_WRITE_BYTES_PER_TURN_MAX, CLIENTS_READ_BYTES_PER_TURN_MAX, IDEMPOTENCY_MS_MIN, READ_BYTES_MAX,
+    WATCHERS_PER_TURN_MAX,
 };
 use crate::net::slab::{Key, Slab};
-use crate::net::socket::{Readiness, Socket};
-use crate::net::source::Source;
+use crate::net::socket::Readiness;
 use crate::net::throttle::Throttle;
 use crate::replica::io::Ticket;
 pub use crate::server::client::pending::PendingRequest;
 use crate::server::client::socket::ClientSocket;
-use crate::server::client::{Call, ClientConnection, ClientContext};
+use crate::server::client::{Call, ClientContext};
 use crate::server::system::clock::Standstill;
+use crate::util::fair_queue::ClientId;
 use crate::util::time::Millis;
 use crate::watch::Outlets;
 
 /// Most bytes read from one client in one turn, so that one client cannot delay the others.
 pub const CLIENT_READ_BYTES_PER_TURN_MAX: usize = 256 << 10;
-/// Most bytes of memory for all client connections. Above this, the connections that use the most are closed.
+/// Most bytes of memory for all client connections, on a node with plenty of it.
 pub const CLIENTS_MEMORY_BYTES_MAX: usize = 128 << 20;
 /// When there are too many connections, one that has been idle for this many milliseconds may be closed.
 pub const CLIENT_IDLE_MS_MIN: u64 = 1_000;
+
+/// While this many more requests than connections are in progress, each connection runs its requests one by one.
+/// So pipelining cannot fill the replica's queues, nor put more than a few turns of work before other requests.
+const PIPELINED_IN_PROGRESS_MAX: usize = 2_048;
+/// Most responses with the node's status or metrics in one turn.
+const DESCRIPTIONS_PER_TURN_MAX: usize = 64;
+/// About this many bytes are written to all clients in one turn.
+const CLIENTS_WRITE_BYTES_PER_TURN: usize = 16 << 20;
+/// A connection may always read and write this many bytes in its turn.
+const TRANSFER_BYTES_MIN: usize = 16 << 10;
 
 /// All client connections.
 ///
@@ -41,9 +51,9 @@ pub const CLIENT_IDLE_MS_MIN: u64 = 1_000;
 /// contain duplicates and closed connections. These have no effect.
 #[derive(Debug)]
 pub struct Clients {
-    context: Rc<ClientContext>,
-    connections_max: usize,
-    table: Slab<ClientSocket>,
+    pub(super) context: Rc<ClientContext>,
+    pub(super) connections_max: usize,
+    pub(super) table: Slab<ClientSocket>,
     /// Connections that want input and whose sockets may have some.
     readable: Vec<Key>,
     /// Connections that were active in this turn. [`Clients::write`] sends their output and updates their
@@ -64,18 +74,20 @@ pub struct Clients {
     /// work, a stored deadline is only moved to an earlier time, and one that fires too early is inserted
     /// again. Idle connections cost nothing in a turn.
     deadlines: BTreeSet<(Millis, Key)>,
-    memory_bytes: usize,
-    warnings: Throttle,
+    pub(super) memory_bytes: usize,
+    pub(super) memory_bytes_max: usize,
+    /// When the memory of all connections is counted again.
+    pub(super) recount_at: Millis,
+    /// While memory is short: each client's connections with a large body. The first sends it, and the others are
+    /// parked. `stall_timeout` bounds their wait.
+    pub(super) uploads: BTreeMap<ClientId, VecDeque<Key>>,
+    /// The connections above the limit.
+    pub(super) surplus: BTreeSet<Key>,
+    /// How many more descriptions of the node this turn may make.
+    descriptions_left: usize,
+    pub(super) warnings: Throttle,
     standstill: Standstill,
     scratch: Vec<u8>,
-}
-
-/// The order in which connections are closed for new ones: see [`Clients::close_least_valuable`].
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum ClosingRank {
-    Unauthenticated,
-    Idle,
-    NewUnauthenticated,
 }
 
 impl Clients {
@@ -96,97 +108,14 @@ impl Clients {
             drained: Vec::new(),
             deadlines: BTreeSet::new(),
             memory_bytes: 0,
+            memory_bytes_max: CLIENTS_MEMORY_BYTES_MAX,
+            recount_at: Millis(0),
+            uploads: BTreeMap::new(),
+            surplus: BTreeSet::new(),
+            descriptions_left: DESCRIPTIONS_PER_TURN_MAX,
             warnings: Throttle::default(),
             standstill: Standstill::default(),
             scratch: vec![0; READ_BYTES_MAX],
-        }
-    }
-
-    /// Whether another connection can be accepted, even if only to refuse it with 503. May close connections
-    /// to make that possible.
-    pub fn can_accept(&mut self, now: Millis) -> bool {
-        let capacity = self.connections_max + CLIENTS_REFUSED_MAX;
-        if self.table.count() >= capacity {
-            self.close_least_valuable(now);
-        }
-        if self.table.count() >= capacity {
-            // Close the surplus connections (accepted only to be refused with 503) that are done. If they
-            // stayed open, thousands of clients that never disconnect would keep a health check waiting in
-            // the listen backlog.
-            let spent = self.table.iter().filter(|(_, client)| client.connection.is_closable_surplus(now));
-            let surplus: Vec<Key> = spent.map(|(key, _)| key).collect();
-            for key in surplus {
-                self.close(key);
-            }
-        }
-        self.table.count() < capacity
-    }
-
-    /// Closes the least valuable connection. A large table closes several at once, because the scan is
-    /// expensive. The order is:
-    ///
-    /// 1. connections that have not sent a required token within [`CLIENT_IDLE_MS_MIN`], idle or not, oldest
-    ///    first;
-    /// 2. connections that have been idle for at least that time, longest idle first;
-    /// 3. younger connections that have not sent their token yet. These join the first group if more than
-    ///    half of the allowed connections have no token.
-    fn close_least_valuable(&mut self, now: Millis) {
-        let without_token =
-            self.table.iter().filter(|(_, client)| client.connection.unauthenticated_since().is_some());
-        let is_flooded = 2 * without_token.count() > self.connections_max;
-
-        let mut closable = Vec::new();
-        for (key, client) in self.table.iter() {
-            if let Some(since) = client.connection.unauthenticated_since() {
-                if is_flooded || now - since >= CLIENT_IDLE_MS_MIN {
-                    closable.push((ClosingRank::Unauthenticated, since, key));
-                } else {
-                    closable.push((ClosingRank::NewUnauthenticated, since, key));
-                }
-            } else if let Some(since) = client.connection.idle_since()
-                && !client.wants_read()
-                && now - since >= CLIENT_IDLE_MS_MIN
-            {
-                closable.push((ClosingRank::Idle, since, key));
-            }
-        }
-
-        closable.sort_unstable();
-        let batch_size = 1 + self.connections_max / 1024;
-        for (.., key) in closable.into_iter().take(batch_size) {
-            self.close(key);
-        }
-    }
-
-    /// Adds a connection that was accepted on `user_port`. At the limit, a connection that is idle or lacks a
-    /// required token is closed for it. If there is none, the new connection is refused with 503.
-    pub fn accept(&mut self, now: Millis, socket: Box<dyn Socket>) {
-        if self.table.count() >= self.connections_max {
-            self.close_least_valuable(now);
-        }
-        let is_too_many = self.table.count() >= self.connections_max;
-        if is_too_many && self.warnings.permits(now) {
-            log::warn!(
-                "refusing clients: there are {} connections already, and none is idle; raise \
-                 client_connections in keva.toml to allow more",
-                self.connections_max
-            );
-        }
-
-        let context = Rc::clone(&self.context);
-        let connection = if is_too_many {
-            ClientConnection::surplus(now, context)
-        } else {
-            ClientConnection::new(now, context)
-        };
-        let key = self.table.insert(ClientSocket::new(socket, connection));
-        let client = self.table.get_mut(key).expect("just inserted");
-        match client.socket.register(Source::Client(key), self.context.limits.stall_timeout_ms) {
-            Ok(()) => self.touch(key),
-            Err(error) => {
-                log::debug!("cannot set up a client's connection: {error}");
-                self.table.remove(key);
-            }
         }
     }
 
@@ -215,8 +144,10 @@ impl Clients {
             }
         }
 
+        self.descriptions_left = DESCRIPTIONS_PER_TURN_MAX;
         let mut budget = CLIENTS_READ_BYTES_PER_TURN_MAX;
         let listed = take_list(&mut self.readable);
+        let share = (budget / listed.len().max(1)).clamp(TRANSFER_BYTES_MIN, CLIENT_READ_BYTES_PER_TURN_MAX);
         for (position, key) in listed.iter().copied().enumerate() {
             if budget == 0 {
                 // The remaining connections come first in the next turn.
@@ -224,10 +155,11 @@ impl Clients {
                 break;
             }
 
+            let client_budget = self.read_allowance(key).min(share).min(budget);
             let Some(client) = self.table.get_mut(key) else { continue };
             client.is_listed = false;
-            let client_budget = CLIENT_READ_BYTES_PER_TURN_MAX.min(budget);
-            let (count, is_over) = client.read(now, &mut self.scratch, client_budget);
+            let scratch = &mut self.scratch[..client_budget.min(READ_BYTES_MAX)];
+            let (count, is_over) = client.read(now, scratch, client_budget);
             budget = budget.saturating_sub(count);
             if is_over {
                 self.close(key);
@@ -236,18 +168,30 @@ impl Clients {
             self.list_if_readable(key);
             self.list_if_has_call(key);
             self.touch(key);
+            self.count_memory(key);
+            self.enforce_memory_limit(now);
         }
     }
 
     /// The next request to start, with its ticket. Connections are served round-robin.
     pub fn take_call(&mut self) -> Option<(Ticket, Action)> {
-        while let Some(key) = self.with_calls.pop_front() {
+        let may_pipeline = self.waiting.len() < self.table.count() + PIPELINED_IN_PROGRESS_MAX;
+        while self.descriptions_left > 0
+            && let Some(key) = self.with_calls.pop_front()
+        {
             let Some(client) = self.table.get_mut(key) else { continue };
+            // The next response lists the connection again.
+            if !may_pipeline && !client.tickets.is_empty() {
+                continue;
+            }
             let Some((read_at, Call { id: call, action, grant })) = client.take_call() else { continue };
 
             let ticket = Ticket(self.next_ticket);
             self.next_ticket += 1;
             client.tickets.push(ticket);
+            if matches!(action, Action::Describe(_)) {
+                self.descriptions_left -= 1;
+            }
             if action.follows_changes() {
                 client.set_send_timeout(self.context.limits.stall_timeout_ms);
             }
@@ -255,6 +199,7 @@ impl Clients {
             let pending = PendingRequest {
                 client: key,
                 call,
+                client_id: client.owner(),
                 address: Rc::clone(&client.address),
                 standstill_ms: self.standstill.standstill_ms(read_at),
                 effect: action.effect(),
@@ -313,6 +258,7 @@ impl Clients {
         }
         client.respond(now, ticket, call, answer);
         self.collect_calls(now, key);
+        self.count_memory(key);
     }
 
     /// Answers a request with a stream. Its ticket stays open until the connection ends.
@@ -344,31 +290,30 @@ impl Clients {
 
     /// Writes queued output, and updates the state of each connection that was active in this turn.
     pub fn write(&mut self, now: Millis) {
+        let active = self.touched.len() + self.streams.len().min(WATCHERS_PER_TURN_MAX);
+        let share = (CLIENTS_WRITE_BYTES_PER_TURN / active.max(1))
+            .clamp(TRANSFER_BYTES_MIN, CLIENT_WRITE_BYTES_PER_TURN_MAX);
         for key in take_list(&mut self.touched) {
-            self.service(now, key);
+            self.service(now, key, share);
         }
         for _ in 0..WATCHERS_PER_TURN_MAX {
             let Some(key) = self.streams.pop_front() else { break };
             if let Some(client) = self.table.get_mut(key) {
                 client.is_queued = false;
             }
-            self.service(now, key);
+            self.service(now, key, share);
         }
-        if self.memory_bytes > CLIENTS_MEMORY_BYTES_MAX {
-            self.close_largest(now);
-        }
+        self.maintain_memory(now);
     }
 
-    fn service(&mut self, now: Millis, key: Key) {
+    fn service(&mut self, now: Millis, key: Key, budget: usize) {
+        let is_frugal = self.is_memory_short();
         let Some(client) = self.table.get_mut(key) else { return };
-        let Ok(has_more) = client.write(now, CLIENT_WRITE_BYTES_PER_TURN_MAX) else { return self.close(key) };
+        client.set_frugal(now, is_frugal);
+        let Ok(has_more) = client.write(now, budget) else { return self.close(key) };
         if client.connection.is_finished() {
             return self.close(key);
         }
-
-        let held = client.connection.memory_bytes();
-        self.memory_bytes = self.memory_bytes + held - client.memory_bytes;
-        client.memory_bytes = held;
 
         let deadline = client.connection.next_deadline();
         if deadline < client.deadline {
@@ -385,35 +330,20 @@ impl Clients {
         }
         self.list_if_readable(key);
         self.list_if_has_call(key);
-    }
-
-    /// Closes the largest connections until the total memory is within its limit. They usually belong to
-    /// clients that do not read their responses.
-    fn close_largest(&mut self, now: Millis) {
-        let mut largest: Vec<(usize, Key)> =
-            self.table.iter().map(|(key, client)| (client.memory_bytes, key)).collect();
-        largest.sort_unstable_by(|left, right| right.cmp(left));
-
-        let held = self.memory_bytes;
-        for (bytes, key) in largest {
-            if self.memory_bytes <= CLIENTS_MEMORY_BYTES_MAX {
-                break;
-            }
-            if self.warnings.permits(now) {
-                log::warn!(
-                    "closed a client's connection that held {bytes} bytes, because all connections held \
-                     {held}, more than {CLIENTS_MEMORY_BYTES_MAX}; look for a client that does not read its \
-                     responses"
-                );
-            }
-            self.close(key);
-        }
+        self.count_memory(key);
+        self.enforce_memory_limit(now);
     }
 
     /// Closes a connection.
-    fn close(&mut self, key: Key) {
+    pub(super) fn close(&mut self, key: Key) {
         let Some(client) = self.table.remove(key) else { return };
         self.memory_bytes -= client.memory_bytes;
+        self.surplus.remove(&key);
+        if client.is_parked
+            && let Some(uploads) = self.uploads.get_mut(&client.owner())
+        {
+            uploads.retain(|other| *other != key);
+        }
         self.deadlines.remove(&(client.deadline, key));
         for ticket in client.tickets {
             self.waiting.remove(&ticket);
@@ -457,14 +387,14 @@ impl Clients {
         }
     }
 
-    fn touch(&mut self, key: Key) {
+    pub(super) fn touch(&mut self, key: Key) {
         // Many responses in a row may be for the same connection.
         if self.touched.last() != Some(&key) {
             self.touched.push(key);
         }
     }
 
-    fn list_if_readable(&mut self, key: Key) {
+    pub(super) fn list_if_readable(&mut self, key: Key) {
         if let Some(client) = self.table.get_mut(key)
             && client.wants_read()
             && !client.is_listed
@@ -488,6 +418,10 @@ fn take_list(list: &mut Vec<Key>) -> Vec<Key> {
 
 /// Delivers watch events, listings and backups to clients.
 impl Outlets for Clients {
+    fn spare_bytes(&self) -> usize {
+        self.memory_bytes_max.saturating_sub(self.memory_bytes)
+    }
+
     fn unsent_bytes(&self, id: Ticket) -> Option<usize> {
         let key = self.waiting.get(&id)?.client;
         self.table.get(key)?.connection.stream_unsent_bytes()
@@ -528,7 +462,9 @@ mod tests {
     use crate::api::Submission;
     use crate::http::response::TEXT;
     use crate::http::status::Status;
+    use crate::limits::CLIENTS_REFUSED_MAX;
     use crate::net::socket::Tcp;
+    use crate::net::source::Source;
 
     const NOW: Millis = Millis(1_000);
 

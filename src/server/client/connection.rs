@@ -5,15 +5,17 @@ use std::sync::Arc;
 
 use crate::api::failure::not_applied;
 use crate::api::{Action, Answer, Grant};
+use crate::http::body::BodyDecoder;
 use crate::http::problem::Problem;
 use crate::http::response::Persistence;
 use crate::http::status::Status;
-use crate::limits::{LINGER_MS, SHUTDOWN_GRACE_MS, SURPLUS_TIMEOUT_MS};
+use crate::limits::{LINGER_MS, SHUTDOWN_GRACE_MS, SMALL_WRITE_BYTES_MAX, SURPLUS_TIMEOUT_MS};
 use crate::replica::io::NotApplied;
 use crate::server::client::context::ClientContext;
 use crate::server::client::inbox::{Inbox, Incoming, ResponseForm};
 use crate::server::client::outbox::{CallId, Outbox};
 use crate::server::client::pace::Pace;
+use crate::util::fair_queue::ClientId;
 use crate::util::time::Millis;
 
 /// Longest total time for discarding input after the last response, in milliseconds.
@@ -56,7 +58,11 @@ pub struct ClientConnection {
     /// The client has closed its side, but some of its data may still be unread.
     end_announced: bool,
     /// The connection is over the limit: see [`ClientConnection::surplus`].
-    is_surplus: bool,
+    pub(super) is_surplus: bool,
+    /// The node decides whether it serves the request of this surplus connection.
+    pub(super) may_use_reserve: bool,
+    /// The connections have little memory, so a request is read only after the previous response has left.
+    pub(super) is_frugal: bool,
     stage: ConnectionStage,
 }
 
@@ -91,6 +97,8 @@ impl ClientConnection {
             input_ended: false,
             end_announced: false,
             is_surplus: false,
+            is_frugal: false,
+            may_use_reserve: false,
             stage: ConnectionStage::Open,
         }
     }
@@ -151,7 +159,7 @@ impl ClientConnection {
         loop {
             self.inbox.discard_body(now, &self.context);
             // Always finish reading a body: its request has already been admitted.
-            if self.outbox.is_full() && !self.inbox.has_body() {
+            if self.is_full() && !self.inbox.has_body() {
                 self.inbox.pause();
                 return None;
             }
@@ -165,7 +173,7 @@ impl ClientConnection {
     /// Returns the request if the node must execute it. Otherwise answers it here.
     fn take_request(&mut self, request: Incoming) -> Option<Call> {
         let Incoming { action, grant, form } = request;
-        let ResponseForm { mut persistence, is_head, error_form } = form;
+        let ResponseForm { mut persistence, is_head, error_form, head_bytes } = form;
         if let ConnectionStage::Stopping { grace_until } = &mut self.stage {
             *grace_until = None;
         }
@@ -179,12 +187,12 @@ impl ClientConnection {
         }
 
         let since = self.context.responses.time.get();
-        let id = self.outbox.open(since, persistence, is_head, options);
+        let id = self.outbox.open(since, persistence, is_head, head_bytes, options);
         if let Action::Answer(answer) = action {
             self.outbox.answer(id, answer, &self.context.responses);
             return None;
         }
-        if self.is_surplus && !options.is_probe {
+        if self.is_surplus && !self.may_use_reserve && !options.is_probe {
             self.outbox.answer(id, Err(too_many_connections()), &self.context.responses);
             return None;
         }
@@ -270,7 +278,7 @@ impl ClientConnection {
     /// When the connection was accepted, if the node uses tokens and the client has not sent a valid one.
     #[must_use]
     pub fn unauthenticated_since(&self) -> Option<Millis> {
-        let is_unauthenticated = self.context.access.asks_for_tokens() && !self.inbox.has_sent_token;
+        let is_unauthenticated = self.context.access.asks_for_tokens() && self.inbox.token_owner.is_none();
         if is_unauthenticated { Some(self.began) } else { None }
     }
 
@@ -291,7 +299,7 @@ impl ClientConnection {
         if matches!(self.stage, ConnectionStage::Stopping { grace_until: None }) {
             return false;
         }
-        !self.inbox.is_ended() && !self.outbox.is_full()
+        !self.inbox.is_ended() && !self.is_full()
     }
 
     /// Whether the connection is closing and its last response is sent. The caller then shuts down the
@@ -396,6 +404,37 @@ impl ClientConnection {
         self.inbox.memory_bytes() + self.outbox.memory_bytes()
     }
 
+    /// Whether no further request may be read for now.
+    fn is_full(&self) -> bool {
+        self.outbox.is_full() || (self.is_frugal && !self.outbox.is_empty())
+    }
+
+    /// The client of the latest request with a valid token.
+    pub(super) fn token_owner(&self) -> Option<ClientId> {
+        self.inbox.token_owner
+    }
+
+    /// Whether the body of a large request is being read.
+    pub(super) fn is_uploading(&self) -> bool {
+        self.inbox.body().is_some_and(|body| body.announced() > SMALL_WRITE_BYTES_MAX as u64)
+    }
+
+    /// Whether a body is being read, or a response is being sent.
+    pub(super) fn is_transferring(&self) -> bool {
+        self.inbox.has_body() || !self.output().is_empty()
+    }
+
+    /// How many bytes of that body, or of its current chunk, are still to come.
+    pub(super) fn body_bytes_left(&self) -> usize {
+        self.inbox.body().map_or(0, BodyDecoder::left)
+    }
+
+    /// Frees the buffers that are empty.
+    pub(super) fn release_buffers(&mut self) {
+        self.inbox.release_buffer();
+        self.outbox.release_buffers();
+    }
+
     fn fail(&mut self, problem: Problem) {
         if let Some(request) = self.inbox.fail(problem) {
             self.take_request(request);
@@ -439,7 +478,7 @@ impl ClientConnection {
     }
 }
 
-fn too_many_connections() -> Problem {
+pub(super) fn too_many_connections() -> Problem {
     Problem::new(
         Status::SERVICE_UNAVAILABLE,
         "too-many-connections",

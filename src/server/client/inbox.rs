@@ -16,6 +16,7 @@ use crate::limits::REQUEST_HEADERS_MAX;
 use crate::net::buffer::Buffer;
 use crate::server::client::context::ClientContext;
 use crate::server::client::pace::Pace;
+use crate::util::fair_queue::ClientId;
 use crate::util::time::Millis;
 
 /// Most bytes of an unwanted body that are read to keep the connection open. For a longer body, the
@@ -39,12 +40,14 @@ pub(crate) struct ResponseForm {
     /// The method is `HEAD`.
     pub(crate) is_head: bool,
     pub(crate) error_form: Option<ErrorForm>,
+    /// The length of the head.
+    pub(crate) head_bytes: usize,
 }
 
 impl ResponseForm {
     /// For a request whose head could not be parsed.
     const UNKNOWN: ResponseForm =
-        ResponseForm { persistence: Persistence::Close, is_head: false, error_form: None };
+        ResponseForm { persistence: Persistence::Close, is_head: false, error_form: None, head_bytes: 0 };
 }
 
 /// The state of the request parser.
@@ -64,8 +67,8 @@ pub(crate) struct Inbox {
     pub(crate) is_plaintext: bool,
     /// The client uses TLS.
     pub(crate) is_tls: bool,
-    /// At least one request had a valid token.
-    pub(crate) has_sent_token: bool,
+    /// The client of the latest request with a valid token.
+    pub(crate) token_owner: Option<ClientId>,
     last_token: LastToken,
 }
 
@@ -196,7 +199,7 @@ impl Inbox {
     /// Stops reading requests, and discards an incomplete one.
     pub(crate) fn end(&mut self) {
         // Free the buffers: a stream may follow that is idle for hours.
-        *self = Inbox { is_ended: true, has_sent_token: self.has_sent_token, ..Inbox::default() };
+        *self = Inbox { is_ended: true, token_owner: self.token_owner, ..Inbox::default() };
     }
 
     /// Whether no more requests are read.
@@ -246,6 +249,15 @@ impl Inbox {
         self.input.capacity() + body_bytes
     }
 
+    /// The body that is being read.
+    pub(crate) fn body(&self) -> Option<&BodyDecoder> {
+        self.partial.as_ref().map(|partial| &partial.decoder)
+    }
+
+    pub(crate) fn release_buffer(&mut self) {
+        self.input.release();
+    }
+
     /// Parses a head. Returns the request only if it is refused.
     fn read_head(&mut self, now: Millis, context: &ClientContext) -> Result<Option<Incoming>, Problem> {
         let Some(end) = self.scanner.scan(&mut self.input)? else {
@@ -260,7 +272,8 @@ impl Inbox {
         let mut headers = [const { MaybeUninit::uninit() }; REQUEST_HEADERS_MAX];
         let head = RequestHead::parse(&self.input.as_slice()[..end], &mut headers)?;
         let is_head = head.method == "HEAD";
-        let mut form = ResponseForm { is_head, error_form: error_form(&head), ..ResponseForm::UNKNOWN };
+        let mut form =
+            ResponseForm { is_head, error_form: error_form(&head), head_bytes: end, ..ResponseForm::UNKNOWN };
         let framing = match Framing::of(&head) {
             Ok(framing) => framing,
             Err(problem) => return Ok(Some(self.end_with(Action::Answer(Err(problem)), form))),
@@ -269,8 +282,8 @@ impl Inbox {
 
         let routed = match context.access.admit(&head, !self.is_plaintext, &mut self.last_token) {
             Ok(grant) => {
-                if grant.has_token() {
-                    self.has_sent_token = true;
+                if let Some(name) = grant.token_name() {
+                    self.token_owner = Some(ClientId::of(name));
                 }
                 self.route(&head, framing, context, grant)
                     .map_err(|problem| context.access.refusal(token_of(&head), problem))

@@ -1,9 +1,11 @@
 //! One client's HTTP connection, without its socket.
 
+mod accepting;
 pub mod clients;
 pub(crate) mod connection;
 mod context;
 pub(crate) mod inbox;
+mod memory;
 pub(crate) mod outbox;
 pub(crate) mod pace;
 mod pending;

@@ -26,6 +26,8 @@ const COPY_BYTES_MAX: usize = 16 << 10;
 /// No further response is encoded while this many bytes are unsent.
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
 
+/// Bytes of memory that a request in progress needs in the tables of the node.
+const REQUEST_OVERHEAD_BYTES: usize = 1 << 10;
 const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 
 const _: () = assert!(COPY_BYTES_MAX < OUTPUT_BYTES_MAX, "several small responses must share a write");
@@ -42,6 +44,7 @@ struct Slot {
     /// `HEAD`: the body's length is sent, but not the body.
     is_head: bool,
     options: RequestOptions,
+    head_bytes: usize,
     /// When the request was complete.
     since: Duration,
     response: Option<Response>,
@@ -59,7 +62,8 @@ impl Slot {
     fn memory_bytes(&self) -> usize {
         match &self.response {
             Some(response) => response.body.memory_bytes(),
-            None => self.options.value_bytes,
+            // The request and its responder each hold the keys of the head.
+            None => REQUEST_OVERHEAD_BYTES + 2 * self.head_bytes + self.options.value_bytes,
         }
     }
 }
@@ -103,10 +107,11 @@ impl Outbox {
         since: Duration,
         persistence: Persistence,
         is_head: bool,
+        head_bytes: usize,
         options: RequestOptions,
     ) -> CallId {
         let id = CallId(self.first_id + self.slots.len() as u64);
-        self.slots.push_back(Slot { persistence, is_head, options, since, response: None });
+        self.slots.push_back(Slot { persistence, is_head, options, head_bytes, since, response: None });
         id
     }
 
@@ -119,7 +124,7 @@ impl Outbox {
         if let Some(work) = slot.options.work {
             counts.add_work(work, slot.since);
         }
-        let response = match answer {
+        let mut response = match answer {
             Ok(response) => {
                 counts.count(response.status);
                 response
@@ -131,6 +136,11 @@ impl Outbox {
                 error_form(&problem)
             }
         };
+        if let Body::Owned(bytes) = &mut response.body
+            && bytes.len() > COPY_BYTES_MAX
+        {
+            bytes.shrink_to_fit();
+        }
         slot.response = Some(response);
     }
 
@@ -330,10 +340,18 @@ impl Outbox {
         self.pace.map_or(Millis::NEVER, |pace| pace.deadline(stall_ms))
     }
 
+    /// Frees the buffers that are empty.
+    pub(crate) fn release_buffers(&mut self) {
+        self.output.release();
+        if self.slots.is_empty() {
+            self.slots = VecDeque::new();
+        }
+    }
+
     /// Memory held, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         let large = self.large.as_ref().map_or(0, |large| large.body.memory_bytes());
         let queued: usize = self.slots.iter().map(Slot::memory_bytes).sum();
-        self.output.capacity() + large + queued
+        self.output.capacity() + large + queued + self.slots.capacity() * size_of::<Slot>()
     }
 }

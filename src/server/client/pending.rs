@@ -6,12 +6,14 @@ use crate::api::action::Effect;
 use crate::api::{Delivery, Grant};
 use crate::net::slab::Key;
 use crate::server::client::outbox::CallId;
+use crate::util::fair_queue::ClientId;
 
 /// A request that has no response yet, or whose response is an open stream.
 #[derive(Debug)]
 pub struct PendingRequest {
     pub(super) client: Key,
     pub(super) call: CallId,
+    pub(crate) client_id: ClientId,
     /// The client's IP address, as text.
     pub(super) address: Rc<str>,
     /// How long the request may have waited unread during a standstill. The time in a hold is added.

@@ -6,12 +6,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::api::Answer;
-use crate::api::action::Effect;
+use crate::api::action::{Action, Effect, Submission};
 use crate::http::status::Status;
-use crate::limits::CLIENT_WRITE_BYTES_PER_TURN_MAX;
+use crate::kv::command::Command;
+use crate::limits::VALUE_BYTES_MAX;
 use crate::net::socket::{Readiness, Socket};
-use crate::replica::io::Ticket;
+use crate::replica::io::{Request, Ticket};
 use crate::server::client::{Call, CallId, ClientConnection};
+use crate::util::fair_queue::ClientId;
 use crate::util::time::Millis;
 use crate::watch::DrainNotice;
 
@@ -40,6 +42,8 @@ pub(crate) struct ClientSocket {
     pub(crate) is_listed: bool,
     /// The connection is in the table's `streams` queue.
     pub(crate) is_queued: bool,
+    /// The connection waits for its turn to send a large body: see `memory.rs`.
+    pub(crate) is_parked: bool,
     /// The socket may have more to read. Events are edge-triggered, so this is reported only once.
     is_readable: bool,
     /// The socket may accept more bytes.
@@ -78,6 +82,15 @@ struct Stream {
     drain_notice: DrainNotice,
 }
 
+/// The work of parsing a request beyond that of reading it, as an equivalent number of bytes.
+fn parsing_effort(call: &Call) -> usize {
+    const OPERATION_BYTES: usize = 256;
+
+    let Action::Submit(Submission { request: Request::Write(write), .. }) = &call.action else { return 0 };
+    let Command::Transaction(transaction) = &write.command else { return 0 };
+    OPERATION_BYTES * (transaction.conditions.len() + transaction.operations().count())
+}
+
 impl ClientSocket {
     pub(crate) fn new(socket: Box<dyn Socket>, connection: ClientConnection) -> ClientSocket {
         ClientSocket {
@@ -92,6 +105,7 @@ impl ClientSocket {
             stream: None,
             is_listed: false,
             is_queued: false,
+            is_parked: false,
             is_readable: false,
             is_writable: true,
             is_write_shut: false,
@@ -125,9 +139,34 @@ impl ClientSocket {
         }
     }
 
+    /// The client that the connection counts for.
+    pub(crate) fn owner(&self) -> ClientId {
+        self.connection.token_owner().unwrap_or_else(|| ClientId::of(&self.address))
+    }
+
+    /// The memory of the connection, beyond that of an idle one, in bytes.
+    pub(crate) fn measure(&self) -> usize {
+        self.connection.memory_bytes()
+            + self.socket.buffered_bytes()
+            + self.calls.capacity() * size_of::<(Millis, Call)>()
+    }
+
+    /// Frees the buffers that are empty.
+    pub(crate) fn release_buffers(&mut self) {
+        self.connection.release_buffers();
+        if self.calls.is_empty() {
+            self.calls = VecDeque::new();
+        }
+    }
+
+    /// Whether a request is being read, or has not gone to the replica yet.
+    pub(crate) fn holds_upload(&self) -> bool {
+        self.connection.is_uploading() || self.is_held || !self.calls.is_empty()
+    }
+
     /// Whether the socket may have data and the connection wants it.
     pub(crate) fn wants_read(&self) -> bool {
-        self.is_readable && self.connection.wants_input()
+        self.is_readable && !self.is_parked && self.connection.wants_input()
     }
 
     /// Reads up to about `budget` bytes, and collects the complete requests. Returns the cost in bytes
@@ -152,9 +191,19 @@ impl ClientSocket {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 Err(_) => is_over = true,
             }
+            let known = self.calls.len();
             self.collect_calls(now);
+            total += self.calls.range(known..).map(|(_, call)| parsing_effort(call)).sum::<usize>();
         }
         (total + self.socket.take_effort(), is_over)
+    }
+
+    /// Sets whether the connection must save memory. Requests that it has held back for that are collected.
+    pub(crate) fn set_frugal(&mut self, now: Millis, is_frugal: bool) {
+        let was_frugal = std::mem::replace(&mut self.connection.is_frugal, is_frugal);
+        if was_frugal && !is_frugal {
+            self.collect_calls(now);
+        }
     }
 
     /// Collects the requests that are complete.
@@ -192,7 +241,8 @@ impl ClientSocket {
             if total >= budget {
                 return Ok(true);
             }
-            match self.socket.write(self.connection.output()) {
+            let output = self.connection.output();
+            match self.socket.write(&output[..output.len().min(budget)]) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(count) => {
                     total += count;
@@ -219,7 +269,7 @@ impl ClientSocket {
         self.is_writable = true;
         // An error can be ignored here: the write at the end of the turn fails again, and closes the
         // connection.
-        let _ = self.write(now, CLIENT_WRITE_BYTES_PER_TURN_MAX);
+        let _ = self.write(now, VALUE_BYTES_MAX);
         self.connection.handle_deadline(now);
     }
 

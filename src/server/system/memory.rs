@@ -5,6 +5,7 @@ use std::fs;
 use rustix::param::page_size;
 
 use crate::config::LimitSettings;
+use crate::limits::memory::data_bytes_max;
 use crate::limits::{HISTORY_BYTES_DEFAULT, MAINTENANCE_PAUSE_MS};
 use crate::replica::io::MemoryUse;
 use crate::server::system::clock::Clock;
@@ -27,9 +28,6 @@ const OWN_PAGES_BYTES_MIN: i32 = 4 << 20;
 #[cfg(target_env = "gnu")]
 const HEAP_KEPT_BYTES_MAX: i32 = 8 << 20;
 
-/// Bytes of the limit that are not available for data, plus a sixteenth of it, but at most half in total. The
-/// reserve covers the program, requests in progress, stored outcomes, and the history.
-const RESERVE_BYTES: u64 = 24 << 20;
 /// Milliseconds between two looks at the limits of the system, which can change at any time.
 const SYSTEM_PAUSE_MS: u64 = 5_000;
 
@@ -109,9 +107,7 @@ impl Memory {
 
     /// The part of the limit that keys and values may use.
     fn data_bytes_max(&self) -> u64 {
-        let limit = self.limit();
-        let reserve = (RESERVE_BYTES + limit / 16).min(limit / 2);
-        let bytes = limit - reserve;
+        let bytes = data_bytes_max(self.limit());
         match self.settings.memory_bytes_max {
             Some(setting) if setting <= self.system_limit => bytes,
             // The system needs memory, too.

@@ -61,6 +61,7 @@ struct Queue<D: Directory> {
     changes: Vec<DiskChange<D>>,
     /// Bytes that the next batch writes.
     bytes: usize,
+    bytes_max: usize,
     /// The number of the next batch, starting at 1.
     next: u64,
     /// The file names in the renames and removals of the batch that the helper is executing. `None`: no batch
@@ -84,7 +85,7 @@ impl<D: Directory> Queue<D> {
         self.changes.push(change);
 
         // A stalled disk must not fill the memory. The node blocks instead, and the other nodes take over.
-        if self.bytes > DISK_QUEUE_BYTES_MAX {
+        if self.bytes > self.bytes_max {
             self.settle()?;
         }
         Ok(())
@@ -166,6 +167,7 @@ impl<D: Directory> WriteBehind<D> {
             helper: None,
             changes: Vec::new(),
             bytes: 0,
+            bytes_max: DISK_QUEUE_BYTES_MAX,
             next: 1,
             in_flight: None,
             has_mismatch: false,
@@ -176,6 +178,11 @@ impl<D: Directory> WriteBehind<D> {
     /// queue has no helper until `start_helper` is called on it.
     pub(crate) fn with_own_helper(&self) -> WriteBehind<D> {
         WriteBehind::new(self.0.borrow().directory.clone())
+    }
+
+    /// Lowers [`DISK_QUEUE_BYTES_MAX`].
+    pub(crate) fn limit_queue(&self, bytes_max: usize) {
+        self.0.borrow_mut().bytes_max = bytes_max.min(DISK_QUEUE_BYTES_MAX);
     }
 
     /// A file's full path, for messages.

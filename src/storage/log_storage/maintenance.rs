@@ -12,6 +12,10 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
         self.background.start_helper(wake)
     }
 
+    fn limit_queue(&mut self, bytes_max: usize) {
+        self.directory.limit_queue(bytes_max);
+    }
+
     fn set_sole_voter(&mut self, is_sole_voter: bool) -> Result<(), StorageError> {
         if is_sole_voter == self.is_sole_voter() {
             return Ok(());

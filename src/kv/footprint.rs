@@ -1,0 +1,109 @@
+//! What is known of a command before it is applied: the keys that it may change, and its work.
+
+use crate::kv::command::{Acquisition, Command, Operation, RenewalTarget};
+use crate::kv::key_marks::Keys;
+use crate::kv::session::WriteId;
+use crate::kv::store::Store;
+use crate::limits::{
+    APPLY_BYTES_PER_CHANGED_KEY, APPLY_BYTES_PER_SCANNED_KEY, APPLY_BYTES_PER_TURN_MAX, RENEWED_KEYS_MAX,
+    RENEWED_PREFIX_KEYS_MAX,
+};
+
+impl Store {
+    /// Names the keys that the present waiters may be granted.
+    ///
+    /// If neither this nor [`Store::name_changes`] of any later command names a key, then the key is the same
+    /// after these commands as it is now.
+    pub(crate) fn name_grants(&self, mut name: impl FnMut(Keys<'_>)) {
+        for acquisition in self.lines.acquisitions() {
+            self.name_grant(acquisition, &mut name);
+        }
+    }
+
+    /// A lock that is held passes on only after a command that names its key.
+    fn name_grant(&self, acquisition: &Acquisition, mut name: impl FnMut(Keys<'_>)) {
+        if !acquisition.if_absent || !self.items.contains(&acquisition.key) {
+            name(Keys::One(&acquisition.key));
+        }
+    }
+
+    /// Names the keys that a later command may write, renew or delete: see [`Store::name_grants`].
+    pub(crate) fn name_changes(&self, id: WriteId, command: &Command, mut name: impl FnMut(Keys<'_>)) {
+        match command {
+            Command::Put { key, condition, .. }
+            | Command::Delete { key, condition }
+            | Command::Append { key, condition, .. }
+            | Command::Add { key, condition, .. }
+            | Command::Forget { key, condition } => {
+                // A false condition becomes true only after another command that names the key.
+                if condition.holds(self.items.get(key).map(|item| item.revision)) {
+                    name(Keys::One(key));
+                }
+            }
+            Command::DeletePrefix { prefix } | Command::ForgetPrefix { prefix } => name(Keys::Prefix(prefix)),
+            Command::Transaction(transaction) => {
+                for operation in transaction.operations() {
+                    if !matches!(operation, Operation::Get { .. }) {
+                        name(Keys::One(operation.key()));
+                    }
+                }
+            }
+            Command::Expire { keys } | Command::ExpireLeases { keys } => {
+                for (key, _) in keys {
+                    name(Keys::One(key));
+                }
+            }
+            Command::Renew(renewal) => name(renewal.keys()),
+            Command::Acquire(acquisition) => self.name_grant(acquisition, name),
+            Command::Leave { seq, .. } => {
+                if let Some(grant) = self.lines.grant_to(WriteId { seq: *seq, ..id }) {
+                    name(Keys::One(&grant.key));
+                }
+            }
+            Command::Tick
+            | Command::Token(_)
+            | Command::Upgrade
+            | Command::DropWaiters { .. }
+            | Command::KeepVersions { .. }
+            | Command::LimitVersions(_) => {}
+        }
+    }
+
+    /// The work of applying a command to the present state, beyond that for any entry. It is an estimate, in
+    /// the bytes of [`APPLY_BYTES_PER_TURN_MAX`].
+    pub(crate) fn work_of(&self, command: &Command) -> usize {
+        let value_len = |key: &str| self.items.get(key).map_or(0, |item| item.value.len());
+        let work = match command {
+            Command::Append { key, .. } => value_len(key),
+            Command::DeletePrefix { prefix } => {
+                self.items.count_with_prefix(prefix).saturating_mul(APPLY_BYTES_PER_CHANGED_KEY)
+            }
+            Command::ForgetPrefix { prefix } => {
+                let keys =
+                    self.items.count_with_prefix(prefix) + self.versions.count_keys_with_prefix(prefix);
+                // Earlier entries may add versions, and each repetition searches all of them again.
+                keys.saturating_mul(APPLY_BYTES_PER_CHANGED_KEY).max(APPLY_BYTES_PER_TURN_MAX)
+            }
+            Command::Transaction(transaction) => {
+                let works = transaction.operations().map(|operation| match operation {
+                    Operation::Get { key } => value_len(key),
+                    _ => APPLY_BYTES_PER_CHANGED_KEY,
+                });
+                works.fold(0, usize::saturating_add)
+            }
+            Command::Renew(renewal) => {
+                let keys = self.keys_scanned_by(&renewal.target);
+                // The usual renewal needs no entry.
+                if keys <= RENEWED_KEYS_MAX { 0 } else { keys * APPLY_BYTES_PER_SCANNED_KEY }
+            }
+            _ => 0,
+        };
+        work.saturating_add(command.value_len())
+    }
+
+    /// How many keys a renewal looks at.
+    pub(crate) fn keys_scanned_by(&self, target: &RenewalTarget) -> usize {
+        let RenewalTarget::Prefix { prefix } = target else { return 1 };
+        self.items.count_with_prefix(prefix).clamp(1, RENEWED_PREFIX_KEYS_MAX)
+    }
+}

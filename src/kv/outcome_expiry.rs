@@ -1,0 +1,50 @@
+//! Stored outcomes that expire early, because a node lacks the memory for them.
+//!
+//! The leader chooses them, and names them in a [`Command::Expire`](crate::kv::command::Command::Expire): each by
+//! its idempotency key, and by its revision plus 2^62. No key has such a revision.
+
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+
+use crate::kv::command::IS_OUTCOME;
+use crate::kv::idempotency::Record;
+use crate::kv::store::Store;
+use crate::raft::types::Index;
+use crate::util::fair_queue::ClientId;
+
+/// Bytes of memory that a record needs besides those that it has in a snapshot.
+const RECORD_OVERHEAD_BYTES: u64 = 192;
+
+fn memory_bytes(record: &Record) -> u64 {
+    RECORD_OVERHEAD_BYTES + record.bytes()
+}
+
+impl Store {
+    /// The approximate memory of the stored outcomes, in bytes.
+    pub(crate) fn outcomes_bytes(&self) -> u64 {
+        self.idempotency.bytes + RECORD_OVERHEAD_BYTES * self.idempotency.records.len() as u64
+    }
+
+    /// Up to `max` outcomes that must expire so that `bytes_max` are left. Each is the oldest of the client that
+    /// holds most, so a client cannot make the retries of a more modest one take effect twice.
+    pub(crate) fn surplus_outcomes(&self, bytes_max: u64, max: usize) -> Vec<(String, Index)> {
+        let mut by_client: BTreeMap<ClientId, VecDeque<&Record>> = BTreeMap::new();
+        for record in &self.idempotency.records {
+            by_client.entry(record.client).or_default().push_back(record);
+        }
+        let mut holders = BinaryHeap::new();
+        for (client, records) in &by_client {
+            holders.push((records.iter().copied().map(memory_bytes).sum::<u64>(), *client));
+        }
+
+        let mut bytes = self.outcomes_bytes();
+        let mut surplus = Vec::new();
+        while bytes > bytes_max && surplus.len() < max {
+            let (held, client) = holders.pop().expect("some client holds these bytes");
+            let oldest = by_client.get_mut(&client).and_then(VecDeque::pop_front).expect("it holds a record");
+            bytes -= memory_bytes(oldest);
+            holders.push((held - memory_bytes(oldest), client));
+            surplus.push((oldest.key.to_string(), Index(IS_OUTCOME + oldest.revision.0)));
+        }
+        surplus
+    }
+}

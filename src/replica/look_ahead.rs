@@ -1,0 +1,67 @@
+//! Lets reads and renewals go on while the state machine is stalled, for example by the deletion of a million keys.
+//!
+//! The node reads the committed entries that it has not applied yet, and notes the keys that they may change. Any
+//! other key is now what it will be after these entries. So a request for such a key is answered at once, with the
+//! revision of the last of them.
+//!
+//! Answers are checked against the applied tokens. So the node does not look beyond a change of the tokens.
+
+use crate::kv::command::Command;
+use crate::kv::key_marks::{KeyMarks, Keys};
+use crate::limits::APPLY_BYTES_PER_TURN_MAX;
+use crate::raft::entry::EntryKind;
+use crate::raft::storage::{NodeStorage, StorageError};
+use crate::raft::types::Index;
+use crate::replica::applying::{APPLY_BYTES_PER_ENTRY_MIN, decode_committed};
+use crate::replica::replica::Replica;
+
+/// The node looks no further once the names of the changed keys need this many bytes of memory.
+const CHANGED_BYTES_MAX: usize = 1 << 20;
+
+/// What is known of the entries after the applied one. It is dropped when the next entry is applied.
+#[derive(Debug)]
+pub(super) struct LookAhead {
+    /// The last entry that was looked at.
+    pub(super) index: Index,
+    changed: KeyMarks,
+}
+
+impl LookAhead {
+    /// Whether these keys are now what they are at [`LookAhead::index`].
+    pub(super) fn is_unchanged(&self, keys: Keys<'_>) -> bool {
+        !self.changed.has_any_of(keys)
+    }
+}
+
+impl<S: NodeStorage> Replica<S> {
+    /// Looks at further entries, within the budget of a turn. Call it while the state machine is stalled.
+    pub(super) fn look_further_ahead(&mut self) -> Result<(), StorageError> {
+        let applied = self.store.applied_index();
+        let ahead = self.look_ahead.get_or_insert_with(|| {
+            let mut changed = KeyMarks::default();
+            self.store.name_grants(|keys| changed.mark(keys, applied));
+            LookAhead { index: applied, changed }
+        });
+
+        let mut bytes = 0;
+        while ahead.index < self.raft.commit_index() && bytes < APPLY_BYTES_PER_TURN_MAX {
+            // The first entry may be partly applied, so it must be known in any case.
+            if ahead.index > applied && ahead.changed.bytes() > CHANGED_BYTES_MAX {
+                break;
+            }
+            let index = ahead.index.next();
+            let entry = self.raft.storage().entry(index)?;
+            if entry.kind() == EntryKind::Command {
+                let payload = decode_committed(entry)?;
+                if matches!(payload.write.command, Command::Token(_)) {
+                    break;
+                }
+                self.store
+                    .name_changes(payload.id, &payload.write.command, |keys| ahead.changed.mark(keys, index));
+            }
+            bytes += entry.bytes().len().max(APPLY_BYTES_PER_ENTRY_MIN);
+            ahead.index = index;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,98 @@
+//! Keeps what the replica holds besides keys within its shares of memory. `limits/memory.rs` has the table.
+
+use crate::kv::command::OUTCOME_EXPIRY_LEVEL;
+use crate::limits::memory::{Share, Shares};
+use crate::limits::{APPEND_ENTRIES_BYTES_MAX, WRITES_IN_FLIGHT_BYTES_MAX};
+use crate::raft::storage::NodeStorage;
+use crate::replica::replica::Replica;
+use crate::util::time::Millis;
+
+/// The memory that stored outcomes have on a full node, in bytes.
+fn reserved_for_outcomes(data_bytes_max: u64) -> u64 {
+    Shares::new(data_bytes_max, data_bytes_max).bytes(Share::Outcomes) as u64
+}
+
+impl<S: NodeStorage> Replica<S> {
+    /// The memory that keys, waiters and versions use on this node, in bytes.
+    fn data_bytes(&self) -> u64 {
+        self.store.total_memory_bytes() - self.store.lease_bytes()
+    }
+
+    /// The shares of a node that has this much memory for data. Stored outcomes and the snapshot borrow free
+    /// memory first, because retries and writes depend on them.
+    pub(super) fn shares_of(&self, data_bytes_max: u64) -> Shares {
+        let borrowed = self.store.outcomes_bytes().saturating_sub(reserved_for_outcomes(data_bytes_max));
+        Shares::new(data_bytes_max, self.data_bytes() + borrowed + self.store.snapshot_saved_bytes())
+    }
+
+    fn data_bytes_max(&self) -> u64 {
+        self.memory.map_or(u64::MAX, |memory| memory.data_bytes_max)
+    }
+
+    /// Computes this node's shares again, and passes them on. Call it when the limit or the state has changed.
+    pub(super) fn update_shares(&mut self) {
+        self.shares = self.shares_of(self.data_bytes_max());
+        self.store.limit_scans(self.shares.bytes(Share::Scans) as u64);
+
+        let for_writes = self.shares.bytes(Share::Writes);
+        let members = self.raft.configuration().members().len().max(1);
+        self.raft.in_flight_bytes_max = (for_writes / members).max(APPEND_ENTRIES_BYTES_MAX);
+        self.raft.storage_mut().limit_queue(for_writes);
+    }
+
+    /// The memory for the connections of clients, in bytes. They also get what other shares do not use now,
+    /// because closing a connection frees its memory at once.
+    pub(crate) fn connections_bytes_max(&self) -> usize {
+        let unused = |share: Share, used: u64| (self.shares.bytes(share) as u64).saturating_sub(used);
+        let lent = unused(Share::Changes, self.history.bytes() as u64)
+            + unused(Share::Outcomes, self.store.outcomes_bytes())
+            + unused(Share::Snapshot, self.store.snapshot_saved_bytes())
+            + unused(Share::Scans, self.store.scans_bytes());
+        self.shares.bytes(Share::Connections).saturating_add(usize::try_from(lent).unwrap_or(usize::MAX))
+    }
+
+    /// How much work the large writes of this node may have in progress, in bytes. 0: none may start now.
+    pub(crate) fn write_window_bytes(&self) -> usize {
+        if !self.store.is_settled()
+            || self.snapshot_share_used() > self.shares.bytes(Share::Snapshot) as u64 / 2
+        {
+            return 0;
+        }
+
+        // Each write reaches the voter with the least memory, whose limit is in the log when it matters.
+        let lowest =
+            self.store.versions().limits().memory_bytes.unwrap_or(u64::MAX).min(self.data_bytes_max());
+        let members = self.raft.configuration().members().len().max(1);
+        // That voter holds the writes of all members, and each about twice.
+        let window = self.shares_of(lowest).bytes(Share::Writes) / members / 2;
+        window.min(WRITES_IN_FLIGHT_BYTES_MAX / 2)
+    }
+
+    /// The bytes of the large writes that go on without their client.
+    pub(crate) fn abandoned_write_bytes(&self) -> usize {
+        self.writes.abandoned_bytes()
+    }
+
+    /// Whether no further entry may be applied until the snapshot in progress has written some old values.
+    pub(super) fn waits_for_snapshot(&self) -> bool {
+        self.store.is_settled() && self.snapshot_share_used() > self.shares.bytes(Share::Snapshot) as u64
+    }
+
+    /// The bytes of the snapshot's old values that do not fit into free memory. Those of deleted keys do.
+    fn snapshot_share_used(&self) -> u64 {
+        let free_bytes = self.data_bytes_max().saturating_sub(self.data_bytes());
+        self.store.snapshot_saved_bytes().saturating_sub(free_bytes)
+    }
+
+    /// On the leader: the memory that the live voters have for stored outcomes, if these need more.
+    pub(super) fn exceeded_outcomes_limit(&self, now: Millis) -> Option<u64> {
+        let used = self.store.outcomes_bytes();
+        // Most turns end here: any node has room for that.
+        if used <= reserved_for_outcomes(0) || self.level() < OUTCOME_EXPIRY_LEVEL {
+            return None;
+        }
+        let lowest = self.data_limits(now).map(|(_, limit)| limit).min()?;
+        let limit = reserved_for_outcomes(lowest).saturating_add(lowest.saturating_sub(self.data_bytes()));
+        if used > limit { Some(limit) } else { None }
+    }
+}

@@ -1,0 +1,141 @@
+//! Makes large writes take turns.
+//!
+//! Every read and renewal waits for the entries before it, and every node holds copies of them. So the large
+//! writes in progress may have only a few turns of work together: the *window*. The others wait here, before they
+//! get a place in the log, and clients start them in turn. Small writes never wait here. The number of
+//! connections and of pipelined requests bounds those.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::api::action::{Action, Submission};
+use crate::limits::SMALL_WRITE_BYTES_MAX;
+use crate::replica::io::{NodeStorage, NotApplied, Outcome, Request, Ticket};
+use crate::server::node::Node;
+use crate::util::fair_queue::{ClientId, FairQueue};
+use crate::util::time::Millis;
+
+/// The large writes of a node. At most one of each connection waits.
+#[derive(Debug, Default)]
+pub(super) struct LargeWrites {
+    waiting: BTreeMap<Ticket, WaitingWrite>,
+    queue: FairQueue<Ticket>,
+    by_deadline: BTreeSet<(Millis, Ticket)>,
+    /// The work of each write in progress, in bytes.
+    running: BTreeMap<Ticket, usize>,
+    running_bytes: usize,
+}
+
+#[derive(Debug)]
+struct WaitingWrite {
+    client: ClientId,
+    since: Millis,
+    deadline: Millis,
+    submission: Submission,
+}
+
+impl LargeWrites {
+    pub(super) fn is_waiting(&self, ticket: Ticket) -> bool {
+        self.waiting.contains_key(&ticket)
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Millis> {
+        self.by_deadline.first().map(|(deadline, _)| *deadline)
+    }
+
+    /// Drops the write of a client that has gone, if it waits.
+    pub(super) fn cancel(&mut self, ticket: Ticket) {
+        self.remove(ticket);
+    }
+
+    fn remove(&mut self, ticket: Ticket) -> Option<WaitingWrite> {
+        let write = self.waiting.remove(&ticket)?;
+        self.queue.remove(write.client, &ticket);
+        self.by_deadline.remove(&(write.deadline, ticket));
+        Some(write)
+    }
+
+    fn start(&mut self, ticket: Ticket, work: usize) {
+        self.running.insert(ticket, work);
+        self.running_bytes = self.running_bytes.saturating_add(work);
+    }
+}
+
+impl<S: NodeStorage> Node<S> {
+    /// Admits a request, unless it is a large write that must wait. Then so do the later requests of
+    /// its connection.
+    pub(super) fn admit_or_queue(&mut self, ticket: Ticket, action: Action) {
+        let Action::Submit(submission) = action else { return self.admit(ticket, action) };
+        let work = self.work_of(&submission);
+        if work <= SMALL_WRITE_BYTES_MAX {
+            return self.admit(ticket, Action::Submit(submission));
+        }
+        if self.large_writes.queue.is_empty() && self.is_window_open() {
+            self.large_writes.start(ticket, work);
+            return self.admit(ticket, Action::Submit(submission));
+        }
+
+        let pending = &self.clients.waiting[&ticket];
+        let client = pending.client_id;
+        let deadline = self.deadline(submission.timeout_ms, pending.standstill_ms);
+        self.clients.set_held(ticket, true);
+        self.large_writes.queue.push(client, ticket);
+        self.large_writes.by_deadline.insert((deadline, ticket));
+        self.large_writes
+            .waiting
+            .insert(ticket, WaitingWrite { client, since: self.now, deadline, submission });
+    }
+
+    fn work_of(&self, submission: &Submission) -> usize {
+        let Request::Write(write) = &submission.request else { return 0 };
+        self.replica.store().work_of(&write.command)
+    }
+
+    fn is_window_open(&self) -> bool {
+        // A write stays in progress after its client has gone.
+        let abandoned_bytes = self.replica.abandoned_write_bytes();
+        self.large_writes.running_bytes.saturating_add(abandoned_bytes) < self.replica.write_window_bytes()
+    }
+
+    /// Whether [`Node::advance_large_writes`] would start a write.
+    pub(super) fn may_start_large_write(&self) -> bool {
+        !self.large_writes.queue.is_empty() && self.is_window_open()
+    }
+
+    /// Refuses the writes that have waited for their whole timeout, and starts those that fit into the window.
+    pub(super) fn advance_large_writes(&mut self) {
+        while let Some(&(deadline, ticket)) = self.large_writes.by_deadline.first()
+            && deadline <= self.now
+        {
+            let Some(Submission { request, delivery, .. }) = self.end_waiting(ticket) else { continue };
+            let has_leader = self.replica.raft().leader().is_some();
+            let reason = if has_leader { NotApplied::Overloaded } else { NotApplied::NoLeader };
+            self.clients.expect_reply(ticket, delivery);
+            self.answer_at_once(ticket, request, Outcome::NotApplied(reason));
+        }
+
+        while self.may_start_large_write() {
+            let ticket = self.large_writes.queue.pop().expect("a write waits");
+            let Some(submission) = self.end_waiting(ticket) else { continue };
+            self.large_writes.start(ticket, self.work_of(&submission));
+            self.admit(ticket, Action::Submit(submission));
+        }
+    }
+
+    /// Gives the window back that the writes had which are answered, or wait in line.
+    pub(super) fn release_window(&mut self) {
+        let writes = &mut self.large_writes;
+        writes.running.retain(|ticket, _| {
+            self.clients.waiting.contains_key(ticket) && !self.replica.is_in_line(*ticket)
+        });
+        writes.running_bytes = writes.running.values().fold(0, |sum, work| sum.saturating_add(*work));
+    }
+
+    /// Takes a write out of the queue. `None` if its connection has closed in this turn.
+    fn end_waiting(&mut self, ticket: Ticket) -> Option<Submission> {
+        let write = self.large_writes.remove(ticket)?;
+        self.clients.set_held(ticket, false);
+        // The time in the queue counts towards the request's timeout.
+        self.clients.waiting.get_mut(&ticket)?.standstill_ms += self.now - write.since;
+        Some(write.submission)
+    }
+}

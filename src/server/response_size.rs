@@ -1,0 +1,86 @@
+//! Finds memory for a large response before it is built. One transaction can read more than a small node has free.
+
+use crate::api::failure::not_applied;
+use crate::http::json::value_len;
+use crate::http::problem::Problem;
+use crate::http::status::Status;
+use crate::kv::command::{Command, Operation};
+use crate::limits::TRANSACTION_READ_BYTES_MAX;
+use crate::replica::io::{Applied, NodeStorage, NotApplied, OperationResult, Outcome, Request, Ticket};
+use crate::server::node::Node;
+use crate::watch::Outlets;
+
+/// A response with fewer bytes of values is built in any case. The budgets of a turn bound those.
+const LARGE_BYTES_MIN: usize = 256 << 10;
+
+/// The values that the response to this outcome copies.
+fn values_of(outcome: &Outcome) -> Vec<&[u8]> {
+    match outcome {
+        Outcome::Applied(Applied::Transaction(transaction)) => {
+            let values = transaction.results.iter().filter_map(|result| match result {
+                OperationResult::Got { found: Some((_, value)), .. } => Some(&**value),
+                _ => None,
+            });
+            values.collect()
+        }
+        Outcome::Page(page) if page.bytes() >= LARGE_BYTES_MIN => {
+            page.iter().filter_map(|listed| listed.value).collect()
+        }
+        Outcome::Waiters(waiters) => waiters.iter().map(|waiter| &*waiter.value).collect(),
+        Outcome::Lines(page) => {
+            page.lines.iter().flat_map(|(_, waiters)| waiters).map(|waiter| &*waiter.value).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+impl<S: NodeStorage> Node<S> {
+    /// Whether there is memory for what a transaction would read now. If not, it is better not to run it.
+    pub(super) fn has_room_for_reads(&self, ticket: Ticket, request: &Request) -> bool {
+        let Request::Write(write) = request else { return true };
+        let Command::Transaction(transaction) = &write.command else { return true };
+        [&transaction.then[..], transaction.otherwise.as_deref().unwrap_or_default()].into_iter().all(
+            |branch| {
+                let reads = branch.iter().filter(|operation| matches!(operation, Operation::Get { .. }));
+                let items: Vec<_> = reads.filter_map(|read| self.replica.store().get(read.key())).collect();
+                let values: Vec<&[u8]> = items.iter().map(|item| &*item.value).collect();
+                let bytes = values.iter().fold(0, |sum, value| value.len().saturating_add(sum));
+                // The state machine refuses a transaction that reads too much, and says why.
+                bytes > TRANSACTION_READ_BYTES_MAX
+                    || self.clients.could_hold(ticket, self.bytes_to_find(&values))
+            },
+        )
+    }
+
+    /// Frees memory for the response to this outcome, at the cost of clients that hold more.
+    pub(super) fn make_room_for(&mut self, ticket: Ticket, outcome: &Outcome) -> Result<(), Problem> {
+        let bytes = self.bytes_to_find(&values_of(outcome));
+        if bytes == 0 {
+            return Ok(());
+        }
+        if self.clients.could_hold(ticket, bytes) {
+            self.clients.make_room(self.now, ticket, bytes);
+            return Ok(());
+        }
+
+        if matches!(outcome, Outcome::Applied(_)) {
+            let detail = "this node has no memory for the values that the transaction has read, so its outcome is \
+                          not shown: it may have taken effect; repeat it with the same Idempotency-Key, or read \
+                          the keys before you repeat it";
+            return Err(Problem::new(Status::GATEWAY_TIMEOUT, "outcome-unknown", detail));
+        }
+        Err(not_applied(NotApplied::Overloaded))
+    }
+
+    /// The size of these values as JSON, or 0 if they certainly fit.
+    fn bytes_to_find(&self, values: &[&[u8]]) -> usize {
+        /// JSON needs at most this many bytes for one of a large value.
+        const ESCAPED_BYTES_MAX: usize = 3;
+
+        let bytes: usize = values.iter().map(|value| value.len()).sum();
+        if bytes < LARGE_BYTES_MIN || ESCAPED_BYTES_MAX * bytes <= self.clients.spare_bytes() {
+            return 0;
+        }
+        values.iter().copied().map(value_len).sum()
+    }
+}

@@ -1,0 +1,202 @@
+//! What happens when a client uses up something that all clients share.
+
+use keva::replica::io::MemoryUse;
+use serde_json::json;
+
+use super::table::limit;
+use super::{KEY, KEYS, MIB, TXN, puts, transaction, world};
+use crate::whole_nodes::{Pipe, TURN_MS, World, with_token};
+
+/// A world whose nodes have the smallest shares, and this much memory for keys.
+fn small_world(data_bytes_max: usize) -> World {
+    let mut world = world();
+    let data_bytes_max = data_bytes_max as u64;
+    limit(&mut world, MemoryUse { process_bytes: 0, process_bytes_max: 16 << 20, data_bytes_max });
+    world.run(1_000);
+    world
+}
+
+fn keys_bytes(world: &World) -> usize {
+    world.nodes[world.leader()].replica.store().memory_bytes() as usize
+}
+
+#[test]
+fn large_waiters_leave_room_in_the_lines() {
+    let mut world = world();
+    world.must("greedy", &format!("PUT {KEY}g/box"), "v");
+    let join = with_token("greedy", &format!("PUT {KEY}g/box?if_absent&wait=5m"), &"v".repeat(1_047_800));
+    let waiters = [0, 1, 2, 0].map(|node| world.open(node, &join));
+    world.run(500);
+
+    world.must("modest", &format!("PUT {KEY}m/lock?ttl=1s"), "v");
+    world.must("modest", &format!("PUT {KEY}m/lock?if_absent&wait=5s"), "v");
+    assert_eq!(waiters.iter().filter(|pipe| pipe.output().contains("line-full")).count(), 1);
+    world.must("greedy", &format!("PUT {KEY}g/free?if_absent&wait=5s"), &"v".repeat(MIB));
+}
+
+/// In the second case, the nodes cannot look beyond a change of the tokens, so the renewals wait.
+#[test]
+fn a_key_that_is_renewed_in_time_outlasts_a_long_deletion() {
+    for changes_tokens in [false, true] {
+        let mut world = world();
+        world.must("greedy", TXN, &puts("g/", 1_000, "v"));
+        let renewal = with_token("modest", &format!("POST {KEY}m/lock?renew&ttl=150ms"), "");
+        world.must("modest", &format!("PUT {KEY}m/lock?ttl=1s"), "v");
+        let mut renewals = vec![world.connect(world.troubled, &renewal)];
+
+        let deletion = world.begin("greedy", &format!("DELETE {KEYS}?prefix=g/"), "");
+        if changes_tokens {
+            world.run(TURN_MS);
+            world.begin(&world.root.clone(), "DELETE /v1/access/greedy", "");
+        }
+        while deletion.statuses().is_empty() {
+            renewals.push(world.connect(world.troubled, &renewal));
+        }
+        renewals.push(world.connect(world.troubled, &renewal));
+        assert!(renewals.len() > 6, "the deletion outlasts the TTL");
+        assert!(renewals.iter().all(|pipe| pipe.statuses() == [200]), "{changes_tokens}");
+        world.run(500);
+        assert_eq!(world.call("modest", &format!("GET {KEY}m/lock"), "").statuses(), [204]);
+    }
+}
+
+#[test]
+fn only_unaffected_reads_pass_a_long_deletion() {
+    let mut world = world();
+    world.must("greedy", TXN, &puts("g/k/", 1_000, "v"));
+    world.must("modest", TXN, &puts("m/", 2, "old"));
+    world.begin("greedy", &format!("PUT {KEY}g/slot?slots=1&wait=1m"), "granted");
+    world.run(50);
+    world.begin("greedy", &format!("DELETE {KEYS}?prefix=g/k/"), "");
+    world.begin("modest", &format!("PUT {KEY}m/1"), "new");
+    world.run(50);
+
+    let root = world.root.clone();
+    let [same, written, deleted, granted] =
+        ["m/0", "m/1", "g/k/999", "g/slot"].map(|key| world.begin(&root, &format!("GET {KEY}{key}"), ""));
+    world.run(50);
+    assert!(same.output().ends_with("old"));
+    world.run(500);
+    assert!(written.output().ends_with("new") && granted.output().ends_with("granted"));
+    assert_eq!(deleted.statuses(), [204]);
+}
+
+#[test]
+fn slow_listings_keep_no_more_than_their_share() {
+    let mut world = small_world(2 * MIB);
+    for batch in 0..3 {
+        world.must("greedy", TXN, &puts(&format!("g/{batch:0200}"), 1_000, &"v".repeat(170)));
+    }
+    for _ in 0..20 {
+        world.begin("greedy", &format!("GET {KEYS}?prefix=g/&limit=all&values"), "").state().is_full = true;
+    }
+    world.run(100);
+    let heap = allocation_counter::measure(|| world.must("greedy", &format!("DELETE {KEYS}?prefix=g/"), ""));
+    assert!(heap.bytes_max < 6 << 20, "{heap:?}");
+}
+
+#[test]
+fn first_renewals_need_almost_no_memory() {
+    let mut world = world();
+    let keys = (0..250).map(|number| json!({"put": format!("g/{number:0500}"), "value": "", "ttl": "1h"}));
+    world.must("greedy", TXN, &transaction(keys));
+    let heap = allocation_counter::measure(|| {
+        world.must("greedy", &format!("POST {KEYS}?prefix=g/&renew&ttl=1h"), "")
+    });
+    // Each node still has the list of the keys that its last entry has renewed.
+    let freed = allocation_counter::measure(|| world.must("greedy", &format!("DELETE {KEY}g/none"), ""));
+    let bytes = heap.bytes_current + freed.bytes_current;
+    assert!(bytes < 250 * 300, "{bytes} bytes");
+}
+
+/// Each transaction replaces a value by many keys of the same total size.
+#[test]
+fn writes_that_make_no_value_longer_cannot_pass_the_limit() {
+    let mut world = small_world(MIB / 4);
+    for number in 0..20 {
+        world.must("greedy", &format!("PUT {KEY}g/{number}"), &"v".repeat(10_000));
+    }
+    for number in 0..20 {
+        let keys = (0..500).map(|key| json!({"put": format!("g/{number}/{key}"), "value": ""}));
+        world.call("greedy", TXN, &transaction(keys.chain([json!({"delete": format!("g/{number}")})])));
+    }
+    assert!(keys_bytes(&world) < 600_000, "{}", keys_bytes(&world));
+
+    let before = keys_bytes(&world);
+    let moves = ["g/a", "g/b", "g/c"].map(|key| {
+        let operations = [json!({"delete": "g/19"}), json!({"put": key, "value": "v".repeat(10_000)})];
+        world.begin("greedy", TXN, &transaction(operations.into_iter()))
+    });
+    world.await_answers(&moves, 1_000);
+    assert_eq!(moves.each_ref().map(Pipe::statuses).concat(), [200, 507, 507]);
+    assert!(keys_bytes(&world) <= before);
+}
+
+#[test]
+fn the_outcomes_of_the_client_that_holds_most_expire_first() {
+    let mut world = small_world(MIB / 4);
+    let named = |world: &mut World, token: &str, name: &str, line: &str, body: &str| {
+        let request =
+            with_token(token, line, body).replacen("\r\n", &format!("\r\nIdempotency-Key: {name}\r\n"), 1);
+        assert_eq!(world.connect(world.troubled, &request).statuses(), [200]);
+    };
+    named(&mut world, "modest", "modest", &format!("PUT {KEY}m/x"), "v");
+    let deletions = transaction((0..100).map(|number| json!({"delete": format!("g/{number:01000}")})));
+    for number in 0..20 {
+        named(&mut world, "greedy", &number.to_string(), TXN, &deletions);
+    }
+
+    for node in &world.nodes {
+        let store = node.replica.store();
+        assert_eq!(["modest", "0", "19"].map(|name| store.remembers(name)), [true, false, true]);
+        assert!(store.snapshot_bytes() < MIB as u64);
+    }
+}
+
+#[test]
+fn many_large_writes_wait_for_memory_and_all_succeed() {
+    let mut world = small_world(2 * MIB);
+    let value = "v".repeat(MIB / 2);
+    let writes: Vec<Pipe> =
+        (0..40).map(|_| world.begin("greedy", &format!("PUT {KEY}g/x"), &value)).collect();
+    let heap = allocation_counter::measure(|| world.run(2 * TURN_MS));
+    assert!(heap.bytes_max < 5 << 20, "{heap:?}");
+    world.await_answers(&writes, 5_000);
+    assert_eq!(Vec::from_iter(writes.iter().flat_map(Pipe::statuses)), [200; 40]);
+}
+
+#[test]
+fn the_client_that_holds_most_loses_connections_and_not_the_one_with_the_largest() {
+    let mut world = small_world(2 * MIB);
+    world.must("modest", &format!("PUT {KEY}m/x"), &"v".repeat(MIB / 2));
+    world.must("greedy", &format!("PUT {KEY}g/x"), &"v".repeat(MIB / 8));
+    let mut unread = |token: &str| {
+        let pipe = world.begin(token, &format!("GET {KEYS}?prefix={}/&values", &token[..1]), "");
+        pipe.state().is_full = true;
+        pipe
+    };
+    let modest = unread("modest");
+    let greedy: Vec<Pipe> = (0..50).map(|_| unread("greedy")).collect();
+    world.run(200);
+    assert!(modest.is_open());
+    assert!((10..35).contains(&greedy.iter().filter(|pipe| pipe.is_open()).count()));
+}
+
+/// The nodes cannot confirm their tokens during the deletion, so the renewal waits at its node.
+#[test]
+fn a_key_that_is_renewed_once_outlasts_a_stall_of_its_node() {
+    let mut world = world();
+    world.must("greedy", TXN, &puts("g/", 1_000, "v"));
+    let renewal = with_token("modest", &format!("POST {KEY}m/lock?renew&ttl=7s"), "");
+    world.must("modest", &format!("PUT {KEY}m/lock?ttl=1s"), "v");
+    world.connect(world.troubled, &renewal);
+    world.run(6_750);
+
+    world.begin("greedy", &format!("DELETE {KEYS}?prefix=g/"), "");
+    world.run(30);
+    world.begin(&world.root.clone(), "DELETE /v1/access/greedy", "");
+    world.run(50);
+    let renewed = world.open(world.troubled, &renewal);
+    world.run(1_000);
+    assert_eq!(renewed.statuses(), [200]);
+}
