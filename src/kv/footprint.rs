@@ -1,13 +1,11 @@
 //! What is known of a command before it is applied: the keys that it may change, and its work.
 
-use crate::kv::command::{Acquisition, Command, Operation, RenewalTarget};
+use crate::kv::command::{Acquisition, Command, Operation, RenewalTarget, Transaction};
+use crate::kv::item::Item;
 use crate::kv::key_marks::Keys;
 use crate::kv::session::WriteId;
 use crate::kv::store::Store;
-use crate::limits::{
-    APPLY_BYTES_PER_CHANGED_KEY, APPLY_BYTES_PER_SCANNED_KEY, APPLY_BYTES_PER_TURN_MAX, RENEWED_KEYS_MAX,
-    RENEWED_PREFIX_KEYS_MAX,
-};
+use crate::limits::{APPLY_BYTES_PER_CHANGED_KEY, APPLY_BYTES_PER_TURN_MAX, RENEWED_PREFIX_KEYS_MAX};
 
 impl Store {
     /// Names the keys that the present waiters may be granted.
@@ -91,14 +89,26 @@ impl Store {
                 });
                 works.fold(0, usize::saturating_add)
             }
-            Command::Renew(renewal) => {
-                let keys = self.keys_scanned_by(&renewal.target);
-                // The usual renewal needs no entry.
-                if keys <= RENEWED_KEYS_MAX { 0 } else { keys * APPLY_BYTES_PER_SCANNED_KEY }
-            }
+            // The usual renewal needs no entry, and the leader lets clients take turns with the others.
+            Command::Renew(_) => return 0,
             _ => 0,
         };
         work.saturating_add(command.value_len())
+    }
+
+    /// The present items that a transaction would read now.
+    pub(crate) fn reads_of(&self, transaction: &Transaction) -> Vec<Item> {
+        let is_read = |operation: &&Operation| matches!(operation, Operation::Get { .. });
+        if !transaction.operations().any(|operation| is_read(&operation)) {
+            return Vec::new();
+        }
+        let holds = transaction
+            .conditions
+            .iter()
+            .all(|(key, requirement)| requirement.holds(self.items.get(key).as_ref()));
+        let branch =
+            if holds { &transaction.then } else { transaction.otherwise.as_deref().unwrap_or_default() };
+        branch.iter().filter(is_read).filter_map(|read| self.items.get(read.key())).collect()
     }
 
     /// How many keys a renewal looks at.

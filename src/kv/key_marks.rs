@@ -41,6 +41,18 @@ impl KeyMarks {
         self.bytes
     }
 
+    /// Replaces the longest names by their beginnings, until the marks need at most `bytes_max`. They then hold for
+    /// more keys, and all have this revision.
+    pub(crate) fn coarsen(&mut self, bytes_max: usize, revision: Index) {
+        while self.bytes > bytes_max.max(MARK_OVERHEAD_BYTES) {
+            let KeyMarks { keys, prefixes, .. } = std::mem::take(self);
+            let longest = keys.keys().chain(prefixes.keys()).map(|name| name.len()).max().unwrap_or(0);
+            for name in keys.keys().chain(prefixes.keys()) {
+                self.mark(Keys::Prefix(&name[..name.floor_char_boundary(longest * 3 / 4)]), revision);
+            }
+        }
+    }
+
     /// The highest revision of the marks that hold for this key.
     pub(crate) fn latest(&self, key: &str) -> Option<Index> {
         let mut latest = self.keys.get(key).copied();
@@ -99,6 +111,8 @@ mod tests {
             assert_eq!(marks.latest(&key), latest);
             let has_below = list.iter().any(|(name, _)| name.starts_with(&key));
             assert_eq!(marks.has_any_of(Keys::Prefix(&key)), latest.is_some() || has_below);
+            marks.coarsen(marks.bytes() / 2, Index(9));
+            assert!(marks.latest(&key) >= latest);
         }
     }
 }

@@ -25,7 +25,8 @@ impl Store {
     }
 
     /// Up to `max` outcomes that must expire so that `bytes_max` are left. Each is the oldest of the client that
-    /// holds most, so a client cannot make the retries of a more modest one take effect twice.
+    /// holds most, so a client cannot make the retries of a more modest one take effect twice. The outcomes
+    /// that this node has loaded from a snapshot count as those of one client.
     pub(crate) fn surplus_outcomes(&self, bytes_max: u64, max: usize) -> Vec<(String, Index)> {
         let mut by_client: BTreeMap<ClientId, VecDeque<&Record>> = BTreeMap::new();
         for record in &self.idempotency.records {

@@ -52,6 +52,8 @@ pub(crate) struct Leadership {
     pub(super) expiring_outcomes: Index,
     /// Above the overdraft: the last entry that may use memory which it frees elsewhere.
     pub(super) trading: Index,
+    /// The next write of this node had to wait, so it comes before the next forwarded one.
+    pub(super) is_own_write_first: bool,
     /// The acquisitions that are proposed and not applied yet, with the memory that each needs as a waiter.
     pub(super) joining: InFlight,
     /// An entry with a time of this term is applied. Only then may the leader renew keys in memory: later

@@ -15,7 +15,7 @@ use crate::raft::types::Index;
 use crate::replica::applying::{APPLY_BYTES_PER_ENTRY_MIN, decode_committed};
 use crate::replica::replica::Replica;
 
-/// The node looks no further once the names of the changed keys need this many bytes of memory.
+/// Above this many bytes of memory, prefixes stand for the names of the changed keys.
 const CHANGED_BYTES_MAX: usize = 1 << 20;
 
 /// What is known of the entries after the applied one. It is dropped when the next entry is applied.
@@ -45,9 +45,8 @@ impl<S: NodeStorage> Replica<S> {
 
         let mut bytes = 0;
         while ahead.index < self.raft.commit_index() && bytes < APPLY_BYTES_PER_TURN_MAX {
-            // The first entry may be partly applied, so it must be known in any case.
-            if ahead.index > applied && ahead.changed.bytes() > CHANGED_BYTES_MAX {
-                break;
+            if ahead.changed.bytes() > CHANGED_BYTES_MAX {
+                ahead.changed.coarsen(CHANGED_BYTES_MAX / 2, ahead.index);
             }
             let index = ahead.index.next();
             let entry = self.raft.storage().entry(index)?;

@@ -45,6 +45,7 @@ mod shares;
 pub(crate) mod snapshots;
 mod status;
 pub(crate) mod submission;
+mod unapplied_work;
 mod version_limits;
 mod writes;
 

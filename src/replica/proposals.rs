@@ -76,6 +76,12 @@ impl<S: NodeStorage> Replica<S> {
         while self.is_leading() && !self.raft.is_transferring() {
             self.propose_placeholders(now, time)?;
 
+            if self.leadership.is_own_write_first {
+                self.propose_own(now, time)?;
+                if self.leadership.is_own_write_first {
+                    break;
+                }
+            }
             let handled_forwarded = self.propose_forwarded(now, time)?;
             // A write that waits for the log to be applied must not be overtaken without end.
             if !handled_forwarded && self.leadership.has_held() {
@@ -121,6 +127,7 @@ impl<S: NodeStorage> Replica<S> {
 
     /// Handles the next write of this node's own clients. Returns whether one was appended or refused.
     fn propose_own(&mut self, now: Millis, time: LogicalTime) -> Result<bool, StorageError> {
+        self.leadership.is_own_write_first = false;
         let Some(seq) = self.writes.next_to_offer(now) else { return Ok(false) };
         let mut payload = std::mem::take(self.writes.payload_mut(seq));
         let proposal = self.propose_write(now, &mut payload, time)?;
@@ -133,7 +140,10 @@ impl<S: NodeStorage> Replica<S> {
                 self.writes.mark_offered(seq);
             }
             Proposal::DiskFull => self.refuse_offer(seq, NotApplied::DiskFull),
-            Proposal::NotNow => return Ok(false),
+            Proposal::NotNow => {
+                self.leadership.is_own_write_first = true;
+                return Ok(false);
+            }
         }
         Ok(true)
     }

@@ -7,9 +7,9 @@ use crate::raft::storage::NodeStorage;
 use crate::replica::replica::Replica;
 use crate::util::time::Millis;
 
-/// The memory that stored outcomes have on a full node, in bytes.
-fn reserved_for_outcomes(data_bytes_max: u64) -> u64 {
-    Shares::new(data_bytes_max, data_bytes_max).bytes(Share::Outcomes) as u64
+/// The size of a share on a full node, in bytes.
+fn reserved_for(share: Share, data_bytes_max: u64) -> u64 {
+    Shares::new(data_bytes_max, data_bytes_max).bytes(share) as u64
 }
 
 impl<S: NodeStorage> Replica<S> {
@@ -18,11 +18,17 @@ impl<S: NodeStorage> Replica<S> {
         self.store.total_memory_bytes() - self.store.lease_bytes()
     }
 
-    /// The shares of a node that has this much memory for data. Stored outcomes and the snapshot borrow free
-    /// memory first, because retries and writes depend on them.
+    /// The shares of a node that has this much memory for data.
     pub(super) fn shares_of(&self, data_bytes_max: u64) -> Shares {
-        let borrowed = self.store.outcomes_bytes().saturating_sub(reserved_for_outcomes(data_bytes_max));
-        Shares::new(data_bytes_max, self.data_bytes() + borrowed + self.store.snapshot_saved_bytes())
+        Shares::new(data_bytes_max, self.taken_before_scans(data_bytes_max) + self.store.scans_bytes())
+    }
+
+    /// Free memory goes first to stored outcomes, then to the snapshot, and then to scans, because retries,
+    /// writes and backups depend on them. The other shares divide the rest.
+    fn taken_before_scans(&self, data_bytes_max: u64) -> u64 {
+        let borrowed =
+            self.store.outcomes_bytes().saturating_sub(reserved_for(Share::Outcomes, data_bytes_max));
+        self.data_bytes() + borrowed + self.store.snapshot_saved_bytes()
     }
 
     fn data_bytes_max(&self) -> u64 {
@@ -31,8 +37,10 @@ impl<S: NodeStorage> Replica<S> {
 
     /// Computes this node's shares again, and passes them on. Call it when the limit or the state has changed.
     pub(super) fn update_shares(&mut self) {
-        self.shares = self.shares_of(self.data_bytes_max());
-        self.store.limit_scans(self.shares.bytes(Share::Scans) as u64);
+        let data_bytes_max = self.data_bytes_max();
+        let free_bytes = data_bytes_max.saturating_sub(self.taken_before_scans(data_bytes_max));
+        self.store.limit_scans(reserved_for(Share::Scans, data_bytes_max).saturating_add(free_bytes));
+        self.shares = self.shares_of(data_bytes_max);
 
         let for_writes = self.shares.bytes(Share::Writes);
         let members = self.raft.configuration().members().len().max(1);
@@ -68,9 +76,9 @@ impl<S: NodeStorage> Replica<S> {
         window.min(WRITES_IN_FLIGHT_BYTES_MAX / 2)
     }
 
-    /// The bytes of the large writes that go on without their client.
-    pub(crate) fn abandoned_write_bytes(&self) -> usize {
-        self.writes.abandoned_bytes()
+    /// The work of the large writes of this node that are not applied yet, in bytes.
+    pub(crate) fn unapplied_work_bytes(&self) -> usize {
+        self.writes.unapplied.bytes()
     }
 
     /// Whether no further entry may be applied until the snapshot in progress has written some old values.
@@ -88,11 +96,12 @@ impl<S: NodeStorage> Replica<S> {
     pub(super) fn exceeded_outcomes_limit(&self, now: Millis) -> Option<u64> {
         let used = self.store.outcomes_bytes();
         // Most turns end here: any node has room for that.
-        if used <= reserved_for_outcomes(0) || self.level() < OUTCOME_EXPIRY_LEVEL {
+        if used <= reserved_for(Share::Outcomes, 0) || self.level() < OUTCOME_EXPIRY_LEVEL {
             return None;
         }
         let lowest = self.data_limits(now).map(|(_, limit)| limit).min()?;
-        let limit = reserved_for_outcomes(lowest).saturating_add(lowest.saturating_sub(self.data_bytes()));
+        let limit =
+            reserved_for(Share::Outcomes, lowest).saturating_add(lowest.saturating_sub(self.data_bytes()));
         if used > limit { Some(limit) } else { None }
     }
 }

@@ -208,6 +208,7 @@ impl<S: NodeStorage> Replica<S> {
     /// When the storage fails.
     pub fn maintain(&mut self) -> Result<(), StorageError> {
         self.history.erase_forgotten();
+        self.update_shares();
         if let Some(failure) = &mut self.snapshots.failure {
             failure.rounds += 1;
         }

@@ -14,12 +14,14 @@ use crate::kv::outcome::{Applied, Refusal};
 use crate::kv::payload::{Payload, id_of, idempotency_key_of, is_same_write, stamp_deadline};
 use crate::kv::session::WriteId;
 use crate::limits::{
-    FORWARD_BYTES_MAX, SMALL_WRITE_BYTES_MAX, WRITES_IN_FLIGHT_BYTES_MAX, WRITES_IN_FLIGHT_MAX,
+    FORWARD_BYTES_MAX, REQUEST_TIMEOUT_MS_DEFAULT, SMALL_WRITE_BYTES_MAX, WRITES_IN_FLIGHT_BYTES_MAX,
+    WRITES_IN_FLIGHT_MAX,
 };
 use crate::raft::entry::Entries;
 use crate::raft::types::{Incarnation, Index, NodeId};
 use crate::replica::held_payload::{HeldPayload, LARGE_PAYLOAD_BYTES_MIN};
 use crate::replica::io::{NotApplied, Outcome, Reply, Ticket};
+use crate::replica::unapplied_work::UnappliedWork;
 use crate::util::time::{LogicalTime, Millis};
 
 /// How many writes with an unknown outcome a node remembers, to recognize their retries.
@@ -47,8 +49,7 @@ pub(crate) struct Writes {
     /// The idempotency keys of the latest writes that ended with an unknown outcome. At most
     /// [`UNKNOWN_KEYS_MAX`].
     unknown_keys: VecDeque<Box<[u8]>>,
-    /// The large writes of `waiting` whose client has disconnected, with their payload bytes.
-    abandoned: BTreeMap<u64, usize>,
+    pub(super) unapplied: UnappliedWork,
     /// The idempotency keys of the writes that were refused in this turn: see `retries.rs`.
     pub(super) refused_keys: BTreeMap<Ticket, Box<[u8]>>,
 }
@@ -141,7 +142,7 @@ impl Writes {
             by_ticket: BTreeMap::new(),
             bytes: 0,
             unknown_keys: VecDeque::new(),
-            abandoned: BTreeMap::new(),
+            unapplied: UnappliedWork::default(),
             refused_keys: BTreeMap::new(),
         }
     }
@@ -200,6 +201,7 @@ impl Writes {
     /// it changes.
     pub(crate) fn offer_again(&mut self) {
         self.offered_seq = 0;
+        self.unapplied.remove_while(|seq, _| !self.waiting.contains_key(&seq));
     }
 
     /// The next write to offer. A write past its deadline is skipped: it ends in this turn, and must not be
@@ -335,6 +337,7 @@ impl Writes {
         revision: Index,
         replies: &mut Vec<Reply>,
     ) {
+        self.unapplied.remove_while(|other, _| other <= seq);
         while let Some((&oldest, write)) = self.waiting.range(..=seq).next() {
             let has_same_id = oldest == seq;
             let is_applied = has_same_id && write.payload.is_applied_as(payload);
@@ -370,6 +373,7 @@ impl Writes {
             Ordering::Greater => u64::MAX,
         };
 
+        self.unapplied.remove_while(|seq, _| seq <= covered);
         while let Some((&oldest, _)) = self.waiting.range(..=covered).next() {
             self.end(oldest, NotApplied::TooLate, revision, replies);
         }
@@ -386,6 +390,7 @@ impl Writes {
 
     /// Ends the writes whose deadline has passed.
     pub(crate) fn expire(&mut self, now: Millis, revision: Index, replies: &mut Vec<Reply>) {
+        self.unapplied.remove_while(|seq, lost_at| lost_at <= now && !self.waiting.contains_key(&seq));
         while let Some(&(deadline, seq)) = self.by_deadline.first()
             && deadline <= now
         {
@@ -422,15 +427,15 @@ impl Writes {
         write.ticket = None;
         if !write.may_be_in_log {
             self.remove(seq);
-        } else if write.payload.len() > SMALL_WRITE_BYTES_MAX {
-            self.abandoned.insert(seq, write.payload.len());
         }
     }
 
     fn remove(&mut self, seq: u64) -> PendingWrite {
         let write = self.waiting.remove(&seq).expect("only waiting writes end");
         self.by_deadline.remove(&(write.deadline, seq));
-        self.abandoned.remove(&seq);
+        if !write.may_be_in_log {
+            self.unapplied.remove(seq);
+        }
         self.bytes -= write.payload.len();
         if let Some(ticket) = write.ticket {
             self.by_ticket.remove(&ticket);
@@ -452,8 +457,11 @@ impl Writes {
         !self.by_ticket.is_empty()
     }
 
-    pub(crate) fn abandoned_bytes(&self) -> usize {
-        self.abandoned.values().sum()
+    /// Records the work of the write that was just added, if it is large.
+    pub(crate) fn count_work(&mut self, now: Millis, bytes: usize) {
+        if bytes > SMALL_WRITE_BYTES_MAX {
+            self.unapplied.add(self.last_seq, bytes, now.after(REQUEST_TIMEOUT_MS_DEFAULT));
+        }
     }
 
     /// How many writes wait, and their payload bytes.

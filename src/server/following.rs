@@ -15,7 +15,7 @@ use crate::replica::io::{
 use crate::server::node::Node;
 use crate::server::requests::HUB_TICKET;
 use crate::server::scans::LISTINGS_MAX;
-use crate::watch::{Outlets, Subscription, WaitOutcome};
+use crate::watch::{Outlets, Subscriber, Subscription, WaitOutcome};
 
 impl<S: NodeStorage> Node<S> {
     /// Submits a read barrier if the hub needs one. A subscriber is told that nothing has changed only after
@@ -81,13 +81,22 @@ impl<S: NodeStorage> Node<S> {
         }
         let grant = self.pin_grant(ticket);
         subscription.writer_prefixes = grant.write_prefixes().to_vec();
-        let range = Rc::clone(&subscription.range);
-        self.hub.follow(self.now, ticket, subscription, self.replica.history(), self.replica.store());
-        if grant.may_see_history(&range.prefix).is_err() {
-            self.hub
-                .set_readable_since(ticket, self.replica.readable_since(grant.stored_name(), &range.prefix));
+        let mut subscriber = self.subscriber(ticket);
+        let prefix = &subscription.range.prefix;
+        if grant.may_see_history(prefix).is_err() {
+            subscriber.readable_since = self.replica.readable_since(grant.stored_name(), prefix);
         }
+        self.follow(subscriber, ticket, subscription);
         Ok(())
+    }
+
+    fn subscriber(&self, ticket: Ticket) -> Subscriber {
+        Subscriber { client: self.clients.waiting[&ticket].client_id, ..Subscriber::default() }
+    }
+
+    fn follow(&mut self, subscriber: Subscriber, ticket: Ticket, subscription: Subscription) {
+        let replica = &self.replica;
+        self.hub.follow_for(subscriber, self.now, ticket, subscription, replica.history(), replica.store());
     }
 
     /// The rights with which a stream begins. The token may have gained some since the request arrived, and
@@ -123,7 +132,7 @@ impl<S: NodeStorage> Node<S> {
             return self.end_wait(ticket, wait, WaitOutcome::Unknown);
         }
 
-        self.hub.follow(self.now, ticket, subscription, self.replica.history(), self.replica.store());
+        self.follow(self.subscriber(ticket), ticket, subscription);
         if let Some(head) = wait.head.take() {
             self.clients.begin_stream(self.now, ticket, head.response(reply.revision));
         }

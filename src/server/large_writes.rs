@@ -20,9 +20,8 @@ pub(super) struct LargeWrites {
     waiting: BTreeMap<Ticket, WaitingWrite>,
     queue: FairQueue<Ticket>,
     by_deadline: BTreeSet<(Millis, Ticket)>,
-    /// The work of each write in progress, in bytes.
-    running: BTreeMap<Ticket, usize>,
-    running_bytes: usize,
+    /// The work of each write that has had its turn, and waits for a read barrier, in bytes.
+    held: BTreeMap<Ticket, usize>,
 }
 
 #[derive(Debug)]
@@ -42,9 +41,10 @@ impl LargeWrites {
         self.by_deadline.first().map(|(deadline, _)| *deadline)
     }
 
-    /// Drops the write of a client that has gone, if it waits.
-    pub(super) fn cancel(&mut self, ticket: Ticket) {
+    /// Forgets a write whose client has gone, or whose read barrier has ended.
+    pub(super) fn forget(&mut self, ticket: Ticket) {
         self.remove(ticket);
+        self.held.remove(&ticket);
     }
 
     fn remove(&mut self, ticket: Ticket) -> Option<WaitingWrite> {
@@ -52,11 +52,6 @@ impl LargeWrites {
         self.queue.remove(write.client, &ticket);
         self.by_deadline.remove(&(write.deadline, ticket));
         Some(write)
-    }
-
-    fn start(&mut self, ticket: Ticket, work: usize) {
-        self.running.insert(ticket, work);
-        self.running_bytes = self.running_bytes.saturating_add(work);
     }
 }
 
@@ -70,8 +65,7 @@ impl<S: NodeStorage> Node<S> {
             return self.admit(ticket, Action::Submit(submission));
         }
         if self.large_writes.queue.is_empty() && self.is_window_open() {
-            self.large_writes.start(ticket, work);
-            return self.admit(ticket, Action::Submit(submission));
+            return self.start_large_write(ticket, submission, work);
         }
 
         let pending = &self.clients.waiting[&ticket];
@@ -90,10 +84,21 @@ impl<S: NodeStorage> Node<S> {
         self.replica.store().work_of(&write.command)
     }
 
+    fn start_large_write(&mut self, ticket: Ticket, submission: Submission, work: usize) {
+        self.admit(ticket, Action::Submit(submission));
+        if self.revocation.held.contains_key(&ticket) {
+            self.large_writes.held.insert(ticket, work);
+        }
+    }
+
     fn is_window_open(&self) -> bool {
-        // A write stays in progress after its client has gone.
-        let abandoned_bytes = self.replica.abandoned_write_bytes();
-        self.large_writes.running_bytes.saturating_add(abandoned_bytes) < self.replica.write_window_bytes()
+        let used = self
+            .large_writes
+            .held
+            .values()
+            .copied()
+            .fold(self.replica.unapplied_work_bytes(), usize::saturating_add);
+        used < self.replica.write_window_bytes()
     }
 
     /// Whether [`Node::advance_large_writes`] would start a write.
@@ -116,18 +121,9 @@ impl<S: NodeStorage> Node<S> {
         while self.may_start_large_write() {
             let ticket = self.large_writes.queue.pop().expect("a write waits");
             let Some(submission) = self.end_waiting(ticket) else { continue };
-            self.large_writes.start(ticket, self.work_of(&submission));
-            self.admit(ticket, Action::Submit(submission));
+            let work = self.work_of(&submission);
+            self.start_large_write(ticket, submission, work);
         }
-    }
-
-    /// Gives the window back that the writes had which are answered, or wait in line.
-    pub(super) fn release_window(&mut self) {
-        let writes = &mut self.large_writes;
-        writes.running.retain(|ticket, _| {
-            self.clients.waiting.contains_key(ticket) && !self.replica.is_in_line(*ticket)
-        });
-        writes.running_bytes = writes.running.values().fold(0, |sum, work| sum.saturating_add(*work));
     }
 
     /// Takes a write out of the queue. `None` if its connection has closed in this turn.

@@ -357,7 +357,7 @@ impl<S: NodeStorage> Node<S> {
             self.replica.maintain()?;
         }
         self.forget_cancelled();
-        self.release_window();
+
         Ok(())
     }
 
@@ -366,7 +366,7 @@ impl<S: NodeStorage> Node<S> {
             self.replica.cancel(ticket);
             self.hub.remove(ticket);
             self.revocation.held.remove(&ticket);
-            self.large_writes.cancel(ticket);
+            self.large_writes.forget(ticket);
             self.scans.forget(ticket, &mut self.replica);
         }
     }

@@ -4,7 +4,7 @@ use crate::api::failure::not_applied;
 use crate::http::json::value_len;
 use crate::http::problem::Problem;
 use crate::http::status::Status;
-use crate::kv::command::{Command, Operation};
+use crate::kv::command::Command;
 use crate::limits::TRANSACTION_READ_BYTES_MAX;
 use crate::replica::io::{Applied, NodeStorage, NotApplied, OperationResult, Outcome, Request, Ticket};
 use crate::server::node::Node;
@@ -39,17 +39,11 @@ impl<S: NodeStorage> Node<S> {
     pub(super) fn has_room_for_reads(&self, ticket: Ticket, request: &Request) -> bool {
         let Request::Write(write) = request else { return true };
         let Command::Transaction(transaction) = &write.command else { return true };
-        [&transaction.then[..], transaction.otherwise.as_deref().unwrap_or_default()].into_iter().all(
-            |branch| {
-                let reads = branch.iter().filter(|operation| matches!(operation, Operation::Get { .. }));
-                let items: Vec<_> = reads.filter_map(|read| self.replica.store().get(read.key())).collect();
-                let values: Vec<&[u8]> = items.iter().map(|item| &*item.value).collect();
-                let bytes = values.iter().fold(0, |sum, value| value.len().saturating_add(sum));
-                // The state machine refuses a transaction that reads too much, and says why.
-                bytes > TRANSACTION_READ_BYTES_MAX
-                    || self.clients.could_hold(ticket, self.bytes_to_find(&values))
-            },
-        )
+        let items = self.replica.store().reads_of(transaction);
+        let values: Vec<&[u8]> = items.iter().map(|item| &*item.value).collect();
+        let bytes = values.iter().fold(0, |sum, value| value.len().saturating_add(sum));
+        // The state machine refuses a transaction that reads too much, and says why.
+        bytes > TRANSACTION_READ_BYTES_MAX || self.clients.could_hold(ticket, self.bytes_to_find(&values))
     }
 
     /// Frees memory for the response to this outcome, at the cost of clients that hold more.

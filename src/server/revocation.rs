@@ -218,6 +218,7 @@ impl<S: NodeStorage> Node<S> {
         let Reply { ticket, outcome, .. } = reply;
         let is_confirmed = self.on_barrier(since, &outcome);
         self.clients.set_held(ticket, false);
+        self.large_writes.forget(ticket);
         // The connection may have closed in this turn.
         let Some(pending) = self.clients.waiting.get_mut(&ticket) else { return };
         // The time in the hold counts towards the request's timeout.

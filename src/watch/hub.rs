@@ -1,6 +1,6 @@
 //! The registry of all watchers and their progress.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
@@ -8,11 +8,12 @@ use rustc_hash::FxHashMap;
 use crate::limits::{WATCH_BYTES_PER_TURN_MAX, WATCHERS_MAX, WATCHERS_PER_TURN_MAX};
 use crate::raft::types::Index;
 use crate::replica::io::{Consistency, History, Store, Ticket};
+use crate::util::fair_queue::FairQueue;
 use crate::util::time::Millis;
 use crate::watch::event::SharedEvents;
 use crate::watch::finder::Finder;
 use crate::watch::serving::WATCH_WAKE_BYTES;
-use crate::watch::watcher::{Dump, Subscription, WaitFor, WaitOutcome, WatchKind, Watcher};
+use crate::watch::watcher::{Dump, Subscriber, Subscription, WaitFor, WaitOutcome, WatchKind, Watcher};
 
 /// The budget of a turn while the connections have little memory, in bytes.
 const TURN_BYTES_MIN: usize = 1 << 20;
@@ -45,7 +46,7 @@ pub struct Hub {
     pub(super) watchers: FxHashMap<Ticket, Watcher>,
     pub(super) finder: Finder,
     /// Watchers with pending work.
-    pub(super) ready: VecDeque<Ticket>,
+    pub(super) ready: FairQueue<Ticket>,
     timers: BTreeSet<(Millis, Ticket)>,
     /// Watchers that are due to be told that nothing has changed. That needs a read barrier first.
     needs_barrier: Vec<Ticket>,
@@ -93,7 +94,7 @@ impl Hub {
         Hub {
             watchers: FxHashMap::default(),
             finder: Finder::default(),
-            ready: VecDeque::new(),
+            ready: FairQueue::default(),
             timers: BTreeSet::new(),
             needs_barrier: Vec::new(),
             barrier: None,
@@ -137,6 +138,19 @@ impl Hub {
         history: &History,
         store: &Store,
     ) {
+        self.follow_for(Subscriber::default(), now, id, subscription, history, store);
+    }
+
+    /// Like [`Hub::follow`], for a known client.
+    pub(crate) fn follow_for(
+        &mut self,
+        subscriber: Subscriber,
+        now: Millis,
+        id: Ticket,
+        subscription: Subscription,
+        history: &History,
+        store: &Store,
+    ) {
         assert!(self.has_capacity(), "the caller checked the capacity");
         self.notice_gap(history, store);
         assert!(subscription.since <= Some(store.applied_index()), "a watcher starts at an applied revision");
@@ -158,7 +172,7 @@ impl Hub {
             subscription,
             behind: Some(behind),
             dump: if needs_dump { Some(Dump::Reset) } else { None },
-            readable_since: Index(0),
+            subscriber,
             owes_bookmark: is_stream,
             is_ready: false,
             last_sent: now,
@@ -171,12 +185,6 @@ impl Hub {
         assert!(before.is_none(), "each watcher has its own ticket");
         self.set_timer(id, due_at);
         self.make_ready(id);
-    }
-
-    /// Sets the revision from which on a new watcher's client had its right. Instead of an earlier change that is
-    /// outdated, it gets a dump.
-    pub(crate) fn set_readable_since(&mut self, id: Ticket, revision: Index) {
-        self.watchers.get_mut(&id).expect("the watcher exists").readable_since = revision;
     }
 
     /// Removes a watcher, if it exists.
@@ -198,7 +206,7 @@ impl Hub {
         let Some(watcher) = self.watchers.get_mut(&id) else { return };
         if !watcher.is_ready {
             watcher.is_ready = true;
-            self.ready.push_back(id);
+            self.ready.push(watcher.subscriber.client, id);
         }
     }
 

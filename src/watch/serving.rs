@@ -33,6 +33,11 @@ impl Turn<'_> {
     /// Sends an event. Returns `false` if the watcher's buffer is full.
     fn send(&mut self, id: Ticket, watcher: &mut Watcher, event: &Arc<[u8]>) -> bool {
         let Some(unsent) = self.outlets.unsent_bytes(id) else { return false };
+        self.send_after(unsent, id, watcher, event)
+    }
+
+    /// Like [`Turn::send`], for a buffer that holds `unsent` bytes.
+    fn send_after(&mut self, unsent: usize, id: Ticket, watcher: &mut Watcher, event: &Arc<[u8]>) -> bool {
         let is_idle = unsent == 0;
         if !is_idle && unsent + event.len() > WATCH_BUFFER_BYTES_MAX {
             return false;
@@ -64,7 +69,10 @@ impl Hub {
             while turn.budget > 0
                 && let Some(id) = self.recipients.pop()
             {
-                self.dispatch(turn, id, change);
+                let Some(watcher) = self.watchers.get(&id) else { continue };
+                if watcher.behind.is_none() {
+                    self.offer(turn, id, self.next, change);
+                }
             }
             if self.recipients.is_empty() {
                 self.next += 1;
@@ -75,27 +83,6 @@ impl Hub {
             Some(change) => Index(change.revision.0 - 1),
             None => turn.store.applied_index(),
         };
-    }
-
-    /// Offers the next change to a watcher that is up to date. A stream that has had its share of the turn falls
-    /// behind instead, and takes turns with the other such streams. So many watchers of busy keys do not delay the
-    /// changes of other keys.
-    fn dispatch(&mut self, turn: &mut Turn<'_>, id: Ticket, change: &Change) {
-        let Some(watcher) = self.watchers.get_mut(&id) else { return };
-        if watcher.behind.is_some() {
-            return;
-        }
-
-        if watcher.is_stream()
-            && let Some(unsent) = turn.outlets.unsent_bytes(id)
-            && unsent + change.value_len() > turn.stream_share
-            && watcher.wants(change)
-        {
-            turn.spend(0);
-            watcher.behind = Some(self.next);
-            return self.make_ready(id);
-        }
-        self.offer(turn, id, self.next, change);
     }
 
     /// Sends a change to a watcher that subscribes to it. If its buffer is full, the watcher falls behind.
@@ -116,10 +103,23 @@ impl Hub {
                 Slice::Stuck
             }
             WatchKind::Stream(format) => {
+                let Some(unsent) = turn.outlets.unsent_bytes(id) else {
+                    watcher.behind = Some(number);
+                    return Slice::Stuck;
+                };
+                // A stream that has had its share of the turn takes turns with the others that lag. So many
+                // watchers of busy keys do not delay the changes of other keys.
+                if watcher.behind.is_none() && unsent + change.value_len() > turn.stream_share {
+                    turn.spend(0);
+                    watcher.behind = Some(number);
+                    self.make_ready(id);
+                    return Slice::Stuck;
+                }
+
                 let resume = watcher.resume(number, change, turn.history);
                 let visibility = watcher.subscription.writer_visibility(&change.key);
                 let event = self.shared.get(number, change, format, visibility, resume);
-                if !turn.send(id, watcher, &event) {
+                if !turn.send_after(unsent, id, watcher, &event) {
                     watcher.behind = Some(number);
                     return Slice::Stuck;
                 }
@@ -131,7 +131,7 @@ impl Hub {
     /// Serves the watchers with pending work, round robin.
     pub(super) fn serve_ready(&mut self, turn: &mut Turn<'_>) {
         while turn.budget > 0
-            && let Some(id) = self.ready.pop_front()
+            && let Some(id) = self.ready.pop()
         {
             turn.spend(0);
             let Some(watcher) = self.watchers.get_mut(&id) else { continue };

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use crate::limits::{WATCH_BUFFER_BYTES_MAX, WATCH_COMMENT_GRID_MS, WATCH_COMMENT_MS};
 use crate::raft::types::Index;
 use crate::replica::io::{Change, ChangeKind, Consistency, History, KeyRange, Store};
+use crate::util::fair_queue::ClientId;
 use crate::util::time::Millis;
 use crate::watch::event::{Format, Resume, WriterVisibility};
 
@@ -104,6 +105,15 @@ impl Subscription {
     }
 }
 
+/// The client of a watcher.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Subscriber {
+    pub(crate) client: ClientId,
+    /// It may not have had its right before this revision. Instead of an earlier change that is outdated, it gets a
+    /// dump.
+    pub(crate) readable_since: Index,
+}
+
 /// The progress of a dump: all keys, sent to a watcher whose changes are not in the history.
 ///
 /// Keys are sent in order, a few at a time, always from the store at the dispatched revision. A change to a
@@ -129,8 +139,7 @@ pub(super) struct Watcher {
     pub(super) behind: Option<u64>,
     /// The dump in progress.
     pub(super) dump: Option<Dump>,
-    /// The client may not have had its right before this revision.
-    pub(super) readable_since: Index,
+    pub(super) subscriber: Subscriber,
     /// A bookmark is to be sent as soon as the watcher is up to date.
     pub(super) owes_bookmark: bool,
     /// The watcher is in `Hub::ready`.
@@ -178,7 +187,7 @@ impl Watcher {
 
     /// Whether the change shows a value or a key that may have been gone before the client could read it.
     pub(super) fn predates_right(&self, change: &Change, store: &Store) -> bool {
-        change.revision <= self.readable_since
+        change.revision <= self.subscriber.readable_since
             && store.get(&change.key).is_none_or(|item| item.revision != change.revision)
     }
 

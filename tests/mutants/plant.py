@@ -68,7 +68,8 @@ def problems_of(place: Place) -> list[str]:
     files = [place.file]
     if place.test:
         program, *modules = place.test.split()
-        files += [f"tests/{program}/{module.removesuffix('::')}.rs" for module in ("main", *modules)]
+        paths = [module.removesuffix("::").replace("::", "/") for module in ("main", *modules)]
+        files += [f"tests/{program}/{path}.rs" for path in paths]
     missing = [f"there is no {file}" for file in files if not (ROOT / file).is_file()]
     if missing:
         return missing

@@ -11,6 +11,8 @@ use crate::util::time::LogicalTime;
 
 /// Bytes of memory for each renewal in addition to its payload.
 const RENEWAL_OVERHEAD_BYTES: usize = 256;
+/// Most keys that the waiting renewals of one client look at. They delay expiries by some dozen turns.
+const CLIENT_KEYS_MAX: usize = 128 << 10;
 
 /// A renewal that a node has sent to the leader.
 #[derive(Debug)]
@@ -24,6 +26,15 @@ pub(crate) struct AskedRenewal {
     pub(crate) renewal: Box<Renewal>,
     /// The size of its payload.
     pub(crate) bytes: usize,
+    /// How many keys its decision looks at.
+    pub(crate) keys: usize,
+}
+
+/// The waiting renewals of one client.
+#[derive(Clone, Copy, Debug, Default)]
+struct Backlog {
+    bytes: usize,
+    keys: usize,
 }
 
 /// Each renewal moves from `unasked` through `asked` and `confirmed` to `ready`.
@@ -35,6 +46,7 @@ pub(crate) struct RenewalInbox {
     /// Each with the index that must be applied first.
     confirmed: VecDeque<(Index, AskedRenewal)>,
     ready: FairQueue<AskedRenewal>,
+    backlogs: BTreeMap<ClientId, Backlog>,
     /// How many of them have arrived at each time.
     arrivals: BTreeMap<LogicalTime, usize>,
     /// The memory of all of them. At most [`FORWARDS_HELD_BYTES_MAX`].
@@ -51,6 +63,9 @@ impl RenewalInbox {
         }
 
         self.bytes = bytes;
+        let backlog = self.backlogs.entry(renewal.client).or_default();
+        backlog.bytes += RENEWAL_OVERHEAD_BYTES + renewal.bytes;
+        backlog.keys += renewal.keys;
         *self.arrivals.entry(renewal.arrived_at).or_default() += 1;
         match read_index {
             Some(index) => self.confirmed.push_back((index, renewal)),
@@ -94,7 +109,7 @@ impl RenewalInbox {
     pub(crate) fn take_ahead(
         &mut self,
         index: Index,
-        mut is_wanted: impl FnMut(&Renewal) -> bool,
+        mut is_wanted: impl FnMut(&AskedRenewal) -> bool,
     ) -> Vec<AskedRenewal> {
         let mut all = FairQueue::default();
         while let Some(renewal) = self.ready.pop() {
@@ -106,7 +121,7 @@ impl RenewalInbox {
 
         let mut taken = Vec::new();
         while let Some((read_index, renewal)) = all.pop() {
-            if read_index <= index && is_wanted(&renewal.renewal) {
+            if read_index <= index && is_wanted(&renewal) {
                 self.on_taken(&renewal);
                 taken.push(renewal);
             } else {
@@ -119,6 +134,13 @@ impl RenewalInbox {
 
     fn on_taken(&mut self, renewal: &AskedRenewal) {
         self.bytes -= RENEWAL_OVERHEAD_BYTES + renewal.bytes;
+        let backlog = self.backlogs.get_mut(&renewal.client).expect("it was counted");
+        backlog.bytes -= RENEWAL_OVERHEAD_BYTES + renewal.bytes;
+        backlog.keys -= renewal.keys;
+        if backlog.bytes == 0 {
+            self.backlogs.remove(&renewal.client);
+        }
+
         let count = self.arrivals.get_mut(&renewal.arrived_at).expect("its arrival was counted");
         *count -= 1;
         if *count == 0 {
@@ -131,8 +153,10 @@ impl RenewalInbox {
         self.arrivals.first_key_value().map_or(LogicalTime(u64::MAX), |(time, _)| *time)
     }
 
-    /// The memory of all renewals, in bytes.
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+    /// Whether a client may add a renewal. Of `bytes_max`, it may have no more than it leaves free.
+    pub(crate) fn has_room_for(&self, client: ClientId, bytes_max: usize) -> bool {
+        let backlog = self.backlogs.get(&client).copied().unwrap_or_default();
+        let free_bytes = bytes_max.min(FORWARDS_HELD_BYTES_MAX).saturating_sub(self.bytes);
+        backlog.keys < CLIENT_KEYS_MAX && backlog.bytes <= free_bytes
     }
 }

@@ -114,18 +114,21 @@ impl<S: NodeStorage> Replica<S> {
         };
 
         self.raft.handle_forwarded_request(now, from);
-        // Its node sends it again.
-        if self.leadership.renewals.bytes() > self.shares.bytes(Share::Writes) {
+        let client = client_of(attribution.as_ref());
+        if !self.leadership.renewals.has_room_for(client, self.shares.bytes(Share::Writes)) {
+            // Its node sends it again.
+
             return;
         }
         let read_index = self.raft.read_index_with(from, term);
-        let client = client_of(attribution.as_ref());
+        let keys = self.store.keys_scanned_by(&renewal.target);
         let asked = AskedRenewal {
             from,
             seq,
             client,
             arrived_at: self.clock.read(now),
             renewal,
+            keys,
             bytes: payload.len(),
         };
         self.leadership.renewals.add(asked, read_index);
@@ -153,17 +156,17 @@ impl<S: NodeStorage> Replica<S> {
         let mut keys_left = self.keys_per_turn;
         while keys_left > 0 && self.store.is_settled() {
             let Some(asked) = self.leadership.renewals.take_ready(applied) else { break };
-            keys_left = keys_left.saturating_sub(self.store.keys_scanned_by(&asked.renewal.target));
+            keys_left = keys_left.saturating_sub(asked.keys);
             self.decide_renewal(now, asked, applied);
         }
 
         let Some(ahead) = &self.look_ahead else { return };
         let revision = ahead.index;
-        let unaffected = self.leadership.renewals.take_ahead(revision, |renewal| {
-            if keys_left == 0 || !ahead.is_unchanged(renewal.keys()) {
+        let unaffected = self.leadership.renewals.take_ahead(revision, |asked| {
+            if keys_left == 0 || !ahead.is_unchanged(asked.renewal.keys()) {
                 return false;
             }
-            keys_left = keys_left.saturating_sub(self.store.keys_scanned_by(&renewal.target));
+            keys_left = keys_left.saturating_sub(asked.keys);
             true
         });
         for asked in unaffected {

@@ -419,6 +419,19 @@ impl ClientConnection {
         self.inbox.body().is_some_and(|body| body.announced() > SMALL_WRITE_BYTES_MAX as u64)
     }
 
+    /// Refuses a request whose body has waited too long for memory.
+    pub(super) fn refuse_upload(&mut self, now: Millis) {
+        self.fail(not_applied(NotApplied::Overloaded));
+        self.advance_output(now);
+    }
+
+    /// The body has waited for memory, which does not count as the client's time.
+    pub(super) fn resume_upload(&mut self, now: Millis) {
+        if !self.inbox.expects_continue() {
+            self.inbox.start_body(now);
+        }
+    }
+
     /// Whether a body is being read, or a response is being sent.
     pub(super) fn is_transferring(&self) -> bool {
         self.inbox.has_body() || !self.output().is_empty()

@@ -91,18 +91,21 @@ impl Clients {
         }
         self.enforce_memory_limit(now);
         if !self.uploads.is_empty() {
-            self.advance_uploads();
+            self.advance_uploads(now);
         }
     }
 
     /// Lets the next upload of each client begin once the last one has gone to the replica, or all if there is
     /// memory again.
-    fn advance_uploads(&mut self) {
+    fn advance_uploads(&mut self, now: Millis) {
         let mut all = std::mem::take(&mut self.uploads);
         for uploads in all.values_mut() {
             while let Some(&key) = uploads.front() {
-                if let Some(client) = self.table.get_mut(key) {
+                if let Some(client) = self.table.get_mut(key)
+                    && client.is_parked
+                {
                     client.is_parked = false;
+                    client.connection.resume_upload(now);
                 }
                 self.list_if_readable(key);
                 if self.is_memory_short() && self.table.get(key).is_some_and(ClientSocket::holds_upload) {

@@ -270,6 +270,10 @@ impl ClientSocket {
         // An error can be ignored here: the write at the end of the turn fails again, and closes the
         // connection.
         let _ = self.write(now, VALUE_BYTES_MAX);
+        if self.is_parked && self.connection.next_deadline() <= now {
+            self.is_parked = false;
+            self.connection.refuse_upload(now);
+        }
         self.connection.handle_deadline(now);
     }
 

@@ -69,6 +69,11 @@ fn only_unaffected_reads_pass_a_long_deletion() {
     world.run(50);
     world.begin("greedy", &format!("DELETE {KEYS}?prefix=g/k/"), "");
     world.begin("modest", &format!("PUT {KEY}m/1"), "new");
+    // More names than a node keeps.
+    for batch in 0..20 {
+        let deletion = |number| with_token("greedy", &format!("DELETE {KEY}g/n/{batch}/{number:01000}"), "");
+        world.open(world.leader(), &(0..60).map(deletion).collect::<String>());
+    }
     world.run(50);
 
     let root = world.root.clone();
@@ -199,4 +204,23 @@ fn a_key_that_is_renewed_once_outlasts_a_stall_of_its_node() {
     let renewed = world.open(world.troubled, &renewal);
     world.run(1_000);
     assert_eq!(renewed.statuses(), [200]);
+}
+
+/// The leader can judge the last write only while its log is applied.
+#[test]
+fn forwarded_writes_do_not_starve_a_write_that_waits_for_the_log() {
+    let mut world = world();
+    world.must("greedy", &format!("PUT {KEY}g/box"), "v");
+    for _ in 0..3 {
+        world.begin("greedy", &format!("PUT {KEY}g/box?if_absent&wait=5m"), &"v".repeat(MIB));
+    }
+    world.run(200);
+    world.connect(world.troubled, &with_token("modest", &format!("PUT {KEY}m/x"), "v"));
+
+    let last = world.begin("greedy", &format!("PUT {KEY}g/free?if_absent&wait=5m"), &"v".repeat(MIB));
+    for _ in 0..40 {
+        world.open(world.troubled, &with_token("modest", &format!("PUT {KEY}m/x"), "v"));
+        world.run(TURN_MS);
+    }
+    assert_eq!(last.statuses(), [200]);
 }

@@ -104,6 +104,9 @@ table! {
     large_writes: once(format!("PUT {KEY}g/large"), &large_value()),
     appends: pipelined(format!("POST {KEY}g/log?append"), "v")
         .after(format!("PUT {KEY}g/log"), &"v".repeat(1_000_000)),
+    impatient_appends: pipelined(format!("POST {KEY}g/log?append&timeout=10ms"), "v")
+        .after(format!("PUT {KEY}g/log"), &"v".repeat(1_000_000)),
+    impatient_renewals: pipelined(format!("POST {KEYS}?prefix=g/&renew&ttl=1m&timeout=10ms"), "").with_keys(200),
     transactions: once(TXN.into(), &puts("g/k/", 1_000, "v")),
     reading_transactions: once(TXN.into(), &transaction((0..16).map(|_| json!({"get": "g/large"}))))
         .with_large_value(),
