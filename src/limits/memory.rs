@@ -53,6 +53,12 @@ pub(crate) fn data_bytes_max(limit: u64) -> u64 {
     limit - (RESERVE_BYTES + limit / 16).min(limit / 2)
 }
 
+/// The memory that a process should stay below, without its mapped files. The rest of the limit is for those, for
+/// the kernel, and for the next turn.
+pub(crate) fn high_water_bytes(limit: u64) -> u64 {
+    limit - (limit - data_bytes_max(limit)) / 2
+}
+
 /// The shares of one node at one moment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shares {
@@ -70,6 +76,17 @@ impl Shares {
         Shares {
             reserve_bytes: reserve_bytes.max(RESERVE_BYTES_MIN),
             free_bytes: data_bytes_max.saturating_sub(data_bytes),
+        }
+    }
+
+    /// Smaller shares, for a process that is `excess_bytes` above its [`high_water_bytes`]. That happens when the
+    /// allocator cannot give the gaps between its blocks back. Each byte counts several times, because the shares
+    /// are rarely all used up.
+    pub(crate) fn reduced_by(self, excess_bytes: u64) -> Shares {
+        let cut_bytes = excess_bytes.saturating_mul(4);
+        Shares {
+            reserve_bytes: self.reserve_bytes.saturating_sub(cut_bytes).max(RESERVE_BYTES_MIN),
+            free_bytes: if excess_bytes > 0 { 0 } else { self.free_bytes },
         }
     }
 

@@ -1,7 +1,7 @@
 //! Keeps what the replica holds besides keys within its shares of memory. `limits/memory.rs` has the table.
 
 use crate::kv::command::OUTCOME_EXPIRY_LEVEL;
-use crate::limits::memory::{Share, Shares};
+use crate::limits::memory::{Share, Shares, high_water_bytes};
 use crate::limits::{APPEND_ENTRIES_BYTES_MAX, WRITES_IN_FLIGHT_BYTES_MAX};
 use crate::raft::storage::NodeStorage;
 use crate::replica::replica::Replica;
@@ -40,7 +40,10 @@ impl<S: NodeStorage> Replica<S> {
         let data_bytes_max = self.data_bytes_max();
         let free_bytes = data_bytes_max.saturating_sub(self.taken_before_scans(data_bytes_max));
         self.store.limit_scans(reserved_for(Share::Scans, data_bytes_max).saturating_add(free_bytes));
-        self.shares = self.shares_of(data_bytes_max);
+        let excess_bytes = self.memory.map_or(0, |memory| {
+            memory.process_bytes.saturating_sub(high_water_bytes(memory.process_bytes_max))
+        });
+        self.shares = self.shares_of(data_bytes_max).reduced_by(excess_bytes);
 
         let for_writes = self.shares.bytes(Share::Writes);
         let members = self.raft.configuration().members().len().max(1);
@@ -68,11 +71,11 @@ impl<S: NodeStorage> Replica<S> {
         }
 
         // Each write reaches the voter with the least memory, whose limit is in the log when it matters.
-        let lowest =
-            self.store.versions().limits().memory_bytes.unwrap_or(u64::MAX).min(self.data_bytes_max());
+        let lowest = self.store.versions().limits().memory_bytes.unwrap_or(u64::MAX);
+        let share = self.shares_of(lowest).bytes(Share::Writes).min(self.shares.bytes(Share::Writes));
         let members = self.raft.configuration().members().len().max(1);
         // That voter holds the writes of all members, and each about twice.
-        let window = self.shares_of(lowest).bytes(Share::Writes) / members / 2;
+        let window = share / members / 2;
         window.min(WRITES_IN_FLIGHT_BYTES_MAX / 2)
     }
 

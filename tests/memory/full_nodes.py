@@ -88,7 +88,7 @@ def ask(node: int, token: str, line: str, body: bytes = b"") -> int:
     return 0
 
 
-def fill(root: str) -> int:
+def fill(root: str, mebibytes: int) -> int:
     """Writes keys until the cluster is full. Returns the number of their groups."""
     deadline = time.monotonic() + 60
     while ask(1, root, "POST /v1/cluster/leader?to=n1") != 200:
@@ -99,7 +99,8 @@ def fill(root: str) -> int:
         assert ask(1, root, f"PUT /v1/access/{name}", json.dumps(rights).encode()) == 200
     for key in ("m/lock?ttl=1h", "m/news", "g/x"):
         assert ask(1, root, f"PUT {KEY}{key}", b"v") == 200
-    for number in range(LARGE_KEYS):
+    # A large value needs all the memory that it counts for, and a small one less.
+    for number in range(max(LARGE_KEYS, mebibytes * 2 // 5)):
         assert ask(1, root, f"PUT {KEY}g/large/{number}", LARGE) == 200
 
     groups = 0
@@ -165,7 +166,7 @@ def main() -> int:
     with contextlib.ExitStack() as stack:
         nodes = start(arguments.mebibytes, stack)
         root = Path("root.access").read_text().split("Bearer ")[1].split('"')[0]
-        neighbours = all_neighbours(fill(root))
+        neighbours = all_neighbours(fill(root, arguments.mebibytes))
         until = time.monotonic() + arguments.seconds
         with ThreadPoolExecutor() as executor:
             modest = executor.submit(live_modestly, until, failures)

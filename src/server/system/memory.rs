@@ -5,7 +5,7 @@ use std::fs;
 use rustix::param::page_size;
 
 use crate::config::LimitSettings;
-use crate::limits::memory::data_bytes_max;
+use crate::limits::memory::{data_bytes_max, high_water_bytes};
 use crate::limits::{HISTORY_BYTES_DEFAULT, MAINTENANCE_PAUSE_MS};
 use crate::replica::io::MemoryUse;
 use crate::server::system::clock::Clock;
@@ -28,6 +28,16 @@ const OWN_PAGES_BYTES_MIN: i32 = 4 << 20;
 #[cfg(target_env = "gnu")]
 const HEAP_KEPT_BYTES_MAX: i32 = 8 << 20;
 
+/// Both sizes while memory is tight. Large values are slower then, and leave no gaps.
+#[cfg(target_env = "gnu")]
+const TIGHT_BLOCK_BYTES: i32 = 64 << 10;
+
+/// Memory is tight if the data leave less than this many bytes of the limit.
+const TIGHT_BYTES: u64 = 128 << 20;
+/// Milliseconds between two measurements while clients could use all that the data leave.
+const MEASURE_PAUSE_MS: u64 = 20;
+/// Clients cannot use more than this many bytes, whatever the limit is.
+const PLENTY_BYTES: u64 = 512 << 20;
 /// Milliseconds between two looks at the limits of the system, which can change at any time.
 const SYSTEM_PAUSE_MS: u64 = 5_000;
 
@@ -50,15 +60,17 @@ pub(crate) struct Memory {
     system_limit: u64,
     system_due_at: Millis,
     due_at: Millis,
-    /// The earliest time at which a large deletion can cause an extra trim.
+    /// The earliest time at which a large deletion or a high use can cause an extra trim.
     early_trim_at: Millis,
     /// The peak size of keys and values since the last trim, in bytes.
     held_max: u64,
+    measure_at: Millis,
+    is_tight: bool,
 }
 
 impl Memory {
     pub(crate) fn new(settings: LimitSettings, system: SystemMemory) -> Memory {
-        tune_allocator();
+        tune_allocator(false);
         let memory = Memory {
             settings,
             system_limit: system.limit(),
@@ -67,6 +79,8 @@ impl Memory {
             due_at: Millis(0),
             early_trim_at: Millis(0),
             held_max: 0,
+            measure_at: Millis(0),
+            is_tight: false,
         };
         memory.warn_of_setting();
         memory
@@ -115,14 +129,26 @@ impl Memory {
         }
     }
 
-    /// If a trim is due, returns free memory to the system and reports what is still in use. `held` is the
+    /// Returns free memory to the system, and reports what is in use, if either is due. `held` is the
     /// approximate size of all keys and values, in bytes.
     pub(crate) fn measure(&mut self, clock: Clock, now: Millis, held: u64) -> Option<MemoryUse> {
+        let left_bytes = self.limit().saturating_sub(held);
+        if self.is_tight != (left_bytes < TIGHT_BYTES) {
+            self.is_tight = !self.is_tight;
+            tune_allocator(self.is_tight);
+        }
+        let mut measured = None;
+        if left_bytes < PLENTY_BYTES && self.measure_at <= now {
+            self.measure_at = now.after(MEASURE_PAUSE_MS);
+            measured = Some(self.read_use());
+        }
+
         self.held_max = self.held_max.max(held);
         let has_shrunk = self.held_max - held >= MEMORY_TRIM_STEP_BYTES;
-        let is_early_trim = has_shrunk && now >= self.early_trim_at;
+        let is_high = measured.is_some_and(|memory| memory.process_bytes > high_water_bytes(self.limit()));
+        let is_early_trim = (has_shrunk || is_high) && now >= self.early_trim_at;
         if now < self.due_at && !is_early_trim {
-            return None;
+            return measured;
         }
 
         self.held_max = held;
@@ -143,6 +169,10 @@ impl Memory {
         self.due_at = now.after(pause_ms);
 
         self.read_system_limit(now);
+        self.read_use()
+    }
+
+    fn read_use(&self) -> MemoryUse {
         let statm = fs::read_to_string("/proc/self/statm").unwrap_or_default();
         let pages = anonymous_pages(&statm).unwrap_or(0);
         MemoryUse {
@@ -156,7 +186,8 @@ impl Memory {
 /// Left alone, glibc adapts both sizes to the last block that was freed. It then puts copies of the largest
 /// values into the heap, where they leave holes, and asks the system for new pages for each smaller value.
 #[allow(unsafe_code, reason = "no safe crate has this function; see the SAFETY comment")]
-fn tune_allocator() {
+#[cfg_attr(not(target_env = "gnu"), allow(unused_variables, reason = "only glibc is tuned"))]
+fn tune_allocator(is_tight: bool) {
     #[cfg(target_env = "gnu")]
     {
         // SAFETY: this is the signature in mallopt(3). The function checks its arguments and takes the
@@ -164,8 +195,8 @@ fn tune_allocator() {
         unsafe extern "C" {
             safe fn mallopt(parameter: std::ffi::c_int, value: std::ffi::c_int) -> std::ffi::c_int;
         }
-        mallopt(libc::M_MMAP_THRESHOLD, OWN_PAGES_BYTES_MIN);
-        mallopt(libc::M_TRIM_THRESHOLD, HEAP_KEPT_BYTES_MAX);
+        mallopt(libc::M_MMAP_THRESHOLD, if is_tight { TIGHT_BLOCK_BYTES } else { OWN_PAGES_BYTES_MIN });
+        mallopt(libc::M_TRIM_THRESHOLD, if is_tight { TIGHT_BLOCK_BYTES } else { HEAP_KEPT_BYTES_MAX });
     }
 }
 
