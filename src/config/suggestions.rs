@@ -21,8 +21,9 @@ const NODE_TABLE: &str = "a node's table begins with [[node]], with two brackets
 /// Invisible characters that come with text copied from a web page or a chat.
 const INVISIBLE: &[char] =
     &['\u{a0}', '\u{ad}', '\u{200b}', '\u{200c}', '\u{200d}', '\u{200e}', '\u{2060}', '\u{feff}'];
-/// The values that may have several lines, and what ends each.
-const VALUE_ENDS: [(&str, &str); 4] = [("list", "]"), ("table", "}"), ("text", "'''"), ("text", "\"\"\"")];
+/// The values that may have several lines, and what begins and ends each.
+const VALUE_MARKS: [(&str, &str, &str); 4] =
+    [("list", "[", "]"), ("table", "{", "}"), ("text", "'''", "'''"), ("text", "\"\"\"", "\"\"\"")];
 /// A Markdown code fence.
 const FENCE: &str = "```";
 /// Comment markers of other languages.
@@ -119,19 +120,22 @@ fn is_unknown_setting(error: &toml::de::Error) -> bool {
 /// Finds a value that lacks only its end. The parser reads on, and so blames a later line that is right.
 /// Returns the first line of the value, and the problem.
 fn unclosed_value(text: &str, error_line: usize) -> Option<(usize, String)> {
-    if text.parse::<toml::Table>().is_ok() {
-        return None;
-    }
-
     let lines: Vec<&str> = text.lines().collect();
     let mut number = 1;
     for statement in lines.chunk_by(|_, next| !begins_statement(next)) {
         if number > error_line {
             break;
         }
-        for (noun, end) in VALUE_ENDS {
+        let value = statement[0].split_once('=').map_or("", |(_, value)| value.trim_start());
+        if let Some((noun, _, end)) =
+            VALUE_MARKS.iter().find(|(_, beginning, _)| value.starts_with(beginning))
+        {
             let closed = format!("{}\n{end}", statement.join("\n"));
             if closed.parse::<toml::Table>().is_ok() {
+                // A later line of the value may only look like a statement.
+                if text.parse::<toml::Table>().is_ok() {
+                    return None;
+                }
                 let problem =
                     format!("the {noun} that begins in this line is not closed; write {end} at its end");
                 return Some((number, problem));

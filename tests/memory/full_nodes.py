@@ -6,6 +6,7 @@ Exits with 3 if no control group can be made.
 
 import argparse
 import contextlib
+import functools
 import hashlib
 import http.client
 import json
@@ -172,7 +173,8 @@ def main() -> int:
             modest = executor.submit(live_modestly, until, failures)
             for name, neighbour in neighbours.items():
                 if arguments.only in name:
-                    threading.Thread(target=neighbour.run, args=(connect_greedily, until), daemon=True).start()
+                    greedy = functools.partial(neighbour.run, connect_greedily, until)
+                    threading.Thread(target=greedy, daemon=True).start()
             observe(nodes, until, failures)
             modest.result()
         if ask(1, root, "DELETE /v1/access/greedy") != 200:

@@ -88,12 +88,13 @@ fn connections_are_limited() {
             watching.len() == 2
         });
         assert_eq!(idle.read(&mut [0; 1]).unwrap(), 0, "the idle connection was closed");
-        assert_eq!(status(key), Some(503));
+        assert_eq!(status(key), Some(204), "a short request uses the reserve");
+        assert_eq!(status("/v1/storage/keys?watch"), Some(503));
         for path in ["/livez", "/readyz", "/metrics", "/v1/cluster"] {
             assert_eq!(status(path), Some(200), "{path}");
         }
         watching.pop();
-        wait_until("a free connection", || status(key) == Some(204));
+        wait_until("a free connection", || hold("/v1/storage/keys?watch").is_some());
     });
 }
 

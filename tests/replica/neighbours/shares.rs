@@ -106,7 +106,7 @@ fn first_renewals_need_almost_no_memory() {
     let keys = (0..250).map(|number| json!({"put": format!("g/{number:0500}"), "value": "", "ttl": "1h"}));
     world.must("greedy", TXN, &transaction(keys));
     let heap = allocation_counter::measure(|| {
-        world.must("greedy", &format!("POST {KEYS}?prefix=g/&renew&ttl=1h"), "")
+        world.must("greedy", &format!("POST {KEYS}?prefix=g/&renew&ttl=1h"), "");
     });
     // Each node still has the list of the keys that its last entry has renewed.
     let freed = allocation_counter::measure(|| world.must("greedy", &format!("DELETE {KEY}g/none"), ""));
