@@ -2,6 +2,7 @@
 
 use keva::replica::io::MemoryUse;
 use serde_json::json;
+use support::http_message::take_answer;
 
 use super::table::limit;
 use super::{KEY, KEYS, MIB, TXN, puts, transaction, world};
@@ -140,22 +141,22 @@ fn writes_that_make_no_value_longer_cannot_pass_the_limit() {
 #[test]
 fn the_outcomes_of_the_client_that_holds_most_expire_first() {
     let mut world = small_world(MIB / 4);
-    let named = |world: &mut World, token: &str, name: &str, line: &str, body: &str| {
-        let request =
-            with_token(token, line, body).replacen("\r\n", &format!("\r\nIdempotency-Key: {name}\r\n"), 1);
-        assert_eq!(world.connect(world.troubled, &request).statuses(), [200]);
+    // A repeat that is recognized gets the revision of the first attempt.
+    let mut revision_of = |token: &str, name: usize, keys: usize| {
+        let deletions = (0..keys).map(|number| json!({"delete": format!("{}/{number:01000}", &token[..1])}));
+        let header = format!("\r\nIdempotency-Key: {name}\r\n");
+        let request = with_token(token, TXN, &transaction(deletions)).replacen("\r\n", &header, 1);
+        let pipe = world.connect(world.troubled, &request);
+        let answer = take_answer(&mut pipe.state().output, false).expect("it is HTTP").expect("it is whole");
+        answer.json()["revision"].as_u64().expect("it has succeeded")
     };
-    named(&mut world, "modest", "modest", &format!("PUT {KEY}m/x"), "v");
-    let deletions = transaction((0..100).map(|number| json!({"delete": format!("g/{number:01000}")})));
-    for number in 0..20 {
-        named(&mut world, "greedy", &number.to_string(), TXN, &deletions);
-    }
 
-    for node in &world.nodes {
-        let store = node.replica.store();
-        assert_eq!(["modest", "0", "19"].map(|name| store.remembers(name)), [true, false, true]);
-        assert!(store.snapshot_bytes() < MIB as u64);
-    }
+    let modest = revision_of("modest", 0, 1);
+    let greedy: Vec<u64> = (0..20).map(|name| revision_of("greedy", name, 100)).collect();
+    assert_eq!(revision_of("modest", 0, 1), modest);
+    assert_eq!(revision_of("greedy", 19, 100), greedy[19]);
+    assert_ne!(revision_of("greedy", 0, 100), greedy[0]);
+    assert!(world.nodes.iter().all(|node| node.replica.store().snapshot_bytes() < MIB as u64));
 }
 
 #[test]
