@@ -9,11 +9,11 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 
+#[cfg(feature = "tls")]
 use crate::cli::admin::token::ClusterFiles;
 use crate::cli::admin::token::TokenArguments;
 use crate::cli::command::ClientCommand;
 use crate::cli::failure::Failure;
-#[cfg(feature = "tls")]
 use crate::cli::slips::names::warn_of_empty_prefix;
 use crate::config::{NodeArguments, ShellSyntax, WORKING_DIRECTORY_DEFAULT};
 
