@@ -74,7 +74,7 @@ impl<S: NodeStorage> Replica<S> {
         self.store.begin_scan(id, range);
     }
 
-    /// See [`Store::advance_scan`].
+    /// See [`Store::advance_scan`](crate::kv::store::Store::advance_scan).
     pub fn advance_scan(
         &mut self,
         id: ScanId,
