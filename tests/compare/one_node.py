@@ -7,7 +7,7 @@ import signal
 import masks
 import notation
 import setups
-from cluster import LIMITS
+from cluster import LIMITS, wait_until
 from completeness import subcommands
 from session import Pending, Session
 
@@ -43,10 +43,19 @@ def slow_clients(session: Session) -> None:
 
 def too_many_clients(session: Session) -> None:
     setups.single(session, limits=f"{LIMITS}\nclient_connections = 2")
-    first = session.begin(f"GET {KEY}/a?watch")
-    first.head()
-    second = session.begin(f"GET {KEY}/a?watch")
-    second.head()
+    watches = []
+
+    # The connection that has asked for readiness may still count. With only one watch, a third would not end.
+    def add_watch() -> bool:
+        connection = session.connect()
+        connection.send(session.encode(f"GET {KEY}/a?watch"))
+        if connection.read_head().status == 200:
+            watches.append(connection)
+        else:
+            connection.close()
+        return len(watches) == 2
+
+    wait_until("two watches have all connections", add_watch)
     session.ask_all("surplus")
 
 
