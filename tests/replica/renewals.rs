@@ -247,7 +247,7 @@ fn a_renewal_whose_response_is_lost_is_sent_again() {
 
 #[test]
 fn the_renewal_of_one_key_does_not_keep_the_others_of_its_prefix() {
-    let (mut cluster, [leader, ..]) = with_lease(1, 400);
+    let (mut cluster, [leader, ..]) = with_lease(1, 500);
     write_with_ttl(&mut cluster, leader, "k2", 400);
     cluster.ask(leader, write_of(renew_prefix("k", 400)));
     for _ in 0..3 {

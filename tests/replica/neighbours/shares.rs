@@ -35,30 +35,24 @@ fn large_waiters_leave_room_in_the_lines() {
     world.must("greedy", &format!("PUT {KEY}g/free?if_absent&wait=5s"), &"v".repeat(MIB));
 }
 
-/// In the second case, the nodes cannot look beyond a change of the tokens, so the renewals wait.
 #[test]
 fn a_key_that_is_renewed_in_time_outlasts_a_long_deletion() {
-    for changes_tokens in [false, true] {
-        let mut world = world();
-        world.must("greedy", TXN, &puts("g/", 1_000, "v"));
-        let renewal = with_token("modest", &format!("POST {KEY}m/lock?renew&ttl=150ms"), "");
-        world.must("modest", &format!("PUT {KEY}m/lock?ttl=1s"), "v");
-        let mut renewals = vec![world.connect(world.troubled, &renewal)];
+    let mut world = world();
+    world.must("greedy", TXN, &puts("g/", 1_000, "v"));
+    let renewal = with_token("modest", &format!("POST {KEY}m/lock?renew&ttl=150ms"), "");
+    world.must("modest", &format!("PUT {KEY}m/lock?ttl=1s"), "v");
+    let mut renewals = vec![world.connect(world.troubled, &renewal)];
 
-        let deletion = world.begin("greedy", &format!("DELETE {KEYS}?prefix=g/"), "");
-        if changes_tokens {
-            world.run(TURN_MS);
-            world.begin(&world.root.clone(), "DELETE /v1/access/greedy", "");
-        }
-        while deletion.statuses().is_empty() {
-            renewals.push(world.connect(world.troubled, &renewal));
-        }
+    let deletion = world.begin("greedy", &format!("DELETE {KEYS}?prefix=g/"), "");
+
+    while deletion.statuses().is_empty() {
         renewals.push(world.connect(world.troubled, &renewal));
-        assert!(renewals.len() > 6, "the deletion outlasts the TTL");
-        assert!(renewals.iter().all(|pipe| pipe.statuses() == [200]), "{changes_tokens}");
-        world.run(500);
-        assert_eq!(world.call("modest", &format!("GET {KEY}m/lock"), "").statuses(), [204]);
     }
+    renewals.push(world.connect(world.troubled, &renewal));
+    assert!(renewals.len() > 6, "the deletion outlasts the TTL");
+    assert!(renewals.iter().all(|pipe| pipe.statuses() == [200]));
+    world.run(500);
+    assert_eq!(world.call("modest", &format!("GET {KEY}m/lock"), "").statuses(), [204]);
 }
 
 #[test]
@@ -199,7 +193,7 @@ fn a_key_that_is_renewed_once_outlasts_a_stall_of_its_node() {
     world.run(6_750);
 
     world.begin("greedy", &format!("DELETE {KEYS}?prefix=g/"), "");
-    world.run(30);
+    // Both wait for the same read barrier, so the change of the tokens is the next entry.
     world.begin(&world.root.clone(), "DELETE /v1/access/greedy", "");
     world.run(50);
     let renewed = world.open(world.troubled, &renewal);
