@@ -4,6 +4,8 @@
 
 pub mod api;
 pub mod cli;
+#[doc(hidden)]
+pub mod client;
 pub mod config;
 pub mod help;
 pub mod http;

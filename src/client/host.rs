@@ -1,0 +1,97 @@
+//! All that the client needs from the machine that it runs on. The simulator supplies it from one seed.
+
+use std::any::Any;
+use std::fmt::Debug;
+use std::io::{self, Read, Write};
+use std::net::SocketAddr;
+use std::ops::Add;
+use std::path::Path;
+use std::time::Duration;
+
+use crate::secrets::{AccessFile, Pin};
+
+/// A point in time, counted from the boot of the host. The clock keeps running while the host is suspended,
+/// because locks expire meanwhile.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct BootTime(pub Duration);
+
+impl BootTime {
+    /// A time that is never reached.
+    pub const NEVER: BootTime = BootTime(Duration::from_secs(1 << 40));
+
+    /// The time from `earlier` to this point, or zero.
+    #[must_use]
+    pub fn since(self, earlier: BootTime) -> Duration {
+        self.0.saturating_sub(earlier.0)
+    }
+}
+
+impl Add<Duration> for BootTime {
+    type Output = BootTime;
+
+    fn add(self, time: Duration) -> BootTime {
+        BootTime(self.0 + time)
+    }
+}
+
+/// What a node must prove in the TLS handshake.
+#[derive(Clone, Copy, Debug)]
+pub struct NodeIdentity<'a> {
+    /// The name or the address that the client has dialled.
+    pub name: &'a str,
+    /// The node must have one of these keys. Without pins, a trusted CA must have certified the name.
+    pub pins: &'a [Pin],
+}
+
+/// A blocking connection. A read or a write that times out fails with `WouldBlock`. Dropping it closes it.
+pub trait Socket: Read + Write + Send + Debug + Any {
+    /// Limits each later read and write. With zero, they do not wait at all.
+    fn set_timeout(&mut self, timeout: Duration) -> io::Result<()>;
+}
+
+/// Time, randomness and connections. Timeouts may stand still while the host is suspended.
+pub trait Host: Send + Sync + Debug {
+    fn now(&self) -> BootTime;
+
+    /// A number that no other call returns, on any host.
+    fn random(&self) -> u128;
+
+    fn name(&self) -> String;
+
+    fn process_id(&self) -> u32;
+
+    /// The addresses of a host name, or of an IP address as text.
+    fn look_up(&self, name: &str, port: u16, timeout: Duration) -> io::Result<Vec<SocketAddr>>;
+
+    /// Connects, with TLS if there is an `identity`. A node that cannot prove it gives `InvalidData`.
+    fn connect(
+        &self,
+        address: SocketAddr,
+        identity: Option<NodeIdentity<'_>>,
+        timeout: Duration,
+    ) -> io::Result<Box<dyn Socket>>;
+
+    /// Waits until one of this host's `sockets` has input or has ended. It may return early.
+    fn wait_for_input(&self, sockets: &[&dyn Socket], timeout: Duration);
+
+    fn sleep(&self, time: Duration);
+
+    /// `None` if the file cannot be read now.
+    fn read_access_file(&self, path: &Path) -> Option<AccessFile>;
+}
+
+impl dyn Host + '_ {
+    /// The time until `time`, or zero if it has passed.
+    pub fn time_left(&self, time: BootTime) -> Duration {
+        time.since(self.now())
+    }
+
+    pub fn has_passed(&self, time: BootTime) -> bool {
+        time <= self.now()
+    }
+
+    /// A unique name: 128 random bits in hexadecimal.
+    pub fn random_name(&self) -> String {
+        format!("{:032x}", self.random())
+    }
+}

@@ -1,0 +1,263 @@
+//! Reads, writes, renews and deletes one key, or all keys with a prefix.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use crate::client::call::Call;
+use crate::client::error::{Error, Refusal, if_condition_held};
+use crate::client::host::BootTime;
+use crate::client::older::success_at_level_3;
+use crate::client::transport::line::Waiter;
+use crate::client::transport::reply::Reply;
+use crate::client::transport::request::{KEYS_PATH, Request, TXN_PATH, in_millis, key_path};
+
+/// A grant that comes sooner is not confirmed. Otherwise a key with a tiny TTL would be written again and
+/// again, and expire before each renewal.
+const CONFIRM_AFTER_MIN: Duration = Duration::from_millis(100);
+/// No key ever has this revision.
+const UNREACHED_REVISION: u64 = i64::MAX as u64;
+
+/// A key that exists.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Item {
+    pub value: Vec<u8>,
+    pub revision: u64,
+    /// The node guesses one if the value was stored without.
+    pub content_type: Option<String>,
+    /// The time that the key has left, in whole seconds.
+    pub ttl: Option<Duration>,
+}
+
+/// What a write does to the value.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum NewValue {
+    Set(Vec<u8>),
+    Append(Vec<u8>),
+    Add(i64),
+}
+
+/// A write of one key.
+#[derive(Clone, Debug)]
+pub struct Put<'a> {
+    pub key: &'a str,
+    pub value: NewValue,
+    pub content_type: Option<&'a str>,
+    pub ttl: Option<Duration>,
+    pub if_revision: Option<u64>,
+    pub if_absent: bool,
+    /// Write only if the key exists, or if its folder has fewer keys than this.
+    pub slots: Option<u32>,
+}
+
+/// The result of a [`Put`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Written {
+    pub revision: u64,
+    /// After [`NewValue::Add`]: the sum, as text.
+    pub sum: Vec<u8>,
+}
+
+/// What a deletion does to the earlier values in the history.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Versions {
+    Keep,
+    Forget,
+}
+
+/// The result of a transaction that has run one of its branches.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Transacted {
+    /// The conditions were true.
+    pub succeeded: bool,
+    /// The results, as the node has sent them.
+    pub json: Vec<u8>,
+}
+
+#[derive(Deserialize)]
+struct DeletedJson {
+    deleted: u64,
+}
+
+#[derive(Deserialize)]
+struct RenewedJson {
+    renewed: u64,
+}
+
+#[derive(Deserialize)]
+struct TransactedJson {
+    succeeded: bool,
+}
+
+impl<'a> Put<'a> {
+    /// Sets the value permanently, without a condition.
+    pub fn new(key: &'a str, value: impl Into<Vec<u8>>) -> Put<'a> {
+        let value = NewValue::Set(value.into());
+        Put { key, value, content_type: None, ttl: None, if_revision: None, if_absent: false, slots: None }
+    }
+
+    pub(super) fn into_request(self) -> Request {
+        let path = key_path(self.key);
+        let request = match self.value {
+            NewValue::Set(value) => Request::write("PUT", &path, value),
+            NewValue::Append(value) => Request::write("POST", &path, value).flag("append"),
+            NewValue::Add(number) => Request::write("POST", &path, Vec::new()).parameter("add", number),
+        };
+        request
+            .maybe_parameter("ttl", self.ttl.map(in_millis))
+            .maybe_parameter("if_rev", self.if_revision)
+            .maybe_parameter("slots", self.slots)
+            .flag_if("if_absent", self.if_absent)
+            .maybe_header("Content-Type", self.content_type)
+    }
+}
+
+impl Written {
+    pub(super) fn of(reply: Reply) -> Written {
+        // The reply to a transaction has no `ETag`.
+        let revision = reply.head.etag().or(reply.head.number("keva-revision")).unwrap_or_default();
+        Written { revision, sum: reply.body }
+    }
+}
+
+impl Item {
+    fn of(reply: Reply) -> Item {
+        Item {
+            revision: reply.head.etag().unwrap_or_default(),
+            content_type: reply.head.header("content-type").map(String::from),
+            ttl: reply.head.number("keva-ttl").map(Duration::from_secs),
+            value: reply.body,
+        }
+    }
+}
+
+/// The result of a read of `key`.
+fn found(key: &str, reply: Reply) -> Result<Option<Item>, Error> {
+    match reply.head.status {
+        200 => Ok(Some(Item::of(reply))),
+        204 if reply.head.header("keva-revision").is_some() => Ok(None),
+        // Other servers send this status too.
+        204 => Err(Error::bad_reply(format!("there is no key \"{key}\""))),
+        _ => Err(reply.into_error()),
+    }
+}
+
+impl Call<'_> {
+    /// `None` if the key does not exist.
+    pub fn get(&mut self, key: &str) -> Result<Option<Item>, Error> {
+        found(key, self.fetch(Request::get(&key_path(key)))?)
+    }
+
+    /// Like [`Call::get`], from one node that does not ask the others.
+    pub fn get_stale(&mut self, key: &str) -> Result<Option<Item>, Error> {
+        found(key, self.fetch(Request::get(&key_path(key)).consistency(true))?)
+    }
+
+    /// What the key was at a revision.
+    pub fn get_at(&mut self, key: &str, revision: u64, is_stale: bool) -> Result<Item, Error> {
+        let request = Request::get(&key_path(key)).consistency(is_stale).parameter("rev", revision);
+        self.execute_at_level_3(request).map(Item::of)
+    }
+
+    /// Like [`Call::get`], but waits for the key to exist.
+    pub fn wait_for(&mut self, key: &str, wait: Duration) -> Result<Option<Item>, Error> {
+        found(key, self.poll(&Request::get(&key_path(key)), 204, self.now() + wait)?)
+    }
+
+    /// Returns whether the key has gone by the time `until`.
+    pub(super) fn wait_until_gone(&mut self, key: &str, until: BootTime) -> Result<bool, Error> {
+        let reply = self.poll(&Request::get(&key_path(key)).flag("if_absent"), 304, until)?;
+        match reply.head.status {
+            204 => Ok(true),
+            304 => Ok(false),
+            _ => Err(reply.into_error()),
+        }
+    }
+
+    pub fn put(&mut self, put: Put<'_>) -> Result<Written, Error> {
+        let reply = match put.slots {
+            Some(_) => self.execute_at_level_3(put.into_request())?,
+            None => self.execute(put.into_request())?,
+        };
+        Ok(Written::of(reply))
+    }
+
+    /// Like [`Call::put`], but waits in line until the key or a slot is free.
+    pub fn put_in_line(&mut self, put: &Put<'_>, wait: Duration) -> Result<Written, Error> {
+        let waiter = Waiter { key: put.key, deadline: Some(self.now() + wait) };
+        loop {
+            match self.put_in_line_once(put, &waiter) {
+                // The place or the key was lost, for example while this host was suspended.
+                Err(error)
+                    if error.is_refused(Refusal::ConditionFailed) && !self.is_overdue(waiter.deadline) => {}
+                result => return result,
+            }
+        }
+    }
+
+    fn put_in_line_once(&mut self, put: &Put<'_>, waiter: &Waiter<'_>) -> Result<Written, Error> {
+        let mut write = put.clone().into_request().prepare(self.host());
+        let reply = self.wait_in_line(&mut write, waiter, &mut |_| {})?;
+        let written = Written::of(success_at_level_3(reply)?);
+        if let Some(ttl) = put.ttl
+            && self.is_grant_late(write.created_at, ttl)
+        {
+            self.renew(put.key, ttl, Some(written.revision))?;
+        }
+        Ok(written)
+    }
+
+    /// Whether a renewal must confirm a grant. Its TTL may have begun long before its reply was read.
+    pub(super) fn is_grant_late(&self, sent_at: BootTime, ttl: Duration) -> bool {
+        self.now().since(sent_at) >= CONFIRM_AFTER_MIN.max(ttl / 3)
+    }
+
+    /// Fails if the nodes would refuse this write. Only they know their limits and the token's rights, so they
+    /// get it with a condition that is never true.
+    pub fn check_write(&mut self, put: Put<'_>) -> Result<(), Error> {
+        if_condition_held(self.put(Put { if_revision: Some(UNREACHED_REVISION), ..put }))?;
+        Ok(())
+    }
+
+    /// Restarts the time to live. A key that is gone or permanent counts as a false condition.
+    pub fn renew(&mut self, key: &str, ttl: Duration, if_revision: Option<u64>) -> Result<(), Error> {
+        self.execute_at_level_3(Request::renew(&key_path(key), ttl).maybe_parameter("if_rev", if_revision))?;
+        Ok(())
+    }
+
+    /// Returns the number of keys that were renewed.
+    pub fn renew_prefix(&mut self, prefix: &str, ttl: Duration) -> Result<u64, Error> {
+        let request = Request::renew(KEYS_PATH, ttl).parameter("prefix", prefix);
+        let RenewedJson { renewed } = self.execute_at_level_3(request)?.parse()?;
+        Ok(renewed)
+    }
+
+    pub fn delete(&mut self, key: &str, if_revision: Option<u64>, versions: Versions) -> Result<(), Error> {
+        self.execute_delete(
+            Request::delete(&key_path(key)).maybe_parameter("if_rev", if_revision),
+            versions,
+        )?;
+        Ok(())
+    }
+
+    /// Returns the number of keys that were deleted.
+    pub fn delete_prefix(&mut self, prefix: &str, versions: Versions) -> Result<u64, Error> {
+        let request = Request::delete(KEYS_PATH).parameter("prefix", prefix);
+        let DeletedJson { deleted } = self.execute_delete(request, versions)?.parse()?;
+        Ok(deleted)
+    }
+
+    fn execute_delete(&mut self, request: Request, versions: Versions) -> Result<Reply, Error> {
+        match versions {
+            Versions::Keep => self.execute(request),
+            Versions::Forget => self.execute_at_level_3(request.flag("forget")),
+        }
+    }
+
+    /// Runs a transaction that the user has written.
+    pub fn transact(&mut self, json: Vec<u8>) -> Result<Transacted, Error> {
+        let reply = self.execute(Request::write("POST", TXN_PATH, json))?;
+        let TransactedJson { succeeded } = reply.parse()?;
+        Ok(Transacted { succeeded, json: reply.body })
+    }
+}

@@ -1,0 +1,146 @@
+//! The key of `keva hold`. Its value need not be unique, so only the revision tells whose it is.
+//!
+//! The first write is unconditional, and so is the first after a deletion. All others require that the key is
+//! absent or this client's own. So among several holders of one key, the one that became healthy last wins.
+
+use std::time::Duration;
+
+use crate::client::call::{Call, Client};
+use crate::client::error::{Error, if_condition_held};
+use crate::client::host::BootTime;
+use crate::client::keys::{Put, Versions};
+use crate::client::lock::renewal::{Renewal, renew, renewal_due_at};
+use crate::client::transport::request::{Prepared, Request};
+
+/// A key that is written, renewed and deleted again.
+#[derive(Debug)]
+pub struct HeldKey {
+    key: String,
+    value: String,
+    ttl: Duration,
+    /// The time just before the last successful [`HeldKey::keep`] sent its request. `None`: the key is not
+    /// being kept.
+    since: Option<BootTime>,
+    /// A write has succeeded since the start or the last [`HeldKey::delete`].
+    has_written: bool,
+    /// The revision that this client last wrote. `None` if the key has been changed since.
+    revision: Option<u64>,
+    /// A write that has no reply yet.
+    unanswered: Option<Prepared>,
+}
+
+impl HeldKey {
+    #[must_use]
+    pub fn new(key: &str, value: &str, ttl: Duration) -> HeldKey {
+        HeldKey {
+            key: key.to_owned(),
+            value: value.to_owned(),
+            ttl,
+            since: None,
+            has_written: false,
+            revision: None,
+            unanswered: None,
+        }
+    }
+
+    /// Writes the key, renews it, or writes it again if it is gone.
+    pub fn keep(&mut self, client: &mut Client, is_cancelled: &dyn Fn() -> bool) -> Result<(), Error> {
+        // While the key can be saved, every node gets its turn before it expires.
+        let until_expiry =
+            self.since.map_or(Duration::ZERO, |since| client.host().time_left(since + self.ttl));
+        let timeout = if until_expiry > self.ttl / 3 { until_expiry } else { client.timeout() };
+        let call = &mut client.call().within(timeout).unless(is_cancelled);
+
+        if self.unanswered.is_some() {
+            return self.finish_write(call);
+        }
+        if !self.has_written {
+            return self.write(call, self.put().into_request());
+        }
+        if let Some(revision) = self.revision {
+            self.renew(call, revision)?;
+        }
+        if self.revision.is_some() {
+            return Ok(());
+        }
+
+        // Even a write that is refused costs a log entry, so an older holder only looks.
+        let asked_at = call.now();
+        if call.get(&self.key)?.is_none() {
+            self.write(call, Put { if_absent: true, ..self.put() }.into_request())?;
+        }
+        if self.revision.is_none() {
+            // Another client has the key. The next look is due when a renewal would be.
+            self.since = Some(asked_at);
+        }
+        Ok(())
+    }
+
+    /// Fails if the key could not be written. It changes nothing.
+    pub fn check_write(&self, call: &mut Call<'_>) -> Result<(), Error> {
+        call.check_write(self.put())
+    }
+
+    /// Whether the key was this client's own at the last reply.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        self.has_written && self.revision.is_some()
+    }
+
+    /// When [`HeldKey::keep`] is due.
+    #[must_use]
+    pub fn due_at(&self) -> BootTime {
+        self.since.map_or(BootTime::default(), |since| renewal_due_at(since, self.ttl))
+    }
+
+    /// Deletes the key if it still has the revision that this client wrote.
+    pub fn delete(&mut self, call: &mut Call<'_>) -> Result<(), Error> {
+        let is_in_doubt = self.unanswered.as_ref().is_some_and(Prepared::is_in_doubt);
+        let finished = if is_in_doubt { self.finish_write(call) } else { Ok(()) };
+        self.since = None;
+        self.has_written = false;
+        finished?;
+
+        let Some(revision) = self.revision else { return Ok(()) };
+        if_condition_held(call.delete(&self.key, Some(revision), Versions::Keep))?;
+        self.revision = None;
+        Ok(())
+    }
+
+    /// Forgets the revision if the key no longer has it.
+    fn renew(&mut self, call: &mut Call<'_>, revision: u64) -> Result<(), Error> {
+        match renew(call, &self.key, self.ttl, revision)? {
+            Renewal::Since(since) => self.since = Some(since),
+            Renewal::Changed => self.revision = None,
+            Renewal::Unsupported => {
+                self.write(call, Put { if_revision: Some(revision), ..self.put() }.into_request())?;
+            }
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, call: &mut Call<'_>, request: Request) -> Result<(), Error> {
+        self.unanswered = Some(request.prepare(call.host()));
+        self.finish_write(call)
+    }
+
+    /// Sends the unanswered write, unchanged, until it succeeds or its condition fails: only its own reply
+    /// tells its revision.
+    fn finish_write(&mut self, call: &mut Call<'_>) -> Result<(), Error> {
+        let Some(write) = &mut self.unanswered else { return Ok(()) };
+        match if_condition_held(call.send(write)?.success())? {
+            Some(reply) => {
+                self.has_written = true;
+                self.revision = reply.head.etag();
+                self.since = Some(write.created_at);
+            }
+            None => self.revision = None,
+        }
+        self.unanswered = None;
+        Ok(())
+    }
+
+    fn put(&self) -> Put<'_> {
+        Put { ttl: Some(self.ttl), ..Put::new(&self.key, self.value.as_str()) }
+    }
+}

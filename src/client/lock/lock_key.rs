@@ -1,0 +1,226 @@
+//! A lock: a key with a time to live (TTL) that is written only if it does not exist.
+//!
+//! ```text
+//! request sent           renew                 give up         lock expires
+//!  |-- TTL / 3 ----------|-- TTL / 3 ----------|-- TTL / 3 ----|
+//! ```
+//!
+//! The client counts from just before it sends the request, on a clock that keeps running during suspend. The
+//! cluster starts counting later, so the lock lasts at least as long as the client assumes.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::client::call::{Call, Client};
+use crate::client::error::{Error, if_condition_held};
+use crate::client::host::{BootTime, Host};
+use crate::client::keys::Written;
+use crate::client::lock::renewal::{Renewal, renew, renewal_due_at};
+use crate::client::older::success_at_level_3;
+use crate::client::transport::reply::Reply;
+use crate::client::transport::request::{Prepared, Request, TXN_PATH, in_millis};
+
+/// Timeout for deleting the key after a signal or a failure, while the user waits.
+pub const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Shortest pause before a renewal. It limits retries after a temporary error, such as a full disk.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// The key of `keva lock` or `keva once`.
+#[derive(Debug)]
+pub struct LockKey {
+    pub key: String,
+    pub value: String,
+    /// The revision of this client's last write.
+    pub revision: u64,
+    /// The number of holders, if the key is one of several slots.
+    pub(crate) slots: Option<u32>,
+    pub(super) ttl: Duration,
+    /// The time just before the last successful write or renewal was first sent.
+    pub(super) since: BootTime,
+    /// An earlier write was left in doubt, so the key may have this value although the latest write has failed.
+    pub(super) has_stray_write: bool,
+}
+
+/// How long a lock can be used without another renewal.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Deadlines {
+    /// When the command must be asked to stop.
+    pub give_up_at: BootTime,
+    /// When the command must be killed, so that it is gone before the lock expires.
+    pub kill_at: BootTime,
+}
+
+/// The user of a lock, as [`LockKey::keep`] sees it.
+pub trait Holder {
+    /// Waits for up to `time`, in which a suspend counts. Returns the timeout for the release once the lock is
+    /// no longer needed.
+    fn pause(&mut self, time: Duration) -> Option<Duration>;
+
+    fn on_renewed(&mut self, deadlines: Deadlines);
+}
+
+/// A unique lock value that identifies this process: host, process ID and a random part.
+fn holder_name(host: &dyn Host) -> String {
+    let is_plain = |character: char| character.is_ascii_alphanumeric() || "-._".contains(character);
+    let name = host.name().replace(|character| !is_plain(character), "-");
+    format!("{name}:{}:{}", host.process_id(), host.random_name())
+}
+
+/// Whether [`holder_name`] can have made this value.
+pub(crate) fn is_holder_name(value: &str) -> bool {
+    let parts: Vec<&str> = value.splitn(3, ':').collect();
+    let [host, process, random] = parts[..] else { return false };
+    let is_random_name = random.len() == 32 && random.bytes().all(|byte| byte.is_ascii_hexdigit());
+    !host.contains('/') && process.parse::<u32>().is_ok() && is_random_name
+}
+
+impl LockKey {
+    pub fn new(host: &dyn Host, key: &str, ttl: Duration) -> LockKey {
+        LockKey {
+            key: key.to_owned(),
+            value: holder_name(host),
+            revision: 0,
+            slots: None,
+            ttl,
+            since: host.now(),
+            has_stray_write: false,
+        }
+    }
+
+    /// Makes this one of `slots` keys below the name of the lock.
+    pub fn use_slots(&mut self, slots: u32) -> Result<(), Error> {
+        if self.key.is_empty() {
+            return Err(Error::invalid("the key is empty"));
+        }
+
+        let name = self.key.strip_suffix('/').unwrap_or(&self.key);
+        self.key = format!("{name}/{}", self.value);
+        self.slots = Some(slots);
+        Ok(())
+    }
+
+    #[must_use]
+    pub fn deadlines(&self) -> Deadlines {
+        Deadlines { give_up_at: self.since + self.ttl / 3 * 2, kill_at: self.since + self.ttl / 6 * 5 }
+    }
+
+    /// Renews the lock until it is lost or no longer needed. `Ok(true)`: it was released. `Ok(false)`: another
+    /// client has deleted or overwritten the key.
+    pub fn keep(&mut self, client: &mut Client, holder: &mut dyn Holder) -> Result<bool, Error> {
+        loop {
+            let until_renewal = client.host().time_left(renewal_due_at(self.since, self.ttl));
+            if let Some(timeout) = holder.pause(until_renewal.max(PAUSE)) {
+                return self.release(&mut client.call().within(timeout));
+            }
+
+            let give_up_at = self.deadlines().give_up_at;
+            match self.renew(&mut client.call().within(self.ttl).before(give_up_at)) {
+                Ok(true) => holder.on_renewed(self.deadlines()),
+                Err(_) if client.host().time_left(give_up_at) > PAUSE => {}
+                end => return end,
+            }
+        }
+    }
+
+    /// Releases the lock. Returns whether it was still held.
+    pub fn release(&self, call: &mut Call<'_>) -> Result<bool, Error> {
+        let released = call.execute(self.while_held(&json!({"delete": self.key})));
+        Ok(if_condition_held(released)?.is_some())
+    }
+
+    /// Returns whether the lock was still held.
+    pub(super) fn renew(&mut self, call: &mut Call<'_>) -> Result<bool, Error> {
+        match renew(call, &self.key, self.ttl, self.revision)? {
+            Renewal::Since(since) => {
+                self.since = since;
+                Ok(true)
+            }
+            // Another revision does not prove that the lock is lost: the command may have written the same
+            // value, or a write of this client may have succeeded without a reply.
+            Renewal::Changed | Renewal::Unsupported => self.rewrite(call),
+        }
+    }
+
+    /// Writes the key again if it still has this client's value. Every release of Keva can do that.
+    pub(super) fn rewrite(&mut self, call: &mut Call<'_>) -> Result<bool, Error> {
+        let put = json!({"put": self.key, "value": self.value, "ttl": in_millis(self.ttl)});
+        let mut write = self.while_held(&put).prepare(call.host());
+        let result = send_lock_write(call, &mut write);
+        self.record_write(&write, result)
+    }
+
+    /// A transaction that runs `operation` only while this lock is held. It compares the value, not the
+    /// revision, because a write may have succeeded without a reply.
+    fn while_held(&self, operation: &Value) -> Request {
+        let body = json!({"if": [{"key": self.key, "value": self.value}], "then": [operation]});
+        Request::write("POST", TXN_PATH, body.to_string().into_bytes())
+    }
+
+    /// Whether a conditional write has succeeded. If so, the TTL counts from before its first attempt.
+    pub(super) fn record_write(
+        &mut self,
+        write: &Prepared,
+        result: Result<Reply, Error>,
+    ) -> Result<bool, Error> {
+        let Some(reply) = if_condition_held(result)? else { return Ok(false) };
+        self.since = write.created_at;
+        self.revision = Written::of(reply).revision;
+        Ok(true)
+    }
+}
+
+/// Sends a write for as long as the call lasts. Other writes are not repeated after five minutes, because they
+/// might then be applied twice. A lock's write has a condition that makes this harmless.
+pub(super) fn send_lock_write(call: &mut Call<'_>, write: &mut Prepared) -> Result<Reply, Error> {
+    loop {
+        let result = call.send(write);
+        if result.is_ok() || !may_send_again(call) {
+            return result.and_then(success_at_level_3);
+        }
+    }
+}
+
+pub(super) fn may_send_again(call: &Call<'_>) -> bool {
+    call.policy.outlasts_outages(call.now()) && !call.is_cancelled()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read as _, Write as _};
+    use std::net::TcpListener;
+
+    use super::*;
+    use crate::client::system::System;
+    use crate::client::transport::connection::fake_node::client_of;
+
+    /// Answers one request with 200, and returns when it arrived.
+    fn answer_once(node: &TcpListener) -> BootTime {
+        let (mut stream, _) = node.accept().expect("a client");
+        let _ = stream.read(&mut [0; 4096]).expect("a request");
+        let heard_at = System::default().now();
+
+        let reply = b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
+        stream.write_all(reply).expect("the client waits");
+        heard_at
+    }
+
+    /// The cluster counts the TTL from the write, not from the arrival of the reply.
+    #[test]
+    fn a_late_reply_does_not_extend_the_lock() {
+        let node = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let endpoint = vec![node.local_addr().expect("it listens").to_string()];
+        let node = std::thread::spawn(move || [answer_once(&node), answer_once(&node)]);
+        let mut client = client_of(&endpoint, 300_000);
+        let mut lock = LockKey::new(client.host(), "k", Duration::from_secs(60));
+
+        assert_eq!(lock.try_take(&mut client.call()), Ok(true));
+        let taken = lock.since;
+        assert_eq!(lock.renew(&mut client.call()), Ok(true));
+
+        let heard_at = node.join().expect("it was asked twice");
+        assert!(taken <= heard_at[0] && lock.since <= heard_at[1], "{taken:?} {lock:?} {heard_at:?}");
+        let Deadlines { give_up_at, kill_at } = lock.deadlines();
+        assert!(give_up_at < kill_at && kill_at < lock.since + lock.ttl);
+    }
+}

@@ -1,0 +1,31 @@
+//! The renewal that locks and held keys share.
+
+use std::time::Duration;
+
+use crate::client::call::Call;
+use crate::client::error::{Error, ErrorKind, Refusal};
+use crate::client::host::BootTime;
+
+pub(super) enum Renewal {
+    /// The key lasts for its TTL from this time, or longer.
+    Since(BootTime),
+    /// The key is gone, or has another revision.
+    Changed,
+    /// The cluster has no renewals, so the key must be written again.
+    Unsupported,
+}
+
+pub(super) fn renew(call: &mut Call<'_>, key: &str, ttl: Duration, revision: u64) -> Result<Renewal, Error> {
+    let sent_at = call.now();
+    match call.renew(key, ttl, Some(revision)) {
+        Ok(()) => Ok(Renewal::Since(sent_at)),
+        Err(error) if error.is_refused(Refusal::ConditionFailed) => Ok(Renewal::Changed),
+        Err(error) if error.kind == ErrorKind::NeedsUpgrade => Ok(Renewal::Unsupported),
+        Err(error) => Err(error),
+    }
+}
+
+/// When a key whose TTL began at `since` is renewed.
+pub(super) fn renewal_due_at(since: BootTime, ttl: Duration) -> BootTime {
+    since + ttl / 3
+}

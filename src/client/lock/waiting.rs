@@ -1,0 +1,199 @@
+//! How a lock is taken: in line, or else by watching the key and then racing the other clients.
+
+use std::time::Duration;
+
+use crate::client::call::Call;
+use crate::client::error::{Error, ErrorKind, Refusal};
+use crate::client::host::BootTime;
+use crate::client::keys::Put;
+use crate::client::lock::lock_key::{LockKey, RELEASE_TIMEOUT, may_send_again, send_lock_write};
+use crate::client::older::success_at_level_3;
+use crate::client::transport::fetch::WAIT_MAX;
+use crate::client::transport::line::Waiter;
+use crate::client::transport::reply::Reply;
+use crate::client::transport::request::Prepared;
+
+/// Timeout for deleting the key when the nodes have just been silent for [`RELEASE_TIMEOUT`].
+const LAST_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What [`LockKey::take`] does next.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum WaitPhase {
+    /// A write may be pending. If the process ended now, its key could block other clients.
+    Writing,
+    /// No lock is held, and no write is pending.
+    Idle,
+    /// The wait has failed, and the write is being taken back.
+    Withdrawing,
+    /// Another client has the lock. This does not end the phase before it.
+    Blocked(Position),
+}
+
+/// Where a client waits.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Position {
+    InLine(usize),
+    Racing,
+}
+
+impl LockKey {
+    /// Waits for the lock up to `wait`, or without a limit. Returns whether this client has it.
+    pub fn take(
+        &mut self,
+        call: &mut Call<'_>,
+        wait: Option<Duration>,
+        report: &mut dyn FnMut(WaitPhase),
+    ) -> Result<bool, Error> {
+        let deadline = wait.map(|wait| call.now() + wait);
+        loop {
+            let mut is_held = self.wait_for_turn(call, deadline, report)?;
+            if is_held && call.is_grant_late(self.since, self.ttl) {
+                let renewed = self.renew(call);
+                is_held = self.release_if_failed(call, renewed)?;
+            }
+            if is_held {
+                return Ok(true);
+            }
+
+            report(WaitPhase::Idle);
+            call.policy.outlast_outages(deadline);
+            if call.is_overdue(deadline) {
+                return Ok(false);
+            }
+        }
+    }
+
+    /// Writes the key if it does not exist, and returns whether it did.
+    pub fn try_take(&mut self, call: &mut Call<'_>) -> Result<bool, Error> {
+        let mut write = self.write_if_free(call);
+        let result = send_lock_write(call, &mut write);
+        self.conclude(call, &mut write, result)
+    }
+
+    /// One wait in line, or one race if there is no line. Returns whether the key was written.
+    fn wait_for_turn(
+        &mut self,
+        call: &mut Call<'_>,
+        deadline: Option<BootTime>,
+        report: &mut dyn FnMut(WaitPhase),
+    ) -> Result<bool, Error> {
+        report(WaitPhase::Writing);
+        let mut write = self.write_if_free(call);
+        let waiter = Waiter { key: &self.key, deadline };
+        let mut on_place = |place| report(WaitPhase::Blocked(Position::InLine(place)));
+        let result = match call.wait_in_line(&mut write, &waiter, &mut on_place) {
+            // After a long outage, this client may have the key although the cluster has forgotten the write.
+            // Then it must not wait behind itself.
+            Err(_) if may_send_again(call) => send_lock_write(call, &mut write),
+            result => result.and_then(success_at_level_3),
+        };
+
+        match &result {
+            Err(error) if error.is_unanswered() => {
+                // The user waits for the exit, and the cluster drops a waiter whose connection has ended. So the
+                // withdrawal does not wait for a node to return.
+                report(WaitPhase::Withdrawing);
+                self.conclude(&mut call.client.call().single_round(), &mut write, result)
+            }
+            Err(error) if self.slots.is_none() && has_no_line(error) => {
+                self.has_stray_write |= write.is_in_doubt();
+                self.race(call, deadline, report)
+            }
+            _ => self.conclude(call, &mut write, result),
+        }
+    }
+
+    /// Waits a while for the key to go, and then tries to write it. If that fails, the caller tries the line
+    /// again: once other clients wait in one, the key passes between them and is never gone.
+    fn race(
+        &mut self,
+        call: &mut Call<'_>,
+        deadline: Option<BootTime>,
+        report: &mut dyn FnMut(WaitPhase),
+    ) -> Result<bool, Error> {
+        report(WaitPhase::Idle);
+        // With a full disk, a write would be refused before its condition is looked at.
+        let mut is_gone = call.wait_until_gone(&self.key, call.now())?;
+        call.policy.outlast_outages(deadline);
+        if !is_gone && !call.is_overdue(deadline) {
+            report(WaitPhase::Blocked(Position::Racing));
+            let until = deadline.unwrap_or(BootTime::NEVER).min(call.now() + WAIT_MAX);
+            is_gone = call.wait_until_gone(&self.key, until)?;
+        }
+        if !is_gone {
+            return Ok(false);
+        }
+
+        report(WaitPhase::Writing);
+        self.try_take(call)
+    }
+
+    /// Returns whether this client has the key after the `result` of `write`. If the outcome is unknown,
+    /// tries to delete the key so that it does not block other clients.
+    fn conclude(
+        &mut self,
+        call: &mut Call<'_>,
+        write: &mut Prepared,
+        result: Result<Reply, Error>,
+    ) -> Result<bool, Error> {
+        let written = self.record_write(write, result);
+        if !write.is_in_doubt() && !self.has_stray_write {
+            return written;
+        }
+
+        match written {
+            Ok(true) => Ok(true),
+            // The existing key may be from an earlier attempt whose idempotency key the cluster has
+            // forgotten.
+            Ok(false) => {
+                let rewritten = self.rewrite(call);
+                self.has_stray_write = false;
+                self.release_if_failed(call, rewritten)
+            }
+            Err(error) => {
+                self.withdraw(call, write);
+                Err(error)
+            }
+        }
+    }
+
+    fn release_if_failed(&self, call: &mut Call<'_>, result: Result<bool, Error>) -> Result<bool, Error> {
+        if result.is_err() {
+            // If this fails too, the key expires.
+            let _ = self.release(&mut cleanup(call, RELEASE_TIMEOUT));
+        }
+        result
+    }
+
+    /// Undoes a write whose outcome is unknown, and gives up its place in line. If this fails, the key
+    /// expires.
+    fn withdraw(&self, call: &mut Call<'_>, write: &mut Prepared) {
+        // A slow node may still hold the write, and apply it after the release. Once a repetition has a
+        // reply, the cluster knows the idempotency key, and the late copy has no effect.
+        let is_answered = cleanup(call, RELEASE_TIMEOUT).send(write).is_ok();
+        let timeout = if is_answered { RELEASE_TIMEOUT } else { LAST_RELEASE_TIMEOUT };
+        let _ = self.release(&mut cleanup(call, timeout));
+    }
+
+    /// A write of the value with its TTL, if the lock or a slot is free.
+    fn write_if_free(&self, call: &Call<'_>) -> Prepared {
+        let put = Put {
+            ttl: Some(self.ttl),
+            if_absent: self.slots.is_none(),
+            slots: self.slots,
+            ..Put::new(&self.key, self.value.as_str())
+        };
+        put.into_request().prepare(call.host())
+    }
+}
+
+/// A short call that goes on even if `failed` was cancelled.
+fn cleanup<'a>(failed: &'a mut Call<'_>, timeout: Duration) -> Call<'a> {
+    let call = failed.client.call().within(timeout);
+    if failed.policy.is_single_round { call.single_round() } else { call }
+}
+
+/// Whether a write could not join a line, but may succeed without one.
+fn has_no_line(error: &Error) -> bool {
+    matches!(error.kind, ErrorKind::NeedsUpgrade | ErrorKind::Refused(Refusal::LineFull | Refusal::Full))
+}

@@ -1,0 +1,33 @@
+//! The typed, blocking client. The commands use it, and the simulator runs it.
+//!
+//! ```text
+//! let found = client.call().within(timeout).unless(&is_cancelled).get("key")?;
+//! ```
+//!
+//! A [`Client`] knows the nodes. A [`Call`] adds how long to retry, and when to stop early. Its methods are the
+//! typed calls. Their [`Error`] tells whether a write was applied.
+//!
+//! | file | what it holds |
+//! |---|---|
+//! | `host`, `system` | time, randomness and connections; only `system` calls the operating system |
+//! | `observer` | reports of long waits, because the client prints nothing |
+//! | `transport` | requests, retries and failover |
+//! | `older` | what clusters of earlier releases cannot do |
+//! | `keys` | the calls for single keys and prefixes |
+//! | `lock` | locks and held keys |
+//! | `watch` | streams of changes, and sets of keys that follow them |
+
+pub mod call;
+pub mod error;
+pub mod host;
+pub mod keys;
+pub mod lock;
+pub(crate) mod observer;
+pub(crate) mod older;
+pub(crate) mod system;
+pub(crate) mod transport;
+pub(crate) mod value_json;
+pub mod watch;
+
+pub use self::call::{Call, Client, ClientSetup};
+pub use self::error::{Error, ErrorKind, Refusal};

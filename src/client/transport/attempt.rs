@@ -1,0 +1,94 @@
+//! Attempts that wait for a node's reply. The client cannot tell a slow node from one that hangs, so it keeps
+//! waiting for one node while it asks the next.
+
+use std::io::{self, ErrorKind, Read as _};
+use std::time::Duration;
+
+use crate::client::host::{BootTime, Host, Socket};
+use crate::client::transport::connection::Connection;
+use crate::client::transport::reply::Reply;
+
+/// Largest reply held in memory, in bytes. The largest transaction result fits, even in base64.
+const REPLY_BYTES_MAX: u64 = 64 << 20;
+/// Longest single wait. Then the caller looks for signals, and at a clock that counts suspended time.
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// One address of one endpoint.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct NodePosition {
+    pub(crate) endpoint: usize,
+    pub(crate) address: usize,
+}
+
+/// A request to one node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Attempt {
+    pub(crate) node: NodePosition,
+    pub(crate) begun: BootTime,
+    /// It uses the connection of an earlier request, which the node may just have closed.
+    pub(crate) is_reused: bool,
+}
+
+/// Why an attempt got no reply.
+#[derive(Debug)]
+pub(crate) enum AttemptError {
+    /// No byte of the request was sent.
+    NotSent(io::Error),
+    /// The request may have taken effect.
+    Unknown(io::Error),
+}
+
+/// An attempt whose request was sent.
+#[derive(Debug)]
+pub(crate) struct OpenAttempt {
+    pub(crate) attempt: Attempt,
+    pub(crate) connection: Connection,
+    /// When the node counts as silent.
+    pub(crate) ends_at: BootTime,
+}
+
+impl OpenAttempt {
+    /// Whether its reply has begun or its time is up.
+    pub(crate) fn has_ended(&mut self, now: BootTime) -> bool {
+        self.connection.has_input() || self.ends_at <= now
+    }
+
+    /// Reads the reply of an attempt that has ended. With `is_stream`, the body of a successful reply is left
+    /// unread.
+    pub(crate) fn receive(&mut self, is_stream: bool) -> io::Result<Reply> {
+        if !self.connection.has_input() {
+            return Err(ErrorKind::WouldBlock.into());
+        }
+        let head = self.connection.receive_head()?;
+        let mut body = Vec::new();
+        if is_stream && head.status == 200 {
+            return Ok(Reply { head, body });
+        }
+
+        (&mut self.connection).take(REPLY_BYTES_MAX + 1).read_to_end(&mut body)?;
+        if body.len() as u64 > REPLY_BYTES_MAX {
+            return Err(io::Error::new(ErrorKind::InvalidData, "the reply is too long to come from Keva"));
+        }
+        Ok(Reply { head, body })
+    }
+}
+
+/// Waits a moment for input on one of the connections, but not beyond `until`.
+pub(crate) fn wait_for_input<'a>(
+    host: &dyn Host,
+    open: impl Iterator<Item = &'a OpenAttempt>,
+    until: Option<BootTime>,
+) {
+    let wait = match until {
+        Some(until) => host.time_left(until).min(LOOK_INTERVAL),
+        None => LOOK_INTERVAL,
+    };
+    let sockets: Vec<&dyn Socket> = open.map(|attempt| attempt.connection.socket()).collect();
+    host.wait_for_input(&sockets, wait);
+}
+
+/// Takes an attempt that has ended.
+pub(crate) fn take_ended(open: &mut Vec<OpenAttempt>, now: BootTime) -> Option<OpenAttempt> {
+    let position = open.iter_mut().position(|attempt| attempt.has_ended(now))?;
+    Some(open.remove(position))
+}

@@ -1,0 +1,215 @@
+//! The address of a node, and how to connect to it.
+
+use std::fmt;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use crate::client::error::Error;
+use crate::client::host::{Host, NodeIdentity, Socket};
+use crate::config::{host_and_port, parse_host_and_port};
+use crate::limits::USER_PORT_DEFAULT;
+use crate::secrets::AccessFile;
+use crate::util::loopback::is_loopback;
+
+/// The node to use if neither `--endpoint` nor the access file names any.
+pub(crate) const ENDPOINT_DEFAULT: &str = "127.0.0.1:8380";
+
+/// A host and its `user_port`. A name may have several addresses, and each may be another node.
+#[derive(Clone, Debug)]
+pub(crate) struct Endpoint {
+    /// A host name or an IP address, without IPv6 brackets.
+    host: String,
+    port: u16,
+    /// The scheme that the user gave. `None`: use TLS if there is a token, even on this host, where another
+    /// user could listen on the port of a stopped node.
+    is_encrypted: Option<bool>,
+    /// The client's token and the nodes' pinned keys. Without pins, the node's certificate must be signed by
+    /// a CA that the system trusts or that is in the file `SSL_CERT_FILE`.
+    pub(crate) access: Option<AccessFile>,
+    /// Which of the host's addresses is tried next.
+    pub(crate) address_index: usize,
+    /// The result of the last successful name lookup.
+    addresses: Vec<SocketAddr>,
+}
+
+impl Endpoint {
+    /// Parses `host`, `host:port`, `http://host:port` or `https://host:port`. IPv6 addresses need brackets.
+    pub(crate) fn parse(text: &str, access: Option<AccessFile>) -> Result<Endpoint, Error> {
+        let url = text.trim();
+        let (is_encrypted, address) = match url.split_once("://") {
+            Some(("https", address)) => (Some(true), address),
+            Some(("http", address)) => (Some(false), address),
+            _ => (None, url),
+        };
+        if cfg!(not(feature = "tls")) && is_encrypted == Some(true) {
+            return Err(Error::invalid(format!("{url}: keva was built without TLS; use http://")));
+        }
+
+        let address = address.trim_end_matches('/');
+        let Some((host, port)) = parse_host_and_port(address, USER_PORT_DEFAULT) else {
+            let advice = "write host:port, with commas between several";
+            return Err(Error::invalid(format!("\"{text}\" is not a valid endpoint; {advice}")));
+        };
+        Ok(Endpoint { host, port, is_encrypted, access, address_index: 0, addresses: Vec::new() })
+    }
+
+    pub(crate) fn is_local(&self) -> bool {
+        self.host == "localhost" || is_loopback(&self.host)
+    }
+
+    /// Whether `http://` was chosen.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.is_encrypted == Some(false)
+    }
+
+    /// Whether `other` has this host and port, or one of the addresses that were looked up.
+    pub(crate) fn leads_to(&self, other: &Endpoint) -> bool {
+        let other = other.to_string();
+        self.to_string() == other || self.addresses.iter().any(|address| address.to_string() == other)
+    }
+
+    /// Whether `http://` was chosen for another host, although this program has TLS.
+    pub(crate) fn is_exposed(&self) -> bool {
+        cfg!(feature = "tls") && self.is_plain() && !self.is_local()
+    }
+
+    /// Connects to the first of the host's addresses that accepts, starting with the current one.
+    pub(super) fn connect_to_any(&self, host: &dyn Host, timeout: Duration) -> io::Result<Box<dyn Socket>> {
+        let mut endpoint = self.clone();
+        endpoint.look_up(host, timeout)?;
+        for _ in 1..endpoint.address_count() {
+            if let Ok(socket) = endpoint.connect(host, timeout) {
+                return Ok(socket);
+            }
+            endpoint.address_index += 1;
+        }
+        endpoint.connect(host, timeout)
+    }
+
+    /// Connects to the current address. With TLS, also verifies the node's identity.
+    pub(super) fn connect(&self, host: &dyn Host, timeout: Duration) -> io::Result<Box<dyn Socket>> {
+        if self.addresses.is_empty() {
+            return Err(io::Error::new(ErrorKind::NotFound, "the host has no address"));
+        }
+        let address = self.addresses[self.address_index % self.addresses.len()];
+        host.connect(address, self.identity(), timeout)
+    }
+
+    /// `None` without TLS.
+    fn identity(&self) -> Option<NodeIdentity<'_>> {
+        let is_encrypted = cfg!(feature = "tls") && self.is_encrypted.unwrap_or(self.access.is_some());
+        if !is_encrypted {
+            return None;
+        }
+        let pins = match &self.access {
+            Some(access) => access.pins.as_slice(),
+            None => &[],
+        };
+        Some(NodeIdentity { name: &self.host, pins })
+    }
+
+    /// Another node, with the same credentials and scheme. Exception: `http://` for a local node does not
+    /// carry over to a remote node.
+    pub(crate) fn for_node(&self, address: &str) -> Result<Endpoint, Error> {
+        let mut other = Endpoint::parse(address, self.access.clone())?;
+        let leaves_host = self.is_local() && !other.is_local();
+        if self.is_plain() && leaves_host {
+            other.is_encrypted = None;
+        } else {
+            other.is_encrypted = self.is_encrypted;
+        }
+        Ok(other)
+    }
+
+    /// How many nodes the endpoint stands for: one for each known address, and at least one.
+    pub(crate) fn address_count(&self) -> usize {
+        self.addresses.len().max(1)
+    }
+
+    /// Resolves the host name. If the lookup fails or times out, the previous result is used.
+    pub(super) fn look_up(&mut self, host: &dyn Host, timeout: Duration) -> io::Result<()> {
+        match host.look_up(&self.host, self.port, timeout) {
+            Ok(found) => update_addresses(&mut self.addresses, found),
+            Err(error) if self.addresses.is_empty() => return Err(error),
+            Err(_) => {}
+        }
+        Ok(())
+    }
+
+    /// An endpoint whose name has these addresses, whatever a name server says.
+    #[cfg(test)]
+    pub(crate) fn with_addresses(addresses: Vec<SocketAddr>) -> Endpoint {
+        let endpoint = Endpoint::parse("name", None).expect("a name");
+        // The C library refuses this name without asking a name server.
+        Endpoint { host: String::from("no name"), addresses, ..endpoint }
+    }
+}
+
+/// Known addresses keep their order, so that each gets its turn even if a name server rotates them.
+fn update_addresses(known: &mut Vec<SocketAddr>, found: Vec<SocketAddr>) {
+    known.retain(|address| found.contains(address));
+    for address in found {
+        if !known.contains(&address) {
+            known.push(address);
+        }
+    }
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&host_and_port(&self.host, self.port))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::error::Refusal;
+    use crate::client::system::System;
+
+    /// The client keeps working while name servers are down.
+    #[test]
+    fn resolved_addresses_are_cached() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+        let mut endpoint = Endpoint::parse("http://name.invalid", None).expect("a name");
+        assert!(endpoint.connect_to_any(&System::default(), Duration::from_millis(1)).is_err());
+        let address = listener.local_addr().expect("it has one");
+        endpoint.addresses.push(address);
+        endpoint.connect_to_any(&System::default(), Duration::from_secs(5)).expect("it connects");
+    }
+
+    #[test]
+    fn a_lookup_keeps_the_order_of_known_addresses() {
+        let addresses = |ports: [u16; 3]| ports.map(|port| SocketAddr::from(([127, 0, 0, 1], port))).to_vec();
+        let mut known = addresses([1, 2, 3]);
+        update_addresses(&mut known, addresses([4, 3, 1]));
+        assert_eq!(known, addresses([1, 3, 4]));
+    }
+
+    #[test]
+    fn forms_of_endpoints() {
+        let rows = [
+            ("host1", "host1:8380"),
+            ("host1:80", "host1:80"),
+            (" http://192.0.2.1:8381/ ", "192.0.2.1:8381"),
+            ("[::1]", "[::1]:8380"),
+            ("http://[::1]:81", "[::1]:81"),
+            #[cfg(feature = "tls")]
+            ("https://host1/", "host1:8380"),
+        ];
+        for (text, expected) in rows {
+            let shown = Endpoint::parse(text, None).map(|endpoint| endpoint.to_string());
+            assert_eq!(shown, Ok(expected.to_owned()));
+        }
+        for bad in
+            ["", "host:", "host:0", "host:x", "host:99999", "::1", "[::1", "[::1]80", "a b", "u@h", "h/p"]
+        {
+            assert!(
+                Endpoint::parse(bad, None).is_err_and(|error| error.is_refused(Refusal::Invalid)),
+                "{bad}"
+            );
+        }
+        assert_eq!(Endpoint::parse("https://h", None).is_ok(), cfg!(feature = "tls"));
+    }
+}

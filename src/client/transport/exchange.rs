@@ -1,0 +1,338 @@
+//! The retry loop: the attempts of one request, until a reply is final or the time is up.
+
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+use crate::client::call::Call;
+use crate::client::error::Error;
+use crate::client::host::BootTime;
+use crate::client::observer::WaitObserver;
+use crate::client::transport::attempt::{Attempt, AttemptError, OpenAttempt, take_ended, wait_for_input};
+use crate::client::transport::connection::{CONNECT_TIMEOUT, Connection};
+use crate::client::transport::reply::{Reply, UNAUTHORIZED};
+use crate::client::transport::request::Prepared;
+use crate::client::transport::retry::{AttemptTimes, RetryState};
+
+/// Pause between two rounds over all nodes, and after a broken stream.
+pub(super) const PAUSE: Duration = Duration::from_millis(100);
+/// Replaces [`PAUSE`] while all nodes refuse the token, and the client waits for a new access file.
+const TOKEN_PAUSE: Duration = Duration::from_millis(500);
+
+/// One request while its attempts go on.
+pub(super) struct Exchange<'a> {
+    pub(super) prepared: &'a mut Prepared,
+    pub(super) observer: Box<dyn WaitObserver>,
+    pub(super) retry: RetryState,
+    /// The attempts that wait for a reply.
+    open: Vec<OpenAttempt>,
+    /// The latest attempt while it is open. Its end makes the next one due.
+    pub(super) latest: Option<Attempt>,
+    /// When the next attempt begins.
+    next_at: BootTime,
+    /// The first attempt has begun. It does so even if the timeout is zero.
+    has_begun: bool,
+    /// The next attempt goes to the next node, not to the current one.
+    moves_on: bool,
+    /// Since when the nodes refuse a token that has worked before.
+    token_refused_at: Option<BootTime>,
+    /// A connection has failed for another reason than a key that is not pinned.
+    has_missed_node: bool,
+}
+
+impl Exchange<'_> {
+    /// Whether attempts still wait for their replies.
+    pub(super) fn has_open(&self) -> bool {
+        !self.open.is_empty()
+    }
+
+    /// Lets the latest attempt wait for `pause` longer before the next one begins.
+    pub(super) fn delay_next_attempt(&mut self, pause: Duration) {
+        self.next_at = self.next_at + pause;
+    }
+
+    /// Gives the latest attempt its whole time again, counted from the end of `pause`.
+    pub(super) fn extend_latest(&mut self, pause: Duration, nodes: usize, now: BootTime) {
+        let Some(open) = self.open.iter_mut().find(|open| Some(open.attempt) == self.latest) else { return };
+        let times = self.retry.times(&self.prepared.request, nodes, now);
+        self.next_at = now + pause + times.patience;
+        open.ends_at = now + pause + times.reply;
+    }
+
+    /// Makes another attempt at the same node due now. The latest one stays open.
+    pub(super) fn overlap_latest(&mut self) {
+        self.latest = None;
+        self.moves_on = false;
+        self.next_at = BootTime::default();
+    }
+
+    fn report_error(&self) {
+        self.observer.on_error(self.retry.reason_endpoint(), self.retry.reason(self.has_open()));
+    }
+}
+
+/// The state of an [`Exchange`] after one step of the retry loop.
+pub(super) enum Progress {
+    GoesOn,
+    /// It goes on, and another attempt of this write has a place in line.
+    TakenOver,
+    Replied(Reply, Connection),
+    /// The time is up, or the nodes have refused the request.
+    Ended,
+}
+
+impl Call<'_> {
+    /// The retry loop. Returns the first final reply, with its connection. With `is_stream`, the body of a
+    /// successful reply is left unread.
+    pub(super) fn ask(
+        &mut self,
+        prepared: &mut Prepared,
+        is_stream: bool,
+    ) -> Result<(Reply, Option<Connection>), Error> {
+        let expected = prepared.request.wait;
+        let mut exchange = self.begin_exchange(prepared, expected);
+        while !self.is_cancelled() {
+            match self.step(&mut exchange, is_stream) {
+                Progress::GoesOn | Progress::TakenOver => self.wait_for_step(&exchange, None, None),
+                Progress::Replied(reply, connection) => return Ok((reply, Some(connection))),
+                Progress::Ended => break,
+            }
+        }
+
+        let refusal = self.give_up(&mut exchange)?;
+        Ok((refusal, None))
+    }
+
+    /// `expected` is how long a healthy node may be silent.
+    pub(super) fn begin_exchange<'a>(&self, prepared: &'a mut Prepared, expected: Duration) -> Exchange<'a> {
+        Exchange {
+            retry: RetryState::new(&prepared.request, &self.policy, self.now()),
+            prepared,
+            observer: self.client.observer.on_wait(expected, self.policy.outage_after()),
+            open: Vec::new(),
+            latest: None,
+            next_at: BootTime::default(),
+            has_begun: false,
+            moves_on: false,
+            token_refused_at: None,
+            has_missed_node: false,
+        }
+    }
+
+    /// Waits a moment, until the next step has something to do. Input for `other` and the time `until` end
+    /// the wait too.
+    pub(super) fn wait_for_step(
+        &self,
+        exchange: &Exchange<'_>,
+        other: Option<&OpenAttempt>,
+        until: Option<BootTime>,
+    ) {
+        let next_at = self.next_attempt_at(exchange);
+        if next_at.is_some() || exchange.has_open() {
+            let earliest = [next_at, until].into_iter().flatten().min();
+            wait_for_input(self.host(), exchange.open.iter().chain(other), earliest);
+        }
+    }
+
+    /// Ends an attempt, or begins one that is due. It does not wait for a reply.
+    pub(super) fn step(&mut self, exchange: &mut Exchange<'_>, is_stream: bool) -> Progress {
+        let next_at = self.next_attempt_at(exchange);
+        if next_at.is_none() && exchange.open.is_empty() {
+            return Progress::Ended;
+        }
+
+        if let Some(mut ended) = take_ended(&mut exchange.open, self.now()) {
+            let result = ended.receive(is_stream).map_err(AttemptError::Unknown);
+            let is_taken_over = result.as_ref().is_ok_and(Reply::is_taken_over);
+            if let Some(reply) = self.end_attempt(exchange, ended.attempt, result) {
+                self.client.nodes.move_to(ended.attempt.node);
+                if reply.head.status != UNAUTHORIZED {
+                    self.client.was_accepted = true;
+                }
+                exchange.observer.on_reply();
+                return Progress::Replied(reply, ended.connection);
+            }
+            if is_taken_over {
+                return Progress::TakenOver;
+            }
+            exchange.report_error();
+        } else if self.is_overdue(next_at) {
+            self.choose_node(exchange);
+            exchange.observer.on_attempt(&self.client.endpoint().to_string());
+            let is_sent = self.begin_attempt(exchange);
+            if !is_sent {
+                exchange.report_error();
+            }
+        }
+
+        let is_refused = self.check_refusal(exchange);
+        if is_refused { Progress::Ended } else { Progress::GoesOn }
+    }
+
+    /// When the next attempt begins. `None`: there is no time for another one.
+    fn next_attempt_at(&self, exchange: &Exchange<'_>) -> Option<BootTime> {
+        let Exchange { retry, next_at, .. } = exchange;
+        let begins_at = self.now().max(*next_at);
+        let is_too_late = exchange.has_begun && retry.end() <= begins_at;
+        let has_asked_all = self.policy.is_single_round && retry.count >= self.client.nodes.count();
+        if is_too_late || has_asked_all {
+            return None;
+        }
+        Some(*next_at)
+    }
+
+    /// Selects the node for the attempt that is due.
+    fn choose_node(&mut self, exchange: &mut Exchange<'_>) {
+        if let Some(slow) = exchange.latest {
+            let waited = self.now().since(slow.begun).saturating_sub(exchange.prepared.request.wait);
+            exchange.retry.on_slow(slow.node, waited);
+            exchange.latest = None;
+        }
+        if exchange.moves_on {
+            self.client.nodes.move_on();
+        }
+        exchange.moves_on = true;
+    }
+
+    /// Sends the request to the current node. Returns whether it was sent.
+    fn begin_attempt(&mut self, exchange: &mut Exchange<'_>) -> bool {
+        let reused = self.client.nodes.take_connection(self.now());
+        let attempt =
+            Attempt { node: self.client.nodes.position(), begun: self.now(), is_reused: reused.is_some() };
+        exchange.latest = Some(attempt);
+        exchange.has_begun = true;
+
+        let sent = self.send_attempt(exchange, attempt, reused);
+        exchange.retry.count += 1;
+        if let Err(error) = sent {
+            self.end_attempt(exchange, attempt, Err(error));
+            return false;
+        }
+        true
+    }
+
+    fn send_attempt(
+        &mut self,
+        exchange: &mut Exchange<'_>,
+        attempt: Attempt,
+        reused: Option<Connection>,
+    ) -> Result<(), AttemptError> {
+        let mut connection = match reused {
+            Some(connection) => connection,
+            None => self.connect(exchange).map_err(AttemptError::NotSent)?,
+        };
+
+        let request = &exchange.prepared.request;
+        let times = self.attempt_times(exchange);
+        let time_in_line =
+            exchange.retry.in_line_until.map_or(Duration::ZERO, |until| self.host().time_left(until));
+        let target = request.target_in_line(times.node, time_in_line);
+        connection
+            .send(self.client.endpoint(), request, &target, times.silence)
+            .map_err(AttemptError::Unknown)?;
+
+        let sent_at = self.now();
+        exchange.next_at = sent_at + times.patience;
+        exchange.open.push(OpenAttempt { attempt, connection, ends_at: sent_at + times.reply });
+        Ok(())
+    }
+
+    fn connect(&mut self, exchange: &Exchange<'_>) -> io::Result<Connection> {
+        let lookup_timeout = self.attempt_times(exchange).connect.min(CONNECT_TIMEOUT);
+        self.client.nodes.look_up_current(&*self.client.host, lookup_timeout)?;
+        // The number of nodes may have changed with the lookup.
+        Connection::open_current(self.host(), self.client.endpoint(), self.attempt_times(exchange).connect)
+    }
+
+    fn attempt_times(&self, exchange: &Exchange<'_>) -> AttemptTimes {
+        exchange.retry.times(&exchange.prepared.request, self.client.nodes.count(), self.now())
+    }
+
+    /// Records the result of an attempt. Returns the reply if it is final.
+    fn end_attempt(
+        &mut self,
+        exchange: &mut Exchange<'_>,
+        attempt: Attempt,
+        result: Result<Reply, AttemptError>,
+    ) -> Option<Reply> {
+        let endpoint = &self.client.endpoints()[attempt.node.endpoint];
+        let is_denied = match &result {
+            Ok(reply) => reply.head.status == UNAUTHORIZED,
+            // TLS reports a key that is not pinned as invalid data.
+            Err(AttemptError::NotSent(error)) => error.kind() == ErrorKind::InvalidData,
+            Err(AttemptError::Unknown(_)) => false,
+        };
+        let is_missed = matches!(result, Err(AttemptError::NotSent(_))) && !is_denied;
+        let is_broken =
+            matches!(&result, Err(AttemptError::Unknown(error)) if error.kind() != ErrorKind::WouldBlock);
+
+        match result {
+            Ok(reply) => {
+                let has_open = exchange.has_open();
+                if let Some(reply) = exchange.retry.on_reply(attempt, endpoint, reply, has_open) {
+                    return Some(reply);
+                }
+            }
+            Err(error) => exchange.retry.on_error(attempt, endpoint, &error),
+        }
+
+        exchange.has_missed_node |= is_missed;
+        let has_new_access =
+            self.client.nodes.read_access_file_again(&*self.client.host, is_denied, exchange.has_open());
+        if has_new_access {
+            exchange.retry.forget_refusals();
+        }
+        if exchange.latest == Some(attempt) {
+            let is_node_blameless = has_new_access || (attempt.is_reused && is_broken);
+            self.plan_next_attempt(exchange, is_node_blameless);
+        }
+        None
+    }
+
+    /// Decides when and where the next attempt goes, after the latest one has failed.
+    fn plan_next_attempt(&self, exchange: &mut Exchange<'_>, repeats_node: bool) {
+        exchange.latest = None;
+        exchange.next_at = self.now();
+        if repeats_node {
+            exchange.moves_on = false;
+            exchange.retry.count -= 1;
+        } else if exchange.retry.count.is_multiple_of(self.client.nodes.count()) {
+            let pause = if exchange.token_refused_at.is_some() { TOKEN_PAUSE } else { PAUSE };
+            exchange.next_at = self.now() + pause;
+        }
+    }
+
+    /// Whether the nodes have refused the request. A token that has worked may have been replaced, and its
+    /// new file gets the timeout to arrive.
+    fn check_refusal(&self, exchange: &mut Exchange<'_>) -> bool {
+        let refusal = exchange.retry.final_refusal(self.client.nodes.count(), exchange.has_open());
+        let Some(refusal) = refusal else { return false };
+        let may_get_new_token = self.client.was_accepted && self.client.access_path().is_some();
+        if refusal.head.status != UNAUTHORIZED || !may_get_new_token {
+            return true;
+        }
+
+        let refused_at = exchange.token_refused_at.get_or_insert(self.now());
+        self.now().since(*refused_at) >= exchange.retry.timeout
+    }
+
+    /// The result of a request that no node has done: their refusal, or else an error.
+    pub(super) fn give_up(&mut self, exchange: &mut Exchange<'_>) -> Result<Reply, Error> {
+        let has_open = exchange.has_open();
+        if let Some(refusal) = exchange.retry.final_refusal(self.client.nodes.count(), has_open) {
+            exchange.observer.on_reply();
+            return Ok(refusal.clone());
+        }
+
+        self.client.nodes.move_on();
+        if exchange.retry.is_in_doubt(has_open) {
+            exchange.prepared.is_in_doubt = true;
+        }
+
+        // An attempt of an earlier call counts as one that is still open.
+        let mut error = exchange.retry.error(has_open || exchange.prepared.is_in_doubt);
+        if self.client.nodes.are_from_file() && exchange.retry.reaches_no_node() && exchange.has_missed_node {
+            error.reason += "; if the nodes in the access file are outdated, update it or use --endpoint";
+        }
+        Err(error)
+    }
+}

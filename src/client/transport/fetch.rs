@@ -1,0 +1,92 @@
+//! The ways to send a request: for a whole reply, for a long poll, and for a stream.
+
+use std::time::Duration;
+
+use crate::client::call::Call;
+use crate::client::error::Error;
+use crate::client::host::BootTime;
+use crate::client::transport::connection::{Connection, ReplyHead};
+use crate::client::transport::exchange::PAUSE;
+use crate::client::transport::reply::Reply;
+use crate::client::transport::request::{Prepared, Request, in_millis};
+
+/// Longest single long-poll request, so that the client notices a dead node.
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// The final reply to a request for a stream.
+pub(crate) enum Opened {
+    /// The body is read from the connection.
+    Stream(ReplyHead, Connection),
+    Refused(Reply),
+}
+
+impl Call<'_> {
+    /// Sends a request and reads the whole reply. An error that a retry cannot fix is returned as a reply.
+    pub(crate) fn fetch(&mut self, request: Request) -> Result<Reply, Error> {
+        self.send(&mut request.prepare(self.host()))
+    }
+
+    /// Like [`Call::fetch`], but only a successful reply is `Ok`.
+    pub(crate) fn execute(&mut self, request: Request) -> Result<Reply, Error> {
+        self.fetch(request)?.success()
+    }
+
+    /// Like [`Call::fetch`], for a write that a later call may send again.
+    pub(crate) fn send(&mut self, prepared: &mut Prepared) -> Result<Reply, Error> {
+        let (reply, connection) = self.ask(prepared, false)?;
+        if let Some(connection) = connection {
+            self.client.nodes.keep_connection(connection, self.now());
+        }
+        Ok(reply)
+    }
+
+    /// Repeats a long-poll request until the status differs from `unchanged`, or the deadline passes.
+    pub(crate) fn poll(
+        &mut self,
+        request: &Request,
+        unchanged: u16,
+        deadline: BootTime,
+    ) -> Result<Reply, Error> {
+        loop {
+            // Nodes refuse a wait of zero.
+            let wait = self.host().time_left(deadline).clamp(Duration::from_millis(1), WAIT_MAX);
+            let mut request = request.clone().parameter("wait", in_millis(wait));
+            request.wait = wait;
+
+            let reply = self.fetch(request)?;
+            if reply.head.status != unchanged || self.host().has_passed(deadline) {
+                return Ok(reply);
+            }
+        }
+    }
+
+    /// Sends a request whose body the caller reads as a stream. `silence` is the longest pause allowed in it.
+    pub(crate) fn open(
+        &mut self,
+        request: Request,
+        silence: Duration,
+    ) -> Result<(ReplyHead, Connection), Error> {
+        match self.try_open(request, silence)? {
+            Opened::Stream(head, connection) => Ok((head, connection)),
+            Opened::Refused(reply) => Err(reply.into_error()),
+        }
+    }
+
+    /// Like [`Call::open`], but an error that a retry cannot fix is returned as a reply.
+    pub(crate) fn try_open(&mut self, request: Request, silence: Duration) -> Result<Opened, Error> {
+        let (reply, connection) = self.ask(&mut request.prepare(self.host()), true)?;
+        if reply.head.status == 200
+            && let Some(mut connection) = connection
+        {
+            connection.set_silence(silence).map_err(Error::bad_reply)?;
+            return Ok(Opened::Stream(reply.head, connection));
+        }
+        Ok(Opened::Refused(reply))
+    }
+
+    /// Moves to the next node after a stream broke.
+    pub(crate) fn fail_over(&mut self) {
+        self.client.nodes.move_on();
+        self.host().sleep(PAUSE);
+    }
+}

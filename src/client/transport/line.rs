@@ -1,0 +1,358 @@
+//! A write that waits in line.
+//!
+//! A node is silent while the write waits, and so is a node that has failed. So the client reads the line
+//! from time to time, on a second connection to the same node. Each sign that the wait goes on restarts its
+//! time: it is in the list, the node refuses only the read, or one of its attempts has taken the place over
+//! from another. Otherwise the retry loop goes on as for any write: it sends the write to the next node,
+//! where the idempotency key takes over the place, or fetches the grant.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use crate::client::call::Call;
+use crate::client::error::Error;
+use crate::client::host::BootTime;
+use crate::client::observer::Silent;
+use crate::client::transport::attempt::{Attempt, OpenAttempt};
+use crate::client::transport::connection::Connection;
+use crate::client::transport::exchange::{Exchange, PAUSE, Progress};
+use crate::client::transport::reply::{CONDITION_FAILED, Reply};
+use crate::client::transport::request::{Prepared, Request, key_path};
+use crate::client::transport::retry::RetryState;
+
+/// Pause before a read of the line, until the write shows there. Most waits are shorter.
+const FIRST_PROBE_PAUSE: Duration = Duration::from_millis(250);
+/// Longest pause between two reads that show the write.
+const PROBE_PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// Where a write may have to wait, and for how long.
+pub(crate) struct Waiter<'a> {
+    pub(crate) key: &'a str,
+    /// `None`: it waits without a limit.
+    pub(crate) deadline: Option<BootTime>,
+}
+
+#[derive(Deserialize)]
+struct LineJson {
+    waiters: Vec<WaiterJson>,
+}
+
+#[derive(Deserialize)]
+struct WaiterJson {
+    place: usize,
+    key: String,
+    /// Missing if the value is not text.
+    value: Option<String>,
+}
+
+impl Waiter<'_> {
+    fn read_line(&self) -> Request {
+        Request::get(&key_path(self.key)).flag("waiters").header("Accept", "application/json")
+    }
+
+    /// The place of the write of `value` in the reply to [`Waiter::read_line`].
+    ///
+    /// The list has no idempotency keys, so another `keva put` of the same value looks like this one. That
+    /// only prolongs the wait for a reply: the overlapping attempt still fetches an outcome that was lost.
+    fn place_in(&self, reply: &Reply, value: &[u8]) -> Option<usize> {
+        let line: LineJson = reply.parse().ok()?;
+        let value = str::from_utf8(value).ok();
+        let own =
+            line.waiters.iter().find(|other| other.key == self.key && other.value.as_deref() == value)?;
+        Some(own.place)
+    }
+}
+
+/// The reads of the line at the node of one attempt.
+struct Probe {
+    attempt: Attempt,
+    due_at: BootTime,
+    /// The pause after a read that has shown nothing.
+    short_pause: Duration,
+    /// The read that waits for its reply.
+    open: Option<OpenAttempt>,
+}
+
+impl Probe {
+    /// The probe for the latest attempt, if that is open. The next attempt leaves time for the first read.
+    fn of_latest(exchange: &mut Exchange<'_>, call: &Call<'_>) -> Option<Probe> {
+        let attempt = exchange.latest?;
+        let short_pause = FIRST_PROBE_PAUSE.min(call.policy.timeout / 8);
+        exchange.delay_next_attempt(short_pause);
+        Some(Probe { attempt, due_at: call.now() + short_pause, short_pause, open: None })
+    }
+
+    /// Sends a read if one is due, and returns its reply once that has come. It does not wait for the reply,
+    /// because the grant or a signal may come first.
+    fn advance(&mut self, call: &Call<'_>, waiter: &Waiter<'_>, retry: &RetryState) -> Option<Reply> {
+        let Some(open) = &mut self.open else {
+            if call.host().has_passed(self.due_at) {
+                self.open = self.send(call, &waiter.read_line(), retry);
+                self.due_at = call.now() + self.short_pause;
+            }
+            return None;
+        };
+        if !open.has_ended(call.now()) {
+            return None;
+        }
+
+        // The retry loop reports the errors of this node.
+        self.open.take()?.receive(false).ok()
+    }
+
+    fn send(&self, call: &Call<'_>, read: &Request, retry: &RetryState) -> Option<OpenAttempt> {
+        let times = retry.times(read, call.client.nodes.count(), call.now());
+        let mut connection =
+            Connection::open_current(call.host(), call.client.endpoint(), times.connect).ok()?;
+        connection.send(call.client.endpoint(), read, &read.target(times.node), times.silence).ok()?;
+        Some(OpenAttempt { attempt: self.attempt, connection, ends_at: call.now() + times.reply })
+    }
+}
+
+/// Whether a node has refused to read the line for a reason that says nothing against its health.
+fn shows_life(reply: &Reply) -> bool {
+    reply.is_out_of_connections() || matches!(reply.head.status, 400..500)
+}
+
+impl Call<'_> {
+    /// Sends a write with its condition, and keeps its place in line until the deadline. `on_place` learns the
+    /// place from time to time. A `412` can also come before the deadline; then the caller needs a new
+    /// idempotency key. After a sign of the line, this call outlasts outages, even with its later requests.
+    pub(crate) fn wait_in_line(
+        &mut self,
+        write: &mut Prepared,
+        waiter: &Waiter<'_>,
+        on_place: &mut dyn FnMut(usize),
+    ) -> Result<Reply, Error> {
+        let mut exchange = self.begin_exchange(write, FIRST_PROBE_PAUSE);
+        exchange.retry.in_line_until = Some(waiter.deadline.unwrap_or(BootTime::NEVER));
+        let reply = self.keep_place(&mut exchange, waiter, on_place)?;
+        // This wait is over. Its open attempts stay until their outcome is known.
+        exchange.observer = Box::new(Silent);
+
+        if reply.is_success() {
+            return Ok(reply);
+        }
+        if reply.head.status == CONDITION_FAILED {
+            if !self.is_overdue(waiter.deadline) {
+                // A server that always answers at once must not cause a busy loop.
+                self.host().sleep(PAUSE);
+            }
+            return Ok(reply);
+        }
+        if !exchange.retry.is_in_doubt(exchange.has_open()) {
+            return Ok(reply);
+        }
+
+        // This refusal knows nothing about an earlier attempt. The write without `wait` ends that attempt.
+        exchange.prepared.is_in_doubt = true;
+        let outcome = self.send(exchange.prepared)?;
+        Ok(if outcome.is_success() { outcome } else { reply })
+    }
+
+    /// The retry loop, with the reads of the line between its steps.
+    fn keep_place(
+        &mut self,
+        exchange: &mut Exchange<'_>,
+        waiter: &Waiter<'_>,
+
+        on_place: &mut dyn FnMut(usize),
+    ) -> Result<Reply, Error> {
+        let mut probe: Option<Probe> = None;
+        while !self.is_cancelled() {
+            // This comes first, because a reply that has arrived makes the next attempt needless.
+            if let Some(probe) = &mut probe
+                && let Some(line) = probe.advance(self, waiter, &exchange.retry)
+            {
+                let place = waiter.place_in(&line, &exchange.prepared.request.body);
+                if place.is_some() {
+                    self.client.was_accepted = true;
+                    exchange.retry.on_listed(self.now());
+                }
+                if place.is_some() || (shows_life(&line) && !self.is_overdue(waiter.deadline)) {
+                    probe.due_at = self.prolong(exchange, waiter);
+                }
+                if let Some(place) = place {
+                    on_place(place);
+                }
+            }
+
+            match self.step(exchange, false) {
+                Progress::TakenOver if !self.is_overdue(waiter.deadline) => {
+                    self.prolong(exchange, waiter);
+                }
+                Progress::GoesOn | Progress::TakenOver => {}
+                Progress::Replied(reply, connection) => {
+                    self.client.nodes.keep_connection(connection, self.now());
+                    return Ok(reply);
+                }
+                Progress::Ended => break,
+            }
+            if let Some(refusal) = exchange.retry.full_refusal(self.client.nodes.count()) {
+                return Ok(refusal.clone());
+            }
+
+            if probe.as_ref().map(|probe| probe.attempt) != exchange.latest {
+                probe = Probe::of_latest(exchange, self);
+            }
+            match &probe {
+                Some(Probe { open: Some(read), .. }) => self.wait_for_step(exchange, Some(read), None),
+                Some(Probe { due_at, .. }) => self.wait_for_step(exchange, None, Some(*due_at)),
+                None => self.wait_for_step(exchange, None, None),
+            }
+        }
+        self.give_up(exchange)
+    }
+
+    /// Restarts the time after a sign that the wait goes on. Returns when the next sign is needed.
+    fn prolong(&mut self, exchange: &mut Exchange<'_>, waiter: &Waiter<'_>) -> BootTime {
+        let now = self.now();
+        let left = waiter.deadline.unwrap_or(BootTime::NEVER).since(now);
+        let pause = PROBE_PAUSE_MAX.min(self.policy.timeout / 3).min(left).max(PAUSE);
+
+        exchange.observer.on_reply();
+        self.policy.outlast_outages(waiter.deadline);
+        exchange.observer = self.client.observer.on_wait(pause, self.policy.outage_after());
+        exchange.observer.on_attempt(&self.client.endpoint().to_string());
+
+        exchange.retry.extend(&self.policy, now + pause);
+        exchange.extend_latest(pause, self.client.nodes.count(), now);
+        // The first connection stays open meanwhile: closing it would give the place up.
+        if exchange.latest.is_some_and(|latest| now.since(latest.begun) >= self.policy.overlap_after) {
+            exchange.overlap_latest();
+        }
+        now + pause
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader, ErrorKind, Write as _};
+    use std::net::{TcpListener, TcpStream};
+    use std::thread::{self, JoinHandle};
+
+    use super::*;
+    use crate::client::transport::connection::fake_node::client_of;
+
+    const LISTED: &str =
+        r#"{"waiters":[{"place":1,"key":"k","value":"x"},{"place":2,"key":"k","value":""}]}"#;
+
+    /// Lets a client wait without a limit at a node that the test plays. The thread returns the final status,
+    /// and the places that the client has seen.
+    fn start(overlap_after: Duration) -> (TcpListener, JoinHandle<(u16, Vec<usize>)>) {
+        let node = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let endpoint = vec![node.local_addr().expect("it listens").to_string()];
+        let mut client = client_of(&endpoint, 240_000);
+
+        let waiting = thread::spawn(move || {
+            let write = Request::write("PUT", &key_path("k"), Vec::new()).flag("if_absent");
+            let waiter = Waiter { key: "k", deadline: None };
+            let mut places = Vec::new();
+            let mut call = client.call();
+            call.policy.overlap_after = overlap_after;
+            let reply =
+                call.wait_in_line(&mut write.prepare(call.host()), &waiter, &mut |place| places.push(place));
+            (reply.expect("a reply").head.status, places)
+        });
+        (node, waiting)
+    }
+
+    /// The next request that begins with `start`: its connection, its target, and its idempotency key.
+    fn next_request(node: &TcpListener, start: &str) -> (TcpStream, String, Option<String>) {
+        loop {
+            let (stream, _) = node.accept().expect("a client");
+            let lines = BufReader::new(&stream).lines().map(|line| line.expect("text"));
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            if head[0].starts_with(start) {
+                let key = head.iter().find(|line| line.starts_with("Idempotency-Key")).cloned();
+                return (stream, head[0].clone(), key);
+            }
+        }
+    }
+
+    fn answer(mut stream: TcpStream, status: u16, body: &str) {
+        let reply = format!("HTTP/1.1 {status} x\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        stream.write_all(reply.as_bytes()).expect("the client waits");
+    }
+
+    #[test]
+    fn a_second_request_takes_over_the_place_while_the_first_is_open() {
+        let (node, waiting) = start(Duration::ZERO);
+        let (first, target, key) = next_request(&node, "PUT");
+        assert!(target.contains("?if_absent&wait=300000ms&") && key.is_some(), "{target}");
+        answer(next_request(&node, "GET /v1/storage/key/k?waiters").0, 200, LISTED);
+
+        let (second, second_target, second_key) = next_request(&node, "PUT");
+        assert_eq!((second_target, second_key), (target, key));
+        first.set_nonblocking(true).expect("a socket option");
+        assert_eq!(first.peek(&mut [0]).map_err(|error| error.kind()), Err(ErrorKind::WouldBlock));
+
+        answer(first, 409, r#"{"code":"taken-over"}"#);
+        answer(second, 200, "");
+        assert_eq!(waiting.join().expect("it ends"), (200, vec![2]));
+    }
+
+    /// A sign of life causes an overlapping request here. Without one, the read would be repeated.
+    #[test]
+    fn a_node_without_a_spare_connection_counts_as_alive() {
+        let (node, waiting) = start(Duration::ZERO);
+        let _first = next_request(&node, "PUT");
+        answer(next_request(&node, "GET").0, 503, r#"{"code":"too-many-connections"}"#);
+
+        let (second, target, _) = next_request(&node, "");
+        assert!(target.starts_with("PUT"), "{target}");
+        answer(second, 200, "");
+        assert_eq!(waiting.join().expect("it ends"), (200, Vec::new()));
+    }
+
+    #[test]
+    fn a_takeover_counts_as_being_in_line() {
+        let (node, waiting) = start(Duration::ZERO);
+        let (first, ..) = next_request(&node, "PUT");
+        answer(next_request(&node, "GET").0, 200, LISTED);
+        let _second = next_request(&node, "PUT");
+        let (read, ..) = next_request(&node, "GET");
+        answer(first, 409, r#"{"code":"taken-over"}"#);
+
+        // A sign of the line causes an overlapping request here. Without one, the read would be repeated.
+        drop(read);
+        let (third, target, _) = next_request(&node, "");
+        assert!(target.starts_with("PUT"), "{target}");
+        answer(third, 200, "");
+        assert_eq!(waiting.join().expect("it ends").0, 200);
+    }
+
+    #[test]
+    fn a_place_that_was_taken_over_or_lost_is_asked_for_again() {
+        let (node, waiting) = start(Duration::MAX);
+        let mut keys = Vec::new();
+        for (status, body) in
+            [(409, r#"{"code":"taken-over"}"#), (503, r#"{"code":"lost-place"}"#), (200, "")]
+        {
+            let (stream, _, key) = next_request(&node, "PUT");
+            keys.push(key);
+            answer(stream, status, body);
+        }
+
+        assert_eq!(waiting.join().expect("it ends").0, 200);
+        assert!(keys.iter().all(|key| *key == keys[0]), "{keys:?}");
+    }
+
+    /// Otherwise `keva lock` would wait for a node without lines to decide about an attempt that it never
+    /// saw.
+    #[test]
+    fn a_doubt_is_cleared_up_without_the_line() {
+        for (outcome, status) in [(200, 200), (412, 400)] {
+            let (node, waiting) = start(Duration::MAX);
+            let (broken, _, key) = next_request(&node, "PUT");
+            drop(broken);
+            answer(next_request(&node, "PUT").0, 400, r#"{"code":"unknown-parameter","detail":"wait"}"#);
+
+            let (last, target, last_key) = next_request(&node, "PUT");
+            assert!(!target.contains("wait") && last_key == key, "{target}");
+            answer(last, outcome, "");
+            assert_eq!(waiting.join().expect("it ends").0, status);
+        }
+    }
+}

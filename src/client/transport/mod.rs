@@ -1,0 +1,28 @@
+//! Sends each request to any of the nodes, and fails over to the next one.
+//!
+//! ```text
+//!  connection refused, or 503      ──> try the next node; the request had no effect
+//!  this node refuses, as with 507  ──> try the next node; final when all reachable nodes refuse
+//!  connection breaks, or 504       ──> try the next node; the outcome is unknown, but a retry is safe
+//!  no reply yet                    ──> try the next node too; the first final reply counts
+//!  any other reply                 ──> final
+//! ```
+//!
+//! After all nodes have failed, the client pauses briefly and starts again, until its timeout. Each address
+//! of a host name counts as a node. `exchange` has this loop, and `line` extends it to a write that waits in
+//! line. The typed calls enter through `fetch`.
+
+mod attempt;
+pub(crate) mod connection;
+pub(crate) mod endpoint;
+mod exchange;
+pub(super) mod fetch;
+mod file_nodes;
+pub(super) mod line;
+pub(super) mod nodes;
+pub(crate) mod reply;
+pub(crate) mod request;
+pub(super) mod retry;
+
+#[cfg(test)]
+mod tests;

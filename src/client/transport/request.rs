@@ -1,0 +1,157 @@
+//! Builds the requests that the client sends.
+
+use std::time::Duration;
+
+use crate::client::host::{BootTime, Host};
+use crate::limits::WAIT_MS_MAX;
+use crate::util::percent::percent_encoded;
+
+/// The path for listing, watching and deleting keys by prefix.
+pub(crate) const KEYS_PATH: &str = "/v1/storage/keys";
+/// The path for transactions.
+pub(crate) const TXN_PATH: &str = "/v1/storage/txn";
+const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
+
+/// A request that is safe to retry: it reads, renews, has an idempotency key, or writes a key that no other
+/// client writes.
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub(crate) struct Request {
+    pub(crate) method: &'static str,
+    path: String,
+    /// Each parameter is followed by `&`.
+    query: String,
+    pub(crate) headers: Vec<(&'static str, String)>,
+    pub(crate) body: Vec<u8>,
+    /// How long the node is asked to wait for a change. It extends the timeouts.
+    pub(crate) wait: Duration,
+    is_renewal: bool,
+    needs_idempotency_key: bool,
+}
+
+/// A request with its idempotency key. However many calls send it, it takes effect once.
+#[derive(Debug)]
+pub(crate) struct Prepared {
+    pub(super) request: Request,
+    /// No node has seen it before this time.
+    pub(crate) created_at: BootTime,
+    /// A call has ended without learning whether it was applied. A later refusal does not change that.
+    pub(super) is_in_doubt: bool,
+}
+
+impl Prepared {
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        self.is_in_doubt
+    }
+}
+
+impl Request {
+    /// A read.
+    pub(crate) fn get(path: &str) -> Request {
+        Request::new("GET", path, Vec::new())
+    }
+
+    /// A delete that takes effect once.
+    pub(crate) fn delete(path: &str) -> Request {
+        Request::write("DELETE", path, Vec::new())
+    }
+
+    /// A write that takes effect once, however many attempts it needs.
+    pub(crate) fn write(method: &'static str, path: &str, body: Vec<u8>) -> Request {
+        Request { needs_idempotency_key: true, ..Request::new(method, path, body) }
+    }
+
+    /// Gives a write its idempotency key.
+    pub(crate) fn prepare(mut self, host: &dyn Host) -> Prepared {
+        if self.needs_idempotency_key {
+            self.headers.push((IDEMPOTENCY_KEY, host.random_name()));
+        }
+        Prepared { request: self, created_at: host.now(), is_in_doubt: false }
+    }
+
+    /// Renews a key, or the keys with a prefix, for `ttl`.
+    pub(crate) fn renew(path: &str, ttl: Duration) -> Request {
+        let request = Request { is_renewal: true, ..Request::new("POST", path, Vec::new()) };
+        request.flag("renew").parameter("ttl", in_millis(ttl))
+    }
+
+    /// A request without an idempotency key. It may be applied twice or late, so a write must not touch keys
+    /// that other clients write.
+    pub(crate) fn new(method: &'static str, path: &str, body: Vec<u8>) -> Request {
+        Request { method, path: path.to_owned(), body, ..Request::default() }
+    }
+
+    pub(crate) fn header(mut self, name: &'static str, value: impl Into<String>) -> Request {
+        self.headers.push((name, value.into()));
+        self
+    }
+
+    pub(crate) fn maybe_header(self, name: &'static str, value: Option<impl Into<String>>) -> Request {
+        match value {
+            Some(value) => self.header(name, value),
+            None => self,
+        }
+    }
+
+    /// Adds a query parameter that has no value.
+    pub(crate) fn flag(mut self, name: &str) -> Request {
+        self.query.push_str(name);
+        self.query.push('&');
+        self
+    }
+
+    pub(crate) fn flag_if(self, name: &str, is_set: bool) -> Request {
+        if is_set { self.flag(name) } else { self }
+    }
+
+    /// Adds a query parameter.
+    pub(crate) fn parameter(self, name: &str, value: impl ToString) -> Request {
+        let text = value.to_string();
+        self.flag(&format!("{name}={}", percent_encoded(&text)))
+    }
+
+    /// Adds a query parameter if `value` is set.
+    pub(crate) fn maybe_parameter(self, name: &str, value: Option<impl ToString>) -> Request {
+        match value {
+            Some(value) => self.parameter(name, value),
+            None => self,
+        }
+    }
+
+    /// With `is_stale`, the node may reply without asking the other nodes.
+    pub(crate) fn consistency(self, is_stale: bool) -> Request {
+        if is_stale { self.parameter("consistency", "stale") } else { self }
+    }
+
+    /// The request target, with the timeout that the node is given.
+    pub(crate) fn target(&self, timeout: Duration) -> String {
+        self.target_in_line(timeout, Duration::ZERO)
+    }
+
+    /// Like [`Request::target`], for a write that has time `left` to wait in line.
+    pub(super) fn target_in_line(&self, timeout: Duration, left: Duration) -> String {
+        let mut target = format!("{}?{}", self.path, self.query);
+        if !left.is_zero() {
+            // Rounded up, so that the node does not end the wait early.
+            let millis = left.as_micros().div_ceil(1000).min(WAIT_MS_MAX.into());
+            target += &format!("wait={millis}ms&");
+        }
+        format!("{target}timeout={}", in_millis(timeout))
+    }
+
+    /// Whether an attempt without a reply leaves a doubt. A renewal does not: it changes no value, and any
+    /// later reply tells all that matters.
+    pub(super) fn is_write(&self) -> bool {
+        self.method != "GET" && !self.is_renewal
+    }
+}
+
+/// Formats a duration for a query parameter.
+pub(crate) fn in_millis(time: Duration) -> String {
+    format!("{}ms", time.as_millis())
+}
+
+/// The URL path of a key.
+pub(crate) fn key_path(key: &str) -> String {
+    format!("/v1/storage/key/{}", percent_encoded(key))
+}

@@ -1,0 +1,424 @@
+//! The retry state of one request: the times of each attempt, which replies are final, and the error at the
+//! deadline.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use crate::client::error::{Error, ErrorKind};
+use crate::client::host::BootTime;
+use crate::client::transport::attempt::{Attempt, AttemptError, NodePosition};
+use crate::client::transport::connection::describe_error;
+use crate::client::transport::endpoint::{ENDPOINT_DEFAULT, Endpoint};
+use crate::client::transport::reply::{FULL, Reply, RetryClass, UNAUTHORIZED};
+use crate::client::transport::request::Request;
+use crate::limits::{IDEMPOTENCY_MS_MIN, WAIT_MS_MAX};
+
+/// Longest timeout that a node is given. It also bounds the number of open attempts.
+const ATTEMPT_MAX: Duration = Duration::from_secs(60);
+/// Shortest timeout that a node is given, and shortest wait before the next node is asked.
+const ATTEMPT_MIN: Duration = Duration::from_millis(100);
+/// Longest wait for the reply to a small request before the next node is asked too.
+const PATIENCE_MAX: Duration = Duration::from_secs(5);
+/// A large body gets a second more for this many bytes. Each further attempt is copied to all nodes again.
+const BODY_BYTES_PER_SECOND: usize = 1 << 20;
+/// Most time for a reply to arrive after the node's timeout.
+const GRACE_MAX: Duration = Duration::from_secs(2);
+/// A write with an unknown outcome is not retried after this time, because the cluster may have forgotten its
+/// idempotency key.
+const RETRY_WINDOW: Duration = Duration::from_millis(IDEMPOTENCY_MS_MIN / 2);
+/// The statuses for "no leader" and "no reply from the leader in time".
+const LEADERLESS: [u16; 2] = [503, 504];
+
+/// How long the requests of one call are retried.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RetryPolicy {
+    /// For each request.
+    pub(crate) timeout: Duration,
+    /// Requests are retried until this time, even after their timeout.
+    at_least_until: BootTime,
+    /// The timeout of a request does not reach beyond this time.
+    pub(crate) at_most_until: BootTime,
+    /// Each node is asked only once.
+    pub(crate) is_single_round: bool,
+    /// A node ends a wait in line after [`WAIT_MS_MAX`]. A second request takes over the place after this time.
+    pub(super) overlap_after: Duration,
+}
+
+impl RetryPolicy {
+    pub(crate) fn within(timeout: Duration) -> RetryPolicy {
+        RetryPolicy {
+            timeout,
+            at_least_until: BootTime::default(),
+            at_most_until: BootTime::NEVER,
+            is_single_round: false,
+            overlap_after: Duration::from_millis(WAIT_MS_MAX / 5 * 4),
+        }
+    }
+
+    /// For a wait that ends at `deadline`, or never. Once a node has answered, the endpoints are right, and
+    /// an outage is only more time to wait.
+    pub(crate) fn outlast_outages(&mut self, deadline: Option<BootTime>) {
+        self.at_least_until = deadline.map_or(BootTime::NEVER, |deadline| deadline + self.timeout);
+    }
+
+    /// Whether [`RetryPolicy::outlast_outages`] leaves time for another request.
+    pub(crate) fn outlasts_outages(&self, now: BootTime) -> bool {
+        self.at_least_until.since(now) > self.timeout
+    }
+
+    /// The timeout, if the call goes on after it without a limit.
+    pub(super) fn outage_after(&self) -> Option<Duration> {
+        if self.at_least_until == BootTime::NEVER { Some(self.timeout) } else { None }
+    }
+}
+
+/// The times of one attempt.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AttemptTimes {
+    /// The limit for each step of connecting.
+    pub(crate) connect: Duration,
+    /// The longest pause while the request is sent or the reply is read.
+    pub(crate) silence: Duration,
+    /// The timeout that the node is given: nearly all the time that is left.
+    pub(crate) node: Duration,
+    /// From the end of the request until the next node is asked too.
+    pub(crate) patience: Duration,
+    /// From the end of the request until the attempt is given up.
+    pub(crate) reply: Duration,
+}
+
+/// What the latest attempt at a node has shown.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Verdict {
+    /// The node refuses the request, with this status.
+    Refuses(u16),
+    Unreachable,
+    /// The node may still do it.
+    Undecided,
+}
+
+/// How much an error tells the user, least first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+enum Usefulness {
+    #[default]
+    PortClosed,
+    NoReply,
+    Reply,
+}
+
+/// The most useful recent error.
+#[derive(Debug, Default)]
+struct Reason {
+    usefulness: Usefulness,
+    endpoint: String,
+    text: String,
+    /// Replaces `text` after an unknown outcome. A reply may say that nothing was changed, but it knows only
+    /// one attempt.
+    text_in_doubt: String,
+}
+
+/// The state of the attempts to get one reply.
+#[derive(Debug, Default)]
+pub(crate) struct RetryState {
+    is_write: bool,
+    /// The write waits in line until this time. Each attempt asks for what is left of it.
+    pub(super) in_line_until: Option<BootTime>,
+    pub(super) timeout: Duration,
+    deadline: BootTime,
+    /// The attempts that have begun.
+    pub(crate) count: usize,
+    /// The longest wait for a reply so far. Once a node was slow, no other gets less.
+    slowest: Duration,
+    /// When the first attempt of a write with an unknown outcome began.
+    unknown_since: Option<BootTime>,
+    /// No attempt was applied before this time, however early it began.
+    unapplied_at: BootTime,
+    verdicts: BTreeMap<NodePosition, Verdict>,
+    /// The refusal with the highest status, so that a full disk is reported rather than a wrong port.
+    refusal: Option<Reply>,
+    /// The refusals for lack of space.
+    full_count: usize,
+    reason: Reason,
+}
+
+impl RetryState {
+    pub(crate) fn new(request: &Request, policy: &RetryPolicy, now: BootTime) -> RetryState {
+        let timeout = policy.timeout.min(policy.at_most_until.since(now));
+        let deadline = policy.at_least_until.max(now + timeout + request.wait);
+        RetryState { is_write: request.is_write(), timeout, deadline, ..RetryState::default() }
+    }
+
+    /// Counts the timeout again from `start`.
+    pub(crate) fn extend(&mut self, policy: &RetryPolicy, start: BootTime) {
+        self.deadline = policy.at_least_until.max(start + self.timeout);
+    }
+
+    /// Forgets the earlier attempts, because the latest one was seen to wait in line. So no attempt has been
+    /// applied yet.
+    pub(crate) fn on_listed(&mut self, now: BootTime) {
+        *self = RetryState {
+            is_write: self.is_write,
+            in_line_until: self.in_line_until,
+            timeout: self.timeout,
+            deadline: self.deadline,
+            count: 1,
+            unapplied_at: now,
+            ..RetryState::default()
+        };
+    }
+
+    /// The times for the next attempt. The next of the `nodes` is asked after half of this one's share of the
+    /// time.
+    pub(crate) fn times(&self, request: &Request, nodes: usize, now: BootTime) -> AttemptTimes {
+        let left = self.deadline.since(now).min(self.timeout);
+        let untried = u32::try_from(nodes - self.count % nodes).unwrap_or(u32::MAX);
+        let half_share = left / untried / 2;
+        let share = half_share.max(self.slowest).clamp(ATTEMPT_MIN, PATIENCE_MAX);
+
+        let body_seconds = request.body.len() / BODY_BYTES_PER_SECOND;
+        let for_body = Duration::from_secs(body_seconds as u64).min(left / 2);
+
+        let grace = (self.timeout / 4).clamp(ATTEMPT_MIN, GRACE_MAX);
+        let node = left.saturating_sub(grace).clamp(ATTEMPT_MIN, ATTEMPT_MAX);
+        AttemptTimes {
+            connect: 2 * share,
+            silence: share + grace,
+            node,
+            patience: request.wait + share.max(for_body),
+            reply: request.wait + node + grace,
+        }
+    }
+
+    /// Records that a node has not replied within its share of the time.
+    pub(crate) fn on_slow(&mut self, node: NodePosition, waited: Duration) {
+        self.slowest = self.slowest.max(waited);
+        self.verdicts.insert(node, Verdict::Undecided);
+    }
+
+    /// Records that an attempt may have taken effect, or may still do so.
+    pub(crate) fn on_unknown(&mut self, attempt: Attempt) {
+        let is_earliest = self.unknown_since.is_none_or(|since| attempt.begun < since);
+        if self.is_write && is_earliest {
+            self.unknown_since = Some(attempt.begun);
+        }
+    }
+
+    /// Whether a write may have taken effect. `has_open`: other attempts still wait for their replies.
+    pub(crate) fn is_in_doubt(&self, has_open: bool) -> bool {
+        self.unknown_since.is_some() || (self.is_write && has_open)
+    }
+
+    /// Records a reply. Returns it if it is final.
+    pub(crate) fn on_reply(
+        &mut self,
+        attempt: Attempt,
+        endpoint: &Endpoint,
+        reply: Reply,
+        has_open: bool,
+    ) -> Option<Reply> {
+        let status = reply.head.status;
+        let verdict = match reply.retry_class() {
+            RetryClass::Final => return Some(reply),
+            RetryClass::NotNow if !self.is_in_doubt(has_open) => return Some(reply),
+            // Where there are no lines, the caller clears up the doubt with a request that the nodes know.
+            RetryClass::NotNow if self.in_line_until.is_some() => return Some(reply),
+            RetryClass::NotHere => Verdict::Refuses(status),
+            RetryClass::NotNow | RetryClass::NotDone => Verdict::Undecided,
+            RetryClass::Unknown => {
+                self.on_unknown(attempt);
+                Verdict::Undecided
+            }
+        };
+        self.verdicts.insert(attempt.node, verdict);
+        if reply.is_taken_over() {
+            // The client has caused this itself, so it explains no failure.
+            return None;
+        }
+        if status == FULL {
+            self.full_count += 1;
+        }
+
+        let text_in_doubt = if LEADERLESS.contains(&status) && !reply.is_out_of_connections() {
+            String::from("no majority of the nodes answers")
+        } else {
+            format!("the last attempt got {}", reply.short_reason())
+        };
+        let endpoint = endpoint.to_string();
+        self.reason = Reason { usefulness: Usefulness::Reply, endpoint, text: reply.reason(), text_in_doubt };
+
+        let is_highest = self.refusal.as_ref().is_none_or(|refusal| refusal.head.status <= status);
+        if verdict == Verdict::Refuses(status) && is_highest {
+            self.refusal = Some(reply);
+        }
+        None
+    }
+
+    /// Records an attempt that got no reply.
+    pub(crate) fn on_error(&mut self, attempt: Attempt, endpoint: &Endpoint, error: &AttemptError) {
+        let (verdict, error) = match error {
+            AttemptError::NotSent(error) => (Verdict::Unreachable, error),
+            AttemptError::Unknown(error) => {
+                self.on_unknown(attempt);
+                (Verdict::Undecided, error)
+            }
+        };
+        self.verdicts.insert(attempt.node, verdict);
+
+        let is_closed = error.kind() == io::ErrorKind::ConnectionRefused;
+        let usefulness = if is_closed { Usefulness::PortClosed } else { Usefulness::NoReply };
+        if usefulness >= self.reason.usefulness {
+            let text = describe_error(error);
+            self.reason =
+                Reason { usefulness, endpoint: endpoint.to_string(), text_in_doubt: text.clone(), text };
+        }
+    }
+
+    /// The client has other credentials or nodes now, so the nodes must be asked again.
+    pub(crate) fn forget_refusals(&mut self) {
+        self.verdicts.clear();
+        self.refusal = None;
+    }
+
+    /// The refusal, if none of the `nodes` can be expected to do better. A refusal says that nothing was
+    /// changed, so it settles nothing while a write is in doubt.
+    pub(crate) fn final_refusal(&self, nodes: usize, has_open: bool) -> Option<&Reply> {
+        let refusal = self.refusal.as_ref()?;
+        if self.is_in_doubt(has_open) || self.verdicts.len() < nodes {
+            return None;
+        }
+
+        let count = |wanted: Verdict| self.verdicts.values().filter(|verdict| **verdict == wanted).count();
+        // One node may be wrong about a token, or unable to tell. That must not hide what most nodes say.
+        let most_refuse_token = 2 * count(Verdict::Refuses(UNAUTHORIZED)) > nodes;
+        if refusal.head.status == UNAUTHORIZED && most_refuse_token {
+            return Some(refusal);
+        }
+        // An unreachable node counts as refusing too. The exception is a full disk: that node may return with
+        // free space.
+        let may_get_space = refusal.head.status == FULL && self.has_unreachable_endpoint();
+        if count(Verdict::Undecided) > 0 || may_get_space {
+            return None;
+        }
+        Some(refusal)
+    }
+
+    /// The refusal for lack of space, once as many attempts have got it as there are `nodes`.
+    pub(crate) fn full_refusal(&self, nodes: usize) -> Option<&Reply> {
+        if self.full_count < nodes {
+            return None;
+        }
+        self.refusal.as_ref()
+    }
+
+    /// Whether an endpoint is unreachable at all its addresses. Few hosts listen at both IPv4 and IPv6.
+    fn has_unreachable_endpoint(&self) -> bool {
+        let is_reachable = |endpoint: usize| {
+            self.verdicts
+                .iter()
+                .any(|(node, verdict)| node.endpoint == endpoint && *verdict != Verdict::Unreachable)
+        };
+        self.verdicts.keys().any(|node| !is_reachable(node.endpoint))
+    }
+
+    /// Whether no node has accepted a connection at its latest attempt.
+    pub(crate) fn reaches_no_node(&self) -> bool {
+        !self.verdicts.is_empty() && self.verdicts.values().all(|verdict| *verdict == Verdict::Unreachable)
+    }
+
+    /// The time after which no attempt begins.
+    pub(crate) fn end(&self) -> BootTime {
+        match self.unknown_since {
+            Some(since) => self.deadline.min(since.max(self.unapplied_at) + RETRY_WINDOW),
+            None => self.deadline,
+        }
+    }
+
+    /// The endpoint that [`RetryState::reason`] is about.
+    pub(crate) fn reason_endpoint(&self) -> &str {
+        &self.reason.endpoint
+    }
+
+    /// The most useful recent error, with its node.
+    pub(crate) fn reason(&self, has_open: bool) -> String {
+        let Reason { endpoint, text, text_in_doubt, .. } = &self.reason;
+        if endpoint.is_empty() {
+            return String::from("no node has answered yet");
+        }
+        let text = if self.is_in_doubt(has_open) { text_in_doubt } else { text };
+        format!("{endpoint}: {text}")
+    }
+
+    pub(crate) fn error(&self, has_open: bool) -> Error {
+        let reason = self.reason(has_open);
+        let details = if self.is_in_doubt(has_open) {
+            format!("whether it was done is unknown; {reason}; see keva status")
+        } else if self.is_write {
+            format!("nothing was changed; {reason}")
+        } else {
+            reason
+        };
+
+        let is_default_down =
+            self.reason.endpoint == ENDPOINT_DEFAULT && self.reason.usefulness == Usefulness::PortClosed;
+        let hint = if is_default_down { "; set the nodes with --endpoint or KEVA_ENDPOINT" } else { "" };
+        let kind = if self.is_in_doubt(has_open) { ErrorKind::Unknown } else { ErrorKind::NotApplied };
+        Error::new(kind, format!("no node completed the request in time; {details}{hint}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::system::System;
+    use crate::client::transport::connection::Connection;
+    use crate::client::transport::connection::fake_node::FakeNode;
+
+    /// Otherwise the write could be applied twice.
+    #[test]
+    fn a_write_is_not_repeated_when_it_may_be_forgotten() {
+        let day = Duration::from_secs(86_400);
+        let begun = BootTime::default();
+        let attempt = Attempt { node: NodePosition { endpoint: 0, address: 0 }, begun, is_reused: false };
+
+        let mut write =
+            RetryState::new(&Request::write("POST", "/x", Vec::new()), &RetryPolicy::within(day), begun);
+        assert_eq!(write.end(), write.deadline, "nothing was done yet");
+        write.on_unknown(attempt);
+        assert!(write.end() < begun + Duration::from_millis(IDEMPOTENCY_MS_MIN));
+
+        let mut read = RetryState::new(&Request::get("/"), &RetryPolicy::within(day), begun);
+        read.on_unknown(attempt);
+        assert_eq!(read.end(), read.deadline);
+    }
+
+    #[test]
+    fn a_takeover_is_not_the_reason_for_a_failure() {
+        let body = r#"{"code":"taken-over"}"#;
+        let node = FakeNode::start(&[&format!("HTTP/1.1 409 x\r\n\r\n{body}")]);
+        let endpoint = node.endpoint();
+        let mut connection =
+            Connection::open(&System::default(), &endpoint, ATTEMPT_MAX).expect("it listens");
+        let request = Request::write("PUT", "/x", Vec::new());
+        let head = connection.exchange(&endpoint, &request, ATTEMPT_MAX, ATTEMPT_MAX).expect("a reply");
+
+        let begun = BootTime::default();
+        let attempt = Attempt { node: NodePosition { endpoint: 0, address: 0 }, begun, is_reused: false };
+        let mut retry = RetryState::new(&request, &RetryPolicy::within(ATTEMPT_MAX), begun);
+        retry.on_error(attempt, &endpoint, &AttemptError::Unknown(io::ErrorKind::WouldBlock.into()));
+        assert_eq!(retry.on_reply(attempt, &endpoint, Reply { head, body: body.into() }, true), None);
+        assert_eq!(retry.reason(true), format!("{endpoint}: the node does not answer"));
+    }
+
+    /// A slow cluster needs the time in one piece, however many nodes there are.
+    #[test]
+    fn the_first_node_gets_nearly_all_the_time() {
+        let request = Request::write("POST", "/x", Vec::new());
+        let retry =
+            RetryState::new(&request, &RetryPolicy::within(Duration::from_secs(40)), BootTime::default());
+        let times = retry.times(&request, 9, BootTime::default());
+        assert_eq!(times.node.as_secs(), 38);
+        assert_eq!(times.reply.as_secs(), 40);
+        assert_eq!(times.patience.as_secs(), 2);
+    }
+}

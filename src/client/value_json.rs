@@ -1,0 +1,29 @@
+//! Values inside JSON: as text if they are UTF-8, and otherwise in base64.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use serde_json::{Value, json};
+
+use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+
+/// Longest line of a snapshot or a watch, in bytes. JSON escapes a control character as six bytes.
+pub(crate) const LINE_BYTES_MAX: usize = 6 * (VALUE_BYTES_MAX + KEY_BYTES_MAX) + 1024;
+
+/// Adds the field `value` to a JSON object, or `value_base64` if the value is not text.
+pub(crate) fn with_value(mut object: Value, value: &[u8]) -> Value {
+    match str::from_utf8(value) {
+        Ok(text) => object["value"] = json!(text),
+        Err(_) => object["value_base64"] = json!(BASE64.encode(value)),
+    }
+    object
+}
+
+/// Decodes the fields `value` and `value_base64` of a snapshot line or a watch event. `None` unless exactly
+/// one is set.
+pub(crate) fn decode_value(text: Option<String>, base64: Option<String>) -> Result<Option<Vec<u8>>, String> {
+    match (text, base64) {
+        (Some(text), None) => Ok(Some(text.into_bytes())),
+        (None, Some(base64)) => BASE64.decode(base64).map(Some).map_err(|error| error.to_string()),
+        _ => Ok(None),
+    }
+}

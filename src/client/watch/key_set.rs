@@ -1,0 +1,224 @@
+//! All keys with a prefix and their values, at one revision.
+//!
+//! They are read from a watch. Unlike a listing, that shows one revision on nodes of every release, and can
+//! go on with the changes.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use serde_json::json;
+
+use crate::client::call::Call;
+use crate::client::error::{Error, ErrorKind};
+use crate::client::value_json::with_value;
+use crate::client::watch::progress::{EventKind, WatchProgress};
+use crate::client::watch::stream::{Change, Event, Watched};
+
+/// Most bytes of keys and values in a set. A larger one means that the prefix or the directory is wrong.
+pub const SET_BYTES_MAX: usize = 1 << 30;
+/// Most full listings that may begin before one is complete.
+const LISTINGS_MAX: u32 = 10;
+
+/// The values are shared between the copies of a set.
+pub type Values = BTreeMap<String, Arc<[u8]>>;
+
+/// The keys of one revision.
+#[derive(Clone, Debug, Default)]
+pub struct KeySet {
+    pub revision: u64,
+    pub values: Values,
+    /// The length of all keys and values.
+    bytes: usize,
+}
+
+/// What turns a set into that of a later revision.
+#[derive(Default)]
+pub struct Update {
+    revision: u64,
+    /// The keys that are not named are gone.
+    is_full: bool,
+    /// `None` for a key that is gone.
+    changes: BTreeMap<String, Option<Arc<[u8]>>>,
+    bytes: usize,
+}
+
+impl KeySet {
+    /// Returns whether a key has come or gone, or has another value.
+    pub fn apply(&mut self, mut update: Update) -> Result<bool, Error> {
+        if update.is_full {
+            for key in self.values.keys() {
+                update.changes.entry(key.clone()).or_insert(None);
+            }
+        }
+
+        let mut has_changed = false;
+        for (key, value) in update.changes {
+            let old = self.values.remove(&key);
+            has_changed |= old != value;
+            if let Some(old) = old {
+                self.bytes -= key.len() + old.len();
+            }
+            if let Some(value) = value {
+                self.bytes += key.len() + value.len();
+                self.values.insert(key, value);
+            }
+        }
+
+        self.revision = update.revision;
+        check_size(self.bytes)?;
+        Ok(has_changed)
+    }
+
+    /// One line of JSON, with the names of a listing's fields.
+    pub(crate) fn to_json(&self) -> Vec<u8> {
+        let mut json = format!("{{\"revision\":{},\"keys\":[", self.revision).into_bytes();
+        for (position, (key, value)) in self.values.iter().enumerate() {
+            if position > 0 {
+                json.push(b',');
+            }
+            json.extend(with_value(json!({"key": key}), value).to_string().into_bytes());
+        }
+        json.extend_from_slice(b"]}\n");
+        json
+    }
+}
+
+impl Call<'_> {
+    pub fn read_set(&mut self, prefix: &str) -> Result<KeySet, Error> {
+        let mut set = KeySet::default();
+        self.watch_set(prefix, |update| {
+            set.apply(update)?;
+            Ok(ControlFlow::Break(()))
+        })?;
+        Ok(set)
+    }
+
+    /// Passes a full update to `take`, and then one for each later revision, until that breaks or fails.
+    pub fn watch_set(
+        &mut self,
+        prefix: &str,
+        mut take: impl FnMut(Update) -> Result<ControlFlow<()>, Error>,
+    ) -> Result<(), Error> {
+        let mut collector = Collector::default();
+        let mut deliver = |event: Event<'_>| match collector.add(event.decode()?)? {
+            Some(update) => take(update),
+            None => Ok(ControlFlow::Continue(())),
+        };
+        loop {
+            // Each stream begins with all keys. A revision means nothing to a cluster that was created again.
+            let flow =
+                self.read_stream(Watched::Prefix(prefix), &mut WatchProgress::new(Some(0)), &mut deliver)?;
+            if flow.is_break() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// Holds events back until their revision is complete.
+#[derive(Default)]
+struct Collector {
+    update: Update,
+    /// Full listings that have begun since the last complete update.
+    listings: u32,
+}
+
+impl Collector {
+    fn add(&mut self, change: Change) -> Result<Option<Update>, Error> {
+        if change.kind == EventKind::Reset {
+            self.listings += 1;
+            if self.listings > LISTINGS_MAX {
+                return Err(Error::new(
+                    ErrorKind::NotApplied,
+                    format!(
+                        "the nodes have broken off {LISTINGS_MAX} listings of the keys; see keva status, and try \
+                     again when fewer keys change"
+                    ),
+                ));
+            }
+            self.update = Update { is_full: true, ..Update::default() };
+        }
+
+        if let Some(key) = change.key {
+            self.update.bytes += key.len() + change.value.as_ref().map_or(0, Vec::len);
+            check_size(self.update.bytes)?;
+            self.update.changes.insert(key, change.value.map(Arc::from));
+        }
+        if change.more {
+            return Ok(None);
+        }
+
+        self.listings = 0;
+        self.update.revision = change.revision;
+        Ok(Some(mem::take(&mut self.update)))
+    }
+}
+
+fn check_size(bytes: usize) -> Result<(), Error> {
+    if bytes > SET_BYTES_MAX {
+        let size = SET_BYTES_MAX >> 30;
+        return Err(Error::bad_reply(format!("the keys have more than {size} GiB; use a longer prefix")));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+impl Update {
+    pub(crate) fn put(key: &str, value: &[u8]) -> Update {
+        Update { changes: [(key.to_owned(), Some(value.into()))].into(), ..Update::default() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Takes events like `put 7 a=1 more`. Returns each complete set, and whether it has changed.
+    fn sets(events: &[&str]) -> Result<Vec<String>, Error> {
+        let mut collector = Collector::default();
+        let mut set = KeySet::default();
+        let mut sets = Vec::new();
+        for event in events {
+            let words: Vec<&str> = event.trim_end_matches(" more").split([' ', '=']).collect();
+            let revision: u64 = words[1].parse().expect("a number");
+            let more = event.ends_with("more");
+            let json = json!({"event": words[0], "revision": revision, "key": words.get(2),
+                "value": words.get(3), "more": more});
+
+            if let Some(update) = collector.add(Event { line: json.to_string().as_bytes() }.decode()?)? {
+                let verb = if set.apply(update)? { "changed" } else { "same" };
+                let pair = |(key, value): (&String, &Arc<[u8]>)| format!("{key}={}", value.escape_ascii());
+                let pairs: String = set.values.iter().map(pair).collect();
+                assert_eq!(set.bytes, pairs.len() - set.values.len());
+                sets.push(format!("{} {verb} {pairs}", set.revision));
+            }
+        }
+        Ok(sets)
+    }
+
+    #[test]
+    fn a_set_never_shows_a_part_of_a_revision() {
+        let listing = ["reset 5 more", "put 2 a=1 more", "put 6 b=1 more", "delete 7 a more", "sync 7"];
+        let changes = ["put 8 a=2 more", "delete 8 b", "put 9 a=2", "expire 10 a more"];
+        let expected = ["7 changed b=1", "8 changed a=2", "9 same a=2"];
+        assert_eq!(sets(&[&listing[..], &changes].concat()).expect("sets"), expected);
+    }
+
+    #[test]
+    fn a_new_listing_replaces_the_set_and_all_that_was_incomplete() {
+        let first = ["reset 5 more", "put 2 a=1 more", "put 3 b=1 more", "sync 5", "put 6 c=1 more"];
+        let second = ["reset 8 more", "put 7 d=1 more", "reset 9 more", "put 3 b=1 more", "sync 9"];
+        let third = ["reset 2 more", "put 2 b=1 more", "sync 2"];
+        let expected = ["5 changed a=1b=1", "9 changed b=1", "2 same b=1"];
+        assert_eq!(sets(&[&first[..], &second, &third].concat()).expect("sets"), expected);
+    }
+
+    #[test]
+    fn listings_that_never_end_are_a_failure() {
+        let broken = ["reset 5 more"; LISTINGS_MAX as usize];
+        assert!(sets(&[&broken[..], &["sync 5"], &broken, &["sync 5"]].concat()).is_ok());
+        assert!(sets(&[&broken[..], &broken[..1]].concat()).is_err());
+    }
+}

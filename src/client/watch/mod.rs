@@ -1,0 +1,9 @@
+//! Follows changes, without a gap or a repeat when a node fails.
+
+mod key_set;
+mod progress;
+mod stream;
+
+pub use self::key_set::{KeySet, SET_BYTES_MAX, Update, Values};
+pub use self::progress::EventKind;
+pub use self::stream::{Change, Event, Watched};

@@ -1,0 +1,164 @@
+//! Reads the events of a watch. A stream ends when its node stops, and the next node resumes it.
+
+use std::io::{BufRead as _, BufReader, Read};
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use crate::client::call::Call;
+use crate::client::error::Error;
+use crate::client::transport::request::{KEYS_PATH, Request, key_path};
+use crate::client::value_json::{LINE_BYTES_MAX, decode_value};
+use crate::client::watch::progress::{EventJson, EventKind, WatchProgress};
+use crate::limits::WATCH_COMMENT_MS;
+
+/// A working node sends at least a bookmark within this time.
+const SILENCE_MAX: Duration = Duration::from_millis(2 * WATCH_COMMENT_MS);
+
+/// The keys that a watch follows.
+#[derive(Clone, Copy, Debug)]
+pub enum Watched<'a> {
+    Key(&'a str),
+    Prefix(&'a str),
+}
+
+/// One line of a watch, as the node has sent it.
+#[derive(Clone, Copy, Debug)]
+pub struct Event<'a> {
+    pub line: &'a [u8],
+}
+
+/// The fields of an [`Event`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Change {
+    pub kind: EventKind,
+    pub revision: u64,
+    pub key: Option<String>,
+    /// Only a `put` has one.
+    pub value: Option<Vec<u8>>,
+    /// More events of the same revision, or of a full listing, follow.
+    pub more: bool,
+}
+
+#[derive(Deserialize)]
+struct ChangeJson {
+    event: EventKind,
+    revision: u64,
+    key: Option<String>,
+    value: Option<String>,
+    value_base64: Option<String>,
+    #[serde(default)]
+    more: bool,
+}
+
+impl Event<'_> {
+    pub fn decode(self) -> Result<Change, Error> {
+        let ChangeJson { event, revision, key, value, value_base64, more } = parse(self.line)?;
+        let value = decode_value(value, value_base64).map_err(Error::bad_reply)?;
+        Ok(Change { kind: event, revision, key, value, more })
+    }
+}
+
+impl Call<'_> {
+    /// Passes each event after the revision `since` to `deliver`, until that breaks or fails. Without a revision,
+    /// it begins with the next change. A cancellation takes effect when a stream ends.
+    pub fn watch<E: From<Error>>(
+        &mut self,
+        watched: Watched<'_>,
+        since: Option<u64>,
+        mut deliver: impl FnMut(Event<'_>) -> Result<ControlFlow<()>, E>,
+    ) -> Result<(), E> {
+        let mut progress = WatchProgress::new(since);
+        loop {
+            let flow = self.read_stream(watched, &mut progress, &mut deliver)?;
+            if flow.is_break() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Watches on one node. Returns `Break` if `deliver` does. Otherwise the stream has ended, and the next
+    /// request goes to the next node.
+    pub(super) fn read_stream<E: From<Error>>(
+        &mut self,
+        watched: Watched<'_>,
+        progress: &mut WatchProgress,
+        deliver: impl FnMut(Event<'_>) -> Result<ControlFlow<()>, E>,
+    ) -> Result<ControlFlow<()>, E> {
+        let read = match watched {
+            Watched::Key(key) => Request::get(&key_path(key)),
+            Watched::Prefix(prefix) => Request::get(KEYS_PATH).parameter("prefix", prefix),
+        };
+        let request = read.flag("watch").header("Accept", "application/x-ndjson");
+        let (head, connection) = self.open(request.maybe_parameter("since", progress.since), SILENCE_MAX)?;
+        let Some(revision) = head.number("keva-revision") else {
+            return Err(Error::bad_reply("the reply has no revision; is this Keva?").into());
+        };
+
+        progress.begin(revision);
+        let flow = follow(connection, progress, deliver)?;
+        if flow.is_continue() {
+            self.fail_over();
+        }
+        Ok(flow)
+    }
+}
+
+fn parse<'a, T: Deserialize<'a>>(line: &'a [u8]) -> Result<T, Error> {
+    serde_json::from_slice(line).map_err(|error| Error::bad_reply(format!("cannot parse an event: {error}")))
+}
+
+/// Passes each new line of a stream to `deliver`, until the stream ends. An incomplete line is dropped.
+fn follow<E: From<Error>>(
+    connection: impl Read,
+    progress: &mut WatchProgress,
+    mut deliver: impl FnMut(Event<'_>) -> Result<ControlFlow<()>, E>,
+) -> Result<ControlFlow<()>, E> {
+    let mut stream = BufReader::new(connection);
+    let mut line = Vec::new();
+    loop {
+        line.clear();
+        let read = (&mut stream).take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line);
+        if read.is_err() || !line.ends_with(b"\n") {
+            return Ok(ControlFlow::Continue(()));
+        }
+
+        let event: EventJson = parse(&line)?;
+        let is_new = progress.take(&event);
+        if is_new {
+            let flow = deliver(Event { line: &line })?;
+            if flow.is_break() {
+                return Ok(flow);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::repeat;
+
+    use super::*;
+    use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+
+    /// If the line were cut, every new stream would start with it again, and the watch would never advance.
+    #[test]
+    fn the_longest_key_and_value_are_one_event() {
+        // A control character takes six bytes in JSON.
+        let bytes = |count: usize| repeat(b'x').take(6 * count as u64);
+        let stream = br#"{"event":"put","key":""#
+            .chain(bytes(KEY_BYTES_MAX))
+            .chain(&br#"","revision":9223372036854775807,"value":""#[..])
+            .chain(bytes(VALUE_BYTES_MAX))
+            .chain(&b"\",\"more\":true}\n{\"event\":\"delete\",\"key\":\"k\",\"revision\":2}\n"[..]);
+
+        let mut count = 0;
+        let followed = follow::<Error>(stream, &mut WatchProgress::new(None), |_| {
+            count += 1;
+            Ok(ControlFlow::Continue(()))
+        });
+        assert_eq!(followed, Ok(ControlFlow::Continue(())));
+        assert_eq!(count, 2);
+    }
+}
