@@ -10,7 +10,6 @@ use crate::cli::admin::upgrade::Upgrade;
 use crate::cli::backup::Backup;
 use crate::cli::backup::restore::Restore;
 use crate::cli::backup::stopped_node::StoppedNodes;
-use crate::cli::client::{Client, ClientOptions};
 use crate::cli::deliver::env::Env;
 use crate::cli::deliver::pull::Pull;
 use crate::cli::deliver::push::Push;
@@ -29,7 +28,9 @@ use crate::cli::keys::watch::Watch;
 use crate::cli::lock::Lock;
 use crate::cli::lock::hold::Hold;
 use crate::cli::lock::once::Once;
+use crate::cli::options::ClientOptions;
 use crate::cli::process::signals::Signals;
+use crate::client::Client;
 
 /// The commands that talk to a cluster.
 #[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
@@ -100,12 +101,12 @@ type RunWithSignals<C> = fn(&C, Client, &Signals) -> Result<(), Failure>;
 
 impl<C: Args> WithOptions<C> {
     fn run(&self, run: impl FnOnce(&C, Client) -> Result<(), Failure>) -> Result<(), Failure> {
-        run(&self.command, Client::new(&self.access)?)
+        run(&self.command, self.access.client()?)
     }
 
     /// For commands that need the signal handler.
     fn run_with(&self, signals: &Signals, run: RunWithSignals<C>) -> Result<(), Failure> {
-        run(&self.command, Client::new(&self.access)?, signals)
+        run(&self.command, self.access.client()?, signals)
     }
 }
 

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::Path;
 
+use crate::client::{Error, Refusal};
+
 /// An exit code with its message.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{reason}")]
@@ -66,5 +68,11 @@ impl Failure {
         let is_from_keva = !self.reason.is_empty();
         let is_ambiguous = matches!(self.code, EXIT_FAILED | EXIT_USAGE);
         if is_from_keva && is_ambiguous { Failure { code: EXIT_RUNNER_FAILED, ..self } } else { self }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Failure {
+        if error.is_refused(Refusal::Invalid) { Failure::usage(error) } else { Failure::failed(error) }
     }
 }

@@ -10,13 +10,12 @@
 //! | `import` | `import`, and the readers of the exports of Consul and etcd, and of settings files |
 //! | `admin` | `status`, `remove`, `upgrade`, `access`, `token`, `secret` and `bench` |
 //! | `slips` | notices a mistyped name, an empty variable, and the wrong file or directory |
-//! | `client` | the HTTP client that these commands share: endpoints, requests, retries and failover |
 //! | `process` | what they need from the operating system: input, output, signals, child processes, time |
 //!
 //! `arguments` parses the command line, and `command` passes it to one of these commands.
 //!
 //! Each command has a file with its `clap` arguments and a `run` method. That method talks to the cluster
-//! through `Client` and prints to standard output. The [`Failure`] that it returns gives the error message
+//! through `client` and prints to standard output. The [`Failure`] that it returns gives the error message
 //! and the exit code.
 //!
 //! Every write has an idempotency key, so it takes effect once even if it is sent many times. This lets
@@ -25,7 +24,6 @@
 pub(crate) mod admin;
 mod arguments;
 pub(crate) mod backup;
-mod client;
 mod command;
 mod deliver;
 pub(crate) mod duration;
@@ -35,14 +33,16 @@ mod import;
 pub(crate) mod keys;
 pub(crate) mod lock;
 mod manual;
+mod options;
 pub(crate) mod process;
 mod slips;
+mod wait_notice;
 
 pub use self::admin::token::{ClusterFiles, write_secret};
 pub use self::arguments::{Arguments, Command};
 pub use self::backup::restore_tokens::warn_of_recovered_tokens;
 pub use self::backup::stopped_node::{Founded, SavedKey, SavedToken, StoppedNodes, StoredKeys};
-pub use self::client::reply::RetryClass;
 pub use self::failure::Failure;
 pub use self::manual::{print_completions, print_manual};
 pub use self::process::signals::Signals;
+pub use crate::client::transport::reply::RetryClass;

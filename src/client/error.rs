@@ -33,6 +33,9 @@ pub enum Refusal {
     /// The client lacks the right.
     Forbidden,
     ConditionFailed,
+    /// The value is above the `max_value_size` of the nodes.
+    ValueTooLarge,
+    /// The request is too large in another way, for example for a proxy.
     TooLarge,
     /// The history does not have the value.
     VersionGone,
@@ -58,6 +61,12 @@ impl Error {
     #[must_use]
     pub fn is_refused(&self, refusal: Refusal) -> bool {
         self.kind == ErrorKind::Refused(refusal)
+    }
+
+    /// Whether the client lacks a valid token or a right.
+    #[must_use]
+    pub fn is_denied(&self) -> bool {
+        matches!(self.kind, ErrorKind::Refused(Refusal::Unauthorized | Refusal::Forbidden))
     }
 
     /// Whether the call has ended without a final reply.

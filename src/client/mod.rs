@@ -14,17 +14,28 @@
 //! | `transport` | requests, retries and failover |
 //! | `older` | what clusters of earlier releases cannot do |
 //! | `keys` | the calls for single keys and prefixes |
+//! | `listing`, `listing_stream` | the keys of a range, in pages or as a stream |
+//! | `transaction`, `batch` | writes of many keys |
+//! | `history` | earlier changes and values |
+//! | `cluster`, `access` | status, members and snapshots; tokens and rights |
 //! | `lock` | locks and held keys |
 //! | `watch` | streams of changes, and sets of keys that follow them |
 
+pub(crate) mod access;
+pub(crate) mod batch;
 pub mod call;
+pub(crate) mod cluster;
 pub mod error;
+pub(crate) mod history;
 pub mod host;
 pub mod keys;
+pub(crate) mod listing;
+pub(crate) mod listing_stream;
 pub mod lock;
 pub(crate) mod observer;
 pub(crate) mod older;
 pub(crate) mod system;
+pub(crate) mod transaction;
 pub(crate) mod transport;
 pub(crate) mod value_json;
 pub mod watch;

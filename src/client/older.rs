@@ -10,12 +10,49 @@ use crate::client::transport::request::Request;
 
 const OLDER_RELEASE: &str = "a node runs an older release of Keva: update all nodes, then run keva upgrade";
 
+pub(super) fn older_release() -> Error {
+    Error::new(ErrorKind::NeedsUpgrade, OLDER_RELEASE)
+}
+
+pub(super) fn without_writers() -> Error {
+    Error::new(
+        ErrorKind::NeedsUpgrade,
+        "this cluster still uses the format of an older Keva, which records no writers; when all nodes run \
+         this version, run keva upgrade",
+    )
+}
+
+/// Whether a listing may have been refused because the node knows only numbers as a limit.
+pub(super) fn may_lack_streams(reply: &Reply) -> bool {
+    reply.head.status == 400
+}
+
+/// The code of a problem, and the node if it is down. The releases without codes send only sentences. Those
+/// can no longer change, so they can be recognized.
+pub(super) fn recognize_problem(text: &str) -> (&'static str, Option<&str>) {
+    const PHRASES: [(&str, &str); 4] = [
+        (" vote yet", "no-vote-yet"),
+        (" hangs, ", "disk-hangs"),
+        (" catch up on ", "node-behind"),
+        (" the leader for ", "node-silent"),
+    ];
+    for (phrase, code) in PHRASES {
+        if text.contains(phrase) {
+            return (code, None);
+        }
+    }
+    match text.split_once(" is down, or cut off") {
+        Some((node, _)) => ("node-down", Some(node)),
+        None => ("", None),
+    }
+}
+
 /// Like [`Reply::success`], for a request that needs format level 3.
 pub(super) fn success_at_level_3(reply: Reply) -> Result<Reply, Error> {
     if reply.is_success() {
         Ok(reply)
     } else if reply.is_unknown_request() {
-        Err(Error::new(ErrorKind::NeedsUpgrade, OLDER_RELEASE))
+        Err(older_release())
     } else if reply.has_code("upgrade-needed") {
         Err(Error::new(ErrorKind::NeedsUpgrade, reply.reason()))
     } else {

@@ -10,3 +10,8 @@ pub fn entropy() -> u128 {
     assert_eq!(filled, Ok(bytes.len()), "getrandom fills small buffers completely");
     u128::from_ne_bytes(bytes)
 }
+
+/// A unique name, as for a temporary file.
+pub(crate) fn random_name() -> String {
+    format!("{:032x}", entropy())
+}

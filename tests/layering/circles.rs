@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::paths::{Mention, mentions};
 use crate::rules::{Violation, module_path};
-use crate::tokens::{Token, tokens};
+use crate::tokens::{Token, tokens, without_tests};
 
 /// One file mentions an item of another file.
 struct Use<'a> {
@@ -64,15 +64,6 @@ fn uses<'a>(files: &[(&'a str, &str)]) -> Vec<Use<'a>> {
         }
     }
     uses
-}
-
-/// The source up to its first inline module under `#[cfg(test)]`.
-fn without_tests(source: &str) -> &str {
-    let is_module = |(at, _): &(usize, &str)| {
-        let line = source[*at..].lines().nth(2).unwrap_or_default();
-        line.contains("mod ") && line.ends_with('{')
-    };
-    source.match_indices("\n#[cfg(test)]\n").find(is_module).map_or(source, |(at, _)| &source[..at])
 }
 
 /// The types that have `impl` blocks in these tokens.

@@ -2,6 +2,7 @@
 //! may be, and the form of files. A planted violation of each rule tests the checker.
 
 mod circles;
+mod client;
 mod paths;
 mod rules;
 mod tokens;
@@ -97,6 +98,22 @@ fn planted_violations_are_reported() {
         ("src/kv/store.rs", "fn f(now: Instant) {}", "the core must not use Instant"),
         ("src/kv/store.rs", "fn f() { dbg!(1); }", "the core must not use dbg!"),
         ("src/kv/store.rs", "use mio::Poll;", "the core must not use the package mio"),
+        ("src/cli/keys/get.rs", "const PATH: &str = \"/v1/cluster\";", "must not know the URL path"),
+        ("src/cli/keys/get.rs", "fn f() -> bool { status != 412 }", "must not know the status 412"),
+        ("src/cli/keys/get.rs", "fn f() { match s { 204 => {} } }", "must not know the status 204"),
+        ("src/cli/keys/get.rs", "fn f(reply: Reply) {}", "a command must not use Reply"),
+        ("src/cli/keys/get.rs", "use crate::client::transport::*;", "must not use client::transport"),
+        ("src/cli/keys/get.rs", "use std::net::TcpStream;", "a command must not use TcpStream"),
+        ("src/client/keys.rs", "use crate::cli::Failure;", "client must not import cli"),
+        ("src/client/keys.rs", "use std::time::Instant;", "Instant belongs into src/client/system.rs"),
+        ("src/client/keys.rs", "use crate::util::entropy::entropy;", "entropy belongs into"),
+        ("src/client/keys.rs", "use std::net::TcpStream;", "TcpStream belongs into"),
+        ("src/client/keys.rs", "use std::{fmt, fs};", "std::fs belongs into"),
+        ("src/client/keys.rs", "fn f() { std::thread::sleep(t); }", "std::thread::sleep belongs into"),
+        ("src/client/keys.rs", "use std::env;", "std::env belongs into"),
+        ("src/client/keys.rs", "use super::system::System;", "System belongs into"),
+        ("src/client/system.rs", "fn f() { eprintln!(); }", "must not print with eprintln!"),
+        ("src/client/keys.rs", "use log::warn;", "must not print with log::warn"),
         ("src/storage/log/mod.rs", "unsafe fn f() {}", "unsafe code belongs into src/storage/disk/region.rs"),
         ("src/lib.rs", "#[path = \"other.rs\"] mod a;", "must be where its name says"),
         ("src/net/api.rs", "include!(\"other.rs\");", "must be where its name says"),

@@ -60,6 +60,12 @@ impl Scanner<'_> {
                 // The brace is counted in its own step.
                 self.at += 1;
             }
+            // A visibility uses nothing of the module that it names.
+            "pub" if self.peek(1) == "(" => {
+                while self.peek(0) != ")" {
+                    self.at += 1;
+                }
+            }
             "use" if self.peek(1) != "<" => {
                 self.at += 1;
                 self.use_tree(&[]);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use crate::client;
 use crate::paths::{Mention, mentions};
 
 /// The maximum number of lines in a source file, without the tests at its end.
@@ -126,8 +127,20 @@ const IMPORTS: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "client",
+        &[
+            "config::host_and_port",
+            "config::parse_host_and_port",
+            "config::host_name",
+            "secrets",
+            "util",
+            "limits",
+        ],
+    ),
+    (
         "cli",
         &[
+            "client",
             "api::keys::content_type",
             "api::tools::live_keys",
             "raft::members::LEVEL",
@@ -206,6 +219,7 @@ impl Checker {
                 .or_else(|| if CORE.contains(&top) { self.core_rule(&mention) } else { None });
             rules.extend(rule.map(|rule| (line, rule)));
         }
+        rules.extend(client::check(file, source, &module));
         let form = check_head(file, source).into_iter().chain(check_length(file, source));
         let violation = |(line, rule)| Violation::new(file, line, rule);
         form.chain(rules.into_iter().map(violation)).collect()

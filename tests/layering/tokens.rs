@@ -1,18 +1,34 @@
-//! Rust source as words and signs, without comments, strings and numbers. Just enough to find paths.
+//! Rust source as words and signs, without comments. Just enough to find paths and literals.
 
 use proc_macro2::{Delimiter, Spacing, TokenStream, TokenTree};
 
-/// A word, `::` or a sign of one character.
+/// A word, a literal, `::` or a sign of one character.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Token {
     /// As written. A raw identifier keeps its `r#`, so that it is no keyword.
     pub(crate) text: String,
     /// Its line, from 1.
     pub(crate) line: usize,
+    pub(crate) is_literal: bool,
 }
 
-/// Splits source text.
+/// The source up to its first inline module under `#[cfg(test)]`.
+pub(crate) fn without_tests(source: &str) -> &str {
+    let is_module = |(at, _): &(usize, &str)| {
+        let line = source[*at..].lines().nth(2).unwrap_or_default();
+        line.contains("mod ") && line.ends_with('{')
+    };
+    source.match_indices("\n#[cfg(test)]\n").find(is_module).map_or(source, |(at, _)| &source[..at])
+}
+
+/// Splits source text, and leaves out its literals.
 pub(crate) fn tokens(source: &str) -> Vec<Token> {
+    let mut tokens = tokens_with_literals(source);
+    tokens.retain(|token| !token.is_literal);
+    tokens
+}
+
+pub(crate) fn tokens_with_literals(source: &str) -> Vec<Token> {
     let mut tokens = Vec::new();
     flatten(source.parse().expect("the source is Rust"), &mut tokens);
     tokens
@@ -22,7 +38,8 @@ fn flatten(stream: TokenStream, tokens: &mut Vec<Token>) {
     let mut trees = stream.into_iter().peekable();
     let is_colon = |tree: &TokenTree| matches!(tree, TokenTree::Punct(sign) if sign.as_char() == ':');
     while let Some(tree) = trees.next() {
-        let token = |text: &str| Token { text: text.to_owned(), line: tree.span().start().line };
+        let is_literal = matches!(tree, TokenTree::Literal(_));
+        let token = |text: &str| Token { text: text.to_owned(), line: tree.span().start().line, is_literal };
         match &tree {
             TokenTree::Group(group) => {
                 let (open, close) = match group.delimiter() {
@@ -37,8 +54,7 @@ fn flatten(stream: TokenStream, tokens: &mut Vec<Token>) {
             TokenTree::Punct(sign) if is_colon(&tree) && sign.spacing() == Spacing::Joint => {
                 tokens.push(token(if trees.next_if(is_colon).is_some() { "::" } else { ":" }));
             }
-            TokenTree::Literal(_) => {}
-            word_or_sign => tokens.push(token(&word_or_sign.to_string())),
+            other => tokens.push(token(&other.to_string())),
         }
     }
 }

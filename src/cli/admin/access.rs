@@ -4,18 +4,18 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 
-use crate::cli::admin::access_login::{Credentials, Session, TokenJson};
+use crate::cli::admin::access_login::{Credentials, Session};
 use crate::cli::admin::access_nodes::{dropped_node_warning, fetch_nodes};
 use crate::cli::admin::access_show::Show;
 use crate::cli::admin::pending_file::PendingFile;
 use crate::cli::admin::token::{ClusterFiles, RightsOptions, is_derived_root, warn_of_readers};
-use crate::cli::admin::token_request::{put_token, remove_token};
-use crate::cli::client::request::Request;
-use crate::cli::client::{Client, ClientOptions};
 use crate::cli::failure::Failure;
+use crate::cli::options::ClientOptions;
 use crate::cli::process::output::{print, print_json, print_line, warn};
 use crate::cli::process::table::{aligned, quoted};
 use crate::cli::slips::names::suggestion;
+use crate::client::access::{KnownToken, NewToken};
+use crate::client::{Client, ErrorKind};
 use crate::config::ROOT;
 use crate::config::check::check_token_name;
 use crate::secrets::{AccessFile, Keyring, Token};
@@ -93,13 +93,17 @@ struct NewRights<'a> {
     write: &'a [String],
 }
 
-impl NewRights<'_> {
-    fn differ_from(self, known: &TokenJson) -> bool {
+impl<'a> NewRights<'a> {
+    fn given_to(self, token: &Token) -> NewToken<'a> {
+        NewToken { sha256: token.hash().to_string(), read: self.read, write: self.write, replaces: false }
+    }
+
+    fn differ_from(self, known: &KnownToken) -> bool {
         known.read != self.read || known.write != self.write
     }
 
     /// Names the rights of a token that these do not cover. The right to write includes reading.
-    fn lost_by(self, known: &TokenJson) -> Option<String> {
+    fn lost_by(self, known: &KnownToken) -> Option<String> {
         let readable = [self.read, self.write].concat();
         let lost_read = uncovered(&known.read, &readable);
         let lost_write = uncovered(&known.write, self.write);
@@ -134,7 +138,7 @@ impl Access {
                 let credentials = credentials()?;
                 check_token_name(name).map_err(Failure::usage)?;
                 let mut session = credentials.log_in(&self.options)?;
-                session.client.execute(&remove_token(name))?;
+                session.client.call().remove_token(name)?;
                 print_line(format!("removed {name}"))
             }
             AccessCommand::Show(show) => show.run(self.options.access_file.as_deref()),
@@ -190,7 +194,7 @@ impl Add {
         if let Some(token) = self.token_to_keep(path, &pending, known, &credentials.secrets)? {
             let changes_rights = known.is_some_and(|known| rights.differ_from(known));
             if changes_rights && !self.is_root() {
-                session.client.execute(&self.request(&token, rights))?;
+                session.client.call().put_token(&self.name, &rights.given_to(&token))?;
             }
 
             let has_copied_pins = credentials.secrets.is_empty() && !credentials.pins.is_empty();
@@ -208,7 +212,7 @@ impl Add {
         self.report(verb, path, has_file, known, rights)
     }
 
-    fn warn_unless_known(&self, tokens: &[TokenJson]) {
+    fn warn_unless_known(&self, tokens: &[KnownToken]) {
         let name = &self.name;
         if !self.is_root() && !tokens.iter().any(|token| token.name == *name) {
             let meant = suggestion(name, tokens.iter().map(|token| token.name.as_str()));
@@ -221,7 +225,7 @@ impl Add {
     }
 
     /// Without `--read` and `--write`, a known token keeps its rights.
-    fn new_rights<'a>(&'a self, known: Option<&'a TokenJson>) -> NewRights<'a> {
+    fn new_rights<'a>(&'a self, known: Option<&'a KnownToken>) -> NewRights<'a> {
         if let Some(known) = known
             && self.rights.is_empty()
             && !self.is_root()
@@ -229,11 +233,6 @@ impl Add {
             return NewRights { read: &known.read, write: &known.write };
         }
         NewRights { read: &self.rights.read, write: &self.rights.write }
-    }
-
-    fn request(&self, token: &Token, rights: NewRights<'_>) -> Request {
-        let sha256 = token.hash().to_string();
-        put_token(&self.name, &sha256, rights.read, rights.write)
     }
 
     /// Stores a new token: first in the pending file, then in the cluster, and then in the access file.
@@ -245,13 +244,12 @@ impl Add {
         rights: NewRights<'_>,
     ) -> Result<(), Failure> {
         let token = pending.prepare(credentials.pins, credentials.notes)?;
-        let may_replace = self.replace || self.is_root();
-        let request = self.request(&token, rights).flag_if("replace", may_replace);
+        let new_token = NewToken { replaces: self.replace || self.is_root(), ..rights.given_to(&token) };
 
-        match client.execute(&request) {
-            Ok(_) => pending.commit(),
-            Err(failure) if client.is_in_doubt => Err(pending.keep(&failure.reason)),
-            Err(failure) => Err(failure),
+        match client.call().put_token(&self.name, &new_token) {
+            Ok(()) => pending.commit(),
+            Err(error) if error.kind == ErrorKind::Unknown => Err(pending.keep(&error.reason)),
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -261,7 +259,7 @@ impl Add {
         verb: &str,
         path: &Path,
         had_file: bool,
-        known: Option<&TokenJson>,
+        known: Option<&KnownToken>,
         rights: NewRights<'_>,
     ) -> Result<(), Failure> {
         let name = &self.name;
@@ -296,7 +294,7 @@ impl Add {
         &self,
         path: &Path,
         old: Option<&AccessFile>,
-        tokens: &[TokenJson],
+        tokens: &[KnownToken],
     ) -> Result<(), Failure> {
         let Some(old) = old else { return Ok(()) };
         for other in tokens {
@@ -316,7 +314,7 @@ impl Add {
         &self,
         path: &Path,
         pending: &PendingFile,
-        known: Option<&TokenJson>,
+        known: Option<&KnownToken>,
         secrets: &Keyring,
     ) -> Result<Option<Token>, Failure> {
         let is_known = |token: &Token| known.is_some_and(|known| known.is(token));
@@ -377,7 +375,7 @@ fn describe(name: &str, read: &[String], write: &[String]) -> String {
 }
 
 /// Formats one row for each token.
-fn table(tokens: &[TokenJson]) -> String {
+fn table(tokens: &[KnownToken]) -> String {
     let mut rows = vec![["NAME", "SOURCE", "READ", "WRITE"].map(String::from)];
     for token in tokens {
         rows.push([

@@ -3,44 +3,21 @@
 use std::env;
 use std::path::Path;
 
-use serde::Deserialize;
-
-use crate::cli::admin::founding::fetch_after_founding;
+use crate::cli::admin::founding::read_after_founding;
 use crate::cli::admin::token::ClusterFiles;
-use crate::cli::admin::token_request::list_tokens;
-use crate::cli::client::endpoint::Endpoint;
-use crate::cli::client::reply::UNAUTHORIZED;
-use crate::cli::client::{Client, ClientOptions};
 use crate::cli::failure::Failure;
+use crate::cli::options::ClientOptions;
+use crate::client::access::{KnownToken, TokenList};
+use crate::client::transport::endpoint::Endpoint;
+use crate::client::{Client, Refusal};
 use crate::config::Config;
 use crate::secrets::{AccessFile, AccessNotes, Keyring, Pin, Token};
-
-#[derive(Deserialize)]
-struct ListJson {
-    tokens: Vec<TokenJson>,
-}
-
-/// A token that the cluster knows.
-#[derive(Deserialize)]
-pub(super) struct TokenJson {
-    pub(super) name: String,
-    pub(super) read: Vec<String>,
-    pub(super) write: Vec<String>,
-    sha256: String,
-    pub(super) source: String,
-}
-
-impl TokenJson {
-    pub(super) fn is(&self, token: &Token) -> bool {
-        self.sha256 == token.hash().to_string()
-    }
-}
 
 /// A client whose token the nodes accept.
 pub(super) struct Session {
     pub(super) client: Client,
     /// The cluster's tokens.
-    pub(super) tokens: Vec<TokenJson>,
+    pub(super) tokens: Vec<KnownToken>,
     /// The same, as the node has sent them.
     pub(super) json: Vec<u8>,
 }
@@ -108,29 +85,24 @@ impl Credentials {
         let mut untried = self.tokens.iter();
         loop {
             let mut client = self.client(options, untried.next())?;
-            let reply = fetch_after_founding(&mut client, &list_tokens())?;
-
-            match reply.head.status {
-                200 => {
-                    let ListJson { tokens } = reply.parse()?;
-                    return Ok(Session { client, tokens, json: reply.body });
-                }
-                UNAUTHORIZED if untried.len() > 0 => {}
-                UNAUTHORIZED | 403 if self.tokens.is_empty() => {
+            match read_after_founding(&mut client, |mut call| call.tokens()) {
+                Ok(TokenList { tokens, json }) => return Ok(Session { client, tokens, json }),
+                Err(error) if error.is_refused(Refusal::Unauthorized) && untried.len() > 0 => {}
+                Err(error) if error.is_denied() && self.tokens.is_empty() => {
                     let advice = "add --secret-file keva.secret, or --access-file root.access";
                     return Err(Failure::failed(format!(
                         "only an administrator may manage tokens; {advice}"
                     )));
                 }
-                _ => return Err(reply.into_failure()),
+                Err(error) => return Err(error.into()),
             }
         }
     }
 
     fn client(&self, options: &ClientOptions, token: Option<&Token>) -> Result<Client, Failure> {
-        let Some(token) = token else { return Client::with_access(options, None) };
+        let Some(token) = token else { return options.client_with(None) };
         let file = AccessFile { token: token.clone(), pins: self.pins.clone(), notes: self.notes.clone() };
-        Client::with_access(options, Some(&file))
+        options.client_with(Some(file))
     }
 
     /// Unlike other tokens, that of the secret cannot be replaced after it was read on the network.

@@ -2,35 +2,20 @@
 
 use std::path::Path;
 
-use serde::Deserialize;
-
 use crate::cli::admin::access_login::Credentials;
-use crate::cli::client::Client;
-use crate::cli::client::endpoint::Endpoint;
-use crate::cli::client::request::Request;
 use crate::cli::process::output::warn;
+use crate::client::Client;
+use crate::client::cluster::Member;
+use crate::client::transport::endpoint::Endpoint;
 use crate::config::{member_address, nodes_for_clients};
 use crate::secrets::AccessNotes;
 
-#[derive(Deserialize)]
-struct ClusterJson {
-    members: Vec<MemberJson>,
-}
-
-#[derive(Deserialize)]
-struct MemberJson {
-    identity: String,
-    address: String,
-    user_port: u16,
-}
-
 /// Asks the cluster for its nodes. Empty if it does not tell: the token is of use without them.
 pub(super) fn fetch_nodes(client: &mut Client, credentials: &Credentials) -> Vec<String> {
-    let cluster = client.execute(&Request::get("/v1/cluster")).and_then(|reply| reply.parse());
-    match cluster {
-        Ok(ClusterJson { members }) => node_list(client.endpoint(), &members, credentials),
-        Err(failure) => {
-            warn(&format!("the access file does not get the current nodes: {failure}"));
+    match client.call().cluster() {
+        Ok(view) => node_list(client.endpoint(), &view.members, credentials),
+        Err(error) => {
+            warn(&format!("the access file does not get the current nodes: {error}"));
             Vec::new()
         }
     }
@@ -51,7 +36,7 @@ pub(super) fn dropped_node_warning(path: &Path, old: &AccessNotes, nodes: &[Stri
 }
 
 /// The nodes for the file, each with the scheme that it needs.
-fn node_list(answered: &Endpoint, members: &[MemberJson], credentials: &Credentials) -> Vec<String> {
+fn node_list(answered: &Endpoint, members: &[Member], credentials: &Credentials) -> Vec<String> {
     let addresses =
         members.iter().map(|member| member_address(&member.identity, &member.address, member.user_port));
     let addresses = nodes_for_clients(&answered.to_string(), addresses, |address| {
@@ -83,9 +68,13 @@ mod tests {
     use super::*;
     use crate::secrets::Pin;
 
-    fn members(addresses: &[&str]) -> Vec<MemberJson> {
-        let member =
-            |address: &&str| MemberJson { identity: "box".into(), address: (*address).into(), user_port: 80 };
+    fn members(addresses: &[&str]) -> Vec<Member> {
+        let member = |address: &&str| Member {
+            identity: "box".into(),
+            address: (*address).into(),
+            user_port: 80,
+            ..Member::default()
+        };
         addresses.iter().map(member).collect()
     }
 

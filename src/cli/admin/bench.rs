@@ -8,12 +8,14 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
-use crate::cli::client::Client;
-use crate::cli::client::connection::{Connection, describe_error};
-use crate::cli::client::endpoint::Endpoint;
-use crate::cli::client::request::{KEYS_PATH, Request, in_millis, key_path, random_name};
 use crate::cli::failure::Failure;
 use crate::cli::process::output::print;
+use crate::client::Client;
+use crate::client::host::Host;
+use crate::client::keys::Versions;
+use crate::client::transport::connection::{Connection, describe_error};
+use crate::client::transport::endpoint::Endpoint;
+use crate::client::transport::request::{Request, in_millis, key_path};
 use crate::limits::VALUE_BYTES_MAX;
 
 /// Most keys that one connection writes in a loop. Each connection has its own keys, at least one.
@@ -102,7 +104,7 @@ fn rounded_up(micros: u64) -> u64 {
 impl Bench {
     /// Runs the benchmark, prints the results and deletes its keys.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
-        let prefix = format!("keva-bench/{}/", random_name());
+        let prefix = format!("keva-bench/{}/", client.host().random_name());
         let value = vec![b'x'; self.value_size as usize];
         let bytes_per_round = usize::from(self.connections) * value.len().max(1);
         let keys = (DATA_BYTES / bytes_per_round).clamp(1, KEYS_MAX);
@@ -125,8 +127,7 @@ impl Bench {
             return Err(failure.clone());
         }
 
-        let delete = Request::delete(KEYS_PATH).parameter("prefix", &prefix);
-        let deleted = client.execute(&delete);
+        let deleted = client.call().delete_prefix(&prefix, Versions::Keep);
         measured?;
         deleted?;
         Ok(())
@@ -145,8 +146,9 @@ impl Bench {
         keys: usize,
         request: &(dyn Fn(&str) -> Request + Sync),
     ) -> Result<usize, Failure> {
-        let endpoints = &client.endpoints;
-        let timeout = client.timeout;
+        let endpoints = client.endpoints();
+        let host = client.host();
+        let timeout = client.timeout();
         let start = Instant::now();
         let end = start + self.test_duration();
 
@@ -158,7 +160,7 @@ impl Bench {
                 let mut endpoint = endpoints[number % endpoints.len()].clone();
                 endpoint.address_index = number / endpoints.len();
                 let requests = (0..keys).cycle().map(move |key| request(&format!("{number}/{key}")));
-                let connection = scope.spawn(move || load(&endpoint, requests, end, timeout));
+                let connection = scope.spawn(move || load(host, &endpoint, requests, end, timeout));
                 connections.push(connection);
             }
 
@@ -177,6 +179,7 @@ impl Bench {
 
 /// Sends requests one at a time over one connection, until `end`.
 fn load(
+    host: &dyn Host,
     endpoint: &Endpoint,
     requests: impl Iterator<Item = Request>,
     end: Instant,
@@ -190,7 +193,7 @@ fn load(
             break;
         }
 
-        match exchange(&mut connection, endpoint, &request, timeout) {
+        match exchange(host, &mut connection, endpoint, &request, timeout) {
             Ok(()) => tally.add(start.elapsed()),
             Err(error) => {
                 connection = None;
@@ -205,6 +208,7 @@ fn load(
 
 /// Sends one request. Any status other than 200 is an error.
 fn exchange(
+    host: &dyn Host,
     connection: &mut Option<Connection>,
     endpoint: &Endpoint,
     request: &Request,
@@ -213,7 +217,7 @@ fn exchange(
     let connection = match connection {
         Some(connection) if connection.is_reusable() => connection,
         _ => {
-            let opened = Connection::open(endpoint, timeout)?;
+            let opened = Connection::open(host, endpoint, timeout)?;
             connection.insert(opened)
         }
     };

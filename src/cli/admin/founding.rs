@@ -5,14 +5,10 @@ use std::io::{IsTerminal as _, stderr};
 use std::thread;
 use std::time::Duration;
 
-use serde::Deserialize;
-
-use crate::cli::client::Client;
-use crate::cli::client::reply::Reply;
-use crate::cli::client::request::Request;
-use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::output::warn;
+use crate::client::cluster::ClusterView;
+use crate::client::{Call, Client, Error};
 
 /// How long a request may take before the client asks whether there is a cluster at all.
 const FIRST_TRY_MAX: Duration = Duration::from_secs(10);
@@ -23,43 +19,35 @@ const TIMEOUTS_MAX: u32 = 4;
 /// Pause between two looks at the founding.
 const PAUSE: Duration = Duration::from_millis(250);
 
-#[derive(Deserialize)]
-struct StatusJson {
-    /// `None` while the node has no cluster.
-    cluster: Option<String>,
-    summary: String,
-}
+/// Runs `read` with the client's timeout, which starts again when a founding has ended.
+pub(crate) fn read_after_founding<T>(
+    client: &mut Client,
+    read: impl Fn(Call<'_>) -> Result<T, Error>,
+) -> Result<T, Error> {
+    let timeout = client.timeout();
+    let deadline = BootTime::now() + timeout;
 
-/// Like [`Client::fetch`] for a read, but the timeout starts again when a founding has ended.
-pub(crate) fn fetch_after_founding(client: &mut Client, request: &Request) -> Result<Reply, Failure> {
-    let timeout = client.timeout;
-    let mut deadline = BootTime::now() + timeout;
-
-    client.timeout = timeout.min(FIRST_TRY_MAX);
-    let mut reply = client.fetch(request);
-    if reply.is_err() {
-        client.timeout = timeout.min(STATUS_TIMEOUT_MAX);
-        let has_waited = wait_for_founding(client, timeout * TIMEOUTS_MAX);
-        if has_waited {
-            deadline = BootTime::now() + timeout;
-        }
-        client.timeout = deadline.time_left();
-        if !client.timeout.is_zero() {
-            reply = client.fetch(request);
-        }
+    let first_try = read(client.call().within(timeout.min(FIRST_TRY_MAX)));
+    if !first_try.as_ref().is_err_and(Error::is_unanswered) {
+        return first_try;
     }
 
-    client.timeout = timeout;
-    reply
+    let has_waited = wait_for_founding(client);
+    let left = if has_waited { timeout } else { deadline.time_left() };
+    if left.is_zero() {
+        return first_try;
+    }
+    read(client.call().within(left))
 }
 
 /// Waits while a node says that it has no cluster yet. Returns whether one said so.
-fn wait_for_founding(client: &mut Client, timeout: Duration) -> bool {
-    let deadline = BootTime::now() + timeout;
+fn wait_for_founding(client: &mut Client) -> bool {
+    let timeout = client.timeout();
+    let deadline = BootTime::now() + timeout * TIMEOUTS_MAX;
     let mut has_waited = false;
     while !deadline.has_passed() {
-        let status = client.execute(&Request::get("/v1/cluster")).and_then(|reply| reply.parse());
-        let Ok(StatusJson { cluster: None, summary }) = status else { break };
+        let view = client.call().within(timeout.min(STATUS_TIMEOUT_MAX)).cluster();
+        let Ok(ClusterView { cluster: None, summary, .. }) = view else { break };
 
         if !has_waited && stderr().is_terminal() {
             warn(&format!("waiting for the new cluster; the node says: {summary}"));

@@ -10,5 +10,4 @@ pub(crate) mod pending_file;
 pub(crate) mod remove;
 pub(crate) mod status;
 pub(crate) mod token;
-pub(crate) mod token_request;
 pub(crate) mod upgrade;

@@ -13,10 +13,10 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Access, access};
 use rustix::process::geteuid;
 
-use crate::cli::client::request::random_name;
 use crate::cli::failure::Failure;
 use crate::cli::process::leftover::open_leftover;
 use crate::secrets::{AccessFile, AccessNotes, Pin, Token};
+use crate::util::entropy::random_name;
 use crate::util::files::{
     claim, create_private, inherit_permissions, overwrite, replace, sync, sync_name, with_suffix,
 };

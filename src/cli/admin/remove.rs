@@ -2,11 +2,10 @@
 
 use clap::Args;
 
-use crate::cli::admin::status::{MemberJson, fetch_cluster};
-use crate::cli::client::Client;
-use crate::cli::client::request::Request;
 use crate::cli::failure::Failure;
 use crate::cli::process::output::print_line;
+use crate::client::Client;
+use crate::client::cluster::Member;
 
 /// The arguments of `keva remove`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -18,11 +17,10 @@ pub struct Remove {
 impl Remove {
     /// Removes a node, and prints how many of the remaining nodes must run.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
-        let path = format!("/v1/cluster/members/{}", self.node);
-        client.execute(&Request::delete(&path))?;
+        client.call().remove_member(&self.node)?;
 
-        match fetch_cluster(&mut client) {
-            Ok((cluster, _)) => {
+        match client.call().single_round().cluster() {
+            Ok(cluster) => {
                 let rest = describe_rest(&cluster.members, cluster.quorum);
                 print_line(format!("removed {}; {rest}", self.node))
             }
@@ -33,7 +31,7 @@ impl Remove {
 }
 
 /// Describes how many of the remaining members must run.
-fn describe_rest(members: &[MemberJson], quorum: usize) -> String {
+fn describe_rest(members: &[Member], quorum: usize) -> String {
     let voters = members.iter().filter(|member| member.votes).count();
     let has_free_vote = voters.is_multiple_of(2);
     let has_spare = members.iter().any(|member| member.state == "joining");
@@ -56,12 +54,8 @@ mod tests {
 
     #[test]
     fn a_spare_is_not_counted_before_it_votes() {
-        let member = |state: &str| {
-            let mut member = MemberJson::default();
-            member.votes = state == "voter";
-            member.state = state.into();
-            member
-        };
+        let member =
+            |state: &str| Member { votes: state == "voter", state: state.into(), ..Member::default() };
         for (state, start) in
             [("voter", "3 nodes vote"), ("joining", "a spare gets the free vote"), ("copy", "2 nodes vote")]
         {

@@ -1,12 +1,10 @@
 //! `keva upgrade`.
 
 use clap::Args;
-use serde::Deserialize;
 
-use crate::cli::client::Client;
-use crate::cli::client::request::Request;
 use crate::cli::failure::Failure;
 use crate::cli::process::output::{print_line, warn};
+use crate::client::Client;
 use crate::raft::members::LEVEL;
 
 /// The arguments of `keva upgrade`.
@@ -29,17 +27,10 @@ command needs the root token:
   keva upgrade --access-file root.access")]
 pub struct Upgrade {}
 
-#[derive(Deserialize)]
-struct UpgradedJson {
-    level: u16,
-}
-
 impl Upgrade {
     /// Raises the format level, and prints what follows from that.
     pub(crate) fn run(mut client: Client) -> Result<(), Failure> {
-        // It needs no idempotency key, because a repetition changes nothing.
-        let request = Request::new("POST", "/v1/cluster/upgrade", Vec::new());
-        let UpgradedJson { level } = client.execute_as_root(&request, "the upgrade")?.parse()?;
+        let level = client.call().upgrade()?;
         if level < LEVEL {
             warn(&format!(
                 "not all members are known to support format level {LEVEL}; update and start all \

@@ -16,7 +16,6 @@ use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, IsTerminal as _, Read, Write};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use clap::Args;
 use rustix::fs::{Access, access};
@@ -25,18 +24,15 @@ use crate::cli::backup::directory::{TEMP_NAME, is_first, next_path, prune};
 use crate::cli::backup::snapshot_file::{Line, SnapshotFile};
 use crate::cli::backup::stopped_node::{StoppedNodes, StoredKeys};
 use crate::cli::backup::temp::{busy, create_temp};
-use crate::cli::client::Client;
-use crate::cli::client::request::{Request, random_name};
 use crate::cli::failure::Failure;
 use crate::cli::process::output::{escape_json, print_line, warn, warn_unless_private};
 use crate::cli::process::progress::Progress;
 use crate::cli::process::signals::Signals;
 use crate::cli::slips::files::describe_needed_file;
+use crate::client::Client;
 use crate::limits::BACKUP_BEGINNING;
+use crate::util::entropy::random_name;
 use crate::util::files::{has_name, replace, sync, with_suffix};
-
-/// A working node never pauses this long while it sends a snapshot.
-const SILENCE: Duration = Duration::from_secs(30);
 
 const HELP: &str = "\
 Regular backups (--keep), as a line of a crontab:
@@ -85,11 +81,7 @@ fn count(text: &str) -> Result<NonZeroUsize, &'static str> {
 impl Backup {
     /// Writes all keys and values to a file, or to standard output.
     pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
-        let request = Request::get("/v1/snapshot").consistency(self.stale);
-        let open = || {
-            let (_head, connection) = client.open(&request, SILENCE)?;
-            Ok(connection)
-        };
+        let open = || Ok(client.call().snapshot(self.stale)?);
         self.write(open, signals)
     }
 

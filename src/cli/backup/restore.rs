@@ -5,19 +5,16 @@ use std::io::{self, BufReader, IsTerminal as _};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use serde::Deserialize;
 
 use crate::cli::backup::directory::newest_intact;
-use crate::cli::backup::restore_batch::KeyLine;
-use crate::cli::backup::restore_in_use::{InUse, has_keys, skipped_tool_keys};
+use crate::cli::backup::restore_batch::saved_key;
+use crate::cli::backup::restore_in_use::{InUse, probe, skipped_tool_keys};
 use crate::cli::backup::restore_report::RESTORE;
 use crate::cli::backup::restore_revisions::{GAP_MAX, advance_revision};
 use crate::cli::backup::restore_tokens::SavedTokens;
 use crate::cli::backup::restore_writer::write_keys;
 use crate::cli::backup::snapshot_file::{Line, SnapshotFile};
 use crate::cli::backup::stopped_node::{Founded, StoppedNodes};
-use crate::cli::client::Client;
-use crate::cli::client::request::Request;
 use crate::cli::failure::Failure;
 use crate::cli::process::output::{print_line, warn};
 use crate::cli::process::progress::Progress;
@@ -25,6 +22,10 @@ use crate::cli::slips::dry_run::WriteCheck;
 use crate::cli::slips::names::{
     ends_in_word, is_in_other_folder, is_similar, suggestion, warn_of_missing_slash,
 };
+use crate::client::Client;
+use crate::client::cluster::ClusterView;
+use crate::client::listing::Probe;
+use crate::client::transaction::Operation;
 use crate::config::pattern_hint;
 
 fn help() -> String {
@@ -91,12 +92,6 @@ struct Contents {
     selected: u64,
 }
 
-/// The part of a node's status that names its cluster.
-#[derive(Deserialize)]
-struct StatusJson {
-    cluster: Option<String>,
-}
-
 impl Restore {
     /// Writes the keys of a backup to the cluster. The whole file is verified before the first write.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
@@ -153,7 +148,7 @@ impl Restore {
         let lines = self.key_lines()?;
         let mut keys = lines.map(|line| {
             let line = line?;
-            line.decode().map_err(|reason| self.refusal(reason))
+            saved_key(&line).map_err(|reason| self.refusal(reason))
         });
         let identity = self.node_identity.as_deref();
         let Founded { identity, revision } =
@@ -235,7 +230,7 @@ impl Restore {
         let mut check = WriteCheck::new(client);
         let mut snapshot = self.open()?;
         while let Some(line) = self.next_key_line(&mut snapshot).map_err(|reason| self.refusal(reason))? {
-            let saved = line.decode().map_err(|reason| self.refusal(reason))?;
+            let saved = saved_key(&line).map_err(|reason| self.refusal(reason))?;
             check.add(&saved.key, saved.value.len());
         }
         check.finish(client);
@@ -248,12 +243,12 @@ impl Restore {
         if self.prefix.is_empty() {
             return true;
         }
-        let Ok(line) = KeyLine::parse(line.to_vec()) else { return false };
+        let Ok(line) = Operation::parse_put(line.to_vec()) else { return false };
         line.key.starts_with(&self.prefix)
     }
 
     /// The keys of the file that have the prefix.
-    fn key_lines(&self) -> Result<impl Iterator<Item = Result<KeyLine, Failure>>, Failure> {
+    fn key_lines(&self) -> Result<impl Iterator<Item = Result<Operation, Failure>>, Failure> {
         let mut snapshot = self.open()?;
         snapshot.progress = Progress::start("restoring keys");
         let lines = std::iter::from_fn(move || {
@@ -264,11 +259,14 @@ impl Restore {
     }
 
     /// The next key that has the prefix. `None` at the end of the file.
-    fn next_key_line(&self, snapshot: &mut SnapshotFile<BufReader<File>>) -> Result<Option<KeyLine>, String> {
+    fn next_key_line(
+        &self,
+        snapshot: &mut SnapshotFile<BufReader<File>>,
+    ) -> Result<Option<Operation>, String> {
         loop {
             let mut line = Vec::new();
             match snapshot.read_line(&mut line)? {
-                Line::Key if self.is_selected(&line) => return KeyLine::parse(line).map(Some),
+                Line::Key if self.is_selected(&line) => return Operation::parse_put(line).map(Some),
                 Line::First | Line::Key => {}
                 Line::Last => return Ok(None),
             }
@@ -295,7 +293,7 @@ impl Restore {
 
     /// Checks that the cluster may take the keys. Returns its revision.
     fn check_cluster(&self, client: &mut Client) -> Result<u64, Failure> {
-        let (has_keys, revision) = match has_keys(client, &self.prefix) {
+        let Probe { has_keys, revision } = match probe(client, &self.prefix) {
             Ok(found) => found,
             Err(reason) if self.merge => return Err(RESTORE.interrupted_by(&reason)),
             Err(reason) => return Err(reason),
@@ -334,8 +332,7 @@ impl Restore {
 /// never stops a restore.
 fn warn_of_other_cluster(client: &mut Client, saved: Option<&str>) -> bool {
     let Some(saved) = saved else { return false };
-    let status = client.execute(&Request::get("/v1/cluster")).and_then(|reply| reply.parse());
-    let Ok(StatusJson { cluster: Some(running) }) = status else { return false };
+    let Ok(ClusterView { cluster: Some(running), .. }) = client.call().cluster() else { return false };
     if running == saved {
         return false;
     }

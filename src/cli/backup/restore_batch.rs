@@ -2,68 +2,31 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
-use serde_json::json;
-
 use crate::cli::backup::restore_in_use::{InUse, LOCK_TTL_MAX, Skip};
-use crate::cli::backup::snapshot_file::decode_value;
 use crate::cli::backup::stopped_node::SavedKey;
-use crate::cli::client::Client;
-use crate::cli::client::batch::{OPERATION_BYTES_MAX, large_put, transaction};
-use crate::cli::client::request::Request;
-use crate::cli::duration::ttl;
+use crate::cli::duration;
 use crate::cli::failure::Failure;
-use crate::cli::lock::lock_key::is_holder_name;
 use crate::cli::lock::usage::Usage;
+use crate::client::Client;
+use crate::client::batch::{Outcome, Write};
+use crate::client::lock::is_holder_name;
+use crate::client::transaction::{Condition, Operation, PutFields};
 
-/// One key of a backup.
-pub(crate) struct KeyLine {
-    pub(crate) key: String,
-    pub(super) has_ttl: bool,
-    /// The transaction operation that restores the key.
-    pub(super) json: Vec<u8>,
+/// Decodes a line of a backup.
+pub(super) fn saved_key(line: &Operation) -> Result<SavedKey, String> {
+    let PutFields { value, content_type, ttl } = line.decode_put()?;
+    let ttl = ttl.as_deref().map(duration::ttl).transpose()?;
+    let ttl_ms = ttl.map(|ttl| u64::try_from(ttl.as_millis()).expect("ten years at most"));
+    Ok(SavedKey { key: line.key.clone(), value, content_type, ttl_ms })
 }
 
-/// The fields of a line that decide whether it is written.
-#[derive(Deserialize)]
-struct NameJson {
-    put: String,
-    ttl: Option<String>,
-}
-
-/// The other fields.
-#[derive(Deserialize)]
-struct ValueJson {
-    value: Option<String>,
-    value_base64: Option<String>,
-    content_type: Option<String>,
-    ttl: Option<String>,
-}
-
-impl KeyLine {
-    pub(crate) fn parse(json: Vec<u8>) -> Result<KeyLine, String> {
-        let NameJson { put, ttl } = serde_json::from_slice(&json).map_err(|error| error.to_string())?;
-        Ok(KeyLine { key: put, has_ttl: ttl.is_some(), json })
+/// Whether the key may have been a lock when the file was written.
+fn may_be_lock(line: &Operation) -> bool {
+    if !line.has_ttl {
+        return false;
     }
-
-    /// Whether the key may have been a lock when the file was written.
-    fn may_be_lock(&self) -> bool {
-        if !self.has_ttl {
-            return false;
-        }
-        let Ok(SavedKey { value, ttl_ms: Some(ttl_ms), .. }) = self.decode() else { return false };
-        u128::from(ttl_ms) <= LOCK_TTL_MAX.as_millis() || str::from_utf8(&value).is_ok_and(is_holder_name)
-    }
-
-    pub(crate) fn decode(&self) -> Result<SavedKey, String> {
-        let json: ValueJson = serde_json::from_slice(&self.json).map_err(|error| error.to_string())?;
-        let value = decode_value(json.value, json.value_base64)?;
-        let value = value.ok_or_else(|| format!("the key {:?} has no value", self.key))?;
-
-        let ttl = json.ttl.as_deref().map(ttl).transpose()?;
-        let ttl_ms = ttl.map(|ttl| u64::try_from(ttl.as_millis()).expect("ten years at most"));
-        Ok(SavedKey { key: self.key.clone(), value, content_type: json.content_type, ttl_ms })
-    }
+    let Ok(SavedKey { value, ttl_ms: Some(ttl_ms), .. }) = saved_key(line) else { return false };
+    u128::from(ttl_ms) <= LOCK_TTL_MAX.as_millis() || str::from_utf8(&value).is_ok_and(is_holder_name)
 }
 
 /// What a restore does with a key.
@@ -75,7 +38,7 @@ pub(super) enum Decision {
 
 /// Restores batches. Several threads share it, each with its own client.
 #[derive(Clone, Copy)]
-pub(super) struct BatchWriter<'a> {
+pub(super) struct Restorer<'a> {
     /// `None` if the cluster had no keys: then nothing is skipped.
     pub(super) in_use: Option<&'a InUse>,
     /// Decide about each key, and write nothing.
@@ -86,13 +49,13 @@ pub(super) struct BatchWriter<'a> {
     pub(super) may_overwrite: bool,
 }
 
-impl BatchWriter<'_> {
+impl Restorer<'_> {
     /// Adds each key that is settled to `done`, even if the batch fails later.
     pub(super) fn restore(
         self,
         client: &mut Client,
-        batch: Vec<KeyLine>,
-        done: &mut Vec<(KeyLine, Decision)>,
+        batch: Vec<Operation>,
+        done: &mut Vec<(Operation, Decision)>,
     ) -> Result<(), Failure> {
         let mut existing = BTreeMap::new();
         if let Some(in_use) = self.in_use {
@@ -100,20 +63,33 @@ impl BatchWriter<'_> {
             existing = in_use.usage(client, &keys)?;
         }
 
-        let mut selected = Vec::new();
+        let mut writes = Vec::new();
+        let mut decisions = Vec::new();
         for line in batch {
             let decision = self.decide(&line, existing.get(&line.key).copied());
             if self.is_dry_run || matches!(decision, Decision::Skip(_)) {
                 done.push((line, decision));
             } else {
-                selected.push((line, decision));
+                writes.push(Write { condition: self.condition(&line, &decision), ..Write::new(line) });
+                decisions.push(decision);
             }
         }
-        self.write(client, selected, done)
+
+        let mut outcomes = Vec::new();
+        let result = client.call().write_batch(&writes, &mut outcomes);
+        for ((write, decision), outcome) in writes.into_iter().zip(decisions).zip(outcomes) {
+            match outcome {
+                Outcome::Written { .. } => done.push((write.operation, decision)),
+                Outcome::ConditionFailed | Outcome::Locked(_) => {
+                    done.push((write.operation, Decision::Skip(Skip::Exists)))
+                }
+            }
+        }
+        Ok(result?)
     }
 
     /// `usage` is `None` if the key does not exist.
-    fn decide(self, line: &KeyLine, usage: Option<Usage>) -> Decision {
+    fn decide(self, line: &Operation, usage: Option<Usage>) -> Decision {
         if let Some(in_use) = self.in_use
             && let Some(reason) = in_use.reason_to_skip(&line.key)
         {
@@ -121,7 +97,7 @@ impl BatchWriter<'_> {
         }
 
         let Some(usage) = usage else { return Decision::Create };
-        let may_be_old_lock = self.may_have_old_locks && line.may_be_lock();
+        let may_be_old_lock = self.may_have_old_locks && may_be_lock(line);
         if usage.may_be_held(LOCK_TTL_MAX) {
             Decision::Skip(Skip::Held(usage))
         } else if may_be_old_lock || !self.may_overwrite {
@@ -131,107 +107,30 @@ impl BatchWriter<'_> {
         }
     }
 
-    /// Whether the key is written only if it is still absent. Another client may have created it since the
-    /// listing, for example by taking a lock.
-    fn is_guarded(self, line: &KeyLine, decision: &Decision) -> bool {
+    /// Another client may have created the key since the listing, for example by taking a lock.
+    fn condition(self, line: &Operation, decision: &Decision) -> Option<Condition> {
         let may_be_new_lock = self.in_use.is_some() && line.has_ttl && matches!(decision, Decision::Create);
-        may_be_new_lock || !self.may_overwrite
+        if may_be_new_lock || !self.may_overwrite { Some(Condition::Absent) } else { None }
     }
-
-    fn request(self, selected: &[(KeyLine, Decision)]) -> Result<Request, Failure> {
-        if let [(line, decision)] = selected
-            && line.json.len() > OPERATION_BYTES_MAX
-        {
-            return write_alone(line, self.is_guarded(line, decision));
-        }
-        Ok(write_together(selected.iter().map(|(line, decision)| (line, self.is_guarded(line, decision)))))
-    }
-
-    /// Writes the keys. If a guarded key exists, halving the batch finds it.
-    fn write(
-        self,
-        client: &mut Client,
-        mut selected: Vec<(KeyLine, Decision)>,
-        done: &mut Vec<(KeyLine, Decision)>,
-    ) -> Result<(), Failure> {
-        if selected.is_empty() {
-            return Ok(());
-        }
-        let is_written = client.fetch(&self.request(&selected)?)?.condition_held()?;
-
-        if is_written {
-            done.append(&mut selected);
-        } else if selected.len() == 1 {
-            let (line, _) = selected.remove(0);
-            done.push((line, Decision::Skip(Skip::Exists)));
-        } else {
-            let back = selected.split_off(selected.len() / 2);
-            self.write(client, selected, done)?;
-            self.write(client, back, done)?;
-        }
-        Ok(())
-    }
-}
-
-/// Each line comes with a flag: its key must be absent.
-fn write_together<'a>(lines: impl IntoIterator<Item = (&'a KeyLine, bool)>) -> Request {
-    let mut conditions = Vec::new();
-    let mut operations = Vec::new();
-    for (line, is_guarded) in lines {
-        if is_guarded {
-            conditions.push(json!({"key": line.key, "absent": true}));
-        }
-        operations.push(line.json.trim_ascii_end());
-    }
-    transaction(conditions, &operations)
-}
-
-fn write_alone(line: &KeyLine, is_guarded: bool) -> Result<Request, Failure> {
-    let saved = line.decode().map_err(Failure::failed)?;
-    let mut request = large_put(&saved.key, saved.value, saved.content_type.as_deref());
-    if let Some(ttl_ms) = saved.ttl_ms {
-        request = request.parameter("ttl", format!("{ttl_ms}ms"));
-    }
-    if is_guarded {
-        request = request.header("If-None-Match", "*");
-    }
-    Ok(request)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Without an idempotency key, a delayed duplicate would overwrite newer writes.
-    #[test]
-    fn every_write_is_done_once() {
-        let line = KeyLine::parse(br#"{"put":"a","value":"1"}"#.to_vec()).expect("a key");
-        for request in [write_alone(&line, false).expect("a key"), write_together([(&line, false)])] {
-            assert!(request.headers.iter().any(|(name, _)| *name == "Idempotency-Key"), "{request:?}");
-        }
-    }
-
     #[test]
     fn a_key_that_appears_before_or_after_the_listing_is_overwritten_only_if_that_is_allowed() {
-        let line = |value_bytes: usize| {
-            let json = json!({"put": "a", "value": "v".repeat(value_bytes)});
-            KeyLine::parse(json.to_string().into_bytes()).expect("a key")
-        };
+        let line = Operation::put("a", b"v", None, None);
         for may_overwrite in [false, true] {
-            let writer =
-                BatchWriter { in_use: None, is_dry_run: false, may_have_old_locks: false, may_overwrite };
+            let restorer =
+                Restorer { in_use: None, is_dry_run: false, may_have_old_locks: false, may_overwrite };
             assert_eq!(
-                matches!(writer.decide(&line(1), Some(Usage::Permanent)), Decision::Overwrite),
+                matches!(restorer.decide(&line, Some(Usage::Permanent)), Decision::Overwrite),
                 may_overwrite
             );
 
-            let small = writer.request(&[(line(1), Decision::Create)]).expect("a key");
-            let body: serde_json::Value = serde_json::from_slice(&small.body).expect("JSON");
-            let conditions = if may_overwrite { json!([]) } else { json!([{"key": "a", "absent": true}]) };
-            assert_eq!(body["if"], conditions);
-
-            let large = writer.request(&[(line(OPERATION_BYTES_MAX), Decision::Create)]).expect("a key");
-            assert_eq!(large.headers.contains(&("If-None-Match", "*".into())), !may_overwrite);
+            let condition = if may_overwrite { None } else { Some(Condition::Absent) };
+            assert_eq!(restorer.condition(&line, &Decision::Create), condition);
         }
     }
 }

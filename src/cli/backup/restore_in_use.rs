@@ -10,12 +10,11 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::api::tools::live_keys::{Directories, LIVE_KEYS, Locks, ToolKeys};
-use crate::cli::admin::founding::fetch_after_founding;
-use crate::cli::client::Client;
-use crate::cli::client::request::{KEYS_PATH, Request, key_path};
+use crate::cli::admin::founding::read_after_founding;
 use crate::cli::failure::Failure;
-use crate::cli::keys::listing::{ListedJson, PageJson, each_page, range_of};
 use crate::cli::lock::usage::{Usage, find_usage};
+use crate::client::Client;
+use crate::client::listing::{ListedKey, Listing, Probe};
 use crate::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX};
 
 /// A key that expires within this time may be a lock that was taken with curl.
@@ -45,11 +44,8 @@ impl InUse {
     /// Asks the cluster. Returns `None` if it has no keys at all.
     pub(crate) fn find(client: &mut Client, prefix: &str) -> Result<Option<InUse>, Failure> {
         // A token that may not read all keys cannot show that the cluster is empty.
-        if may_list(client, "")? {
-            let (has_any_key, _) = has_keys(client, "")?;
-            if !has_any_key {
-                return Ok(None);
-            }
+        if client.call().may_list("")? && !probe(client, "")?.has_keys {
+            return Ok(None);
         }
         InUse::below(client, prefix).map(Some)
     }
@@ -72,14 +68,12 @@ impl InUse {
         &self,
         client: &mut Client,
         keys: &BTreeSet<&str>,
-    ) -> Result<BTreeMap<String, ListedJson>, Failure> {
+    ) -> Result<BTreeMap<String, ListedKey>, Failure> {
         let mut existing = BTreeMap::new();
-        let Some(request) = range_of(&self.prefix, keys) else { return Ok(existing) };
-        each_page(client, request, |page: PageJson<ListedJson>| {
-            for listed in page.keys {
-                if keys.contains(listed.key.as_str()) {
-                    existing.insert(listed.key.clone(), listed);
-                }
+        let Some(listing) = Listing::spanning(&self.prefix, keys) else { return Ok(existing) };
+        client.call().each_key::<Failure>(listing, |listed| {
+            if keys.contains(listed.key.as_str()) {
+                existing.insert(listed.key.clone(), listed);
             }
             Ok(())
         })?;
@@ -159,7 +153,7 @@ impl Directories {
             if beside.len() > KEY_BYTES_MAX {
                 continue;
             }
-            let is_readable = may_list(client, &beside)?;
+            let is_readable = client.call().may_list(&beside)?;
             if is_readable {
                 members.extend(self.live_members(client, &beside)?);
             }
@@ -182,15 +176,14 @@ impl Directories {
     /// Each directory that has a member's key with this prefix and with a time to live, and one such key.
     fn live_members(&self, client: &mut Client, prefix: &str) -> Result<BTreeMap<String, String>, Failure> {
         let mut members = BTreeMap::new();
-        each_page(client, listing(prefix), |page| {
-            for ListedJson { key, ttl, .. } in page.keys {
-                let parent = key.trim_end_matches(|character| character != '/');
-                if let Some(directory) = parent.strip_suffix(self.members)
-                    && directory.ends_with('/')
-                    && ttl.is_some()
-                {
-                    members.insert(directory.to_owned(), key.clone());
-                }
+        let listing = Listing::limited(prefix, PAGE_KEYS_MAX);
+        client.call().each_key::<Failure>(listing, |ListedKey { key, ttl, .. }| {
+            let parent = key.trim_end_matches(|character| character != '/');
+            if let Some(directory) = parent.strip_suffix(self.members)
+                && directory.ends_with('/')
+                && ttl.is_some()
+            {
+                members.insert(directory.to_owned(), key.clone());
             }
             Ok(())
         })?;
@@ -198,8 +191,8 @@ impl Directories {
     }
 
     fn has_member_fields(&self, client: &mut Client, key: &str) -> Result<bool, Failure> {
-        let reply = client.execute(&Request::get(&key_path(key)))?;
-        let member: Value = serde_json::from_slice(&reply.body).unwrap_or_default();
+        let Some(item) = client.call().get(key)? else { return Ok(false) };
+        let member: Value = serde_json::from_slice(&item.value).unwrap_or_default();
         Ok(self.member_fields.iter().any(|field| member.get(*field).is_some()))
     }
 }
@@ -215,27 +208,7 @@ fn directories_of(key: &str) -> impl Iterator<Item = &str> {
     key.match_indices('/').map(move |(slash, _)| &key[..=slash])
 }
 
-/// Whether the cluster has a key with this prefix, and its revision.
-pub(crate) fn has_keys(client: &mut Client, prefix: &str) -> Result<(bool, u64), Failure> {
-    // A restore often follows the start of a new cluster at once.
-    let reply = fetch_after_founding(client, &first_key(prefix))?;
-    if !reply.is_success() {
-        return Err(reply.into_failure());
-    }
-
-    let revision = reply.head.number("keva-revision").unwrap_or(0);
-    Ok((!reply.body.is_empty(), revision))
-}
-
-pub(crate) fn may_list(client: &mut Client, prefix: &str) -> Result<bool, Failure> {
-    let reply = client.fetch(&first_key(prefix))?;
-    Ok(!matches!(reply.head.status, 401 | 403))
-}
-
-fn first_key(prefix: &str) -> Request {
-    Request::get(KEYS_PATH).parameter("prefix", prefix).parameter("limit", 1)
-}
-
-fn listing(prefix: &str) -> Request {
-    Request::get(KEYS_PATH).parameter("prefix", prefix).parameter("limit", PAGE_KEYS_MAX)
+/// The first request of a restore, which often follows the start of a new cluster at once.
+pub(crate) fn probe(client: &mut Client, prefix: &str) -> Result<Probe, Failure> {
+    Ok(read_after_founding(client, |mut call| call.probe(prefix))?)
 }

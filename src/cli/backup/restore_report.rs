@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::cli::backup::restore_batch::{Decision, KeyLine};
+use crate::cli::backup::restore_batch::Decision;
 use crate::cli::backup::restore_in_use::Skip;
 use crate::cli::failure::Failure;
 use crate::cli::process::output::{print_line, warn};
+use crate::client::transaction::Operation;
 
 /// Most warnings that name skipped keys.
 const WARNINGS_MAX: u64 = 100;
@@ -69,7 +70,7 @@ impl Report {
         Report { task, is_in_use, is_dry_run, ..Report::default() }
     }
 
-    pub(super) fn add(&mut self, line: &KeyLine, decision: Decision) -> Result<(), Failure> {
+    pub(super) fn add(&mut self, line: &Operation, decision: Decision) -> Result<(), Failure> {
         if self.is_dry_run {
             let action = match decision {
                 Decision::Create => "create",
@@ -101,7 +102,7 @@ impl Report {
     }
 
     /// Counts the key, and names it if it may be a lock that its holder has released since the backup.
-    fn count_created(&mut self, line: &KeyLine) {
+    fn count_created(&mut self, line: &Operation) {
         self.written += 1;
         if !self.task.may_have_old_locks || !self.is_in_use || !line.has_ttl {
             return;

@@ -9,12 +9,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use crate::cli::client::Client;
-use crate::cli::client::connection::Connection;
-use crate::cli::client::request::{Request, TXN_PATH};
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::output::warn;
+use crate::cli::wait_notice::WaitNotice;
+use crate::client::Client;
+use crate::client::transport::connection::Connection;
+use crate::client::transport::request::{Request, TXN_PATH};
 use crate::limits::{PIPELINED_REQUESTS_MAX, WRITES_IN_FLIGHT_MAX};
 
 /// Largest gap between the cluster's revision and the backup's that is closed with empty transactions.
@@ -47,8 +48,11 @@ pub(crate) fn advance_revision(client: &Client, first: u64, target: u64) -> Resu
         for number in 0..writer_count {
             let mut client = client.another();
             // Only the first thread prints messages.
-            client.notice.is_off = number > 0;
-            match thread::Builder::new().spawn_scoped(scope, move || gap.close(client)) {
+            let reports = number == 0;
+            if reports {
+                client.report_to(WaitNotice::default());
+            }
+            match thread::Builder::new().spawn_scoped(scope, move || gap.close(client, reports)) {
                 Ok(writer) => writers.push(writer),
                 Err(error) if writers.is_empty() => return vec![Err(Failure::no_thread(&error))],
                 // Fewer writers only take longer.
@@ -76,24 +80,24 @@ impl Gap {
     }
 
     /// The work of one writer.
-    fn close(&self, mut client: Client) -> Result<(), Failure> {
+    fn close(&self, mut client: Client, reports: bool) -> Result<(), Failure> {
         // A duplicate is harmless, so there is no idempotency key.
         let request = Request::new("POST", TXN_PATH, br#"{"then":[]}"#.to_vec());
         while self.left() > 0 {
             // A single request has retries and failover. It also reports what made the last pipeline fail.
-            let DoneJson { revision } = client.execute(&request)?.parse()?;
+            let DoneJson { revision } = client.call().execute(request.clone())?.parse()?;
             self.record(revision);
             client.disconnect();
 
-            let _ = self.send_pipelines(&client, &request);
+            let _ = self.send_pipelines(&client, &request, reports);
         }
         Ok(())
     }
 
     /// Sends pipelines to the client's current node, until the gap is closed or a request fails.
-    fn send_pipelines(&self, client: &Client, request: &Request) -> io::Result<()> {
+    fn send_pipelines(&self, client: &Client, request: &Request, reports: bool) -> io::Result<()> {
         let endpoint = client.endpoint();
-        let mut connection = Connection::open(endpoint, PIPELINE_TIMEOUT)?;
+        let mut connection = Connection::open(client.host(), endpoint, PIPELINE_TIMEOUT)?;
         let mut report_at = BootTime::now() + REPORT_INTERVAL;
 
         while self.left() > 0 {
@@ -103,7 +107,7 @@ impl Gap {
                 self.record(revision);
             }
 
-            if !client.notice.is_off && report_at.has_passed() {
+            if reports && report_at.has_passed() {
                 let percent = 100 - 100 * self.left() / (self.target - self.first);
                 warn(&format!("bringing the revisions up to {}: {percent} %", self.target));
                 report_at = BootTime::now() + REPORT_INTERVAL;

@@ -5,12 +5,12 @@ use std::io::BufRead;
 
 use serde::Deserialize;
 
-use crate::cli::admin::token_request::put_token;
 use crate::cli::backup::snapshot_file::SnapshotFile;
 use crate::cli::backup::stopped_node::SavedToken;
-use crate::cli::client::Client;
 use crate::cli::failure::Failure;
 use crate::cli::process::output::warn;
+use crate::client::Client;
+use crate::client::access::NewToken;
 use crate::config::{ROOT, check_identity};
 
 /// The tokens in the first line of a backup.
@@ -39,8 +39,8 @@ impl SavedTokens {
     pub(crate) fn store(&self, client: &mut Client) -> Result<(), Failure> {
         let (root, others): (Vec<_>, Vec<_>) = self.tokens.iter().partition(|token| token.name == ROOT);
         for SavedToken { name, sha256, read, write } in others.into_iter().chain(root) {
-            let request = put_token(name, sha256, read, write).flag("replace");
-            client.execute(&request).map_err(|reason| {
+            let token = NewToken { sha256: sha256.clone(), read, write, replaces: true };
+            client.call().put_token(name, &token).map_err(|reason| {
                 Failure::failed(format!(
                     "the keys were restored, but not the token {name}: {reason}; fix that, then run the same \
                      command with --merge"

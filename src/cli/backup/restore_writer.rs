@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit};
 
-use crate::cli::backup::restore_batch::{BatchWriter, Decision, KeyLine};
+use crate::cli::backup::restore_batch::{Decision, Restorer};
 use crate::cli::backup::restore_in_use::InUse;
 use crate::cli::backup::restore_report::{Report, Task};
-use crate::cli::client::Client;
-use crate::cli::client::batch::{BATCH_BYTES, Batch};
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
+use crate::client::Client;
+use crate::client::batch::{BATCH_BYTES, Batcher, Size};
+use crate::client::transaction::Operation;
 
 /// Most batches in flight. Each needs a connection.
 const BATCHES_IN_FLIGHT_MAX: usize = 16;
@@ -28,12 +29,12 @@ const QUICK_MAX: Duration = Duration::from_secs(1);
 /// is reached, no further batch is sent. `in_use` is `None` if the cluster had no keys.
 pub(crate) fn write_keys(
     client: &mut Client,
-    lines: impl Iterator<Item = Result<KeyLine, Failure>>,
+    lines: impl Iterator<Item = Result<Operation, Failure>>,
     in_use: Option<&InUse>,
     is_dry_run: bool,
     task: Task,
 ) -> Result<u64, Failure> {
-    let window = Window::new(client.timeout);
+    let window = Window::new(client.timeout());
     let mut others: Vec<Client> = (1..connections_max()).map(|_| client.sibling()).collect();
     // The client that has a connection is taken first.
     let mut idle_clients: Vec<&mut Client> = others.iter_mut().collect();
@@ -42,7 +43,7 @@ pub(crate) fn write_keys(
     thread::scope(|scope| {
         let mut pipeline = Pipeline {
             scope,
-            writer: BatchWriter {
+            restorer: Restorer {
                 in_use,
                 is_dry_run,
                 may_have_old_locks: task.may_have_old_locks,
@@ -93,7 +94,7 @@ impl Window {
 /// What the thread of a batch returns.
 struct FinishedBatch<'a> {
     client: &'a mut Client,
-    done: Vec<(KeyLine, Decision)>,
+    done: Vec<(Operation, Decision)>,
     result: Result<(), Failure>,
     took: Duration,
 }
@@ -101,7 +102,7 @@ struct FinishedBatch<'a> {
 /// The batches of one restore.
 struct Pipeline<'scope, 'env> {
     scope: &'scope Scope<'scope, 'env>,
-    writer: BatchWriter<'env>,
+    restorer: Restorer<'env>,
     idle_clients: Vec<&'env mut Client>,
     /// The oldest batch is first.
     in_flight: VecDeque<ScopedJoinHandle<'scope, FinishedBatch<'env>>>,
@@ -112,21 +113,20 @@ struct Pipeline<'scope, 'env> {
 }
 
 impl Pipeline<'_, '_> {
-    fn send_all(&mut self, lines: impl Iterator<Item = Result<KeyLine, Failure>>) -> Result<(), Failure> {
-        let mut batch = Batch::new();
+    fn send_all(&mut self, lines: impl Iterator<Item = Result<Operation, Failure>>) -> Result<(), Failure> {
+        let mut batcher = Batcher::new();
         for line in lines {
             let line = line?;
-            let bytes = line.json.len();
-            if !batch.has_room(bytes, 1) {
-                self.send(batch.take())?;
+            let size = Size::of(&line);
+            if let Some(batch) = batcher.push(line, size) {
+                self.send(batch)?;
             }
-            batch.push(line, bytes, 1);
         }
-        self.send(batch.take())
+        self.send(batcher.finish())
     }
 
     /// Starts a batch as soon as there is room for it.
-    fn send(&mut self, batch: Vec<KeyLine>) -> Result<(), Failure> {
+    fn send(&mut self, batch: Vec<Operation>) -> Result<(), Failure> {
         let keys = batch.iter().map(|line| &line.key);
         let Some(lowest) = keys.clone().min() else { return Ok(()) };
         let highest = keys.max().expect("there is a lowest key");
@@ -137,7 +137,7 @@ impl Pipeline<'_, '_> {
             self.highest_key.clone_from(highest);
         }
         // Several large values at once would need too much memory, here and on the nodes.
-        let is_large = batch[0].json.len() > BATCH_BYTES;
+        let is_large = batch[0].json().len() > BATCH_BYTES;
         if may_repeat_key || is_large {
             self.receive_all()?;
         }
@@ -145,12 +145,12 @@ impl Pipeline<'_, '_> {
             self.receive_oldest()?;
         }
 
-        let writer = self.writer;
+        let restorer = self.restorer;
         let client = self.idle_clients.pop().expect("the loop has waited for one");
         let spawned = thread::Builder::new().spawn_scoped(self.scope, move || {
             let begun = BootTime::now();
             let mut done = Vec::new();
-            let result = writer.restore(client, batch, &mut done);
+            let result = restorer.restore(client, batch, &mut done);
             FinishedBatch { client, done, result, took: begun.elapsed() }
         });
         let thread = spawned.map_err(|error| self.report.task.interrupted_by(&Failure::no_thread(&error)))?;
@@ -188,27 +188,21 @@ mod tests {
 
     use super::*;
     use crate::cli::backup::restore_report::RESTORE;
-    use crate::cli::client::ClientOptions;
+    use crate::client::transport::connection::fake_node::client_of;
 
-    fn line(key: &str, value_bytes: usize) -> KeyLine {
-        let json = serde_json::json!({"put": key, "value": "v".repeat(value_bytes)});
-        KeyLine::parse(json.to_string().into_bytes()).expect("a key")
+    fn line(key: &str, value_bytes: usize) -> Operation {
+        Operation::put(key, &vec![b'v'; value_bytes], None, None)
     }
 
     /// Runs a test with a pipeline whose window stays open.
     fn with_pipeline(node: &TcpListener, is_dry_run: bool, test: impl FnOnce(&mut Pipeline<'_, '_>)) {
-        let endpoint = vec![node.local_addr().expect("it listens").to_string()];
-        let options = ClientOptions { endpoint, access_file: None, timeout: Duration::from_secs(240) };
-        let client = Client::new(&options).expect("an address");
+        let client = client_of(&[node.local_addr().expect("it listens").to_string()], 240_000);
         let mut clients: Vec<Client> = (0..BATCHES_IN_FLIGHT_MAX).map(|_| client.sibling()).collect();
-        for client in &mut clients {
-            client.is_single_round = true;
-        }
 
         thread::scope(|scope| {
             test(&mut Pipeline {
                 scope,
-                writer: BatchWriter {
+                restorer: Restorer {
                     in_use: None,
                     is_dry_run,
                     may_have_old_locks: true,
@@ -247,7 +241,7 @@ mod tests {
     fn a_batch_waits_for_room_and_for_those_that_it_must_not_overtake() {
         let node = TcpListener::bind("127.0.0.1:0").expect("a port");
         with_pipeline(&node, true, |pipeline| {
-            let mut in_flight_after = |batch: Vec<KeyLine>| {
+            let mut in_flight_after = |batch: Vec<Operation>| {
                 pipeline.send(batch).expect("a dry run asks no node");
                 pipeline.in_flight.len()
             };

@@ -3,16 +3,13 @@
 
 use std::io::{BufRead, Read as _};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::Deserialize;
 
 use crate::cli::process::progress::Progress;
-use crate::limits::{BACKUP_BEGINNING, BACKUP_FORMAT_VERSION, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::client::value_json::LINE_BYTES_MAX;
+use crate::limits::{BACKUP_BEGINNING, BACKUP_FORMAT_VERSION};
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
-/// Longest line of a snapshot or a watch, in bytes. JSON escapes a control character as six bytes.
-pub(crate) const LINE_BYTES_MAX: usize = 6 * (VALUE_BYTES_MAX + KEY_BYTES_MAX) + 1024;
 
 /// The kind of a line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -157,16 +154,6 @@ impl<R: BufRead> SnapshotFile<R> {
     }
 }
 
-/// Decodes the fields `value` and `value_base64` of a snapshot line or a watch event. `None` unless exactly
-/// one is set.
-pub(crate) fn decode_value(text: Option<String>, base64: Option<String>) -> Result<Option<Vec<u8>>, String> {
-    match (text, base64) {
-        (Some(text), None) => Ok(Some(text.into_bytes())),
-        (None, Some(base64)) => BASE64.decode(base64).map(Some).map_err(|error| error.to_string()),
-        _ => Ok(None),
-    }
-}
-
 /// Describes a file that does not start like a snapshot.
 fn describe_format(line: &[u8]) -> &'static str {
     match line {
@@ -180,6 +167,7 @@ fn describe_format(line: &[u8]) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
     fn read(file: &[u8]) -> Result<Vec<Line>, String> {
         let mut file = SnapshotFile::new(file);

@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::cli::client::Client;
 use crate::cli::deliver::prefix::Prefix;
 use crate::cli::deliver::report::Warnings;
 use crate::cli::deliver::variables::{Naming, Variables, to_variables};
 use crate::cli::duration::duration_or_zero;
 use crate::cli::failure::Failure;
-use crate::cli::keys::key_set::KeySet;
 use crate::cli::keys::mirror::{Mirror, SETTLE_DEFAULT, SETTLE_HELP};
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::output::warn;
 use crate::cli::process::running_command::{IDLE_WAIT, RunningCommand, replace_process};
 use crate::cli::process::signals::Signals;
+use crate::client::Client;
+use crate::client::watch::KeySet;
 
 /// The arguments of `keva env`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -72,7 +72,7 @@ impl Env {
             return self.supervise(mirror, signals);
         }
 
-        let set = KeySet::read(&mut client, &self.prefix.0)?;
+        let set = self.prefix.read(&mut client)?;
         let variables = self.variables(&set)?;
         Err(replace_process(&self.command, |process| process.envs(variables)))
     }

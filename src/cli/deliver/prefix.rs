@@ -1,8 +1,10 @@
 //! A prefix that stands for a folder of keys.
 
 use crate::cli::failure::Failure;
-use crate::cli::keys::key_set::KeySet;
 use crate::cli::process::table::quoted;
+use crate::cli::slips::names::warn_of_pattern;
+use crate::client::Client;
+use crate::client::watch::KeySet;
 
 /// Ends with a slash, so that `app` does not select `apple/`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -18,6 +20,12 @@ pub(super) struct Entry<'a> {
 }
 
 impl Prefix {
+    /// Reads the keys with this prefix, all at one revision.
+    pub(super) fn read(&self, client: &mut Client) -> Result<KeySet, Failure> {
+        warn_of_pattern(&self.0);
+        Ok(client.call().read_set(&self.0)?)
+    }
+
     pub(super) fn parse(text: &str) -> Result<Prefix, String> {
         // It usually comes from a variable that is not set, and would select all keys.
         if text.is_empty() {

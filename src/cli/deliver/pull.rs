@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::cli::client::Client;
 use crate::cli::deliver::directory::Directory;
 use crate::cli::deliver::file_names::check_names;
 use crate::cli::deliver::prefix::Prefix;
@@ -18,13 +17,14 @@ use crate::cli::deliver::pull_writer::execute;
 use crate::cli::deliver::report::{Report, Warnings};
 use crate::cli::duration::duration_or_zero;
 use crate::cli::failure::Failure;
-use crate::cli::keys::key_set::KeySet;
 use crate::cli::keys::mirror::{Mirror, SETTLE_DEFAULT, SETTLE_HELP};
 use crate::cli::keys::watch::run_for_set;
 use crate::cli::process::output::{print_line, warn};
 use crate::cli::process::signals::Signals;
 use crate::cli::process::table::NameList;
 use crate::cli::slips::files::CredentialFinder;
+use crate::client::Client;
+use crate::client::watch::KeySet;
 
 /// With `--watch`: the pause before a pull that has failed is tried again, as on a full disk.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
@@ -102,7 +102,7 @@ impl Pull {
     /// Writes the keys as files, once or after each change.
     pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
         if self.delete
-            && let Some(access_file) = &client.access_path
+            && let Some(access_file) = client.access_path()
         {
             self.check_outside(access_file)?;
         }
@@ -120,7 +120,7 @@ impl Pull {
 
         // The lock comes first. Otherwise these keys could overwrite newer ones of the pull that has it.
         let directory = self.lock_directory()?;
-        let set = KeySet::read(&mut client, &self.prefix.0)?;
+        let set = self.prefix.read(&mut client)?;
         let report = self.pull(&set, directory, &mut state)?;
         print_line(report.text("file", self.dry_run))
     }

@@ -5,19 +5,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
-use serde_json::json;
 
 use crate::cli::backup::restore_in_use::lock_reason;
-use crate::cli::client::Client;
-use crate::cli::client::batch::{Batch, OPERATION_BYTES_MAX, large_put, put_operation, transaction};
-use crate::cli::client::reply::TOO_LARGE;
-use crate::cli::client::request::Request;
 use crate::cli::deliver::file_names::{check_folders, check_names};
 use crate::cli::deliver::prefix::Entry;
 use crate::cli::deliver::push_files::{FileSelection, Files};
 use crate::cli::deliver::report::{Action, Report};
 use crate::cli::failure::Failure;
-use crate::cli::keys::key_set::KeySet;
 use crate::cli::lock::usage::find_usage;
 use crate::cli::process::output::{print_line, warn};
 use crate::cli::process::progress::Progress;
@@ -25,7 +19,10 @@ use crate::cli::process::table::quoted;
 use crate::cli::slips::dry_run::{WriteCheck, too_large};
 use crate::cli::slips::files::CredentialFinder;
 use crate::cli::slips::names::warn_of_empty_prefix;
-use crate::limits::{TRANSACTION_BODY_BYTES_MIN, TRANSACTION_OPERATIONS_MAX};
+use crate::client::batch::{Batcher, Outcome, Size, Write, fit_one_transaction};
+use crate::client::transaction::Operation;
+use crate::client::watch::KeySet;
+use crate::client::{Client, Refusal};
 
 /// `--delete` leaves a key that expires within this time. It may be a lock that was not renewed yet, and
 /// otherwise it goes by itself.
@@ -54,25 +51,24 @@ pub struct Push {
 }
 
 /// The write of one key.
-struct Write<'a> {
+struct PlannedWrite<'a> {
     key: &'a str,
     /// `None` deletes the key.
     value: Option<&'a [u8]>,
-    /// The length of the operation. The JSON itself is not kept: it can be six times as long as the value.
-    bytes: usize,
+    /// The operation itself is not kept: it can be six times as long as the value.
+    size: Size,
 }
 
-impl<'a> Write<'a> {
-    fn new(key: &'a str, value: Option<&'a [u8]>) -> Write<'a> {
-        let write = Write { key, value, bytes: 0 };
-        Write { bytes: write.operation().len(), ..write }
+impl<'a> PlannedWrite<'a> {
+    fn new(key: &'a str, value: Option<&'a [u8]>) -> PlannedWrite<'a> {
+        PlannedWrite { key, value, size: Size::of(&operation(key, value)) }
     }
+}
 
-    fn operation(&self) -> String {
-        match self.value {
-            Some(value) => put_operation(self.key, value).to_string(),
-            None => json!({"delete": self.key}).to_string(),
-        }
+fn operation(key: &str, value: Option<&[u8]>) -> Operation {
+    match value {
+        Some(value) => Operation::put(key, value, None, None),
+        None => Operation::delete(key),
     }
 }
 
@@ -82,7 +78,7 @@ impl Push {
         let prefix = &self.selection.prefix.0;
         warn_of_empty_prefix(prefix);
         let files = self.selection.read(&CredentialFinder::new(&client))?;
-        let set = KeySet::read(&mut client, prefix)?;
+        let set = self.selection.prefix.read(&mut client)?;
 
         let (mut report, mut writes) = self.compare(&files, &set);
         let spared = self.find_spared(&mut client, &writes, &set)?;
@@ -98,7 +94,7 @@ impl Push {
             for write in &writes {
                 check.add(write.key, write.value.map_or(0, <[u8]>::len));
             }
-            check.finish(&client);
+            check.finish(&mut client);
         }
 
         let batches = into_batches(writes);
@@ -122,7 +118,7 @@ impl Push {
     fn find_spared<'a>(
         &self,
         client: &mut Client,
-        writes: &[Write<'a>],
+        writes: &[PlannedWrite<'a>],
         set: &KeySet,
     ) -> Result<BTreeSet<&'a str>, Failure> {
         let existing =
@@ -153,7 +149,7 @@ impl Push {
     }
 
     /// Refuses a push whose files could not be pulled.
-    fn check_result(&self, files: &Files, set: &KeySet, writes: &[Write<'_>]) -> Result<(), Failure> {
+    fn check_result(&self, files: &Files, set: &KeySet, writes: &[PlannedWrite<'_>]) -> Result<(), Failure> {
         let prefix = &self.selection.prefix;
         let mut entries = Vec::new();
         for (key, value) in &files.contents {
@@ -166,7 +162,7 @@ impl Push {
         check_folders(&entries)
     }
 
-    fn compare<'a>(&self, files: &'a Files, set: &'a KeySet) -> (Report, Vec<Write<'a>>) {
+    fn compare<'a>(&self, files: &'a Files, set: &'a KeySet) -> (Report, Vec<PlannedWrite<'a>>) {
         let mut report = Report::default();
         let mut writes = Vec::new();
         for (key, content) in &files.contents {
@@ -179,13 +175,13 @@ impl Push {
                 }
             };
             report.actions.push((action, key.clone()));
-            writes.push(Write::new(key, Some(content)));
+            writes.push(PlannedWrite::new(key, Some(content)));
         }
 
         for key in set.values.keys() {
             if self.delete && self.selection.has_no_file(key, files) {
                 report.actions.push((Action::Delete, key.clone()));
-                writes.push(Write::new(key, None));
+                writes.push(PlannedWrite::new(key, None));
             }
         }
         (report, writes)
@@ -193,35 +189,31 @@ impl Push {
 }
 
 /// Groups the writes into requests: one, if they fit into a transaction.
-fn into_batches(mut writes: Vec<Write<'_>>) -> Vec<Vec<Write<'_>>> {
+fn into_batches(mut writes: Vec<PlannedWrite<'_>>) -> Vec<Vec<PlannedWrite<'_>>> {
     if writes.is_empty() {
         return Vec::new();
     }
     // A value that is too large for the nodes is refused before any other is written. Deletions come last.
     writes.sort_by_key(|write| Reverse(write.value.map(<[u8]>::len)));
 
-    let empty_bytes = transaction(Vec::new(), &[]).body.len();
-    let body_bytes = empty_bytes + writes.iter().map(|write| write.bytes + 1).sum::<usize>();
-    if writes.len() <= TRANSACTION_OPERATIONS_MAX && body_bytes <= TRANSACTION_BODY_BYTES_MIN {
+    if fit_one_transaction(writes.iter().map(|write| write.size)) {
         return vec![writes];
     }
 
     let mut batches = Vec::new();
-    let mut batch = Batch::new();
+    let mut batcher = Batcher::new();
     for write in writes {
-        let bytes = write.bytes;
-        if !batch.has_room(bytes, 1) {
-            batches.push(batch.take());
+        let size = write.size;
+        if let Some(batch) = batcher.push(write, size) {
+            batches.push(batch);
         }
-        batch.push(write, bytes, 1);
     }
-    batches.push(batch.take());
-    batches.retain(|batch| !batch.is_empty());
+    batches.push(batcher.finish());
     batches
 }
 
 /// Returns the revision of the last batch.
-fn send(client: &mut Client, batches: &[Vec<Write<'_>>]) -> Result<u64, Failure> {
+fn send(client: &mut Client, batches: &[Vec<PlannedWrite<'_>>]) -> Result<u64, Failure> {
     let total: usize = batches.iter().map(Vec::len).sum();
     let mut progress = Progress::start("writing keys");
     let mut done = 0;
@@ -241,24 +233,19 @@ fn send(client: &mut Client, batches: &[Vec<Write<'_>>]) -> Result<u64, Failure>
 }
 
 /// Returns the revision.
-fn write(client: &mut Client, batch: &[Write<'_>]) -> Result<u64, Failure> {
-    let reply = client.fetch(&request(batch))?;
-    if reply.head.status == TOO_LARGE {
-        return Err(Failure::failed(too_large(batch[0].key)));
-    }
-    if !reply.is_success() {
-        return Err(reply.into_failure());
-    }
-    Ok(reply.head.number("keva-revision").unwrap_or_default())
-}
-
-fn request(batch: &[Write<'_>]) -> Request {
-    if let [Write { key, value: Some(value), bytes }] = batch
-        && *bytes > OPERATION_BYTES_MAX
-    {
-        return large_put(key, value.to_vec(), None);
+fn write(client: &mut Client, batch: &[PlannedWrite<'_>]) -> Result<u64, Failure> {
+    let writes: Vec<Write> =
+        batch.iter().map(|write| Write::new(operation(write.key, write.value))).collect();
+    let mut outcomes = Vec::new();
+    if let Err(mut error) = client.call().write_batch(&writes, &mut outcomes) {
+        if error.is_refused(Refusal::ValueTooLarge) || error.is_refused(Refusal::TooLarge) {
+            error.reason = too_large(batch[0].key);
+        }
+        return Err(error.into());
     }
 
-    let operations: Vec<String> = batch.iter().map(Write::operation).collect();
-    transaction(Vec::new(), &Vec::from_iter(operations.iter().map(String::as_bytes)))
+    let Some(Outcome::Written { revision }) = outcomes.pop() else {
+        unreachable!("a push has no conditions")
+    };
+    Ok(revision)
 }

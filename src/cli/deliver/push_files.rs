@@ -10,11 +10,11 @@ use crate::cli::deliver::directory::{Directory, GIT_FOLDER, Kind, LOST_AND_FOUND
 use crate::cli::deliver::exclude::Exclude;
 use crate::cli::deliver::prefix::Prefix;
 use crate::cli::failure::Failure;
-use crate::cli::keys::key_set::{KeySet, SET_BYTES_MAX};
 use crate::cli::process::output::warn;
 use crate::cli::process::table::{NameList, quoted};
 use crate::cli::slips::files::{Credential, CredentialFinder, READ_BY_OTHERS, describe_special_directory};
 use crate::cli::slips::names::suggestion;
+use crate::client::watch::{KeySet, SET_BYTES_MAX};
 use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::storage::names::is_node_file;
 

@@ -5,11 +5,10 @@ use std::time::Duration;
 use clap::builder::styling::{AnsiColor, Style};
 use similar::{ChangeTag, TextDiff};
 
-use crate::cli::client::Client;
-use crate::cli::client::request::{Request, key_path};
 use crate::cli::failure::Failure;
-use crate::cli::history::changes::{Change, Event, OldValue, Previous};
 use crate::cli::process::table::{BOLD, PLAIN, counted, painted, quoted};
+use crate::client::history::{Change, Event, OldValue, Previous};
+use crate::client::{Call, Refusal};
 
 /// How long the search for the shortest diff of two values may take. After that, the diff is still correct,
 /// but longer.
@@ -20,7 +19,7 @@ const ADDED: Style = AnsiColor::Green.on_default();
 const POSITION: Style = AnsiColor::Cyan.on_default();
 
 /// A heading for the change, and its diff or the reason why there is none.
-pub(super) fn describe(client: &mut Client, change: &Change, has_colours: bool) -> Result<String, Failure> {
+pub(super) fn describe(call: &mut Call<'_>, change: &Change, has_colours: bool) -> Result<String, Failure> {
     let heading = format!("{}: {} {}", change.describe_write(), change.verb(), quoted(&change.key));
     let heading = painted(&heading, BOLD, has_colours);
 
@@ -29,14 +28,14 @@ pub(super) fn describe(client: &mut Client, change: &Change, has_colours: bool) 
         Previous::Kept(OldValue { bytes: Some(bytes), .. }) => bytes,
         _ => return Ok(format!("{heading}\n(the value before this change is not kept)\n")),
     };
-    let Some(new) = value_after(client, change)? else {
+    let Some(new) = value_after(call, change)? else {
         return Ok(format!("{heading}\n(the value that this change wrote is not kept)\n"));
     };
     Ok(format!("{heading}\n{}", compare(old, &new, has_colours)))
 }
 
 /// The value after a change, if it is kept. A deleted key counts as empty.
-fn value_after(client: &mut Client, change: &Change) -> Result<Option<Vec<u8>>, Failure> {
+fn value_after(call: &mut Call<'_>, change: &Change) -> Result<Option<Vec<u8>>, Failure> {
     if change.event == Event::Delete {
         return Ok(Some(Vec::new()));
     }
@@ -44,13 +43,10 @@ fn value_after(client: &mut Client, change: &Change) -> Result<Option<Vec<u8>>, 
         return Ok(None);
     }
 
-    let reply = client.fetch(&Request::get(&key_path(&change.key)).parameter("rev", change.revision))?;
-    if reply.is_success() {
-        Ok(Some(reply.body))
-    } else if reply.is_version_gone() {
-        Ok(None)
-    } else {
-        Err(reply.into_failure())
+    match call.get_at(&change.key, change.revision, false) {
+        Ok(item) => Ok(Some(item.value)),
+        Err(error) if error.is_refused(Refusal::VersionGone) => Ok(None),
+        Err(error) => Err(error.into()),
     }
 }
 

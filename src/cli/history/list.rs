@@ -4,16 +4,15 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 
 use clap::{Args, value_parser};
-use serde::Deserialize;
 use serde_json::Value;
 
-use crate::cli::client::Client;
-use crate::cli::client::request::Request;
 use crate::cli::failure::Failure;
-use crate::cli::history::changes::{Change, Changes, Previous, Query, Scope, warn_of_dropped};
+use crate::cli::history::changes::{nothing_found, scope_of, warn_of_dropped};
 use crate::cli::history::{diff, next_command};
 use crate::cli::process::output::{has_colours, print, print_json, print_line};
 use crate::cli::process::table::{UNKNOWN, aligned, counted, quoted};
+use crate::client::Client;
+use crate::client::history::{Change, Changes, Previous, Query, Scope};
 use crate::config::units::{parse_bytes, show_bytes};
 
 const COLUMNS: [&str; 7] = ["REVISION", "TIME", "WRITER", "CHANGE", "SIZE", "BEFORE", "KEY"];
@@ -63,11 +62,6 @@ pub struct History {
     keep: Option<u64>,
 }
 
-#[derive(Deserialize)]
-struct KeepJson {
-    keep: u64,
-}
-
 fn size(text: &str) -> Result<u64, String> {
     let bytes = parse_bytes(text).map_err(|error| format!("it {error}; write 512KiB, 32MiB or 0"))?;
     if bytes > 0 && !text.contains(char::is_alphabetic) {
@@ -84,7 +78,7 @@ impl History {
         }
 
         let query = Query {
-            scope: Scope::of(self.key.as_deref(), self.prefix.as_deref()),
+            scope: scope_of(self.key.as_deref(), self.prefix.as_deref()),
             revision: self.rev,
             limit: self.limit.map(NonZeroUsize::get),
             with_values: self.diff,
@@ -98,7 +92,7 @@ impl History {
         };
 
         if count == 0 {
-            return Err(query.nothing_found());
+            return Err(nothing_found(&query));
         }
         if let Some(revision) = self.rev
             && self.key.is_none()
@@ -111,10 +105,7 @@ impl History {
 }
 
 fn set_keep(client: &mut Client, bytes: u64) -> Result<(), Failure> {
-    // The node quotes the size if it refuses it.
-    let size = show_bytes(bytes);
-    let request = Request::write("POST", "/v1/cluster/history", Vec::new()).parameter("keep", size);
-    let KeepJson { keep } = client.execute_as_root(&request, "--keep")?.parse()?;
+    let keep = client.call().set_history_size(&show_bytes(bytes))?;
     if keep == 0 {
         return print_line("the cluster keeps no history: changes cannot be undone");
     }
@@ -129,7 +120,7 @@ struct Printed {
 
 fn print_json_lines(client: &mut Client, query: &Query<'_>) -> Result<Printed, Failure> {
     let mut count = 0;
-    let dropped = query.each_page(client, |_, changes: Vec<Value>| {
+    let dropped = client.call().each_history_page(query, |_, changes: Vec<Value>| {
         count += changes.len();
         let lines: String = changes.iter().map(|change| format!("{change}\n")).collect();
         print_json(lines.as_bytes())
@@ -140,10 +131,10 @@ fn print_json_lines(client: &mut Client, query: &Query<'_>) -> Result<Printed, F
 fn print_diffs(client: &mut Client, query: &Query<'_>) -> Result<Printed, Failure> {
     let has_colours = has_colours();
     let mut count = 0;
-    let dropped = query.each_page(client, |client, changes: Vec<Change>| {
+    let dropped = client.call().each_history_page::<_, Failure>(query, |call, changes: Vec<Change>| {
         for change in &changes {
             let gap = if count == 0 { "" } else { "\n" };
-            let text = diff::describe(client, change, has_colours)?;
+            let text = diff::describe(call, change, has_colours)?;
             print(format!("{gap}{text}").as_bytes())?;
             count += 1;
         }
@@ -154,7 +145,7 @@ fn print_diffs(client: &mut Client, query: &Query<'_>) -> Result<Printed, Failur
 
 /// Reads all pages first, because the widest cell decides the width of its column.
 fn print_table(client: &mut Client, query: &Query<'_>) -> Result<Printed, Failure> {
-    let Changes { changes, dropped } = query.read(client)?;
+    let Changes { changes, dropped } = client.call().history(query)?;
     if changes.is_empty() {
         return Ok(Printed { count: 0, dropped });
     }

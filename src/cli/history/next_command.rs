@@ -1,6 +1,6 @@
 //! Suggests commands that the user can paste into a shell.
 
-use crate::cli::history::changes::Scope;
+use crate::client::history::Scope;
 
 /// The command that undoes one write. With the revision, it does no harm when it runs twice, or late.
 pub(super) fn undo(revision: u64, scope: Scope<'_>) -> String {

@@ -5,15 +5,16 @@ use std::collections::BTreeSet;
 use clap::{Args, value_parser};
 
 use crate::cli::backup::restore_in_use::skipped_tool_keys;
-use crate::cli::client::Client;
 use crate::cli::failure::Failure;
-use crate::cli::history::changes::{Change, Changes, Previous, Query, Scope, warn_of_dropped};
+use crate::cli::history::changes::{nothing_found, scope_of, warn_of_dropped};
 use crate::cli::history::undo_plan::{Step, StepState, has_value, plan};
 use crate::cli::history::undo_report::{Counts, describe, explain};
 use crate::cli::history::undo_writer::write_all;
 use crate::cli::history::{next_command, undo_file};
 use crate::cli::process::output::print;
 use crate::cli::process::table::{aligned, counted, quoted};
+use crate::client::Client;
+use crate::client::history::{Change, Changes, Previous, Query, Scope};
 
 /// Most revisions of an undo that are named, for taking it back.
 const REVISIONS_NAMED_MAX: usize = 20;
@@ -66,7 +67,7 @@ pub struct Undo {
 impl Undo {
     /// Takes back the changes of one write.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
-        let scope = Scope::of(self.key.as_deref(), self.prefix.as_deref());
+        let scope = scope_of(self.key.as_deref(), self.prefix.as_deref());
         let Changes { changes, dropped } = self.read(&mut client, scope)?;
         let revision = changes[0].revision;
         if dropped > 0 {
@@ -104,9 +105,9 @@ impl Undo {
     fn read(&self, client: &mut Client, scope: Scope<'_>) -> Result<Changes, Failure> {
         let limit = if self.key.is_some() { Some(1) } else { None };
         let query = Query { scope, revision: self.rev, limit, with_values: true };
-        let mut found = query.read(client)?;
+        let mut found = client.call().history(&query)?;
         if found.changes.is_empty() {
-            return Err(query.nothing_found());
+            return Err(nothing_found(&query));
         }
 
         if self.key.is_some() {
@@ -136,7 +137,7 @@ impl Undo {
         }
 
         let query = Query { scope: Scope::All, revision: Some(revision), limit: Some(2), with_values: false };
-        if query.read(client)?.changes.len() > 1 {
+        if client.call().history(&query)?.changes.len() > 1 {
             let command = next_command::undo(revision, Scope::All);
             remarks += &format!("note: revision {revision} changed other keys too; to undo all: {command}\n");
         }
@@ -153,7 +154,7 @@ fn has_kept_value(client: &mut Client, change: &Change) -> Result<bool, Failure>
 /// The revision of the change before this one, if the key is now as it was before both.
 fn undone_by(client: &mut Client, change: &Change) -> Result<Option<u64>, Failure> {
     let query = Query { scope: Scope::Key(&change.key), revision: None, limit: Some(2), with_values: true };
-    let changes = query.read(client)?.changes;
+    let changes = client.call().history(&query)?.changes;
     let [last, earlier] = &changes[..] else { return Ok(None) };
 
     let is_as_before = match &earlier.previous {
@@ -249,7 +250,7 @@ fn are_still_kept(client: &mut Client, scope: Scope<'_>, revision: u64, steps: &
     }
 
     let query = Query { scope, revision: Some(revision), limit: None, with_values: false };
-    let Ok(Changes { changes, .. }) = query.read(client) else { return false };
+    let Ok(Changes { changes, .. }) = client.call().history(&query) else { return false };
     let with_value = changes.iter().filter(|change| matches!(change.previous, Previous::Kept(_)));
     let kept: BTreeSet<&str> = with_value.map(|change| change.key.as_str()).collect();
     steps.iter().all(|step| kept.contains(step.change.key.as_str()))

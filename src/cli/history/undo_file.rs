@@ -7,10 +7,10 @@ use std::env;
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 
-use crate::cli::client::request::random_name;
 use crate::cli::history::undo_plan::Step;
 use crate::cli::history::undo_writer::operation;
 use crate::limits::{BACKUP_BEGINNING, BACKUP_FORMAT_VERSION};
+use crate::util::entropy::random_name;
 use crate::util::files::{create_private, sync};
 
 /// Writes the old values of these steps as a backup that only this user can read, and returns its path.
@@ -19,7 +19,7 @@ pub(super) fn save(revision: u64, steps: &[&Step]) -> io::Result<PathBuf> {
     let mut text =
         format!("{BACKUP_BEGINNING}{BACKUP_FORMAT_VERSION},\"revision\":{revision},\"keys\":{keys}}}\n");
     for step in steps {
-        text += &operation(step);
+        text += &String::from_utf8_lossy(operation(step).json());
         text.push('\n');
     }
     let checksum = crc32c::crc32c(text.as_bytes());

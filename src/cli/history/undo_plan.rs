@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 
 use crate::api::keys::content_type::guessed_content_type;
-use crate::cli::backup::restore_in_use::{InUse, Skip, guarding_lock, may_list};
-use crate::cli::client::Client;
-use crate::cli::client::request::{Request, key_path};
+use crate::cli::backup::restore_in_use::{InUse, Skip, guarding_lock};
 use crate::cli::failure::Failure;
-use crate::cli::history::changes::{Change, Event, OldValue, Previous};
-use crate::cli::keys::listing::ListedJson;
 use crate::cli::process::output::warn;
 use crate::cli::process::table::quoted;
+use crate::client::Client;
+use crate::client::history::{Change, Event, OldValue, Previous};
+use crate::client::listing::ListedKey;
 
 /// Up to this many keys are examined one by one. Their common prefix may have a million other keys.
 const SINGLE_KEYS_MAX: usize = 8;
@@ -38,7 +37,7 @@ pub(super) enum StepState {
 #[derive(Debug)]
 pub(super) enum Obstacle {
     /// The key was changed again. This is what it is now, if it exists.
-    ChangedSince(Option<ListedJson>),
+    ChangedSince(Option<ListedKey>),
     /// The key was changed while the undo ran.
     ChangedMeanwhile,
     ValueGone,
@@ -72,7 +71,7 @@ pub(super) fn plan(client: &mut Client, changes: Vec<Change>) -> Result<Vec<Step
     while let Some(group) = groups.pop() {
         let prefix = common_prefix(group);
         let is_one_key = group.iter().all(|step| step.change.key == prefix);
-        if is_one_key || (group.len() > SINGLE_KEYS_MAX && may_list(client, &prefix)?) {
+        if is_one_key || (group.len() > SINGLE_KEYS_MAX && client.call().may_list(&prefix)?) {
             examine(client, &prefix, group)?;
             continue;
         }
@@ -111,7 +110,7 @@ fn examine(client: &mut Client, prefix: &str, steps: &mut [&mut Step]) -> Result
 fn decide(
     client: &mut Client,
     change: &Change,
-    now: Option<ListedJson>,
+    now: Option<ListedKey>,
     in_use: &InUse,
 ) -> Result<StepState, Failure> {
     let is_unchanged = match (change.event, &now) {
@@ -146,7 +145,7 @@ fn decide(
 }
 
 /// Whether the key, which is `now` in a listing, has the value again that the change replaced.
-fn has_previous_value(client: &mut Client, change: &Change, now: &ListedJson) -> Result<bool, Failure> {
+fn has_previous_value(client: &mut Client, change: &Change, now: &ListedKey) -> Result<bool, Failure> {
     let Previous::Kept(old) = &change.previous else { return Ok(false) };
     if now.size != old.size || now.ttl.is_some() {
         return Ok(false);
@@ -156,30 +155,25 @@ fn has_previous_value(client: &mut Client, change: &Change, now: &ListedJson) ->
 
 /// Whether the key has this value now.
 pub(super) fn has_value(client: &mut Client, key: &str, value: &OldValue) -> Result<bool, Failure> {
-    let reply = client.execute(&Request::get(&key_path(key)))?;
-    let expected_type = value.content_type.as_deref().unwrap_or(guessed_content_type(&reply.body));
-    let has_type = reply.head.header("content-type") == Some(expected_type);
-    Ok(reply.head.status == 200 && has_type && value.bytes.as_ref() == Some(&reply.body))
+    let Some(item) = client.call().get(key)? else { return Ok(false) };
+    let expected_type = value.content_type.as_deref().unwrap_or(guessed_content_type(&item.value));
+    let has_type = item.content_type.as_deref() == Some(expected_type);
+    Ok(has_type && value.bytes.as_ref() == Some(&item.value))
 }
 
 /// Makes the step depend on the lock that protects its key, if there is one. The holder has read the key, and
 /// will write it again.
 fn add_guard(client: &mut Client, step: &mut Step) -> Result<(), Failure> {
     let Some(lock) = guarding_lock(&step.change.key) else { return Ok(()) };
-    if !may_list(client, &lock)? {
+    if !client.call().may_list(&lock)? {
         warn(&format!(
             "this token may not read {}, so the undo cannot see whether it is held",
             quoted(&lock)
         ));
-    } else if is_held(client, &lock)? {
+    } else if client.call().get(&lock)?.is_some() {
         step.state = StepState::LeftAlone(Obstacle::Locked(lock));
     } else {
         step.guard = Some(lock);
     }
     Ok(())
-}
-
-pub(super) fn is_held(client: &mut Client, lock: &str) -> Result<bool, Failure> {
-    let reply = client.execute(&Request::get(&key_path(lock)))?;
-    Ok(reply.head.status == 200)
 }

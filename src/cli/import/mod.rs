@@ -19,27 +19,24 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use crate::cli::backup::restore_batch::KeyLine;
-use crate::cli::backup::restore_in_use::{InUse, has_keys, skipped_tool_keys};
+use crate::cli::backup::restore_in_use::{InUse, probe, skipped_tool_keys};
 use crate::cli::backup::restore_report::Task;
 use crate::cli::backup::restore_writer::write_keys;
-use crate::cli::client::Client;
-use crate::cli::client::batch::{large_put, put_operation};
-use crate::cli::client::request::in_millis;
 use crate::cli::failure::Failure;
 use crate::cli::import::entry::Entry;
 use crate::cli::import::format::ReadOptions;
-use crate::cli::import::plan::{Plan, PlanOptions, Write};
+use crate::cli::import::plan::{Plan, PlanOptions};
 use crate::cli::process::output::{print_line, warn};
 use crate::cli::process::progress::Progress;
 use crate::cli::process::table::{NameList, counted, quoted};
+use crate::client::keys::Put;
+use crate::client::transaction::Operation;
+use crate::client::{Client, Refusal};
 use crate::config::pattern_hint;
 use crate::config::units::show_bytes;
 
 /// Largest file. All its keys are in memory, because a pipe cannot be read a second time.
 const FILE_BYTES_MAX: u64 = 1 << 30;
-/// An entity tag that no key ever has.
-const UNREACHED_REVISION: &str = "\"999999999999999999\"";
 
 fn help() -> String {
     let tool_keys = skipped_tool_keys();
@@ -112,7 +109,7 @@ impl Import {
         let mut progress = Progress::start("importing keys");
         let lines = (0..).zip(plan.writes).map(|(done, (key, write))| {
             progress.report(done, total);
-            Ok(key_line(&key, &write))
+            Ok(Operation::put(&key, &write.value, None, write.ttl))
         });
         let written = write_keys(&mut client, lines, in_use.as_ref(), self.dry_run, task)?;
 
@@ -191,7 +188,7 @@ impl Import {
             return Ok(None);
         };
         let prefix = plan.common_prefix();
-        let (has_such_keys, _) = has_keys(client, prefix).map_err(|reason| {
+        let found = probe(client, prefix).map_err(|reason| {
             Failure::failed(format!(
                 "nothing was imported: cannot list the keys that begin with {prefix:?}: {reason}"
             ))
@@ -205,7 +202,7 @@ impl Import {
 
         let in_use = InUse::find(client, prefix)?;
         if let Some(in_use) = &in_use
-            && has_such_keys
+            && found.has_keys
             && !self.overwrite
         {
             self.refuse_existing(client, in_use, plan)?;
@@ -230,30 +227,16 @@ impl Import {
     }
 }
 
-/// Asks whether a value of this size may be written to the key. Only the nodes know their `max_value_size`
-/// and the token's rights, so they get a write whose condition is never true.
+/// Asks whether a value of this size may be written to the key.
 fn check_write(client: &mut Client, key: &str, value_bytes: usize) -> Result<(), Failure> {
-    let request = large_put(key, vec![0; value_bytes], None).header("If-Match", UNREACHED_REVISION);
-    let refusal = |reason: Failure| {
-        Failure::failed(format!("nothing was imported: cannot write {}: {reason}", quoted(key)))
+    let Err(mut error) = client.call().check_write(Put::new(key, vec![0; value_bytes])) else {
+        return Ok(());
     };
-
-    let reply = client.fetch(&request).map_err(refusal)?;
-    if reply.has_code("value-too-large") {
-        return Err(refusal(Failure::failed(format!(
+    if error.is_refused(Refusal::ValueTooLarge) {
+        error.reason = format!(
             "its value has {value_bytes} bytes, more than the nodes take; raise max_value_size in keva.toml, \
              or remove the key from the file"
-        ))));
+        );
     }
-    reply.condition_held().map_err(refusal)?;
-    Ok(())
-}
-
-/// The operation of a transaction that writes the key.
-fn key_line(key: &str, write: &Write) -> KeyLine {
-    let mut put = put_operation(key, &write.value);
-    if let Some(ttl) = write.ttl {
-        put["ttl"] = in_millis(ttl).into();
-    }
-    KeyLine::parse(put.to_string().into_bytes()).expect("it has a key")
+    Err(Failure::failed(format!("nothing was imported: cannot write {}: {error}", quoted(key))))
 }

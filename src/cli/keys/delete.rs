@@ -3,19 +3,17 @@
 use std::io::{IsTerminal as _, stderr};
 
 use clap::Args;
-use serde::Deserialize;
 
-use crate::cli::client::Client;
-use crate::cli::client::reply::Reply;
-use crate::cli::client::request::{KEYS_PATH, Request, key_path};
 use crate::cli::failure::Failure;
-use crate::cli::history::changes::Scope;
 use crate::cli::keys::delete_slips::{warn_of_other_keys, warn_of_remaining_keys, warn_unless_known};
-use crate::cli::keys::listing::{ListedJson, PageJson, each_page};
 use crate::cli::process::output::print_line;
 use crate::cli::process::table::{counted, quoted};
 use crate::cli::slips::dry_run::WriteCheck;
-use crate::cli::slips::names::warn_of_empty_prefix;
+use crate::cli::slips::names::{warn_of_empty_prefix, warn_of_pattern};
+use crate::client::history::Scope;
+use crate::client::keys::Versions;
+use crate::client::listing::Listing;
+use crate::client::{Client, Error, ErrorKind};
 
 /// The arguments of `keva delete`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -42,12 +40,6 @@ pub struct Delete {
     dry_run: bool,
 }
 
-/// The reply to a delete by prefix.
-#[derive(Deserialize)]
-struct DeletedJson {
-    deleted: u64,
-}
-
 impl Delete {
     /// Deletes one key or all keys with a prefix.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
@@ -65,8 +57,7 @@ impl Delete {
         if self.dry_run {
             self.show_key(client, key)?;
         } else {
-            let request = Request::delete(&key_path(key)).maybe_parameter("if_rev", self.if_rev);
-            self.execute(client, request)?;
+            client.call().delete(key, self.if_rev, self.versions()).map_err(explain)?;
         }
         // A script may well delete `user/1` and keep `user/1/name`. It gets no warning, and no second request.
         if key.ends_with(['*', '/']) || self.dry_run || stderr().is_terminal() {
@@ -75,7 +66,7 @@ impl Delete {
         Ok(())
     }
 
-    fn delete_prefix(&self, client: &mut Client, prefix: &String) -> Result<(), Failure> {
+    fn delete_prefix(&self, client: &mut Client, prefix: &str) -> Result<(), Failure> {
         if prefix.is_empty() {
             return Err(Failure::usage(
                 "the prefix is missing or empty; to delete every key use DELETE /v1/storage/keys?all",
@@ -86,18 +77,18 @@ impl Delete {
         if self.forget {
             warn_unless_known(client, Scope::Prefix(prefix))?;
         }
+        warn_of_pattern(prefix);
         if self.dry_run {
             return show_prefix(client, prefix);
         }
 
-        let request = Request::delete(KEYS_PATH).prefix(Some(prefix));
-        let DeletedJson { deleted } = self.execute(client, request)?.parse()?;
+        let deleted = client.call().delete_prefix(prefix, self.versions()).map_err(explain)?;
         print_line(deleted)
     }
 
     /// The dry run for one key.
     fn show_key(&self, client: &mut Client, key: &str) -> Result<(), Failure> {
-        let revision = client.execute(&Request::get(&key_path(key)))?.head.etag();
+        let revision = client.call().get(key)?.map(|item| item.revision);
         if let Some(required) = self.if_rev
             && revision != Some(required)
         {
@@ -110,29 +101,24 @@ impl Delete {
         finish_dry_run(client, key, u64::from(revision.is_some()))
     }
 
-    fn execute(&self, client: &mut Client, request: Request) -> Result<Reply, Failure> {
-        if !self.forget {
-            return client.execute(&request);
-        }
-
-        let reply = client.fetch(&request.flag("forget"))?;
-        if reply.needs_upgrade() {
-            let reason = reply.into_upgrade_failure();
-            return Err(Failure::failed(format!("nothing was deleted, because of --forget: {reason}")));
-        }
-        if reply.is_success() { Ok(reply) } else { Err(reply.into_failure()) }
+    fn versions(&self) -> Versions {
+        if self.forget { Versions::Forget } else { Versions::Keep }
     }
 }
 
+fn explain(error: Error) -> Failure {
+    if error.kind == ErrorKind::NeedsUpgrade {
+        return Failure::failed(format!("nothing was deleted, because of --forget: {error}"));
+    }
+    error.into()
+}
+
 /// The dry run for a prefix.
-fn show_prefix(client: &mut Client, prefix: &String) -> Result<(), Failure> {
+fn show_prefix(client: &mut Client, prefix: &str) -> Result<(), Failure> {
     let mut count = 0;
-    each_page(client, Request::get(KEYS_PATH).prefix(Some(prefix)), |page: PageJson<ListedJson>| {
-        for listed in page.keys {
-            print_line(format!("to delete  {}", quoted(&listed.key)))?;
-            count += 1;
-        }
-        Ok(())
+    client.call().each_key(Listing::of(prefix), |listed| {
+        count += 1;
+        print_line(format!("to delete  {}", quoted(&listed.key)))
     })?;
     finish_dry_run(client, prefix, count)
 }

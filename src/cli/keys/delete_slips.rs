@@ -1,18 +1,20 @@
 //! Warns if `keva delete` takes more or less than the user probably means.
 
-use crate::cli::client::Client;
 use crate::cli::failure::Failure;
-use crate::cli::history::changes::{Scope, has_changes};
 use crate::cli::process::output::warn;
 use crate::cli::process::table::quoted;
-use crate::cli::slips::lookup::{NEIGHBOURS_MAX, first_keys, look_after, look_before};
+use crate::cli::slips::lookup::{NEIGHBOURS_MAX, look_after, look_before};
 use crate::cli::slips::names::{ends_in_word, is_in_other_folder, suggestion, warn_of_missing_slash};
+use crate::client::Client;
+use crate::client::history::Scope;
+use crate::client::listing::Listing;
 
 /// For `rm app`, `rm app/` and `rm 'app/*'`, none of which deletes the keys in `app/`.
 pub(super) fn warn_of_remaining_keys(client: &mut Client, key: &str) {
     let prefix =
         if key.ends_with(['*', '/']) { key.trim_end_matches('*').to_owned() } else { format!("{key}/") };
-    let remaining = look_after(client, first_keys(&prefix, 1).parameter("after", &prefix));
+    let remaining =
+        look_after(client, Listing { after: Some(prefix.clone()), ..Listing::limited(&prefix, 1) });
     if let Some(listed) = remaining.first() {
         warn(&format!(
             "{} names one key, so keys such as {} stay; to delete those, use --prefix {}",
@@ -30,12 +32,13 @@ pub(super) fn warn_of_other_keys(client: &mut Client, prefix: &str) -> Result<()
     }
 
     let folder = format!("{prefix}/");
-    let has_folder = !look_before(client, &first_keys(&folder, 1))?.is_empty();
-    let before_folder = first_keys(prefix, NEIGHBOURS_MAX).parameter("end", &folder);
+    let has_folder = !look_before(client, Listing::limited(&folder, 1))?.is_empty();
+    let before_folder = Listing { end: Some(folder), ..Listing::limited(prefix, NEIGHBOURS_MAX) };
     // 0 is the character after the slash.
-    let after_folder = first_keys(prefix, NEIGHBOURS_MAX).parameter("start", format!("{prefix}0"));
-    for request in [before_folder, after_folder] {
-        for listed in look_before(client, &request)? {
+    let after_folder =
+        Listing { start: Some(format!("{prefix}0")), ..Listing::limited(prefix, NEIGHBOURS_MAX) };
+    for listing in [before_folder, after_folder] {
+        for listed in look_before(client, listing)? {
             if listed.key != prefix && (has_folder || is_in_other_folder(&listed.key, prefix)) {
                 warn_of_missing_slash(prefix, &listed.key);
                 return Ok(());
@@ -50,14 +53,14 @@ pub(super) fn warn_unless_known(client: &mut Client, scope: Scope<'_>) -> Result
     let (Scope::Key(name) | Scope::Prefix(name)) = scope else { return Ok(()) };
     let is_prefix = matches!(scope, Scope::Prefix(_));
     let exists =
-        look_before(client, &first_keys(name, 1))?.iter().any(|listed| is_prefix || listed.key == name);
+        look_before(client, Listing::limited(name, 1))?.iter().any(|listed| is_prefix || listed.key == name);
     // If the history cannot be read, the deletion fails too, and says why.
-    if exists || has_changes(client, scope) != Ok(false) {
+    if exists || client.call().has_changes(scope) != Ok(false) {
         return Ok(());
     }
 
     let folder = name.trim_end_matches(|character| character != '/');
-    let neighbours = look_before(client, &first_keys(folder, NEIGHBOURS_MAX))?;
+    let neighbours = look_before(client, Listing::limited(folder, NEIGHBOURS_MAX))?;
     let meant = suggestion(name, neighbours.iter().map(|listed| listed.key.as_str()));
     warn(&format!(
         "neither the keys nor the history have {}, so there is nothing to forget{meant}",

@@ -11,13 +11,15 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::cli::client::Client;
-use crate::cli::client::request::{Request, in_millis, key_path, random_name};
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::input::{memory_file, read_input, read_output, refuse_empty};
 use crate::cli::process::running_command::RunningCommand;
 use crate::cli::process::signals::Signals;
+use crate::client::Client;
+use crate::client::error::if_condition_held;
+use crate::client::keys::Put;
+use crate::util::entropy::random_name;
 use crate::util::files::create_private;
 
 const EDITOR: &str = "vi";
@@ -64,7 +66,7 @@ impl Edit {
     }
 
     fn edit_with_command(&self, client: &mut Client, signals: &Signals) -> Result<(), Failure> {
-        let deadline = BootTime::now() + client.timeout;
+        let deadline = BootTime::now() + client.timeout();
         loop {
             let is_done = self.attempt(client, |value| self.filter(value, signals))?;
             if is_done {
@@ -139,34 +141,29 @@ impl Edit {
         change: impl FnOnce(&[u8]) -> Result<Vec<u8>, Failure>,
     ) -> Result<bool, Failure> {
         let read_at = BootTime::now();
-        let before = client.execute(&Request::get(&key_path(&self.key)))?;
+        let before = client.call().get(&self.key)?;
         client.disconnect();
 
-        let value = change(&before.body)?;
-        let etag = before.head.header("etag");
-        let exists = etag.is_some();
-        let is_refused_as_empty = value.is_empty() && !self.allow_empty;
-        if !exists && is_refused_as_empty {
-            return Err(Failure::failed(format!("there is no key \"{}\"; nothing was written", self.key)));
-        }
-        if exists && value == before.body {
-            return Ok(true);
-        }
-
-        let mut request = Request::write("PUT", &key_path(&self.key), value)
-            .flag_if("if_absent", !exists)
-            .maybe_header("If-Match", etag);
-        if let Some(seconds) = before.head.number("keva-ttl") {
-            let expires_at = read_at + Duration::from_secs(seconds);
-            let ttl = expires_at.time_left().max(Duration::from_millis(1));
-            request = request.parameter("ttl", in_millis(ttl));
-        }
-        if let Some(content_type) = before.head.header("content-type")
-            && !GUESSED_TYPES.contains(&content_type)
-        {
-            request = request.header("Content-Type", content_type);
-        }
-        client.fetch(&request)?.condition_held()
+        let put = match &before {
+            Some(item) => {
+                let value = change(&item.value)?;
+                if value == item.value {
+                    return Ok(true);
+                }
+                let ttl = item.ttl.map(|ttl| (read_at + ttl).time_left().max(Duration::from_millis(1)));
+                let content_type = item.content_type.as_deref().filter(|name| !GUESSED_TYPES.contains(name));
+                Put { if_revision: Some(item.revision), ttl, content_type, ..Put::new(&self.key, value) }
+            }
+            None => {
+                let value = change(&[])?;
+                if value.is_empty() && !self.allow_empty {
+                    let key = &self.key;
+                    return Err(Failure::failed(format!("there is no key \"{key}\"; nothing was written")));
+                }
+                Put { if_absent: true, ..Put::new(&self.key, value) }
+            }
+        };
+        Ok(if_condition_held(client.call().put(put))?.is_some())
     }
 }
 

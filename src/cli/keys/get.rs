@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use clap::{Args, value_parser};
 
-use crate::cli::client::Client;
-use crate::cli::client::reply::Reply;
-use crate::cli::client::request::{KEYS_PATH, Request, key_path};
 use crate::cli::duration::duration;
 use crate::cli::failure::Failure;
-use crate::cli::keys::listing::{Format, KeyJson, print_listing};
-use crate::cli::process::boot_time::BootTime;
+use crate::cli::keys::listing::{Format, print_listing};
 use crate::cli::process::output::{print, print_json, print_line};
+use crate::cli::slips::names::warn_of_pattern;
+use crate::client::Client;
+use crate::client::listing::{ListedKey, Listing};
 use crate::util::text::for_terminal;
 
 /// The arguments of `keva get`.
@@ -59,51 +58,28 @@ impl Get {
     }
 
     fn print_one(&self, client: &mut Client, key: &str) -> Result<(), Failure> {
-        let request = Request::get(&key_path(key)).consistency(self.stale);
-        if let Some(revision) = self.at {
-            let reply = client.execute_at_level_3(&request.parameter("rev", revision))?;
-            return self.print_found(&reply);
-        }
-
-        let reply = match self.wait {
-            Some(wait) => {
-                let deadline = BootTime::now() + wait;
-                client.wait(&request, 204, Some(deadline))?
-            }
-            None => client.fetch(&request)?,
+        let mut call = client.call();
+        let found = match (self.at, self.wait) {
+            (Some(revision), _) => Some(call.get_at(key, revision, self.stale)?),
+            (None, Some(wait)) => call.wait_for(key, wait)?,
+            (None, None) if self.stale => call.get_stale(key)?,
+            (None, None) => call.get(key)?,
         };
 
-        match reply.head.status {
-            200 => self.print_found(&reply),
-            204 => self.print_default(key, &reply),
-            _ => Err(reply.into_failure()),
+        match (found, &self.default) {
+            (Some(item), _) if self.revision => print_line(item.revision),
+            (Some(item), _) => print_value(&item.value),
+            (None, Some(default)) => print_value(default.as_bytes()),
+            (None, None) => Err(Failure::failed(format!("there is no key \"{key}\""))),
         }
-    }
-
-    fn print_found(&self, reply: &Reply) -> Result<(), Failure> {
-        if self.revision
-            && let Some(etag) = reply.head.header("etag")
-        {
-            return print_line(etag.trim_matches('"'));
-        }
-        print_value(&reply.body)
-    }
-
-    /// Prints `--default` for a key that does not exist, or fails.
-    fn print_default(&self, key: &str, reply: &Reply) -> Result<(), Failure> {
-        // Other servers send 204 too, but without this header.
-        let is_from_keva = reply.head.header("keva-revision").is_some();
-        if is_from_keva && let Some(default) = &self.default {
-            return print_value(default.as_bytes());
-        }
-        Err(Failure::failed(format!("there is no key \"{key}\"")))
     }
 
     /// Prints all keys with the prefix, and their values.
     fn print_all(&self, client: &mut Client) -> Result<(), Failure> {
-        let request =
-            Request::get(KEYS_PATH).prefix(self.prefix.as_ref()).flag("values").consistency(self.stale);
-        print_listing(client, request, &mut JsonLines)
+        let prefix = self.prefix.as_deref().unwrap_or_default();
+        warn_of_pattern(prefix);
+        let listing = Listing { with_values: true, is_stale: self.stale, ..Listing::of(prefix) };
+        print_listing(client, listing, &mut JsonLines)
     }
 }
 
@@ -111,7 +87,7 @@ impl Get {
 struct JsonLines;
 
 impl Format for JsonLines {
-    fn key(&mut self, _: &KeyJson<'_>, json: &str, out: &mut Vec<u8>) {
+    fn key(&mut self, _: &ListedKey, json: &str, out: &mut Vec<u8>) {
         out.extend_from_slice(json.as_bytes());
         out.push(b'\n');
     }

@@ -3,15 +3,14 @@
 use std::io::{IsTerminal as _, Write as _, stdout};
 
 use clap::Args;
-use serde_json::Value;
 
-use crate::cli::client::Client;
-use crate::cli::client::reply::OLDER_RELEASE;
-use crate::cli::client::request::{KEYS_PATH, Request};
 use crate::cli::failure::Failure;
-use crate::cli::keys::listing::{Format, KeyJson, print_listing};
+use crate::cli::keys::listing::{Format, print_listing};
 use crate::cli::process::output::{print, print_json};
 use crate::cli::process::table::UNKNOWN;
+use crate::cli::slips::names::warn_of_pattern;
+use crate::client::Client;
+use crate::client::listing::{ListedKey, Listing};
 
 /// The arguments of `keva keys`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -66,21 +65,21 @@ impl Keys {
     /// Prints the keys with a prefix, or their number.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         let prefix = self.same_prefix.as_ref().unwrap_or(&self.prefix);
-        let request = Request::get(KEYS_PATH).prefix(Some(prefix));
+        warn_of_pattern(prefix);
         if self.count {
-            return self.print_count(&mut client, request);
+            return print(&client.call().count(prefix, self.json)?);
         }
         if self.json {
-            print_listing(&mut client, request, &mut JsonObject::default())?;
+            print_listing(&mut client, Listing::of(prefix), &mut JsonObject::default())?;
             return print(b"],\"next\":null}\n");
         }
 
         if self.writers {
-            check_writers_are_known(&mut client, prefix)?;
+            client.call().check_writers_are_known(prefix)?;
         }
 
         let mut lines = Lines { options: self, is_terminal: stdout().is_terminal(), left_out: 0 };
-        print_listing(&mut client, request, &mut lines)?;
+        print_listing(&mut client, Listing::of(prefix), &mut lines)?;
         let left_out = lines.left_out;
         if left_out == 0 {
             return Ok(());
@@ -93,19 +92,11 @@ impl Keys {
         };
         Err(Failure::failed(format!("left out {left_out} keys that have {why}")))
     }
-
-    fn print_count(&self, client: &mut Client, mut request: Request) -> Result<(), Failure> {
-        if self.json {
-            request = request.header("Accept", "application/json");
-        }
-        let reply = client.execute(&request.flag("count"))?;
-        print(&reply.body)
-    }
 }
 
 impl Format for Lines<'_> {
-    fn key(&mut self, fields: &KeyJson<'_>, _: &str, out: &mut Vec<u8>) {
-        let KeyJson { key, revision, size, ttl, writer, written } = fields;
+    fn key(&mut self, fields: &ListedKey, _: &str, out: &mut Vec<u8>) {
+        let ListedKey { key, revision, size, ttl, writer, written, .. } = fields;
         let end = if self.options.null { '\0' } else { '\n' };
         if key.contains(end) {
             self.left_out += 1;
@@ -143,7 +134,7 @@ impl Format for JsonObject {
         write!(out, "{{\"revision\":{revision},\"keys\":[").expect("writing to memory cannot fail");
     }
 
-    fn key(&mut self, _: &KeyJson<'_>, json: &str, out: &mut Vec<u8>) {
+    fn key(&mut self, _: &ListedKey, json: &str, out: &mut Vec<u8>) {
         if self.has_keys {
             out.push(b',');
         }
@@ -153,25 +144,5 @@ impl Format for JsonObject {
 
     fn print(&mut self, out: &[u8]) -> Result<(), Failure> {
         print_json(out)
-    }
-}
-
-/// Fails if the cluster records no writers. Its listings would only lack the fields.
-fn check_writers_are_known(client: &mut Client, prefix: &str) -> Result<(), Failure> {
-    // After this read, the node has applied an upgrade that came before the command.
-    client.execute(&Request::get(KEYS_PATH).parameter("prefix", prefix).parameter("limit", 1))?;
-
-    let reply = client.fetch(&Request::get("/v1/cluster"))?;
-    if !reply.is_success() {
-        // A client without a token may be allowed to list keys, and nothing else.
-        return Ok(());
-    }
-    match reply.parse::<Value>()?.get("history") {
-        None => Err(Failure::failed(OLDER_RELEASE)),
-        Some(Value::Null) => Err(Failure::failed(
-            "this cluster still uses the format of an older Keva, which records no writers; when all nodes \
-             run this version, run keva upgrade",
-        )),
-        Some(_) => Ok(()),
     }
 }

@@ -9,12 +9,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use crate::cli::client::Client;
 use crate::cli::failure::Failure;
-use crate::cli::keys::key_set::{KeySet, Update, Values, each_update};
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::running_command::IDLE_WAIT;
 use crate::cli::process::signals::Signals;
+use crate::cli::slips::names::warn_of_pattern;
+use crate::client::watch::{KeySet, Update, Values};
+use crate::client::{Client, Error};
 
 /// The default of `--settle`. Twice this time is less than a second.
 pub(crate) const SETTLE_DEFAULT: &str = "400ms";
@@ -50,12 +51,12 @@ struct Burst {
 impl Mirror {
     /// The watch outlasts every outage. It interrupts the pause of `signals` when there is news.
     pub(crate) fn start(
-        mut client: Client,
+        client: Client,
         prefix: String,
         settle: Duration,
         signals: &Signals,
     ) -> Result<Mirror, Failure> {
-        client.retry_forever();
+        warn_of_pattern(&prefix);
         let state = Arc::default();
         let shared = Arc::clone(&state);
         let waker = signals.waker()?;
@@ -101,7 +102,7 @@ impl Mirror {
 
 impl MirrorState {
     /// Returns whether a burst has begun.
-    fn apply(&mut self, update: Update, settle: Duration, now: BootTime) -> Result<bool, Failure> {
+    fn apply(&mut self, update: Update, settle: Duration, now: BootTime) -> Result<bool, Error> {
         // The first set is handed out at once, even if it is empty.
         let is_first = self.set.is_none();
         let settle = if is_first { Duration::ZERO } else { settle };
@@ -120,7 +121,7 @@ impl MirrorState {
 /// Runs until the process ends.
 fn keep_current(
     mut client: Client,
-    prefix: &String,
+    prefix: &str,
     settle: Duration,
     state: &Mutex<MirrorState>,
     mut waker: &UnixStream,
@@ -128,7 +129,7 @@ fn keep_current(
     // A full socket wakes the main thread, too.
     let mut wake = || drop(waker.write(&[0]));
     loop {
-        let watched = each_update(&mut client, prefix, |update| {
+        let watched = client.call().endless().watch_set(prefix, |update| {
             let has_begun = lock(state).apply(update, settle, BootTime::now())?;
             if has_begun {
                 wake();
@@ -136,7 +137,7 @@ fn keep_current(
             Ok(ControlFlow::Continue(()))
         });
 
-        lock(state).failure = watched.err();
+        lock(state).failure = watched.err().map(Failure::from);
         wake();
         thread::sleep(RETRY_PAUSE);
     }

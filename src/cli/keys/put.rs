@@ -5,23 +5,16 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, value_parser};
 
-use crate::cli::client::Client;
-use crate::cli::client::line::Waiter;
-use crate::cli::client::reply::{CONDITION_FAILED, Reply};
-use crate::cli::client::request::{Request, in_millis, key_path};
 use crate::cli::duration::{duration_or_zero, ttl};
 use crate::cli::failure::Failure;
-use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::input::{read_input, refuse_empty};
 use crate::cli::process::output::{print, warn};
 use crate::cli::process::table::quoted;
 use crate::cli::slips::files::CredentialFinder;
 use crate::cli::slips::names::warn_of_unfinished_key;
+use crate::client::Client;
+use crate::client::keys::{self, NewValue};
 use crate::limits::SLOTS_MAX;
-
-/// A grant that comes sooner is not confirmed. Otherwise a key with a tiny TTL would be written again and
-/// again, and expire before each renewal.
-const CONFIRM_AFTER_MIN: Duration = Duration::from_millis(100);
 
 /// The arguments of `keva put`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -78,20 +71,31 @@ pub struct Put {
 impl Put {
     /// Sets a value, appends to it, or adds a number to it.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
-        let request = self.request()?;
-        self.warn_of_slips(&client, &request.body);
-        let mut reply = match self.wait {
-            Some(wait) => self.wait_in_line(&mut client, request, BootTime::now() + wait)?,
-            None => client.fetch(&request)?,
+        let value = match self.add {
+            Some(number) => NewValue::Add(number),
+            None => {
+                let bytes = self.value()?;
+                self.warn_of_slips(&client, &bytes);
+                if self.append { NewValue::Append(bytes) } else { NewValue::Set(bytes) }
+            }
         };
-        if !reply.is_success() {
-            let needs_lines = self.wait.is_some() || self.slots.is_some();
-            return Err(if needs_lines { reply.into_upgrade_failure() } else { reply.into_failure() });
-        }
+        let put = keys::Put {
+            key: &self.key,
+            value,
+            content_type: None,
+            ttl: self.ttl,
+            if_revision: self.if_rev,
+            if_absent: self.if_absent,
+            slots: self.slots,
+        };
 
+        let mut written = match self.wait {
+            Some(wait) => client.call().put_in_line(&put, wait)?,
+            None => client.call().put(put)?,
+        };
         if self.add.is_some() {
-            reply.body.push(b'\n');
-            print(&reply.body)?;
+            written.sum.push(b'\n');
+            print(&written.sum)?;
         }
         Ok(())
     }
@@ -110,55 +114,6 @@ impl Put {
                 credential.text()
             ));
         }
-    }
-
-    fn wait_in_line(
-        &self,
-        client: &mut Client,
-        mut write: Request,
-        deadline: BootTime,
-    ) -> Result<Reply, Failure> {
-        loop {
-            let waiter = Waiter { write: &write, key: &self.key, deadline: Some(deadline) };
-            let sent_at = BootTime::now();
-            let mut reply = client.wait_in_line(&waiter, &|| false, &mut |_| {})?;
-            if reply.is_success() {
-                reply = self.confirm(client, reply, sent_at)?;
-            }
-            if reply.head.status != CONDITION_FAILED || deadline.has_passed() {
-                return Ok(reply);
-            }
-
-            // The place or the key was lost, for example while this host was suspended. The cluster would
-            // repeat its answer to the same idempotency key.
-            write.replace_idempotency_key();
-        }
-    }
-
-    /// Renews the key after a long wait: its TTL began at the grant, which may have been long before the
-    /// reply was read. Returns the reply that tells whether this client has the key.
-    fn confirm(&self, client: &mut Client, grant: Reply, sent_at: BootTime) -> Result<Reply, Failure> {
-        let Some(ttl) = self.ttl else { return Ok(grant) };
-        if sent_at.elapsed() <= CONFIRM_AFTER_MIN.max(ttl / 3) {
-            return Ok(grant);
-        }
-
-        let revision = grant.head.etag().unwrap_or_default();
-        client.fetch(&Request::renew(&key_path(&self.key), ttl).parameter("if_rev", revision))
-    }
-
-    fn request(&self) -> Result<Request, Failure> {
-        let path = key_path(&self.key);
-        let request = match self.add {
-            Some(number) => Request::write("POST", &path, Vec::new()).parameter("add", number),
-            None if self.append => Request::write("POST", &path, self.value()?).flag("append"),
-            None => Request::write("PUT", &path, self.value()?),
-        };
-        Ok(request
-            .maybe_parameter("ttl", self.ttl.map(in_millis))
-            .maybe_parameter("if_rev", self.if_rev)
-            .maybe_parameter("slots", self.slots)
-            .flag_if("if_absent", self.if_absent))
     }
 
     /// The value from the command line, the file or standard input.

@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
-use serde::Deserialize;
 
-use crate::cli::client::Client;
-use crate::cli::client::request::{KEYS_PATH, Request, key_path};
 use crate::cli::duration::ttl;
 use crate::cli::failure::Failure;
 use crate::cli::process::output::print_line;
+use crate::cli::slips::names::warn_of_pattern;
+use crate::client::Client;
 
 /// The arguments of `keva renew`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -38,25 +37,17 @@ pub struct Renew {
     if_rev: Option<u64>,
 }
 
-/// The reply to a renewal by prefix.
-#[derive(Deserialize)]
-struct RenewedJson {
-    renewed: u64,
-}
-
 impl Renew {
     /// Renews one key or all keys with a prefix.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         if let Some(key) = &self.key {
-            let request = Request::renew(&key_path(key), self.ttl).maybe_parameter("if_rev", self.if_rev);
-            client.execute_at_level_3(&request)?;
-            return Ok(());
+            return Ok(client.call().renew(key, self.ttl, self.if_rev)?);
         }
 
-        let request = Request::renew(KEYS_PATH, self.ttl).prefix(self.prefix.as_ref());
-        let RenewedJson { renewed } = client.execute_at_level_3(&request)?.parse()?;
+        let prefix = self.prefix.as_deref().unwrap_or_default();
+        warn_of_pattern(prefix);
+        let renewed = client.call().renew_prefix(prefix, self.ttl)?;
         if renewed == 0 {
-            let prefix = self.prefix.as_deref().unwrap_or_default();
             return Err(Failure::failed(format!("no key that begins with {prefix:?} has a time to live")));
         }
         print_line(renewed)

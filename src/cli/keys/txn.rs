@@ -3,13 +3,12 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use serde::Deserialize;
 
-use crate::cli::client::Client;
-use crate::cli::client::request::{Request, TXN_PATH};
 use crate::cli::failure::Failure;
 use crate::cli::process::input::read_input;
 use crate::cli::process::output::print_json;
+use crate::client::Client;
+use crate::client::keys::Transacted;
 
 /// The arguments of `keva txn`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -27,20 +26,13 @@ pub struct Txn {
     file: Option<PathBuf>,
 }
 
-/// The part of the reply that decides the exit code.
-#[derive(Deserialize)]
-struct OutcomeJson {
-    succeeded: bool,
-}
-
 impl Txn {
     /// Runs a transaction and prints its results.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         let transaction = read_input(self.file.as_deref())?;
-        let reply = client.execute(&Request::write("POST", TXN_PATH, transaction))?;
-        let OutcomeJson { succeeded } = reply.parse()?;
+        let Transacted { succeeded, json } = client.call().transact(transaction)?;
 
-        let printed = print_json(&reply.body);
+        let printed = print_json(&json);
         // A closed output must not hide a failed condition.
         if !succeeded {
             return Err(Failure::failed("a condition does not hold: \"else\" was done"));

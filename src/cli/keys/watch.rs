@@ -1,6 +1,4 @@
 //! `keva watch`.
-//!
-//! A stream ends when its node stops. The command then resumes at the same position on the next node.
 
 use std::ffi::OsString;
 use std::ops::ControlFlow;
@@ -8,18 +6,17 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::cli::client::Client;
-use crate::cli::client::request::{KEYS_PATH, Request, key_path};
 use crate::cli::duration::duration_or_zero;
 use crate::cli::failure::Failure;
 use crate::cli::keys::mirror::{Mirror, SETTLE_DEFAULT, SETTLE_HELP};
-use crate::cli::keys::watch_progress::WatchProgress;
-use crate::cli::keys::watch_stream::{ChangeJson, parse, read_stream};
 use crate::cli::process::input::memory_file;
 use crate::cli::process::output::{exit_when_output_closes, print_json, warn};
 use crate::cli::process::running_command::RunningCommand;
 use crate::cli::process::signals::Signals;
 use crate::cli::process::table::quoted;
+use crate::cli::slips::names::warn_of_pattern;
+use crate::client::Client;
+use crate::client::watch::{Change, EventKind, Watched};
 
 /// The arguments of `keva watch`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -84,35 +81,22 @@ impl Watch {
             return self.follow_sets(client, signals);
         }
 
-        let mut since = self.since;
-        if has_command {
-            // The command runs for the current value first.
-            if since.is_none() {
-                since = Some(0);
-            }
-            client.retry_forever();
+        let prefix = self.prefix.as_deref().unwrap_or_default();
+        warn_of_pattern(prefix);
+        let watched = self.key.as_deref().map_or(Watched::Prefix(prefix), Watched::Key);
+        if !has_command {
+            return client
+                .call()
+                .watch(watched, self.since, |event| print_json(event.line).map(ControlFlow::Continue));
         }
 
-        let read = match &self.key {
-            Some(key) => Request::get(&key_path(key)),
-            None => Request::get(KEYS_PATH).prefix(self.prefix.as_ref()),
-        };
-        let mut progress = WatchProgress::new(since);
+        // The command runs for the current value first.
+        let since = self.since.unwrap_or(0);
         let mut last_handled = 0;
-        let mut deliver = |line: &[u8]| {
-            if has_command {
-                self.handle(line, &mut last_handled, signals)?;
-            } else {
-                print_json(line)?;
-            }
+        client.call().endless().watch(watched, Some(since), |event| {
+            self.handle(event.decode()?, &mut last_handled, signals)?;
             Ok(ControlFlow::Continue(()))
-        };
-        loop {
-            let flow = read_stream(&mut client, &read, &mut progress, &mut deliver)?;
-            if flow.is_break() {
-                return Ok(());
-            }
-        }
+        })
     }
 
     /// Prints each set of keys, or runs the command for it.
@@ -137,14 +121,11 @@ impl Watch {
     /// Runs the command for a change. For a single key, deletions are skipped, so that the command does not
     /// write an empty file. A node that lacks the history sends the value of the revision `last_handled`
     /// again.
-    fn handle(&self, line: &[u8], last_handled: &mut u64, signals: &Signals) -> Result<(), Failure> {
-        let mut change: ChangeJson = parse(line)?;
-        let value = change.take_value()?;
-        let event = change.event.as_str();
-        if event == "sync" {
+    fn handle(&self, change: Change, last_handled: &mut u64, signals: &Signals) -> Result<(), Failure> {
+        if change.kind == EventKind::Sync {
             return Ok(());
         }
-        let is_new_value = event == "put" && change.revision != *last_handled;
+        let is_new_value = change.kind == EventKind::Put && change.revision != *last_handled;
         if self.key.is_some() && !is_new_value {
             return Ok(());
         }
@@ -156,9 +137,10 @@ impl Watch {
             return Ok(());
         }
 
-        let input = memory_file(&value.unwrap_or_default())?;
+        let input = memory_file(&change.value.unwrap_or_default())?;
         let revision = change.revision.to_string();
-        let environment = [("KEVA_EVENT", event), ("KEVA_KEY", key), ("KEVA_REVISION", &revision)];
+        let environment =
+            [("KEVA_EVENT", change.kind.name()), ("KEVA_KEY", key), ("KEVA_REVISION", &revision)];
 
         let finished =
             RunningCommand::run(&self.command, signals, |process| process.envs(environment).stdin(input))?;

@@ -9,20 +9,21 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::cli::client::Client;
 use crate::cli::duration::{duration, lock_ttl};
 use crate::cli::failure::Failure;
 use crate::cli::lock::check::Check;
-use crate::cli::lock::held_key::HeldKey;
-use crate::cli::lock::lock_key::RELEASE_TIMEOUT;
 use crate::cli::lock::renewer::socket_pair;
 use crate::cli::process::boot_time::wait_readable;
 use crate::cli::process::output::warn;
 use crate::cli::process::running_command::{IDLE_WAIT, RunningCommand};
 use crate::cli::process::signals::Signals;
 use crate::cli::process::table::quoted;
-use crate::cli::slips::lookup::{find_permanent, first_keys, look_before};
+use crate::cli::slips::lookup::{find_permanent, look_before};
 use crate::cli::slips::names::warn_of_unfinished_key;
+use crate::client::Client;
+use crate::client::listing::Listing;
+use crate::client::lock::{HeldKey, RELEASE_TIMEOUT};
+use crate::client::observer::Silent;
 
 /// Pause after a failed request.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -139,23 +140,24 @@ impl Hold {
     /// Keeps a key alive while a command runs.
     pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
         self.warn_of_slips(&mut client)?;
-        let timeout = client.timeout;
+        let timeout = client.timeout();
         let state = CommandState::new(self.check.is_none())?;
-        let mut key = HeldKey::new(client, &self.key, &self.value, self.ttl);
+        let mut key = HeldKey::new(&self.key, &self.value, self.ttl);
         if state.is_healthy() {
-            key.keep(&|| false)?;
+            key.keep(&mut client, &|| false)?;
         } else {
             // Wrong endpoints, an invalid key and a missing right show before the command starts.
-            key.try_write()?;
+            key.check_write(&mut client.call())?;
         }
 
         signals.end_at_once(false);
         let mut command = RunningCommand::start(&self.command, |process| process);
-        key.disable_notices();
+        // The command uses the terminal now.
+        client.report_to(Silent);
         if let Ok(command) = &mut command {
             // A renewal may take long, and signals must not wait for it.
             thread::scope(|scope| {
-                scope.spawn(|| self.keep_alive(&mut key, &state));
+                scope.spawn(|| self.keep_alive(&mut client, &mut key, &state));
                 self.run_checks(command, &state, signals);
                 command.wait(signals, || Some(IDLE_WAIT));
                 state.end();
@@ -168,7 +170,7 @@ impl Hold {
         let has_signal = signals.is_pending() || was_asked_to_stop;
         signals.end_at_once(!has_signal);
         let timeout = if has_signal { RELEASE_TIMEOUT } else { timeout };
-        if let Err(reason) = key.delete(timeout, &|| false) {
+        if let Err(reason) = key.delete(&mut client.call().within(timeout)) {
             warn(&format!("cannot delete \"{}\"; it will expire: {reason}", self.key));
         }
         command?.exit_result()
@@ -176,7 +178,7 @@ impl Hold {
 
     fn warn_of_slips(&self, client: &mut Client) -> Result<(), Failure> {
         warn_of_unfinished_key(&self.key);
-        let listed = look_before(client, &first_keys(&self.key, 1))?;
+        let listed = look_before(client, Listing::limited(&self.key, 1))?;
         if let Some(permanent) = find_permanent(&listed, &self.key) {
             let key = quoted(&self.key);
             warn(&format!(
@@ -208,18 +210,21 @@ impl Hold {
     }
 
     /// Until the command has ended: renews the key while the command is healthy, and deletes it otherwise.
-    fn keep_alive(&self, key: &mut HeldKey, state: &CommandState) {
+    fn keep_alive(&self, client: &mut Client, key: &mut HeldKey, state: &CommandState) {
         let mut has_failed = false;
         while !state.has_ended() {
             let is_healthy = state.is_healthy();
             let is_outdated = || state.has_ended() || state.is_healthy() != is_healthy;
-            if is_healthy && !key.until_renewal().is_zero() {
-                state.pause(key.until_renewal());
+            if is_healthy && !key.due_at().has_passed() {
+                state.pause(key.due_at().time_left());
                 continue;
             }
 
-            let result =
-                if is_healthy { key.keep(&is_outdated) } else { key.delete(key.timeout, &is_outdated) };
+            let result = if is_healthy {
+                key.keep(client, &is_outdated)
+            } else {
+                key.delete(&mut client.call().unless(&is_outdated))
+            };
             if is_outdated() {
                 continue;
             }

@@ -4,11 +4,12 @@
 use std::thread;
 use std::time::Duration;
 
-use crate::cli::client::Client;
-use crate::cli::lock::lock_key::is_holder_name;
 use crate::cli::process::output::warn;
 use crate::cli::process::table::quoted;
-use crate::cli::slips::lookup::{NEIGHBOURS_MAX, first_keys, look_after};
+use crate::cli::slips::lookup::{NEIGHBOURS_MAX, look_after};
+use crate::client::Client;
+use crate::client::listing::Listing;
+use crate::client::lock::is_holder_name;
 
 /// The lookup comes after this part of the TTL, so that a short command costs no additional request.
 const DELAYS_PER_TTL: u32 = 30;
@@ -17,7 +18,6 @@ const DELAY_MIN: Duration = Duration::from_secs(1);
 /// Looks once, in a thread of its own: a slow node or a blocked standard error must delay neither a renewal
 /// nor the release.
 pub(super) fn warn_later(mut client: Client, key: &str, has_slots: bool, ttl: Duration) {
-    client.notice.is_off = true;
     let name = key.strip_suffix('/').unwrap_or(key).to_owned();
     // The lock works without this thread.
     let _ = thread::Builder::new().spawn(move || {
@@ -34,11 +34,11 @@ pub(super) fn warn_later(mut client: Client, key: &str, has_slots: bool, ttl: Du
 
 fn is_other_form_held(client: &mut Client, name: &str, has_slots: bool) -> bool {
     if has_slots {
-        let keys = look_after(client, first_keys(name, 1));
+        let keys = look_after(client, Listing::limited(name, 1));
         keys.iter().any(|listed| listed.key == name && listed.ttl.is_some())
     } else {
         let folder = format!("{name}/");
-        let keys = look_after(client, first_keys(&folder, NEIGHBOURS_MAX));
+        let keys = look_after(client, Listing::limited(&folder, NEIGHBOURS_MAX));
         keys.iter().filter_map(|listed| listed.key.strip_prefix(&folder)).any(is_holder_name)
     }
 }

@@ -1,28 +1,27 @@
 //! `keva lock`. The modules `hold` and `once` are the other commands that tie a key to a running command.
 
 mod check;
-mod held_key;
 pub(crate) mod hold;
-pub(crate) mod lock_key;
+mod holders;
 mod mixed_slots;
 pub(crate) mod once;
 pub(crate) mod renewer;
 pub(crate) mod usage;
-mod waiting;
 
 use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{Args, value_parser};
 
-use crate::cli::client::Client;
 use crate::cli::duration::{duration_or_zero, lock_ttl};
-use crate::cli::failure::Failure;
-use crate::cli::lock::lock_key::{LockKey, RELEASE_TIMEOUT};
+use crate::cli::failure::{EXIT_BUSY, Failure};
+use crate::cli::lock::holders::Holders;
 use crate::cli::lock::renewer::Renewer;
 use crate::cli::process::running_command::RunningCommand;
 use crate::cli::process::signals::Signals;
 use crate::cli::slips::names::warn_of_unfinished_key;
+use crate::client::Client;
+use crate::client::lock::{LockKey, RELEASE_TIMEOUT, WaitPhase};
 use crate::limits::SLOTS_MAX;
 
 const HELP: &str = "\
@@ -83,7 +82,7 @@ pub struct Lock {
 impl Lock {
     /// Runs a command while holding a lock.
     pub(crate) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
-        let timeout = client.timeout;
+        let timeout = client.timeout();
         let (renewer, mut command) = match self.start(client, signals) {
             Ok(started) => started,
             Err(failure) => {
@@ -109,22 +108,22 @@ impl Lock {
     }
 
     /// Takes the lock and starts the command.
-    fn start(&self, client: Client, signals: &Signals) -> Result<(Renewer, RunningCommand), Failure> {
-        let mut lock = LockKey::new(client, &self.key, self.ttl);
+    fn start(&self, mut client: Client, signals: &Signals) -> Result<(Renewer, RunningCommand), Failure> {
+        let mut lock = LockKey::new(client.host(), &self.key, self.ttl);
         if let Some(slots) = self.slots {
             lock.use_slots(slots)?;
         } else {
             warn_of_unfinished_key(&self.key);
         }
-        waiting::take(&mut lock, self.wait, signals)?;
-        let lookup_client = lock.client.another();
+        self.take(&mut client, &mut lock, signals)?;
+        let lookup_client = client.another();
 
         let environment = [
             ("KEVA_LOCK_KEY", lock.key.clone()),
             ("KEVA_LOCK_VALUE", lock.value.clone()),
             ("KEVA_LOCK_REVISION", lock.revision.to_string()),
         ];
-        let renewer = Renewer::start(lock, signals)?;
+        let renewer = Renewer::start(client, lock, signals)?;
 
         let command = if signals.is_pending() || renewer.time_left().is_none() {
             let key = &self.key;
@@ -144,5 +143,24 @@ impl Lock {
                 Err(failure)
             }
         }
+    }
+
+    fn take(&self, client: &mut Client, lock: &mut LockKey, signals: &Signals) -> Result<(), Failure> {
+        let mut holders = Holders::new(client.another(), lock);
+        let mut report = |phase| match phase {
+            WaitPhase::Writing => signals.end_at_once(false),
+            WaitPhase::Idle => signals.end_at_once(true),
+            WaitPhase::Withdrawing => signals.end_at_second(),
+            WaitPhase::Blocked(position) => holders.announce(position),
+        };
+
+        let is_held =
+            lock.take(&mut client.call().unless(&|| signals.is_pending()), self.wait, &mut report)?;
+        if !is_held {
+            let holders = holders.describe(client.timeout());
+            let reason = format!("{holders}; try again later, or with a longer --wait");
+            return Err(Failure { code: EXIT_BUSY, reason });
+        }
+        Ok(())
     }
 }

@@ -5,16 +5,17 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::cli::client::Client;
 use crate::cli::duration::ttl;
 use crate::cli::failure::Failure;
-use crate::cli::lock::lock_key::{LockKey, RELEASE_TIMEOUT};
 use crate::cli::process::output::warn;
 use crate::cli::process::running_command::{IDLE_WAIT, RunningCommand};
 use crate::cli::process::signals::Signals;
 use crate::cli::process::table::quoted;
-use crate::cli::slips::lookup::{find_permanent, first_keys, look_after};
+use crate::cli::slips::lookup::{find_permanent, look_after};
 use crate::cli::slips::names::warn_of_unfinished_key;
+use crate::client::Client;
+use crate::client::listing::Listing;
+use crate::client::lock::{LockKey, RELEASE_TIMEOUT};
 
 const HELP: &str = "\
 Use this for a job that is in the crontab of many hosts. The first host to create the key runs the command. \
@@ -56,22 +57,22 @@ pub struct Once {
 
 impl Once {
     /// Runs the command if this process is the first to create the key.
-    pub(crate) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
+    pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
         warn_of_unfinished_key(&self.key);
-        let timeout = client.timeout;
-        let mut key = LockKey::new(client, &self.key, self.ttl);
+        let timeout = client.timeout();
+        let mut key = LockKey::new(client.host(), &self.key, self.ttl);
 
         // A signal must not leave the key behind without the command having run.
         signals.end_at_once(false);
-        let taken = key.try_take(signals);
+        let taken = key.try_take(&mut client.call().unless(&|| signals.is_pending()));
         if taken != Ok(true) {
             signals.end_at_once(true);
             taken?;
-            warn_if_permanent(&mut key);
+            warn_if_permanent(&mut client, &key);
             return Ok(());
         }
         if signals.is_pending() {
-            release(&mut key, RELEASE_TIMEOUT);
+            release(&mut client, &key, RELEASE_TIMEOUT);
             signals.end_at_once(true);
             return Ok(());
         }
@@ -92,14 +93,14 @@ impl Once {
             // No host retries until the key is gone. A new signal cuts the wait for the deletion short.
             signals.end_at_once(!has_signal);
             let timeout = if has_signal { RELEASE_TIMEOUT } else { timeout };
-            release(&mut key, timeout);
+            release(&mut client, &key, timeout);
         }
         command?.exit_result()
     }
 }
 
-fn warn_if_permanent(key: &mut LockKey) {
-    let listed = look_after(&mut key.client, first_keys(&key.key, 1));
+fn warn_if_permanent(client: &mut Client, key: &LockKey) {
+    let listed = look_after(client, Listing::limited(&key.key, 1));
     if find_permanent(&listed, &key.key).is_some() {
         warn(&format!(
             "the key {} never expires, so the command never runs; name another key, or delete this one",
@@ -109,8 +110,8 @@ fn warn_if_permanent(key: &mut LockKey) {
 }
 
 /// Deletes the key, unless another client has written it since.
-fn release(key: &mut LockKey, timeout: Duration) {
-    if let Err(reason) = key.release(timeout) {
+fn release(client: &mut Client, key: &LockKey, timeout: Duration) {
+    if let Err(reason) = key.release(&mut client.call().within(timeout)) {
         warn(&format!(
             "cannot delete the key \"{}\", so no host retries until it expires: {reason}",
             key.key

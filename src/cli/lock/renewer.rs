@@ -8,13 +8,13 @@ use std::thread;
 use std::time::Duration;
 
 use crate::cli::failure::Failure;
-use crate::cli::lock::lock_key::LockKey;
 use crate::cli::process::boot_time::{BootTime, wait_readable};
 use crate::cli::process::output::warn;
 use crate::cli::process::signals::Signals;
+use crate::client::lock::{Deadlines, Holder, LockKey};
+use crate::client::observer::Silent;
+use crate::client::{Client, Error};
 
-/// Shortest pause before a renewal. It limits retries after a temporary error, such as a full disk.
-const PAUSE: Duration = Duration::from_millis(200);
 /// A signal within this time after the command's exit may be the one that ended the command. A later signal
 /// means that the user does not want to wait for the release.
 const ABORT_AFTER: Duration = Duration::from_secs(1);
@@ -32,39 +32,46 @@ pub(crate) struct Renewer {
 /// The state that both threads share.
 #[derive(Debug)]
 struct SharedState {
-    /// The deadlines that follow from the last renewal.
-    give_up_at: BootTime,
-    kill_at: BootTime,
+    deadlines: Deadlines,
     /// Set when the main thread wants the lock released: the timeout for that.
     release_within: Option<Duration>,
     /// The thread's result. `Ok(true)`: the lock was released. `Ok(false)`: another client deleted or
     /// overwrote the key. An error: no node replied in time.
-    end: Option<Result<bool, Failure>>,
+    end: Option<Result<bool, Error>>,
 }
 
 impl Renewer {
     /// Starts the thread. It interrupts [`Signals::pause`] when the lock is lost or released.
-    pub(crate) fn start(mut lock: LockKey, signals: &Signals) -> Result<Renewer, Failure> {
-        let waker = signals.waker()?;
-        lock.disable_notices();
+    pub(crate) fn start(
+        mut client: Client,
+        mut lock: LockKey,
+        signals: &Signals,
+    ) -> Result<Renewer, Failure> {
+        let mut waker = signals.waker()?;
+        // The command uses the terminal now.
+        client.report_to(Silent);
         let (pause, paused) = socket_pair()?;
 
         let key = lock.key.clone();
         let state = Arc::new(Mutex::new(SharedState {
-            give_up_at: lock.give_up_at(),
-            kill_at: lock.kill_at(),
+            deadlines: lock.deadlines(),
             release_within: None,
             end: None,
         }));
-        let thread_state = Arc::clone(&state);
-        thread::spawn(move || renew_loop(lock, &thread_state, &paused, waker));
+        let mut holder = MainThread { state: Arc::clone(&state), paused };
+        thread::spawn(move || {
+            let end = lock.keep(&mut client, &mut holder);
+            lock_state(&holder.state).end = Some(end);
+            // The main thread may have stopped listening.
+            let _ = waker.write_all(&[0]);
+        });
         Ok(Renewer { key, state, pause })
     }
 
     /// How long the lock is safe to use without another renewal. `None`: it is no longer safe.
     pub(crate) fn time_left(&self) -> Option<Duration> {
         let state = lock_state(&self.state);
-        let left = state.give_up_at.time_left();
+        let left = state.deadlines.give_up_at.time_left();
         if state.end.is_some() || left.is_zero() {
             return None;
         }
@@ -73,7 +80,7 @@ impl Renewer {
 
     /// The time at which the command must be killed.
     pub(crate) fn kill_at(&self) -> BootTime {
-        lock_state(&self.state).kill_at
+        lock_state(&self.state).deadlines.kill_at
     }
 
     /// The error for a lost lock. `is_ended`: the command and all its children were stopped in time.
@@ -81,7 +88,7 @@ impl Renewer {
         let state = lock_state(&self.state);
         let reason = match &state.end {
             Some(Ok(false)) => OVERWRITTEN,
-            Some(Err(failure)) => &failure.reason,
+            Some(Err(error)) => &error.reason,
             Some(Ok(true)) | None => "no node renewed it in time",
         };
         let effect = if is_ended {
@@ -112,7 +119,7 @@ impl Renewer {
                 None => {}
             }
             // After `kill_at` the lock is about to expire anyway.
-            let left = state.kill_at.min(deadline).time_left();
+            let left = state.deadlines.kill_at.min(deadline).time_left();
             drop(state);
 
             let is_aborted = signals.is_pending() && (begun + ABORT_AFTER).has_passed();
@@ -136,30 +143,19 @@ fn lock_state(state: &Mutex<SharedState>) -> MutexGuard<'_, SharedState> {
     state.lock().expect("no thread panics while it holds this mutex")
 }
 
-/// Renews the lock until it is lost or must be released.
-fn renew_loop(mut lock: LockKey, state: &Mutex<SharedState>, paused: &UnixStream, mut waker: UnixStream) {
-    let end = loop {
-        let pause = lock.until_renewal().max(PAUSE);
-        // The shared state tells why the wait ended.
-        wait_readable(paused, pause);
-        let release_within = lock_state(state).release_within;
-        if let Some(timeout) = release_within {
-            break lock.release(timeout);
-        }
+/// The main thread, as the renewal thread sees it.
+struct MainThread {
+    state: Arc<Mutex<SharedState>>,
+    paused: UnixStream,
+}
 
-        let timeout = lock.give_up_at().time_left();
-        match lock.renew(timeout) {
-            Ok(true) => {
-                let mut state = lock_state(state);
-                state.give_up_at = lock.give_up_at();
-                state.kill_at = lock.kill_at();
-            }
-            Err(_) if lock.give_up_at().time_left() > PAUSE => {}
-            end => break end,
-        }
-    };
+impl Holder for MainThread {
+    fn pause(&mut self, time: Duration) -> Option<Duration> {
+        wait_readable(&self.paused, time);
+        lock_state(&self.state).release_within
+    }
 
-    lock_state(state).end = Some(end);
-    // The main thread may have stopped listening.
-    let _ = waker.write_all(&[0]);
+    fn on_renewed(&mut self, deadlines: Deadlines) {
+        lock_state(&self.state).deadlines = deadlines;
+    }
 }

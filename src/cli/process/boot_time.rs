@@ -1,7 +1,6 @@
 //! A clock that keeps running while the host is suspended. Locks expire during a suspend, but `Instant` and
 //! socket timeouts stand still.
 
-use std::ops::Add;
 use std::os::fd::AsFd;
 use std::thread;
 use std::time::Duration;
@@ -11,40 +10,30 @@ use rustix::io::Errno;
 use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
 use rustix::time::{timerfd_create, timerfd_settime};
 
+pub(crate) use crate::client::host::BootTime;
 use crate::util::uptime::uptime;
 
 /// Polling interval when no timer can be created.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A point in time, counted from the boot of the host.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub(crate) struct BootTime(Duration);
-
+// Only the commands read the real clock. The client asks its host.
 impl BootTime {
-    pub(crate) fn now() -> BootTime {
+    pub(in crate::cli) fn now() -> BootTime {
         BootTime(uptime())
     }
 
     /// The time until this point, or zero if it has passed.
-    pub(crate) fn time_left(self) -> Duration {
-        self.0.saturating_sub(BootTime::now().0)
+    pub(in crate::cli) fn time_left(self) -> Duration {
+        self.since(BootTime::now())
     }
 
-    pub(crate) fn has_passed(self) -> bool {
+    pub(in crate::cli) fn has_passed(self) -> bool {
         self.time_left().is_zero()
     }
 
     /// The time since this point.
-    pub(crate) fn elapsed(self) -> Duration {
-        BootTime::now().0.saturating_sub(self.0)
-    }
-}
-
-impl Add<Duration> for BootTime {
-    type Output = BootTime;
-
-    fn add(self, time: Duration) -> BootTime {
-        BootTime(self.0 + time)
+    pub(in crate::cli) fn elapsed(self) -> Duration {
+        BootTime::now().since(self)
     }
 }
 

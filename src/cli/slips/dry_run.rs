@@ -1,20 +1,9 @@
 //! Tells a dry run what the nodes would refuse, without a write that would raise the revision.
 
-use serde::Deserialize;
-
-use crate::cli::client::Client;
-use crate::cli::client::batch::large_put;
-use crate::cli::client::connection::Connection;
-use crate::cli::client::reply::TOO_LARGE;
-use crate::cli::client::request::Request;
 use crate::cli::process::output::warn;
 use crate::cli::process::table::quoted;
+use crate::client::Client;
 use crate::config::Rights;
-
-#[derive(Deserialize)]
-struct CallerJson {
-    write: Vec<String>,
-}
 
 /// Collects the writes of a dry run.
 pub(crate) struct WriteCheck {
@@ -26,9 +15,8 @@ pub(crate) struct WriteCheck {
 
 impl WriteCheck {
     pub(crate) fn new(client: &mut Client) -> WriteCheck {
-        let caller = client.execute(&Request::get("/v1/whoami")).and_then(|reply| reply.parse());
-        let rights = match caller {
-            Ok(CallerJson { write }) => Rights { read: Vec::new(), write },
+        let rights = match client.call().writable_prefixes() {
+            Ok(write) => Rights { read: Vec::new(), write },
             // An older node does not tell.
             Err(_) => Rights::all(),
         };
@@ -46,23 +34,13 @@ impl WriteCheck {
     }
 
     /// Warns if a real run would fail.
-    pub(crate) fn finish(self, client: &Client) {
+    pub(crate) fn finish(self, client: &mut Client) {
         if let Some(key) = &self.first_forbidden {
             let key = quoted(key);
             warn(&format!("a real run would fail: this client may not write {key}; use another access file"));
-        } else if self.is_too_large(client) {
+        } else if client.call().is_too_large(&self.largest_key, self.largest_bytes) {
             warn(&format!("a real run would fail: {}", too_large(&self.largest_key)));
         }
-    }
-
-    fn is_too_large(&self, client: &Client) -> bool {
-        if self.largest_bytes == 0 {
-            return false;
-        }
-        let endpoint = client.endpoint();
-        let request = large_put(&self.largest_key, vec![0; self.largest_bytes], None);
-        let Ok(connection) = Connection::open(endpoint, client.timeout) else { return false };
-        connection.offer(endpoint, request, client.timeout).is_ok_and(|head| head.status == TOO_LARGE)
     }
 }
 

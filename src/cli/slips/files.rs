@@ -3,7 +3,7 @@
 use std::env;
 use std::path::{Path, PathBuf};
 
-use crate::cli::client::Client;
+use crate::client::Client;
 use crate::config::Config;
 use crate::secrets::{AccessFile, Keyring, Secret, Token};
 use crate::storage::names::is_node_file;

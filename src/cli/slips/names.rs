@@ -2,6 +2,7 @@
 
 use crate::cli::process::output::warn;
 use crate::cli::process::table::quoted;
+use crate::config::pattern_hint;
 
 /// Most wrong, missing or swapped characters in a typo.
 const TYPO_DISTANCE_MAX: usize = 2;
@@ -63,5 +64,12 @@ pub(crate) fn warn_of_empty_prefix(prefix: &str) {
         warn("the prefix is empty, which is the same as no --prefix; is a variable empty?");
     } else if prefix == "/" {
         warn("the prefix is only a slash; is a variable empty?");
+    }
+}
+
+/// For `--prefix 'app/*'`.
+pub(crate) fn warn_of_pattern(prefix: &str) {
+    if let Some(hint) = pattern_hint(prefix) {
+        warn(&hint);
     }
 }

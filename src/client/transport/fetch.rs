@@ -22,7 +22,7 @@ pub(crate) enum Opened {
 
 impl Call<'_> {
     /// Sends a request and reads the whole reply. An error that a retry cannot fix is returned as a reply.
-    pub(crate) fn fetch(&mut self, request: Request) -> Result<Reply, Error> {
+    pub(in crate::client) fn fetch(&mut self, request: Request) -> Result<Reply, Error> {
         self.send(&mut request.prepare(self.host()))
     }
 
@@ -32,7 +32,7 @@ impl Call<'_> {
     }
 
     /// Like [`Call::fetch`], for a write that a later call may send again.
-    pub(crate) fn send(&mut self, prepared: &mut Prepared) -> Result<Reply, Error> {
+    pub(in crate::client) fn send(&mut self, prepared: &mut Prepared) -> Result<Reply, Error> {
         let (reply, connection) = self.ask(prepared, false)?;
         if let Some(connection) = connection {
             self.client.nodes.keep_connection(connection, self.now());
@@ -41,7 +41,7 @@ impl Call<'_> {
     }
 
     /// Repeats a long-poll request until the status differs from `unchanged`, or the deadline passes.
-    pub(crate) fn poll(
+    pub(in crate::client) fn poll(
         &mut self,
         request: &Request,
         unchanged: u16,
@@ -61,7 +61,7 @@ impl Call<'_> {
     }
 
     /// Sends a request whose body the caller reads as a stream. `silence` is the longest pause allowed in it.
-    pub(crate) fn open(
+    pub(in crate::client) fn open(
         &mut self,
         request: Request,
         silence: Duration,
@@ -73,7 +73,11 @@ impl Call<'_> {
     }
 
     /// Like [`Call::open`], but an error that a retry cannot fix is returned as a reply.
-    pub(crate) fn try_open(&mut self, request: Request, silence: Duration) -> Result<Opened, Error> {
+    pub(in crate::client) fn try_open(
+        &mut self,
+        request: Request,
+        silence: Duration,
+    ) -> Result<Opened, Error> {
         let (reply, connection) = self.ask(&mut request.prepare(self.host()), true)?;
         if reply.head.status == 200
             && let Some(mut connection) = connection
@@ -85,7 +89,7 @@ impl Call<'_> {
     }
 
     /// Moves to the next node after a stream broke.
-    pub(crate) fn fail_over(&mut self) {
+    pub(in crate::client) fn fail_over(&mut self) {
         self.client.nodes.move_on();
         self.host().sleep(PAUSE);
     }

@@ -62,6 +62,7 @@ impl Reply {
             UNAUTHORIZED => Refusal::Unauthorized,
             403 => Refusal::Forbidden,
             CONDITION_FAILED => Refusal::ConditionFailed,
+            413 if self.has_code("value-too-large") => Refusal::ValueTooLarge,
             413 => Refusal::TooLarge,
             FULL => Refusal::Full,
             _ if self.has_code("version-gone") => Refusal::VersionGone,

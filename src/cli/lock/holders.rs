@@ -1,0 +1,90 @@
+//! Tells the user who holds the lock that `keva lock` waits for.
+
+use std::io::{IsTerminal as _, stderr};
+use std::time::Duration;
+
+use crate::cli::process::output::warn;
+use crate::client::Client;
+use crate::client::listing::Listing;
+use crate::client::lock::{LockKey, Position};
+
+/// Most characters of a holder's name in a message.
+const HOLDER_CHARS_MAX: usize = 200;
+/// Most holders of slots in a message.
+const HOLDERS_SHOWN_MAX: usize = 3;
+/// Timeout for the names in a notice. A grant or a signal may be waiting meanwhile.
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) struct Holders {
+    /// The lock's own client is busy with the wait.
+    client: Client,
+    /// The key of the lock, or the prefix of its slots.
+    name: String,
+    has_slots: bool,
+    /// What was announced last.
+    announced: Option<Position>,
+}
+
+impl Holders {
+    pub(super) fn new(client: Client, lock: &LockKey) -> Holders {
+        let has_slots = lock.slots.is_some();
+        let mut name = lock.key.clone();
+        if has_slots {
+            name.truncate(lock.key.len() - lock.value.len());
+        }
+        Holders { client, name, has_slots, announced: None }
+    }
+
+    /// At a terminal, says why the command waits, and again whenever its place has changed.
+    pub(super) fn announce(&mut self, position: Position) {
+        if self.announced == Some(position) || !stderr().is_terminal() {
+            return;
+        }
+        self.announced = Some(position);
+
+        let holders = self.describe(NOTICE_TIMEOUT);
+        let wanted = if self.has_slots { "a slot" } else { "it" };
+        match position {
+            Position::InLine(place) => warn(&format!("{holders}; waiting for {wanted} at place {place}")),
+            Position::Racing => warn(&format!("{holders}; waiting for {wanted}")),
+        }
+    }
+
+    /// A sentence such as `"host1" has the lock "printer"`.
+    pub(super) fn describe(&mut self, timeout: Duration) -> String {
+        if !self.has_slots {
+            let holder =
+                self.lock_holder(timeout).map_or(String::from("another client"), |name| quoted(&name));
+            return format!("{holder} has the lock \"{}\"", self.name);
+        }
+
+        let names = self.slot_holders(timeout).unwrap_or_default();
+        let shown: Vec<String> = names.iter().take(HOLDERS_SHOWN_MAX).map(|name| quoted(name)).collect();
+        let shown = shown.join(", ");
+        let taken = format!("all slots of \"{}\" are taken", self.name);
+        match names.len() {
+            0 => taken,
+            1..=HOLDERS_SHOWN_MAX => format!("{taken}, by {shown}"),
+            count => format!("{taken}, by {shown} and {} more", count - HOLDERS_SHOWN_MAX),
+        }
+    }
+
+    /// The value of the key.
+    fn lock_holder(&mut self, timeout: Duration) -> Option<String> {
+        let item = self.client.call().within(timeout).get(&self.name).ok()??;
+        Some(String::from_utf8_lossy(&item.value).into_owned())
+    }
+
+    /// The keys of the slots, without their prefix.
+    fn slot_holders(&mut self, timeout: Duration) -> Option<Vec<String>> {
+        let prefix = self.name.as_str();
+        let slots = self.client.call().within(timeout).first_page(Listing::of(prefix)).ok()?;
+        let names = slots.iter().filter_map(|slot| slot.key.strip_prefix(prefix));
+        Some(names.map(String::from).collect())
+    }
+}
+
+fn quoted(name: &str) -> String {
+    let shortened: String = name.chars().take(HOLDER_CHARS_MAX).collect();
+    format!("{shortened:?}")
+}

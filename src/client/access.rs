@@ -1,0 +1,113 @@
+//! The tokens that the cluster stores, and what the nodes allow this client.
+
+use serde::{Deserialize, Serialize};
+
+use crate::client::call::Call;
+use crate::client::error::Error;
+use crate::client::keys::Put;
+use crate::client::older::success_at_level_3;
+use crate::client::transport::connection::Connection;
+use crate::client::transport::reply::Reply;
+use crate::client::transport::request::Request;
+use crate::secrets::Token;
+
+const ACCESS_PATH: &str = "/v1/access";
+
+/// All tokens of the cluster.
+#[derive(Deserialize)]
+pub(crate) struct TokenList {
+    pub(crate) tokens: Vec<KnownToken>,
+    /// The same, as the node has sent them.
+    #[serde(skip)]
+    pub(crate) json: Vec<u8>,
+}
+
+/// A token that the cluster knows.
+#[derive(Deserialize)]
+pub(crate) struct KnownToken {
+    pub(crate) name: String,
+    pub(crate) read: Vec<String>,
+    pub(crate) write: Vec<String>,
+    sha256: String,
+    pub(crate) source: String,
+}
+
+impl KnownToken {
+    pub(crate) fn is(&self, token: &Token) -> bool {
+        self.sha256 == token.hash().to_string()
+    }
+}
+
+/// The hash and the rights of a token to store.
+#[derive(Serialize)]
+pub(crate) struct NewToken<'a> {
+    pub(crate) read: &'a [String],
+    pub(crate) sha256: String,
+    pub(crate) write: &'a [String],
+    /// Another token with its name stops working. Without this, the write is refused if there is one.
+    #[serde(skip)]
+    pub(crate) replaces: bool,
+}
+
+#[derive(Deserialize)]
+struct CallerJson {
+    write: Vec<String>,
+}
+
+impl Call<'_> {
+    pub(crate) fn tokens(&mut self) -> Result<TokenList, Error> {
+        let reply = self.fetch(Request::get(ACCESS_PATH))?;
+        if reply.head.status != 200 {
+            return Err(reply.into_error());
+        }
+        let list = reply.parse()?;
+        Ok(TokenList { json: reply.body, ..list })
+    }
+
+    /// The name must be valid, so that it needs no encoding.
+    pub(crate) fn put_token(&mut self, name: &str, token: &NewToken<'_>) -> Result<(), Error> {
+        let body = serde_json::to_vec(token).expect("strings are JSON");
+        let request = Request::write("PUT", &format!("{ACCESS_PATH}/{name}"), body);
+        self.execute(request.flag_if("replace", token.replaces))?;
+        Ok(())
+    }
+
+    /// The name must be valid.
+    pub(crate) fn remove_token(&mut self, name: &str) -> Result<(), Error> {
+        self.execute(Request::delete(&format!("{ACCESS_PATH}/{name}")))?;
+        Ok(())
+    }
+
+    /// The prefixes that this client may write.
+    pub(crate) fn writable_prefixes(&mut self) -> Result<Vec<String>, Error> {
+        let CallerJson { write } = self.execute(Request::get("/v1/whoami"))?.parse()?;
+        Ok(write)
+    }
+
+    /// Whether the current node says that a value of this size is too large. Unlike [`Call::check_write`],
+    /// this never sends the value, and so does not raise the revision.
+    pub(crate) fn is_too_large(&mut self, key: &str, value_bytes: usize) -> bool {
+        if value_bytes == 0 {
+            return false;
+        }
+        let endpoint = self.client.endpoint();
+        let timeout = self.policy.timeout;
+        let request = Put::new(key, vec![0; value_bytes]).into_request();
+        let Ok(connection) = Connection::open(self.host(), endpoint, timeout) else { return false };
+        connection.offer(endpoint, request, timeout).is_ok_and(|head| head.status == 413)
+    }
+
+    /// Like [`Call::execute_at_level_3`], for a request that only the root token may send. `subject` names
+    /// it in the error.
+    pub(super) fn execute_as_root(&mut self, request: Request, subject: &str) -> Result<Reply, Error> {
+        let reply = self.fetch(request)?;
+        if reply.has_code("token-needed") || reply.has_code("https-needed") {
+            let advice = "create its file with keva access add root, then use --access-file FILE";
+            return Err(Error {
+                reason: format!("{subject} needs the root token: {advice}"),
+                ..reply.into_error()
+            });
+        }
+        success_at_level_3(reply)
+    }
+}

@@ -1,0 +1,184 @@
+//! The calls about the cluster as a whole: its state, its members, its format level and its snapshot.
+
+use std::io::Read;
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use crate::client::call::Call;
+use crate::client::error::Error;
+use crate::client::older::{older_release, recognize_problem, without_writers};
+use crate::client::transport::request::Request;
+
+/// A working node never pauses this long while it sends a snapshot.
+const SNAPSHOT_SILENCE: Duration = Duration::from_secs(30);
+
+/// The cluster as one node sees it. Releases differ in their fields, so only the summary is required.
+#[derive(Deserialize, Debug)]
+pub(crate) struct ClusterView {
+    /// Whether the cluster works, and how many more failures it survives.
+    pub(crate) summary: String,
+    #[serde(default)]
+    pub(crate) works: bool,
+    /// Problems that need the operator's attention.
+    #[serde(default)]
+    pub(crate) problems: Vec<String>,
+    /// See [`ClusterView::coded_problems`].
+    pub(crate) problem_details: Option<Vec<Problem>>,
+    /// Information that needs no action.
+    #[serde(default)]
+    pub(crate) notes: Vec<String>,
+    /// The node whose view this is.
+    #[serde(default)]
+    pub(crate) node: String,
+    /// The ID. `None` while the node has no cluster.
+    pub(crate) cluster: Option<String>,
+    pub(crate) leader: Option<String>,
+    #[serde(default)]
+    pub(crate) term: u64,
+    #[serde(default)]
+    pub(crate) keys: u64,
+    #[serde(default)]
+    pub(crate) history: HistorySupport,
+    #[serde(default)]
+    pub(crate) quorum: usize,
+    #[serde(default)]
+    pub(crate) failures_tolerated: usize,
+    #[serde(default)]
+    pub(crate) members: Vec<Member>,
+    /// All fields, as the node has sent them.
+    #[serde(skip)]
+    pub(crate) json: Vec<u8>,
+}
+
+/// One member. Unknown values are `None`.
+#[derive(Deserialize, Debug, Default)]
+#[serde(default)]
+pub(crate) struct Member {
+    pub(crate) identity: String,
+    pub(crate) role: Option<String>,
+    pub(crate) votes: bool,
+    pub(crate) state: String,
+    pub(crate) address: String,
+    pub(crate) keva_port: u16,
+    pub(crate) user_port: u16,
+    pub(crate) connected: bool,
+    pub(crate) lag: Option<u64>,
+    pub(crate) last_contact_ms: Option<u64>,
+    pub(crate) version: Option<String>,
+}
+
+/// One problem. The code stays a string, because later versions add codes.
+#[derive(Deserialize, Clone, Debug)]
+pub(crate) struct Problem {
+    pub(crate) code: String,
+    pub(crate) node: Option<String>,
+    pub(crate) text: String,
+}
+
+/// Whether the cluster records writers and earlier values.
+#[derive(Deserialize, Debug, Default)]
+#[serde(from = "Option<HistoryStatus>")]
+pub(crate) enum HistorySupport {
+    #[default]
+    OlderRelease,
+    BelowLevel3,
+    Supported(HistoryStatus),
+}
+
+impl From<Option<HistoryStatus>> for HistorySupport {
+    fn from(status: Option<HistoryStatus>) -> HistorySupport {
+        match status {
+            Some(status) => HistorySupport::Supported(status),
+            None => HistorySupport::BelowLevel3,
+        }
+    }
+}
+
+/// What the history holds.
+#[derive(Deserialize, Debug)]
+pub(crate) struct HistoryStatus {
+    pub(crate) versions: u64,
+    pub(crate) bytes: u64,
+    pub(crate) keep: u64,
+    /// Less than `keep` while memory or disk space is short.
+    pub(crate) budget: u64,
+    pub(crate) oldest_revision: Option<u64>,
+    pub(crate) oldest_written: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct UpgradedJson {
+    level: u16,
+}
+
+impl ClusterView {
+    /// The problems with their codes, even from a release that sends none.
+    pub(crate) fn coded_problems(&self) -> Vec<Problem> {
+        if let Some(details) = &self.problem_details {
+            return details.clone();
+        }
+
+        let mut problems = Vec::new();
+        for text in &self.problems {
+            let (code, node) = recognize_problem(text);
+            problems.push(Problem {
+                code: code.to_owned(),
+                node: node.map(String::from),
+                text: text.clone(),
+            });
+        }
+        problems
+    }
+}
+
+impl Call<'_> {
+    /// Any node that runs can answer, even without a majority.
+    pub(crate) fn cluster(&mut self) -> Result<ClusterView, Error> {
+        let reply = self.execute(Request::get("/v1/cluster"))?;
+        let view = reply.parse()?;
+        Ok(ClusterView { json: reply.body, ..view })
+    }
+
+    /// Succeeds if a node confirms that reads and writes work.
+    pub(crate) fn check_ready(&mut self) -> Result<(), Error> {
+        self.execute(Request::get("/readyz").flag("verbose"))?;
+        Ok(())
+    }
+
+    /// Fails if the cluster records no writers. A listing of `prefix` would only lack the fields.
+    pub(crate) fn check_writers_are_known(&mut self, prefix: &str) -> Result<(), Error> {
+        // After this read, the node has applied an upgrade that came before the call.
+        self.probe(prefix)?;
+
+        match self.cluster() {
+            Ok(view) => match view.history {
+                HistorySupport::OlderRelease => Err(older_release()),
+                HistorySupport::BelowLevel3 => Err(without_writers()),
+                HistorySupport::Supported(_) => Ok(()),
+            },
+            Err(error) if error.is_unanswered() => Err(error),
+            // A client without a token may be allowed to list keys, and nothing else.
+            Err(_) => Ok(()),
+        }
+    }
+
+    pub(crate) fn remove_member(&mut self, identity: &str) -> Result<(), Error> {
+        self.execute(Request::delete(&format!("/v1/cluster/members/{identity}")))?;
+        Ok(())
+    }
+
+    /// Raises the format level as far as all members support it, and returns it.
+    pub(crate) fn upgrade(&mut self) -> Result<u16, Error> {
+        // It needs no idempotency key, because a repetition changes nothing.
+        let request = Request::new("POST", "/v1/cluster/upgrade", Vec::new());
+        let UpgradedJson { level } = self.execute_as_root(request, "the upgrade")?.parse()?;
+        Ok(level)
+    }
+
+    /// All keys in the format of a backup. The reader must verify that it is complete.
+    pub(crate) fn snapshot(&mut self, is_stale: bool) -> Result<impl Read + use<>, Error> {
+        let (_, body) = self.open(Request::get("/v1/snapshot").consistency(is_stale), SNAPSHOT_SILENCE)?;
+        Ok(body)
+    }
+}

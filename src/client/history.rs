@@ -1,0 +1,209 @@
+//! Reads changes from the cluster's history, page by page.
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer};
+
+use crate::client::call::Call;
+use crate::client::error::Error;
+use crate::client::transport::request::{KEYS_PATH, Request, key_path};
+use crate::client::value_json::decode_value;
+use crate::limits::PAGE_KEYS_DEFAULT;
+
+/// The keys whose changes are meant.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Scope<'a> {
+    Key(&'a str),
+    Prefix(&'a str),
+    /// All keys that the client may write.
+    All,
+}
+
+/// One change of one key.
+#[derive(Deserialize, Debug)]
+pub(crate) struct Change {
+    pub(crate) key: String,
+    pub(crate) revision: u64,
+    pub(crate) event: Event,
+    pub(crate) writer: Option<String>,
+    pub(crate) written: Option<String>,
+    pub(crate) size: Option<u64>,
+    /// The value that this change wrote can still be read.
+    #[serde(default)]
+    pub(crate) kept: bool,
+    /// The key has not changed since.
+    pub(crate) latest: bool,
+    #[serde(default)]
+    pub(crate) previous: Previous,
+}
+
+#[derive(Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Event {
+    Put,
+    Delete,
+}
+
+/// What a key was before a change.
+#[derive(Default, Debug)]
+pub(crate) enum Previous {
+    /// The history has no record of the change itself.
+    #[default]
+    Unknown,
+    /// The change created the key.
+    Absent,
+    NotKept {
+        revision: u64,
+    },
+    Kept(OldValue),
+}
+
+/// A value that a change has replaced.
+#[derive(Debug)]
+pub(crate) struct OldValue {
+    /// The revision that wrote it.
+    pub(crate) revision: u64,
+    pub(crate) size: u64,
+    pub(crate) content_type: Option<String>,
+    /// `None` if the query did not ask for values.
+    pub(crate) bytes: Option<Vec<u8>>,
+}
+
+#[derive(Deserialize)]
+struct PreviousJson {
+    revision: u64,
+    kept: bool,
+    #[serde(default)]
+    size: u64,
+    content_type: Option<String>,
+    value: Option<String>,
+    value_base64: Option<String>,
+}
+
+impl<'de> Deserialize<'de> for Previous {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Previous, D::Error> {
+        let Some(json) = Option::<PreviousJson>::deserialize(deserializer)? else {
+            return Ok(Previous::Absent);
+        };
+        let PreviousJson { revision, kept, size, content_type, value, value_base64 } = json;
+        if !kept {
+            return Ok(Previous::NotKept { revision });
+        }
+
+        let bytes = decode_value(value, value_base64).map_err(serde::de::Error::custom)?;
+        Ok(Previous::Kept(OldValue { revision, size, content_type, bytes }))
+    }
+}
+
+/// Which changes to read.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Query<'a> {
+    pub(crate) scope: Scope<'a>,
+    /// Only the changes of this write.
+    pub(crate) revision: Option<u64>,
+    /// Only the newest ones.
+    pub(crate) limit: Option<usize>,
+    pub(crate) with_values: bool,
+}
+
+#[derive(Deserialize)]
+struct PageJson<C> {
+    changes: Vec<C>,
+    next: Option<String>,
+    #[serde(default)]
+    dropped: u64,
+}
+
+/// The answer to a query.
+pub(crate) struct Changes {
+    /// Newest first.
+    pub(crate) changes: Vec<Change>,
+    /// For one write: how many of its changes the history no longer has, within the scope or not.
+    pub(crate) dropped: u64,
+}
+
+#[derive(Deserialize)]
+struct KeepJson {
+    keep: u64,
+}
+
+impl Query<'_> {
+    fn request(&self) -> Request {
+        let request = match self.scope {
+            Scope::Key(key) => Request::get(&key_path(key)),
+            Scope::Prefix(prefix) => Request::get(KEYS_PATH).parameter("prefix", prefix),
+            Scope::All => Request::get(KEYS_PATH),
+        };
+        request
+            .flag("history")
+            .maybe_parameter("rev", self.revision)
+            .flag_if("values", self.with_values)
+            .header("Accept", "application/json")
+    }
+}
+
+impl Call<'_> {
+    /// Whether the history has a change in this scope.
+    pub(crate) fn has_changes(&mut self, scope: Scope<'_>) -> Result<bool, Error> {
+        let query = Query { scope, revision: None, limit: Some(1), with_values: false };
+        Ok(!self.history(&query)?.changes.is_empty())
+    }
+
+    /// Reads all pages. The cluster's budget for its history bounds their size.
+    pub(crate) fn history(&mut self, query: &Query<'_>) -> Result<Changes, Error> {
+        let mut changes = Vec::new();
+        let dropped = self.each_history_page::<_, Error>(query, |_, page| {
+            changes.extend(page);
+            Ok(())
+        })?;
+        Ok(Changes { changes, dropped })
+    }
+
+    /// Calls `take` with the changes of each page, newest first. Returns [`Changes::dropped`].
+    pub(crate) fn each_history_page<C: DeserializeOwned, E: From<Error>>(
+        &mut self,
+        query: &Query<'_>,
+        mut take: impl FnMut(&mut Self, Vec<C>) -> Result<(), E>,
+    ) -> Result<u64, E> {
+        let mut left = query.limit.unwrap_or(usize::MAX);
+        let mut after = None;
+        let mut dropped = 0;
+        loop {
+            let is_later_page = after.is_some();
+            let limit = left.min(PAGE_KEYS_DEFAULT);
+            let request = query.request().parameter("limit", limit).maybe_parameter("after", after);
+            let page: PageJson<C> = self.execute_at_level_3(request)?.parse()?;
+
+            if query.revision.is_some() && is_later_page && page.changes.is_empty() && page.next.is_none() {
+                dropped = dropped.max(self.count_dropped(query)?);
+            }
+
+            left = left.saturating_sub(page.changes.len());
+            after = page.next;
+            dropped = dropped.max(page.dropped);
+            take(self, page.changes)?;
+            if after.is_none() || left == 0 {
+                return Ok(dropped);
+            }
+        }
+    }
+
+    /// How many changes of the write are gone, at least. Other writes may push the rest of it out between two
+    /// pages, and the empty page that follows does not say so.
+    fn count_dropped(&mut self, query: &Query<'_>) -> Result<u64, Error> {
+        let first_page = Query { with_values: false, ..*query }.request().parameter("limit", 1);
+        let page: PageJson<Change> = self.execute_at_level_3(first_page)?.parse()?;
+        if page.changes.is_empty() && page.next.is_none() {
+            // Even the count is gone, but the cursor has promised another change.
+            return Ok(1);
+        }
+        Ok(page.dropped)
+    }
+
+    /// Sets how much history the cluster keeps, and returns that in bytes. `size` has a unit, as in `8MiB`: the
+    /// node quotes it if it refuses it.
+    pub(crate) fn set_history_size(&mut self, size: &str) -> Result<u64, Error> {
+        let request = Request::write("POST", "/v1/cluster/history", Vec::new()).parameter("keep", size);
+        let KeepJson { keep } = self.execute_as_root(request, "--keep")?.parse()?;
+        Ok(keep)
+    }
+}

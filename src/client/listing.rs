@@ -1,0 +1,223 @@
+//! Lists keys page by page. Each page has its own revision.
+
+use std::collections::BTreeSet;
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use crate::client::call::Call;
+use crate::client::error::{Error, ErrorKind};
+use crate::client::transport::request::{KEYS_PATH, Request};
+use crate::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX};
+
+/// Which keys to list.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Listing<'a> {
+    pub(crate) prefix: &'a str,
+    /// The first key.
+    pub(crate) start: Option<String>,
+    /// Only later keys.
+    pub(crate) after: Option<String>,
+    /// Only earlier keys.
+    pub(crate) end: Option<String>,
+    /// Most keys in a page. `None`: the node's default.
+    pub(crate) limit: Option<usize>,
+    pub(crate) with_values: bool,
+    /// The node need not ask the others.
+    pub(crate) is_stale: bool,
+}
+
+/// A key of a listing, without its value.
+#[derive(Deserialize, Debug)]
+pub(crate) struct ListedKey {
+    pub(crate) key: String,
+    pub(crate) revision: u64,
+    pub(crate) size: u64,
+    /// Remaining time to live, in seconds.
+    pub(crate) ttl: Option<u64>,
+    pub(crate) writer: Option<String>,
+    pub(crate) written: Option<String>,
+    #[serde(default)]
+    pub(crate) renewed: bool,
+}
+
+/// A key with the signs of its use.
+#[derive(Deserialize, Debug)]
+pub(crate) struct Preview {
+    #[serde(flatten)]
+    pub(crate) listed: ListedKey,
+    /// At least the beginning of the value, if it is text.
+    #[serde(rename = "preview", alias = "value")]
+    pub(crate) text: Option<String>,
+    /// Clients wait in line for the key, or for a slot in its folder.
+    #[serde(skip)]
+    pub(crate) is_awaited: bool,
+}
+
+/// A look at a prefix.
+pub(crate) struct Probe {
+    pub(crate) has_keys: bool,
+    /// The revision of the cluster.
+    pub(crate) revision: u64,
+}
+
+#[derive(Deserialize)]
+pub(super) struct PageJson<K> {
+    pub(super) revision: u64,
+    pub(super) keys: Vec<K>,
+    /// The last key of this page, if more pages follow.
+    next: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct LinesJson {
+    lines: Vec<LineJson>,
+    next: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct LineJson {
+    /// A key, or the prefix of slots.
+    line: String,
+}
+
+impl<'a> Listing<'a> {
+    pub(crate) fn of(prefix: &'a str) -> Listing<'a> {
+        Listing { prefix, ..Listing::default() }
+    }
+
+    pub(crate) fn limited(prefix: &'a str, limit: usize) -> Listing<'a> {
+        Listing { limit: Some(limit), ..Listing::of(prefix) }
+    }
+
+    /// From the first of these keys to the last. `None` without keys.
+    pub(crate) fn spanning(prefix: &'a str, keys: &BTreeSet<&str>) -> Option<Listing<'a>> {
+        let first = *keys.first()?;
+        let last = *keys.last()?;
+        let mut listing =
+            Listing { start: Some(first.to_owned()), ..Listing::limited(prefix, PAGE_KEYS_MAX) };
+        // The end may be no longer than a key.
+        if last.len() < KEY_BYTES_MAX {
+            listing.end = Some(format!("{last} "));
+        }
+        Some(listing)
+    }
+
+    /// Without `after`, which changes from page to page.
+    pub(super) fn request(&self) -> Request {
+        Request::get(KEYS_PATH)
+            .parameter("prefix", self.prefix)
+            .maybe_parameter("limit", self.limit)
+            .maybe_parameter("start", self.start.as_ref())
+            .maybe_parameter("end", self.end.as_ref())
+            .flag_if("values", self.with_values)
+            .consistency(self.is_stale)
+    }
+}
+
+impl Call<'_> {
+    pub(crate) fn first_page(&mut self, listing: Listing<'_>) -> Result<Vec<ListedKey>, Error> {
+        Ok(self.page(listing.request(), listing.after)?.keys)
+    }
+
+    /// Calls `take` with each key. Only a page of them is in memory at a time.
+    pub(crate) fn each_key<E: From<Error>>(
+        &mut self,
+        listing: Listing<'_>,
+        mut take: impl FnMut(ListedKey) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.each_page(&listing.request(), listing.after, |page| {
+            page.keys.into_iter().try_for_each(&mut take)
+        })
+    }
+
+    /// Like [`Call::each_key`], with the signs of each key's use.
+    pub(crate) fn each_preview(
+        &mut self,
+        listing: Listing<'_>,
+        mut take: impl FnMut(Preview),
+    ) -> Result<(), Error> {
+        let (lines, request) = match self.line_names(listing.prefix) {
+            Ok(lines) => (lines, listing.request().flag("preview")),
+            // A cluster without lines may have nodes that know no previews.
+            Err(error) if error.kind == ErrorKind::NeedsUpgrade => {
+                (BTreeSet::new(), listing.request().flag("values"))
+            }
+            Err(error) => return Err(error),
+        };
+
+        self.each_page(&request, listing.after, |page: PageJson<Preview>| {
+            for mut preview in page.keys {
+                let key = &preview.listed.key;
+                let folder = key.trim_end_matches(|character| character != '/');
+                preview.is_awaited = lines.contains(key) || lines.contains(folder);
+                take(preview);
+            }
+            Ok(())
+        })
+    }
+
+    pub(crate) fn probe(&mut self, prefix: &str) -> Result<Probe, Error> {
+        let reply = self.execute(Listing::limited(prefix, 1).request())?;
+        Ok(Probe {
+            has_keys: !reply.body.is_empty(),
+            revision: reply.head.number("keva-revision").unwrap_or(0),
+        })
+    }
+
+    /// Whether the client has the right to list this prefix.
+    pub(crate) fn may_list(&mut self, prefix: &str) -> Result<bool, Error> {
+        match self.probe(prefix) {
+            Ok(_) => Ok(true),
+            Err(error) if error.is_unanswered() => Err(error),
+            Err(error) => Ok(!error.is_denied()),
+        }
+    }
+
+    /// The number of keys with a prefix, as the node has written it: a line of text, or JSON.
+    pub(crate) fn count(&mut self, prefix: &str, is_json: bool) -> Result<Vec<u8>, Error> {
+        let mut request = Listing::of(prefix).request().flag("count");
+        if is_json {
+            request = request.header("Accept", "application/json");
+        }
+        Ok(self.execute(request)?.body)
+    }
+
+    pub(super) fn each_page<K: DeserializeOwned, E: From<Error>>(
+        &mut self,
+        request: &Request,
+        mut after: Option<String>,
+        mut take: impl FnMut(PageJson<K>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        loop {
+            let mut page = self.page(request.clone(), after)?;
+            after = page.next.take();
+            take(page)?;
+            if after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    fn page<K: DeserializeOwned>(
+        &mut self,
+        request: Request,
+        after: Option<String>,
+    ) -> Result<PageJson<K>, Error> {
+        self.execute(request.maybe_parameter("after", after).header("Accept", "application/json"))?.parse()
+    }
+
+    fn line_names(&mut self, prefix: &str) -> Result<BTreeSet<String>, Error> {
+        let mut names = BTreeSet::new();
+        let mut after = None;
+        loop {
+            let request = Listing::of(prefix).request().flag("waiters").maybe_parameter("after", after);
+            let page: LinesJson = self.execute_at_level_3(request)?.parse()?;
+            names.extend(page.lines.into_iter().map(|line| line.line));
+            after = page.next;
+            if after.is_none() {
+                return Ok(names);
+            }
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! The parts of the transactions that the client builds itself.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::client::transport::request::{Request, TXN_PATH, in_millis};
+use crate::client::value_json::{decode_value, with_value};
+
+/// An operation that writes or deletes one key. It stays JSON, because a line of a backup is such an operation,
+/// and a restore passes it on without decoding the value.
+#[derive(Debug)]
+pub(crate) struct Operation {
+    pub(crate) key: String,
+    pub(crate) has_ttl: bool,
+    json: Vec<u8>,
+}
+
+/// What a `put` operation writes.
+pub(crate) struct PutFields {
+    pub(crate) value: Vec<u8>,
+    pub(crate) content_type: Option<String>,
+    /// With its unit, as in `1500ms`.
+    pub(crate) ttl: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct NameJson {
+    put: String,
+    ttl: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct ValueJson {
+    value: Option<String>,
+    value_base64: Option<String>,
+    content_type: Option<String>,
+    ttl: Option<String>,
+}
+
+impl Operation {
+    pub(crate) fn put(
+        key: &str,
+        value: &[u8],
+        content_type: Option<&str>,
+        ttl: Option<Duration>,
+    ) -> Operation {
+        let mut put = with_value(json!({"put": key}), value);
+        if let Some(content_type) = content_type {
+            put["content_type"] = json!(content_type);
+        }
+        if let Some(ttl) = ttl {
+            put["ttl"] = json!(in_millis(ttl));
+        }
+        Operation { key: key.to_owned(), has_ttl: ttl.is_some(), json: put.to_string().into_bytes() }
+    }
+
+    pub(crate) fn delete(key: &str) -> Operation {
+        Operation {
+            key: key.to_owned(),
+            has_ttl: false,
+            json: json!({"delete": key}).to_string().into_bytes(),
+        }
+    }
+
+    /// Reads a line of a backup.
+    pub(crate) fn parse_put(json: Vec<u8>) -> Result<Operation, String> {
+        let NameJson { put, ttl } = serde_json::from_slice(&json).map_err(|error| error.to_string())?;
+        Ok(Operation { key: put, has_ttl: ttl.is_some(), json })
+    }
+
+    pub(crate) fn json(&self) -> &[u8] {
+        &self.json
+    }
+
+    pub(crate) fn decode_put(&self) -> Result<PutFields, String> {
+        let json: ValueJson = serde_json::from_slice(&self.json).map_err(|error| error.to_string())?;
+        let value = decode_value(json.value, json.value_base64)?;
+        let value = value.ok_or_else(|| format!("the key {:?} has no value", self.key))?;
+        Ok(PutFields { value, content_type: json.content_type, ttl: json.ttl })
+    }
+}
+
+/// What a key must be for a write to take place.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Condition {
+    Absent,
+    Revision(u64),
+}
+
+impl Condition {
+    pub(super) fn to_json(self, key: &str) -> Value {
+        match self {
+            Condition::Absent => json!({"key": key, "absent": true}),
+            Condition::Revision(revision) => json!({"key": key, "rev": revision}),
+        }
+    }
+}
+
+/// A transaction that takes effect once.
+pub(super) fn transaction(conditions: Vec<Value>, operations: &[&Operation]) -> Request {
+    let operations: Vec<&[u8]> = operations.iter().map(|operation| operation.json.trim_ascii_end()).collect();
+    let mut body = format!("{{\"if\":{},\"then\":[", Value::Array(conditions)).into_bytes();
+    body.extend(operations.join(&b","[..]));
+    body.extend(b"]}");
+    Request::write("POST", TXN_PATH, body)
+}

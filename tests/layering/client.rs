@@ -1,0 +1,120 @@
+//! The borders of `src/client`: the commands know no HTTP, and the client asks only its host. Tests are exempt.
+
+use crate::paths::{Mention, mentions};
+use crate::tokens::{tokens_with_literals, without_tests};
+
+/// The commands that need connections without retries.
+const WITH_BARE_CONNECTIONS: [&str; 2] = ["src/cli/admin/bench.rs", "src/cli/backup/restore_revisions.rs"];
+/// What the other commands may import from the transport: addresses, and a public type.
+const OPEN_TRANSPORT: [&str; 2] =
+    ["client::transport::endpoint::Endpoint", "client::transport::reply::RetryClass"];
+const HTTP_WORDS: &[&str] =
+    &["Request", "Reply", "ReplyHead", "Connection", "Socket", "TcpStream", "TcpListener"];
+const URL_PATHS: &[&str] = &["/v1", "/readyz", "/livez", "/metrics"];
+
+/// The only file of the client that calls the operating system.
+const SYSTEM_FILE: &str = "src/client/system.rs";
+const TEST_FILE: &str = "src/client/transport/tests.rs";
+const SYSTEM_PATHS: &[&str] = &[
+    "std::*",
+    "std::env",
+    "std::fs",
+    "std::os",
+    "std::process",
+    "std::thread",
+    "rustix",
+    "libc",
+    "mio",
+    "getrandom",
+    "client::system",
+    "config::host_name",
+    "secrets::tls",
+    "util::entropy",
+    "util::files",
+    "util::lookup",
+    "util::uptime",
+    "AccessFile::read",
+    "Token::random",
+];
+const SYSTEM_WORDS: &[&str] = &[
+    "Instant",
+    "SystemTime",
+    "HashMap",
+    "HashSet",
+    "RandomState",
+    "TcpStream",
+    "TcpListener",
+    "UdpSocket",
+    "ToSocketAddrs",
+    "canonicalize",
+    "is_file",
+    "is_dir",
+    "metadata",
+    "read_dir",
+    "stdin",
+];
+const PRINTING_WORDS: &[&str] = &["print!", "println!", "eprint!", "eprintln!", "dbg!", "stdout", "stderr"];
+
+/// The broken rules of a file, each with its line.
+pub(crate) fn check(file: &str, source: &str, module: &[String]) -> Vec<(usize, String)> {
+    let is_command = file.starts_with("src/cli/") && !WITH_BARE_CONNECTIONS.contains(&file);
+    let is_client = file.starts_with("src/client/") && file != TEST_FILE;
+    if !is_command && !is_client {
+        return Vec::new();
+    }
+
+    let code = without_tests(source);
+    let mut rules = if is_command { http_literals(code) } else { Vec::new() };
+    for (line, mention) in mentions(code, module) {
+        let name = match mention {
+            Mention::Inside(path) | Mention::Other(path) => path.join("::"),
+            Mention::Word(word) => word,
+            Mention::Elsewhere => continue,
+        };
+        if is_command && is_http(&name) {
+            rules.push((line, format!("a command must not use {name}; add a typed call to src/client")));
+        }
+        if is_client && file != SYSTEM_FILE && is_system(&name) {
+            rules.push((line, format!("{name} belongs into {SYSTEM_FILE}; ask the Host")));
+        }
+        if is_client && (PRINTING_WORDS.contains(&name.as_str()) || name.starts_with("log::")) {
+            rules.push((line, format!("the client must not print with {name}; tell the Observer")));
+        }
+    }
+    rules
+}
+
+fn is_below(path: &str, module: &str) -> bool {
+    path == module || path.starts_with(&format!("{module}::"))
+}
+
+fn is_http(name: &str) -> bool {
+    HTTP_WORDS.contains(&name) || (is_below(name, "client::transport") && !OPEN_TRANSPORT.contains(&name))
+}
+
+fn is_system(name: &str) -> bool {
+    SYSTEM_WORDS.contains(&name) || SYSTEM_PATHS.iter().any(|path| is_below(name, path))
+}
+
+/// Strings that begin with a route, and comparisons with a number that may be a status. A message may still
+/// name a route.
+fn http_literals(code: &str) -> Vec<(usize, String)> {
+    let mut rules = Vec::new();
+    for window in tokens_with_literals(code).windows(4) {
+        let [first, second, literal, next] = window else { unreachable!("the window has four tokens") };
+        let text = &literal.text;
+        if let Some((_, string)) = text.split_once('"')
+            && URL_PATHS.iter().any(|path| string.starts_with(path))
+        {
+            rules.push((literal.line, format!("a command must not know the URL path {text}")));
+        }
+
+        let follows_comparison = matches!(first.text.as_str(), "=" | "!") && second.text == "=";
+        let is_pattern = matches!(next.text.as_str(), "=" | "|");
+        let is_status = matches!(text.parse(), Ok(200..=206 | 300..=308 | 400..=431 | 500..=511));
+        if is_status && (follows_comparison || is_pattern) {
+            rules.push((literal.line, format!("a command must not know the status {text}")));
+        }
+    }
+    rules
+}
