@@ -225,8 +225,11 @@ mod tests {
         let mut batch = ["a", "b", "c", "d"].map(|key| creation(key, 1));
         batch[2].lock = Some("lock".into());
         // The replies for abcd, ab, a, b, cd, c, the lock, and d.
-        let replies = [412, 412, 200, 412, 412, 412, 200, 507]
-            .map(|status| format!("HTTP/1.1 {status} x\r\nKeva-Revision: 7\r\n\r\n"));
+        let replies = [412, 412, 200, 412, 412, 412, 200, 507].map(|status| {
+            format!(
+                "HTTP/1.1 {status} x\r\nKeva-Revision: 7\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
+            )
+        });
         let node = FakeNode::start(&replies.each_ref().map(String::as_str));
 
         let mut outcomes = Vec::new();

@@ -235,7 +235,7 @@ impl Connection {
 
     fn read_any_head(&mut self) -> io::Result<ReplyHead> {
         let mut bytes = Vec::new();
-        while !bytes.ends_with(b"\r\n\r\n") {
+        while !bytes.windows(4).any(|window| window == b"\r\n\r\n") {
             self.read_line(&mut bytes)?;
         }
         ReplyHead::parse(&bytes)
@@ -416,7 +416,7 @@ pub(crate) mod fake_node {
     fn read_head(stream: &mut TcpStream) -> String {
         let mut bytes = Vec::new();
         let mut buffer = [0; 4096];
-        while !bytes.ends_with(b"\r\n\r\n") {
+        while !bytes.windows(4).any(|window| window == b"\r\n\r\n") {
             match stream.read(&mut buffer) {
                 Ok(0) | Err(_) => break,
                 Ok(count) => bytes.extend_from_slice(&buffer[..count]),
