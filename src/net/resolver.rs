@@ -96,6 +96,11 @@ impl PeerAddress {
         &self.host
     }
 
+    /// Whether the host needs a lookup.
+    pub(crate) fn is_name(&self) -> bool {
+        self.is_name
+    }
+
     /// The host as other hosts know it. The number of an interface has a meaning only on this one.
     pub(crate) fn host_without_interface(&self) -> &str {
         self.host.split_once('%').map_or(&self.host, |(address, _)| address)

@@ -131,6 +131,13 @@ impl Addresses {
         }
     }
 
+    /// Dials next at an address that was added before.
+    pub(super) fn switch_to(&mut self, address: SocketAddr) {
+        if let Some(kind) = self.find(&host_of(address), address.port()) {
+            self.current = kind;
+        }
+    }
+
     /// Starts with the reported address, if there is one.
     pub(super) fn prefer_reported(&mut self) {
         if self.reported.is_some() {

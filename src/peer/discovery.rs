@@ -12,6 +12,7 @@
 //! | a contact's name has several hosts | each address becomes a contact | `split_contact` |
 //! | a contact fails | it is spent if this node has a cluster; otherwise it is redialled | `dial_failed` |
 //! | a peer cannot be found | configured nodes that are not in the table become contacts | `add_contacts` |
+//! | a peer's host is silent | the same at once, if `--join` has names | `search_by_names` |
 //! | a guest or spent contact has no link | it is removed | [`Peers::handle_deadline`] |
 //!
 //! A guest is dialled back because it may want to join, or may have joined while this node was down. A peer
@@ -31,7 +32,7 @@
 //! slow) when the link to it broke, its host refuses a new connection, and no link from it is left. This
 //! takes milliseconds, so followers can replace a dead leader without waiting for their election timeout.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use crate::limits::{ADDRESS_TIMEOUT_MS, PEER_REDIAL_MS_MAX, PEER_REDIAL_MS_MIN, REFUSALS_REMEMBERED_MAX};
 use crate::net::slab::Key;
@@ -67,6 +68,17 @@ impl Peers {
             return;
         }
         self.add_contacts(now);
+    }
+
+    /// A peer cannot be reached. If both hosts have new addresses, only a name leads to it. The usual search would
+    /// begin after [`ADDRESS_TIMEOUT_MS`], which is longer than a client can keep its lock.
+    fn search_by_names(&mut self, now: Millis) {
+        let is_name =
+            |other: &Member| is_contact_name(&other.name) && other.address.parse::<IpAddr>().is_err();
+        if self.identity.membership.is_some() && self.configured.iter().any(is_name) {
+            self.next_search_at = now;
+            self.add_contacts(now);
+        }
     }
 
     /// Adds a contact for each configured node or address that is not in the table, at most once in
@@ -250,6 +262,12 @@ impl Peers {
         let is_search = peer.is_contact() && has_cluster;
         if is_search {
             peer.kind = PeerKind::SpentContact;
+        }
+
+        let may_have_moved = !peer.is_contact() && !error.is_port_closed() && !error.is_permanent();
+        // The name may change later than the address, so the search is repeated, less and less often.
+        if may_have_moved && peer.attempts.failures.is_power_of_two() {
+            self.search_by_names(now);
         }
 
         let refusal = self.refusals.get(&name).map(String::as_str);

@@ -296,7 +296,9 @@ impl Peers {
             self.claim_position(now, dialled);
         }
 
+        let is_down = self.peers.iter().any(|peer| peer.id == answering.id && !self.is_up(peer));
         let peer = self.peer_mut(dialled);
+        let is_found_by_name = peer.addresses.current().is_name();
         let leads_to_known_node = peer.is_contact() && is_known;
         let is_own_former_address = is_self && peer.name == own_name;
         if leads_to_known_node || is_own_former_address {
@@ -305,6 +307,9 @@ impl Peers {
                 // The known node takes over from the contact, and is redialled even while it is down.
                 known.set_wanted(true);
                 known.addresses.add_observed(remote);
+                if is_down && is_found_by_name {
+                    known.addresses.switch_to(remote);
+                }
             }
             return Err(LinkError::Replaced);
         }

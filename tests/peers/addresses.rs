@@ -1,14 +1,16 @@
 //! Where a peer is dialled after it has connected. The addresses are only pretended, and the test moves the time.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use keva::limits::CALLER_TIMEOUT_MS;
-use keva::net::socket::{Network, Socket};
+use keva::limits::{ADDRESS_TIMEOUT_MS, CALLER_TIMEOUT_MS};
+use keva::net::socket::{Network, Socket, Tcp};
 use keva::peer::greeting::Identity;
 use keva::peer::{PeerEvent, Peers};
+use keva::raft::members::Member;
+use keva::raft::types::{NodeId, ProcessId};
 
 use crate::links::{Node, identity, listen, run_until};
 use crate::puppet::Puppet;
@@ -83,4 +85,45 @@ fn a_node_that_has_missed_both_moves_finds_the_peer() {
 #[test]
 fn a_link_local_peer_is_dialled_on_its_interface() {
     assert_dialled_back("192.0.2.1", &["[fe80::2%7]", "[fe80::2%8]"]);
+}
+
+/// Only loopback addresses answer, and only from the second attempt on.
+#[derive(Debug)]
+struct Renumbered {
+    tcp: Tcp,
+    was_tried: Cell<bool>,
+}
+
+impl Network for Renumbered {
+    fn connect(&self, remote: SocketAddr) -> io::Result<Box<dyn Socket>> {
+        if remote.ip().is_loopback() && self.was_tried.replace(true) {
+            return self.tcp.connect(remote);
+        }
+        Err(ErrorKind::HostUnreachable.into())
+    }
+}
+
+/// Both hosts have moved, so the peer cannot call. Locks would be lost while the old address times out.
+#[test]
+fn a_peer_is_found_by_its_name_before_its_address_times_out() {
+    let mut nodes = [listen(0), listen(0)].map(|listener| Node::start(listener, identity(1, 1), &[]));
+    let [own, mut peer] = nodes.each_ref().map(|node| identity(node.id(), 1));
+    peer.own.address = "192.0.2.1".into();
+    peer.own.keva_port = nodes[1].listener.local_address().port();
+    // The C library resolves this name without a name server.
+    let contact = Member {
+        id: NodeId(1),
+        name: format!("127.1:{}", peer.own.keva_port),
+        address: "127.1".into(),
+        process_id: ProcessId::default(),
+        ..peer.own.clone()
+    };
+
+    let network = Renumbered { tcp: nodes[0].tcp.clone(), was_tried: Cell::new(false) };
+    nodes[0].peers = Peers::new(own.clone(), &[contact], Box::new(network), 50, 1);
+    nodes[0].peers.set_members(nodes[0].now, &[own.own, peer.own.clone()]);
+    nodes[1].peers = Peers::new(peer, &[], Box::new(Attempts::default()), 50, 1);
+
+    run_until(&mut nodes, "the link", |nodes| nodes[0].is_connected_to(nodes[1].id()));
+    assert!(nodes[0].now.0 < ADDRESS_TIMEOUT_MS, "{}", nodes[0].now);
 }
