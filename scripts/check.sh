@@ -54,7 +54,7 @@ Stages, in the order in which they run. Where a script is named, it has --help a
            states         every state of small clusters (model.sh); the stage "model" checks only the smallest ones
            oracle         the same schedules through Keva's Raft and through another implementation (oracle.sh)
            chaos          real processes are killed, paused and cut off; the history must be linearizable (chaos.sh)
-           hosts          bare hosts in network namespaces become a cluster by one line; needs root (tests/hosts)
+           hosts          bare hosts in network namespaces become a cluster, and clients follow it; needs root (tests/hosts)
            manifests      the files for Kubernetes and Compose, without a container engine; needs root (tests/hosts)
            patroni        PostgreSQL under Patroni loses no row while hosts are killed; needs root (tests/doors)
            powercut       hundreds of power cuts under the storage, on a real file system (powercut.sh)
@@ -318,6 +318,7 @@ check_hosts() {
     fi
     cargo test --locked --test process --no-run
     KEVA_BIN=$target/debug/keva tests/hosts/founding.sh
+    KEVA_BIN=$target/debug/keva tests/hosts/following.sh
 }
 
 check_manifests() {

@@ -88,8 +88,9 @@ impl Client {
         self.nodes.current()
     }
 
-    pub(crate) fn endpoints(&self) -> &[Endpoint] {
-        self.nodes.endpoints()
+    /// Each node once.
+    pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
+        self.nodes.distinct(self.host())
     }
 
     pub(crate) fn access_path(&self) -> Option<&Path> {

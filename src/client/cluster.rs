@@ -60,6 +60,7 @@ pub(crate) struct Member {
     pub(crate) votes: bool,
     pub(crate) state: String,
     pub(crate) address: String,
+    pub(crate) host_name: Option<String>,
     pub(crate) keva_port: u16,
     pub(crate) user_port: u16,
     pub(crate) connected: bool,

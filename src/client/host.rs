@@ -78,6 +78,14 @@ pub trait Host: Send + Sync + Debug {
 
     /// `None` if the file cannot be read now.
     fn read_access_file(&self, path: &Path) -> Option<AccessFile>;
+
+    /// What [`Host::write_cache`] has last stored under this name, in any process of the user.
+    fn read_cache(&self, _name: &str) -> Option<String> {
+        None
+    }
+
+    /// The text may be lost, and a host need not have a cache at all.
+    fn write_cache(&self, _name: &str, _text: &str) {}
 }
 
 impl dyn Host + '_ {

@@ -4,13 +4,15 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
-use std::path::Path;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use std::{process, thread};
+use std::{env, fs, process, thread};
 
 use rustix::event::{PollFd, PollFlags, poll};
+use rustix::process::geteuid;
 use rustix::time::Timespec;
 
 use crate::client::host::{BootTime, Host, NodeIdentity, Socket};
@@ -19,8 +21,11 @@ use crate::secrets::AccessFile;
 #[cfg(feature = "tls")]
 use crate::secrets::tls::{self, ClientStream};
 use crate::util::entropy::entropy;
+use crate::util::files::{create_private, read_small};
 use crate::util::lookup::socket_addresses;
 use crate::util::uptime::uptime;
+
+const CACHE_FOLDER: &str = "keva";
 
 /// The result of the last successful lookup of each name and port.
 type Lookups = BTreeMap<(String, u16), Vec<SocketAddr>>;
@@ -115,6 +120,50 @@ impl Host for System {
     fn read_access_file(&self, path: &Path) -> Option<AccessFile> {
         AccessFile::read(path).ok()
     }
+
+    fn read_cache(&self, name: &str) -> Option<String> {
+        let path = cache_home()?.join(CACHE_FOLDER).join(name);
+        // Opening a pipe would block.
+        if !path.is_file() {
+            return None;
+        }
+        String::from_utf8(read_small(&path).ok()?).ok()
+    }
+
+    fn write_cache(&self, name: &str, text: &str) {
+        if let Some(home) = cache_home() {
+            // A full or read-only disk must not disturb the command.
+            let _ = write_cache_file(&home.join(CACHE_FOLDER), name, text);
+        }
+    }
+}
+
+/// The user's cache directory, by the XDG Base Directory Specification.
+fn cache_home() -> Option<PathBuf> {
+    match env::var_os("XDG_CACHE_HOME").map(PathBuf::from) {
+        Some(path) if path.is_absolute() => Some(path),
+        _ => {
+            env::home_dir().filter(|home| home.is_absolute() && home.is_dir()).map(|home| home.join(".cache"))
+        }
+    }
+}
+
+/// Replaces a file in one step. It is not synced, because a renewal may be waiting.
+fn write_cache_file(folder: &Path, name: &str, text: &str) -> io::Result<()> {
+    // Under sudo, the home may be that of a user who could not replace root's files.
+    let nearest = folder.ancestors().find_map(|path| path.metadata().ok());
+    if geteuid().is_root() && nearest.is_some_and(|metadata| metadata.uid() != 0) {
+        return Err(ErrorKind::PermissionDenied.into());
+    }
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+
+    let temporary = folder.join(format!("{name}.{:x}", entropy()));
+    let mut file = create_private(&temporary)?;
+    let written = file.write_all(text.as_bytes()).and_then(|()| fs::rename(&temporary, folder.join(name)));
+    if written.is_err() {
+        fs::remove_file(&temporary)?;
+    }
+    written
 }
 
 #[derive(Debug)]

@@ -115,6 +115,14 @@ impl AccessFile {
         updated
     }
 
+    /// The keys that only this cluster's nodes have: the pinned ones, or else those that its CAs certify.
+    pub(crate) fn node_keys(&self) -> Vec<Pin> {
+        if !self.pins.is_empty() {
+            return self.pins.clone();
+        }
+        self.notes.authorities.iter().map(|authority| authority.pin).collect()
+    }
+
     fn token_line(&self) -> String {
         format!("header = \"{BEARER}{}\"\n", self.token.as_str())
     }

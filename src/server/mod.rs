@@ -11,6 +11,7 @@ pub(crate) mod system;
 
 mod following;
 mod large_writes;
+mod member_names;
 mod node_state;
 mod requests;
 mod response_size;

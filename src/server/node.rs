@@ -17,6 +17,7 @@ use crate::replica::replica::Replica;
 use crate::server::client::ClientContext;
 use crate::server::client::clients::Clients;
 use crate::server::large_writes::LargeWrites;
+use crate::server::member_names::MemberNames;
 use crate::server::requests::HUB_TICKET;
 use crate::server::revocation::{Revocation, TRUST_TICKET};
 use crate::server::scans::Scans;
@@ -96,6 +97,7 @@ pub struct Node<S: NodeStorage> {
     /// The backup and the listings that are being sent to clients.
     pub scans: Scans,
     pub(super) tracker: StatusTracker,
+    pub(super) member_names: MemberNames,
     pub(super) revocation: Revocation,
     pub(super) large_writes: LargeWrites,
     /// Bytes of the node's own snapshot that are written in one turn.
@@ -138,6 +140,7 @@ impl<S: NodeStorage> Node<S> {
         log_recovery(&replica.status());
 
         let mut node = Node {
+            member_names: MemberNames::new(&setup.config.contacts),
             hub: Hub::new(replica.history(), replica.store()),
             scans: Scans::new(setup.batch_sizes.backup_bytes),
             snapshot_bytes: setup.batch_sizes.snapshot_bytes,
@@ -332,6 +335,7 @@ impl<S: NodeStorage> Node<S> {
         if leader_changed || members_changed {
             self.context.set_names(self.tracker.own_name(), self.tracker.leader());
         }
+        self.publish_members();
     }
 
     fn answer_clients(&mut self) -> Result<(), StorageError> {

@@ -60,7 +60,8 @@ impl<S: NodeStorage> NodeState for Node<S> {
         for node in nodes {
             let mut links = self.peers.status().chain([self.peers.own_status()]);
             let link = links.find(|link| link.id == node.id);
-            let member = Member::new(self.now, &status, nodes, node, link).with(&troubles);
+            let mut member = Member::new(self.now, &status, nodes, node, link).with(&troubles);
+            member.host_name = self.member_names.of(node.id);
             members.push(member.with_report(report_of(node.id), leader_report, nodes));
         }
 

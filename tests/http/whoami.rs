@@ -71,3 +71,20 @@ fn the_access_file_begins_with_the_address_that_was_asked() {
     assert_eq!(nodes(first), members);
     assert_eq!(nodes("h;$(x):1"), members, "it is no address");
 }
+
+#[test]
+fn only_a_client_with_a_token_that_asks_gets_the_members() {
+    let token = Token::random();
+    let mut client = client(&[(&token, Rights::all())], Some(Rights::all()));
+    let mut members = |headers: &str| {
+        let answer = client.ask(format!("GET /v1/storage/key/a HTTP/1.1\r\nHost: h\r\n{headers}\r\n"));
+        answer.header("keva-members").map(String::from)
+    };
+
+    let asking = "Keva-Members: ?1\r\n";
+    let list = members(&(bearer(&token) + asking)).expect("it has asked");
+    assert_eq!(list.split(' ').count(), 3, "{list}");
+    for headers in [bearer(&token), asking.to_owned(), bearer(&Token::random()) + asking] {
+        assert_eq!(members(&headers), None, "{headers}");
+    }
+}

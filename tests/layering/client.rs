@@ -14,7 +14,6 @@ const URL_PATHS: &[&str] = &["/v1", "/readyz", "/livez", "/metrics"];
 
 /// The only file of the client that calls the operating system.
 const SYSTEM_FILE: &str = "src/client/system.rs";
-const TEST_FILE: &str = "src/client/transport/tests.rs";
 const SYSTEM_PATHS: &[&str] = &[
     "std::*",
     "std::env",
@@ -58,7 +57,7 @@ const PRINTING_WORDS: &[&str] = &["print!", "println!", "eprint!", "eprintln!", 
 /// The broken rules of a file, each with its line.
 pub(crate) fn check(file: &str, source: &str, module: &[String]) -> Vec<(usize, String)> {
     let is_command = file.starts_with("src/cli/") && !WITH_BARE_CONNECTIONS.contains(&file);
-    let is_client = file.starts_with("src/client/") && file != TEST_FILE;
+    let is_client = file.starts_with("src/client/") && !file.ends_with("tests.rs");
     if !is_command && !is_client {
         return Vec::new();
     }

@@ -21,7 +21,7 @@ use support::disks::{empty_directory, file_names, stop};
 use support::http_client::Connection;
 
 /// The empty table makes nodes on a loopback address ask for tokens.
-const GUARDED: &str = "secret_file = 'keva.secret'\n[anonymous]\n";
+pub(crate) const GUARDED: &str = "secret_file = 'keva.secret'\n[anonymous]\n";
 const KEY: &str = "/v1/storage/key/app/a";
 
 pub(crate) fn start(options: ClusterOptions) -> Cluster {

@@ -6,8 +6,9 @@ use std::process::{Command, Stdio};
 
 use keva::secrets::AccessFile;
 
-use crate::access::{assert_fails, bearer, start, succeed};
-use crate::program::{keva, outcome, read, write};
+use crate::access::{GUARDED, assert_fails, bearer, start, succeed};
+use crate::program::{change_config, keva, outcome, read, write};
+use crate::secrets::create;
 use support::caller::Running;
 use support::cluster::{Cluster, ClusterOptions, wait_until};
 use support::disks::stop;
@@ -52,7 +53,7 @@ fn all_nodes(cluster: &Cluster) -> String {
 }
 
 #[test]
-fn the_file_is_enough_while_a_node_is_down_and_its_list_is_read_again() {
+fn the_file_is_enough_while_a_node_is_down() {
     let mut cluster = start(ClusterOptions::new(3));
     let first = cluster.client_address(0).to_string();
     succeed(&cluster, &format!("access add web --write app/ --endpoint {first}"));
@@ -81,6 +82,39 @@ fn the_file_is_enough_while_a_node_is_down_and_its_list_is_read_again() {
         let (code, _, errors) = outcome(command);
         assert!(code == 1 && errors.contains(&first) && !errors.contains("access file"), "{errors}");
     }
+}
+
+/// tests/hosts/following.sh also gives the hosts new addresses.
+#[test]
+fn clients_follow_a_cluster_that_leaves_the_node_of_their_file() {
+    let mut cluster = create(&ClusterOptions::new(3).settings(GUARDED));
+    let text = read(cluster.directory().join("keva.toml"));
+    let second = text.match_indices("[[node]]").nth(1).expect("there are three").0;
+    change_config(&mut cluster, 0, &text[second..], "");
+    cluster.start_node(0);
+    succeed(&cluster, "access add root");
+    succeed(&cluster, "access add web --write app/");
+
+    let host = cluster.directory().to_owned();
+    let cache = host.join("cache");
+    let get_with_cache = || outcome(on_host(&host, "get app/a --timeout 4m").env("XDG_CACHE_HOME", &cache));
+    let _watch = watch(&host);
+    put_and_see(&host, "alone");
+    assert_eq!(get_with_cache(), (0, "alone".into(), String::new()));
+    assert!(!cache.exists(), "the file is current");
+
+    cluster.start_node(1);
+    cluster.start_node(2);
+    wait_until("three voters", || outcome(&mut on_host(&host, "status")).1.matches(" voter ").count() == 3);
+    put_and_see(&host, "grown");
+    assert_eq!(get_with_cache(), (0, "grown".into(), String::new()));
+
+    // The watch has no cache, and has sent its only request to a node that was alone.
+    cluster.node(0).kill();
+    succeed(&cluster, "remove host1 --access-file root.access");
+    succeed(&cluster, "put app/a left --access-file web.access");
+    wait_until("the event", || read(host.join("events")).contains("left"));
+    assert_eq!(get_with_cache(), (0, "left".into(), String::new()));
 }
 
 #[test]

@@ -10,10 +10,10 @@ use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 use support::cluster::Cluster;
 use support::node_process::NodeProcess;
 
-/// The program in `directory`, without the `KEVA_` variables of the user who runs the tests.
+/// The program in `directory`, without the `KEVA_` variables and the cache of the user who runs the tests.
 pub(crate) fn keva(directory: &Path) -> Command {
     let mut command = Command::new(NodeProcess::program());
-    command.current_dir(directory).stdin(Stdio::null());
+    command.current_dir(directory).stdin(Stdio::null()).env("XDG_CACHE_HOME", "/dev/null");
     for (variable, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("KEVA_")) {
         command.env_remove(variable);
     }

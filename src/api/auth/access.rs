@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use crate::api::auth::credentials::LastToken;
 use crate::api::auth::grant::{Grant, KnownToken, NOT_ALLOWED, Source};
+use crate::api::auth::member_list::MemberList;
 use crate::config::{ROOT, Rights, Trust};
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
@@ -32,6 +33,8 @@ pub struct Access {
     stored: RefCell<Tokens>,
     /// How clients verify the nodes.
     pub(super) trust: Trust,
+    /// Where clients find the nodes.
+    pub(crate) members: RefCell<MemberList>,
 }
 
 /// A refusal that rests on the stored tokens. The token may just have been added, or have been given more
@@ -56,6 +59,7 @@ impl Default for Access {
             plaintext: None,
             stored: RefCell::default(),
             trust: Trust::default(),
+            members: RefCell::default(),
         }
     }
 }

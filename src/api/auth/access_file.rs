@@ -3,7 +3,7 @@
 use crate::api::request::HttpRequest;
 use crate::api::request::target::authority;
 use crate::api::responder::{Answer, NodeState, Responder};
-use crate::config::{host_and_port, member_address, nodes_for_clients, parse_address, parse_host_and_port};
+use crate::config::{host_and_port, nodes_for_clients, parse_address, parse_host_and_port};
 use crate::http::response::{Response, SANDBOX, TEXT};
 use crate::http::status::Status;
 use crate::replica::io::Reply;
@@ -33,9 +33,7 @@ impl FileResponder {
 impl Responder for FileResponder {
     fn respond(&self, _reply: Reply, node: &dyn NodeState) -> Answer {
         let view = node.view();
-        let members = view.members.iter();
-        let addresses =
-            members.map(|member| member_address(member.identity, member.address, member.user_port));
+        let addresses = view.client_addresses();
         let nodes = nodes_for_clients(&self.asked_at, addresses, |address| address == self.asked_at);
 
         let trust = &node.access().trust;

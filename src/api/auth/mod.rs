@@ -4,6 +4,7 @@ pub(crate) mod access;
 mod access_file;
 pub(crate) mod credentials;
 pub(crate) mod grant;
+pub(crate) mod member_list;
 mod rights;
 pub(crate) mod tokens;
 pub(crate) mod whoami;

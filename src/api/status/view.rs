@@ -2,6 +2,7 @@
 
 use serde::{Serialize, Serializer};
 
+use crate::config::member_addresses;
 use crate::metrics::{Responses, StorageUse, Traffic, TurnTimes};
 use crate::peer::PeerLinkStatus;
 use crate::raft::members;
@@ -74,6 +75,13 @@ impl<'a> NodeView<'a> {
         self.identity(self.status.id).unwrap_or("this node")
     }
 
+    /// Where clients find the members, as an access file lists them.
+    pub(crate) fn client_addresses(&self) -> impl Iterator<Item = String> {
+        self.members.iter().flat_map(|member| {
+            member_addresses(member.identity, member.address, member.host_name, member.user_port)
+        })
+    }
+
     /// The members that vote in elections and count toward a commit.
     pub(crate) fn voters(&self) -> impl Iterator<Item = &Member<'_>> {
         self.members.iter().filter(|member| member.votes)
@@ -134,6 +142,9 @@ pub struct Member<'a> {
     /// shown as followers. `None` for a member that is not connected.
     pub(crate) role: Option<&'static str>,
     pub(crate) address: &'a str,
+    /// The name after this node's `--join` that leads to `address`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) host_name: Option<&'a str>,
     pub(crate) keva_port: u16,
     pub(crate) user_port: u16,
     /// Whether this node is connected to the member, or is the member.
@@ -207,6 +218,7 @@ impl<'a> Member<'a> {
             state: state_name(member_status, is_lost),
             role: role(status, node.id, connected),
             address: address(node, link),
+            host_name: None,
             keva_port: node.keva_port,
             user_port: node.user_port,
             connected,

@@ -7,7 +7,7 @@ use crate::cli::process::output::warn;
 use crate::client::Client;
 use crate::client::cluster::Member;
 use crate::client::transport::endpoint::Endpoint;
-use crate::config::{member_address, nodes_for_clients};
+use crate::config::{member_addresses, nodes_for_clients};
 use crate::secrets::AccessNotes;
 
 /// Asks the cluster for its nodes. Empty if it does not tell: the token is of use without them.
@@ -37,8 +37,9 @@ pub(super) fn dropped_node_warning(path: &Path, old: &AccessNotes, nodes: &[Stri
 
 /// The nodes for the file, each with the scheme that it needs.
 fn node_list(answered: &Endpoint, members: &[Member], credentials: &Credentials) -> Vec<String> {
-    let addresses =
-        members.iter().map(|member| member_address(&member.identity, &member.address, member.user_port));
+    let addresses = members.iter().flat_map(|member| {
+        member_addresses(&member.identity, &member.address, member.host_name.as_deref(), member.user_port)
+    });
     let addresses = nodes_for_clients(&answered.to_string(), addresses, |address| {
         answered.for_node(address).is_ok_and(|endpoint| answered.leads_to(&endpoint))
     });

@@ -146,7 +146,7 @@ impl Bench {
         keys: usize,
         request: &(dyn Fn(&str) -> Request + Sync),
     ) -> Result<usize, Failure> {
-        let endpoints = client.endpoints();
+        let endpoints = &client.endpoints();
         let host = client.host();
         let timeout = client.timeout();
         let start = Instant::now();

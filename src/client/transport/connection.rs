@@ -306,6 +306,9 @@ fn encode(endpoint: &Endpoint, request: &Request, target: &str) -> io::Result<Ve
     if let Some(AccessFile { token, .. }) = &endpoint.access {
         write!(bytes, "Authorization: Bearer {}\r\n", token.as_str())?;
     }
+    if endpoint.asks_for_members {
+        bytes.extend_from_slice(b"Keva-Members: ?1\r\n");
+    }
     for (name, value) in &request.headers {
         write!(bytes, "{name}: {value}\r\n")?;
     }

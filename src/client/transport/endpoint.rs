@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use crate::client::error::Error;
@@ -14,6 +14,17 @@ use crate::util::loopback::is_loopback;
 
 /// The node to use if neither `--endpoint` nor the access file names any.
 pub(crate) const ENDPOINT_DEFAULT: &str = "127.0.0.1:8380";
+
+/// How the client knows of an endpoint.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum EndpointSource {
+    /// From the user or the access file.
+    Listed,
+    /// From the cluster, so only a key of the access file can vouch for it.
+    Learned,
+    /// The access file lists it, but the cluster no longer does.
+    Former,
+}
 
 /// A host and its `user_port`. A name may have several addresses, and each may be another node.
 #[derive(Clone, Debug)]
@@ -31,6 +42,11 @@ pub(crate) struct Endpoint {
     pub(crate) address_index: usize,
     /// The result of the last successful name lookup.
     addresses: Vec<SocketAddr>,
+    pub(super) source: EndpointSource,
+    /// Requests ask the node for the members.
+    pub(super) asks_for_members: bool,
+    /// This is the name of the endpoint before it. It counts as a node only while it leads elsewhere.
+    pub(super) is_alias: bool,
 }
 
 impl Endpoint {
@@ -51,7 +67,17 @@ impl Endpoint {
             let advice = "write host:port, with commas between several";
             return Err(Error::invalid(format!("\"{text}\" is not a valid endpoint; {advice}")));
         };
-        Ok(Endpoint { host, port, is_encrypted, access, address_index: 0, addresses: Vec::new() })
+        Ok(Endpoint {
+            host,
+            port,
+            is_encrypted,
+            access,
+            address_index: 0,
+            addresses: Vec::new(),
+            source: EndpointSource::Listed,
+            asks_for_members: false,
+            is_alias: false,
+        })
     }
 
     pub(crate) fn is_local(&self) -> bool {
@@ -93,7 +119,16 @@ impl Endpoint {
             return Err(io::Error::new(ErrorKind::NotFound, "the host has no address"));
         }
         let address = self.addresses[self.address_index % self.addresses.len()];
-        host.connect(address, self.identity(), timeout)
+        if self.source != EndpointSource::Learned {
+            return host.connect(address, self.identity(), timeout);
+        }
+
+        // Any host can get a certificate from a CA that the system trusts.
+        let pins = self.access.as_ref().map(AccessFile::node_keys).unwrap_or_default();
+        if pins.is_empty() {
+            return Err(io::Error::other("the access file has no key to verify this node"));
+        }
+        host.connect(address, Some(NodeIdentity { name: &self.host, pins: &pins }), timeout)
     }
 
     /// `None` without TLS.
@@ -122,9 +157,35 @@ impl Endpoint {
         Ok(other)
     }
 
-    /// How many nodes the endpoint stands for: one for each known address, and at least one.
+    /// How many nodes the endpoint stands for: one for each known address, and one before its first lookup.
     pub(crate) fn address_count(&self) -> usize {
-        self.addresses.len().max(1)
+        if self.is_alias { self.addresses.len() } else { self.addresses.len().max(1) }
+    }
+
+    /// Whether this may be the host name of `previous`: a list of members has each name after its IP address.
+    pub(super) fn may_name(&self, previous: &Endpoint) -> bool {
+        self.ip().is_none() && previous.ip().is_some() && self.port == previous.port
+    }
+
+    pub(super) fn ip(&self) -> Option<IpAddr> {
+        self.host.parse().ok()
+    }
+
+    /// Whether both are alike, except for their credentials and what was looked up.
+    pub(super) fn is_same_entry(&self, other: &Endpoint) -> bool {
+        let entry = |node: &Endpoint| {
+            (node.port, node.is_encrypted, node.source, node.asks_for_members, node.is_alias)
+        };
+        self.host == other.host && entry(self) == entry(other)
+    }
+
+    /// Looks up an alias of the node at `ip`. It gets addresses only if the name no longer leads there.
+    pub(super) fn look_up_alias(&mut self, host: &dyn Host, ip: IpAddr, timeout: Duration) {
+        // The nodes may use names that this host does not know.
+        let _ = self.look_up(host, timeout);
+        if self.addresses.iter().any(|address| address.ip() == ip) {
+            self.addresses.clear();
+        }
     }
 
     /// Resolves the host name. If the lookup fails or times out, the previous result is used.

@@ -103,7 +103,12 @@ impl Call<'_> {
     }
 
     /// `expected` is how long a healthy node may be silent.
-    pub(super) fn begin_exchange<'a>(&self, prepared: &'a mut Prepared, expected: Duration) -> Exchange<'a> {
+    pub(super) fn begin_exchange<'a>(
+        &mut self,
+        prepared: &'a mut Prepared,
+        expected: Duration,
+    ) -> Exchange<'a> {
+        self.client.nodes.begin_request();
         Exchange {
             retry: RetryState::new(&prepared.request, &self.policy, self.now()),
             prepared,
@@ -145,6 +150,7 @@ impl Call<'_> {
             let is_taken_over = result.as_ref().is_ok_and(Reply::is_taken_over);
             if let Some(reply) = self.end_attempt(exchange, ended.attempt, result) {
                 self.client.nodes.move_to(ended.attempt.node);
+                self.client.nodes.learn_from(&*self.client.host, &reply.head);
                 if reply.head.status != UNAUTHORIZED {
                     self.client.was_accepted = true;
                 }
@@ -185,6 +191,7 @@ impl Call<'_> {
         if let Some(slow) = exchange.latest {
             let waited = self.now().since(slow.begun).saturating_sub(exchange.prepared.request.wait);
             exchange.retry.on_slow(slow.node, waited);
+            self.widen_search(&exchange.retry, slow.node.endpoint);
             exchange.latest = None;
         }
         if exchange.moves_on {
@@ -254,7 +261,7 @@ impl Call<'_> {
         attempt: Attempt,
         result: Result<Reply, AttemptError>,
     ) -> Option<Reply> {
-        let endpoint = &self.client.endpoints()[attempt.node.endpoint];
+        let endpoint = &self.client.nodes.endpoints()[attempt.node.endpoint];
         let is_denied = match &result {
             Ok(reply) => reply.head.status == UNAUTHORIZED,
             // TLS reports a key that is not pinned as invalid data.
@@ -276,6 +283,7 @@ impl Call<'_> {
         }
 
         exchange.has_missed_node |= is_missed;
+        self.widen_search(&exchange.retry, attempt.node.endpoint);
         let has_new_access =
             self.client.nodes.read_access_file_again(&*self.client.host, is_denied, exchange.has_open());
         if has_new_access {
@@ -286,6 +294,15 @@ impl Call<'_> {
             self.plan_next_attempt(exchange, is_node_blameless);
         }
         None
+    }
+
+    /// After a failure at this endpoint: the node may have moved, or the learned members may be wrong.
+    fn widen_search(&mut self, retry: &RetryState, endpoint: usize) {
+        self.client.nodes.look_up_name_of(&*self.client.host, endpoint);
+        let reaches_no_member = retry.count >= self.client.nodes.count() && retry.reaches_no_node();
+        if reaches_no_member || retry.is_half_over(self.now()) {
+            self.client.nodes.tries_former = true;
+        }
     }
 
     /// Decides when and where the next attempt goes, after the latest one has failed.

@@ -165,6 +165,7 @@ impl Call<'_> {
             if let Some(probe) = &mut probe
                 && let Some(line) = probe.advance(self, waiter, &exchange.retry)
             {
+                self.client.nodes.learn_from(&*self.client.host, &line.head);
                 let place = waiter.place_in(&line, &exchange.prepared.request.body);
                 if place.is_some() {
                     self.client.was_accepted = true;

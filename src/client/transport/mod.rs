@@ -19,10 +19,13 @@ mod exchange;
 pub(super) mod fetch;
 mod file_nodes;
 pub(super) mod line;
+mod members;
 pub(super) mod nodes;
 pub(crate) mod reply;
 pub(crate) mod request;
 pub(super) mod retry;
 
+#[cfg(all(test, feature = "tls"))]
+mod following_tests;
 #[cfg(test)]
 mod tests;

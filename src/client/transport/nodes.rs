@@ -7,14 +7,17 @@ use std::time::Duration;
 use crate::client::error::Error;
 use crate::client::host::{BootTime, Host};
 use crate::client::transport::attempt::NodePosition;
-use crate::client::transport::connection::Connection;
-use crate::client::transport::endpoint::{ENDPOINT_DEFAULT, Endpoint};
-use crate::client::transport::file_nodes::file_nodes;
+use crate::client::transport::connection::{Connection, ReplyHead};
+use crate::client::transport::endpoint::{Endpoint, EndpointSource};
+use crate::client::transport::file_nodes::FileNodes;
 use crate::secrets::AccessFile;
 
 /// A connection that was idle for longer is not reused: a router may have dropped its state, so no reply
 /// would come.
 const IDLE_MAX: Duration = Duration::from_secs(60);
+/// Longest lookup of the name of a node that has failed. The other nodes wait meanwhile, and a later result
+/// serves the next round.
+const ALIAS_LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(crate) struct Nodes {
@@ -28,8 +31,10 @@ pub(crate) struct Nodes {
     pub(super) reuse_until: BootTime,
     /// The access file, which is read again when it stops working.
     access_path: Option<PathBuf>,
-    /// What `endpoints` was made of, if they are from the access file. `None`: the user has named them.
-    file_nodes: Option<Vec<String>>,
+    /// The source of `endpoints`. `None`: the user has named them.
+    file_nodes: Option<FileNodes>,
+    /// The members have failed in this request. Until then, a host that was removed and switched off costs no time.
+    pub(super) tries_former: bool,
 }
 
 impl Nodes {
@@ -41,12 +46,13 @@ impl Nodes {
         access_path: Option<PathBuf>,
     ) -> Result<Nodes, Error> {
         if !named.is_empty() {
-            return Ok(Nodes { access_path, ..Nodes::fixed(parse_endpoints(named, file)?) });
+            let endpoints = named.iter().map(|node| Endpoint::parse(node, file.cloned()));
+            return Ok(Nodes { access_path, ..Nodes::fixed(endpoints.collect::<Result<_, _>>()?) });
         }
 
-        let nodes = file.map(|file| file_nodes(host, file)).unwrap_or_default();
-        let endpoints = parse_endpoints(&nodes, file)
-            .map_err(|error| Error::invalid(format!("in the access file, {error}")))?;
+        let nodes = file.map(|file| FileNodes::new(host, file)).unwrap_or_default();
+        let endpoints =
+            nodes.endpoints(file).map_err(|error| Error::invalid(format!("in the access file, {error}")))?;
         Ok(Nodes { access_path, file_nodes: Some(nodes), ..Nodes::fixed(endpoints) })
     }
 
@@ -58,6 +64,7 @@ impl Nodes {
             reuse_until: BootTime::default(),
             access_path: None,
             file_nodes: None,
+            tries_former: false,
         }
     }
 
@@ -89,11 +96,53 @@ impl Nodes {
     }
 
     pub(super) fn count(&self) -> usize {
-        self.endpoints.iter().map(Endpoint::address_count).sum()
+        self.endpoints.iter().filter(|endpoint| self.is_in_use(endpoint)).map(Endpoint::address_count).sum()
+    }
+
+    fn is_in_use(&self, endpoint: &Endpoint) -> bool {
+        endpoint.address_count() > 0 && (self.tries_former || endpoint.source != EndpointSource::Former)
+    }
+
+    /// Each node once, for a caller with connections of its own.
+    pub(crate) fn distinct(&self, host: &dyn Host) -> Vec<Endpoint> {
+        let mut nodes = self.without_connection();
+        for endpoint in 0..nodes.endpoints.len() {
+            nodes.look_up_name_of(host, endpoint);
+        }
+        nodes.endpoints.iter().filter(|endpoint| nodes.is_in_use(endpoint)).cloned().collect()
+    }
+
+    /// Puts what was learned to use. The client stays with a former member that has answered.
+    pub(super) fn begin_request(&mut self) {
+        self.update_endpoints();
+        self.tries_former = self.current().source == EndpointSource::Former;
     }
 
     pub(super) fn look_up_current(&mut self, host: &dyn Host, timeout: Duration) -> io::Result<()> {
         self.endpoints[self.next].look_up(host, timeout)
+    }
+
+    /// Finds out whether the node of this endpoint has moved, if it has a name.
+    pub(super) fn look_up_name_of(&mut self, host: &dyn Host, endpoint: usize) {
+        if let [node, name, ..] = &mut self.endpoints[endpoint..]
+            && let Some(ip) = node.ip()
+            && name.is_alias
+        {
+            name.look_up_alias(host, ip, ALIAS_LOOKUP_TIMEOUT);
+        }
+    }
+
+    /// Takes the list of members that the current node has sent. It is used once no attempt is open.
+    pub(crate) fn learn(&mut self, host: &dyn Host, members: &str) {
+        if let Some(nodes) = &mut self.file_nodes {
+            nodes.learn(host, members, &self.endpoints[self.next]);
+        }
+    }
+
+    pub(super) fn learn_from(&mut self, host: &dyn Host, head: &ReplyHead) {
+        if let Some(members) = head.header("keva-members") {
+            self.learn(host, members);
+        }
     }
 
     /// Keeps the connection of a reply for the next request.
@@ -131,7 +180,10 @@ impl Nodes {
         if address + 1 < self.current().address_count() {
             self.move_to(NodePosition { endpoint, address: address + 1 });
         } else {
-            self.move_to(NodePosition { endpoint: (endpoint + 1) % self.endpoints.len(), address: 0 });
+            // The first endpoint is always in use.
+            let mut later = endpoint + 1..self.endpoints.len();
+            let next = later.find(|other| self.is_in_use(&self.endpoints[*other]));
+            self.move_to(NodePosition { endpoint: next.unwrap_or(0), address: 0 });
         }
         self.connection = None;
     }
@@ -144,17 +196,17 @@ impl Nodes {
         is_denied: bool,
         has_open: bool,
     ) -> bool {
-        // An open attempt knows its node by the position in the list.
         let may_change_nodes = self.file_nodes.is_some() && !has_open;
         if !is_denied && !may_change_nodes {
             return false;
         }
-        let Some(path) = &self.access_path else { return false };
-        let Some(file) = host.read_access_file(path) else { return false };
+        let file = self.access_path.as_ref().and_then(|path| host.read_access_file(path));
+        let Some(file) = file else { return may_change_nodes && self.update_endpoints() };
 
         let mut has_changed = false;
-        if may_change_nodes {
-            has_changed = self.take_nodes_of(host, &file);
+        if may_change_nodes && let Some(nodes) = &mut self.file_nodes {
+            nodes.reload(host, &file);
+            has_changed = self.update_endpoints();
         }
         if is_denied && self.current().access.as_ref() != Some(&file) {
             for endpoint in &mut self.endpoints {
@@ -165,26 +217,28 @@ impl Nodes {
         has_changed
     }
 
-    /// Replaces the endpoints if the file names other nodes now. Returns whether it did.
-    fn take_nodes_of(&mut self, host: &dyn Host, file: &AccessFile) -> bool {
-        let nodes = file_nodes(host, file);
-        if nodes.is_empty() || self.file_nodes.as_ref() == Some(&nodes) {
+    /// Replaces the endpoints if the file or the cluster names other nodes now. Returns whether it did. No
+    /// attempt may be open, because it knows its node by the position in the list.
+    fn update_endpoints(&mut self) -> bool {
+        let Some(nodes) = &self.file_nodes else { return false };
+        let Ok(mut endpoints) = nodes.endpoints(self.current().access.as_ref()) else { return false };
+        let is_same = |(new, old): (&Endpoint, &Endpoint)| new.is_same_entry(old);
+        if endpoints.len() == self.endpoints.len() && endpoints.iter().zip(&self.endpoints).all(is_same) {
             return false;
         }
-        let Ok(endpoints) = parse_endpoints(&nodes, self.current().access.as_ref()) else { return false };
 
+        // A connection that works stays in use.
+        let current = endpoints.iter().position(|endpoint| endpoint.is_same_entry(self.current()));
+        if let Some(position) = current
+            && self.connection.is_some()
+        {
+            endpoints[position] = self.current().clone();
+            self.next = position;
+        } else {
+            self.connection = None;
+            self.next = 0;
+        }
         self.endpoints = endpoints;
-        self.file_nodes = Some(nodes);
-        self.next = 0;
-        self.connection = None;
         true
     }
-}
-
-/// The endpoints for these nodes, or the default one if there are none.
-fn parse_endpoints(nodes: &[String], file: Option<&AccessFile>) -> Result<Vec<Endpoint>, Error> {
-    if nodes.is_empty() {
-        return Ok(vec![Endpoint::parse(ENDPOINT_DEFAULT, file.cloned())?]);
-    }
-    nodes.iter().map(|node| Endpoint::parse(node, file.cloned())).collect()
 }

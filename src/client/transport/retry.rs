@@ -126,6 +126,8 @@ pub(crate) struct RetryState {
     pub(super) in_line_until: Option<BootTime>,
     pub(super) timeout: Duration,
     deadline: BootTime,
+    /// When half of the timeout has passed.
+    half_time: BootTime,
     /// The attempts that have begun.
     pub(crate) count: usize,
     /// The longest wait for a reply so far. Once a node was slow, no other gets less.
@@ -146,12 +148,19 @@ impl RetryState {
     pub(crate) fn new(request: &Request, policy: &RetryPolicy, now: BootTime) -> RetryState {
         let timeout = policy.timeout.min(policy.at_most_until.since(now));
         let deadline = policy.at_least_until.max(now + timeout + request.wait);
-        RetryState { is_write: request.is_write(), timeout, deadline, ..RetryState::default() }
+        RetryState {
+            is_write: request.is_write(),
+            timeout,
+            deadline,
+            half_time: now + request.wait + timeout / 2,
+            ..RetryState::default()
+        }
     }
 
     /// Counts the timeout again from `start`.
     pub(crate) fn extend(&mut self, policy: &RetryPolicy, start: BootTime) {
         self.deadline = policy.at_least_until.max(start + self.timeout);
+        self.half_time = start + self.timeout / 2;
     }
 
     /// Forgets the earlier attempts, because the latest one was seen to wait in line. So no attempt has been
@@ -162,6 +171,7 @@ impl RetryState {
             in_line_until: self.in_line_until,
             timeout: self.timeout,
             deadline: self.deadline,
+            half_time: self.half_time,
             count: 1,
             unapplied_at: now,
             ..RetryState::default()
@@ -324,6 +334,10 @@ impl RetryState {
     /// Whether no node has accepted a connection at its latest attempt.
     pub(crate) fn reaches_no_node(&self) -> bool {
         !self.verdicts.is_empty() && self.verdicts.values().all(|verdict| *verdict == Verdict::Unreachable)
+    }
+
+    pub(super) fn is_half_over(&self, now: BootTime) -> bool {
+        self.half_time <= now
     }
 
     /// The time after which no attempt begins.

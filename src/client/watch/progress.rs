@@ -19,6 +19,8 @@ pub enum EventKind {
     Sync,
     /// Only moves the position, and is not delivered.
     Bookmark,
+    /// A new list of members, which is not delivered.
+    Members,
     /// From a later release.
     #[serde(other)]
     Unknown,
@@ -33,6 +35,7 @@ impl EventKind {
             EventKind::Reset => "reset",
             EventKind::Sync => "sync",
             EventKind::Bookmark => "bookmark",
+            EventKind::Members => "members",
             EventKind::Unknown => "unknown",
         }
     }
@@ -41,7 +44,9 @@ impl EventKind {
 /// The fields of an event that decide the position.
 #[derive(Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct EventJson {
-    event: EventKind,
+    pub(super) event: EventKind,
+    /// A list of members has none.
+    #[serde(default)]
     revision: u64,
     /// More events of the same revision follow.
     #[serde(default)]

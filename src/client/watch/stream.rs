@@ -52,6 +52,11 @@ struct ChangeJson {
     more: bool,
 }
 
+#[derive(Deserialize)]
+struct MembersJson {
+    members: String,
+}
+
 impl Event<'_> {
     pub fn decode(self) -> Result<Change, Error> {
         let ChangeJson { event, revision, key, value, value_base64, more } = parse(self.line)?;
@@ -97,7 +102,9 @@ impl Call<'_> {
         };
 
         progress.begin(revision);
-        let flow = follow(connection, progress, deliver)?;
+        let client = &mut *self.client;
+        let flow =
+            follow(connection, progress, |members| client.nodes.learn(&*client.host, members), deliver)?;
         if flow.is_continue() {
             self.fail_over();
         }
@@ -113,6 +120,7 @@ fn parse<'a, T: Deserialize<'a>>(line: &'a [u8]) -> Result<T, Error> {
 fn follow<E: From<Error>>(
     connection: impl Read,
     progress: &mut WatchProgress,
+    mut on_members: impl FnMut(&str),
     mut deliver: impl FnMut(Event<'_>) -> Result<ControlFlow<()>, E>,
 ) -> Result<ControlFlow<()>, E> {
     let mut stream = BufReader::new(connection);
@@ -125,6 +133,11 @@ fn follow<E: From<Error>>(
         }
 
         let event: EventJson = parse(&line)?;
+        if event.event == EventKind::Members {
+            on_members(&parse::<MembersJson>(&line)?.members);
+            continue;
+        }
+
         let is_new = progress.take(&event);
         if is_new {
             let flow = deliver(Event { line: &line })?;
@@ -154,10 +167,15 @@ mod tests {
             .chain(&b"\",\"more\":true}\n{\"event\":\"delete\",\"key\":\"k\",\"revision\":2}\n"[..]);
 
         let mut count = 0;
-        let followed = follow::<Error>(stream, &mut WatchProgress::new(None), |_| {
-            count += 1;
-            Ok(ControlFlow::Continue(()))
-        });
+        let followed = follow::<Error>(
+            stream,
+            &mut WatchProgress::new(None),
+            |_| {},
+            |_| {
+                count += 1;
+                Ok(ControlFlow::Continue(()))
+            },
+        );
         assert_eq!(followed, Ok(ControlFlow::Continue(())));
         assert_eq!(count, 2);
     }

@@ -368,6 +368,17 @@ impl Clients {
         }
     }
 
+    /// Sends the new list of members to the watches that have asked for it.
+    pub(crate) fn announce_members(&mut self, now: Millis) {
+        for key in self.table.keys() {
+            let connection = &mut self.table.get_mut(key).expect("just listed").connection;
+            let has_sent = connection.announce_members(now);
+            if has_sent {
+                self.collect_calls(now, key);
+            }
+        }
+    }
+
     /// The number of connections.
     #[must_use]
     pub fn count(&self) -> usize {

@@ -12,7 +12,7 @@ use crate::http::status::Status;
 use crate::limits::{LINGER_MS, SHUTDOWN_GRACE_MS, SMALL_WRITE_BYTES_MAX, SURPLUS_TIMEOUT_MS};
 use crate::replica::io::NotApplied;
 use crate::server::client::context::ClientContext;
-use crate::server::client::inbox::{Inbox, Incoming, ResponseForm};
+use crate::server::client::inbox::{Inbox, Incoming};
 use crate::server::client::outbox::{CallId, Outbox};
 use crate::server::client::pace::Pace;
 use crate::util::fair_queue::ClientId;
@@ -172,22 +172,21 @@ impl ClientConnection {
 
     /// Returns the request if the node must execute it. Otherwise answers it here.
     fn take_request(&mut self, request: Incoming) -> Option<Call> {
-        let Incoming { action, grant, form } = request;
-        let ResponseForm { mut persistence, is_head, error_form, head_bytes } = form;
+        let Incoming { action, grant, mut form } = request;
         if let ConnectionStage::Stopping { grace_until } = &mut self.stage {
             *grace_until = None;
         }
 
         let mut options = action.options();
-        options.error_form = options.error_form.or(error_form);
+        options.error_form = options.error_form.or(form.error_form);
         if options.is_streamed || self.is_surplus {
             // No response can follow this one, so no further request is read.
-            persistence = Persistence::Close;
+            form.persistence = Persistence::Close;
             self.inbox.end();
         }
 
         let since = self.context.responses.time.get();
-        let id = self.outbox.open(since, persistence, is_head, head_bytes, options);
+        let id = self.outbox.open(since, form, options);
         if let Action::Answer(answer) = action {
             self.outbox.answer(id, answer, &self.context.responses);
             return None;
@@ -227,6 +226,11 @@ impl ClientConnection {
     /// If the stream cannot take a piece, or the piece is empty.
     pub fn send_piece(&mut self, now: Millis, piece: &Arc<[u8]>) {
         self.outbox.send_piece(now, piece);
+    }
+
+    /// Returns whether this is a watch that has got a new list of members.
+    pub(super) fn announce_members(&mut self, now: Millis) -> bool {
+        self.outbox.announce_members(now, &self.context)
     }
 
     /// Ends the stream normally.
@@ -461,6 +465,8 @@ impl ClientConnection {
         let is_last =
             matches!(self.stage, ConnectionStage::Stopping { grace_until: None }) && !self.inbox.has_body();
         self.outbox.encode_responses(now, &self.context, is_last);
+        // The output may have been full when the members changed.
+        self.announce_members(now);
         if self.inbox.expects_continue() {
             let is_queued = self.outbox.send_continue(now);
             if is_queued {

@@ -3,6 +3,7 @@
 use std::mem::MaybeUninit;
 use std::rc::Rc;
 
+use crate::api::auth::member_list::MemberList;
 use crate::api::responder::ErrorForm;
 use crate::api::route::{complete, error_form, route};
 use crate::api::{Action, Grant, HttpRequest, LastToken, Routed, token_of};
@@ -42,12 +43,19 @@ pub(crate) struct ResponseForm {
     pub(crate) error_form: Option<ErrorForm>,
     /// The length of the head.
     pub(crate) head_bytes: usize,
+    /// The response lists the members.
+    pub(crate) has_members: bool,
 }
 
 impl ResponseForm {
     /// For a request whose head could not be parsed.
-    const UNKNOWN: ResponseForm =
-        ResponseForm { persistence: Persistence::Close, is_head: false, error_form: None, head_bytes: 0 };
+    const UNKNOWN: ResponseForm = ResponseForm {
+        persistence: Persistence::Close,
+        is_head: false,
+        error_form: None,
+        head_bytes: 0,
+        has_members: false,
+    };
 }
 
 /// The state of the request parser.
@@ -285,6 +293,7 @@ impl Inbox {
                 if let Some(name) = grant.token_name() {
                     self.token_owner = Some(ClientId::of(name));
                 }
+                form.has_members = MemberList::is_asked_for(&head, &grant);
                 self.route(&head, framing, context, grant)
                     .map_err(|problem| context.access.refusal(token_of(&head), problem))
             }

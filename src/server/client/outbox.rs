@@ -8,11 +8,12 @@ use std::time::Duration;
 use crate::api::Answer;
 use crate::api::action::RequestOptions;
 use crate::http::problem::Problem;
-use crate::http::response::{Body, Persistence, Response, StreamOptions};
+use crate::http::response::{Body, JSON_LINES, Persistence, Response, StreamOptions};
 use crate::limits::PIPELINED_REQUESTS_MAX;
 use crate::metrics::Responses;
 use crate::net::buffer::Buffer;
 use crate::server::client::context::ClientContext;
+use crate::server::client::inbox::ResponseForm;
 use crate::server::client::pace::Pace;
 use crate::util::time::Millis;
 
@@ -40,11 +41,8 @@ pub struct CallId(pub u64);
 /// A request that has been read, and its response once it has one.
 #[derive(Debug)]
 struct Slot {
-    persistence: Persistence,
-    /// `HEAD`: the body's length is sent, but not the body.
-    is_head: bool,
+    form: ResponseForm,
     options: RequestOptions,
-    head_bytes: usize,
     /// When the request was complete.
     since: Duration,
     response: Option<Response>,
@@ -63,7 +61,7 @@ impl Slot {
         match &self.response {
             Some(response) => response.body.memory_bytes(),
             // The request and its responder each hold the keys of the head.
-            None => REQUEST_OVERHEAD_BYTES + 2 * self.head_bytes + self.options.value_bytes,
+            None => REQUEST_OVERHEAD_BYTES + 2 * self.form.head_bytes + self.options.value_bytes,
         }
     }
 }
@@ -89,6 +87,8 @@ pub(crate) struct Outbox {
     pace: Option<Pace>,
     /// Set while the last response is a stream that has not ended.
     stream: Option<StreamOptions>,
+    /// For a stream that gets each new list of members: the number of the last one.
+    announced_members: Option<u64>,
 }
 
 /// A long body or stream piece, which is sent from its own allocation.
@@ -102,16 +102,9 @@ struct LargeBody {
 
 impl Outbox {
     /// Adds a request.
-    pub(crate) fn open(
-        &mut self,
-        since: Duration,
-        persistence: Persistence,
-        is_head: bool,
-        head_bytes: usize,
-        options: RequestOptions,
-    ) -> CallId {
+    pub(crate) fn open(&mut self, since: Duration, form: ResponseForm, options: RequestOptions) -> CallId {
         let id = CallId(self.first_id + self.slots.len() as u64);
-        self.slots.push_back(Slot { persistence, is_head, options, head_bytes, since, response: None });
+        self.slots.push_back(Slot { form, options, since, response: None });
         id
     }
 
@@ -150,8 +143,8 @@ impl Outbox {
         while self.large.is_none() && self.output.len() < OUTPUT_BYTES_MAX {
             let Some(slot) = self.slots.front_mut() else { break };
             let Some(response) = slot.response.take() else { break };
-            let Slot { mut persistence, is_head, .. } =
-                self.slots.pop_front().expect("the queue has a first slot");
+            let ResponseForm { mut persistence, is_head, has_members, .. } = slot.form;
+            self.slots.pop_front();
             self.first_id += 1;
             if closes_when_empty && self.slots.is_empty() {
                 persistence = Persistence::Close;
@@ -159,7 +152,16 @@ impl Outbox {
 
             let (_, date) = &*context.date.borrow();
             let names = context.names.borrow();
-            response.write_head(persistence, date, &names, self.output.tail());
+            if has_members {
+                let members = context.access.members.borrow();
+                let lines = [names.as_slice(), members.header_line().as_bytes()].concat();
+                response.write_head(persistence, date, &lines, self.output.tail());
+                if response.content_type == JSON_LINES && matches!(response.body, Body::Stream(_)) {
+                    self.announced_members = Some(members.changes);
+                }
+            } else {
+                response.write_head(persistence, date, &names, self.output.tail());
+            }
             if !is_head && !response.status.is_bodiless() {
                 self.write_body(response.body);
             }
@@ -274,6 +276,20 @@ impl Outbox {
             self.large = Some(LargeBody { body: Body::Value(Arc::clone(piece)), sent: 0, end });
         }
         self.start_pace(now);
+    }
+
+    /// Sends the list of members if this is a watch that lacks it, and there is room. Returns whether it did.
+    pub(crate) fn announce_members(&mut self, now: Millis, context: &ClientContext) -> bool {
+        let Some(announced) = self.announced_members else { return false };
+        let members = context.access.members.borrow();
+        let has_room = self.stream_unsent_bytes().is_some_and(|unsent| unsent < OUTPUT_BYTES_MAX);
+        if announced == members.changes || !self.is_endless() || !has_room {
+            return false;
+        }
+
+        self.announced_members = Some(members.changes);
+        self.send_piece(now, &members.event_line().as_bytes().into());
+        true
     }
 
     /// Ends the stream normally, if there is one.

@@ -1,0 +1,121 @@
+//! Finds the host names of the members, and publishes the members for clients.
+//!
+//! A node that has joined is in the log with the address from which it called. The name that the operator gave
+//! after `--join` outlasts that address, so clients get both.
+
+use std::net::IpAddr;
+
+use crate::api::{HostNames, NodeState as _};
+use crate::config::nodes_for_clients;
+use crate::net::resolver::PeerAddress;
+use crate::raft::members::Member;
+use crate::raft::types::{Index, NodeId};
+use crate::replica::io::NodeStorage;
+use crate::server::node::Node;
+use crate::util::time::Millis;
+
+/// Milliseconds between two looks for members that have moved, and for the results of lookups.
+const PUBLISH_PAUSE_MS: u64 = 1_000;
+
+#[derive(Debug)]
+pub(super) struct MemberNames {
+    names: Vec<JoinName>,
+    /// The configuration that was published last, and when it is published again.
+    published: Index,
+    publish_at: Millis,
+}
+
+/// A host name after `--join`.
+#[derive(Debug)]
+struct JoinName {
+    host: PeerAddress,
+    keva_port: u16,
+    /// The member keeps the name when it moves.
+    member: Option<NodeId>,
+}
+
+impl JoinName {
+    /// By default, a node is named after its host. That needs no lookup.
+    fn is_name_of(&self, member: &Member) -> bool {
+        HostNames::forms_of(self.host.host()).iter().any(|form| form.eq_ignore_ascii_case(&member.name))
+    }
+
+    fn leads_to(&self, member: &Member, own: NodeId) -> bool {
+        // Many hosts resolve their own name to a loopback address.
+        let is_this_host = self.host.current().is_some_and(|address| address.ip().is_loopback());
+        (is_this_host && member.id == own) || member.address.parse().is_ok_and(|ip| self.host.is_at(ip))
+    }
+}
+
+impl MemberNames {
+    /// `contacts`: the hosts and ports after `--join`.
+    pub(super) fn new(contacts: &[(String, u16)]) -> MemberNames {
+        let mut names = Vec::new();
+        for (name, keva_port) in contacts {
+            let host = PeerAddress::new(name, *keva_port);
+            if host.is_name() && name.parse::<IpAddr>().is_err() {
+                names.push(JoinName { host, keva_port: *keva_port, member: None });
+            }
+        }
+        MemberNames { names, published: Index(0), publish_at: Millis(0) }
+    }
+
+    pub(super) fn of(&self, id: NodeId) -> Option<&str> {
+        self.names.iter().find(|name| name.member == Some(id)).map(|name| name.host.host())
+    }
+
+    /// Gives each unused name to its member. Names are looked up only while a member lacks one.
+    fn assign(&mut self, now: Millis, members: &[Member], own: NodeId) {
+        for name in &mut self.names {
+            name.member.take_if(|id| members.iter().all(|member| member.id != *id));
+        }
+        self.assign_where(members, |name, member| name.is_name_of(member));
+        self.assign_where(members, |name, member| {
+            // The links to the peers report what is wrong with a name.
+            name.host.mute_first_lookup();
+            name.host.refresh();
+            name.host.poll_lookup(now);
+            name.leads_to(member, own)
+        });
+    }
+
+    fn assign_where(&mut self, members: &[Member], fits: impl Fn(&mut JoinName, &Member) -> bool) {
+        for member in members {
+            let has_name = self.of(member.id).is_some() || member.address.parse::<IpAddr>().is_err();
+            if has_name {
+                continue;
+            }
+            for name in &mut self.names {
+                if name.member.is_none() && name.keva_port == member.keva_port && fits(name, member) {
+                    name.member = Some(member.id);
+                    break;
+                }
+            }
+        }
+    }
+}
+
+impl<S: NodeStorage> Node<S> {
+    /// Call it in every turn.
+    pub(super) fn publish_members(&mut self) {
+        let raft = self.replica.raft();
+        let index = raft.configuration_index();
+        let names = &mut self.member_names;
+        let is_due = index != names.published || names.publish_at <= self.now;
+        let is_committed = Index(0) < index && index <= raft.commit_index();
+        if !is_due || !is_committed || !self.context.access.asks_for_tokens() {
+            return;
+        }
+        names.published = index;
+        names.publish_at = self.now.after(PUBLISH_PAUSE_MS);
+        names.assign(self.now, self.tracker.members(), raft.id());
+
+        // Only the client knows whether a loopback address means its own host.
+        let nodes = nodes_for_clients("localhost", self.view().client_addresses(), |_| true);
+        let cluster = raft.configuration().cluster;
+        let has_changed = self.context.access.members.borrow_mut().set(cluster, raft.commit_index(), nodes);
+        if has_changed {
+            self.clients.announce_members(self.now);
+        }
+    }
+}
