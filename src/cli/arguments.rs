@@ -61,7 +61,8 @@ Exit codes:
   1  failure, or the key does not exist; for keva check: the files are damaged
   2  invalid usage, configuration or storage: nothing was started, sent or checked
   3  this node was removed from the cluster: do not start it again
-  keva lock, hold, once and env exit with the code of the command that they run";
+  keva lock, hold, once and env exit with the code of the command that they run
+  --detailed-exit-codes tells a missing key from an outage: see keva help commands";
 
 /// A replicated, linearizable key-value store that you can use with curl.
 ///
@@ -335,6 +336,10 @@ fn without_empty_variable(option: Arg) -> Arg {
 fn with_command_first(mut words: Vec<OsString>) -> Vec<OsString> {
     let mut position = 1;
     while let Some(word) = words.get(position).and_then(|word| word.to_str()) {
+        if word == "--detailed-exit-codes" {
+            position += 1;
+            continue;
+        }
         let name = match word.split_once('=') {
             Some((name, _)) => name,
             None => word,

@@ -101,12 +101,12 @@ type RunWithSignals<C> = fn(&C, Client, &Signals) -> Result<(), Failure>;
 
 impl<C: Args> WithOptions<C> {
     fn run(&self, run: impl FnOnce(&C, Client) -> Result<(), Failure>) -> Result<(), Failure> {
-        run(&self.command, self.access.client()?)
+        self.access.run(|| run(&self.command, self.access.client()?))
     }
 
     /// For commands that need the signal handler.
     fn run_with(&self, signals: &Signals, run: RunWithSignals<C>) -> Result<(), Failure> {
-        run(&self.command, self.access.client()?, signals)
+        self.run(|command, client| run(command, client, signals))
     }
 }
 
@@ -135,13 +135,15 @@ impl ClientCommand {
             ClientCommand::Status(arguments) => arguments.run(Status::run),
             ClientCommand::Remove(arguments) => arguments.run(Remove::run),
             ClientCommand::Upgrade(arguments) => arguments.run(|_, client| Upgrade::run(client)),
-            ClientCommand::Access(arguments) => arguments.run(),
+            ClientCommand::Access(arguments) => arguments.options.run(|| arguments.run()),
             ClientCommand::Backup(arguments) => match &arguments.command.working_directory {
-                Some(directory) => arguments.command.save_stopped(directory, stopped, signals),
+                Some(directory) => {
+                    arguments.access.run(|| arguments.command.save_stopped(directory, stopped, signals))
+                }
                 None => arguments.run_with(signals, Backup::run),
             },
             ClientCommand::Restore(arguments) => match &arguments.command.working_directory {
-                Some(directory) => arguments.command.bootstrap(directory, stopped),
+                Some(directory) => arguments.access.run(|| arguments.command.bootstrap(directory, stopped)),
                 None => arguments.run(Restore::run),
             },
             ClientCommand::Import(arguments) => arguments.run(Import::run),

@@ -1,9 +1,13 @@
 //! The error of a command, and the exit codes.
+//!
+//! Commands always fail with the detailed codes. Unless the user has asked for those, they become 1 at the end.
 
 use std::io;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 
-use crate::client::{Error, Refusal};
+use crate::cli::process::effects::{HAS_STARTED_COMMAND, WRITES};
+use crate::client::{Error, ErrorKind, Refusal};
 
 /// An exit code with its message.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -21,6 +25,15 @@ const EXIT_FAILED: u8 = 1;
 pub(super) const EXIT_USAGE: u8 = 2;
 /// The node was removed from its cluster.
 const EXIT_REMOVED: u8 = 3;
+/// A key does not exist, or a condition is false. The detailed codes are above those of `sysexits.h` and curl,
+/// and below those of Python, xargs and shells.
+const EXIT_NO: u8 = 115;
+/// The client lacks a valid token or a right.
+const EXIT_DENIED: u8 = 116;
+/// The cluster is unchanged, and no command of the user has run.
+const EXIT_NOT_APPLIED: u8 = 117;
+/// All, some or none of the writes were applied.
+const EXIT_UNKNOWN: u8 = 118;
 /// Another client holds the lock. `timeout` uses this code when its time is up.
 pub(super) const EXIT_BUSY: u8 = 124;
 /// Keva itself failed, not the user's command. `env` and `timeout` use the same code.
@@ -31,6 +44,9 @@ pub(super) const EXIT_NOT_STARTED: u8 = 126;
 pub(super) const EXIT_NOT_FOUND: u8 = 127;
 /// A signal ended the user's command. The signal number is added to this code.
 pub(super) const EXIT_SIGNAL: u8 = 128;
+
+/// The user's commands do not inherit it. Otherwise the code of a `keva` in them could be taken for this one's.
+pub(super) const DETAILED_CODES_VARIABLE: &str = "KEVA_DETAILED_EXIT_CODES";
 
 impl Failure {
     /// The operation failed.
@@ -49,6 +65,50 @@ impl Failure {
         Failure { code: EXIT_REMOVED, reason: reason.to_string() }
     }
 
+    /// The cluster has answered: what was asked for does not exist, or a condition is false.
+    pub(super) fn no(reason: impl ToString) -> Failure {
+        Failure { code: EXIT_NO, reason: reason.to_string() }
+    }
+
+    /// The cluster has not served a request.
+    pub(super) fn not_served(reason: impl ToString) -> Failure {
+        Failure { code: EXIT_NOT_APPLIED, reason: reason.to_string() }
+    }
+
+    /// A failure with the detailed code of its cause. An invalid request is not the user's mistake here.
+    pub(super) fn caused_by(cause: impl Into<Failure>, reason: impl ToString) -> Failure {
+        let cause = cause.into();
+        let code = if cause.has_detailed_code() { cause.code } else { EXIT_FAILED };
+        Failure { code, reason: reason.to_string() }
+    }
+
+    fn has_detailed_code(&self) -> bool {
+        matches!(self.code, EXIT_NO | EXIT_DENIED | EXIT_NOT_APPLIED | EXIT_UNKNOWN)
+    }
+
+    /// A failure of the user's command has no message.
+    fn is_from_keva(&self) -> bool {
+        !self.reason.is_empty()
+    }
+
+    /// The end of a command without `--detailed-exit-codes`.
+    pub(super) fn with_plain_code(self) -> Failure {
+        if self.is_from_keva() && self.has_detailed_code() { Failure::failed(self.reason) } else { self }
+    }
+
+    /// The end of a command with `--detailed-exit-codes`. "Not applied" must be true of the whole process, not
+    /// only of its last request: a script may run it again.
+    pub(super) fn with_detailed_code(mut self) -> Failure {
+        if self.code == EXIT_NOT_APPLIED {
+            if WRITES.may_have_written() {
+                self.code = EXIT_UNKNOWN;
+            } else if HAS_STARTED_COMMAND.load(Ordering::SeqCst) {
+                self.code = EXIT_FAILED;
+            }
+        }
+        self
+    }
+
     pub(super) fn cannot_write(path: &Path, error: &io::Error) -> Failure {
         Failure::failed(format!("cannot write {}: {error}", path.display()))
     }
@@ -63,16 +123,24 @@ impl Failure {
     }
 
     /// For `lock`, `hold`, `once` and `env`: maps Keva's own exit codes to 125, so that they differ from
-    /// those of the user's command. A failure of that command has no message.
+    /// those of the user's command.
     pub(super) fn of_runner(self) -> Failure {
-        let is_from_keva = !self.reason.is_empty();
         let is_ambiguous = matches!(self.code, EXIT_FAILED | EXIT_USAGE);
-        if is_from_keva && is_ambiguous { Failure { code: EXIT_RUNNER_FAILED, ..self } } else { self }
+        if self.is_from_keva() && is_ambiguous { Failure { code: EXIT_RUNNER_FAILED, ..self } } else { self }
     }
 }
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
-        if error.is_refused(Refusal::Invalid) { Failure::usage(error) } else { Failure::failed(error) }
+        let code = match error.kind {
+            ErrorKind::Refused(Refusal::Invalid) => EXIT_USAGE,
+            ErrorKind::Refused(Refusal::ConditionFailed | Refusal::VersionGone | Refusal::Missing) => EXIT_NO,
+            ErrorKind::Refused(Refusal::Unauthorized | Refusal::Forbidden) => EXIT_DENIED,
+            ErrorKind::Refused(_) | ErrorKind::NotApplied | ErrorKind::NeedsUpgrade => EXIT_NOT_APPLIED,
+            // After a write, `with_detailed_code` corrects this.
+            ErrorKind::BadReply => EXIT_NOT_APPLIED,
+            ErrorKind::Unknown => EXIT_UNKNOWN,
+        };
+        Failure { code, reason: error.reason }
     }
 }

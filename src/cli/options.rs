@@ -7,7 +7,8 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::cli::duration::duration;
-use crate::cli::failure::Failure;
+use crate::cli::failure::{DETAILED_CODES_VARIABLE, Failure};
+use crate::cli::process::effects::WRITES;
 use crate::cli::wait_notice::WaitNotice;
 use crate::client::system::System;
 use crate::client::{Client, ClientSetup};
@@ -28,9 +29,32 @@ pub(crate) struct ClientOptions {
     /// How long to keep trying
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = duration)]
     pub(crate) timeout: Duration,
+
+    /// Exit with 115 for a missing key or a false condition, 116 for a missing right, 117 if nothing was
+    /// applied, and 118 if the outcome is unknown
+    #[arg(long, env = DETAILED_CODES_VARIABLE, hide_env_values = true, value_parser = switch)]
+    detailed_exit_codes: bool,
+}
+
+/// A typo must not turn the codes off in silence.
+fn switch(text: &str) -> Result<bool, String> {
+    match text.to_ascii_lowercase().as_str() {
+        "1" | "true" | "yes" | "on" => Ok(true),
+        "0" | "false" | "no" | "off" => Ok(false),
+        _ => Err(format!("set {DETAILED_CODES_VARIABLE} to 1 or 0")),
+    }
 }
 
 impl ClientOptions {
+    /// Runs a whole command, and gives its failure the kind of exit code that the user has chosen.
+    pub(crate) fn run(&self, command: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
+        if self.detailed_exit_codes {
+            command().map_err(Failure::with_detailed_code)
+        } else {
+            command().map_err(Failure::with_plain_code)
+        }
+    }
+
     pub(crate) fn read_access_file(&self) -> Result<Option<AccessFile>, Failure> {
         let Some(path) = &self.access_file else { return Ok(None) };
         AccessFile::read(path).map(Some).map_err(Failure::usage)
@@ -56,6 +80,7 @@ impl ClientOptions {
             ClientSetup { endpoints: self.endpoint.clone(), access, access_path, timeout: self.timeout };
         let mut client = Client::new(Arc::new(System::default()), setup)?;
         client.report_to(WaitNotice::default());
+        client.writes = Arc::clone(&WRITES);
         Ok(client)
     }
 }

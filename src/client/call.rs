@@ -10,6 +10,7 @@ use crate::client::observer::{Observer, Silent};
 use crate::client::transport::endpoint::Endpoint;
 use crate::client::transport::nodes::Nodes;
 use crate::client::transport::retry::RetryPolicy;
+use crate::client::write_count::WriteCount;
 use crate::secrets::AccessFile;
 
 /// What the user has chosen.
@@ -30,6 +31,8 @@ pub struct Client {
     pub(super) host: Arc<dyn Host>,
     pub(super) nodes: Nodes,
     pub(super) observer: Arc<dyn Observer>,
+    /// Shared with all clients that are made from this one.
+    pub(crate) writes: Arc<WriteCount>,
     /// A node has accepted the token.
     pub(super) was_accepted: bool,
     timeout: Duration,
@@ -39,7 +42,14 @@ impl Client {
     /// Sends no request. Fails if an endpoint is malformed.
     pub fn new(host: Arc<dyn Host>, setup: ClientSetup) -> Result<Client, Error> {
         let nodes = Nodes::new(&*host, &setup.endpoints, setup.access.as_ref(), setup.access_path)?;
-        Ok(Client { host, nodes, observer: Arc::new(Silent), was_accepted: false, timeout: setup.timeout })
+        Ok(Client {
+            host,
+            nodes,
+            observer: Arc::new(Silent),
+            was_accepted: false,
+            writes: Arc::default(),
+            timeout: setup.timeout,
+        })
     }
 
     /// A call that retries each request for the client's timeout.
@@ -72,6 +82,7 @@ impl Client {
             host: Arc::clone(&self.host),
             nodes: self.nodes.without_connection(),
             observer: Arc::clone(&self.observer),
+            writes: Arc::clone(&self.writes),
             was_accepted: self.was_accepted,
             timeout: self.timeout,
         }

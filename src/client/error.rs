@@ -39,6 +39,8 @@ pub enum Refusal {
     TooLarge,
     /// The history does not have the value.
     VersionGone,
+    /// The token, the member or the time to live does not exist.
+    Missing,
     LineFull,
     /// A full disk, or the limit of memory.
     Full,

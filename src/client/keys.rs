@@ -137,7 +137,9 @@ fn found(key: &str, reply: Reply) -> Result<Option<Item>, Error> {
         200 => Ok(Some(Item::of(reply))),
         204 if reply.head.header("keva-revision").is_some() => Ok(None),
         // Other servers send this status too.
-        204 => Err(Error::bad_reply(format!("there is no key \"{key}\""))),
+        204 => Err(Error::bad_reply(format!(
+            "the reply says that there is no key \"{key}\", but has no revision; is this Keva?"
+        ))),
         _ => Err(reply.into_error()),
     }
 }
@@ -219,7 +221,7 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// Restarts the time to live. A key that is gone or permanent counts as a false condition.
+    /// Restarts the time to live. A key that is gone counts as a false condition.
     pub fn renew(&mut self, key: &str, ttl: Duration, if_revision: Option<u64>) -> Result<(), Error> {
         self.execute_at_level_3(Request::renew(&key_path(key), ttl).maybe_parameter("if_rev", if_revision))?;
         Ok(())

@@ -11,6 +11,7 @@
 //! |---|---|
 //! | `host`, `system` | time, randomness and connections; only `system` calls the operating system |
 //! | `observer` | reports of long waits, because the client prints nothing |
+//! | `write_count` | whether any request so far may have changed the cluster |
 //! | `transport` | requests, retries and failover |
 //! | `older` | what clusters of earlier releases cannot do |
 //! | `keys` | the calls for single keys and prefixes |
@@ -39,6 +40,7 @@ pub(crate) mod transaction;
 pub(crate) mod transport;
 pub(crate) mod value_json;
 pub mod watch;
+pub(crate) mod write_count;
 
 pub use self::call::{Call, Client, ClientSetup};
 pub use self::error::{Error, ErrorKind, Refusal};

@@ -18,6 +18,8 @@ mod clients;
 mod commands;
 mod deliver;
 mod disks;
+#[cfg(feature = "tls")]
+mod exit_codes;
 mod faults;
 #[cfg(feature = "tls")]
 mod file_systems;

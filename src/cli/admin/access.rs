@@ -46,7 +46,7 @@ pub struct Access {
     #[command(flatten)]
     cluster: ClusterFiles,
     #[command(flatten)]
-    options: ClientOptions,
+    pub(crate) options: ClientOptions,
 }
 
 #[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
@@ -248,7 +248,10 @@ impl Add {
 
         match client.call().put_token(&self.name, &new_token) {
             Ok(()) => pending.commit(),
-            Err(error) if error.kind == ErrorKind::Unknown => Err(pending.keep(&error.reason)),
+            Err(error) if error.kind == ErrorKind::Unknown => {
+                let reason = pending.keep(&error.reason);
+                Err(Failure::caused_by(error, reason))
+            }
             Err(error) => Err(error.into()),
         }
     }

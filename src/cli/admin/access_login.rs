@@ -90,9 +90,10 @@ impl Credentials {
                 Err(error) if error.is_refused(Refusal::Unauthorized) && untried.len() > 0 => {}
                 Err(error) if error.is_denied() && self.tokens.is_empty() => {
                     let advice = "add --secret-file keva.secret, or --access-file root.access";
-                    return Err(Failure::failed(format!(
-                        "only an administrator may manage tokens; {advice}"
-                    )));
+                    return Err(Failure::caused_by(
+                        error,
+                        format!("only an administrator may manage tokens; {advice}"),
+                    ));
                 }
                 Err(error) => return Err(error.into()),
             }

@@ -9,13 +9,15 @@ use std::time::{Duration, Instant};
 use clap::Args;
 
 use crate::cli::failure::Failure;
+use crate::cli::process::effects::WRITES;
 use crate::cli::process::output::print;
-use crate::client::Client;
 use crate::client::host::Host;
 use crate::client::keys::Versions;
 use crate::client::transport::connection::{Connection, describe_error};
 use crate::client::transport::endpoint::Endpoint;
+use crate::client::transport::reply::Reply;
 use crate::client::transport::request::{Request, in_millis, key_path};
+use crate::client::{Client, Error, ErrorKind};
 use crate::limits::VALUE_BYTES_MAX;
 
 /// Most keys that one connection writes in a loop. Each connection has its own keys, at least one.
@@ -54,8 +56,7 @@ struct Tally {
     /// In microseconds.
     slowest: u64,
     errors: u64,
-    /// The last error.
-    reason: String,
+    last_error: Option<Error>,
 }
 
 impl Tally {
@@ -72,7 +73,7 @@ impl Tally {
         self.slowest = self.slowest.max(other.slowest);
         self.errors += other.errors;
         if other.errors > 0 {
-            self.reason = other.reason;
+            self.last_error = other.last_error;
         }
     }
 
@@ -198,7 +199,7 @@ fn load(
             Err(error) => {
                 connection = None;
                 tally.errors += 1;
-                tally.reason = format!("{endpoint}: {}", describe_error(&error));
+                tally.last_error = Some(Error::new(error.kind, format!("{endpoint}: {error}")));
                 thread::sleep(ERROR_PAUSE);
             }
         }
@@ -213,28 +214,39 @@ fn exchange(
     endpoint: &Endpoint,
     request: &Request,
     timeout: Duration,
-) -> io::Result<()> {
+) -> Result<(), Error> {
+    let no_reply = |error: io::Error| Error::new(ErrorKind::BadReply, describe_error(&error));
     let connection = match connection {
         Some(connection) if connection.is_reusable() => connection,
         _ => {
-            let opened = Connection::open(host, endpoint, timeout)?;
+            let opened = Connection::open(host, endpoint, timeout).map_err(no_reply)?;
             connection.insert(opened)
         }
     };
 
-    let head = connection.exchange(endpoint, request, timeout, timeout)?;
-    connection.read_to_end(&mut Vec::new())?;
-    if head.status != 200 {
-        return Err(io::Error::other(format!("status {}", head.status)));
+    WRITES.on_send(request);
+    let head = connection.exchange(endpoint, request, timeout, timeout).map_err(no_reply)?;
+    let status = head.status;
+    WRITES.on_reply(request, status);
+    let mut body = Vec::new();
+    connection.read_to_end(&mut body).map_err(no_reply)?;
+    if status != 200 {
+        let kind = Reply { head, body }.into_error().kind;
+        return Err(Error::new(kind, format!("status {status}")));
     }
     Ok(())
 }
 
 fn report(title: &str, tally: &Tally, elapsed: Duration) -> Result<(), Failure> {
-    let Tally { errors, reason, .. } = tally;
+    let Tally { errors, last_error, .. } = tally;
+    let reason = last_error.as_ref().map_or("", |error| &error.reason);
     let count = tally.count();
     if count == 0 {
-        return Err(Failure::failed(format!("none of the {title} was answered; the last error: {reason}")));
+        let reason = format!("none of the {title} was answered; the last error: {reason}");
+        return Err(match last_error {
+            Some(error) => Failure::caused_by(error.clone(), reason),
+            None => Failure::failed(reason),
+        });
     }
 
     let per_second = u128::from(count) * 1000 / elapsed.as_millis().max(1);

@@ -184,10 +184,10 @@ impl Status {
 
         ready.map_err(|error| explain(error.into(), &cluster))?;
         if !cluster.works {
-            return Err(Failure::failed(cluster.summary));
+            return Err(Failure::not_served(cluster.summary));
         }
         if self.strict && !cluster.problems.is_empty() {
-            return Err(Failure::failed(cluster.problems.join("; ")));
+            return Err(Failure::no(cluster.problems.join("; ")));
         }
         printed
     }
@@ -202,7 +202,7 @@ fn explain(failure: Failure, cluster: &ClusterView) -> Failure {
         return failure;
     }
 
-    Failure::failed(format!(
+    Failure::not_served(format!(
         "{connected} of {} nodes are connected, and the cluster needs {needed} to work: start the others, or \
          check why they cannot reach each other",
         cluster.members.len()

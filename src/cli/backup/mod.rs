@@ -322,7 +322,7 @@ fn copy<R: BufRead>(
     let mut line = Vec::new();
     loop {
         let kind = snapshot.read_line(&mut line).map_err(|reason| {
-            Failure::failed(format!("the snapshot from the node is incomplete: {reason}; try again"))
+            Failure::not_served(format!("the snapshot from the node is incomplete: {reason}; try again"))
         })?;
         if is_terminal {
             line = escape_json(&line);

@@ -81,7 +81,7 @@ impl Restorer<'_> {
             match outcome {
                 Outcome::Written { .. } => done.push((write.operation, decision)),
                 Outcome::ConditionFailed | Outcome::Locked(_) => {
-                    done.push((write.operation, Decision::Skip(Skip::Exists)))
+                    done.push((write.operation, Decision::Skip(Skip::Exists)));
                 }
             }
         }

@@ -42,9 +42,10 @@ impl Task {
     /// The failure after some keys may have been written.
     pub(super) fn interrupted_by(self, reason: &Failure) -> Failure {
         let Task { unfinished, continuation, .. } = self;
-        Failure::failed(format!(
-            "{unfinished}: {reason}; fix that, then run the same command with {continuation}"
-        ))
+        Failure::caused_by(
+            reason.clone(),
+            format!("{unfinished}: {reason}; fix that, then run the same command with {continuation}"),
+        )
     }
 }
 

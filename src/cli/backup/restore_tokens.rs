@@ -41,7 +41,7 @@ impl SavedTokens {
         for SavedToken { name, sha256, read, write } in others.into_iter().chain(root) {
             let token = NewToken { sha256: sha256.clone(), read, write, replaces: true };
             client.call().put_token(name, &token).map_err(|reason| {
-                Failure::failed(format!(
+                Failure::caused_by(reason.clone(), format!(
                     "the keys were restored, but not the token {name}: {reason}; fix that, then run the same \
                      command with --merge"
                 ))

@@ -54,9 +54,7 @@ impl Prefix {
         let entries = self.entries(set);
         if entries.is_empty() {
             let prefix = quoted(&self.0);
-            return Err(Failure::failed(format!(
-                "no key begins with {prefix}; check the prefix with keva keys"
-            )));
+            return Err(Failure::no(format!("no key begins with {prefix}; check the prefix with keva keys")));
         }
         Ok(entries)
     }

@@ -65,7 +65,7 @@ pub(super) fn nothing_found(query: &Query<'_>) -> Failure {
         Scope::Key(_) => "for the keys below a prefix use keva history --prefix, and for a revision --rev; ",
         Scope::Prefix(_) | Scope::All => "",
     };
-    Failure::failed(format!(
+    Failure::no(format!(
         "the history has no change{keys}{write}; {hint}keva status shows how far back it reaches"
     ))
 }

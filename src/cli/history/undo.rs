@@ -78,7 +78,7 @@ impl Undo {
         if let [step] = &steps[..]
             && let StepState::LeftAlone(obstacle) = &step.state
         {
-            return Err(Failure::failed(format!(
+            return Err(Failure::no(format!(
                 "cannot undo {} of {}: {}",
                 step.change.describe_write(),
                 quoted(&step.change.key),
@@ -199,7 +199,9 @@ fn check_complete(counts: &Counts, dropped: u64) -> Result<(), Failure> {
     if missing.is_empty() {
         return Ok(());
     }
-    Err(Failure::failed(format!("the undo is not complete: {}", missing.join(", "))))
+    let reason = format!("the undo is not complete: {}", missing.join(", "));
+    let is_partly_done = counts.restored + counts.deleted > 0;
+    Err(if is_partly_done { Failure::failed(reason) } else { Failure::no(reason) })
 }
 
 /// The error of an undo whose write has failed: how far it got, and how to go on.
@@ -220,7 +222,7 @@ fn unfinished(client: &mut Client, scope: Scope<'_>, steps: &[Step], failure: &F
         advice += "\n";
         advice += &save_rest(revision, &unwritten, pending - unwritten.len() as u64);
     }
-    Failure::failed(format!("{stopped}. {advice}"))
+    Failure::caused_by(failure.clone(), format!("{stopped}. {advice}"))
 }
 
 /// Saves the old values of these steps, and says how to use them. A backup cannot hold the pending `deletions`.

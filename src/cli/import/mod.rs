@@ -189,9 +189,10 @@ impl Import {
         };
         let prefix = plan.common_prefix();
         let found = probe(client, prefix).map_err(|reason| {
-            Failure::failed(format!(
-                "nothing was imported: cannot list the keys that begin with {prefix:?}: {reason}"
-            ))
+            Failure::caused_by(
+                reason.clone(),
+                format!("nothing was imported: cannot list the keys that begin with {prefix:?}: {reason}"),
+            )
         })?;
         check_write(client, key, largest.value.len())?;
         // Rights are prefixes. One that covers the first key and the last covers all.
@@ -223,7 +224,7 @@ impl Import {
             warn(&format!("dry run: {problem}; a real run needs --overwrite"));
             return Ok(());
         }
-        Err(Failure::failed(format!("nothing was imported: {problem}; add --overwrite, or use --prefix")))
+        Err(Failure::no(format!("nothing was imported: {problem}; add --overwrite, or use --prefix")))
     }
 }
 
@@ -238,5 +239,8 @@ fn check_write(client: &mut Client, key: &str, value_bytes: usize) -> Result<(),
              or remove the key from the file"
         );
     }
-    Err(Failure::failed(format!("nothing was imported: cannot write {}: {error}", quoted(key))))
+    Err(Failure::caused_by(
+        error.clone(),
+        format!("nothing was imported: cannot write {}: {error}", quoted(key)),
+    ))
 }

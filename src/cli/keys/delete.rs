@@ -92,7 +92,7 @@ impl Delete {
         if let Some(required) = self.if_rev
             && revision != Some(required)
         {
-            return Err(Failure::failed(format!("the key {} is not at revision {required}", quoted(key))));
+            return Err(Failure::no(format!("the key {} is not at revision {required}", quoted(key))));
         }
 
         if revision.is_some() {
@@ -108,7 +108,7 @@ impl Delete {
 
 fn explain(error: Error) -> Failure {
     if error.kind == ErrorKind::NeedsUpgrade {
-        return Failure::failed(format!("nothing was deleted, because of --forget: {error}"));
+        return Failure::not_served(format!("nothing was deleted, because of --forget: {error}"));
     }
     error.into()
 }

@@ -75,7 +75,7 @@ impl Edit {
             if deadline.has_passed() {
                 let reason = "other clients keep changing the key, so nothing was written; try again with a \
                               longer --timeout";
-                return Err(Failure::failed(reason));
+                return Err(Failure::no(reason));
             }
         }
     }
@@ -89,7 +89,7 @@ impl Edit {
         }
 
         let mut failure = match outcome {
-            Ok(_) => Failure::failed("another client changed the key meanwhile, so nothing was written"),
+            Ok(_) => Failure::no("another client changed the key meanwhile, so nothing was written"),
             Err(failure) => failure,
         };
 
@@ -158,7 +158,7 @@ impl Edit {
                 let value = change(&[])?;
                 if value.is_empty() && !self.allow_empty {
                     let key = &self.key;
-                    return Err(Failure::failed(format!("there is no key \"{key}\"; nothing was written")));
+                    return Err(Failure::no(format!("there is no key \"{key}\"; nothing was written")));
                 }
                 Put { if_absent: true, ..Put::new(&self.key, value) }
             }

@@ -70,7 +70,7 @@ impl Get {
             (Some(item), _) if self.revision => print_line(item.revision),
             (Some(item), _) => print_value(&item.value),
             (None, Some(default)) => print_value(default.as_bytes()),
-            (None, None) => Err(Failure::failed(format!("there is no key \"{key}\""))),
+            (None, None) => Err(Failure::no(format!("there is no key \"{key}\""))),
         }
     }
 

@@ -48,7 +48,7 @@ impl Renew {
         warn_of_pattern(prefix);
         let renewed = client.call().renew_prefix(prefix, self.ttl)?;
         if renewed == 0 {
-            return Err(Failure::failed(format!("no key that begins with {prefix:?} has a time to live")));
+            return Err(Failure::no(format!("no key that begins with {prefix:?} has a time to live")));
         }
         print_line(renewed)
     }

@@ -35,7 +35,7 @@ impl Txn {
         let printed = print_json(&json);
         // A closed output must not hide a failed condition.
         if !succeeded {
-            return Err(Failure::failed("a condition does not hold: \"else\" was done"));
+            return Err(Failure::no("a condition does not hold: \"else\" was done"));
         }
         printed
     }

@@ -1,6 +1,7 @@
 //! What a command needs from the operating system: input, output, signals, child processes and time.
 
 pub(crate) mod boot_time;
+pub(crate) mod effects;
 pub(crate) mod input;
 pub(crate) mod leftover;
 pub(crate) mod output;

@@ -8,6 +8,7 @@ use std::fs::{self, DirEntry, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rustix::io::Errno;
@@ -16,8 +17,9 @@ use rustix::process::{
 };
 use rustix::termios::tcgetpgrp;
 
-use crate::cli::failure::{EXIT_NOT_FOUND, EXIT_NOT_STARTED, EXIT_SIGNAL, Failure};
+use crate::cli::failure::{DETAILED_CODES_VARIABLE, EXIT_NOT_FOUND, EXIT_NOT_STARTED, EXIT_SIGNAL, Failure};
 use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::effects::HAS_STARTED_COMMAND;
 use crate::cli::process::output::warn;
 use crate::cli::process::signals::{Signals, end_by, signal_text};
 use crate::cli::process::system_signals::{KillSwitch, signal_of};
@@ -65,7 +67,7 @@ impl RunningCommand {
         let (program, arguments) = words.split_first().expect("the command line requires a command");
         let terminal = File::open("/dev/tty").ok();
         let mut command = Command::new(program);
-        prepare(command.args(arguments));
+        prepare(command.args(arguments).env_remove(DETAILED_CODES_VARIABLE));
         if terminal.is_none() {
             command.process_group(0);
         }
@@ -75,6 +77,7 @@ impl RunningCommand {
         let name = program.to_string_lossy().into_owned();
         let unrelated = descendants(getpid(), &[]);
         let child = command.spawn().map_err(|error| start_failure(program, &error))?;
+        HAS_STARTED_COMMAND.store(true, Ordering::SeqCst);
 
         let pid = Pid::from_child(&child);
         Ok(RunningCommand {
@@ -339,7 +342,7 @@ pub(crate) fn replace_process(
     prepare: impl FnOnce(&mut Command) -> &mut Command,
 ) -> Failure {
     let (program, arguments) = words.split_first().expect("the command line requires a command");
-    let error = prepare(Command::new(program).args(arguments)).exec();
+    let error = prepare(Command::new(program).args(arguments).env_remove(DETAILED_CODES_VARIABLE)).exec();
     start_failure(program, &error)
 }
 

@@ -233,6 +233,7 @@ impl Call<'_> {
         let time_in_line =
             exchange.retry.in_line_until.map_or(Duration::ZERO, |until| self.host().time_left(until));
         let target = request.target_in_line(times.node, time_in_line);
+        self.client.writes.on_send(request);
         connection
             .send(self.client.endpoint(), request, &target, times.silence)
             .map_err(AttemptError::Unknown)?;
@@ -274,6 +275,7 @@ impl Call<'_> {
 
         match result {
             Ok(reply) => {
+                self.client.writes.on_reply(&exchange.prepared.request, reply.head.status);
                 let has_open = exchange.has_open();
                 if let Some(reply) = exchange.retry.on_reply(attempt, endpoint, reply, has_open) {
                     return Some(reply);

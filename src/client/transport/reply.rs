@@ -13,6 +13,8 @@ const TEXT_BYTES_MAX: usize = 500;
 const UNKNOWN: [&str; 3] = ["no-such-path", "method-not-allowed", "unknown-parameter"];
 /// Error codes that another node, or the same one a moment earlier, may not have given.
 const PASSING: [&str; 4] = ["is-needed", "nodes-too-old", "authentication-off", "unknown-parameter"];
+/// Error codes for something that the cluster does not have. The status alone may come from another server.
+const MISSING: [&str; 3] = ["no-such-token", "no-such-node", "no-ttl"];
 /// The status for a missing or unknown token.
 pub(crate) const UNAUTHORIZED: u16 = 401;
 /// The status for a condition that is false.
@@ -67,6 +69,7 @@ impl Reply {
             FULL => Refusal::Full,
             _ if self.has_code("version-gone") => Refusal::VersionGone,
             _ if self.has_code("line-full") => Refusal::LineFull,
+            _ if MISSING.iter().any(|code| self.has_code(code)) => Refusal::Missing,
             _ => Refusal::Other,
         };
         Error::new(ErrorKind::Refused(refusal), self.reason())

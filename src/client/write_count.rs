@@ -1,0 +1,30 @@
+//! Tells whether any of many requests may have changed the cluster. An error speaks only for its own request.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::client::transport::request::Request;
+
+/// The attempts to write or renew that were sent, and not refused.
+#[derive(Debug, Default)]
+pub(crate) struct WriteCount(AtomicU64);
+
+impl WriteCount {
+    /// Comes before the first byte of an attempt.
+    pub(crate) fn on_send(&self, request: &Request) {
+        if request.method != "GET" {
+            self.0.fetch_add(1, Ordering::SeqCst);
+        }
+    }
+
+    pub(crate) fn on_reply(&self, request: &Request, status: u16) {
+        // Proxies have statuses of their own for a request that they have passed on, such as 524.
+        let is_refused = matches!(status, 400..=451 | 501 | 503 | 505 | 507);
+        if request.method != "GET" && is_refused {
+            self.0.fetch_sub(1, Ordering::SeqCst);
+        }
+    }
+
+    pub(crate) fn may_have_written(&self) -> bool {
+        self.0.load(Ordering::SeqCst) > 0
+    }
+}
