@@ -6,7 +6,8 @@
 use std::net::IpAddr;
 
 use crate::api::{HostNames, NodeState as _};
-use crate::config::nodes_for_clients;
+use crate::config::parse_host_and_port;
+use crate::limits::USER_PORT_DEFAULT;
 use crate::net::resolver::PeerAddress;
 use crate::raft::members::Member;
 use crate::raft::types::{Index, NodeId};
@@ -110,10 +111,11 @@ impl<S: NodeStorage> Node<S> {
         names.publish_at = self.now.after(PUBLISH_PAUSE_MS);
         names.assign(self.now, self.tracker.members(), raft.id());
 
-        // Only the client knows whether a loopback address means its own host.
-        let nodes = nodes_for_clients("localhost", self.view().client_addresses(), |_| true);
-        let cluster = raft.configuration().cluster;
-        let has_changed = self.context.access.members.borrow_mut().set(cluster, raft.commit_index(), nodes);
+        // The addresses are from other nodes, and go into a header.
+        let is_valid = |node: &String| parse_host_and_port(node, USER_PORT_DEFAULT).is_some();
+        let nodes = self.view().client_addresses().filter(is_valid).collect();
+        let has_changed =
+            self.context.access.members.borrow_mut().set(raft.configuration(), raft.commit_index(), nodes);
         if has_changed {
             self.clients.announce_members(self.now);
         }

@@ -88,3 +88,20 @@ fn only_a_client_with_a_token_that_asks_gets_the_members() {
         assert_eq!(members(&headers), None, "{headers}");
     }
 }
+
+#[test]
+fn a_client_that_expects_another_cluster_is_refused() {
+    let token = Token::random();
+    let mut client = client(&[(&token, Rights::all())], None);
+    let mut ask = |cluster: &str| {
+        client.ask(format!(
+            "DELETE /v1/storage/key/a HTTP/1.1\r\nHost: h\r\nKeva-Members: {cluster}\r\n{}\r\n",
+            bearer(&token)
+        ))
+    };
+
+    let first = ask("?1");
+    let own: u64 = first.header("keva-members").unwrap().split(' ').next().unwrap().parse().unwrap();
+    assert_eq!(ask(&own.to_string()).status, first.status);
+    assert_eq!(ask(&(own ^ 1).to_string()).status, 421);
+}

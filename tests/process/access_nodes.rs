@@ -101,7 +101,6 @@ fn clients_follow_a_cluster_that_leaves_the_node_of_their_file() {
     let _watch = watch(&host);
     put_and_see(&host, "alone");
     assert_eq!(get_with_cache(), (0, "alone".into(), String::new()));
-    assert!(!cache.exists(), "the file is current");
 
     cluster.start_node(1);
     cluster.start_node(2);

@@ -5,7 +5,7 @@ use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write as _};
 use std::time::Duration;
 
 use crate::client::host::{Host, Socket};
-use crate::client::transport::endpoint::Endpoint;
+use crate::client::transport::endpoint::{Endpoint, EndpointSource};
 use crate::client::transport::request::Request;
 use crate::limits::REQUEST_HEAD_BYTES_MAX;
 use crate::secrets::AccessFile;
@@ -306,7 +306,9 @@ fn encode(endpoint: &Endpoint, request: &Request, target: &str) -> io::Result<Ve
     if let Some(AccessFile { token, .. }) = &endpoint.access {
         write!(bytes, "Authorization: Bearer {}\r\n", token.as_str())?;
     }
-    if endpoint.asks_for_members {
+    if let EndpointSource::Learned { cluster } = endpoint.source {
+        write!(bytes, "Keva-Members: {cluster}\r\n")?;
+    } else if endpoint.asks_for_members {
         bytes.extend_from_slice(b"Keva-Members: ?1\r\n");
     }
     for (name, value) in &request.headers {

@@ -20,8 +20,8 @@ pub(crate) const ENDPOINT_DEFAULT: &str = "127.0.0.1:8380";
 pub(super) enum EndpointSource {
     /// From the user or the access file.
     Listed,
-    /// From the cluster, so only a key of the access file can vouch for it.
-    Learned,
+    /// From this cluster's list. The node must prove a key of the access file, and still be in that cluster.
+    Learned { cluster: u64 },
     /// The access file lists it, but the cluster no longer does.
     Former,
 }
@@ -119,7 +119,7 @@ impl Endpoint {
             return Err(io::Error::new(ErrorKind::NotFound, "the host has no address"));
         }
         let address = self.addresses[self.address_index % self.addresses.len()];
-        if self.source != EndpointSource::Learned {
+        if !matches!(self.source, EndpointSource::Learned { .. }) {
             return host.connect(address, self.identity(), timeout);
         }
 

@@ -252,7 +252,13 @@ impl Call<'_> {
     }
 
     fn attempt_times(&self, exchange: &Exchange<'_>) -> AttemptTimes {
-        exchange.retry.times(&exchange.prepared.request, self.client.nodes.count(), self.now())
+        let mut times =
+            exchange.retry.times(&exchange.prepared.request, self.client.nodes.count(), self.now());
+        if self.client.nodes.has_reserve() {
+            // Even the last node leaves time for its name, and for former members.
+            times.connect = times.connect.min(times.reply / 2);
+        }
+        times
     }
 
     /// Records the result of an attempt. Returns the reply if it is final.
@@ -301,8 +307,8 @@ impl Call<'_> {
     /// After a failure at this endpoint: the node may have moved, or the learned members may be wrong.
     fn widen_search(&mut self, retry: &RetryState, endpoint: usize) {
         self.client.nodes.look_up_name_of(&*self.client.host, endpoint);
-        let reaches_no_member = retry.count >= self.client.nodes.count() && retry.reaches_no_node();
-        if reaches_no_member || retry.is_half_over(self.now()) {
+        let finds_no_member = retry.count >= self.client.nodes.count() && retry.finds_no_cluster();
+        if finds_no_member || retry.is_half_over(self.now()) {
             self.client.nodes.tries_former = true;
         }
     }

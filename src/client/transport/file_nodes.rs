@@ -47,7 +47,7 @@ impl FileNodes {
         if cfg!(feature = "tls") && nodes.listed.iter().all(is_encrypted) {
             nodes.listed = plain_form(&nodes.listed);
             nodes.keys = file.node_keys();
-            nodes.learned = nodes.read_cache(host);
+            nodes.learned = nodes.load_cache(host);
         }
         nodes
     }
@@ -75,50 +75,53 @@ impl FileNodes {
 
     /// Takes the list of members that the node at `answered` has sent.
     pub(super) fn learn(&mut self, host: &dyn Host, text: &str, answered: &Endpoint) {
-        let Some(mut members) = Members::parse(text) else { return };
-        let is_outdated = self.learned.as_ref().is_some_and(|learned| members.is_older_than(learned));
-        if self.keys.is_empty() || is_outdated {
+        let Some(sent) = Members::parse(text) else { return };
+        let before = self.learned.as_ref();
+        if self.keys.is_empty() || before.is_some_and(|before| sent.is_older_than(before)) {
+            return;
+        }
+        // The default address may be a tunnel to another cluster.
+        let known = self.known();
+        if !known.contains(&answered.to_string()) && !sent.has_any(&known) {
             return;
         }
 
-        members.arrange(answered, &self.known());
-        if members.nodes.is_empty() {
-            return;
-        }
-        if members.nodes != self.current() {
+        let Some(members) = sent.merged(answered, &self.listed, before) else { return };
+        if before.is_none_or(|before| members.differs_from(before)) {
             self.write_cache(host, &members);
         }
         self.learned = Some(members);
     }
 
-    /// The members, and then the former ones.
+    /// The current nodes, and then the former members.
     fn known(&self) -> Vec<String> {
+        joined(&self.current(), &self.listed)
+    }
+
+    fn source_of(&self, node: &String, current: &[String]) -> EndpointSource {
         match &self.learned {
-            Some(learned) => joined(&learned.nodes, &self.listed),
-            None => self.listed.clone(),
+            Some(learned) if !self.listed.contains(node) => {
+                EndpointSource::Learned { cluster: learned.cluster }
+            }
+            _ if current.contains(node) => EndpointSource::Listed,
+            _ => EndpointSource::Former,
         }
     }
 
-    fn source_of(&self, node: &String) -> EndpointSource {
-        if !self.listed.contains(node) {
-            EndpointSource::Learned
-        } else if self.current().contains(node) {
-            EndpointSource::Listed
-        } else {
-            EndpointSource::Former
+    fn current(&self) -> Vec<String> {
+        match &self.learned {
+            Some(learned) => learned.after(&self.listed),
+            None => joined(&self.listed, &[]),
         }
-    }
-
-    fn current(&self) -> &[String] {
-        self.learned.as_ref().map_or(&self.listed, |learned| &learned.nodes)
     }
 
     /// The nodes to try, in this order.
     pub(super) fn endpoints(&self, file: Option<&AccessFile>) -> Result<Vec<Endpoint>, Error> {
+        let current = self.current();
         let mut endpoints: Vec<Endpoint> = Vec::new();
         for node in self.known() {
             let mut endpoint = Endpoint::parse(&node, file.cloned())?;
-            endpoint.source = self.source_of(&node);
+            endpoint.source = self.source_of(&node, &current);
             endpoint.is_alias =
                 !self.is_users_list && endpoints.last().is_some_and(|previous| endpoint.may_name(previous));
             endpoints.push(endpoint);
@@ -128,8 +131,8 @@ impl FileNodes {
         // container. It comes before other hosts, because it is nearer, and after the other nodes on this host.
         let has_default = endpoints.iter().any(|endpoint| endpoint.to_string() == ENDPOINT_DEFAULT);
         if self.is_empty() || (self.adds_default && !has_default) {
-            let current = &endpoints[..self.current().len()];
-            let position = if current.iter().any(Endpoint::is_local) { current.len() } else { 0 };
+            let has_local = endpoints[..current.len()].iter().any(Endpoint::is_local);
+            let position = if has_local { current.len() } else { 0 };
             endpoints.insert(position, Endpoint::parse(ENDPOINT_DEFAULT, file.cloned())?);
         }
 
@@ -148,7 +151,8 @@ impl FileNodes {
         })
     }
 
-    fn read_cache(&self, host: &dyn Host) -> Option<Members> {
+    /// A key that is new in the file gets a copy of the list.
+    fn load_cache(&self, host: &dyn Host) -> Option<Members> {
         let found: Vec<Members> = self.cache_names().filter_map(|name| cached(host, &name)).collect();
         let newest = found.iter().find(|members| !found.iter().any(|other| members.is_older_than(other)))?;
         if found.len() < self.keys.len() {
@@ -161,15 +165,14 @@ impl FileNodes {
         for name in self.cache_names() {
             let is_outdated = cached(host, &name).is_some_and(|other| members.is_older_than(&other));
             if !is_outdated {
-                host.write_cache(&name, &format!("{members}\n"));
+                host.write_cache(&name, &members.to_cache());
             }
         }
     }
 }
 
-/// A text that was cut off counts as none.
 fn cached(host: &dyn Host, name: &str) -> Option<Members> {
-    Members::parse(host.read_cache(name)?.strip_suffix('\n')?)
+    Members::from_cache(&host.read_cache(name)?)
 }
 
 /// On most hosts nothing listens there. Such an entry would count as a node that is down.

@@ -192,7 +192,7 @@ fn later_commands_go_straight_to_the_members_and_write_only_changes() {
     let host = TestHost::listing(&[A]);
     host.run(&[A], 1, &[A]);
     assert_eq!(host.get(), [A]);
-    assert_eq!(host.world().cache_writes, 0);
+    assert_eq!(host.world().cache_writes, 1);
 
     host.run(&[A, B, C], 2, &[B, A, C]);
     assert_eq!(host.get(), [A]);
@@ -200,13 +200,15 @@ fn later_commands_go_straight_to_the_members_and_write_only_changes() {
     assert_eq!(host.get(), [A, B]);
     host.run(&[B, C], 4, &[B, C]);
     assert_eq!(host.get(), [B]);
-    assert_eq!(host.world().cache_writes, 2);
+    assert_eq!(host.world().cache_writes, 3);
 }
 
 #[test]
 fn a_former_member_is_asked_only_when_the_members_fail() {
-    for member_reply in [None, Some("HTTP/1.1 503 x\r\n\r\n")] {
+    for member_status in [None, Some(503), Some(401), Some(421)] {
         let host = TestHost::listing(&[A, B]);
+        host.run(&[A], 1, &[A, B]);
+        host.get();
         host.run(&[A], 1, &[A]);
         host.get();
         host.reply(&[A], "HTTP/1.1 507 x\r\n\r\n");
@@ -214,8 +216,8 @@ fn a_former_member_is_asked_only_when_the_members_fail() {
         assert_eq!(host.world().asked, [A, A]);
 
         host.run(&[B], 2, &[B]);
-        if let Some(reply) = member_reply {
-            host.world().replies.insert(A.into(), reply.into());
+        if let Some(status) = member_status {
+            host.world().replies.insert(A.into(), format!("HTTP/1.1 {status} x\r\n\r\n"));
         }
         host.get();
         assert_eq!(host.get(), [B]);
@@ -331,6 +333,10 @@ fn a_proxy_stays_first_and_loopback_members_of_another_host_are_ignored() {
     host.run(&[C], 1, &["127.0.0.2:80", A, B]);
     host.get();
     assert_eq!(host.order(), [C, A, B]);
+
+    host.run(&[A], 2, &[A, B]);
+    host.get();
+    assert_eq!(host.order(), [C, A, B], "it was down only for a moment");
 }
 
 #[test]
@@ -387,8 +393,8 @@ fn the_cache_outlasts_a_rotation_but_not_a_new_list() {
 fn a_damaged_cache_counts_as_none() {
     let host = TestHost::listing(&[A]);
     host.run(&[A], 1, &[A, B]);
-    let too_long = format!("7 1 {}\n", [B; 100].join(","));
-    for text in ["", "\0\0\n", "7 1 192.0.2.2:8", "7 1 http://192.0.2.2:80\n", "7 1 ,\n", &too_long] {
+    let too_long = format!("7 1 {}\n\n", [B; 100].join(","));
+    for text in ["", "\0\0\n", "7 1 192.0.2.2:8", "7 1 http://192.0.2.2:80\n\n", "7 1 ,\n\n", &too_long] {
         host.get();
         assert_eq!(host.order(), [A, B]);
         host.world().cache.values_mut().for_each(|cached| *cached = text.to_owned());
@@ -412,4 +418,28 @@ fn a_listener_on_the_default_port_is_always_tried() {
         host.world().file += &format!("# keva-endpoint: {}", listed.join(","));
         assert_eq!(host.order().len(), listed.len());
     }
+}
+
+#[test]
+fn another_cluster_with_the_same_secret_does_not_keep_the_client() {
+    for (stranger, its_member) in [(DEFAULT, C), (B, B)] {
+        let host = TestHost::listing(&[A, B]);
+        host.run(&[A], 1, &[A, B]);
+        host.get();
+        host.reply(&[stranger], &format!("HTTP/1.1 200 OK\r\nKeva-Members: 8 9 {its_member}\r\n\r\n"));
+        host.get();
+        host.get();
+        host.run(&[A], 1, &[A]);
+        assert_eq!(host.order(), [A, B]);
+    }
+}
+
+#[test]
+fn a_moved_node_is_found_within_a_short_timeout_even_if_it_lists_its_old_address() {
+    let host = TestHost::listing(&[A, "a:80"]);
+    host.world().names.insert("a", B);
+    host.run(&[B], 1, &[A, "a:80"]);
+    host.client(&[]).call().within(Duration::from_secs(1)).get("k").expect("the name works");
+    assert_eq!(host.get(), ["a", B]);
+    assert_eq!(host.get(), ["a", B]);
 }

@@ -156,7 +156,6 @@ impl Call<'_> {
         &mut self,
         exchange: &mut Exchange<'_>,
         waiter: &Waiter<'_>,
-
         on_place: &mut dyn FnMut(usize),
     ) -> Result<Reply, Error> {
         let mut probe: Option<Probe> = None;

@@ -103,6 +103,11 @@ impl Nodes {
         endpoint.address_count() > 0 && (self.tries_former || endpoint.source != EndpointSource::Former)
     }
 
+    /// Whether a failure may bring further endpoints into use.
+    pub(super) fn has_reserve(&self) -> bool {
+        self.endpoints.iter().any(|endpoint| !self.is_in_use(endpoint))
+    }
+
     /// Each node once, for a caller with connections of its own.
     pub(crate) fn distinct(&self, host: &dyn Host) -> Vec<Endpoint> {
         let mut nodes = self.without_connection();

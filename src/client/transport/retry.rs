@@ -27,6 +27,7 @@ const GRACE_MAX: Duration = Duration::from_secs(2);
 /// A write with an unknown outcome is not retried after this time, because the cluster may have forgotten its
 /// idempotency key.
 const RETRY_WINDOW: Duration = Duration::from_millis(IDEMPOTENCY_MS_MIN / 2);
+const MISDIRECTED: u16 = 421;
 /// The statuses for "no leader" and "no reply from the leader in time".
 const LEADERLESS: [u16; 2] = [503, 504];
 
@@ -334,6 +335,13 @@ impl RetryState {
     /// Whether no node has accepted a connection at its latest attempt.
     pub(crate) fn reaches_no_node(&self) -> bool {
         !self.verdicts.is_empty() && self.verdicts.values().all(|verdict| *verdict == Verdict::Unreachable)
+    }
+
+    /// Whether each node is unreachable, or may belong to another cluster.
+    pub(super) fn finds_no_cluster(&self) -> bool {
+        self.verdicts.values().all(|verdict| {
+            matches!(verdict, Verdict::Unreachable | Verdict::Refuses(UNAUTHORIZED | MISDIRECTED))
+        })
     }
 
     pub(super) fn is_half_over(&self, now: BootTime) -> bool {

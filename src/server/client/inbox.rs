@@ -294,7 +294,7 @@ impl Inbox {
                     self.token_owner = Some(ClientId::of(name));
                 }
                 form.has_members = MemberList::is_asked_for(&head, &grant);
-                self.route(&head, framing, context, grant)
+                self.route(&head, framing, form, context, grant)
                     .map_err(|problem| context.access.refusal(token_of(&head), problem))
             }
             Err(problem) => Err(refuse_token(now, &head, context, problem)),
@@ -318,9 +318,13 @@ impl Inbox {
         &self,
         head: &RequestHead<'_, '_>,
         framing: Framing,
+        form: ResponseForm,
         context: &ClientContext,
         grant: Rc<Grant>,
     ) -> Result<(Accepted, BodyDecoder), Problem> {
+        if form.has_members {
+            context.access.members.borrow().check_cluster(head, &grant)?;
+        }
         if !head.members("expect").all(is_continue) {
             let detail = "this server supports only Expect: 100-continue";
             return Err(Problem::new(Status::EXPECTATION_FAILED, "unknown-expectation", detail));
