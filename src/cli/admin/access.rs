@@ -248,7 +248,7 @@ impl Add {
 
         match client.call().put_token(&self.name, &new_token) {
             Ok(()) => pending.commit(),
-            Err(error) if error.kind == ErrorKind::Unknown => {
+            Err(error) if matches!(error.kind, ErrorKind::Unknown | ErrorKind::BadReply) => {
                 let reason = pending.keep(&error.reason);
                 Err(Failure::caused_by(error, reason))
             }

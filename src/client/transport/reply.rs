@@ -58,7 +58,8 @@ impl Reply {
     /// The error for a reply that the caller has no use for.
     pub(crate) fn into_error(self) -> Error {
         let refusal = match self.head.status {
-            ..400 => return Error::bad_reply(self.reason()),
+            // Proxies have statuses of their own for a request that they have passed on, such as 524.
+            ..400 | 506 | 508.. => return Error::bad_reply(self.reason()),
             // 414: the key is too long even for a URL.
             400 | 414 => Refusal::Invalid,
             UNAUTHORIZED => Refusal::Unauthorized,

@@ -65,6 +65,13 @@ fn permanent_errors_are_not_retried() {
     }
 }
 
+#[test]
+fn the_timeout_of_a_proxy_is_no_refusal() {
+    let node = FakeNode::start(&[&LOST.replace("504", "524")]);
+    let error = client(&[&node], 30_000).call().execute(write()).expect_err("it has failed");
+    assert_eq!(error.kind, ErrorKind::BadReply);
+}
+
 /// A node of the same version knows every path and parameter that a command uses.
 #[test]
 fn a_node_of_another_version_is_named() {
