@@ -101,7 +101,7 @@ impl Client {
 
     /// Each node once.
     pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
-        self.nodes.distinct(self.host())
+        self.nodes.distinct()
     }
 
     pub(crate) fn access_path(&self) -> Option<&Path> {

@@ -35,20 +35,6 @@ pub fn member_address(name: &str, address: &str, user_port: u16) -> String {
     host_and_port(host, user_port)
 }
 
-/// The [`member_address`], and then the same with the host name, by which a client finds a node that has moved.
-pub(crate) fn member_addresses(
-    name: &str,
-    address: &str,
-    host_name: Option<&str>,
-    user_port: u16,
-) -> Vec<String> {
-    let mut addresses = vec![member_address(name, address, user_port)];
-    if let Some(host_name) = host_name {
-        addresses.push(host_and_port(host_name, user_port));
-    }
-    addresses
-}
-
 /// The addresses of `members` that a client can use. If the address that has `answered` leads to none of them,
 /// it comes first: it may be a proxy, or the only address that is valid outside the nodes' own network.
 #[must_use]

@@ -23,7 +23,6 @@ pub use self::access::{AccessSettings, ROOT, Rights, TokenSettings, pattern_hint
 pub(crate) use self::address::parse_address;
 use self::check::check_host_name;
 pub use self::check::check_identity;
-pub(crate) use self::clients::member_addresses;
 pub use self::clients::{Trust, member_address, nodes_for_clients};
 pub use self::node::{NodeConfig, host_and_port, parse_host_and_port};
 pub use self::path::ShellSyntax;

@@ -25,6 +25,7 @@ mod x509;
 
 pub use self::access_file::AccessFile;
 pub use self::access_notes::AccessNotes;
+pub(crate) use self::access_notes::{split_name, with_name};
 pub use self::authority::Authority;
 pub use self::keyring::{Keyring, is_public};
 pub use self::pin::{Pin, sha256_base64};

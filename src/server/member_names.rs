@@ -12,6 +12,7 @@ use crate::net::resolver::PeerAddress;
 use crate::raft::members::Member;
 use crate::raft::types::{Index, NodeId};
 use crate::replica::io::NodeStorage;
+use crate::secrets::with_name;
 use crate::server::node::Node;
 use crate::util::time::Millis;
 
@@ -111,9 +112,14 @@ impl<S: NodeStorage> Node<S> {
         names.publish_at = self.now.after(PUBLISH_PAUSE_MS);
         names.assign(self.now, self.tracker.members(), raft.id());
 
-        // The addresses are from other nodes, and go into a header.
-        let is_valid = |node: &String| parse_host_and_port(node, USER_PORT_DEFAULT).is_some();
-        let nodes = self.view().client_addresses().filter(is_valid).collect();
+        let mut nodes = Vec::new();
+        for member in self.view().members {
+            // The address is from another node, and goes into a header.
+            let address = member.client_address();
+            if parse_host_and_port(&address, USER_PORT_DEFAULT).is_some() {
+                nodes.push(with_name(&address, member.host_name));
+            }
+        }
         let has_changed =
             self.context.access.members.borrow_mut().set(raft.configuration(), raft.commit_index(), nodes);
         if has_changed {

@@ -39,6 +39,7 @@ renumber() {
 join() { start_on "host$1" keva --join host1,host2,host3 --secret-file keva.secret; }
 ask() { on "host$1" keva "${@:2}" --access-file root.access --endpoint localhost; }
 has_three_voters() { [[ $(ask 1 status | grep -c -E '(leader|follower) +voter') == 3 ]]; }
+knows_its_new_address() { on "host$1" curl -fsS -K root.access https://localhost:8380/v1/cluster | grep -F "\"$NETWORK.2$1\""; }
 
 # client CACHE WORD...: keva on the application's host.
 client() { on app env XDG_CACHE_HOME="$1" KEVA_ACCESS_FILE=app.access keva "${@:2}"; }
@@ -130,13 +131,14 @@ case_nodes_with_other_names() {
 }
 
 case_the_file_has_the_names() {
+    local number
     hosts host
     join 1
     join 2
     join 3
     wait_until has_three_voters
     make_access_file
-    grep -x "# keva-nodes: $NETWORK.1:8380,host1:8380,$NETWORK.2:8380,host2:8380,$NETWORK.3:8380,host3:8380" app/app.access
+    grep -x "# keva-names: $NETWORK.1:8380=host1,$NETWORK.2:8380=host2,$NETWORK.3:8380=host3" app/app.access
 
     : >app/etc/hosts
     client /dev/null get app/value
@@ -144,6 +146,7 @@ case_the_file_has_the_names() {
     renumber 1 2 3
     wait_until has_three_voters
     client /dev/null get app/value
+    for number in 1 2 3; do wait_until knows_its_new_address "$number"; done
 }
 
 run_cases "$@"

@@ -3,11 +3,12 @@
 use crate::api::request::HttpRequest;
 use crate::api::request::target::authority;
 use crate::api::responder::{Answer, NodeState, Responder};
+use crate::api::status::view::Member;
 use crate::config::{host_and_port, nodes_for_clients, parse_address, parse_host_and_port};
 use crate::http::response::{Response, SANDBOX, TEXT};
 use crate::http::status::Status;
 use crate::replica::io::Reply;
-use crate::secrets::{AccessFile, AccessNotes};
+use crate::secrets::{AccessFile, AccessNotes, with_name};
 
 const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
@@ -33,13 +34,18 @@ impl FileResponder {
 impl Responder for FileResponder {
     fn respond(&self, _reply: Reply, node: &dyn NodeState) -> Answer {
         let view = node.view();
-        let addresses = view.client_addresses();
+        let addresses = view.members.iter().map(Member::client_address);
         let nodes = nodes_for_clients(&self.asked_at, addresses, |address| address == self.asked_at);
 
+        let name_of =
+            |address: &str| view.members.iter().find(|member| member.client_address() == address)?.host_name;
         let trust = &node.access().trust;
         let scheme = if trust.offers_tls { "" } else { "http://" };
         let notes = AccessNotes {
-            nodes: nodes.iter().map(|address| format!("{scheme}{address}")).collect(),
+            nodes: nodes
+                .iter()
+                .map(|address| with_name(&format!("{scheme}{address}"), name_of(address)))
+                .collect(),
             endpoint: Vec::new(),
             authorities: trust.secrets.authorities(),
         };

@@ -1,8 +1,10 @@
 //! A node's view of itself and its cluster: the input of all status responses.
 
+use std::net::IpAddr;
+
 use serde::{Serialize, Serializer};
 
-use crate::config::member_addresses;
+use crate::config::member_address;
 use crate::metrics::{Responses, StorageUse, Traffic, TurnTimes};
 use crate::peer::PeerLinkStatus;
 use crate::raft::members;
@@ -73,13 +75,6 @@ impl<'a> NodeView<'a> {
     #[must_use]
     pub fn own_identity(&self) -> &str {
         self.identity(self.status.id).unwrap_or("this node")
-    }
-
-    /// Where clients find the members, as an access file lists them.
-    pub(crate) fn client_addresses(&self) -> impl Iterator<Item = String> {
-        self.members.iter().flat_map(|member| {
-            member_addresses(member.identity, member.address, member.host_name, member.user_port)
-        })
     }
 
     /// The members that vote in elections and count toward a commit.
@@ -235,6 +230,10 @@ impl<'a> Member<'a> {
         }
     }
 
+    pub(crate) fn client_address(&self) -> String {
+        member_address(self.identity, self.address, self.user_port)
+    }
+
     /// Adds the leader's report on this member, if `troubles` has one.
     #[must_use]
     pub fn with(mut self, troubles: &[Trouble]) -> Member<'a> {
@@ -313,12 +312,22 @@ fn role(status: &ReplicaStatus, id: NodeId, is_connected: bool) -> Option<&'stat
 fn address<'a>(node: &'a members::Member, link: Option<PeerLinkStatus<'a>>) -> &'a str {
     if let Some(link) = link
         && let Some([earlier, current]) = link.moved
-        && earlier == node.address
+        && (earlier == node.address
+            || (earlier == members::ADDRESS_UNKNOWN && is_same_family(current, &node.address)))
         && !is_loopback(current)
     {
         return current;
     }
     &node.address
+}
+
+/// A leader that was not told its address learns of its own move only from the peers. An address of the other
+/// family is no move.
+fn is_same_family(one: &str, other: &str) -> bool {
+    matches!(
+        (one.parse(), other.parse()),
+        (Ok(IpAddr::V4(_)), Ok(IpAddr::V4(_))) | (Ok(IpAddr::V6(_)), Ok(IpAddr::V6(_)))
+    )
 }
 
 /// IDs are written as strings, because many JSON parsers lose precision on 64-bit numbers.

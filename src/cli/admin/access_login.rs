@@ -108,7 +108,7 @@ impl Credentials {
 
     /// Unlike other tokens, that of the secret cannot be replaced after it was read on the network.
     fn refuse_exposed_endpoints(&self, options: &ClientOptions) -> Result<(), Failure> {
-        let endpoints = if options.endpoint.is_empty() { self.notes.endpoints() } else { &options.endpoint };
+        let endpoints = if options.endpoint.is_empty() { &self.notes.addresses() } else { &options.endpoint };
         for endpoint in endpoints {
             if let Ok(parsed) = Endpoint::parse(endpoint, None)
                 && parsed.is_exposed()

@@ -7,8 +7,8 @@ use crate::cli::process::output::warn;
 use crate::client::Client;
 use crate::client::cluster::Member;
 use crate::client::transport::endpoint::Endpoint;
-use crate::config::{member_addresses, nodes_for_clients};
-use crate::secrets::AccessNotes;
+use crate::config::{member_address, nodes_for_clients};
+use crate::secrets::{AccessNotes, split_name, with_name};
 
 /// Asks the cluster for its nodes. Empty if it does not tell: the token is of use without them.
 pub(super) fn fetch_nodes(client: &mut Client, credentials: &Credentials) -> Vec<String> {
@@ -24,8 +24,10 @@ pub(super) fn fetch_nodes(client: &mut Client, credentials: &Credentials) -> Vec
 /// The warning for an update of the file at `path` that drops its first node. That is the place of a proxy,
 /// which only a run through the proxy finds.
 pub(super) fn dropped_node_warning(path: &Path, old: &AccessNotes, nodes: &[String]) -> Option<String> {
-    let first = old.nodes.first()?;
-    if nodes.is_empty() || nodes.contains(first) || !old.endpoint.is_empty() {
+    // Only a member has a name.
+    let (first, None) = split_name(old.nodes.first()?) else { return None };
+    let is_kept = nodes.iter().any(|node| split_name(node).0 == first);
+    if nodes.is_empty() || is_kept || !old.endpoint.is_empty() {
         return None;
     }
     Some(format!(
@@ -37,9 +39,8 @@ pub(super) fn dropped_node_warning(path: &Path, old: &AccessNotes, nodes: &[Stri
 
 /// The nodes for the file, each with the scheme that it needs.
 fn node_list(answered: &Endpoint, members: &[Member], credentials: &Credentials) -> Vec<String> {
-    let addresses = members.iter().flat_map(|member| {
-        member_addresses(&member.identity, &member.address, member.host_name.as_deref(), member.user_port)
-    });
+    let address_of = |member: &Member| member_address(&member.identity, &member.address, member.user_port);
+    let addresses = members.iter().map(address_of);
     let addresses = nodes_for_clients(&answered.to_string(), addresses, |address| {
         answered.for_node(address).is_ok_and(|endpoint| answered.leads_to(&endpoint))
     });
@@ -55,13 +56,16 @@ fn node_list(answered: &Endpoint, members: &[Member], credentials: &Credentials)
         let Ok(endpoint) = answered.for_node(&address) else { continue };
         let is_plain = endpoint.is_plain() || lacks_tls;
         let scheme = if is_plain && !has_pins { "http://" } else { "" };
-        nodes.push(format!("{scheme}{endpoint}"));
+        let member = members.iter().find(|member| address_of(member) == address);
+        let name = member.and_then(|member| member.host_name.as_deref());
+        nodes.push(with_name(&format!("{scheme}{endpoint}"), name));
     }
     nodes
 }
 
 fn is_plain_and_remote(node: &str) -> bool {
-    Endpoint::parse(node, None).is_ok_and(|endpoint| endpoint.is_plain() && !endpoint.is_local())
+    Endpoint::parse(split_name(node).0, None)
+        .is_ok_and(|endpoint| endpoint.is_plain() && !endpoint.is_local())
 }
 
 #[cfg(test)]

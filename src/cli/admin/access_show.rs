@@ -73,7 +73,7 @@ fn authorities(file: &AccessFile, path: &Path) -> Result<String, Failure> {
 }
 
 fn nodes(file: &AccessFile, path: &Path) -> Result<String, Failure> {
-    let nodes = file.notes.endpoints();
+    let nodes = file.notes.addresses();
     if nodes.is_empty() {
         let shown = path.display();
         return Err(Failure::failed(format!(
@@ -85,7 +85,7 @@ fn nodes(file: &AccessFile, path: &Path) -> Result<String, Failure> {
 
 /// Everything but the token, so that the output may be shared.
 fn summary(file: &AccessFile) -> String {
-    let nodes = file.notes.endpoints();
+    let nodes = file.notes.addresses();
     let nodes = if nodes.is_empty() { String::from("none") } else { for_terminal(&nodes.join(",")) };
 
     let mut text = format!("nodes: {nodes}\n");

@@ -27,7 +27,7 @@ pub(super) enum EndpointSource {
 }
 
 /// A host and its `user_port`. A name may have several addresses, and each may be another node.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Endpoint {
     /// A host name or an IP address, without IPv6 brackets.
     host: String,
@@ -162,9 +162,22 @@ impl Endpoint {
         if self.is_alias { self.addresses.len() } else { self.addresses.len().max(1) }
     }
 
-    /// Whether this may be the host name of `previous`: a list of members has each name after its IP address.
-    pub(super) fn may_name(&self, previous: &Endpoint) -> bool {
-        self.ip().is_none() && previous.ip().is_some() && self.port == previous.port
+    /// The same port and scheme at another host.
+    pub(super) fn with_host(&self, host: &str) -> Result<Endpoint, Error> {
+        let other = Endpoint::parse(&host_and_port(host, self.port), None)?;
+        Ok(Endpoint { is_encrypted: self.is_encrypted, ..other })
+    }
+
+    pub(super) fn host(&self) -> &str {
+        &self.host
+    }
+
+    pub(super) fn is_at(&self, other: &Endpoint) -> bool {
+        self.host == other.host && self.port == other.port
+    }
+
+    pub(super) fn is_default(&self) -> bool {
+        self.to_string() == ENDPOINT_DEFAULT
     }
 
     pub(super) fn ip(&self) -> Option<IpAddr> {

@@ -11,7 +11,7 @@ use crate::client::transport::attempt::{Attempt, AttemptError, OpenAttempt, take
 use crate::client::transport::connection::{CONNECT_TIMEOUT, Connection};
 use crate::client::transport::reply::{Reply, UNAUTHORIZED};
 use crate::client::transport::request::Prepared;
-use crate::client::transport::retry::{AttemptTimes, RetryState};
+use crate::client::transport::retry::{AttemptTimes, OTHER_CLUSTER, RetryState};
 
 /// Pause between two rounds over all nodes, and after a broken stream.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
@@ -191,7 +191,7 @@ impl Call<'_> {
         if let Some(slow) = exchange.latest {
             let waited = self.now().since(slow.begun).saturating_sub(exchange.prepared.request.wait);
             exchange.retry.on_slow(slow.node, waited);
-            self.widen_search(&exchange.retry, slow.node.endpoint);
+            self.widen_search(&exchange.retry, slow.node.endpoint, true);
             exchange.latest = None;
         }
         if exchange.moves_on {
@@ -275,6 +275,10 @@ impl Call<'_> {
             Err(AttemptError::NotSent(error)) => error.kind() == ErrorKind::InvalidData,
             Err(AttemptError::Unknown(_)) => false,
         };
+        let may_have_moved = match &result {
+            Ok(reply) => OTHER_CLUSTER.contains(&reply.head.status),
+            Err(_) => true,
+        };
         let is_missed = matches!(result, Err(AttemptError::NotSent(_))) && !is_denied;
         let is_broken =
             matches!(&result, Err(AttemptError::Unknown(error)) if error.kind() != ErrorKind::WouldBlock);
@@ -291,7 +295,7 @@ impl Call<'_> {
         }
 
         exchange.has_missed_node |= is_missed;
-        self.widen_search(&exchange.retry, attempt.node.endpoint);
+        self.widen_search(&exchange.retry, attempt.node.endpoint, may_have_moved);
         let has_new_access =
             self.client.nodes.read_access_file_again(&*self.client.host, is_denied, exchange.has_open());
         if has_new_access {
@@ -305,10 +309,13 @@ impl Call<'_> {
     }
 
     /// After a failure at this endpoint: the node may have moved, or the learned members may be wrong.
-    fn widen_search(&mut self, retry: &RetryState, endpoint: usize) {
-        self.client.nodes.look_up_name_of(&*self.client.host, endpoint);
-        let finds_no_member = retry.count >= self.client.nodes.count() && retry.finds_no_cluster();
-        if finds_no_member || retry.is_half_over(self.now()) {
+    fn widen_search(&mut self, retry: &RetryState, endpoint: usize, may_have_moved: bool) {
+        if may_have_moved {
+            self.client.nodes.look_up_name_of(&*self.client.host, endpoint);
+        }
+        // A short outage must not lead to a former member, which may run a restored copy by now.
+        let is_refused = retry.count >= self.client.nodes.count() && retry.reaches_only_other_clusters();
+        if is_refused || retry.is_half_over(self.now()) {
             self.client.nodes.tries_former = true;
         }
     }

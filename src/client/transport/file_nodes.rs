@@ -3,12 +3,13 @@
 //! The file's list gets old, so the client also learns the members from each reply, and keeps them in the cache
 //! for later commands. Neither is trusted: a learned node must prove a key of the file before it gets the token.
 
+use std::iter;
 use std::time::Duration;
 
 use crate::client::error::Error;
 use crate::client::host::Host;
 use crate::client::transport::endpoint::{ENDPOINT_DEFAULT, Endpoint, EndpointSource};
-use crate::client::transport::members::{Members, joined, plain_form};
+use crate::client::transport::members::{ListedNode, Members, find, list_text};
 use crate::secrets::{AccessFile, Pin};
 use crate::util::hash::fnv1a_64;
 
@@ -18,9 +19,7 @@ const LOCAL_CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct FileNodes {
     /// Empty if the file names none.
-    listed: Vec<String>,
-    /// `listed` is from `# keva-endpoint`, which means these nodes and no others.
-    is_users_list: bool,
+    listed: Vec<ListedNode>,
     /// What a learned node must prove. Empty: none is learned.
     keys: Vec<Pin>,
     /// Something listens at the default address, which the file does not name.
@@ -29,27 +28,27 @@ pub(super) struct FileNodes {
 }
 
 impl FileNodes {
-    pub(super) fn new(host: &dyn Host, file: &AccessFile) -> FileNodes {
-        let listed = file.notes.endpoints().to_vec();
+    pub(super) fn new(host: &dyn Host, file: &AccessFile) -> Result<FileNodes, Error> {
+        let mut nodes = FileNodes::default();
         // Without TLS, the token would cross the network in the clear, although the user has named no other host.
-        let lacks_tls = cfg!(not(feature = "tls")) && !file.pins.is_empty();
-        if listed.is_empty() || lacks_tls {
-            return FileNodes::default();
+        if cfg!(not(feature = "tls")) && !file.pins.is_empty() {
+            return Ok(nodes);
         }
-        if !file.notes.endpoint.is_empty() {
-            return FileNodes { listed, is_users_list: true, ..FileNodes::default() };
+        for node in file.notes.endpoints() {
+            nodes.listed.push(ListedNode::parse(node)?);
+        }
+        let is_users_list = !file.notes.endpoint.is_empty();
+        if nodes.is_empty() || is_users_list {
+            return Ok(nodes);
         }
 
-        let names_default = plain_form(&listed).iter().any(|node| node == ENDPOINT_DEFAULT);
-        let adds_default = !names_default && has_default_node(host);
-        let mut nodes = FileNodes { listed, adds_default, ..FileNodes::default() };
-        let is_encrypted = |node: &String| Endpoint::parse(node, None).is_ok_and(|node| !node.is_plain());
-        if cfg!(feature = "tls") && nodes.listed.iter().all(is_encrypted) {
-            nodes.listed = plain_form(&nodes.listed);
+        let names_default = nodes.listed.iter().any(|node| node.address.is_default());
+        nodes.adds_default = !names_default && has_default_node(host);
+        if cfg!(feature = "tls") && !nodes.listed.iter().any(|node| node.address.is_plain()) {
             nodes.keys = file.node_keys();
             nodes.learned = nodes.load_cache(host);
         }
-        nodes
+        Ok(nodes)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -58,8 +57,8 @@ impl FileNodes {
 
     /// Reads the file's list and the cache again. Another process may have learned more than this one.
     pub(super) fn reload(&mut self, host: &dyn Host, file: &AccessFile) {
-        let mut new = FileNodes::new(host, file);
-        if new.is_empty() || new.endpoints(None).is_err() {
+        let Ok(mut new) = FileNodes::new(host, file) else { return };
+        if new.is_empty() {
             return;
         }
 
@@ -77,12 +76,8 @@ impl FileNodes {
     pub(super) fn learn(&mut self, host: &dyn Host, text: &str, answered: &Endpoint) {
         let Some(sent) = Members::parse(text) else { return };
         let before = self.learned.as_ref();
-        if self.keys.is_empty() || before.is_some_and(|before| sent.is_older_than(before)) {
-            return;
-        }
-        // The default address may be a tunnel to another cluster.
-        let known = self.known();
-        if !known.contains(&answered.to_string()) && !sent.has_any(&known) {
+        let is_outdated = before.is_some_and(|before| sent.is_older_than(before));
+        if self.keys.is_empty() || is_outdated || !self.is_own_cluster(&sent, answered) {
             return;
         }
 
@@ -93,60 +88,63 @@ impl FileNodes {
         self.learned = Some(members);
     }
 
-    /// The current nodes, and then the former members.
-    fn known(&self) -> Vec<String> {
-        joined(&self.current(), &self.listed)
+    /// Another cluster may have the same secret: a restored copy on a former member, or one behind a tunnel. And
+    /// if a file names only proxies, its client is not meant to reach the members.
+    fn is_own_cluster(&self, sent: &Members, answered: &Endpoint) -> bool {
+        let current = self.current();
+        let is_known = self.learned.as_ref().is_some_and(|learned| learned.cluster == sent.cluster);
+        let is_member = answered.is_default() || sent.is_reached_by(answered);
+        is_known || current.iter().any(|node| sent.has_host_of(node) || (is_member && node.is_at(answered)))
     }
 
-    fn source_of(&self, node: &String, current: &[String]) -> EndpointSource {
-        match &self.learned {
-            Some(learned) if !self.listed.contains(node) => {
-                EndpointSource::Learned { cluster: learned.cluster }
-            }
-            _ if current.contains(node) => EndpointSource::Listed,
-            _ => EndpointSource::Former,
-        }
-    }
-
-    fn current(&self) -> Vec<String> {
+    fn current(&self) -> Vec<ListedNode> {
         match &self.learned {
             Some(learned) => learned.after(&self.listed),
-            None => joined(&self.listed, &[]),
+            None => self.listed.clone(),
         }
     }
 
     /// The nodes to try, in this order.
-    pub(super) fn endpoints(&self, file: Option<&AccessFile>) -> Result<Vec<Endpoint>, Error> {
-        let current = self.current();
-        let mut endpoints: Vec<Endpoint> = Vec::new();
-        for node in self.known() {
-            let mut endpoint = Endpoint::parse(&node, file.cloned())?;
-            endpoint.source = self.source_of(&node, &current);
-            endpoint.is_alias =
-                !self.is_users_list && endpoints.last().is_some_and(|previous| endpoint.may_name(previous));
-            endpoints.push(endpoint);
-        }
-
+    pub(super) fn endpoints(&self, file: Option<&AccessFile>) -> Vec<Endpoint> {
+        let mut current = self.current();
         // The default node may be the only one within reach: through a tunnel, or the forwarded port of a
         // container. It comes before other hosts, because it is nearer, and after the other nodes on this host.
-        let has_default = endpoints.iter().any(|endpoint| endpoint.to_string() == ENDPOINT_DEFAULT);
-        if self.is_empty() || (self.adds_default && !has_default) {
-            let has_local = endpoints[..current.len()].iter().any(Endpoint::is_local);
-            let position = if has_local { current.len() } else { 0 };
-            endpoints.insert(position, Endpoint::parse(ENDPOINT_DEFAULT, file.cloned())?);
+        let default = ListedNode::parse(ENDPOINT_DEFAULT).expect("it is an address with a port");
+        if self.is_empty() || (self.adds_default && find(&current, &default).is_none()) {
+            let has_local = current.iter().any(|node| node.address.is_local());
+            current.insert(if has_local { current.len() } else { 0 }, default);
         }
 
-        for endpoint in &mut endpoints {
-            endpoint.asks_for_members = !self.keys.is_empty();
+        let mut endpoints = Vec::new();
+        let former = self.listed.iter().filter(|node| find(&current, node).is_none());
+        for node in current.iter().chain(former) {
+            let is_former = find(&current, node).is_none();
+            for listed in iter::once(&node.address).chain(&node.name) {
+                let mut endpoint = listed.clone();
+                endpoint.access = file.cloned();
+                endpoint.source = if is_former { EndpointSource::Former } else { self.source_of(listed) };
+                endpoint.is_alias = *listed != node.address;
+                endpoint.asks_for_members = !self.keys.is_empty();
+                endpoints.push(endpoint);
+            }
         }
-        Ok(endpoints)
+        endpoints
+    }
+
+    fn source_of(&self, endpoint: &Endpoint) -> EndpointSource {
+        let is_listed = self.listed.iter().any(|node| node.is_at(endpoint))
+            || (self.adds_default && endpoint.is_default());
+        match &self.learned {
+            Some(learned) if !is_listed => EndpointSource::Learned { cluster: learned.cluster },
+            _ => EndpointSource::Listed,
+        }
     }
 
     /// One name for each key, so that the list outlasts a rotation of the secret. A file with other nodes starts
     /// from scratch: two clusters may share a secret.
     fn cache_names(&self) -> impl Iterator<Item = String> {
         self.keys.iter().map(|key| {
-            let subject = format!("{key} {}", self.listed.join(","));
+            let subject = format!("{key} {}", list_text(&self.listed));
             format!("members-{:016x}", fnv1a_64(subject.as_bytes()))
         })
     }

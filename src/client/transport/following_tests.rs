@@ -136,6 +136,10 @@ impl Host for TestHost {
     }
 }
 
+fn named(address: &str, name: &str) -> String {
+    format!("{address}={name}")
+}
+
 fn pinned(keys: &[&str], nodes: &str) -> String {
     let pins: Vec<String> = keys.iter().map(|key| Pin::of(key.as_bytes()).to_string()).collect();
     format!("pinnedpubkey = \"{}\"\n# keva-nodes: {nodes}\n", pins.join(";"))
@@ -269,7 +273,7 @@ fn a_watch_learns_the_members_from_its_stream() {
 
 #[test]
 fn a_name_is_looked_up_only_when_its_address_fails() {
-    let host = TestHost::listing(&[A, "a:80", B, "b:80"]);
+    let host = TestHost::listing(&[&named(A, "a"), &named(B, "b")]);
     host.world().names = [("a", A), ("b", B)].into();
     host.run(&[A, B], 1, &[A, B]);
     assert_eq!(host.get(), [A]);
@@ -277,7 +281,7 @@ fn a_name_is_looked_up_only_when_its_address_fails() {
     assert_eq!(host.get(), [A, "a", B], "the name leads to the host that has just failed");
 
     host.world().names.insert("a", C);
-    host.run(&[C], 2, &[C, "a:80"]);
+    host.run(&[C], 2, &[&named(C, "a")]);
     assert_eq!(host.get(), [A, "a", "a", C]);
     assert_eq!(host.get(), [C]);
 }
@@ -285,19 +289,9 @@ fn a_name_is_looked_up_only_when_its_address_fails() {
 /// A node that is down would make the client wait for it, because it may have space.
 #[test]
 fn a_name_that_does_not_resolve_is_no_node() {
-    let host = TestHost::listing(&[A, "a:80"]);
+    let host = TestHost::listing(&[&named(A, "a")]);
     host.reply(&[A], "HTTP/1.1 507 x\r\n\r\n");
     assert!(host.client(&[]).call().get("k").is_err_and(|error| error.is_refused(Refusal::Full)));
-}
-
-/// A keva.toml may have addresses for some nodes, and names for others.
-#[test]
-fn a_name_of_another_node_is_asked_before_a_refusal_counts() {
-    let host = TestHost::listing(&[A, "b:80"]);
-    host.world().names.insert("b", B);
-    host.run(&[B], 1, &[A, "b:80"]);
-    host.world().replies.insert(A.into(), "HTTP/1.1 507 x\r\n\r\n".into());
-    assert_eq!(host.get(), [A, "b", "b", B]);
 }
 
 #[test]
@@ -436,10 +430,30 @@ fn another_cluster_with_the_same_secret_does_not_keep_the_client() {
 
 #[test]
 fn a_moved_node_is_found_within_a_short_timeout_even_if_it_lists_its_old_address() {
-    let host = TestHost::listing(&[A, "a:80"]);
+    let host = TestHost::listing(&[&named(A, "a")]);
     host.world().names.insert("a", B);
-    host.run(&[B], 1, &[A, "a:80"]);
+    host.run(&[B], 1, &[&named(A, "a")]);
     host.client(&[]).call().within(Duration::from_secs(1)).get("k").expect("the name works");
     assert_eq!(host.get(), ["a", B]);
     assert_eq!(host.get(), ["a", B]);
+}
+
+#[test]
+fn a_restored_copy_on_a_former_member_is_a_last_resort_and_teaches_nothing() {
+    let host = TestHost::listing(&[A]);
+    for members in [A, B] {
+        host.run(&[A], 1, &[members]);
+        host.get();
+    }
+    host.reply(&[A], &format!("HTTP/1.1 200 OK\r\nKeva-Members: 8 9 {A}\r\n\r\n"));
+    assert_eq!(host.get(), [B, B, B, B, A]);
+    assert_eq!(host.order(), [B, A]);
+}
+
+#[test]
+fn a_file_with_only_a_proxy_learns_no_member() {
+    let host = TestHost::listing(&[C]);
+    host.run(&[C], 1, &[A, B]);
+    host.get();
+    assert_eq!(host.order(), [C]);
 }

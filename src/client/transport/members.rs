@@ -1,57 +1,87 @@
 //! A list of the cluster's members, as a node sends it and the cache holds it.
 
+use crate::client::error::Error;
 use crate::client::transport::endpoint::Endpoint;
 use crate::limits::MEMBERS_MAX;
+use crate::secrets::{split_name, with_name};
 
-/// An address and a name for each member.
-const ENTRIES_MAX: usize = 2 * MEMBERS_MAX;
+/// A node in the list of an access file or of the cluster.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct ListedNode {
+    /// Without credentials.
+    pub(super) address: Endpoint,
+    /// The same with the host's name, which outlasts the address.
+    pub(super) name: Option<Endpoint>,
+}
+
+impl ListedNode {
+    /// Parses `ADDRESS` or `ADDRESS=NAME`.
+    pub(super) fn parse(text: &str) -> Result<ListedNode, Error> {
+        let (address, name) = split_name(text);
+        let address = Endpoint::parse(address, None)?;
+        let name = name.map(|name| address.with_host(name)).transpose()?;
+        Ok(ListedNode { address, name })
+    }
+
+    pub(super) fn to_text(&self) -> String {
+        with_name(&self.address.to_string(), self.name.as_ref().map(Endpoint::host))
+    }
+
+    /// Whether this is its address or its name.
+    pub(super) fn is_at(&self, endpoint: &Endpoint) -> bool {
+        self.address.is_at(endpoint) || self.name.as_ref().is_some_and(|name| name.is_at(endpoint))
+    }
+
+    fn is_same_host(&self, other: &ListedNode) -> bool {
+        self.is_at(&other.address) || other.name.as_ref().is_some_and(|name| self.is_at(name))
+    }
+}
+
+/// The node with the address of `wanted`.
+pub(super) fn find<'a>(nodes: &'a [ListedNode], wanted: &ListedNode) -> Option<&'a ListedNode> {
+    nodes.iter().find(|node| node.address.is_at(&wanted.address))
+}
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Members {
     pub(super) cluster: u64,
     /// The list was current at this revision.
     revision: u64,
-    /// Each is `host:port`.
-    nodes: Vec<String>,
-    /// The nodes of the access file that were seen to leave this cluster. Any other address of the file may be a
-    /// proxy, or the only way to the right cluster.
-    former: Vec<String>,
+    nodes: Vec<ListedNode>,
+    /// The nodes of the access file that were seen to move or to leave this cluster. Any other address of the file
+    /// may be a proxy, or the only way to the right cluster.
+    former: Vec<ListedNode>,
 }
 
 impl Members {
-    /// Parses `CLUSTER REVISION HOST:PORT,...`. A later release may add words.
+    /// Parses `CLUSTER REVISION NODE,...`. A later release may add words.
     pub(super) fn parse(text: &str) -> Option<Members> {
         let mut words = text.split_ascii_whitespace();
         let cluster = words.next()?.parse().ok()?;
         let revision = words.next()?.parse().ok()?;
-        let nodes: Vec<String> = words.next()?.split(',').map(String::from).collect();
-
-        // This excludes a scheme, so no list can turn TLS off.
-        let are_plain = plain_form(&nodes) == nodes;
-        if !are_plain || nodes.len() > ENTRIES_MAX {
-            return None;
-        }
+        let nodes = parse_list(words.next()?)?;
         Some(Members { cluster, revision, nodes, former: Vec::new() })
     }
 
     pub(super) fn to_cache(&self) -> String {
-        format!("{} {} {}\n{}\n", self.cluster, self.revision, self.nodes.join(","), self.former.join(" "))
+        format!(
+            "{} {} {}\n{}\n",
+            self.cluster,
+            self.revision,
+            list_text(&self.nodes),
+            list_text(&self.former)
+        )
     }
 
     /// A text that was cut off counts as none.
     pub(super) fn from_cache(text: &str) -> Option<Members> {
         let (list, former) = text.strip_suffix('\n')?.split_once('\n')?;
-        let former = former.split_whitespace().map(String::from).collect();
-        Some(Members { former, ..Members::parse(list)? })
+        Some(Members { former: parse_list(former)?, ..Members::parse(list)? })
     }
 
     /// Whether more than the revision differs.
     pub(super) fn differs_from(&self, other: &Members) -> bool {
-        self.cluster != other.cluster || self.nodes != other.nodes || self.former != other.former
-    }
-
-    pub(super) fn has_any(&self, nodes: &[String]) -> bool {
-        nodes.iter().any(|node| self.nodes.contains(node))
+        Members { revision: other.revision, ..self.clone() }.to_cache() != other.to_cache()
     }
 
     /// The revisions of a cluster that was restored or recovered cannot be compared with the earlier ones.
@@ -59,98 +89,80 @@ impl Members {
         self.cluster == other.cluster && self.revision < other.revision
     }
 
+    pub(super) fn has_host_of(&self, node: &ListedNode) -> bool {
+        self.nodes.iter().any(|member| member.is_same_host(node))
+    }
+
+    pub(super) fn is_reached_by(&self, endpoint: &Endpoint) -> bool {
+        self.nodes.iter().any(|member| endpoint.leads_to(&member.address))
+    }
+
     /// Completes the list of the node that has `answered` with what this client knows. `None` if the client can
     /// use no member.
     pub(super) fn merged(
         &self,
         answered: &Endpoint,
-        listed: &[String],
+        listed: &[ListedNode],
         before: Option<&Members>,
     ) -> Option<Members> {
-        let before = before.filter(|before| before.cluster == self.cluster);
-        let mut known_hosts = by_host(listed);
-        if let Some(before) = before {
-            known_hosts.extend(by_host(&before.nodes));
+        let mut seen = Vec::new();
+        if let Some(before) = before
+            && before.cluster == self.cluster
+        {
+            seen = [before.nodes.as_slice(), &before.former].concat();
         }
 
-        let mut nodes = Vec::new();
-        for host in by_host(&self.nodes) {
-            match host {
-                // A loopback address would mean the client's host.
-                [address, ..] if endpoint(address).is_local() && !answered.is_local() => {}
-                // A node that has moved may not know its own address.
-                [address, name]
-                    if *name == answered.to_string() && !answered.leads_to(&endpoint(address)) =>
-                {
-                    nodes.push(name.clone());
-                }
-                // Another node may have known the name.
-                [address] => {
-                    let named = known_hosts.iter().find(|known| known.len() > 1 && known[0] == *address);
-                    nodes.extend_from_slice(named.unwrap_or(&host));
-                }
-                _ => nodes.extend_from_slice(host),
+        let mut nodes = self.nodes.clone();
+        // A loopback address would mean the client's host.
+        nodes.retain(|node| answered.is_local() || !node.address.is_local());
+        for node in &mut nodes {
+            // Another node may have known the name.
+            if node.name.is_none() {
+                node.name = find(&seen, node).or(find(listed, node)).and_then(|known| known.name.clone());
+            }
+            // Only the name leads there from this host, as with address translation.
+            if let Some(name) =
+                node.name.take_if(|name| name.is_at(answered) && !answered.leads_to(&node.address))
+            {
+                node.address = name;
             }
         }
         if nodes.is_empty() {
             return None;
         }
 
-        let mut former = self.ever_members(listed, before);
-        former.retain(|node| !nodes.contains(node));
+        let mut former = listed.to_vec();
+        let has_moved = |node: &ListedNode| node.name.is_some() && self.has_host_of(node);
+        former
+            .retain(|node| find(&nodes, node).is_none() && (find(&seen, node).is_some() || has_moved(node)));
         Some(Members { nodes, former, ..*self })
     }
 
-    /// The addresses among `listed` that an earlier list had, or whose name is now that of a member.
-    fn ever_members(&self, listed: &[String], before: Option<&Members>) -> Vec<String> {
-        let names: Vec<&String> = by_host(&self.nodes).iter().filter_map(|host| host.get(1)).collect();
-        let mut found = Vec::new();
-        for host in by_host(listed) {
-            let address = &host[0];
-            let was_seen = before
-                .is_some_and(|before| before.nodes.contains(address) || before.former.contains(address));
-            if was_seen || host.get(1).is_some_and(|name| names.contains(&name)) {
-                found.push(address.clone());
-            }
-        }
-        found
-    }
-
     /// The nodes to try: those of the file in their order, without former members, and then the other members.
-    pub(super) fn after(&self, listed: &[String]) -> Vec<String> {
-        let members = by_host(&self.nodes);
+    pub(super) fn after(&self, listed: &[ListedNode]) -> Vec<ListedNode> {
         let mut nodes = Vec::new();
-        for host in by_host(listed) {
-            if !self.former.contains(&host[0]) {
-                let with_name = members.iter().find(|member| member.starts_with(host));
-                nodes.extend_from_slice(with_name.unwrap_or(&host));
+        let staying = listed.iter().filter(|node| find(&self.former, node).is_none());
+        for node in staying.chain(&self.nodes) {
+            if find(&nodes, node).is_none() {
+                nodes.push(find(&self.nodes, node).unwrap_or(node).clone());
             }
         }
-        joined(&nodes, &self.nodes)
+        nodes
     }
 }
 
-/// Each valid node as `host:port`.
-pub(super) fn plain_form(nodes: &[String]) -> Vec<String> {
-    nodes.iter().filter_map(|node| Endpoint::parse(node, None).ok()).map(|node| node.to_string()).collect()
+pub(super) fn list_text(nodes: &[ListedNode]) -> String {
+    nodes.iter().map(ListedNode::to_text).collect::<Vec<String>>().join(",")
 }
 
-/// Both lists, with each node once.
-pub(super) fn joined(first: &[String], second: &[String]) -> Vec<String> {
+fn parse_list(text: &str) -> Option<Vec<ListedNode>> {
     let mut nodes = Vec::new();
-    for node in first.iter().chain(second) {
-        if !nodes.contains(node) {
-            nodes.push(node.clone());
+    for entry in text.split_terminator(',') {
+        let node = ListedNode::parse(entry).ok()?;
+        if node.address.is_plain() || nodes.len() == MEMBERS_MAX {
+            return None;
         }
+        nodes.push(node);
     }
-    nodes
-}
-
-/// Groups each IP address with the name that follows it.
-fn by_host(nodes: &[String]) -> Vec<&[String]> {
-    nodes.chunk_by(|first, second| endpoint(second).may_name(&endpoint(first))).collect()
-}
-
-fn endpoint(node: &str) -> Endpoint {
-    Endpoint::parse(node, None).expect("it has its plain form")
+    Some(nodes)
 }

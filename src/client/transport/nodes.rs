@@ -50,9 +50,12 @@ impl Nodes {
             return Ok(Nodes { access_path, ..Nodes::fixed(endpoints.collect::<Result<_, _>>()?) });
         }
 
-        let nodes = file.map(|file| FileNodes::new(host, file)).unwrap_or_default();
-        let endpoints =
-            nodes.endpoints(file).map_err(|error| Error::invalid(format!("in the access file, {error}")))?;
+        let nodes = match file {
+            Some(file) => FileNodes::new(host, file)
+                .map_err(|error| Error::invalid(format!("in the access file, {error}")))?,
+            None => FileNodes::default(),
+        };
+        let endpoints = nodes.endpoints(file);
         Ok(Nodes { access_path, file_nodes: Some(nodes), ..Nodes::fixed(endpoints) })
     }
 
@@ -109,12 +112,8 @@ impl Nodes {
     }
 
     /// Each node once, for a caller with connections of its own.
-    pub(crate) fn distinct(&self, host: &dyn Host) -> Vec<Endpoint> {
-        let mut nodes = self.without_connection();
-        for endpoint in 0..nodes.endpoints.len() {
-            nodes.look_up_name_of(host, endpoint);
-        }
-        nodes.endpoints.iter().filter(|endpoint| nodes.is_in_use(endpoint)).cloned().collect()
+    pub(crate) fn distinct(&self) -> Vec<Endpoint> {
+        self.endpoints.iter().filter(|endpoint| self.is_in_use(endpoint)).cloned().collect()
     }
 
     /// Puts what was learned to use. The client stays with a former member that has answered.
@@ -226,7 +225,7 @@ impl Nodes {
     /// attempt may be open, because it knows its node by the position in the list.
     fn update_endpoints(&mut self) -> bool {
         let Some(nodes) = &self.file_nodes else { return false };
-        let Ok(mut endpoints) = nodes.endpoints(self.current().access.as_ref()) else { return false };
+        let mut endpoints = nodes.endpoints(self.current().access.as_ref());
         let is_same = |(new, old): (&Endpoint, &Endpoint)| new.is_same_entry(old);
         if endpoints.len() == self.endpoints.len() && endpoints.iter().zip(&self.endpoints).all(is_same) {
             return false;

@@ -27,7 +27,8 @@ const GRACE_MAX: Duration = Duration::from_secs(2);
 /// A write with an unknown outcome is not retried after this time, because the cluster may have forgotten its
 /// idempotency key.
 const RETRY_WINDOW: Duration = Duration::from_millis(IDEMPOTENCY_MS_MIN / 2);
-const MISDIRECTED: u16 = 421;
+/// The statuses with which a node of another cluster refuses a client.
+pub(super) const OTHER_CLUSTER: [u16; 2] = [UNAUTHORIZED, 421];
 /// The statuses for "no leader" and "no reply from the leader in time".
 const LEADERLESS: [u16; 2] = [503, 504];
 
@@ -337,11 +338,11 @@ impl RetryState {
         !self.verdicts.is_empty() && self.verdicts.values().all(|verdict| *verdict == Verdict::Unreachable)
     }
 
-    /// Whether each node is unreachable, or may belong to another cluster.
-    pub(super) fn finds_no_cluster(&self) -> bool {
-        self.verdicts.values().all(|verdict| {
-            matches!(verdict, Verdict::Unreachable | Verdict::Refuses(UNAUTHORIZED | MISDIRECTED))
-        })
+    /// Whether nodes have answered, and each of them may belong to another cluster.
+    pub(super) fn reaches_only_other_clusters(&self) -> bool {
+        let is_refused =
+            self.refusal.as_ref().is_some_and(|refusal| OTHER_CLUSTER.contains(&refusal.head.status));
+        is_refused && self.verdicts.values().all(|verdict| *verdict != Verdict::Undecided)
     }
 
     pub(super) fn is_half_over(&self, now: BootTime) -> bool {
