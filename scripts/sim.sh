@@ -20,6 +20,7 @@ Options:
   --start N        the first of them [default: from the clock]
   --jobs N         how many at a time [default: 2]
   --marks          fail if one of the counted rare events never happened; needs a few thousand seeds
+  --twice          run each seed twice, and fail if the runs differ
   --seed N         run this seed only
   --trace          with --seed: print all that happens
   --shrink         with --seed: look for fewer faults, operations, users, keys and nodes that fail too
@@ -34,7 +35,8 @@ Options:
                    Backups (snapshots for clients, content types), HandOvers (leadership transfers),
                    Scripts (changing tokens, Terraform, Patroni; must get through while one node is in trouble),
                    Leases (renewals of keys and prefixes), Lines (waiting for locks and slots),
-                   History (writers, versions, forget)
+                   History (writers, versions, forget),
+                   RealClients (the client of the keva commands, on hosts that sleep and links that break)
   --nodes N, --users N, --keys N, --operations N, --election-ms N
                    override what the seed decides; the election timeout is from 50 to 400
   -h, --help       print this

@@ -128,13 +128,15 @@ pub(crate) enum Class {
     Tiebreakers,
     /// Without `Upgrade`: the cluster is founded at format level 3. In half of the runs, operators upgrade it.
     Level3,
+    /// Load: the client of the `keva` commands, on hosts that sleep and links that break.
+    RealClients,
 }
 
 /// What operators do.
 pub(crate) const DUTIES: [Class; 4] = [Class::Backups, Class::HandOvers, Class::Removals, Class::Level3];
 
 /// All kinds, in the order of their bits.
-pub(crate) const CLASSES: [Class; 59] = [
+pub(crate) const CLASSES: [Class; 60] = [
     Class::Delay,
     Class::Loss,
     Class::Reset,
@@ -194,6 +196,7 @@ pub(crate) const CLASSES: [Class; 59] = [
     Class::History,
     Class::Tiebreakers,
     Class::Level3,
+    Class::RealClients,
 ];
 
 impl Class {
@@ -211,6 +214,7 @@ impl Class {
             class if LONG.contains(&class) => 14,
             Class::Stop | Class::CrashAll | Class::Leap | Class::Freeze | Class::Copy | Class::Memory => 20,
             Class::Leases | Class::Lines | Class::History | Class::Tiebreakers => 25,
+            Class::RealClients => 20,
             Class::Torn => 70,
             Class::Rich | Class::Lives | Class::Repeats | Class::Lists | Class::Follow => 50,
             Class::Backups | Class::HandOvers | Class::Scripts => 50,

@@ -30,6 +30,7 @@ impl World {
         self.measure_outages(&core);
         self.trouble_one_node(&core);
         self.run_errands(&core);
+        self.try_long_sleep(&core);
         self.fill_all_disks(&core);
         self.check_history();
     }
@@ -103,6 +104,7 @@ impl World {
         for auditor in &mut self.auditors {
             auditor.start_final(&mut self.env);
         }
+        self.real_clients.start_final(&mut self.env);
         self.settle_network();
         core
     }
@@ -144,6 +146,9 @@ impl World {
     fn what_is_missing(&mut self, core: &[usize]) -> Option<String> {
         if let Some(user) = self.users.iter().position(|user| !user.is_satisfied()) {
             return Some(format!("user{} waits in vain", user + 1));
+        }
+        if let Some(missing) = self.real_clients.what_is_missing(&mut self.env) {
+            return Some(missing);
         }
         let env = &self.env;
         if let Some(watcher) =
@@ -214,6 +219,7 @@ impl World {
         }
         self.env.checks.record.check_promises(&mut self.env.marks);
         self.env.checks.record.check_outcomes();
+        self.real_clients.check_history(&self.env);
         order::check(&self.load.spans);
         if let Err(error) = witness::check(history) {
             panic!("the history is not what the revisions say: {error}");

@@ -146,7 +146,7 @@ impl World {
     }
 
     /// Lets time pass without any event.
-    fn skip(&mut self, core: &[usize], ms: u64) {
+    pub(crate) fn skip(&mut self, core: &[usize], ms: u64) {
         self.env.trace(|| format!("{ms} ms pass"));
         self.env.checks.record.ttls.skip(ms * 1000);
         for node in &mut self.nodes {

@@ -89,6 +89,7 @@ mod operators;
 mod outages;
 mod plan;
 mod quiet_lines;
+mod real_clients;
 mod requests;
 mod retries;
 mod runner;

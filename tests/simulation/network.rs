@@ -149,7 +149,7 @@ impl Network {
             rng: stream(plan.seed, 2),
             pipes: Vec::new(),
             ends: Vec::new(),
-            hosts: (0..plan.nodes + plan.first_auditor() + plan.auditors).map(|_| host()).collect(),
+            hosts: (0..plan.nodes + plan.first_real_client() + plan.real_clients).map(|_| host()).collect(),
             nodes: plan.nodes,
             blocked: vec![false; plan.nodes * plan.nodes],
             scheduled: Vec::new(),

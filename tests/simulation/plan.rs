@@ -136,6 +136,8 @@ pub(crate) struct Plan {
     pub(crate) auditor_requests: u32,
     /// Their keys below each of their prefixes.
     pub(crate) audited_keys: u32,
+    /// Hosts that run `keva::client`.
+    pub(crate) real_clients: usize,
 }
 
 /// An independent random stream for each pair of seed and purpose.
@@ -254,6 +256,7 @@ impl Plan {
             auditors: 0,
             auditor_requests: 0,
             audited_keys: 0,
+            real_clients: 0,
         };
         plan.think = duration * plan.users as u64 / u64::from(plan.operations.max(1)) * 3 / 4;
         // Some runs have faster users.
@@ -273,6 +276,7 @@ impl Plan {
         plan.draw_operators();
         plan.draw_holders();
         plan.draw_auditors();
+        plan.draw_real_clients();
         plan
     }
 
@@ -361,9 +365,22 @@ impl Plan {
         self.audited_keys = [1, 3, 10, 30][rng.usize(..4)];
     }
 
-    /// The number of the first auditor among the clients. All other clients come before it.
+    /// The number of the first auditor among the clients.
     pub(crate) fn first_auditor(&self) -> usize {
         self.first_holder() + self.holders
+    }
+
+    fn draw_real_clients(&mut self) {
+        if self.classes.has(Class::RealClients) {
+            self.real_clients = stream(self.seed, 40).usize(3..=6);
+            // The value of a lock must fit.
+            self.value_bytes_max = self.value_bytes_max.max(48);
+        }
+    }
+
+    /// The number of the first real client. All other clients come before it.
+    pub(crate) fn first_real_client(&self) -> usize {
+        self.first_auditor() + self.auditors
     }
 
     /// Whether the keys of auditors can be written only with a token.

@@ -11,7 +11,7 @@ use clap::Parser as _;
 
 use crate::arguments::{Arguments, Options, seed_from_clock};
 use crate::marks::{MARKS, Marks};
-use crate::plan::{Overrides, Plan};
+use crate::plan::{Class, Overrides, Plan};
 use crate::shrink::shrink;
 use crate::world::{Report, run};
 use support::parallel::for_each;
@@ -20,6 +20,9 @@ use support::parallel::for_each;
 const CORPUS: &str = include_str!("corpus");
 /// Seeds of every test run.
 const FIXED_SEEDS: std::ops::Range<u64> = 1..25;
+/// Every test run also has these seeds with real clients, twice each.
+const REAL_CLIENT_SEEDS: std::ops::Range<u64> = 1..4;
+const RUNS_DIFFER: &str = "two runs of this seed differ";
 
 thread_local! {
     static LAST_PANIC: RefCell<String> = const { RefCell::new(String::new()) };
@@ -34,10 +37,25 @@ pub(crate) fn catch_quietly() {
     }));
 }
 
+/// The message and the location of this thread's latest panic.
+pub(crate) fn last_panic() -> String {
+    LAST_PANIC.with_borrow(Clone::clone)
+}
+
 /// Runs one seed. The error is what went wrong.
 pub(crate) fn run_seed(seed: u64, overrides: &Overrides, is_tracing: bool) -> Result<Report, String> {
     let plan = Plan::new(seed, overrides);
-    catch_unwind(AssertUnwindSafe(|| run(plan, is_tracing))).map_err(|_| LAST_PANIC.with_borrow(Clone::clone))
+    catch_unwind(AssertUnwindSafe(|| run(plan, is_tracing))).map_err(|_| last_panic())
+}
+
+/// Like [`run_seed`], and a second run must do exactly the same.
+fn run_seed_twice(seed: u64, overrides: &Overrides, is_tracing: bool) -> Result<Report, String> {
+    let first = run_seed(seed, overrides, is_tracing)?;
+    let second = run_seed(seed, overrides, is_tracing)?;
+    if first.hash != second.hash {
+        return Err(String::from(RUNS_DIFFER));
+    }
+    Ok(first)
 }
 
 fn print_failure(seed: u64, overrides: &Overrides, error: &str) {
@@ -64,14 +82,15 @@ pub(crate) fn run_chosen_seeds(options: &Options) -> bool {
     let overrides = options.overrides();
     match options.seed {
         Some(seed) if options.is_shrinking => shrink(seed, &overrides),
-        Some(seed) => run_and_print(seed, &overrides, options.is_tracing),
+        Some(seed) => run_and_print(seed, &overrides, options),
         None => run_range(options, &overrides),
     }
 }
 
-fn run_and_print(seed: u64, overrides: &Overrides, is_tracing: bool) -> bool {
+fn run_and_print(seed: u64, overrides: &Overrides, options: &Options) -> bool {
     println!("seed {seed}: {}", Plan::new(seed, overrides));
-    match run_seed(seed, overrides, is_tracing) {
+    let run = if options.runs_twice { run_seed_twice } else { run_seed };
+    match run(seed, overrides, options.is_tracing) {
         Ok(report) => {
             println!(
                 "passed: {} events, {} operations, {} entries committed, trace {:016x}",
@@ -107,6 +126,10 @@ pub(crate) fn run_test_seeds() -> bool {
     let mut runs = corpus();
     let seeds = FIXED_SEEDS.chain(FIXED_SEEDS.step_by(4)).chain(start..start + 20);
     runs.extend(seeds.map(|seed| (seed, Overrides::default())));
+    for seed in REAL_CLIENT_SEEDS.chain(REAL_CLIENT_SEEDS) {
+        let with = vec![Class::RealClients];
+        runs.push((seed, Overrides { with, nodes: Some(3), election_ms: Some(300), ..Overrides::default() }));
+    }
 
     let is_good = AtomicBool::new(true);
     let hashes = Mutex::new(BTreeMap::new());
@@ -115,7 +138,7 @@ pub(crate) fn run_test_seeds() -> bool {
         let result = run_seed(*seed, overrides, false).and_then(|report| {
             let mut hashes = hashes.lock().expect("no thread panics here");
             let first = *hashes.entry(command(*seed, overrides)).or_insert(report.hash);
-            if first == report.hash { Ok(()) } else { Err(String::from("two runs of this seed differ")) }
+            if first == report.hash { Ok(()) } else { Err(String::from(RUNS_DIFFER)) }
         });
         if let Err(error) = result {
             print_failure(*seed, overrides, &error);
@@ -184,7 +207,8 @@ fn run_next_seeds(options: &Options, overrides: &Overrides, next: &AtomicU64, fa
         }
 
         totals.seeds += 1;
-        match run_seed(seed, overrides, false) {
+        let run = if options.runs_twice { run_seed_twice } else { run_seed };
+        match run(seed, overrides, false) {
             Ok(report) => {
                 totals.events += report.events;
                 totals.operations += report.operations as u64;

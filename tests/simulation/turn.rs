@@ -17,6 +17,7 @@ use crate::full_disk::{BACKUPS_BROKEN_OFF, STREAMS_BROKEN_OFF};
 use crate::marks::Mark;
 use crate::node::{Halt, Node, Process, host_index};
 use crate::plan::{Class, exponential};
+use crate::real_clients::timeout_ms_max;
 use crate::sockets::HostNetwork;
 use support::level_1;
 use support::sim_disk::SimDisk;
@@ -211,7 +212,6 @@ impl Node {
     /// Records the deadlines of new requests. Watches, long polls, backups and waiters have none.
     fn note_requests(&mut self, env: &mut Env) {
         let (index, now) = (self.index, self.clock.read(env.now));
-        let timeout_ms = env.plan.timeout_ms;
         let process = self.process();
         let term = process.node.replica.raft().term();
         for (ticket, pending) in process.node.clients.waiting() {
@@ -219,6 +219,7 @@ impl Node {
                 env.trace(|| format!("node{} is asked: {ticket:?}, {:?}", index + 1, pending.delivery));
                 let follows = matches!(pending.delivery, Some(Delivery::Stream(_) | Delivery::Wait(_)));
                 let may_wait = follows || pending.effect == Effect::Wait;
+                let timeout_ms = timeout_ms_max(&env.plan, pending.writer());
                 (term, if may_wait { Millis::NEVER } else { now.after(timeout_ms) })
             });
         }

@@ -58,6 +58,7 @@ impl World {
         (plan.rich, plan.watchers, plan.operators) = (0, 0, 0);
         plan.holders = 0;
         plan.auditors = 0;
+        plan.real_clients = 0;
         plan.founders = plan.nodes;
         let events = rng.u64(100..8_000);
         let mut home = Box::new(World::new(plan, self.env.is_tracing));

@@ -14,6 +14,7 @@ use crate::marks::{Mark, Marks};
 use crate::node::{Halt, Node};
 use crate::operators::Operator;
 use crate::plan::{CLASSES, Class, Plan, stream};
+use crate::real_clients::RealClients;
 use crate::script::Script;
 use crate::users::{Load, User};
 use crate::visits::Visit;
@@ -52,6 +53,7 @@ pub(crate) struct World {
     pub(crate) script: Script,
     pub(crate) holders: Vec<Holder>,
     pub(crate) auditors: Vec<Auditor>,
+    pub(crate) real_clients: RealClients,
     pub(crate) load: Load,
     pub(crate) faults: Faults,
     pub(crate) orders: Vec<Order>,
@@ -125,6 +127,7 @@ impl World {
             script,
             holders,
             auditors,
+            real_clients: RealClients::new(&mut env),
             nodes: (0..plan.nodes).map(|node| Node::new(node, &plan)).collect(),
             disks: (0..plan.nodes).map(|_| SimDisk::default()).collect(),
             copies: vec![Vec::new(); plan.nodes],
@@ -146,6 +149,7 @@ impl World {
         !self.load.is_done()
             || !self.holders.iter().all(Holder::is_done)
             || !self.auditors.iter().all(Auditor::is_done)
+            || self.real_clients.has_jobs()
     }
 
     pub(crate) fn do_next(&mut self) {
@@ -156,6 +160,7 @@ impl World {
             Event::Silence { pipe, since } => env.network.borrow_mut().handle_silence(pipe, since),
             Event::Turn { node } => self.take_event(node, World::take_turn),
             Event::Disk { node, batch } => self.take_event(node, |world, node| world.work_disk(node, batch)),
+            Event::User { user } if user >= env.plan.first_real_client() => self.real_clients.act(env, user),
             Event::User { user } if user >= env.plan.first_auditor() => {
                 let auditor = &mut self.auditors[user - env.plan.first_auditor()];
                 if auditor.alarm.take_due(env.now) {
@@ -225,6 +230,7 @@ impl World {
             let now = env.now;
             match host.checked_sub(env.plan.nodes) {
                 None => self.nodes[host].wake(env, now),
+                Some(user) if user >= env.plan.first_real_client() => self.real_clients.wake(env, user),
                 Some(user) if user >= env.plan.first_auditor() => {
                     self.auditors[user - env.plan.first_auditor()].alarm.set(env, now);
                 }

@@ -28,7 +28,9 @@ pub struct PendingRequest {
 
 impl PendingRequest {
     /// The writer of the request's changes: the name of its token, or else the client's address.
-    pub(crate) fn writer(&self) -> &str {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn writer(&self) -> &str {
         let token_name = self.grant.as_deref().and_then(Grant::token_name);
         token_name.unwrap_or(&self.address)
     }

@@ -47,7 +47,7 @@ pub(crate) struct Lines {
     /// By tag.
     pub(crate) ends: BTreeSet<(u64, End)>,
     /// The tag and the revision of each grant that was taken back.
-    pub(super) taken_back: BTreeSet<(u64, u64)>,
+    pub(crate) taken_back: BTreeSet<(u64, u64)>,
 }
 
 /// The same request, without a wait and without slots.

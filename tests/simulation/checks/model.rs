@@ -107,7 +107,7 @@ pub(crate) struct Model {
     /// That of the entry that is being applied.
     pub(super) attribution: Option<Rc<Attribution>>,
     /// Every expiry, by revision and key. A watcher sees none if the same entry hands the key over.
-    pub(super) expiries: BTreeSet<(u64, String)>,
+    pub(crate) expiries: BTreeSet<(u64, String)>,
     /// The rare things that the last entry did.
     pub(crate) marks: Vec<Mark>,
     /// The contents that the last entry has expired.
@@ -152,7 +152,7 @@ impl Model {
     }
 
     /// The versions of a key, from the one at `revision` on.
-    pub(super) fn versions_from(&self, key: &str, revision: u64) -> &[(u64, Option<Content>)] {
+    pub(crate) fn versions_from(&self, key: &str, revision: u64) -> &[(u64, Option<Content>)] {
         let versions = self.keys.get(key).map_or(&[][..], Vec::as_slice);
         let count = versions.partition_point(|(since, _)| *since <= revision);
         &versions[count.saturating_sub(1)..]

@@ -17,6 +17,9 @@ use super::writers::{Caller, Writers};
 use crate::plan::Plan;
 use support::history::{Action, History, Outcome};
 
+/// The tags of real clients begin here.
+pub(crate) const FIRST_CLIENT_TAG: u64 = 1_000_000;
+
 /// A committed entry.
 #[derive(Clone, Debug)]
 pub(crate) struct Committed {
@@ -190,6 +193,10 @@ impl Record {
             return;
         }
 
+        // Real clients have their own checks. They rewrite their locks, and their links delay requests at will.
+        if tag >= FIRST_CLIENT_TAG {
+            return;
+        }
         if !may_repeat(command) {
             let earlier = self.executed.insert(tag, index);
             assert_eq!(earlier, None, "the write of {tag} took effect twice, the second time at {index}");

@@ -67,7 +67,7 @@ impl Ttls {
     }
 
     /// By how much logical time may have gained on true time by `until`.
-    pub(super) fn tolerance_us(&self, until: u64, terms: u64) -> u64 {
+    pub(crate) fn tolerance_us(&self, until: u64, terms: u64) -> u64 {
         // One clock may have been slow up to here, and another one fast.
         let fast = if self.drifts { until * 2 / 5 } else { 0 };
         fast + self.leapt + (terms + 1) * 1000

@@ -1,0 +1,165 @@
+//! What real clients do in a run. A job is what one process does.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use fastrand::Rng;
+use keva::client::{Client, ClientSetup, Error, ErrorKind, Refusal};
+use keva::limits::LOCK_TTL_MS_MIN;
+
+use super::host::{CLUSTER_NAME, SimHost, micros};
+use super::report::{Report, WriteResult};
+use crate::env::Env;
+use crate::marks::Mark;
+use crate::node::name_of;
+use crate::plan::{Plan, exponential, stream};
+
+/// A timeout that outlasts the long sleep.
+const HOUR_MS: u64 = 3_600_000;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Kind {
+    Writes,
+    PutInLine,
+    Lock,
+    Slot,
+    Once,
+    Hold,
+    WatchEvents,
+    WatchSet,
+}
+
+/// A run has one of these mixes, so that its few clients meet.
+const MIXES: [&[Kind]; 6] = [
+    &[Kind::Writes, Kind::Writes, Kind::WatchEvents],
+    &[Kind::Writes, Kind::Writes, Kind::Writes, Kind::WatchEvents, Kind::WatchSet],
+    &[Kind::Lock],
+    &[Kind::Slot, Kind::Slot, Kind::Lock],
+    &[Kind::Hold, Kind::Hold, Kind::Once, Kind::PutInLine],
+    &[Kind::Writes, Kind::PutInLine, Kind::Lock, Kind::Slot, Kind::Once, Kind::Hold, Kind::WatchEvents],
+];
+
+/// What the seed decides for all real clients.
+#[derive(Debug)]
+pub(super) struct Workload {
+    kinds: &'static [Kind],
+    slots: u32,
+    pub(super) ttl_us: u64,
+    /// The percentages of jobs with a sleep and with an outage, and that of links with a fault.
+    pub(super) sleep_percent: u32,
+    pub(super) outage_percent: u32,
+    pub(super) link_fault_percent: u32,
+    /// A host that falls asleep waits for the final phase to wake it.
+    pub(super) sleeps_long: bool,
+}
+
+impl Workload {
+    pub(super) fn new(plan: &Plan) -> Workload {
+        let mut rng = stream(plan.seed, 41);
+        Workload {
+            kinds: MIXES[rng.usize(..MIXES.len())],
+            slots: rng.u32(1..=3),
+            ttl_us: LOCK_TTL_MS_MIN * [1_000, 1_000, 1_500, 3_000][rng.usize(..4)],
+            sleep_percent: [0, 20, 60][rng.usize(..3)],
+            outage_percent: [0, 10, 30][rng.usize(..3)],
+            link_fault_percent: [0, 15, 40, 80][rng.usize(..4)],
+            sleeps_long: false,
+        }
+    }
+
+    pub(super) fn prepare_long_sleep(&mut self) {
+        self.sleeps_long = true;
+        self.sleep_percent = 100;
+        self.outage_percent = 0;
+        self.link_fault_percent = 70;
+    }
+
+    pub(super) fn draw_job(&self, rng: &mut Rng, env: &Env) -> Job {
+        let kind = self.kinds[rng.usize(..self.kinds.len())];
+        let mut timeout_ms = [0, 300, 1_000, 1_000, 3_000, 15_000][rng.usize(..6)];
+        if self.sleeps_long && rng.bool() {
+            timeout_ms = HOUR_MS;
+        }
+
+        let signal_after_us = match kind {
+            Kind::WatchEvents | Kind::WatchSet => exponential(rng, 4 * self.ttl_us),
+            _ if self.sleeps_long || rng.u32(..3) > 0 => u64::MAX,
+            // During the first request.
+            _ if rng.bool() => exponential(rng, 6 * env.plan.delay_mean + env.plan.sync_mean),
+            _ => exponential(rng, self.ttl_us),
+        };
+
+        let mut names: Vec<String> = (0..env.plan.nodes).map(name_of).collect();
+        rng.shuffle(&mut names);
+        if rng.u32(..5) == 0 {
+            names = vec![CLUSTER_NAME.to_owned()];
+        }
+        Job {
+            kind,
+            endpoints: names.iter().map(|name| format!("{name}:2")).collect(),
+            timeout: Duration::from_millis(timeout_ms),
+            ttl: Duration::from_micros(self.ttl_us),
+            slots: self.slots,
+            revision: env.checks.record.len(),
+            signal_after_us,
+            rng: rng.fork(),
+        }
+    }
+}
+
+/// See the module documentation.
+#[derive(Debug)]
+pub(super) struct Job {
+    kind: Kind,
+    endpoints: Vec<String>,
+    pub(super) timeout: Duration,
+    pub(super) ttl: Duration,
+    slots: u32,
+    /// The last entry when it starts.
+    pub(super) revision: u64,
+    pub(super) signal_after_us: u64,
+    pub(super) rng: Rng,
+}
+
+impl Job {
+    /// Runs on the thread of the process.
+    pub(super) fn run(mut self, host: &SimHost) {
+        let setup = ClientSetup {
+            endpoints: self.endpoints.clone(),
+            timeout: self.timeout,
+            ..ClientSetup::default()
+        };
+        let client = &mut Client::new(Arc::new(host.clone()), setup).expect("the endpoints are valid");
+        match self.kind {
+            Kind::Writes => self.read_and_write(host, client),
+            Kind::PutInLine => self.put_in_line(host, client),
+            Kind::Lock => self.lock(host, client, None),
+            Kind::Slot => self.lock(host, client, Some(self.slots)),
+            Kind::Once => self.once(host, client),
+            Kind::Hold => self.hold(host, client),
+            Kind::WatchEvents => self.watch_events(host, client),
+            Kind::WatchSet => self.watch_set(host, client),
+        }
+    }
+
+    pub(super) fn draw_time(&mut self, mean: Duration) -> Duration {
+        Duration::from_micros(exponential(&mut self.rng, micros(mean)))
+    }
+}
+
+/// What an error says about the effect of its call. No fault excuses the other kinds of errors.
+pub(super) fn effect_of(host: &SimHost, error: &Error) -> WriteResult {
+    host.report(Report::Error(format!("{:?}: {error}", error.kind)));
+    match error.kind {
+        ErrorKind::Unknown => WriteResult::Unknown,
+        ErrorKind::Refused(Refusal::ConditionFailed) => WriteResult::ConditionFailed,
+        ErrorKind::NotApplied | ErrorKind::Refused(Refusal::Full | Refusal::LineFull | Refusal::TooLarge) => {
+            WriteResult::NotApplied
+        }
+        ErrorKind::NeedsUpgrade => {
+            host.mark(Mark::ClientNeedsUpgrade);
+            WriteResult::NotApplied
+        }
+        ErrorKind::Refused(_) | ErrorKind::BadReply => panic!("a valid call fails with {error:?}"),
+    }
+}

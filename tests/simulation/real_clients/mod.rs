@@ -1,0 +1,119 @@
+//! Runs `keva::client`, the client of the `keva` commands. Its code blocks, so each process has a thread. That thread
+//! runs only while the simulator waits for it, so the seed still decides everything.
+//!
+//! | files | what they do |
+//! |---|---|
+//! | `machine`, `process`, `links` | the simulator's side: a host that sleeps, its thread, and links that break |
+//! | `host` | the thread's side: the client's clock, randomness and sockets |
+//! | `jobs`, `writes`, `locks`, `watches` | use the client as the commands do, and `report` what it says |
+//! | `write_checks`, `lock_checks`, `watch_checks`, `time_limit` | compare that with the log and with true time |
+//! | `long_sleep` | a final phase: hosts sleep until the cluster has forgotten their idempotency keys |
+
+mod host;
+mod jobs;
+mod links;
+mod lock_checks;
+mod locks;
+mod long_sleep;
+mod machine;
+mod process;
+mod report;
+mod time_limit;
+mod watch_checks;
+mod watches;
+mod write_checks;
+mod writes;
+
+use std::net::IpAddr;
+
+use self::lock_checks::LockChecks;
+use self::machine::Machine;
+use self::write_checks::WriteChecks;
+use crate::env::Env;
+use crate::plan::Plan;
+use crate::sockets::client_address;
+
+/// All keys of real clients begin with it. No other client writes them.
+const CLIENTS_PREFIX: &str = "client/";
+/// The longest timeout that a real client gives a node.
+const ATTEMPT_MS_MAX: u64 = 60_000;
+
+/// The longest timeout of a request from this writer. Real clients choose their own.
+pub(crate) fn timeout_ms_max(plan: &Plan, writer: &str) -> u64 {
+    let first_address = client_address(plan.nodes + plan.first_real_client());
+    let is_real =
+        plan.real_clients > 0 && writer.parse().is_ok_and(|address: IpAddr| address >= first_address);
+    if is_real { ATTEMPT_MS_MAX } else { plan.timeout_ms }
+}
+
+/// The checks that outlive a process.
+#[derive(Debug, Default)]
+struct ClientChecks {
+    writes: WriteChecks,
+    locks: LockChecks,
+}
+
+/// All hosts with real clients.
+#[derive(Debug)]
+pub(crate) struct RealClients {
+    machines: Vec<Machine>,
+    checks: ClientChecks,
+}
+
+impl RealClients {
+    pub(crate) fn new(env: &mut Env) -> RealClients {
+        let mut machines = Vec::new();
+        for number in 0..env.plan.real_clients {
+            let mut machine = Machine::new(number, &env.plan);
+            machine.alarm.set(env, 1);
+            machines.push(machine);
+        }
+        RealClients { machines, checks: ClientChecks::default() }
+    }
+
+    pub(crate) fn has_jobs(&self) -> bool {
+        self.machines.iter().any(|machine| machine.jobs_left > 0)
+    }
+
+    pub(crate) fn wake(&mut self, env: &mut Env, user: usize) {
+        self.machines[user - env.plan.first_real_client()].alarm.set(env, env.now);
+    }
+
+    pub(crate) fn act(&mut self, env: &mut Env, user: usize) {
+        let machine = &mut self.machines[user - env.plan.first_real_client()];
+        if machine.alarm.take_due(env.now) {
+            machine.act(env, &mut self.checks);
+        }
+    }
+
+    /// The faults are over. Watches must catch up, and all other processes are interrupted.
+    pub(crate) fn start_final(&mut self, env: &mut Env) {
+        for machine in &mut self.machines {
+            machine.calm_down(env);
+            if machine.watch.is_none() {
+                machine.signal(env, 0);
+            }
+        }
+    }
+
+    /// What keeps the run from ending. Interrupts the watches that have caught up.
+    pub(crate) fn what_is_missing(&mut self, env: &mut Env) -> Option<String> {
+        for machine in &mut self.machines {
+            if machine.watch.as_mut().is_some_and(|watch| watch.is_current(&env.checks.record.model)) {
+                machine.signal(env, 0);
+            }
+        }
+        if let Some(machine) = self.machines.iter().find(|machine| machine.is_running()) {
+            return Some(format!("a real client does not end; its watch: {:?}", machine.watch));
+        }
+
+        let mut keys = env.checks.record.model.range(CLIENTS_PREFIX, u64::MAX);
+        let (key, _) = keys.find(|(_, content)| content.ttl_ms.is_some())?;
+        Some(format!("{key} outlives its client"))
+    }
+
+    pub(crate) fn check_history(&mut self, env: &Env) {
+        self.checks.writes.check_history(&env.checks.record);
+        self.checks.locks.check_history(&env.checks.record);
+    }
+}
