@@ -1,6 +1,6 @@
 //! The simulator runs whole clusters in one thread: the production code of the nodes, with virtual time, a faulty network
 //! and faulty disks. A seed decides everything that happens, so every failure can be repeated. `scripts/sim.sh --help` says
-//! how to run it.
+//! how to run it. Some runs also have the production code of the client, on threads that take turns with the simulator.
 //!
 //! A run has two phases. First, clients send requests while faults happen. Then the faults end, the cluster must recover
 //! in time, and the history of all requests is checked. Times are virtual microseconds; ticks only order the history.
@@ -19,6 +19,7 @@
 //! | `watchers`, `operators` | watches and long polls; backups, leadership transfers and removals |
 //! | `holders`, `claims`, `call` | clients that renew keys and wait in line, and the checks of their responses |
 //! | `auditors`, `audits` | clients that read the history and forget values, and the checks of their responses |
+//! | `real_clients` | `keva::client` with its writes, locks and watches; all other clients share no code with it |
 //! | `alarm` | when a client acts next |
 //! | `script`, `troubles` | a client that tries the nodes in turn; it must get through while one node is in trouble |
 //! | `full_disk`, `outages`, `survivor` | final phases of some runs: a full disk, long outages, `keva recover` |
@@ -44,6 +45,15 @@
 //! | `snapshots` | snapshots are the same on all nodes, and disk usage is bounded |
 //!
 //! `checks/harm` keeps the faults within what Raft can survive.
+//!
+//! The checks of the real client are in `real_clients/`:
+//!
+//! | files | what must hold |
+//! |---|---|
+//! | `time_limit`, `host` | a call ends in its time, and soon after a signal; the client never spins |
+//! | `write_checks` | success, a refusal and "not applied" are true, and stay true; no write is applied twice |
+//! | `lock_checks` | until `kill_at` a lock is its holder's, and slots are not exceeded; a key that was given up is gone |
+//! | `watch_checks` | a watch has no gap and no repeat; a set is the state at its revision |
 //!
 //! # How to add a fault
 //!

@@ -19,10 +19,9 @@ use super::report::{KeyClaim, Report, WatchReport};
 use super::time_limit::TimeLimit;
 use crate::answer::Head;
 use crate::marks::Mark;
-use crate::node::name_of;
 
-/// This name has the addresses of all nodes.
-pub(super) const CLUSTER_NAME: &str = "cluster";
+/// This name has the addresses of all nodes, and every node accepts it as its own.
+pub(super) const CLUSTER_NAME: &str = "localhost";
 /// More calls than this at one point in time are a busy loop.
 const CALLS_AT_ONCE_MAX: u32 = 100_000;
 /// Not even a watch waits longer for a silent node.
@@ -218,8 +217,9 @@ impl SimHost {
     }
 }
 
-fn address_of(node: usize, port: u16) -> SocketAddr {
-    SocketAddr::from((Ipv4Addr::new(127, 0, 0, 1 + node as u8), port))
+/// For clients, a node keeps its first address.
+pub(super) fn address_of(node: usize) -> Ipv4Addr {
+    Ipv4Addr::new(127, 0, 0, 1 + node as u8)
 }
 
 impl Host for SimHost {
@@ -246,8 +246,8 @@ impl Host for SimHost {
     fn look_up(&self, name: &str, port: u16, _: Duration) -> io::Result<Vec<SocketAddr>> {
         self.begin_call();
         let nodes = self.state.lock().nodes;
-        let named = (0..nodes).filter(|node| name == CLUSTER_NAME || name == name_of(*node));
-        Ok(named.map(|node| address_of(node, port)).collect())
+        let named = (0..nodes).filter(|node| name == CLUSTER_NAME || name == address_of(*node).to_string());
+        Ok(named.map(|node| SocketAddr::from((address_of(node), port))).collect())
     }
 
     fn connect(
@@ -259,7 +259,7 @@ impl Host for SimHost {
         assert!(identity.is_none(), "simulated nodes have no TLS");
         self.begin_call();
         let mut state = self.state.lock();
-        let node = (0..state.nodes).find(|node| address_of(*node, address.port()) == address);
+        let node = (0..state.nodes).find(|node| address_of(*node) == address.ip());
         let buffers = Shared::new(Buffers::new(node.expect("it was looked up"), state.send_buffer_bytes));
         state.dialled.push(buffers.clone());
         drop(state);

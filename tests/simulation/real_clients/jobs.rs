@@ -7,11 +7,10 @@ use fastrand::Rng;
 use keva::client::{Client, ClientSetup, Error, ErrorKind, Refusal};
 use keva::limits::LOCK_TTL_MS_MIN;
 
-use super::host::{CLUSTER_NAME, SimHost, micros};
+use super::host::{CLUSTER_NAME, SimHost, address_of, micros};
 use super::report::{Report, WriteResult};
 use crate::env::Env;
 use crate::marks::Mark;
-use crate::node::name_of;
 use crate::plan::{Plan, exponential, stream};
 
 /// A timeout that outlasts the long sleep.
@@ -89,7 +88,7 @@ impl Workload {
             _ => exponential(rng, self.ttl_us),
         };
 
-        let mut names: Vec<String> = (0..env.plan.nodes).map(name_of).collect();
+        let mut names: Vec<String> = (0..env.plan.nodes).map(|node| address_of(node).to_string()).collect();
         rng.shuffle(&mut names);
         if rng.u32(..5) == 0 {
             names = vec![CLUSTER_NAME.to_owned()];
