@@ -60,6 +60,15 @@ impl Error {
         Error::new(ErrorKind::BadReply, reason)
     }
 
+    /// This error knows only the last request of a call. An earlier one may have written the key.
+    pub(super) fn after_possible_write(self) -> Error {
+        if self.kind == ErrorKind::Unknown {
+            return self;
+        }
+        let reason = format!("an earlier request may have written the key, and the last one failed: {self}");
+        Error::new(ErrorKind::Unknown, reason)
+    }
+
     #[must_use]
     pub fn is_refused(&self, refusal: Refusal) -> bool {
         self.kind == ErrorKind::Refused(refusal)

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use crate::client::call::Call;
-use crate::client::error::{Error, Refusal, if_condition_held};
+use crate::client::error::{Error, ErrorKind, Refusal, if_condition_held};
 use crate::client::host::BootTime;
 use crate::client::older::success_at_level_3;
 use crate::client::transport::line::Waiter;
@@ -200,13 +200,27 @@ impl Call<'_> {
     fn put_in_line_once(&mut self, put: &Put<'_>, waiter: &Waiter<'_>) -> Result<Written, Error> {
         let mut write = put.clone().into_request().prepare(self.host());
         let reply = self.wait_in_line(&mut write, waiter, &mut |_| {})?;
-        let written = Written::of(success_at_level_3(reply)?);
+        let written = match success_at_level_3(reply) {
+            Err(error) if write.is_in_doubt() && !error.is_refused(Refusal::ConditionFailed) => {
+                return Err(error.after_possible_write());
+            }
+            result => Written::of(result?),
+        };
         if let Some(ttl) = put.ttl
             && self.is_grant_late(write.created_at, ttl)
         {
-            self.renew(put.key, ttl, Some(written.revision))?;
+            self.confirm_grant(put.key, ttl, written.revision)?;
         }
         Ok(written)
+    }
+
+    fn confirm_grant(&mut self, key: &str, ttl: Duration, revision: u64) -> Result<(), Error> {
+        match self.renew(key, ttl, Some(revision)) {
+            // A cluster without renewals has no lines either, so this was a plain write.
+            Err(error) if error.kind == ErrorKind::NeedsUpgrade => Ok(()),
+            Err(error) if !error.is_refused(Refusal::ConditionFailed) => Err(error.after_possible_write()),
+            result => result,
+        }
     }
 
     /// Whether a renewal must confirm a grant. Its TTL may have begun long before its reply was read.

@@ -44,3 +44,6 @@ pub(crate) mod write_count;
 
 pub use self::call::{Call, Client, ClientSetup};
 pub use self::error::{Error, ErrorKind, Refusal};
+
+#[cfg(test)]
+mod tests;

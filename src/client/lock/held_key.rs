@@ -128,13 +128,15 @@ impl HeldKey {
     /// tells its revision.
     fn finish_write(&mut self, call: &mut Call<'_>) -> Result<(), Error> {
         let Some(write) = &mut self.unanswered else { return Ok(()) };
-        match if_condition_held(call.send(write)?.success())? {
-            Some(reply) => {
+        match if_condition_held(call.send(write)?.success()) {
+            Ok(Some(reply)) => {
                 self.has_written = true;
                 self.revision = reply.head.etag();
                 self.since = Some(write.created_at);
             }
-            None => self.revision = None,
+            Ok(None) => self.revision = None,
+            Err(error) if write.is_in_doubt() => return Err(error.after_possible_write()),
+            Err(error) => return Err(error),
         }
         self.unanswered = None;
         Ok(())

@@ -38,8 +38,8 @@ pub struct LockKey {
     pub(super) ttl: Duration,
     /// The time just before the last successful write or renewal was first sent.
     pub(super) since: BootTime,
-    /// An earlier write was left in doubt, so the key may have this value although the latest write has failed.
-    pub(super) has_stray_write: bool,
+    /// A write that has found no line, and is in doubt. The next try repeats it, so that a late copy has no effect.
+    pub(super) stray_write: Option<Prepared>,
 }
 
 /// How long a lock can be used without another renewal.
@@ -84,7 +84,7 @@ impl LockKey {
             slots: None,
             ttl,
             since: host.now(),
-            has_stray_write: false,
+            stray_write: None,
         }
     }
 

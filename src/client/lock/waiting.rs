@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::client::call::Call;
-use crate::client::error::{Error, ErrorKind, Refusal};
+use crate::client::error::{Error, ErrorKind, Refusal, if_condition_held};
 use crate::client::host::BootTime;
 use crate::client::keys::Put;
 use crate::client::lock::lock_key::{LockKey, RELEASE_TIMEOUT, may_send_again, send_lock_write};
@@ -45,6 +45,22 @@ impl LockKey {
         report: &mut dyn FnMut(WaitPhase),
     ) -> Result<bool, Error> {
         let deadline = wait.map(|wait| call.now() + wait);
+        let result = self.take_by(call, deadline, report);
+        let Some(mut write) = self.stray_write.take() else { return result };
+
+        report(WaitPhase::Withdrawing);
+        match self.withdraw(&mut call.client.call().single_round(), &mut write) {
+            Ok(()) => result,
+            Err(error) => Err(result.err().unwrap_or(error).after_possible_write()),
+        }
+    }
+
+    fn take_by(
+        &mut self,
+        call: &mut Call<'_>,
+        deadline: Option<BootTime>,
+        report: &mut dyn FnMut(WaitPhase),
+    ) -> Result<bool, Error> {
         loop {
             let mut is_held = self.wait_for_turn(call, deadline, report)?;
             if is_held && call.is_grant_late(self.since, self.ttl) {
@@ -96,7 +112,9 @@ impl LockKey {
                 self.conclude(&mut call.client.call().single_round(), &mut write, result)
             }
             Err(error) if self.slots.is_none() && has_no_line(error) => {
-                self.has_stray_write |= write.is_in_doubt();
+                if write.is_in_doubt() {
+                    self.stray_write = Some(write);
+                }
                 self.race(call, deadline, report)
             }
             _ => self.conclude(call, &mut write, result),
@@ -137,7 +155,7 @@ impl LockKey {
         result: Result<Reply, Error>,
     ) -> Result<bool, Error> {
         let written = self.record_write(write, result);
-        if !write.is_in_doubt() && !self.has_stray_write {
+        if !write.is_in_doubt() {
             return written;
         }
 
@@ -147,36 +165,42 @@ impl LockKey {
             // forgotten.
             Ok(false) => {
                 let rewritten = self.rewrite(call);
-                self.has_stray_write = false;
                 self.release_if_failed(call, rewritten)
             }
-            Err(error) => {
-                self.withdraw(call, write);
-                Err(error)
-            }
+            Err(error) => match self.withdraw(call, write) {
+                Ok(()) => Err(error),
+                Err(_) => Err(error.after_possible_write()),
+            },
         }
     }
 
     fn release_if_failed(&self, call: &mut Call<'_>, result: Result<bool, Error>) -> Result<bool, Error> {
-        if result.is_err() {
-            // If this fails too, the key expires.
-            let _ = self.release(&mut cleanup(call, RELEASE_TIMEOUT));
+        let Err(error) = result else { return result };
+        match self.release(&mut cleanup(call, RELEASE_TIMEOUT)) {
+            Ok(_) => Err(error),
+            // The key expires.
+            Err(_) => Err(error.after_possible_write()),
         }
-        result
     }
 
     /// Undoes a write whose outcome is unknown, and gives up its place in line. If this fails, the key
     /// expires.
-    fn withdraw(&self, call: &mut Call<'_>, write: &mut Prepared) {
+    fn withdraw(&self, call: &mut Call<'_>, write: &mut Prepared) -> Result<(), Error> {
         // A slow node may still hold the write, and apply it after the release. Once a repetition has a
         // reply, the cluster knows the idempotency key, and the late copy has no effect.
-        let is_answered = cleanup(call, RELEASE_TIMEOUT).send(write).is_ok();
-        let timeout = if is_answered { RELEASE_TIMEOUT } else { LAST_RELEASE_TIMEOUT };
-        let _ = self.release(&mut cleanup(call, timeout));
+        let repeated = cleanup(call, RELEASE_TIMEOUT).send(write);
+        let timeout = if repeated.is_ok() { RELEASE_TIMEOUT } else { LAST_RELEASE_TIMEOUT };
+        self.release(&mut cleanup(call, timeout))?;
+        if_condition_held(repeated?.success())?;
+        Ok(())
     }
 
     /// A write of the value with its TTL, if the lock or a slot is free.
-    fn write_if_free(&self, call: &Call<'_>) -> Prepared {
+    fn write_if_free(&mut self, call: &Call<'_>) -> Prepared {
+        if let Some(write) = self.stray_write.take() {
+            return write;
+        }
+
         let put = Put {
             ttl: Some(self.ttl),
             if_absent: self.slots.is_none(),

@@ -65,6 +65,19 @@ impl Exchange<'_> {
         self.next_at = BootTime::default();
     }
 
+    /// Fails if the cluster may have applied an earlier attempt, and forgotten its idempotency key.
+    fn check_window(&mut self, now: BootTime) -> Result<(), AttemptError> {
+        for open in &self.open {
+            if self.retry.window_end_after(open.attempt.begun) <= now {
+                self.retry.on_unknown(open.attempt);
+            }
+        }
+        if self.retry.window_end() <= now {
+            return Err(AttemptError::NotSent(io::Error::other("it is too late to repeat the write safely")));
+        }
+        Ok(())
+    }
+
     fn report_error(&self) {
         self.observer.on_error(self.retry.reason_endpoint(), self.retry.reason(self.has_open()));
     }
@@ -189,7 +202,7 @@ impl Call<'_> {
     /// Selects the node for the attempt that is due.
     fn choose_node(&mut self, exchange: &mut Exchange<'_>) {
         if let Some(slow) = exchange.latest {
-            let waited = self.now().since(slow.begun).saturating_sub(exchange.prepared.request.wait);
+            let waited = self.now().since(slow.begun).saturating_sub(exchange.retry.poll_left(slow.begun));
             exchange.retry.on_slow(slow.node, waited);
             self.widen_search(&exchange.retry, slow.node.endpoint, true);
             exchange.latest = None;
@@ -228,11 +241,13 @@ impl Call<'_> {
             None => self.connect(exchange).map_err(AttemptError::NotSent)?,
         };
 
+        // The host may have been suspended since this attempt became due. A long suspend from here on ends the
+        // connection.
+        exchange.check_window(self.now())?;
+
         let request = &exchange.prepared.request;
         let times = self.attempt_times(exchange);
-        let time_in_line =
-            exchange.retry.in_line_until.map_or(Duration::ZERO, |until| self.host().time_left(until));
-        let target = request.target_in_line(times.node, time_in_line);
+        let target = request.target_with_wait(times.node, exchange.retry.wait_left(self.now()));
         self.client.writes.on_send(request);
         connection
             .send(self.client.endpoint(), request, &target, times.silence)

@@ -8,7 +8,7 @@ use crate::client::host::BootTime;
 use crate::client::transport::connection::{Connection, ReplyHead};
 use crate::client::transport::exchange::PAUSE;
 use crate::client::transport::reply::Reply;
-use crate::client::transport::request::{Prepared, Request, in_millis};
+use crate::client::transport::request::{Prepared, Request, WAIT_MIN};
 
 /// Longest single long-poll request, so that the client notices a dead node.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(10);
@@ -48,10 +48,8 @@ impl Call<'_> {
         deadline: BootTime,
     ) -> Result<Reply, Error> {
         loop {
-            // Nodes refuse a wait of zero.
-            let wait = self.host().time_left(deadline).clamp(Duration::from_millis(1), WAIT_MAX);
-            let mut request = request.clone().parameter("wait", in_millis(wait));
-            request.wait = wait;
+            let mut request = request.clone();
+            request.wait = self.host().time_left(deadline).clamp(WAIT_MIN, WAIT_MAX);
 
             let reply = self.fetch(request)?;
             if reply.head.status != unchanged || self.host().has_passed(deadline) {

@@ -72,6 +72,8 @@ struct Probe {
     short_pause: Duration,
     /// The read that waits for its reply.
     open: Option<OpenAttempt>,
+    /// When the latest read began. Its reply may lie unread during a suspend.
+    asked_at: BootTime,
 }
 
 impl Probe {
@@ -80,7 +82,13 @@ impl Probe {
         let attempt = exchange.latest?;
         let short_pause = FIRST_PROBE_PAUSE.min(call.policy.timeout / 8);
         exchange.delay_next_attempt(short_pause);
-        Some(Probe { attempt, due_at: call.now() + short_pause, short_pause, open: None })
+        Some(Probe {
+            attempt,
+            due_at: call.now() + short_pause,
+            short_pause,
+            open: None,
+            asked_at: attempt.begun,
+        })
     }
 
     /// Sends a read if one is due, and returns its reply once that has come. It does not wait for the reply,
@@ -88,6 +96,7 @@ impl Probe {
     fn advance(&mut self, call: &Call<'_>, waiter: &Waiter<'_>, retry: &RetryState) -> Option<Reply> {
         let Some(open) = &mut self.open else {
             if call.host().has_passed(self.due_at) {
+                self.asked_at = call.now();
                 self.open = self.send(call, &waiter.read_line(), retry);
                 self.due_at = call.now() + self.short_pause;
             }
@@ -168,7 +177,9 @@ impl Call<'_> {
                 let place = waiter.place_in(&line, &exchange.prepared.request.body);
                 if place.is_some() {
                     self.client.was_accepted = true;
-                    exchange.retry.on_listed(self.now());
+                    // An earlier attempt may still arrive, after this one has lost its place.
+                    exchange.prepared.is_in_doubt |= exchange.retry.is_in_doubt(false);
+                    exchange.retry.on_listed(probe.asked_at);
                 }
                 if place.is_some() || (shows_life(&line) && !self.is_overdue(waiter.deadline)) {
                     probe.due_at = self.prolong(exchange, waiter);

@@ -12,7 +12,8 @@ const TEXT_BYTES_MAX: usize = 500;
 /// client sends.
 const UNKNOWN: [&str; 3] = ["no-such-path", "method-not-allowed", "unknown-parameter"];
 /// Error codes that another node, or the same one a moment earlier, may not have given.
-const PASSING: [&str; 4] = ["is-needed", "nodes-too-old", "authentication-off", "unknown-parameter"];
+const PASSING: [&str; 5] =
+    ["is-needed", "upgrade-needed", "nodes-too-old", "authentication-off", "unknown-parameter"];
 /// Error codes for something that the cluster does not have. The status alone may come from another server.
 const MISSING: [&str; 3] = ["no-such-token", "no-such-node", "no-ttl"];
 /// The status for a missing or unknown token.

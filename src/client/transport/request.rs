@@ -10,6 +10,8 @@ use crate::util::percent::percent_encoded;
 pub(crate) const KEYS_PATH: &str = "/v1/storage/keys";
 /// The path for transactions.
 pub(crate) const TXN_PATH: &str = "/v1/storage/txn";
+/// Nodes refuse a wait of zero.
+pub(super) const WAIT_MIN: Duration = Duration::from_millis(1);
 const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 
 /// A request that is safe to retry: it reads, renews, has an idempotency key, or writes a key that no other
@@ -125,11 +127,11 @@ impl Request {
 
     /// The request target, with the timeout that the node is given.
     pub(crate) fn target(&self, timeout: Duration) -> String {
-        self.target_in_line(timeout, Duration::ZERO)
+        self.target_with_wait(timeout, Duration::ZERO)
     }
 
-    /// Like [`Request::target`], for a write that has time `left` to wait in line.
-    pub(super) fn target_in_line(&self, timeout: Duration, left: Duration) -> String {
+    /// Like [`Request::target`], with time `left` to wait in line or for a change.
+    pub(super) fn target_with_wait(&self, timeout: Duration, left: Duration) -> String {
         let mut target = format!("{}?{}", self.path, self.query);
         if !left.is_zero() {
             // Rounded up, so that the node does not end the wait early.

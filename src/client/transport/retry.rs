@@ -11,7 +11,7 @@ use crate::client::transport::attempt::{Attempt, AttemptError, NodePosition};
 use crate::client::transport::connection::describe_error;
 use crate::client::transport::endpoint::{ENDPOINT_DEFAULT, Endpoint};
 use crate::client::transport::reply::{FULL, Reply, RetryClass, UNAUTHORIZED};
-use crate::client::transport::request::Request;
+use crate::client::transport::request::{Request, WAIT_MIN};
 use crate::limits::{IDEMPOTENCY_MS_MIN, WAIT_MS_MAX};
 
 /// Longest timeout that a node is given. It also bounds the number of open attempts.
@@ -126,6 +126,8 @@ pub(crate) struct RetryState {
     is_write: bool,
     /// The write waits in line until this time. Each attempt asks for what is left of it.
     pub(super) in_line_until: Option<BootTime>,
+    /// The same for a long poll.
+    poll_until: Option<BootTime>,
     pub(super) timeout: Duration,
     deadline: BootTime,
     /// When half of the timeout has passed.
@@ -150,13 +152,27 @@ impl RetryState {
     pub(crate) fn new(request: &Request, policy: &RetryPolicy, now: BootTime) -> RetryState {
         let timeout = policy.timeout.min(policy.at_most_until.since(now));
         let deadline = policy.at_least_until.max(now + timeout + request.wait);
+        let poll_until = if request.wait.is_zero() { None } else { Some(now + request.wait) };
         RetryState {
             is_write: request.is_write(),
+            poll_until,
             timeout,
             deadline,
             half_time: now + request.wait + timeout / 2,
             ..RetryState::default()
         }
+    }
+
+    /// How long an attempt that begins at `now` asks the node to wait, in line or for a change.
+    pub(super) fn wait_left(&self, now: BootTime) -> Duration {
+        match self.in_line_until {
+            Some(until) => until.since(now),
+            None => self.poll_left(now),
+        }
+    }
+
+    pub(super) fn poll_left(&self, now: BootTime) -> Duration {
+        self.poll_until.map_or(Duration::ZERO, |until| until.since(now).max(WAIT_MIN))
     }
 
     /// Counts the timeout again from `start`.
@@ -165,9 +181,9 @@ impl RetryState {
         self.half_time = start + self.timeout / 2;
     }
 
-    /// Forgets the earlier attempts, because the latest one was seen to wait in line. So no attempt has been
-    /// applied yet.
-    pub(crate) fn on_listed(&mut self, now: BootTime) {
+    /// Forgets the earlier attempts, because the latest one was seen to wait in line. So no attempt had been
+    /// applied when the list was asked for.
+    pub(crate) fn on_listed(&mut self, asked_at: BootTime) {
         *self = RetryState {
             is_write: self.is_write,
             in_line_until: self.in_line_until,
@@ -175,7 +191,7 @@ impl RetryState {
             deadline: self.deadline,
             half_time: self.half_time,
             count: 1,
-            unapplied_at: now,
+            unapplied_at: asked_at,
             ..RetryState::default()
         };
     }
@@ -197,14 +213,15 @@ impl RetryState {
             connect: 2 * share,
             silence: share + grace,
             node,
-            patience: request.wait + share.max(for_body),
-            reply: request.wait + node + grace,
+            patience: self.poll_left(now) + share.max(for_body),
+            reply: self.poll_left(now) + node + grace,
         }
     }
 
     /// Records that a node has not replied within its share of the time.
     pub(crate) fn on_slow(&mut self, node: NodePosition, waited: Duration) {
-        self.slowest = self.slowest.max(waited);
+        // A longer time has passed in a suspend of this host.
+        self.slowest = self.slowest.max(waited).min(self.timeout);
         self.verdicts.insert(node, Verdict::Undecided);
     }
 
@@ -351,10 +368,16 @@ impl RetryState {
 
     /// The time after which no attempt begins.
     pub(crate) fn end(&self) -> BootTime {
-        match self.unknown_since {
-            Some(since) => self.deadline.min(since.max(self.unapplied_at) + RETRY_WINDOW),
-            None => self.deadline,
-        }
+        self.deadline.min(self.window_end())
+    }
+
+    /// The time after which a repetition of the write might be applied a second time.
+    pub(super) fn window_end(&self) -> BootTime {
+        self.unknown_since.map_or(BootTime::NEVER, |since| self.window_end_after(since))
+    }
+
+    pub(super) fn window_end_after(&self, begun: BootTime) -> BootTime {
+        begun.max(self.unapplied_at) + RETRY_WINDOW
     }
 
     /// The endpoint that [`RetryState::reason`] is about.
