@@ -143,10 +143,14 @@ impl Node {
 
     /// Until there is a cluster, each node may take the others for nodes of an earlier release.
     fn pretend_earlier_release(&mut self, env: &Env) {
-        if env.checks.record.len() > 0 {
+        let node = &mut self.process().node;
+        let Some(PeerEvent::Greeted(other)) = node.peers.events.front_mut() else { return };
+        // Founders that have not heard of the first commit would otherwise plan a cluster of the newest level.
+        let are_founding = other.membership.is_none() && node.replica.membership().is_none();
+        let is_left_behind = are_founding && env.checks.record.len() == 1 && !env.checks.may_be_upgraded;
+        if env.checks.record.len() > 0 && !is_left_behind {
             return;
         }
-        let Some(PeerEvent::Greeted(other)) = self.process().node.peers.events.front_mut() else { return };
         if env.plan.classes.has(Class::Upgrade) {
             other.member.level_max = TOKENS_LEVEL;
         } else if env.plan.classes.has(Class::Level3) {
