@@ -72,8 +72,7 @@ pub(super) enum Yield {
 pub(super) struct ProcessState {
     pub(super) now: u64,
     pub(super) nodes: usize,
-    /// Identifies the current call or lock. It is the host's name, and the upper half of each random number. So the log
-    /// shows it in the values of locks and in all idempotency keys.
+    /// Identifies the current call or lock. It is the host's name, so the value of a lock begins with it.
     pub(super) tag: u64,
     pub(super) random_count: u64,
     pub(super) calls_at_once: u32,
@@ -232,7 +231,9 @@ impl Host for SimHost {
         self.begin_call();
         let mut state = self.state.lock();
         state.random_count += 1;
-        (u128::from(state.tag) << 64) | u128::from(state.random_count)
+        let random = (u128::from(state.tag) << 64) | u128::from(state.random_count);
+        state.reports.push(Report::Drew(random));
+        random
     }
 
     fn name(&self) -> String {

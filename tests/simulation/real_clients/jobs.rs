@@ -152,7 +152,8 @@ pub(super) fn effect_of(host: &SimHost, error: &Error) -> WriteResult {
     match error.kind {
         ErrorKind::Unknown => WriteResult::Unknown,
         ErrorKind::Refused(Refusal::ConditionFailed) => WriteResult::ConditionFailed,
-        ErrorKind::NotApplied | ErrorKind::Refused(Refusal::Full | Refusal::LineFull | Refusal::TooLarge) => {
+        ErrorKind::NotApplied
+        | ErrorKind::Refused(Refusal::Full | Refusal::LineFull | Refusal::ValueTooLarge) => {
             WriteResult::NotApplied
         }
         ErrorKind::NeedsUpgrade => {

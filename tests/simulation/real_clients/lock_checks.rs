@@ -6,7 +6,7 @@ use keva::kv::command::Command;
 
 use super::locks::{HELD_KEY, SLOTS_PREFIX};
 use super::report::KeyClaim;
-use super::write_checks::caller_of;
+use super::write_checks::WriteChecks;
 use crate::checks::model::{Content, Kind};
 use crate::checks::record::{Record, value_number};
 use crate::env::Env;
@@ -101,7 +101,6 @@ impl LockChecks {
         for (tag, (key, revision)) in &self.gone {
             check_gone(record, *tag, key, *revision);
         }
-        check_held_key(record);
     }
 }
 
@@ -135,7 +134,7 @@ fn check_gone(record: &Record, tag: u64, key: &str, revision: u64) {
 }
 
 /// A client deletes only its own value, and replaces another one only by an unconditional write.
-fn check_held_key(record: &Record) {
+pub(super) fn check_held_key(record: &Record, writes: &WriteChecks) {
     let changes = record.model.changes.iter().filter(|change| *change.key == *HELD_KEY);
     for change in changes.filter(|change| change.kind != Kind::Expire) {
         let write = record.get(change.revision).write.as_ref().expect("a write has changed the key");
@@ -143,7 +142,7 @@ fn check_held_key(record: &Record) {
             continue;
         }
 
-        let tag = caller_of(write).expect("only real clients write this key");
+        let tag = writes.caller_of(write).expect("only real clients write this key");
         let old = record.model.at(HELD_KEY, change.revision - 1);
         assert!(is_own(old, tag), "client {tag} removes the held key of another: {change:?}");
     }

@@ -211,6 +211,7 @@ impl Machine {
         let record = &mut env.checks.record;
         match report {
             Report::Mark(mark) => env.mark(mark),
+            Report::Drew(random) => checks.writes.on_random(self.tag, random),
             Report::Error(text) => env.note(u64::from(crc32c::crc32c(text.as_bytes()))),
             Report::Begins { tag } => {
                 self.tag = tag;

@@ -26,7 +26,7 @@ mod writes;
 
 use std::net::IpAddr;
 
-use self::lock_checks::LockChecks;
+use self::lock_checks::{LockChecks, check_held_key};
 use self::machine::Machine;
 use self::write_checks::WriteChecks;
 use crate::env::Env;
@@ -115,5 +115,6 @@ impl RealClients {
     pub(crate) fn check_history(&mut self, env: &Env) {
         self.checks.writes.check_history(&env.checks.record);
         self.checks.locks.check_history(&env.checks.record);
+        check_held_key(&env.checks.record, &self.checks.writes);
     }
 }

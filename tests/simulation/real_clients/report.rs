@@ -14,6 +14,8 @@ pub(super) enum Report {
     Begins {
         tag: u64,
     },
+    /// The client has got a random number, which may become an idempotency key.
+    Drew(u128),
     /// The text of an error, for the trace.
     Error(String),
     Read {

@@ -3,20 +3,12 @@
 use std::collections::BTreeMap;
 
 use keva::kv::command::Write;
+use keva::secrets::TokenHash;
 
 use super::report::WriteResult;
 use crate::checks::record::{Decision, Record, tag_of};
 use crate::env::Env;
 use crate::marks::Mark;
-
-/// The tag of the call that has sent a write.
-pub(super) fn caller_of(write: &Write) -> Option<u64> {
-    if let Some(tag) = tag_of(&write.command) {
-        return Some(tag);
-    }
-    let random = u128::from_str_radix(write.idempotency_key.as_ref()?, 16).ok()?;
-    Some((random >> 64) as u64)
-}
 
 /// What the entries of one call did.
 #[derive(Debug, Default)]
@@ -31,12 +23,29 @@ struct Entries {
 pub(super) struct WriteChecks {
     /// The log was read up to this index.
     seen: u64,
+    /// The tag for each idempotency key. A deletion has no value that could show it.
+    tags: BTreeMap<String, u64>,
     /// Both by tag.
     entries: BTreeMap<u64, Entries>,
     results: BTreeMap<u64, WriteResult>,
 }
 
 impl WriteChecks {
+    pub(super) fn on_random(&mut self, tag: u64, random: u128) {
+        let key = format!("{random:032x}");
+        // A node with tokens logs a hash of the token's name and the key.
+        self.tags.insert(TokenHash::of(format!("\0{key}").as_bytes()).to_string(), tag);
+        self.tags.insert(key, tag);
+    }
+
+    /// The tag of the call that has sent a write.
+    pub(super) fn caller_of(&self, write: &Write) -> Option<u64> {
+        if let Some(tag) = tag_of(&write.command) {
+            return Some(tag);
+        }
+        self.tags.get(write.idempotency_key.as_ref()?).copied()
+    }
+
     pub(super) fn on_result(&mut self, env: &mut Env, tag: u64, result: WriteResult) {
         self.results.insert(tag, result);
         self.read_log(&env.checks.record);
@@ -64,7 +73,7 @@ impl WriteChecks {
     fn read_log(&mut self, record: &Record) {
         for index in self.seen + 1..=record.len() {
             let entry = record.get(index);
-            let Some(tag) = entry.write.as_ref().and_then(caller_of) else { continue };
+            let Some(tag) = entry.write.as_ref().and_then(|write| self.caller_of(write)) else { continue };
             let entries = self.entries.entry(tag).or_default();
             match entry.decision {
                 Decision::Written
