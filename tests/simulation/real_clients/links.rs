@@ -112,6 +112,17 @@ impl Link {
         self.fault = Some(LinkFault::draw(rng));
     }
 
+    /// Ends a stream within its first few events.
+    pub(super) fn plan_stream_cut(&mut self, rng: &mut Rng) {
+        self.fault = Some(LinkFault {
+            direction: Direction::ToClient,
+            after_bytes: rng.usize(200..1_500),
+            stall_us: 0,
+            ending: Some(Ending::Reset),
+            linger_us: 0,
+        });
+    }
+
     pub(super) fn heal(&mut self) {
         self.fault = None;
         self.stalled_until = 0;

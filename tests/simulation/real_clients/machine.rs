@@ -166,6 +166,8 @@ impl Machine {
             let mut link = Link::dial(env, self.host, buffers);
             if self.is_drawn(self.workload.link_fault_percent) {
                 link.plan_fault(&mut self.rng);
+            } else if self.watch.is_some() && !env.checks.is_calm && self.is_drawn(70) {
+                link.plan_stream_cut(&mut self.rng);
             }
             self.links.push(link);
         }

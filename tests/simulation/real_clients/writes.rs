@@ -54,7 +54,7 @@ impl Job {
         match host.limited(limit, read) {
             Ok(item) => host.report(Report::Read { key: key.to_owned(), value: item.map(|item| item.value) }),
             Err(error) => {
-                assert_eq!(effect_of(host, &error), WriteResult::NotApplied, "a read has no effect")
+                assert_eq!(effect_of(host, &error), WriteResult::NotApplied, "a read has no effect");
             }
         }
     }
