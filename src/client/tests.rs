@@ -282,3 +282,12 @@ fn a_race_repeats_the_write_that_is_in_doubt() {
     let key_of = |number: usize| requests[number].lines().find(|line| line.starts_with("Idempotency-Key"));
     assert_eq!(key_of(0), key_of(4));
 }
+
+#[test]
+fn a_free_key_needs_one_connection_on_a_slow_link() {
+    let round_trip = Duration::from_millis(300);
+    let grant = Step { sleep_before: round_trip, reply_after: round_trip * 11 / 10, ..DONE };
+    let (host, mut client) = start(&[grant, LISTED]);
+    assert_eq!(kind_of(client.call().put_in_line(&Put::new("k", "v"), TTL)), None);
+    assert_eq!(host.script().requests.len(), 1);
+}

@@ -80,7 +80,10 @@ impl Probe {
     /// The probe for the latest attempt, if that is open. The next attempt leaves time for the first read.
     fn of_latest(exchange: &mut Exchange<'_>, call: &Call<'_>) -> Option<Probe> {
         let attempt = exchange.latest?;
-        let short_pause = FIRST_PROBE_PAUSE.min(call.policy.timeout / 8);
+        // Even a grant without a wait takes a round trip, as connecting did, and a commit.
+        let connect_time = call.now().since(attempt.begun);
+        let short_pause =
+            FIRST_PROBE_PAUSE.max(2 * connect_time).min(PROBE_PAUSE_MAX).min(call.policy.timeout / 8);
         exchange.delay_next_attempt(short_pause);
         Some(Probe {
             attempt,
