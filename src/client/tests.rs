@@ -291,3 +291,32 @@ fn a_free_key_needs_one_connection_on_a_slow_link() {
     assert_eq!(kind_of(client.call().put_in_line(&Put::new("k", "v"), TTL)), None);
     assert_eq!(host.script().requests.len(), 1);
 }
+
+#[test]
+fn a_held_key_does_not_replace_a_newer_holder_after_a_long_suspend() {
+    let (host, mut client) = start(&[BROKEN]);
+    let mut key = HeldKey::new("k", "v", TTL);
+    assert_eq!(kind_of(key.keep(&mut client, &|| false)), Some(ErrorKind::Unknown));
+
+    host.sleep(HOUR);
+    host.script().steps.push_back(DONE);
+    assert_eq!(kind_of(key.keep(&mut client, &|| false)), Some(ErrorKind::Unknown));
+    assert_eq!(key.keep(&mut client, &|| false), Ok(()));
+    assert!(host.script().requests[1].starts_with("GET") && !key.is_held());
+}
+
+#[test]
+fn a_false_condition_settles_the_doubt_of_a_put_in_line() {
+    assert_eq!(put_in_line(&[BROKEN, TOO_OLD, Step::reply(412, "")]), Some(ErrorKind::NeedsUpgrade));
+}
+
+#[test]
+fn only_the_503_of_a_node_says_that_nothing_was_applied() {
+    for (body, kind) in
+        [(r#"{"code":"no-leader"}"#, ErrorKind::NotApplied), ("upstream reset", ErrorKind::Unknown)]
+    {
+        let (_, mut client) = start(&[Step::reply(503, body)]);
+        assert_eq!(kind_of(client.call().put(Put::new("k", "v"))), Some(kind));
+        assert_eq!(client.writes.may_have_written(), kind == ErrorKind::Unknown);
+    }
+}

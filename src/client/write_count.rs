@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::client::transport::reply::{Reply, RetryClass};
 use crate::client::transport::request::Request;
 
 /// The attempts to write or renew that were sent, and not refused.
@@ -16,9 +17,10 @@ impl WriteCount {
         }
     }
 
-    pub(crate) fn on_reply(&self, request: &Request, status: u16) {
+    pub(crate) fn on_reply(&self, request: &Request, reply: &Reply) {
         // Proxies have statuses of their own for a request that they have passed on, such as 524.
-        let is_refused = matches!(status, 400..=451 | 501 | 503 | 505 | 507);
+        let is_refused = matches!(reply.head.status, 400..=451 | 501 | 505 | 507)
+            || reply.retry_class() == RetryClass::NotDone;
         if request.method != "GET" && is_refused {
             self.0.fetch_sub(1, Ordering::SeqCst);
         }

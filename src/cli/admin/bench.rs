@@ -227,11 +227,12 @@ fn exchange(
     WRITES.on_send(request);
     let head = connection.exchange(endpoint, request, timeout, timeout).map_err(no_reply)?;
     let status = head.status;
-    WRITES.on_reply(request, status);
     let mut body = Vec::new();
     connection.read_to_end(&mut body).map_err(no_reply)?;
+    let reply = Reply { head, body };
+    WRITES.on_reply(request, &reply);
     if status != 200 {
-        let kind = Reply { head, body }.into_error().kind;
+        let kind = reply.into_error().kind;
         return Err(Error::new(kind, format!("status {status}")));
     }
     Ok(())

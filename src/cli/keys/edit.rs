@@ -75,7 +75,7 @@ impl Edit {
             if deadline.has_passed() {
                 let reason = "other clients keep changing the key, so nothing was written; try again with a \
                               longer --timeout";
-                return Err(Failure::no(reason));
+                return Err(Failure::failed(reason));
             }
         }
     }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use crate::client::call::{Call, Client};
-use crate::client::error::{Error, if_condition_held};
+use crate::client::error::{Error, ErrorKind, if_condition_held};
 use crate::client::host::BootTime;
 use crate::client::keys::{Put, Versions};
 use crate::client::lock::renewal::{Renewal, renew, renewal_due_at};
@@ -21,7 +21,7 @@ pub struct HeldKey {
     /// The time just before the last successful [`HeldKey::keep`] sent its request. `None`: the key is not
     /// being kept.
     since: Option<BootTime>,
-    /// A write has succeeded since the start or the last [`HeldKey::delete`].
+    /// A write has succeeded, or may have, since the start or the last [`HeldKey::delete`].
     has_written: bool,
     /// The revision that this client last wrote. `None` if the key has been changed since.
     revision: Option<u64>,
@@ -128,6 +128,16 @@ impl HeldKey {
     /// tells its revision.
     fn finish_write(&mut self, call: &mut Call<'_>) -> Result<(), Error> {
         let Some(write) = &mut self.unanswered else { return Ok(()) };
+        if !self.has_written && write.may_be_forgotten(call.now()) {
+            // It has no condition, so a repetition could replace a newer holder. Its own key expires.
+            self.unanswered = None;
+            self.has_written = true;
+            return Err(Error::new(
+                ErrorKind::Unknown,
+                "it is too late to learn whether the key was written",
+            ));
+        }
+
         match if_condition_held(call.send(write)?.success()) {
             Ok(Some(reply)) => {
                 self.has_written = true;

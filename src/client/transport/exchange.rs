@@ -300,7 +300,7 @@ impl Call<'_> {
 
         match result {
             Ok(reply) => {
-                self.client.writes.on_reply(&exchange.prepared.request, reply.head.status);
+                self.client.writes.on_reply(&exchange.prepared.request, &reply);
                 let has_open = exchange.has_open();
                 if let Some(reply) = exchange.retry.on_reply(attempt, endpoint, reply, has_open) {
                     return Some(reply);

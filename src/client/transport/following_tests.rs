@@ -457,3 +457,8 @@ fn a_file_with_only_a_proxy_learns_no_member() {
     host.get();
     assert_eq!(host.order(), [C]);
 }
+
+#[test]
+fn a_damaged_name_counts_as_none() {
+    assert_eq!(TestHost::listing(&[&named(A, "")]).order(), [A]);
+}

@@ -160,6 +160,9 @@ impl Call<'_> {
         // This refusal knows nothing about an earlier attempt. The write without `wait` ends that attempt.
         exchange.prepared.is_in_doubt = true;
         let outcome = self.send(exchange.prepared)?;
+        if outcome.head.status == CONDITION_FAILED && !exchange.prepared.may_be_forgotten(self.now()) {
+            exchange.prepared.is_in_doubt = false;
+        }
         Ok(if outcome.is_success() { outcome } else { reply })
     }
 

@@ -19,7 +19,8 @@ impl ListedNode {
     pub(super) fn parse(text: &str) -> Result<ListedNode, Error> {
         let (address, name) = split_name(text);
         let address = Endpoint::parse(address, None)?;
-        let name = name.map(|name| address.with_host(name)).transpose()?;
+        // The address works without its name.
+        let name = name.and_then(|name| address.with_host(name).ok());
         Ok(ListedNode { address, name })
     }
 

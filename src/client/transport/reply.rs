@@ -167,6 +167,8 @@ impl Reply {
             400 | 409 if self.has_passing_code() => RetryClass::NotNow,
             409 if self.is_taken_over() => RetryClass::NotDone,
             503 if self.is_out_of_listings() => RetryClass::NotNow,
+            // A proxy may say this when its connection to the node breaks.
+            503 if self.detail().is_none() && self.code().is_none() => RetryClass::Unknown,
             status => RetryClass::of(status),
         }
     }

@@ -3,13 +3,16 @@
 use std::time::Duration;
 
 use crate::client::host::{BootTime, Host};
-use crate::limits::WAIT_MS_MAX;
+use crate::limits::{IDEMPOTENCY_MS_MIN, WAIT_MS_MAX};
 use crate::util::percent::percent_encoded;
 
 /// The path for listing, watching and deleting keys by prefix.
 pub(crate) const KEYS_PATH: &str = "/v1/storage/keys";
 /// The path for transactions.
 pub(crate) const TXN_PATH: &str = "/v1/storage/txn";
+/// A write with an unknown outcome is not retried after this time, because the cluster may have forgotten its
+/// idempotency key.
+pub(super) const RETRY_WINDOW: Duration = Duration::from_millis(IDEMPOTENCY_MS_MIN / 2);
 /// Nodes refuse a wait of zero.
 pub(super) const WAIT_MIN: Duration = Duration::from_millis(1);
 const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
@@ -44,6 +47,11 @@ pub(crate) struct Prepared {
 impl Prepared {
     pub(crate) fn is_in_doubt(&self) -> bool {
         self.is_in_doubt
+    }
+
+    /// Whether the cluster may have applied it, and forgotten that before a repetition arrives.
+    pub(crate) fn may_be_forgotten(&self, now: BootTime) -> bool {
+        self.is_in_doubt && self.created_at + RETRY_WINDOW <= now
     }
 }
 

@@ -11,8 +11,8 @@ use crate::client::transport::attempt::{Attempt, AttemptError, NodePosition};
 use crate::client::transport::connection::describe_error;
 use crate::client::transport::endpoint::{ENDPOINT_DEFAULT, Endpoint};
 use crate::client::transport::reply::{FULL, Reply, RetryClass, UNAUTHORIZED};
-use crate::client::transport::request::{Request, WAIT_MIN};
-use crate::limits::{IDEMPOTENCY_MS_MIN, WAIT_MS_MAX};
+use crate::client::transport::request::{RETRY_WINDOW, Request, WAIT_MIN};
+use crate::limits::WAIT_MS_MAX;
 
 /// Longest timeout that a node is given. It also bounds the number of open attempts.
 const ATTEMPT_MAX: Duration = Duration::from_secs(60);
@@ -24,9 +24,6 @@ const PATIENCE_MAX: Duration = Duration::from_secs(5);
 const BODY_BYTES_PER_SECOND: usize = 1 << 20;
 /// Most time for a reply to arrive after the node's timeout.
 const GRACE_MAX: Duration = Duration::from_secs(2);
-/// A write with an unknown outcome is not retried after this time, because the cluster may have forgotten its
-/// idempotency key.
-const RETRY_WINDOW: Duration = Duration::from_millis(IDEMPOTENCY_MS_MIN / 2);
 /// The statuses with which a node of another cluster refuses a client.
 pub(super) const OTHER_CLUSTER: [u16; 2] = [UNAUTHORIZED, 421];
 /// The statuses for "no leader" and "no reply from the leader in time".
@@ -419,6 +416,7 @@ mod tests {
     use crate::client::system::System;
     use crate::client::transport::connection::Connection;
     use crate::client::transport::connection::fake_node::FakeNode;
+    use crate::limits::IDEMPOTENCY_MS_MIN;
 
     /// Otherwise the write could be applied twice.
     #[test]
