@@ -320,3 +320,16 @@ fn only_the_503_of_a_node_says_that_nothing_was_applied() {
         assert_eq!(client.writes.may_have_written(), kind == ErrorKind::Unknown);
     }
 }
+
+/// A newer holder may write the key between the read and the write.
+#[test]
+fn a_held_key_that_was_lost_is_written_again_only_if_absent() {
+    // The first reply has no `ETag`, so the client does not know the key as its own.
+    let (host, mut client) = start(&[DONE, Step::reply(204, ""), DONE]);
+    let mut key = HeldKey::new("k", "v", TTL);
+    for _ in 0..2 {
+        assert_eq!(key.keep(&mut client, &|| false), Ok(()));
+    }
+    let requests = &host.script().requests;
+    assert!(!requests[0].contains("if_absent") && requests[2].contains("if_absent"), "{requests:?}");
+}

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use keva::kv::command::Write;
+use keva::kv::command::{Command, Condition, Write};
 use keva::secrets::TokenHash;
 
 use super::report::WriteResult;
@@ -25,6 +25,9 @@ pub(super) struct WriteChecks {
     seen: u64,
     /// The tag for each idempotency key. A deletion has no value that could show it.
     tags: BTreeMap<String, u64>,
+    /// The entry that has applied each idempotency key of a put without a condition, such as that of a held key.
+    /// Locks and held keys may repeat a forgotten write only if it has one.
+    unconditional: BTreeMap<String, u64>,
     /// Both by tag.
     entries: BTreeMap<u64, Entries>,
     results: BTreeMap<u64, WriteResult>,
@@ -73,7 +76,8 @@ impl WriteChecks {
     fn read_log(&mut self, record: &Record) {
         for index in self.seen + 1..=record.len() {
             let entry = record.get(index);
-            let Some(tag) = entry.write.as_ref().and_then(|write| self.caller_of(write)) else { continue };
+            let Some(write) = &entry.write else { continue };
+            let Some(tag) = self.caller_of(write) else { continue };
             let entries = self.entries.entry(tag).or_default();
             match entry.decision {
                 Decision::Written
@@ -81,6 +85,7 @@ impl WriteChecks {
                 | Decision::Deleted(_)
                 | Decision::Transaction(..) => {
                     entries.applied.push(index);
+                    self.check_first_use(index, write);
                 }
                 Decision::Failed(_) | Decision::RequirementFailed(_) => entries.has_failed = true,
                 Decision::Repeated(_) => entries.has_repeated = true,
@@ -88,6 +93,17 @@ impl WriteChecks {
             }
         }
         self.seen = record.len();
+    }
+
+    fn check_first_use(&mut self, index: u64, write: &Write) {
+        if let Command::Put { condition, .. } = &write.command
+            && *condition == Condition::default()
+            && let Some(key) = &write.idempotency_key
+            && self.tags.contains_key(key)
+            && let Some(first) = self.unconditional.insert(key.clone(), index)
+        {
+            panic!("entry {index} applies a client's write of entry {first} again");
+        }
     }
 }
 
