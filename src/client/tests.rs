@@ -292,17 +292,31 @@ fn a_free_key_needs_one_connection_on_a_slow_link() {
     assert_eq!(host.script().requests.len(), 1);
 }
 
+/// The first write of the key has no reply, and the host is suspended while it connects for the repetition.
+fn lose_track_of_held_key() -> (ScriptedHost, Client, HeldKey) {
+    let (host, mut client) = start(&[]);
+    let mut key = HeldKey::new("k", "v", TTL);
+    for step in [BROKEN, Step { sleep_before: HOUR, ..DONE }] {
+        host.script().steps.push_back(step);
+        assert_eq!(kind_of(key.keep(&mut client, &|| false)), Some(ErrorKind::Unknown));
+    }
+    (host, client, key)
+}
+
 #[test]
 fn a_held_key_does_not_replace_a_newer_holder_after_a_long_suspend() {
-    let (host, mut client) = start(&[BROKEN]);
-    let mut key = HeldKey::new("k", "v", TTL);
-    assert_eq!(kind_of(key.keep(&mut client, &|| false)), Some(ErrorKind::Unknown));
-
-    host.sleep(HOUR);
+    let (host, mut client, mut key) = lose_track_of_held_key();
     host.script().steps.push_back(DONE);
-    assert_eq!(kind_of(key.keep(&mut client, &|| false)), Some(ErrorKind::Unknown));
     assert_eq!(key.keep(&mut client, &|| false), Ok(()));
     assert!(host.script().requests[1].starts_with("GET") && !key.is_held());
+}
+
+#[test]
+fn a_held_key_that_may_remain_is_not_reported_as_deleted() {
+    let (host, mut client, mut key) = lose_track_of_held_key();
+    host.script().steps.extend([Step::reply(200, "v"), Step::reply(200, "another")]);
+    assert_eq!(kind_of(key.delete(&mut client.call())), Some(ErrorKind::Unknown));
+    assert_eq!(key.delete(&mut client.call()), Ok(()));
 }
 
 #[test]

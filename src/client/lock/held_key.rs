@@ -27,6 +27,8 @@ pub struct HeldKey {
     revision: Option<u64>,
     /// A write that has no reply yet.
     unanswered: Option<Prepared>,
+    /// The last write was given up without a reply, so the key may be this client's at an unknown revision.
+    has_lost_track: bool,
 }
 
 impl HeldKey {
@@ -40,6 +42,7 @@ impl HeldKey {
             has_written: false,
             revision: None,
             unanswered: None,
+            has_lost_track: false,
         }
     }
 
@@ -67,7 +70,7 @@ impl HeldKey {
         // Even a write that is refused costs a log entry, so an older holder only looks.
         let asked_at = call.now();
         if call.get(&self.key)?.is_none() {
-            self.write(call, Put { if_absent: true, ..self.put() }.into_request())?;
+            self.write(call, Put { if_absent: true, ..self.put() }.into_request().harmless_twice())?;
         }
         if self.revision.is_none() {
             // Another client has the key. The next look is due when a renewal would be.
@@ -101,9 +104,19 @@ impl HeldKey {
         self.has_written = false;
         finished?;
 
-        let Some(revision) = self.revision else { return Ok(()) };
-        if_condition_held(call.delete(&self.key, Some(revision), Versions::Keep))?;
-        self.revision = None;
+        if let Some(revision) = self.revision {
+            if_condition_held(call.delete(&self.key, Some(revision), Versions::Keep))?;
+            self.revision = None;
+        }
+        if self.has_lost_track
+            && call.get(&self.key)?.is_some_and(|found| found.value == self.value.as_bytes())
+        {
+            return Err(Error::new(
+                ErrorKind::Unknown,
+                "it is too late to learn which client has written the key",
+            ));
+        }
+        self.has_lost_track = false;
         Ok(())
     }
 
@@ -113,7 +126,10 @@ impl HeldKey {
             Renewal::Since(since) => self.since = Some(since),
             Renewal::Changed => self.revision = None,
             Renewal::Unsupported => {
-                self.write(call, Put { if_revision: Some(revision), ..self.put() }.into_request())?;
+                self.write(
+                    call,
+                    Put { if_revision: Some(revision), ..self.put() }.into_request().harmless_twice(),
+                )?;
             }
         }
         Ok(())
@@ -128,19 +144,21 @@ impl HeldKey {
     /// tells its revision.
     fn finish_write(&mut self, call: &mut Call<'_>) -> Result<(), Error> {
         let Some(write) = &mut self.unanswered else { return Ok(()) };
-        if !self.has_written && write.may_be_forgotten(call.now()) {
-            // It has no condition, so a repetition could replace a newer holder. Its own key expires.
-            self.unanswered = None;
-            self.has_written = true;
-            return Err(Error::new(
-                ErrorKind::Unknown,
-                "it is too late to learn whether the key was written",
-            ));
-        }
+        let reply = match call.send(write) {
+            Err(error) if call.host().has_passed(write.expires_at()) => {
+                // It has no condition, so a repetition could replace a newer holder. Its own key expires.
+                self.unanswered = None;
+                self.has_written = true;
+                self.has_lost_track = true;
+                return Err(error);
+            }
+            sent => sent?,
+        };
 
-        match if_condition_held(call.send(write)?.success()) {
+        match if_condition_held(reply.success()) {
             Ok(Some(reply)) => {
                 self.has_written = true;
+                self.has_lost_track = false;
                 self.revision = reply.head.etag();
                 self.since = Some(write.created_at);
             }

@@ -145,7 +145,7 @@ impl LockKey {
     /// Writes the key again if it still has this client's value. Every release of Keva can do that.
     pub(super) fn rewrite(&mut self, call: &mut Call<'_>) -> Result<bool, Error> {
         let put = json!({"put": self.key, "value": self.value, "ttl": in_millis(self.ttl)});
-        let mut write = self.while_held(&put).prepare(call.host());
+        let mut write = self.while_held(&put).harmless_twice().prepare(call.host());
         let result = send_lock_write(call, &mut write);
         self.record_write(&write, result)
     }

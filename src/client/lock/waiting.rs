@@ -207,7 +207,7 @@ impl LockKey {
             slots: self.slots,
             ..Put::new(&self.key, self.value.as_str())
         };
-        put.into_request().prepare(call.host())
+        put.into_request().harmless_twice().prepare(call.host())
     }
 }
 

@@ -10,7 +10,7 @@ use crate::client::observer::WaitObserver;
 use crate::client::transport::attempt::{Attempt, AttemptError, OpenAttempt, take_ended, wait_for_input};
 use crate::client::transport::connection::{CONNECT_TIMEOUT, Connection};
 use crate::client::transport::reply::{Reply, UNAUTHORIZED};
-use crate::client::transport::request::Prepared;
+use crate::client::transport::request::{Prepared, RETRY_WINDOW};
 use crate::client::transport::retry::{AttemptTimes, OTHER_CLUSTER, RetryState};
 
 /// Pause between two rounds over all nodes, and after a broken stream.
@@ -72,10 +72,31 @@ impl Exchange<'_> {
                 self.retry.on_unknown(open.attempt);
             }
         }
-        if self.retry.window_end() <= now {
+        if self.retry.window_end().min(self.prepared.expires_at()) <= now {
             return Err(AttemptError::NotSent(io::Error::other("it is too late to repeat the write safely")));
         }
         Ok(())
+    }
+
+    /// Tells later calls that an attempt may have been applied, or may still be. Returns whether that is so.
+    pub(super) fn record_doubt(&mut self) -> bool {
+        for open in &self.open {
+            self.retry.on_unknown(open.attempt);
+        }
+        let is_in_doubt = self.retry.is_in_doubt(false);
+        if is_in_doubt {
+            self.prepared.window_end.get_or_insert(self.retry.window_end());
+        }
+        is_in_doubt
+    }
+
+    /// The latest attempt was seen to wait in line, so none had been applied at `asked_at`.
+    pub(super) fn on_listed(&mut self, asked_at: BootTime) {
+        // An earlier attempt may still arrive, after this one has lost its place.
+        if self.prepared.is_in_doubt() || self.retry.is_in_doubt(false) {
+            self.prepared.window_end = Some(asked_at + RETRY_WINDOW);
+        }
+        self.retry.on_listed(asked_at);
     }
 
     fn report_error(&self) {
@@ -191,7 +212,7 @@ impl Call<'_> {
     fn next_attempt_at(&self, exchange: &Exchange<'_>) -> Option<BootTime> {
         let Exchange { retry, next_at, .. } = exchange;
         let begins_at = self.now().max(*next_at);
-        let is_too_late = exchange.has_begun && retry.end() <= begins_at;
+        let is_too_late = exchange.has_begun && retry.end().min(exchange.prepared.expires_at()) <= begins_at;
         let has_asked_all = self.policy.is_single_round && retry.count >= self.client.nodes.count();
         if is_too_late || has_asked_all {
             return None;
@@ -371,12 +392,10 @@ impl Call<'_> {
         }
 
         self.client.nodes.move_on();
-        if exchange.retry.is_in_doubt(has_open) {
-            exchange.prepared.is_in_doubt = true;
-        }
+        exchange.record_doubt();
 
         // An attempt of an earlier call counts as one that is still open.
-        let mut error = exchange.retry.error(has_open || exchange.prepared.is_in_doubt);
+        let mut error = exchange.retry.error(has_open || exchange.prepared.is_in_doubt());
         if self.client.nodes.are_from_file() && exchange.retry.reaches_no_node() && exchange.has_missed_node {
             error.reason += "; if the nodes in the access file are outdated, update it or use --endpoint";
         }

@@ -153,15 +153,14 @@ impl Call<'_> {
             }
             return Ok(reply);
         }
-        if !exchange.retry.is_in_doubt(exchange.has_open()) {
+        if !exchange.record_doubt() {
             return Ok(reply);
         }
 
         // This refusal knows nothing about an earlier attempt. The write without `wait` ends that attempt.
-        exchange.prepared.is_in_doubt = true;
         let outcome = self.send(exchange.prepared)?;
         if outcome.head.status == CONDITION_FAILED && !exchange.prepared.may_be_forgotten(self.now()) {
-            exchange.prepared.is_in_doubt = false;
+            exchange.prepared.window_end = None;
         }
         Ok(if outcome.is_success() { outcome } else { reply })
     }
@@ -183,9 +182,7 @@ impl Call<'_> {
                 let place = waiter.place_in(&line, &exchange.prepared.request.body);
                 if place.is_some() {
                     self.client.was_accepted = true;
-                    // An earlier attempt may still arrive, after this one has lost its place.
-                    exchange.prepared.is_in_doubt |= exchange.retry.is_in_doubt(false);
-                    exchange.retry.on_listed(probe.asked_at);
+                    exchange.on_listed(probe.asked_at);
                 }
                 if place.is_some() || (shows_life(&line) && !self.is_overdue(waiter.deadline)) {
                     probe.due_at = self.prolong(exchange, waiter);

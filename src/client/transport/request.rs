@@ -32,6 +32,7 @@ pub(crate) struct Request {
     pub(crate) wait: Duration,
     is_renewal: bool,
     needs_idempotency_key: bool,
+    is_harmless_twice: bool,
 }
 
 /// A request with its idempotency key. However many calls send it, it takes effect once.
@@ -40,18 +41,27 @@ pub(crate) struct Prepared {
     pub(super) request: Request,
     /// No node has seen it before this time.
     pub(crate) created_at: BootTime,
-    /// A call has ended without learning whether it was applied. A later refusal does not change that.
-    pub(super) is_in_doubt: bool,
+    /// `Some` once a call has not learned whether it was applied: the end of the [`RETRY_WINDOW`]. A later refusal
+    /// does not change that.
+    pub(super) window_end: Option<BootTime>,
 }
 
 impl Prepared {
     pub(crate) fn is_in_doubt(&self) -> bool {
-        self.is_in_doubt
+        self.window_end.is_some()
     }
 
     /// Whether the cluster may have applied it, and forgotten that before a repetition arrives.
     pub(crate) fn may_be_forgotten(&self, now: BootTime) -> bool {
-        self.is_in_doubt && self.created_at + RETRY_WINDOW <= now
+        self.window_end.is_some_and(|end| end <= now)
+    }
+
+    /// No call sends it from this time on.
+    pub(crate) fn expires_at(&self) -> BootTime {
+        match self.window_end {
+            Some(end) if !self.request.is_harmless_twice => end,
+            _ => BootTime::NEVER,
+        }
     }
 }
 
@@ -71,12 +81,17 @@ impl Request {
         Request { needs_idempotency_key: true, ..Request::new(method, path, body) }
     }
 
+    /// Lets a later call repeat the write even if the cluster may have forgotten its idempotency key.
+    pub(crate) fn harmless_twice(self) -> Request {
+        Request { is_harmless_twice: true, ..self }
+    }
+
     /// Gives a write its idempotency key.
     pub(crate) fn prepare(mut self, host: &dyn Host) -> Prepared {
         if self.needs_idempotency_key {
             self.headers.push((IDEMPOTENCY_KEY, host.random_name()));
         }
-        Prepared { request: self, created_at: host.now(), is_in_doubt: false }
+        Prepared { request: self, created_at: host.now(), window_end: None }
     }
 
     /// Renews a key, or the keys with a prefix, for `ttl`.
