@@ -186,7 +186,8 @@ impl<S: NodeStorage> Replica<S> {
         payload: &mut HeldPayload,
         time: LogicalTime,
     ) -> Result<Proposal, StorageError> {
-        if !self.leadership.has_capacity(payload.len()) {
+        // A write that has to wait may never be appended, and the level cannot be lowered again.
+        if !self.may_append(payload.len()) {
             return Ok(Proposal::NotNow);
         }
         let is_raised = self.raft.raise_level(now, level, payload.len())?;

@@ -248,8 +248,7 @@ impl<S: NodeStorage> Replica<S> {
         payload: &mut HeldPayload,
         time: LogicalTime,
     ) -> Result<Proposal, StorageError> {
-        let is_share_used = self.leadership.uncommitted.bytes() > self.shares.bytes(Share::Writes) / 2;
-        if is_share_used || !self.leadership.has_capacity(payload.len()) {
+        if !self.may_append(payload.len()) {
             return Ok(Proposal::NotNow);
         }
 
@@ -276,6 +275,12 @@ impl<S: NodeStorage> Replica<S> {
             Err(ProposeError::DiskFull) => Ok(Proposal::DiskFull),
             Err(ProposeError::Storage(error)) => Err(error),
         }
+    }
+
+    /// Whether the uncommitted entries leave memory for a payload of this size.
+    pub(super) fn may_append(&self, bytes: usize) -> bool {
+        let is_share_used = self.leadership.uncommitted.bytes() > self.shares.bytes(Share::Writes) / 2;
+        !is_share_used && self.leadership.has_capacity(bytes)
     }
 
     fn append(&mut self, payload: &mut HeldPayload, purpose: Purpose) -> Result<EntryId, ProposeError> {

@@ -101,6 +101,20 @@ fn a_write_that_fails_raises_nothing() {
 }
 
 #[test]
+fn a_write_that_times_out_behind_large_writes_raises_nothing() {
+    let (mut cluster, [leader, ..]) = Cluster::of_three(4);
+    cluster.lose(is_entries);
+    cluster.start_write(leader, "large", &"v".repeat(1 << 20));
+    cluster.run(5);
+    cluster.limit_memory(leader, 1);
+
+    let ticket = cluster.submit(leader, add_token(), 20);
+    assert!(matches!(cluster.await_reply(ticket).outcome, Outcome::NotApplied(_)));
+    cluster.heal();
+    assert_eq!(states(&mut cluster), [(1, false); 3]);
+}
+
+#[test]
 fn tokens_change_without_space_or_memory() {
     let (mut cluster, leader) = Cluster::with_leader(1, 5);
     cluster.faults(leader).full.store(true, Ordering::SeqCst);
