@@ -29,7 +29,8 @@ Options:
                    Pause Kill PowerCut CrashPoint CrashAll RecoveryCrash Torn SyncError DiskFull Rot SlowDisk
                    Stop HangUp Large Storm Wipe Echo Falter Freeze Misdirect RollBack Bulk Lag
                    Foreign Growth Removals Copy Contacts Namesake Survivor
-                   Movement Suspend LongPause LongCut OneLine Memory Upgrade Level3 Tiebreakers;
+                   Movement Suspend LongPause LongCut OneLine Memory Upgrade Level3 Tiebreakers,
+                   Suspicion (early elections, as without wait_time);
                    or a kind of load: Rich (counters, appends, transactions, prefixes), Lives (keys that
                    expire), Repeats (idempotency keys), Lists (listings), Follow (watches, long polls),
                    Backups (snapshots for clients, content types), HandOvers (leadership transfers),

@@ -10,7 +10,7 @@ use clap::CommandFactory as _;
 #[cfg(feature = "tls")]
 use keva::cli::ClusterFiles;
 use keva::cli::{Arguments, Command, Failure};
-use keva::config::{IDENTITY_DEFAULT, NodeArguments, Settings};
+use keva::config::{ConfigFile, IDENTITY_DEFAULT, NodeArguments, Settings};
 use keva::help;
 use keva::limits::{LOG_MARGIN_BYTES, RECOVERY_NOTICE_BYTES_MIN};
 use keva::logging;
@@ -80,7 +80,9 @@ fn run_command(command: &Command) -> Result<(), Failure> {
 /// Reads the settings and runs the node. The loop starts it again if the storage has to start from scratch.
 fn start_node(arguments: &NodeArguments) -> Result<(), Failure> {
     let log_filter = logging::parse_level(&arguments.log_level).map_err(Failure::usage)?;
-    let (settings, is_renamed) = read_settings(arguments)?;
+    let file = ConfigFile::read(arguments.config_file.as_deref()).map_err(Failure::usage)?;
+    let (settings, is_renamed) = read_settings(arguments, &file)?;
+    let may_suspect = !file.sets_wait_time(&settings.node.identity);
 
     logging::start(log_filter);
     log::info!("keva {}: {}", env!("KEVA_VERSION"), describe(&settings));
@@ -99,7 +101,7 @@ fn start_node(arguments: &NodeArguments) -> Result<(), Failure> {
     watch_for_bus_errors().map_err(no_signals)?;
     loop {
         let signals = Signals::take_over().map_err(no_signals)?;
-        match run_node(&settings, signals)? {
+        match run_node(&settings, may_suspect, signals)? {
             Ok(()) => return Ok(()),
             Err(RunError::Storage(StorageError::StartOver(reason))) => log::error!("{reason}"),
             Err(error @ RunError::Storage(StorageError::Refused(_))) => return Err(Failure::usage(error)),
@@ -111,15 +113,15 @@ fn start_node(arguments: &NodeArguments) -> Result<(), Failure> {
 
 /// Reads the settings and all files that they name. The flag says that the node in the working directory must
 /// be renamed.
-fn read_settings(arguments: &NodeArguments) -> Result<(Settings, bool), Failure> {
-    let renamed = settings_with_new_name(arguments);
+fn read_settings(arguments: &NodeArguments, file: &ConfigFile) -> Result<(Settings, bool), Failure> {
+    let renamed = settings_with_new_name(arguments, file);
     let is_renamed = renamed.is_some();
     #[cfg_attr(not(feature = "tls"), allow(unused_mut, reason = "only certificates give more hints"))]
     let mut settings = match renamed {
         Some(settings) => settings,
         None => {
             let stored_name = owner(&arguments.working_directory);
-            Settings::from_arguments(arguments, stored_name).map_err(Failure::usage)?
+            Settings::from_file(arguments, file, stored_name).map_err(Failure::usage)?
         }
     };
 
@@ -137,24 +139,24 @@ fn read_settings(arguments: &NodeArguments) -> Result<(Settings, bool), Failure>
 /// name that it would have with an empty working directory. It keeps the default name if keva.toml has a
 /// table only for that name. A new node with `--join` can take any name: its host name may have turned out to
 /// be that of another host.
-fn settings_with_new_name(arguments: &NodeArguments) -> Option<Settings> {
+fn settings_with_new_name(arguments: &NodeArguments, file: &ConfigFile) -> Option<Settings> {
     let directory = &arguments.working_directory;
     let stored_name = owner(directory)?;
     let is_given_other_name = arguments.node_identity.as_ref().is_some_and(|name| *name != stored_name);
     let is_joining = !arguments.join.is_empty();
     if is_joining && is_given_other_name && is_unused(directory) {
-        return Settings::from_arguments(arguments, None).ok();
+        return Settings::from_file(arguments, file, None).ok();
     }
     if stored_name != IDENTITY_DEFAULT {
         return None;
     }
 
-    let settings = Settings::from_arguments(arguments, None).ok()?;
+    let settings = Settings::from_file(arguments, file, None).ok()?;
     if settings.node.identity == IDENTITY_DEFAULT {
         return None;
     }
     if !has_table(&settings)
-        && let Ok(unchanged) = Settings::from_arguments(arguments, Some(stored_name))
+        && let Ok(unchanged) = Settings::from_file(arguments, file, Some(stored_name))
         && has_table(&unchanged)
     {
         return None;
@@ -323,7 +325,11 @@ fn check_files(directory: &Path, is_verbose: bool) -> Result<(), Failure> {
 /// Runs the node until it stops. The order prevents a partial start: lock the directory, bind the ports,
 /// recover the files, and only then send messages. The outer error is a failed start; the inner result is how
 /// the running node ended.
-fn run_node(settings: &Settings, signals: Signals) -> Result<Result<(), RunError>, Failure> {
+fn run_node(
+    settings: &Settings,
+    may_suspect: bool,
+    signals: Signals,
+) -> Result<Result<(), RunError>, Failure> {
     let directory = DataDir::open(&settings.working_directory).map_err(Failure::usage)?;
     let listeners = Listeners::bind(&settings.config, &settings.node).map_err(Failure::usage)?;
     let storage = open_storage(settings, directory).map_err(Failure::usage)?;
@@ -339,7 +345,7 @@ fn run_node(settings: &Settings, signals: Signals) -> Result<Result<(), RunError
         batch_sizes: BatchSizes::default(),
     };
 
-    let stopped = server::run(setup, listeners, signals, Clock::start());
+    let stopped = server::run_with(setup, listeners, signals, Clock::start(), may_suspect);
     let closed = stopped.and_then(|storage| storage.close().map_err(RunError::Storage));
     Ok(closed)
 }
@@ -377,7 +383,8 @@ fn random_seed() -> u64 {
 /// `keva check-config`: prints what would run, and hints at possible mistakes.
 fn check_configuration(arguments: &NodeArguments) -> Result<(), Failure> {
     logging::parse_level(&arguments.log_level).map_err(Failure::usage)?;
-    let (settings, is_renamed) = read_settings(arguments)?;
+    let file = ConfigFile::read(arguments.config_file.as_deref()).map_err(Failure::usage)?;
+    let (settings, is_renamed) = read_settings(arguments, &file)?;
     let name = if is_renamed { IDENTITY_DEFAULT } else { &settings.node.identity };
     DataDir::check(&settings.working_directory, name).map_err(Failure::usage)?;
 

@@ -8,6 +8,7 @@ mod access;
 pub(crate) mod address;
 pub(crate) mod check;
 mod clients;
+mod config_file;
 mod file;
 mod node;
 mod path;
@@ -24,14 +25,14 @@ pub(crate) use self::address::parse_address;
 use self::check::check_host_name;
 pub use self::check::check_identity;
 pub use self::clients::{Trust, member_address, nodes_for_clients};
+#[doc(hidden)]
+pub use self::config_file::ConfigFile;
 pub use self::node::{NodeConfig, host_and_port, parse_host_and_port};
 pub use self::path::ShellSyntax;
 pub use self::settings::{CertificateFiles, LimitSettings, StorageSettings};
 use self::suggestions::{nearest, quoted};
 use crate::limits::{KEVA_PORT_DEFAULT, NODES_MAX, USER_PORT_DEFAULT};
 use crate::secrets::{Keyring, is_public};
-use crate::util::files::read_small;
-use crate::util::text::decode;
 
 /// The identity of a single node without a configuration file, whatever the host name. It matches the first
 /// node of the sample file. The node is renamed when it later starts with a configuration or with `--join`.
@@ -123,12 +124,23 @@ impl Settings {
     /// # Errors
     /// The file is unreadable or invalid, or has no node with this identity.
     pub fn from_arguments(arguments: &NodeArguments, owner: Option<String>) -> Result<Settings, String> {
+        let file = ConfigFile::read(arguments.config_file.as_deref())?;
+        Settings::from_file(arguments, &file, owner)
+    }
+
+    /// Like [`Settings::from_arguments`], if the configuration file has been read.
+    #[doc(hidden)]
+    pub fn from_file(
+        arguments: &NodeArguments,
+        file: &ConfigFile,
+        owner: Option<String>,
+    ) -> Result<Settings, String> {
         let identity = arguments.node_identity.clone().or_else(|| owner.clone());
 
         let (mut config, node) = if !arguments.join.is_empty() {
-            to_join(arguments, identity)?
+            to_join(arguments, file, identity)?
         } else if let Some(path) = &arguments.config_file {
-            let config = Config::from_files(Some(path), arguments.secret_file.as_deref())?;
+            let config = Config::with_secret(file, arguments.secret_file.as_deref())?;
             let node = config.founder(identity.as_deref());
             let node = node.map_err(|problem| format!("{}: {problem}", path.display()))?;
             (config, node)
@@ -181,8 +193,12 @@ fn single_node(arguments: &NodeArguments, owner: Option<&str>) -> Result<(Config
 }
 
 /// The configuration of a node that is started with `--join`. An optional file supplies the other settings.
-fn to_join(arguments: &NodeArguments, identity: Option<String>) -> Result<(Config, NodeConfig), String> {
-    let mut config = Config::from_files(arguments.config_file.as_deref(), arguments.secret_file.as_deref())?;
+fn to_join(
+    arguments: &NodeArguments,
+    file: &ConfigFile,
+    identity: Option<String>,
+) -> Result<(Config, NodeConfig), String> {
+    let mut config = Config::with_secret(file, arguments.secret_file.as_deref())?;
     let identity = identity.unwrap_or_else(host_name);
     check_identity(&identity).map_err(|problem| format!("{problem} (--node-identity)"))?;
     let node = match config.nodes.iter().find(|node| node.identity == identity) {
@@ -213,26 +229,17 @@ fn to_join(arguments: &NodeArguments, identity: Option<String>) -> Result<(Confi
 }
 
 impl Config {
-    /// Reads the configuration file, but not the secret.
-    fn read(path: &Path) -> Result<Config, String> {
-        let file = path.display();
-        let bytes = read_small(path).map_err(|error| {
-            format!("{file}: cannot read the configuration file: {error}; check --config-file")
-        })?;
-        let text = decode(&bytes).map_err(|problem| format!("{file}{problem}"))?;
-        Config::parse(&text, path)
-    }
-
     /// Reads the configuration (or uses the defaults) and the secret. `secret_file` overrides the file's
     /// setting.
     ///
     /// # Errors
     /// A file is unreadable or invalid.
     pub fn from_files(config_file: Option<&Path>, secret_file: Option<&Path>) -> Result<Config, String> {
-        let mut config = match config_file {
-            Some(path) => Config::read(path)?,
-            None => Config::parse("", Path::new(""))?,
-        };
+        Config::with_secret(&ConfigFile::read(config_file)?, secret_file)
+    }
+
+    fn with_secret(file: &ConfigFile, secret_file: Option<&Path>) -> Result<Config, String> {
+        let mut config = Config::parse(&file.text, &file.path)?;
 
         if let Some(path) = secret_file {
             if config.trusts_network {

@@ -10,10 +10,45 @@ use crate::raft::quorum::{VoteResult, vote_result};
 use crate::raft::raft::Raft;
 use crate::raft::role::{Follower, Leader, Role};
 use crate::raft::storage::{Purpose, Result, Storage};
+use crate::raft::suspicion::Suspicion;
 use crate::raft::types::{EntryId, Index, NodeId, Term};
 use crate::util::time::Millis;
 
 impl<S: Storage> Raft<S> {
+    // ---- follower -------------------------------------------------------------------------------
+
+    /// Becomes a follower in `term`. The election timer keeps running, because a higher term alone is no
+    /// reason to postpone an election. Only a former leader, whose timer was not running, restarts it.
+    pub(super) fn become_follower(&mut self, now: Millis, term: Term, leader: Option<NodeId>) -> Result<()> {
+        assert!(term >= self.term(), "the term must not decrease");
+        let is_new_term = term > self.term();
+        if is_new_term {
+            self.set_hard_state(term, None)?;
+        }
+
+        let was_leader = self.is_leader();
+        self.role = Role::Follower(Follower::of(leader));
+        if was_leader {
+            self.reset_election_timer(now);
+            // If the leader continues during an early election, the candidate deposes it but may not win.
+            if is_new_term && self.detector.is_some() {
+                self.timer.shorten_once(now);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn reset_election_timer(&mut self, now: Millis) {
+        self.timer.reset(now, self.is_voter());
+    }
+
+    /// The leader is known to lead no longer, so this node campaigns soon.
+    pub(super) fn forget_leader(&mut self, now: Millis) {
+        self.role = Role::Follower(Follower::of(None));
+        self.timer.set_fast(true);
+        self.reset_election_timer(now);
+    }
+
     // ---- candidate ------------------------------------------------------------------------------
 
     /// Whether this node is a member and has disk space for a leader's first entry. A learner may campaign
@@ -158,14 +193,18 @@ impl<S: Storage> Raft<S> {
     // ---- voter ----------------------------------------------------------------------------------
 
     /// Whether this node is the leader or has heard from it within the election timeout. If so, it grants no
-    /// votes, except in a transfer: one node that lost its link to the leader is no reason for an election
-    /// (thesis, section 4.2.3).
-    pub(super) fn has_live_leader(&self, now: Millis) -> bool {
+    /// votes, except in a transfer or an early election: one node that lost its link to the leader is no
+    /// reason for an election (thesis, section 4.2.3).
+    fn has_live_leader(&self, now: Millis) -> bool {
         match &self.role {
             Role::Leader(_) => true,
             Role::Follower(Follower { leader: Some(_), .. }) => self.timer.has_leader_contact(now),
             Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => false,
         }
+    }
+
+    pub(super) fn ignores_vote_requests(&self, now: Millis) -> bool {
+        self.has_live_leader(now) && !self.suspicion().is_some_and(Suspicion::is_confirmed)
     }
 
     /// The election restriction: the candidate's log must be at least as up to date as this one (paper,
@@ -175,13 +214,19 @@ impl<S: Storage> Raft<S> {
     }
 
     pub(super) fn handle_pre_vote(&mut self, now: Millis, from: NodeId, campaign_term: Term, last: EntryId) {
+        self.note_pre_vote(now, from, campaign_term, last);
+
         let may_still_vote = self.leader().is_none() && self.vote().is_none_or(|vote| vote == from);
         let vote_is_free =
             if campaign_term == self.term() { may_still_vote } else { campaign_term > self.term() };
         // Membership is not checked, neither this node's nor the candidate's: the candidate's log may hold a
         // newer configuration.
         let is_eligible = self.is_up_to_date(last) && self.may_lead(from, last);
-        let granted = vote_is_free && is_eligible && !self.has_live_leader(now);
+        let wants_election = !self.has_live_leader(now) || self.supports_early(from);
+        let granted = vote_is_free && is_eligible && wants_election;
+        if granted {
+            self.note_replacement();
+        }
         self.send(from, Message::PreVoteResponse { campaign_term, granted });
     }
 
@@ -199,12 +244,13 @@ impl<S: Storage> Raft<S> {
         }
 
         let is_current = campaign_term == self.term().next();
-        if let Role::PreCandidate(votes) = &mut self.role
+        if let Some(votes) = self.role.pre_votes_mut()
             && is_current
         {
             // The latest response counts: a peer that refused may have lost its leader since.
             votes.insert(from, granted);
             self.maybe_end_election(now)?;
+            self.maybe_campaign_early(now)?;
         }
         Ok(())
     }
@@ -255,7 +301,7 @@ impl<S: Storage> Raft<S> {
         } else {
             self.become_follower(now, self.term(), Some(from))?;
         }
-        self.timer.on_leader_contact(now, self.is_voter());
+        self.on_leader_contact(now, known_leader.is_none());
         self.settle_resignation(now, from);
         Ok(())
     }

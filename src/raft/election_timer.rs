@@ -1,12 +1,15 @@
 //! The randomized election timer (paper, section 5.2). It affects only how soon a leader is elected, never
 //! safety.
 
-use crate::limits::LEADER_LOST_PAUSE_MS;
+use crate::limits::{HEARTBEATS_PER_ELECTION_TIMEOUT, LEADER_LOST_PAUSE_MS};
 use crate::util::rng::Rng;
 use crate::util::time::Millis;
 
 /// The election timeout of a learner, as a multiple of a voter's, so that voters start elections first.
 pub const LEARNER_ELECTION_TIMEOUT_FACTOR: u64 = 4;
+/// The short timeouts that the candidate of an early election skips. It has no rival, so slow voters are more
+/// likely than a split vote.
+const EARLY_ELECTION_SKIPPED_TRIES: u32 = 3;
 
 /// Decides when a node campaigns, and whether its leader counts as alive. It is the protocol's only source of
 /// randomness.
@@ -58,6 +61,16 @@ impl ElectionTimer {
     /// Restarts or ends fast mode. Takes effect at the next reset.
     pub(super) fn set_fast(&mut self, is_fast: bool) {
         self.fast_tries = if is_fast { Some(0) } else { None };
+    }
+
+    /// Starts fast mode without its shortest timeouts. Takes effect at the next reset.
+    pub(super) fn set_fast_for_early_election(&mut self) {
+        self.fast_tries = Some(EARLY_ELECTION_SKIPPED_TRIES);
+    }
+
+    /// Makes the timer due after one heartbeat interval, unless it is reset before.
+    pub(super) fn shorten_once(&mut self, now: Millis) {
+        self.deadline = now.after(self.timeout_ms / HEARTBEATS_PER_ELECTION_TIMEOUT);
     }
 
     /// Makes the timer due at once, and restarts fast mode.

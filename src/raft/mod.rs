@@ -33,9 +33,10 @@
 //!
 //! A leader steps down when no majority has answered it for T (thesis, section 6.2).
 //!
-//! Two shortcuts make failover faster and do not affect safety. The network layer reports when the leader's
+//! Three shortcuts make failover faster and do not affect safety. The network layer reports when the leader's
 //! process has ended, so followers need not wait for T. A leader that is shutting down tells its most
-//! up-to-date follower to campaign at once (thesis, section 3.10).
+//! up-to-date follower to campaign at once (thesis, section 3.10). And while a request waits, a majority can
+//! replace a leader that is unusually silent: see `suspicion`.
 //!
 //! # Reads
 //!
@@ -85,6 +86,7 @@ mod durability;
 mod election;
 pub(crate) mod election_timer;
 pub mod entry;
+mod failure_detector;
 mod health;
 pub mod in_flight;
 mod invariants;
@@ -104,6 +106,7 @@ mod role;
 mod snapshot;
 pub(crate) mod snapshot_sender;
 pub mod storage;
+mod suspicion;
 mod transfer;
 pub mod types;
 mod view;

@@ -79,7 +79,7 @@ impl<S: Storage> Raft<S> {
         if let Some(progress) = self.role.progress_mut(peer) {
             progress.last_contact = now;
         } else if self.leader() == Some(peer) {
-            self.timer.on_leader_contact(now, self.is_voter());
+            self.on_leader_contact(now, false);
             // The leader gets no responses meanwhile, and would step down. Leaders of every version count
             // this message as contact. A heartbeat response would make them send a long probe again.
             self.send(peer, Message::Forward { payloads: Vec::new() });
@@ -90,12 +90,13 @@ impl<S: Storage> Raft<S> {
     /// without waiting for the election timeout. This is only a hint: a wrong report can cause an election,
     /// but cannot affect safety.
     pub fn handle_peer_lost(&mut self, now: Millis, peer: NodeId) {
+        if let Some(detector) = &mut self.detector {
+            detector.on_process_ended(peer);
+        }
         if let Role::Follower(follower) = &self.role
             && follower.leader == Some(peer)
         {
-            self.role = Role::Follower(Follower::of(None));
-            self.timer.set_fast(true);
-            self.reset_election_timer(now);
+            self.forget_leader(now);
         }
     }
 
@@ -148,6 +149,9 @@ impl<S: Storage> Raft<S> {
                 if let Some(progress) = leader.progress.get_mut(&peer) {
                     *progress = Progress::new(next_index, now);
                 }
+            }
+            Role::Follower(Follower { suspicion: Some(suspicion), .. }) => {
+                suspicion.votes.remove(&peer);
             }
             Role::Follower(_) => {}
         }

@@ -3,6 +3,7 @@
 //! | subject | files |
 //! |---|---|
 //! | elections, leadership transfer | `election`, `election_timer`, `transfer` |
+//! | early elections | `suspicion`, `failure_detector` |
 //! | log replication | `append`, `progress`, `durability` |
 //! | snapshots | `snapshot`, `snapshot_sender` |
 //! | linearizable reads | `read_index`, `read_queue` |
@@ -15,6 +16,7 @@ use std::collections::BTreeSet;
 use crate::raft::durability::Durability;
 use crate::raft::election_timer::ElectionTimer;
 use crate::raft::entry::{ENTRY_HEADER_BYTES, Entries, EntryKind, encode_entry};
+use crate::raft::failure_detector::FailureDetector;
 use crate::raft::invariants::Watermarks;
 use crate::raft::members::Configuration;
 use crate::raft::membership::MemberTracker;
@@ -106,6 +108,10 @@ pub struct Raft<S: Storage> {
     /// The role in the current term, with the state that belongs to it.
     pub(super) role: Role,
     pub(super) timer: ElectionTimer,
+    /// `None` if this node takes no part in early elections.
+    pub(super) detector: Option<FailureDetector>,
+    /// Whether a request waits for the leader on this node.
+    pub(super) has_demand: bool,
     pub(super) members: MemberTracker,
     pub(super) durability: Durability,
     pub(super) incoming: IncomingSnapshot,
@@ -154,6 +160,8 @@ impl<S: Storage> Raft<S> {
         let mut raft = Raft {
             in_flight_bytes_max: usize::MAX,
             timer: ElectionTimer::new(config.election_timeout_ms, config.seed, now),
+            detector: None,
+            has_demand: false,
             config,
             storage,
             hard_state,
@@ -197,6 +205,9 @@ impl<S: Storage> Raft<S> {
         if self.rolled_back.contains(&from) {
             self.send(from, Message::RolledBack);
             return Ok(());
+        }
+        if let Some(detector) = &mut self.detector {
+            detector.on_message(now, from);
         }
 
         if !message.is_valid_in_any_term() {
@@ -288,7 +299,7 @@ impl<S: Storage> Raft<S> {
         }
         if term > self.term() {
             let is_ordinary_vote_request = matches!(message, Message::RequestVote { transfer: false, .. });
-            if is_ordinary_vote_request && self.has_live_leader(now) {
+            if is_ordinary_vote_request && self.ignores_vote_requests(now) {
                 return Ok(false);
             }
             self.become_follower(now, term, None)?;
@@ -372,6 +383,8 @@ impl<S: Storage> Raft<S> {
             self.handle_leader_deadline(now)?;
         } else if now >= self.timer.deadline() {
             self.handle_election_deadline(now)?;
+        } else if now >= self.next_tick_at() {
+            self.handle_tick(now)?;
         }
         self.check_invariants();
         Ok(())
@@ -389,7 +402,7 @@ impl<S: Storage> Raft<S> {
         if has_output || is_sync_due {
             return Millis(0);
         }
-        let Role::Leader(leader) = &self.role else { return self.timer.deadline() };
+        let Role::Leader(leader) = &self.role else { return self.timer.deadline().min(self.next_tick_at()) };
 
         let mut deadline = leader.heartbeat_deadline;
         if let Some(transfer) = &leader.transfer {
@@ -517,25 +530,5 @@ impl<S: Storage> Raft<S> {
         let commit_index = self.commit_index.min(self.durability.index());
         self.hard_state = HardState { term, vote, commit_index };
         self.storage.set_hard_state(self.hard_state)
-    }
-
-    /// Becomes a follower in `term`. The election timer keeps running, because a higher term alone is no
-    /// reason to postpone an election. Only a former leader, whose timer was not running, restarts it.
-    pub(super) fn become_follower(&mut self, now: Millis, term: Term, leader: Option<NodeId>) -> Result<()> {
-        assert!(term >= self.term(), "the term must not decrease");
-        if term > self.term() {
-            self.set_hard_state(term, None)?;
-        }
-
-        let was_leader = self.is_leader();
-        self.role = Role::Follower(Follower::of(leader));
-        if was_leader {
-            self.reset_election_timer(now);
-        }
-        Ok(())
-    }
-
-    pub(super) fn reset_election_timer(&mut self, now: Millis) {
-        self.timer.reset(now, self.is_voter());
     }
 }

@@ -75,7 +75,7 @@ impl<S: Storage> Raft<S> {
     }
 
     /// Whether this node and `other` form a majority of the voters.
-    fn is_majority_with(&self, other: NodeId) -> bool {
+    pub(crate) fn is_majority_with(&self, other: NodeId) -> bool {
         let pair = [self.config.id, other];
         let together = self.configuration().voters().filter(|voter| pair.contains(voter));
         together.count() >= majority(self.configuration().voters().count())

@@ -11,6 +11,7 @@ use crate::raft::message::ReadRound;
 use crate::raft::progress::Progress;
 use crate::raft::quorum::reached_by_majority;
 use crate::raft::read_queue::ReadQueue;
+use crate::raft::suspicion::Suspicion;
 use crate::raft::types::{Index, NodeId, RoleName};
 use crate::util::time::Millis;
 
@@ -34,12 +35,15 @@ pub(super) struct Follower {
     pub(super) leader: Option<NodeId>,
     /// Whether the leader's disk is full, according to its latest heartbeat.
     pub(super) is_full: bool,
+    /// A peer has asked for a pre-vote since the leader was last heard from.
+    pub(super) is_asked: bool,
+    pub(super) suspicion: Option<Suspicion>,
 }
 
 impl Follower {
     /// A new follower of `leader`.
     pub(super) fn of(leader: Option<NodeId>) -> Follower {
-        Follower { leader, is_full: false }
+        Follower { leader, is_full: false, is_asked: false, suspicion: None }
     }
 }
 
@@ -119,6 +123,15 @@ impl Role {
     pub(super) fn progress_mut(&mut self, peer: NodeId) -> Option<&mut Progress> {
         let Role::Leader(leader) = self else { return None };
         leader.progress.get_mut(&peer)
+    }
+
+    /// The responses to this node's pre-votes, if it asks for any.
+    pub(super) fn pre_votes_mut(&mut self) -> Option<&mut BTreeMap<NodeId, bool>> {
+        match self {
+            Role::PreCandidate(votes) => Some(votes),
+            Role::Follower(Follower { suspicion: Some(suspicion), .. }) => Some(&mut suspicion.votes),
+            _ => None,
+        }
     }
 
     pub(super) fn name(&self) -> RoleName {

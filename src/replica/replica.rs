@@ -195,6 +195,12 @@ impl<S: NodeStorage> Replica<S> {
         Ok(replica)
     }
 
+    /// See [`Raft::enable_suspicion`].
+    #[doc(hidden)]
+    pub fn enable_suspicion(&mut self) {
+        self.raft.enable_suspicion();
+    }
+
     /// Handles a message from a peer. The link's handshake has verified the sender.
     ///
     /// # Errors
@@ -308,6 +314,7 @@ impl<S: NodeStorage> Replica<S> {
         }
 
         self.on_bootstrap_deadline(now)?;
+        self.raft.set_demand(self.needs_leader());
         self.raft.handle_deadline(now)?;
         self.check_leader_change();
         self.reads.maybe_ask_again(now);

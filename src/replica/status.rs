@@ -119,6 +119,16 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
+    /// Whether any request waits that cannot succeed without a leader.
+    pub(super) fn needs_leader(&self) -> bool {
+        let (writes, _) = self.writes.in_flight();
+        writes > 0
+            || self.reads.in_flight() > 0
+            || self.renewals.in_flight() > 0
+            || self.waits.has_clients()
+            || self.cluster_requests.tickets().next().is_some()
+    }
+
     /// The requests and bytes that wait on this node.
     #[must_use]
     pub fn in_flight(&self) -> InFlight {

@@ -58,10 +58,22 @@ pub const POLL_EVENTS_MAX: usize = 1024;
 /// If the storage or an essential system call fails, or a second signal forces the stop. The process must
 /// then exit without using the storage again.
 pub fn run<S: NodeStorage>(
+    setup: NodeSetup<'_, S>,
+    listeners: Listeners,
+    signals: Signals,
+    clock: Clock,
+) -> Result<S, RunError> {
+    run_with(setup, listeners, signals, clock, false)
+}
+
+/// Like [`run`]. With `may_suspect`, the node takes part in early elections.
+#[doc(hidden)]
+pub fn run_with<S: NodeStorage>(
     mut setup: NodeSetup<'_, S>,
     mut listeners: Listeners,
     mut signals: Signals,
     clock: Clock,
+    may_suspect: bool,
 ) -> Result<S, RunError> {
     let poll = Poll::new().map_err(cannot("watch sockets"))?;
     let registry = poll.registry().try_clone().map_err(cannot("watch sockets"))?;
@@ -77,7 +89,10 @@ pub fn run<S: NodeStorage>(
     let mut config = setup.config.clone();
     config.limits.memory_bytes_max = Some(memory.limit());
     let setup = NodeSetup { config: &config, ..setup };
-    let node = Node::new(clock.now(), setup, Box::new(tcp.clone()), connections_max)?;
+    let mut node = Node::new(clock.now(), setup, Box::new(tcp.clone()), connections_max)?;
+    if may_suspect {
+        node.replica.enable_suspicion();
+    }
     listeners.register(poll.registry()).map_err(cannot("watch sockets"))?;
     notify_ready();
 

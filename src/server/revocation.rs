@@ -23,7 +23,8 @@
 //! changes. To know that before a client asks, a node also runs barriers while a heartbeat is overdue.
 //!
 //! A cluster that stores no token runs no barriers in the background. There, only the derived root
-//! token can be revoked. Unbroken contact with the leader renews the trust.
+//! token can be revoked. Unbroken contact with a majority renews the trust: on the leader, and on a follower
+//! that forms a majority with it. On other nodes, one change per second waits for a barrier.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -345,12 +346,17 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    /// Without stored tokens, contact with the leader prolongs a trust that has not lapsed.
+    /// Without stored tokens, contact with a majority prolongs a trust that has not lapsed.
     fn renew_trust_by_contact(&mut self) {
         if !self.trusts_tokens() || self.replica.is_catching_up() {
             return;
         }
-        if let Some(contact) = self.replica.last_contact(self.now) {
+
+        // A leader sends heartbeats until it steps down, even if the other voters have long replaced it.
+        let raft = self.replica.raft();
+        let is_majority =
+            raft.is_leader() || raft.leader().is_some_and(|leader| raft.is_majority_with(leader));
+        if is_majority && let Some(contact) = self.replica.last_contact(self.now) {
             self.extend_trust(contact.after(TOKENS_TRUSTED_MS));
         }
     }

@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 
 use keva::cli::Arguments;
-use keva::config::{Config, LimitSettings, NodeArguments, Settings, StorageSettings};
+use keva::config::{Config, ConfigFile, LimitSettings, NodeArguments, Settings, StorageSettings};
 use keva::limits;
 use keva::secrets::Keyring;
 
@@ -205,6 +205,17 @@ fn wrong_ports_are_explained() {
     ];
     check_messages("keva_port = 8370", cases);
     check_messages("user_port = 8380", &[("", &["node host1: user_port is missing"])]);
+}
+
+#[test]
+fn a_wait_time_counts_as_set_even_if_it_is_the_default() {
+    let scratch = tempfile::tempdir().expect("there is space");
+    let path = scratch.path().join("keva.toml");
+    std::fs::write(&path, GOOD.replacen("wait_time", "#wait_time", 1)).expect("there is space");
+    let file = ConfigFile::read(Some(&path)).expect("it was written");
+    assert!(!file.sets_wait_time("host1"));
+    assert!(file.sets_wait_time("host2"));
+    assert!(!file.sets_wait_time("joining"));
 }
 
 #[test]

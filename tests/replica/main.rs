@@ -24,6 +24,7 @@ mod shutdown;
 mod snapshot_failures;
 mod snapshots;
 mod space;
+mod suspicion;
 mod tiebreakers;
 mod transfer_leader;
 mod turns;

@@ -208,6 +208,28 @@ fn a_replaced_root_cannot_write_through_a_node_that_was_away() {
     }
 }
 
+/// The old leader goes on sending heartbeats to a learner, long after an early election.
+#[test]
+fn a_replaced_root_cannot_write_through_a_follower_of_a_replaced_leader() {
+    let setup = Setup { fourth_may_vote: Some(false), election_timeout_ms: 3_000, ..Setup::default() };
+    let mut world = World::new(setup);
+    for node in &mut world.nodes {
+        node.replica.enable_suspicion();
+    }
+    let learner = 3;
+    assert_eq!(world.connect_as_root(learner, "PUT /v1/storage/key/b", "").statuses(), [200]);
+
+    world.minority = vec![world.id(world.leader()), world.id(learner)];
+    let root = world.root.clone();
+    assert_eq!(world.ask(&root, &["PUT /v1/storage/key/b"]), [200]);
+    world.store("root", "new", &[]);
+    world.run(1_000);
+    let write = world.connect_as_root(learner, WRITE, "");
+    world.minority.clear();
+    world.run(1_000);
+    assert_eq!((write.statuses(), world.has_key()), (vec![401], false));
+}
+
 /// Only the first write after a start waits for a barrier, and the writes after it do not overtake it.
 #[test]
 fn a_cluster_without_stored_tokens_needs_no_more_barriers() {

@@ -10,9 +10,9 @@ use keva::secrets::{Keyring, Secret, Token, TokenHash};
 use keva::server::node::{Node, Step};
 use keva::util::time::Millis;
 
-use crate::cluster::{ELECTION_TIMEOUT_MS, config};
+use crate::cluster::{ELECTION_TIMEOUT_MS, config_among};
 use support::http::request;
-use support::members::{bootstrap, member, voters};
+use support::members::{member, voters};
 use support::memory_node;
 use support::memory_storage::{Faults, MemoryStorage};
 pub(crate) use support::pipe::Pipe;
@@ -53,6 +53,8 @@ pub(crate) struct World {
     pub(crate) lose: Box<dyn Fn(&Envelope) -> bool>,
     /// Chooses those that stay in transit.
     pub(crate) delay: fn(&Message) -> bool,
+    /// These nodes reach only one another.
+    pub(crate) minority: Vec<NodeId>,
     /// How many read barriers of `troubled` have reached the leader.
     pub(crate) barriers: usize,
     /// The node that the test is about. At first it is a follower.
@@ -96,6 +98,7 @@ impl World {
             in_transit: Vec::new(),
             lose: Box::new(|_| false),
             delay: |_| false,
+            minority: Vec::new(),
             barriers: 0,
             keys_per_turn: setup.keys_per_turn,
             troubled: 0,
@@ -114,10 +117,7 @@ impl World {
     }
 
     fn config_of(&self, id: NodeId) -> ReplicaConfig {
-        let mut config = config(id, self.founders.members().len() as u64);
-        config.bootstrap = bootstrap(id, &self.founders);
-        config.raft.founders = Some(self.founders.clone());
-        config.raft.election_timeout_ms = config.bootstrap.own.wait_time_ms;
+        let mut config = config_among(id, self.founders.clone());
         config.keys_per_turn = self.keys_per_turn;
         config.raft.seed = id.0 + self.now.0;
         config
@@ -187,6 +187,9 @@ impl World {
         let troubled = self.id(self.troubled);
         let mut arrived = Vec::new();
         for envelope in std::mem::take(&mut self.in_transit) {
+            if self.minority.contains(&envelope.from) != self.minority.contains(&envelope.to) {
+                continue;
+            }
             let is_troubled = envelope.from == troubled || envelope.to == troubled;
             if is_troubled && (self.delay)(&envelope.message) {
                 self.in_transit.push(envelope);

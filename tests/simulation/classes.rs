@@ -130,13 +130,15 @@ pub(crate) enum Class {
     Level3,
     /// Load: the client of the `keva` commands, on hosts that sleep and links that break.
     RealClients,
+    /// Nodes run as without `wait_time`, and so hold early elections. In some runs, only a part of them does.
+    Suspicion,
 }
 
 /// What operators do.
 pub(crate) const DUTIES: [Class; 4] = [Class::Backups, Class::HandOvers, Class::Removals, Class::Level3];
 
 /// All kinds, in the order of their bits.
-pub(crate) const CLASSES: [Class; 60] = [
+pub(crate) const CLASSES: [Class; 61] = [
     Class::Delay,
     Class::Loss,
     Class::Reset,
@@ -197,6 +199,7 @@ pub(crate) const CLASSES: [Class; 60] = [
     Class::Tiebreakers,
     Class::Level3,
     Class::RealClients,
+    Class::Suspicion,
 ];
 
 impl Class {
@@ -217,7 +220,7 @@ impl Class {
             Class::RealClients => 20,
             Class::Torn => 70,
             Class::Rich | Class::Lives | Class::Repeats | Class::Lists | Class::Follow => 50,
-            Class::Backups | Class::HandOvers | Class::Scripts => 50,
+            Class::Backups | Class::HandOvers | Class::Scripts | Class::Suspicion => 50,
             _ => 35,
         }
     }

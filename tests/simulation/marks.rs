@@ -78,6 +78,7 @@ marks! {
     Pipelined: "pipelined requests on one connection",
     ProbeRejected: "AppendEntries rejected",
     PreVoteRefused: "pre-vote refused",
+    LeaderSuspected: "follower suspected its leader",
     VoteRefused: "vote refused",
     StaleLeaderTold: "stale leader was told",
     SocketFull: "socket full",

@@ -246,7 +246,10 @@ impl Node {
         let network = HostNetwork { network: Rc::clone(&env.network), host: self.index };
         let now = self.clock.read(env.now);
         let connections_max = setup.config.limits.client_connections_max;
-        let node = keva::server::node::Node::new(now, setup, Box::new(network), connections_max)?;
+        let mut node = keva::server::node::Node::new(now, setup, Box::new(network), connections_max)?;
+        if plan.may_suspect(self.index) {
+            node.replica.enable_suspicion();
+        }
         self.process =
             Some(Process { node, process_id, now, asked: BTreeMap::new(), has_promised: false, spins: 0 });
         (self.pause, self.die_at_send, self.busy_until) = (None, None, env.now);

@@ -307,6 +307,14 @@ impl Plan {
         self.tiebreakers = rng.choose_multiple(0..self.nodes, count);
     }
 
+    /// Whether this node takes part in early elections.
+    pub(crate) fn may_suspect(&self, node: usize) -> bool {
+        let mut rng = stream(self.seed, 50);
+        let is_mixed = rng.u32(..4) == 0;
+        let has_wait_time = is_mixed && node < rng.usize(..self.nodes);
+        self.classes.has(Class::Suspicion) && !has_wait_time
+    }
+
     /// More than half of the nodes that are to vote.
     pub(crate) fn majority(&self) -> usize {
         (self.nodes - usize::from(self.read_only.is_some())) / 2 + 1

@@ -385,6 +385,7 @@ fn note_message(env: &mut Env, envelope: &Envelope, raft: &Raft<SimStorage>) {
         Message::AppendEntriesResponse { outcome: AppendOutcome::Rejected { .. } } => {
             env.mark(Mark::ProbeRejected);
         }
+        Message::PreVote { .. } if raft.leader().is_some() => env.mark(Mark::LeaderSuspected),
         Message::PreVoteResponse { granted: false, .. } => env.mark(Mark::PreVoteRefused),
         Message::RequestVoteResponse { granted: false } => env.mark(Mark::VoteRefused),
         Message::TimeoutNow => env.mark(Mark::Transferred),

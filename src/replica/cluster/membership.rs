@@ -175,8 +175,8 @@ impl<S: NodeStorage> Replica<S> {
 
         let previous = self.membership.connected.get(&peer).copied().unwrap_or(process_id);
         self.membership.connected.insert(peer, process_id);
-        if process_id != previous && self.raft.leader() == Some(peer) {
-            // The leader restarted so fast that this node did not see it go. It no longer leads.
+        if process_id != previous {
+            // This node may not have seen the earlier process end. If that was the leader, it no longer leads.
             self.raft.handle_peer_lost(now, peer);
         }
         if !process_id.can_follow(previous) {

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use keva::kv::command::Command;
 use keva::kv::payload::Payload;
 use keva::limits::{COMMIT_NEWS_PAUSE_MS, HISTORY_BYTES_DEFAULT};
-use keva::raft::members::{LEVEL, LEVEL_FIRST};
+use keva::raft::members::{Configuration, LEVEL, LEVEL_FIRST};
 use keva::raft::message::{Envelope, Message};
 use keva::raft::raft::Config;
 use keva::raft::storage::Storage;
@@ -26,7 +26,7 @@ pub(crate) use requests::{
     WRITER, WRITTEN, attributed, not_applied, put, put_with_ttl, read_of, value_in, write_of,
 };
 
-/// Election timeout of every node.
+/// Election timeout of every node, unless a test says otherwise.
 pub(crate) const ELECTION_TIMEOUT_MS: u64 = 100;
 /// How long requests may take unless a test says otherwise.
 pub(crate) const TIMEOUT_MS: u64 = 5_000;
@@ -84,6 +84,12 @@ pub(crate) struct Cluster {
     pub(crate) may_forward_tokens: bool,
     /// The nodes with `leads = false`. Takes effect when a node starts.
     pub(crate) tiebreakers: Vec<NodeId>,
+    /// The nodes with `votes = false`. Takes effect when the nodes first start.
+    pub(crate) read_only: Vec<NodeId>,
+    /// The nodes that take part in early elections. Takes effect when a node starts.
+    pub(crate) suspecting: Vec<NodeId>,
+    /// Takes effect when the nodes first start.
+    pub(crate) election_timeout_ms: u64,
 }
 
 pub(crate) fn node(n: u64) -> NodeId {
@@ -116,6 +122,7 @@ impl Cluster {
             snapshot_log_bytes: u64::MAX,
             history_bytes: HISTORY_BYTES_DEFAULT,
             first_level: LEVEL_FIRST,
+            election_timeout_ms: ELECTION_TIMEOUT_MS,
             ..Cluster::default()
         };
         for (mut storage, n) in disks.into_iter().zip(1..) {
@@ -204,23 +211,37 @@ impl Cluster {
         self.nodes[&id].incarnation
     }
 
+    fn founders(&self) -> Configuration {
+        let mut founders = voters(self.nodes.len() as u64, self.election_timeout_ms);
+        founders.level = self.first_level;
+        let mut members = founders.members().to_vec();
+        for member in members.iter_mut().filter(|member| self.read_only.contains(&member.id)) {
+            member.votes = false;
+            member.may_vote = false;
+        }
+        founders.with_members(members)
+    }
+
     /// Starts a node on its disk, in a new incarnation, and connects it.
     pub(crate) fn start(&mut self, id: NodeId) {
         let (seed, now) = (self.seed, self.now);
-        let founders = self.nodes.len() as u64;
+        let founders = self.founders();
         let (history_bytes, snapshot_log_bytes) = (self.history_bytes, self.snapshot_log_bytes);
         let node = self.nodes.get_mut(&id).expect("a known node");
         assert!(node.replica.is_none(), "{id} is up already");
         node.starts += 1;
         node.incarnation = Incarnation(node.incarnation.0 + 1).max(node.storage.incarnation());
         let seed = seed.wrapping_mul(1_000_003) + id.0 * 31 + node.incarnation.0;
-        let mut config = ReplicaConfig { snapshot_log_bytes, history_bytes, ..config(id, founders) };
+        let mut config = ReplicaConfig { snapshot_log_bytes, history_bytes, ..config_among(id, founders) };
         (config.raft.seed, config.bootstrap.own.process_id) = (seed, node.process_id());
         config.bootstrap.own.leads = !self.tiebreakers.contains(&id);
-        config.raft.founders.as_mut().expect("the founders are known").level = self.first_level;
         let storage = std::mem::take(&mut node.storage);
         node.started_at = now;
-        node.replica = Some(Replica::new(config, storage, Millis(0)).expect("a good disk"));
+        let mut replica = Replica::new(config, storage, Millis(0)).expect("a good disk");
+        if self.suspecting.contains(&id) {
+            replica.enable_suspicion();
+        }
+        node.replica = Some(replica);
 
         for other in self.others(id) {
             self.connect(id, other);
@@ -416,12 +437,16 @@ pub(crate) fn is_append_response(envelope: &Envelope) -> bool {
 
 /// The settings of node `id` in a cluster of `founders` nodes that takes no snapshots.
 pub(crate) fn config(id: NodeId, founders: u64) -> ReplicaConfig {
-    let founders = voters(founders, ELECTION_TIMEOUT_MS);
+    config_among(id, voters(founders, ELECTION_TIMEOUT_MS))
+}
+
+/// The same for a cluster with these members.
+pub(crate) fn config_among(id: NodeId, founders: Configuration) -> ReplicaConfig {
     ReplicaConfig {
         bootstrap: bootstrap(id, &founders),
         raft: Config {
             id,
-            election_timeout_ms: ELECTION_TIMEOUT_MS,
+            election_timeout_ms: founders.get(id).expect("it is a founder").wait_time_ms,
             commit_delay_ms: COMMIT_NEWS_PAUSE_MS,
             seed: 1,
             founders: Some(founders),

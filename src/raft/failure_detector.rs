@@ -1,0 +1,128 @@
+//! Decides when a leader's silence is unusual. Like the election timer, it never affects safety.
+//!
+//! While a heartbeat is overdue, a follower counts *ticks*. It skips those that it misses, so a pause of its
+//! own process is not held against the leader. Each silence that turns out to be a delay raises the number of
+//! ticks that a suspicion needs.
+//!
+//! | the silence ends | it was a delay |
+//! |---|---|
+//! | within the election timeout T, with the same leader | yes |
+//! | within T, although this node has helped to replace the leader | yes: otherwise every stall costs an election |
+//! | after T or never, or with a new process | no: the leader or the link had failed |
+//!
+//! Times in comments are for the default T of three seconds.
+
+use crate::limits::HEARTBEATS_PER_ELECTION_TIMEOUT;
+use crate::raft::types::NodeId;
+use crate::util::time::Millis;
+
+/// A tick is 25 ms.
+const TICKS_PER_HEARTBEAT: u64 = 12;
+/// On a steady link, the silence is unusual from this tick on: after 425 ms.
+const UNUSUAL_TICKS_MIN: u64 = 5;
+/// A delay is unusual if it is this many times the longest recent one. TCP doubles its pause with each loss in
+/// a row, so two would not be enough.
+const DELAY_FACTOR: u64 = 3;
+/// The ticks end after 2T, when the election timers of all voters have fired.
+const TICKS_MAX: u64 = 2 * HEARTBEATS_PER_ELECTION_TIMEOUT * TICKS_PER_HEARTBEAT;
+/// A delay is remembered for one to two periods of this many election timeouts: two to four minutes.
+const PERIOD_TIMEOUTS: u64 = 40;
+
+/// See the module documentation.
+#[derive(Clone, Debug, Default)]
+pub(super) struct FailureDetector {
+    timeout_ms: u64,
+    heartbeat_ms: u64,
+    /// When the leader was last heard from.
+    heard_at: Millis,
+    /// When the contact began, or came back after a failure.
+    contact_since: Millis,
+    /// The ticks since `heard_at`.
+    ticks: u64,
+    next_tick_at: Millis,
+    /// The leader that this node has agreed to replace, and when it was last heard from.
+    replaced: Option<(NodeId, Millis)>,
+    /// The longest delay of the current period and of the one before, in ticks.
+    longest_delays: [u64; 2],
+    period_ends_at: Millis,
+}
+
+impl FailureDetector {
+    pub(super) fn new(timeout_ms: u64) -> FailureDetector {
+        FailureDetector { timeout_ms, next_tick_at: Millis::NEVER, ..FailureDetector::default() }
+    }
+
+    /// Records a sign of life from the leader. `is_new`: this node did not follow it before.
+    pub(super) fn on_leader_contact(&mut self, now: Millis, is_new: bool, heartbeat_ms: u64) {
+        self.forget_old_delays(now);
+        // A node that returns first reads what has waited in its sockets, and may then need a new link.
+        let was_steady = self.heard_at - self.contact_since >= self.heartbeat_ms;
+        if is_new || now - self.heard_at >= self.timeout_ms {
+            self.contact_since = now;
+        } else if was_steady {
+            self.remember_delay(self.ticks);
+        }
+
+        // Another node's short election timeout must not make this node hasty.
+        self.heartbeat_ms = heartbeat_ms.max(self.timeout_ms / HEARTBEATS_PER_ELECTION_TIMEOUT);
+        self.heard_at = now;
+        self.ticks = 0;
+        self.next_tick_at = now.after(self.heartbeat_ms + self.tick_ms());
+    }
+
+    pub(super) fn next_tick_at(&self) -> Millis {
+        if self.ticks < TICKS_MAX { self.next_tick_at } else { Millis::NEVER }
+    }
+
+    /// Counts the tick that is due.
+    pub(super) fn tick(&mut self, now: Millis) {
+        self.ticks += 1;
+        self.next_tick_at = self.next_tick_at.after(self.tick_ms());
+        if self.next_tick_at <= now {
+            self.next_tick_at = now.after(self.tick_ms());
+        }
+    }
+
+    pub(super) fn is_silence_unusual(&self) -> bool {
+        let [current, previous] = self.longest_delays;
+        self.ticks >= UNUSUAL_TICKS_MIN + DELAY_FACTOR * current.max(previous)
+    }
+
+    /// This node has agreed to replace its silent leader.
+    pub(super) fn on_replacing(&mut self, leader: NodeId) {
+        self.replaced = Some((leader, self.heard_at));
+    }
+
+    /// Records a message of any term. A leader that has only stalled answers the pre-votes when it continues.
+    pub(super) fn on_message(&mut self, now: Millis, from: NodeId) {
+        let Some((_, heard_at)) = self.replaced.take_if(|(leader, _)| *leader == from) else { return };
+        let silence_ms = now - heard_at;
+        if silence_ms < self.timeout_ms {
+            self.forget_old_delays(now);
+            self.remember_delay(silence_ms.saturating_sub(self.heartbeat_ms) / self.tick_ms());
+        }
+    }
+
+    pub(super) fn on_process_ended(&mut self, peer: NodeId) {
+        self.replaced.take_if(|(leader, _)| *leader == peer);
+    }
+
+    fn remember_delay(&mut self, ticks: u64) {
+        self.longest_delays[0] = self.longest_delays[0].max(ticks);
+    }
+
+    fn forget_old_delays(&mut self, now: Millis) {
+        if now < self.period_ends_at {
+            return;
+        }
+        let period_ms = PERIOD_TIMEOUTS * self.timeout_ms;
+        let late_ms = now - self.period_ends_at;
+        let previous = if late_ms < period_ms { self.longest_delays[0] } else { 0 };
+        self.longest_delays = [0, previous];
+        self.period_ends_at = now.after(period_ms - late_ms % period_ms);
+    }
+
+    fn tick_ms(&self) -> u64 {
+        (self.heartbeat_ms / TICKS_PER_HEARTBEAT).max(1)
+    }
+}
