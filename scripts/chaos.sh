@@ -40,7 +40,8 @@ Options:
                          stall      a node's links deliver in small pieces
                          isolate    a node reaches no other node
                          break      a node's connections break
-  --wait-time MS       the nodes' wait_time in milliseconds, 50 to 60000 [default: 500]
+  --wait-time MS       the nodes' wait_time in milliseconds, 50 to 60000. With 'unset', the nodes have
+                       the default settings, and faults last as long as with 500 [default: 500]
   --directory DIR      the nodes' data goes into a new directory in DIR [default: target/tmp]
   -h, --help           print this
 
@@ -50,6 +51,7 @@ Environment:
 
 Examples:
   scripts/chaos.sh --minutes 10
+  scripts/chaos.sh --minutes 10 --wait-time unset
   scripts/chaos.sh --nodes 5 --minutes 60 --seed 7 --faults kill,pause
 TEXT
 }
@@ -93,8 +95,10 @@ done
 [[ $nodes =~ ^[35]$ ]] || usage_error "--nodes takes 3 or 5, not '$nodes'"
 [[ $minutes =~ ^[0-9]{1,6}(\.[0-9]{1,3})?$ ]] || usage_error "--minutes takes a number such as 10 or 0.5, not '$minutes'"
 [[ $seed =~ ^[0-9]{1,18}$ ]] || usage_error "--seed takes a whole number, not '$seed'"
-if [[ ! $wait_time =~ ^[1-9][0-9]{1,4}$ ]] || ((wait_time < 50 || wait_time > 60000)); then
-    usage_error "--wait-time takes 50 to 60000 milliseconds, not '$wait_time'"
+if [[ $wait_time != unset ]]; then
+    if [[ ! $wait_time =~ ^[1-9][0-9]{1,4}$ ]] || ((wait_time < 50 || wait_time > 60000)); then
+        usage_error "--wait-time takes 50 to 60000 milliseconds or 'unset', not '$wait_time'"
+    fi
 fi
 kind='(kill|pause|terminate|delay|oneway|split|stall|isolate|break)'
 [[ -z $faults || $faults =~ ^$kind(,$kind)*$ ]] || usage_error "there is a fault in '$faults' that does not exist"

@@ -303,7 +303,7 @@ check_simulator() { scripts/sim.sh --seeds "$NIGHT_SEEDS" --marks; }
 check_mutants() { scripts/mutants.sh; }
 check_states() { scripts/model.sh; }
 check_oracle() { scripts/oracle.sh; }
-check_chaos() { scripts/chaos.sh --minutes 5; }
+check_chaos() { scripts/chaos.sh --minutes 2.5 && scripts/chaos.sh --minutes 2.5 --wait-time unset; }
 check_fuzz() { scripts/fuzz.sh; }
 
 check_powercut() {

@@ -11,7 +11,8 @@ readonly NODES_MAX=9
 readonly ADDRESS_DEFAULT=127.0.0.1
 readonly BASE_PORT_DEFAULT=8370
 readonly USER_PORT_OFFSET=10
-readonly WAIT_TIME_DEFAULT=1
+# Stands in the cluster's marker file if keva.toml has no wait_time.
+readonly WAIT_TIME_DEFAULT=unset
 readonly READY_SECONDS=30
 readonly STOP_SECONDS=10
 
@@ -40,7 +41,7 @@ Options:
                        $TMPDIR or /tmp; demo: a new directory]
   --address ADDRESS    the loopback address of all nodes, 127.x.y.z [default: 127.0.0.1]
   --base-port PORT     the nodes take PORT, PORT+1, ... and clients PORT+10, PORT+11, ... [default: 8370]
-  --wait-time SECONDS  the nodes' wait_time, the base of the election timeout [default: 1]
+  --wait-time SECONDS  the nodes' wait_time, the base of the election timeout [default: not set]
   --release            build and run the optimized program, also for later restarts; that takes some minutes
                        [default: a quick build, which is several times slower]
   --keep               down: keep data and logs; demo: keep the cluster running
@@ -92,6 +93,8 @@ load_cluster() {
     read -r nodes address base_port wait_time release <"$marker" || die "$marker is damaged; delete $directory"
     release=${wanted_release:-$release}
     [[ $nodes =~ ^[1-9]$ && $base_port =~ ^[0-9]+$ ]] || die "$marker is damaged; delete $directory"
+    # Scripts may pass --wait-time 1 to later commands only: it was the default of earlier releases.
+    if [[ $wanted_time == 1 && $wait_time == "$WAIT_TIME_DEFAULT" ]]; then wanted_time=; fi
     if [[ ${wanted_address:-$address} != "$address" || ${wanted_port:-$base_port} != "$base_port" ||
         ${wanted_time:-$wait_time} != "$wait_time" ]]; then
         die "the cluster in $directory has --address $address, --base-port $base_port and --wait-time $wait_time; run 'down' first"
@@ -113,7 +116,7 @@ create_cluster() {
         for ((node = 1; node <= nodes; node++)); do
             printf "\n[[node]]\nidentity = 'host%s'\naddress = '%s'\n" "$node" "$address"
             printf "keva_port = %s\nuser_port = %s\n" "$((base_port + node - 1))" "$(user_port "$node")"
-            printf "wait_time = '%s'\n" "$wait_time"
+            if [[ $wait_time != "$WAIT_TIME_DEFAULT" ]]; then printf "wait_time = '%s'\n" "$wait_time"; fi
         done
     } >"$directory/keva.toml"
     for ((node = 1; node <= nodes; node++)); do

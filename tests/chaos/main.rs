@@ -6,7 +6,7 @@
 //! Some clients of the history use Patroni's requests. Other clients compete for a state as Terraform does, or wait in
 //! line for a lock and for slots.
 //!
-//! The test here is short. `scripts/chaos.sh` runs the same for any length of time.
+//! The tests here are short. `scripts/chaos.sh` runs the same for any length of time.
 
 #![allow(unreachable_pub, reason = "modules of one program")]
 
@@ -22,18 +22,27 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use fault::FaultKind;
-use options::Options;
+use options::{Options, WAIT_TIME_MS};
 use support::cluster::report;
 
 #[test]
 fn short_chaos_loses_and_doubles_nothing() {
+    short_chaos(Some(WAIT_TIME_MS));
+}
+
+#[test]
+fn short_chaos_without_wait_time_loses_and_doubles_nothing() {
+    short_chaos(None);
+}
+
+fn short_chaos(wait_time_ms: Option<u64>) {
     let options = Options {
         nodes: 3,
         rounds_min: 3,
         duration: Duration::ZERO,
         seed: 1,
         faults: FaultKind::ALL.to_vec(),
-        wait_time_ms: 500,
+        wait_time_ms,
         directory: PathBuf::from(env!("CARGO_TARGET_TMPDIR")),
     };
     let total = run::run(&options);

@@ -7,6 +7,9 @@ use std::time::Duration;
 
 use super::fault::FaultKind;
 
+/// The usual `wait_time` of a run. Nodes without one suspect a silent leader after about as long.
+pub const WAIT_TIME_MS: u64 = 500;
+
 #[derive(Clone, Debug)]
 pub struct Options {
     /// How many nodes, 3 or 5.
@@ -19,8 +22,8 @@ pub struct Options {
     pub seed: u64,
     /// The kinds of faults to draw from.
     pub faults: Vec<FaultKind>,
-    /// `wait_time` of all nodes, in milliseconds.
-    pub wait_time_ms: u64,
+    /// `wait_time` of all nodes, in milliseconds. Without it, they suspect a silent leader sooner when a request waits.
+    pub wait_time_ms: Option<u64>,
     /// The nodes' files go into new directories in here.
     pub directory: PathBuf,
 }
@@ -39,13 +42,17 @@ impl Options {
                 })
                 .collect(),
         };
+        let wait_time_ms = match std::env::var("CHAOS_WAIT_TIME_MS").as_deref() {
+            Ok("unset") => None,
+            _ => Some(variable("CHAOS_WAIT_TIME_MS", WAIT_TIME_MS)),
+        };
         Options {
             nodes: variable("CHAOS_NODES", 3),
             rounds_min: 1,
             duration: Duration::from_secs_f64(60.0 * variable("CHAOS_MINUTES", 1.0)),
             seed: variable("CHAOS_SEED", 1),
             faults,
-            wait_time_ms: variable("CHAOS_WAIT_TIME_MS", 500),
+            wait_time_ms,
             directory: variable("CHAOS_DIRECTORY", PathBuf::from(env!("CARGO_TARGET_TMPDIR"))),
         }
     }
@@ -54,13 +61,16 @@ impl Options {
 impl fmt::Display for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let faults: Vec<&str> = self.faults.iter().map(|kind| kind.name()).collect();
+        let wait_time = match self.wait_time_ms {
+            Some(ms) => format!("{ms} ms"),
+            None => "unset".to_owned(),
+        };
         write!(
             f,
-            "{} nodes, {:.1} minutes, seed {}, wait_time {} ms, faults {}",
+            "{} nodes, {:.1} minutes, seed {}, wait_time {wait_time}, faults {}",
             self.nodes,
             self.duration.as_secs_f64() / 60.0,
             self.seed,
-            self.wait_time_ms,
             faults.join(",")
         )
     }

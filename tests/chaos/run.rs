@@ -12,7 +12,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use super::fault::FaultKind;
 
 use super::locks::Contenders;
-use super::options::Options;
+use super::options::{Options, WAIT_TIME_MS};
 use super::read_back::Writes;
 use super::tally::Tally;
 use super::terraform::Runs;
@@ -73,9 +73,8 @@ struct Series<'a> {
 
 impl Series<'_> {
     fn start(options: &Options) -> Series<'_> {
-        let wait_time = format!("'{}ms'", options.wait_time_ms);
-        let mut cluster_options =
-            ClusterOptions::new(options.nodes).wait_time(&wait_time).relayed().settings(SETTINGS);
+        let mut cluster_options = ClusterOptions::new(options.nodes).relayed().settings(SETTINGS);
+        cluster_options.wait_time = options.wait_time_ms.map(|ms| format!("'{ms}ms'"));
         cluster_options.parent_directory.clone_from(&options.directory);
         let cluster = Cluster::start_with(&cluster_options);
         Series { options, cluster, earlier: Vec::new() }
@@ -121,7 +120,7 @@ impl Series<'_> {
 
     fn cause_faults(&mut self, seed: u64, tally: &mut Tally) {
         let mut rng = Rng::with_seed(seed);
-        let wait_time = Duration::from_millis(self.options.wait_time_ms);
+        let wait_time = Duration::from_millis(self.options.wait_time_ms.unwrap_or(WAIT_TIME_MS));
         for _ in 0..FAULTS_PER_ROUND {
             sleep(Duration::from_millis(rng.u64(50..400)));
             let kind = draw(&self.options.faults, &mut rng);

@@ -143,6 +143,25 @@ fn cluster_tells_when_a_node_ends_at_once() {
     assert!(!directory.exists(), "down deletes what up made");
 }
 
+#[test]
+fn cluster_sets_wait_time_only_if_asked_to() {
+    for (options, expected) in [(&[][..], None), (&["--wait-time", "1"], Some("wait_time = '1'"))] {
+        let scratch = tempfile::tempdir().expect("a scratch directory");
+        let address = LoopbackAddress::take();
+        let mut up = cluster(scratch.path());
+        up.args(options)
+            .args(["--address", &address.ip().to_string(), "up", "1"])
+            .env("KEVA_BIN", "/bin/false");
+        assert_fails(&mut up, 1, "host1 has ended");
+
+        let file = std::fs::read_to_string(scratch.path().join("keva.toml")).expect("up has written it");
+        assert_eq!(file.lines().find(|line| line.starts_with("wait_time")), expected);
+        let output =
+            cluster(scratch.path()).args(["--wait-time", "1", "down"]).output().expect("bash starts");
+        assert!(output.status.success(), "{}", stderr(&output));
+    }
+}
+
 /// A process id in an old file may belong to any process by now.
 #[test]
 fn cluster_never_signals_a_process_that_is_not_its_own() {
