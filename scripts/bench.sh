@@ -19,6 +19,18 @@ nothing else meanwhile.
 Options:
   --only PARTS         some of: throughput,latency,idle,failover,size [default: these],
                        growth,keys,rejoin,amplification,listing,watchers
+                       These run only if named, with or without --beside. All but the last need the right
+                       to create a network namespace, in which they drop packets:
+                         silent-leader    the pause of a write when the leader loses power or freezes;
+                                          also of etcd or the other Keva. Takes 15 s times --rounds
+                         silent-endpoint  the delay of commands and watches whose first endpoint is
+                                          silent. Takes 7 s times --rounds
+                         silent-locks     commands under keva lock --ttl 3s that a silent leader stops.
+                                          Takes as long
+                         steadiness       elections under each of --conditions. Takes --steady-seconds,
+                                          and as long again for busy
+                         background       traffic and disk writes without clients, and with one keva
+                                          lock; also of the other Keva. Takes --wear-seconds
   --beside STORES      instead of the report: compare Keva with etcd, redis or both, in alternating runs.
                        --only then chooses among these parts [default: all that the stores allow]:
                          throughput  writes and reads. Takes 14 times --seconds for each store, Keva
@@ -46,7 +58,17 @@ Options:
   --seconds N          seconds per measurement under load [default: 10]
   --idle-seconds N     seconds per measurement without requests [default: 60]
   --wear-seconds N     for wear: how long bytes are counted, rounded down to a multiple of 610. Keva logs
-                       one renewal of a key in that time, so less gives no figure for a day [default: 610]
+                       one renewal of a key in that time, so less gives no figure for a day. For
+                       background, it is not rounded [default: 610]
+  --steady-seconds N   for steadiness: how long each condition lasts [default: 600]
+  --conditions LIST    for steadiness, some of these [default: all]:
+                         syncs   each sync takes 800 ms
+                         delay   a round trip between nodes takes 200 to 400 ms
+                         loss    10 % of the packets between nodes are lost
+                         rate    values have 1 MiB, and the nodes share 20 Mbit/s
+                         stalls  the leader stalls for 1 s every 10 s
+                         busy    four busy threads for each core; runs alone, after the others
+  --holders N          for silent-locks: how many commands run at a time [default: 60]
   --connections N      client connections for the throughput [default: 64]
   --value-bytes N      length of the values in bytes [default: 256]
   --overwrites N       for growth: how many overwrites [default: 1000000]
@@ -58,15 +80,19 @@ Options:
   --watchers N         for watchers: clients that watch keys that never change [default: 5000]. Each
                        needs an open file here and in the node: see ulimit -Hn
   --followers N        for watchers: clients that each receive every write [default: 1000]
-  --rounds N           how often the leader is killed, and how often it is asked to stop [default: 20]
+  --rounds N           for failover and the silent parts: how often a node fails in each way [default: 20]
   --directory DIR      the nodes' data goes into a new directory in DIR, so this chooses the disk that
                        is measured [default: target/tmp]
   -h, --help           print this
+
+Environment:
+  KEVA_BIN             the program to measure, instead of the one that is built
 
 Examples:
   scripts/bench.sh --beside etcd,redis --only throughput --seconds 2
   scripts/bench.sh --beside etcd --only encrypted,slow-link
   scripts/bench.sh --beside etcd --only hand-overs,renewals
+  scripts/bench.sh --beside etcd --only silent-leader --rounds 5
   scripts/bench.sh --only throughput,latency --seconds 5
   scripts/bench.sh --only failover --directory /mnt/sdcard
 TEXT
@@ -93,6 +119,10 @@ while (($# > 0)); do
         arguments+=("$1" "$(realpath -- "$2")")
         shift
         ;;
+    --only)
+        if [[ ${2:-} =~ silent-|steadiness ]]; then programs+=(ip nft); fi
+        arguments+=("$1")
+        ;;
     --no-install) install= ;;
     --directory)
         (($# > 1)) || usage_error "$1 takes a value"
@@ -105,6 +135,9 @@ while (($# > 0)); do
     shift
 done
 
+if [[ -f ${KEVA_BIN:-} ]]; then KEVA_BIN=$(realpath -- "$KEVA_BIN"); fi
+# nft and tc are there, and on Debian only root has it in PATH.
+PATH=$PATH:/usr/sbin
 need "${programs[@]}"
 cd -- "$ROOT"
 exec cargo bench --locked --quiet --bench load -- "${arguments[@]}"

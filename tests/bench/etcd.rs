@@ -1,11 +1,12 @@
 //! A blocking client of etcd's gRPC services, for locks, leases and listings. A failed call panics.
 
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::io::{ErrorKind, Read, Write};
+use std::net::SocketAddr;
 
 use super::protocol::{
     Answer, MESSAGE_HEADER_BYTES, read_frames, write_call, write_field, write_number_field, write_wide_window,
 };
+use super::transport::{BlockingStream, Credentials, connect_blocking};
 use support::cluster::PATIENCE;
 
 /// The ID of a lease.
@@ -14,7 +15,7 @@ pub struct Lease(u64);
 
 /// One connection to one node.
 pub struct EtcdClient {
-    stream: TcpStream,
+    stream: Box<dyn BlockingStream>,
     calls: usize,
     first_path: Option<&'static str>,
     /// Acknowledgements, which go out with the next call.
@@ -26,9 +27,12 @@ pub struct EtcdClient {
 
 impl EtcdClient {
     pub fn connect(node: SocketAddr) -> EtcdClient {
-        let stream = TcpStream::connect(node).expect("etcd listens");
-        stream.set_nodelay(true).expect("a socket option");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a socket option");
+        EtcdClient::connect_with(node, None)
+    }
+
+    /// With `credentials`, the connection uses TLS.
+    pub fn connect_with(node: SocketAddr, credentials: Option<&Credentials>) -> EtcdClient {
+        let stream = connect_blocking(node, credentials, PATIENCE).expect("etcd listens");
         let buffer = vec![0; 64 << 10];
         EtcdClient { stream, calls: 0, first_path: None, unsent: Vec::new(), received: Vec::new(), buffer }
     }
@@ -147,8 +151,11 @@ impl EtcdClient {
             if is_complete {
                 break;
             }
-            let count =
-                self.stream.read(&mut self.buffer).unwrap_or_else(|error| panic!("etcd: {path}: {error}"));
+            let count = match self.stream.read(&mut self.buffer) {
+                Ok(count) => count,
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                Err(error) => panic!("etcd: {path}: {error}"),
+            };
             assert!(count > 0, "etcd has closed the connection during {path}");
             self.received.extend_from_slice(&self.buffer[..count]);
         }

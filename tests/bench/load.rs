@@ -5,6 +5,7 @@
 #![allow(unreachable_pub, reason = "modules of one program")]
 
 mod amplification;
+mod background;
 mod beside;
 mod delay_line;
 mod disk;
@@ -15,21 +16,30 @@ mod hand_overs;
 mod listing;
 mod lock_client;
 mod memory;
+mod network;
 mod patroni;
 mod protocol;
 mod renewals;
 mod report;
+mod running_command;
 mod scenarios;
 mod setup;
+mod silence;
+mod silent_endpoint;
+mod silent_leader;
+mod silent_locks;
 mod slow_disk;
 mod slow_link;
+mod steadiness;
 mod store;
 mod swarm;
 mod table;
+mod threads;
 mod transport;
 mod usage;
 mod watchers;
 mod wear;
+mod writer;
 
 use std::path::PathBuf;
 
@@ -77,12 +87,25 @@ enum Part {
     Renewals,
     /// Beside etcd: bytes that a held lock and idle Patronis write in a day.
     Wear,
+    /// The pause of a write when the leader goes silent; also beside etcd or another Keva.
+    SilentLeader,
+    /// The delay of commands and watches whose first endpoint is silent.
+    SilentEndpoint,
+    /// Commands under `keva lock` that a silent leader stops.
+    SilentLocks,
+    /// Elections while disks, links or hosts are slow.
+    Steadiness,
+    /// Traffic and disk writes without clients, and with one `keva lock`; also beside another Keva.
+    Background,
 }
 
 /// The parts that run unless others are named.
 const USUAL_PARTS: [Part; 5] = [Part::Throughput, Part::Latency, Part::Idle, Part::Failover, Part::Size];
 /// The parts that run only beside etcd.
 const ETCD_PARTS: [Part; 4] = [Part::SlowLink, Part::HandOvers, Part::Renewals, Part::Wear];
+/// The parts that set packet rules. They run only if they are named, because not every user may create a namespace.
+const NAMESPACE_PARTS: [Part; 4] =
+    [Part::SilentLeader, Part::SilentEndpoint, Part::SilentLocks, Part::Steadiness];
 
 /// Measures a cluster of three Keva nodes on this machine and prints a report.
 #[derive(Clone, Debug, Parser)]
@@ -103,16 +126,25 @@ struct Options {
     /// Seconds per measurement without requests
     #[arg(long, default_value_t = 60)]
     idle_seconds: u64,
-    /// Seconds in which the wear part counts bytes
+    /// Seconds in which the wear and background parts count bytes
     #[arg(long, default_value_t = wear::PERIOD_SECONDS)]
     wear_seconds: u64,
+    /// Seconds for each condition of the steadiness part
+    #[arg(long, default_value_t = 600)]
+    steady_seconds: u64,
+    /// Only these conditions of the steadiness part
+    #[arg(long, value_delimiter = ',', value_enum)]
+    conditions: Vec<steadiness::Condition>,
+    /// Commands of the silent-locks part that each hold a lock
+    #[arg(long, default_value_t = 60)]
+    holders: usize,
     /// Client connections
     #[arg(long, default_value_t = 64)]
     connections: usize,
     /// Length of the values in bytes
     #[arg(long, default_value_t = 256)]
     value_bytes: usize,
-    /// How often the leader is killed, and how often it is asked to stop
+    /// How often the leader fails in each way
     #[arg(long, default_value_t = 20)]
     rounds: usize,
     /// Overwrites of the growth part
@@ -158,7 +190,13 @@ fn main() {
     }
     let options = Options::parse();
     let parts = parts(&options);
+    if parts.iter().any(|part| NAMESPACE_PARTS.contains(part)) {
+        network::enter_namespace();
+    }
     println!("{}", machine());
+    if let Some(program) = std::env::var_os("KEVA_BIN") {
+        println!("Measured instead of that version: {}", program.display());
+    }
     for other in &options.beside {
         println!("{}", other.version());
     }
@@ -184,6 +222,11 @@ fn main() {
             Part::HandOvers => hand_overs::hand_overs(&options),
             Part::Renewals => renewals::renewals(&options),
             Part::Wear => wear::wear(&options),
+            Part::SilentLeader => silent_leader::silent_leader(&options),
+            Part::SilentEndpoint => silent_endpoint::silent_endpoint(&options),
+            Part::SilentLocks => silent_locks::silent_locks(&options),
+            Part::Steadiness => steadiness::steadiness(&options),
+            Part::Background => background::background(&options),
         }
     }
     let arguments: Vec<String> = std::env::args().skip(1).filter(|argument| argument != "--bench").collect();
@@ -221,7 +264,9 @@ fn parts(options: &Options) -> Vec<Part> {
                 .error(ErrorKind::MissingRequiredArgument, "memory needs --beside redis")
                 .exit();
         }
-        if is_beside && !needs_etcd && !matches!(part, Part::Throughput | Part::Encrypted | Part::Memory) {
+        let is_compared =
+            matches!(part, Part::Throughput | Part::Encrypted | Part::Memory | Part::Background);
+        if is_beside && !needs_etcd && !is_compared && !NAMESPACE_PARTS.contains(part) {
             let message = "with --beside, --only takes the parts that --help lists for it";
             Options::command().error(ErrorKind::ArgumentConflict, message).exit();
         }

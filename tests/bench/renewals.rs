@@ -15,7 +15,7 @@ use support::cluster::{Cluster, ClusterOptions};
 const DURATION: Duration = Duration::from_secs(2);
 const TTL_SECONDS: u64 = 30;
 /// What a slow disk adds to each sync.
-const SYNC_DELAY: Duration = Duration::from_millis(800);
+pub const SYNC_DELAY: Duration = Duration::from_millis(800);
 
 /// A library that delays each sync while a file exists. It cannot do that for etcd, which does not use the C library.
 const SLOW_SYNCS: &str = r#"
@@ -65,7 +65,7 @@ pub fn renewals(options: &Options) {
 }
 
 /// From their next start on, the nodes sync slowly while the file `switch` exists.
-fn preload_slow_syncs(cluster: &mut Cluster, switch: &Path) {
+pub fn preload_slow_syncs(cluster: &mut Cluster, switch: &Path) {
     let source = cluster.directory().join("slow.c");
     let library = cluster.directory().join("slow.so");
     std::fs::write(&source, SLOW_SYNCS).expect("a file in the scratch directory");

@@ -13,7 +13,17 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The node's present page.
 pub fn page(node: SocketAddr) -> Metrics {
-    Metrics::parse(&HttpClient::new(node).ask("GET", "/metrics", &[], b"").text())
+    page_with(node, None)
+}
+
+/// The same for a node that may ask for a token.
+pub fn page_with(node: SocketAddr, token: Option<&str>) -> Metrics {
+    let mut client = HttpClient::new(node);
+    let answer = match token {
+        Some(token) => client.ask("GET", "/metrics", &[("Authorization", &format!("Bearer {token}"))], b""),
+        None => client.ask("GET", "/metrics", &[], b""),
+    };
+    Metrics::parse(&answer.text())
 }
 
 /// Whether a snapshot is being written.

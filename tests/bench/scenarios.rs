@@ -8,7 +8,7 @@ use super::disk::sync_times;
 use super::generator::{Keys, Kind, Outcome, Plan, REQUESTS_PER_CONNECTION, percentile, run_without_errors};
 use super::setup::{Cost, addresses, measure, role, usages, used_since, warm_up};
 use super::table::{Table, mebibytes, microseconds, milliseconds};
-use super::usage::peer_segments;
+use super::usage::peer_total;
 use support::failover::{StopMethod, describe, run_round};
 use support::node_process::NodeProcess;
 
@@ -140,15 +140,15 @@ pub fn latency(options: &Options) {
 
 pub fn idle(options: &Options) {
     let mut cluster = options.cluster(3, "");
-    let ip = cluster.ip();
-    let ports: Vec<u16> = (0..3).map(|position| cluster.peer_address(position).port()).collect();
+    let peers: Vec<SocketAddr> = (0..3).map(|position| cluster.peer_address(position)).collect();
+    let segments = || peer_total(&peers, "data_segs_out:");
     // Waits for the work that follows a start.
     std::thread::sleep(Duration::from_secs(2));
-    let (before, segments_before) = (usages(&mut cluster), peer_segments(ip, &ports));
+    let (before, segments_before) = (usages(&mut cluster), segments());
     let start = Instant::now();
     std::thread::sleep(Duration::from_secs(options.idle_seconds));
     let seconds = start.elapsed().as_secs_f64();
-    let (used, segments_after) = (used_since(&mut cluster, before), peer_segments(ip, &ports));
+    let (used, segments_after) = (used_since(&mut cluster, before), segments());
 
     let title = format!("Idle for {seconds:.0} s");
     let mut table = Table::new(&title, &["", "CPU", "dirtied bytes", "RSS"]);

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::Options;
 use super::beside::ROUNDS;
-use super::delay_line::ROUND_TRIP;
+use super::delay_line::Delay;
 use super::etcd::EtcdClient;
 use super::report::wait_while_making;
 use super::store::{Links, Other, Store};
@@ -16,6 +16,8 @@ use super::table::{Table, milliseconds};
 use support::http_client::HttpClient;
 use support::node_process::NodeProcess;
 
+const ROUND_TRIP: Duration = Duration::from_millis(30);
+const LINKS: Links = Links::Slow(Delay { round_trip: ROUND_TRIP, jitter: Duration::ZERO });
 const VALUE_BYTES: usize = 100;
 /// The most operations that etcd allows in a transaction by default.
 const ETCD_BATCH_KEYS: usize = 128;
@@ -102,7 +104,7 @@ fn follower_of(store: &mut Store) -> SocketAddr {
 }
 
 fn start_keva(options: &Options) -> (Store, SocketAddr) {
-    let mut store = Store::start_keva(&NodeProcess::program(), Links::Slow, options);
+    let mut store = Store::start_keva(&NodeProcess::program(), LINKS, options);
     let follower = follower_of(&mut store);
     assert_far(|| {
         HttpClient::new(follower).ask("GET", "/v1/storage/key/none", &[], b"");
@@ -150,7 +152,7 @@ fn run_keva(node: SocketAddr, command: &mut Command) -> (String, Duration) {
 }
 
 fn etcd_turn(options: &Options, keys: &[String]) -> Turn {
-    let mut store = Store::start(Other::Etcd, Links::Slow, options);
+    let mut store = Store::start(Other::Etcd, LINKS, options);
     let follower = follower_of(&mut store);
     assert_far(|| {
         EtcdClient::connect(follower).range(b"none", b"");

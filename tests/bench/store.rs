@@ -4,23 +4,25 @@ use std::fs::File;
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::Duration;
 
 use clap::ValueEnum;
-use keva::secrets::certificate::server_certificate;
+use keva::secrets::certificate::{authority_pem, server_certificate};
 use keva::secrets::{AccessFile, Secret};
+use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use super::Options;
-use super::delay_line::DelayLine;
+use super::delay_line::{Delay, DelayLine};
 use super::etcd::EtcdClient;
 use super::generator::{Keys, Kind, Outcome, Plan, run_with};
 use super::protocol::Protocol;
-use super::report::page;
+use super::report::page_with;
 use super::setup::addresses;
 use super::transport::Credentials;
+use super::writer::Writer;
 use support::cluster::{Cluster, wait_for};
 use support::loopback::LoopbackAddress;
 use support::node_process::NodeProcess;
@@ -29,6 +31,8 @@ use support::node_process::NodeProcess;
 const SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 /// The empty table makes nodes on a loopback address ask for tokens.
 const GUARDED: &str = "secret_file = 'keva.secret'\n[anonymous]\n";
+/// The clusters of tests get a longer timeout, unless their settings mention it.
+pub const DEFAULT_LIMITS: &str = "[limits]\n# request_timeout has its default.\n";
 
 /// How the nodes and the clients of a store are connected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,7 +42,17 @@ pub enum Links {
     /// Clients use TLS, and the traffic between the nodes is encrypted. Keva's clients send a stored token.
     Encrypted,
     /// Without encryption, and with a [`DelayLine`] before each node's port for its peers.
-    Slow,
+    Slow(Delay),
+}
+
+impl Links {
+    pub fn name(self) -> &'static str {
+        match self {
+            Links::Plain => "plain",
+            Links::Encrypted => "TLS",
+            Links::Slow(_) => "slow",
+        }
+    }
 }
 
 /// A store to compare with.
@@ -72,9 +86,14 @@ pub struct Store {
     pub name: &'static str,
     pub protocol: Protocol,
     pub nodes: Vec<SocketAddr>,
+    /// Where the nodes listen for each other.
+    pub peers: Vec<SocketAddr>,
     pub pids: Vec<u32>,
+    program: PathBuf,
     /// The processes of another store.
     children: Vec<Child>,
+    /// What starts each of them.
+    launchers: Vec<Command>,
     /// What these processes use.
     _resources: Option<(TempDir, LoopbackAddress)>,
     /// Keva's processes.
@@ -92,8 +111,11 @@ impl Store {
             name: "Keva",
             protocol: Protocol::Keva,
             nodes: addresses(&cluster),
+            peers: (0..cluster.len()).map(|position| cluster.peer_address(position)).collect(),
             pids,
+            program: NodeProcess::program(),
             children: Vec::new(),
+            launchers: Vec::new(),
             _resources: None,
             cluster: Some(cluster),
             credentials: None,
@@ -103,8 +125,13 @@ impl Store {
 
     /// Starts three nodes of a Keva program.
     pub fn start_keva(program: &Path, links: Links, options: &Options) -> Store {
-        let settings = if links == Links::Encrypted { GUARDED } else { "" };
-        let mut cluster = Cluster::create(&options.cluster_options(3, settings));
+        Store::start_keva_nodes(3, program, links, options)
+    }
+
+    pub fn start_keva_nodes(count: usize, program: &Path, links: Links, options: &Options) -> Store {
+        let access = if links == Links::Encrypted { GUARDED } else { "" };
+        let settings = format!("{access}{DEFAULT_LIMITS}");
+        let mut cluster = Cluster::create(&options.cluster_options(count, &settings));
         for position in 0..cluster.len() {
             cluster.node(position).set_program(program);
         }
@@ -113,7 +140,7 @@ impl Store {
         match links {
             Links::Plain => {}
             Links::Encrypted => write_secret(cluster.directory()),
-            Links::Slow => delay_lines = delay_peers(&mut cluster),
+            Links::Slow(delay) => delay_lines = delay_peers(&mut cluster, delay),
         }
         cluster.start_all();
 
@@ -122,6 +149,7 @@ impl Store {
             credentials = Some(Credentials::new(Protocol::Keva, &secret(), Some(add_token(&cluster))));
         }
         let mut store = Store::keva(cluster);
+        store.program = program.to_owned();
         store.credentials = credentials;
         store.delay_lines = delay_lines;
         store
@@ -129,15 +157,23 @@ impl Store {
 
     /// Starts the store's processes, and waits until each takes a write. Redis has only plain links.
     pub fn start(other: Other, links: Links, options: &Options) -> Store {
-        let (name, protocol, count) = match other {
-            Other::Etcd => ("etcd", Protocol::Etcd, 3),
-            Other::Redis => ("Redis, one node", Protocol::Redis, 1),
+        let count = if other == Other::Redis { 1 } else { 3 };
+        Store::start_nodes(count, other, links, options)
+    }
+
+    pub fn start_nodes(count: usize, other: Other, links: Links, options: &Options) -> Store {
+        let (name, protocol) = match other {
+            Other::Etcd => ("etcd", Protocol::Etcd),
+            Other::Redis => ("Redis, one node", Protocol::Redis),
         };
         let program = other.program();
         let address = LoopbackAddress::take();
         let directory = tempfile::tempdir_in(&options.directory).expect("a scratch directory");
         let log_path = directory.path().join(format!("{program}.log"));
         let log = File::create(&log_path).expect("a log file");
+        let at_port = |port| SocketAddr::from((address.ip(), port));
+        let nodes = (0..count).map(|position| at_port(address.user_port(position))).collect();
+        let peers = Vec::from_iter((0..count).map(|position| at_port(address.keva_port(position))));
 
         let mut credentials = None;
         let mut delay_lines = Vec::new();
@@ -147,32 +183,30 @@ impl Store {
                 write_certificate(directory.path(), &address);
                 credentials = Some(Credentials::new(protocol, &secret(), None));
             }
-            Links::Slow => {
-                let peers = (0..count).map(|position| (address.ip(), address.keva_port(position)).into());
-                delay_lines = peers.map(DelayLine::start).collect();
-            }
+            Links::Slow(delay) => delay_lines.extend(peers.iter().map(|peer| DelayLine::start(*peer, delay))),
         }
 
-        let spawn = |position: usize| {
-            Command::new(program)
-                .args(arguments(other, links, &address, position).split(' '))
+        let launcher = |position: usize| {
+            let mut command = Command::new(program);
+            command
+                .args(arguments(other, links, &address, position, count).split(' '))
+                .env("SSL_CERT_FILE", "authority.pem")
                 .current_dir(directory.path())
                 .stdout(log.try_clone().expect("another handle of the log file"))
-                .stderr(log.try_clone().expect("another handle of the log file"))
-                .spawn()
-                .unwrap_or_else(|error| panic!("{program}: {error}"))
+                .stderr(log.try_clone().expect("another handle of the log file"));
+            command
         };
-        let children: Vec<Child> = (0..count).map(spawn).collect();
-        let pids = children.iter().map(Child::id).collect();
-        let nodes = (0..count)
-            .map(|position| SocketAddr::from((address.ip(), address.user_port(position))))
-            .collect();
+        let mut launchers: Vec<Command> = (0..count).map(launcher).collect();
+        let children: Vec<Child> = launchers.iter_mut().map(spawn).collect();
         let mut store = Store {
             name,
             protocol,
             nodes,
-            pids,
+            peers,
+            pids: children.iter().map(Child::id).collect(),
+            program: program.into(),
             children,
+            launchers,
             _resources: Some((directory, address)),
             cluster: None,
             credentials,
@@ -215,24 +249,90 @@ impl Store {
 
     /// The position of the leader. Not for Redis.
     pub fn leader(&mut self) -> usize {
-        if let Some(cluster) = &mut self.cluster {
+        if let Some(cluster) = &mut self.cluster
+            && self.credentials.is_none()
+        {
             return cluster.leader();
         }
-        wait_for("etcd to have a leader", || {
-            self.nodes.iter().position(|node| EtcdClient::connect(*node).is_leader())
+        wait_for(&format!("{} to have a leader", self.name), || {
+            self.nodes.iter().position(|node| self.is_leader(*node))
         })
+    }
+
+    fn is_leader(&self, node: SocketAddr) -> bool {
+        if self.protocol == Protocol::Keva {
+            self.metric(node, "keva_is_leader") == 1
+        } else {
+            EtcdClient::connect_with(node, self.credentials.as_ref()).is_leader()
+        }
     }
 
     /// The highest index that a node knows to be committed. Not for Redis.
     pub fn commit_index(&self) -> u64 {
-        let index_of = |node: &SocketAddr| {
-            if self.protocol == Protocol::Keva {
-                page(*node).value("keva_commit_index") as u64
-            } else {
-                EtcdClient::connect(*node).commit_index()
-            }
-        };
-        self.nodes.iter().map(index_of).max().expect("a store has nodes")
+        if self.protocol == Protocol::Keva {
+            return self.highest_metric("keva_commit_index");
+        }
+        self.nodes
+            .iter()
+            .map(|node| EtcdClient::connect(*node).commit_index())
+            .max()
+            .expect("a store has nodes")
+    }
+
+    /// The highest value that a node of Keva reports.
+    pub fn highest_metric(&self, name: &str) -> u64 {
+        self.nodes.iter().map(|node| self.metric(*node, name)).max().expect("a store has nodes")
+    }
+
+    fn metric(&self, node: SocketAddr, name: &str) -> u64 {
+        let token = self.credentials.as_ref().and_then(|credentials| credentials.token.as_deref());
+        page_with(node, token).value(name) as u64
+    }
+
+    /// Connects to a node as soon as it listens.
+    pub fn writer(&self, position: usize) -> Writer {
+        wait_for(&format!("{} to listen", self.name), || {
+            Writer::connect(self.nodes[position], self.protocol, self.credentials.as_ref()).ok()
+        })
+    }
+
+    /// The scratch directory of Keva's nodes.
+    pub fn directory(&self) -> &Path {
+        self.cluster.as_ref().expect("the store is Keva").directory()
+    }
+
+    /// The program of Keva's nodes as a client. Its endpoints are all nodes, beginning with the one at `first`.
+    pub fn command(&self, first: usize) -> Command {
+        let mut endpoints: Vec<String> = self.nodes.iter().map(ToString::to_string).collect();
+        endpoints.rotate_left(first);
+        let mut command = Command::new(&self.program);
+        command.current_dir(self.directory()).env("KEVA_ENDPOINT", endpoints.join(","));
+        if self.credentials.is_some() {
+            command.env("KEVA_ACCESS_FILE", "bench.access");
+        } else {
+            command.env_remove("KEVA_ACCESS_FILE");
+        }
+        command
+    }
+
+    pub fn signal(&self, position: usize, signal: Signal) {
+        let pid = Pid::from_raw(self.pids[position].cast_signed()).expect("a process id is never 0");
+        kill_process(pid, signal).expect("the node runs");
+    }
+
+    /// Kills a node and starts it again. It is not ready yet.
+    pub fn restart(&mut self, position: usize) {
+        if let Some(cluster) = &mut self.cluster {
+            let node = cluster.node(position);
+            node.kill();
+            node.start();
+            self.pids[position] = node.pid();
+        } else {
+            let child = &mut self.children[position];
+            child.kill().and_then(|()| child.wait()).expect("the node ends");
+            *child = spawn(&mut self.launchers[position]);
+            self.pids[position] = child.id();
+        }
     }
 }
 
@@ -243,6 +343,10 @@ impl Drop for Store {
             let _ = child.kill().and_then(|()| child.wait());
         }
     }
+}
+
+fn spawn(command: &mut Command) -> Child {
+    command.spawn().unwrap_or_else(|error| panic!("{}: {error}", command.get_program().display()))
 }
 
 fn secret() -> Secret {
@@ -257,7 +361,9 @@ fn write_secret(directory: &Path) {
 
 fn write_certificate(directory: &Path, address: &LoopbackAddress) {
     let (certificate, key) = server_certificate(&secret(), vec![address.ip().to_string()]);
-    for (name, text) in [("node.pem", certificate), ("node.key", key)] {
+    for (name, text) in
+        [("node.pem", certificate), ("node.key", key), ("authority.pem", authority_pem(&secret()))]
+    {
         std::fs::write(directory.join(name), text).expect("a file in the scratch directory");
     }
 }
@@ -278,7 +384,7 @@ fn add_token(cluster: &Cluster) -> String {
 }
 
 /// Gives each node a keva.toml in which the other nodes have the ports of their delay lines.
-fn delay_peers(cluster: &mut Cluster) -> Vec<DelayLine> {
+fn delay_peers(cluster: &mut Cluster, delay: Delay) -> Vec<DelayLine> {
     let shared = std::fs::read_to_string(cluster.directory().join("keva.toml")).expect("the cluster has one");
     for position in 0..cluster.len() {
         let mut text = shared.clone();
@@ -290,11 +396,11 @@ fn delay_peers(cluster: &mut Cluster) -> Vec<DelayLine> {
         std::fs::write(&file, text).expect("a file in the scratch directory");
         cluster.node(position).set_config_file(&file);
     }
-    (0..cluster.len()).map(|position| DelayLine::start(cluster.peer_address(position))).collect()
+    (0..cluster.len()).map(|position| DelayLine::start(cluster.peer_address(position), delay)).collect()
 }
 
 /// The command line of one node. Its files go to the current directory.
-fn arguments(other: Other, links: Links, address: &LoopbackAddress, position: usize) -> String {
+fn arguments(other: Other, links: Links, address: &LoopbackAddress, position: usize, count: usize) -> String {
     let (ip, port) = (address.ip(), address.user_port(position));
     if other == Other::Redis {
         return format!(
@@ -306,12 +412,12 @@ fn arguments(other: Other, links: Links, address: &LoopbackAddress, position: us
     let url = |port: u16| format!("{scheme}://{ip}:{port}");
     let advertised = |position: usize| {
         let port = address.keva_port(position);
-        url(if links == Links::Slow { DelayLine::port(port) } else { port })
+        url(if matches!(links, Links::Slow(_)) { DelayLine::port(port) } else { port })
     };
     let for_clients = url(port);
     let for_peers = url(address.keva_port(position));
     let own = advertised(position);
-    let all = [0, 1, 2].map(|other| format!("node{other}={}", advertised(other))).join(",");
+    let all = Vec::from_iter((0..count).map(|other| format!("node{other}={}", advertised(other)))).join(",");
 
     let mut arguments = format!(
         "--name node{position} --listen-client-urls {for_clients} --advertise-client-urls {for_clients} \
@@ -319,7 +425,9 @@ fn arguments(other: Other, links: Links, address: &LoopbackAddress, position: us
          --quota-backend-bytes 8589934592"
     );
     if links == Links::Encrypted {
-        arguments += " --cert-file node.pem --key-file node.key --peer-auto-tls";
+        // Not --peer-auto-tls: its curve, P-521, makes each new connection slow.
+        arguments +=
+            " --cert-file node.pem --key-file node.key --peer-cert-file node.pem --peer-key-file node.key";
     }
     arguments
 }

@@ -1,8 +1,9 @@
-//! The connections of the load generator, with or without TLS.
+//! The connections of the clients, with or without TLS.
 
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use keva::secrets::Secret;
 use keva::secrets::certificate::authority_pem;
@@ -18,7 +19,7 @@ use support::cluster::PATIENCE;
 /// What a client needs for a store that uses TLS.
 pub struct Credentials {
     config: Arc<ClientConfig>,
-    token: Option<String>,
+    pub token: Option<String>,
 }
 
 impl Credentials {
@@ -48,6 +49,37 @@ impl Credentials {
             None => String::new(),
         }
     }
+
+    fn handshake(&self, stream: &mut std::net::TcpStream) -> io::Result<ClientConnection> {
+        let name = ServerName::from(stream.peer_addr()?.ip());
+        let mut tls = ClientConnection::new(Arc::clone(&self.config), name).map_err(io::Error::other)?;
+        stream.set_read_timeout(Some(PATIENCE))?;
+        while tls.is_handshaking() {
+            tls.complete_io(stream)?;
+        }
+        Ok(tls)
+    }
+}
+
+/// A connection that blocks.
+pub trait BlockingStream: Read + Write + Send {}
+
+impl<T: Read + Write + Send> BlockingStream for T {}
+
+/// Returns after the handshake. A read fails with `WouldBlock` after `read_timeout`.
+pub fn connect_blocking(
+    address: SocketAddr,
+    credentials: Option<&Credentials>,
+    read_timeout: Duration,
+) -> io::Result<Box<dyn BlockingStream>> {
+    let mut stream = std::net::TcpStream::connect(address)?;
+    stream.set_nodelay(true)?;
+    let tls = credentials.map(|credentials| credentials.handshake(&mut stream)).transpose()?;
+    stream.set_read_timeout(Some(read_timeout))?;
+    match tls {
+        Some(tls) => Ok(Box::new(StreamOwned::new(tls, stream))),
+        None => Ok(Box::new(stream)),
+    }
 }
 
 /// A connection that does not block.
@@ -66,13 +98,7 @@ impl Transport {
             return Ok(Transport::Plain(TcpStream::from_std(stream)));
         };
 
-        let config = Arc::clone(&credentials.config);
-        let mut tls =
-            ClientConnection::new(config, ServerName::from(address.ip())).map_err(io::Error::other)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        while tls.is_handshaking() {
-            tls.complete_io(&mut stream)?;
-        }
+        let tls = credentials.handshake(&mut stream)?;
         stream.set_nonblocking(true)?;
         Ok(Transport::Tls(Box::new(StreamOwned::new(tls, TcpStream::from_std(stream)))))
     }

@@ -1,6 +1,6 @@
 //! What the nodes have taken of the machine: processor, memory, disk, network.
 
-use std::net::Ipv4Addr;
+use std::net::SocketAddr;
 use std::ops::Sub;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -83,17 +83,17 @@ pub fn device_bytes(directory: &Path) -> Option<u64> {
     Some(sectors * 512)
 }
 
-/// Segments with data that were sent so far on the links between the nodes at this address, in all directions.
+/// The sum of a counter of `ss --info` over the links between these nodes, in all directions.
 /// `None` when `ss` is not installed.
-pub fn peer_segments(ip: Ipv4Addr, ports: &[u16]) -> Option<u64> {
+pub fn peer_total(peers: &[SocketAddr], counter: &str) -> Option<u64> {
     let output = std::process::Command::new("ss").args(["-tinHO", "state", "established"]).output().ok()?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    let ends: Vec<String> = ports.iter().map(|port| format!("{ip}:{port}")).collect();
+    let ends: Vec<String> = peers.iter().map(ToString::to_string).collect();
     let links =
         text.lines().filter(|line| line.split_whitespace().any(|word| ends.iter().any(|end| end == word)));
     Some(
         links
-            .filter_map(|line| line.split_whitespace().find_map(|word| word.strip_prefix("data_segs_out:")))
+            .filter_map(|line| line.split_whitespace().find_map(|word| word.strip_prefix(counter)))
             .filter_map(|count| count.parse::<u64>().ok())
             .sum(),
     )
