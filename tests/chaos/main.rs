@@ -27,21 +27,22 @@ use support::cluster::report;
 
 #[test]
 fn short_chaos_loses_and_doubles_nothing() {
-    short_chaos(Some(WAIT_TIME_MS));
+    short_chaos(Some(WAIT_TIME_MS), &FaultKind::ALL);
 }
 
 #[test]
 fn short_chaos_without_wait_time_loses_and_doubles_nothing() {
-    short_chaos(None);
+    // These faults make a node silent. The others notice a killed node at once.
+    short_chaos(None, &[FaultKind::Pause, FaultKind::Isolate, FaultKind::OneWay, FaultKind::Split]);
 }
 
-fn short_chaos(wait_time_ms: Option<u64>) {
+fn short_chaos(wait_time_ms: Option<u64>, faults: &[FaultKind]) {
     let options = Options {
         nodes: 3,
         rounds_min: 3,
         duration: Duration::ZERO,
         seed: 1,
-        faults: FaultKind::ALL.to_vec(),
+        faults: faults.to_vec(),
         wait_time_ms,
         directory: PathBuf::from(env!("CARGO_TARGET_TMPDIR")),
     };
