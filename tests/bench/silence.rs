@@ -76,6 +76,11 @@ impl Outage {
     }
 }
 
+/// Waits for a random part of a round. Otherwise all clusters would need the processors at the same time.
+pub fn stagger() {
+    sleep(Duration::from_millis(fastrand::u64(..7_000)));
+}
+
 /// Waits for one to two seconds, so that a silence begins at any time between two heartbeats or renewals.
 pub fn wait_at_random() {
     sleep(Duration::from_millis(fastrand::u64(1_000..2_000)));

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::Options;
 use super::generator::percentile;
 use super::running_command::RunningCommand;
-use super::silence::{Outage, Silence, wait_at_random};
+use super::silence::{Outage, Silence, stagger, wait_at_random};
 use super::store::{Links, Store};
 use super::table::{Table, milliseconds};
 use super::threads::side_by_side;
@@ -50,6 +50,7 @@ pub fn silent_endpoint(options: &Options) {
     }
     let results = side_by_side(&cases, |case| {
         let mut store = Store::start_keva(&NodeProcess::program(), case.links, options);
+        stagger();
         Vec::from_iter((0..options.rounds).map(|_| round(&mut store, *case)))
     });
 
@@ -72,11 +73,11 @@ fn round(store: &mut Store, case: Case) -> Round {
     let first = if case.is_leader { leader } else { (leader + fastrand::usize(1..=2)) % 3 };
     let mut writer = store.writer((first + 1) % 3);
     writer.write(WATCHED_KEY, "first-value");
+    let usual = COMMANDS.map(|arguments| time_command(store, first, arguments));
     let watches = WATCHES.map(|arguments| RunningCommand::start(store.command(first).args(arguments)));
     for watch in &watches {
         watch.wait_for_output("first-value");
     }
-    let usual = COMMANDS.map(|arguments| time_command(store, first, arguments));
     wait_at_random();
 
     let outage = Outage::begin(store, first, case.silence, |_| writer.write(WATCHED_KEY, "second-value"));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::Options;
 use super::generator::percentile;
-use super::silence::{Outage, Silence, wait_at_random};
+use super::silence::{Outage, Silence, stagger, wait_at_random};
 use super::store::{Links, Other, Store};
 use super::table::{Table, milliseconds};
 use super::threads::{Repeater, side_by_side};
@@ -80,8 +80,7 @@ fn start_stores(case: Case, options: &Options) -> Vec<Store> {
 }
 
 fn measure(store: &mut Store, case: Case, rounds: usize) -> Pauses {
-    // Otherwise all clusters would have their load and their elections at the same time.
-    std::thread::sleep(Duration::from_millis(fastrand::u64(..7_000)));
+    stagger();
     let mut times = [Vec::new(), Vec::new()];
     for _ in 0..rounds {
         for (silence, times) in Silence::ALL.into_iter().zip(&mut times) {

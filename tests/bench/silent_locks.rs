@@ -2,7 +2,7 @@
 
 use super::Options;
 use super::running_command::RunningCommand;
-use super::silence::{Outage, Silence, wait_at_random};
+use super::silence::{Outage, Silence, stagger, wait_at_random};
 use super::store::{Links, Store};
 use super::table::Table;
 use super::threads::side_by_side;
@@ -37,6 +37,7 @@ pub fn silent_locks(options: &Options) {
 /// For each round, the messages of the commands that were stopped. Their renewals are the only requests.
 fn measure(silence: Silence, links: Links, options: &Options) -> Vec<Vec<String>> {
     let mut store = Store::start_keva(&NodeProcess::program(), links, options);
+    stagger();
     let mut holders = Vec::new();
     let mut rounds = Vec::new();
     for round in 0..options.rounds {
