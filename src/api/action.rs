@@ -154,6 +154,8 @@ pub struct StreamHead {
     response: Response,
     /// The request was `HEAD`, so no body follows.
     pub is_head: bool,
+    /// The client of a watch has asked for frequent bookmarks.
+    pub(crate) has_heartbeats: bool,
 }
 
 /// A long poll: a request that is answered when something changes.
@@ -356,7 +358,13 @@ impl StreamHead {
             is_negotiated: is_endless,
             ..Response::new(Status::OK, content_type, "")
         };
-        StreamHead { response, is_head: head.method == "HEAD" }
+        StreamHead { response, is_head: head.method == "HEAD", has_heartbeats: false }
+    }
+
+    /// Earlier releases ignore the request's header, so the response confirms it.
+    pub(crate) fn promise_heartbeats(&mut self) {
+        self.has_heartbeats = true;
+        self.response.other_header = Some(Box::new(("Keva-Heartbeat", String::from("?1"))));
     }
 
     /// The head of the response.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::config::units::parse_duration_ms;
 use crate::limits::TTL_MS_MAX;
 
-/// Shortest TTL of `keva lock`, in milliseconds. A renewal must fit in a third of it.
+/// Shortest TTL of `keva lock`, in milliseconds. A renewal must fit in half of it.
 pub const LOCK_TTL_MS_MIN: u64 = 1_000;
 
 pub(super) fn duration_or_zero(text: &str) -> Result<Duration, String> {

@@ -35,6 +35,8 @@ pub struct Client {
     pub(crate) writes: Arc<WriteCount>,
     /// A node has accepted the token.
     pub(super) was_accepted: bool,
+    /// How many streams of a watch in a row have stalled in the middle of an event or a listing.
+    pub(super) watch_stalls: u32,
     timeout: Duration,
 }
 
@@ -48,6 +50,7 @@ impl Client {
             observer: Arc::new(Silent),
             was_accepted: false,
             writes: Arc::default(),
+            watch_stalls: 0,
             timeout: setup.timeout,
         })
     }
@@ -84,6 +87,7 @@ impl Client {
             observer: Arc::clone(&self.observer),
             writes: Arc::clone(&self.writes),
             was_accepted: self.was_accepted,
+            watch_stalls: 0,
             timeout: self.timeout,
         }
     }

@@ -43,8 +43,20 @@ pub struct NodeIdentity<'a> {
     pub pins: &'a [Pin],
 }
 
-/// A blocking connection. A read or a write that times out fails with `WouldBlock`. Dropping it closes it.
+/// How far a new connection is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ConnectStage {
+    Tcp,
+    Tls,
+    Connected,
+}
+
+/// A connection. A read or a write that times out fails with `WouldBlock`. Dropping it closes it.
 pub trait Socket: Read + Write + Send + Debug + Any {
+    /// Does not wait. A node that cannot prove its identity gives `InvalidData`. No other method may be called
+    /// before the socket is connected.
+    fn advance_connect(&mut self) -> io::Result<ConnectStage>;
+
     /// Limits each later read and write. With zero, they do not wait at all.
     fn set_timeout(&mut self, timeout: Duration) -> io::Result<()>;
 }
@@ -63,15 +75,15 @@ pub trait Host: Send + Sync + Debug {
     /// The addresses of a host name, or of an IP address as text.
     fn look_up(&self, name: &str, port: u16, timeout: Duration) -> io::Result<Vec<SocketAddr>>;
 
-    /// Connects, with TLS if there is an `identity`. A node that cannot prove it gives `InvalidData`.
-    fn connect(
-        &self,
-        address: SocketAddr,
-        identity: Option<NodeIdentity<'_>>,
-        timeout: Duration,
-    ) -> io::Result<Box<dyn Socket>>;
+    /// Begins a lookup, or joins the one in progress. Returns whether [`Host::look_up`] need not wait any more.
+    fn await_lookup(&self, _name: &str, _port: u16, _timeout: Duration) -> bool {
+        true
+    }
 
-    /// Waits until one of this host's `sockets` has input or has ended. It may return early.
+    /// Begins to connect, with TLS if there is an `identity`.
+    fn dial(&self, address: SocketAddr, identity: Option<NodeIdentity<'_>>) -> io::Result<Box<dyn Socket>>;
+
+    /// Waits until one of this host's `sockets` has input, has ended, or can advance its connect. It may return early.
     fn wait_for_input(&self, sockets: &[&dyn Socket], timeout: Duration);
 
     fn sleep(&self, time: Duration);
@@ -98,8 +110,51 @@ impl dyn Host + '_ {
         time <= self.now()
     }
 
+    /// Waits until a dialled socket is connected.
+    pub(crate) fn finish_connect(
+        &self,
+        socket: Box<dyn Socket>,
+        timeout: Duration,
+    ) -> io::Result<Box<dyn Socket>> {
+        let mut connecting = Connecting::new(socket, timeout, self.now());
+        while !connecting.advance(self.now())? {
+            self.wait_for_input(&[&*connecting.socket], self.time_left(connecting.ends_at));
+        }
+        Ok(connecting.socket)
+    }
+
     /// A unique name: 128 random bits in hexadecimal.
     pub fn random_name(&self) -> String {
         format!("{:032x}", self.random())
+    }
+}
+
+/// A socket that is not connected yet. Each stage has the whole timeout.
+#[derive(Debug)]
+pub(crate) struct Connecting {
+    pub(crate) socket: Box<dyn Socket>,
+    pub(crate) ends_at: BootTime,
+    stage: ConnectStage,
+    timeout: Duration,
+}
+
+impl Connecting {
+    pub(crate) fn new(socket: Box<dyn Socket>, timeout: Duration, now: BootTime) -> Connecting {
+        Connecting { socket, ends_at: now + timeout, stage: ConnectStage::Tcp, timeout }
+    }
+
+    /// Returns whether it is connected.
+    pub(crate) fn advance(&mut self, now: BootTime) -> io::Result<bool> {
+        let stage = self.socket.advance_connect()?;
+        if stage != self.stage {
+            self.stage = stage;
+            self.ends_at = now + self.timeout;
+        }
+        match stage {
+            ConnectStage::Connected => Ok(true),
+            _ if now < self.ends_at => Ok(false),
+            ConnectStage::Tcp => Err(io::Error::new(io::ErrorKind::TimedOut, "connection timed out")),
+            ConnectStage::Tls => Err(io::ErrorKind::WouldBlock.into()),
+        }
     }
 }

@@ -207,7 +207,7 @@ impl Call<'_> {
             result => Written::of(result?),
         };
         if let Some(ttl) = put.ttl
-            && self.is_grant_late(write.created_at, ttl)
+            && self.is_grant_late(write.created_at, ttl / 3)
         {
             self.confirm_grant(put.key, ttl, written.revision)?;
         }
@@ -224,8 +224,8 @@ impl Call<'_> {
     }
 
     /// Whether a renewal must confirm a grant. Its TTL may have begun long before its reply was read.
-    pub(super) fn is_grant_late(&self, sent_at: BootTime, ttl: Duration) -> bool {
-        self.now().since(sent_at) >= CONFIRM_AFTER_MIN.max(ttl / 3)
+    pub(super) fn is_grant_late(&self, sent_at: BootTime, allowed: Duration) -> bool {
+        self.now().since(sent_at) >= CONFIRM_AFTER_MIN.max(allowed)
     }
 
     /// Fails if the nodes would refuse this write. Only they know their limits and the token's rights, so they

@@ -46,4 +46,8 @@ pub use self::call::{Call, Client, ClientSetup};
 pub use self::error::{Error, ErrorKind, Refusal};
 
 #[cfg(test)]
+mod fake_host;
+#[cfg(test)]
+mod silence_tests;
+#[cfg(test)]
 mod tests;

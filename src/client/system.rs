@@ -6,8 +6,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::channel;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{env, fs, process, thread};
 
@@ -15,7 +14,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::geteuid;
 use rustix::time::Timespec;
 
-use crate::client::host::{BootTime, Host, NodeIdentity, Socket};
+use crate::client::host::{BootTime, ConnectStage, Host, NodeIdentity, Socket};
 use crate::config::host_name;
 use crate::secrets::AccessFile;
 #[cfg(feature = "tls")]
@@ -27,12 +26,45 @@ use crate::util::uptime::uptime;
 
 const CACHE_FOLDER: &str = "keva";
 
-/// The result of the last successful lookup of each name and port.
-type Lookups = BTreeMap<(String, u16), Vec<SocketAddr>>;
+/// The result of a lookup that came too late serves the next call within this time.
+const LOOKUP_FRESH_FOR: Duration = Duration::from_secs(2);
+
+/// What is known of one name and port.
+#[derive(Debug, Default)]
+struct Lookup {
+    is_running: bool,
+    /// A result that no call has used yet, and its time.
+    unused: Option<(Duration, io::Result<()>)>,
+    /// From the last successful lookup.
+    addresses: Option<Vec<SocketAddr>>,
+}
+
+/// The C library has no timeout for a lookup, so threads ask it.
+#[derive(Debug, Default)]
+struct Lookups {
+    by_name: Mutex<BTreeMap<(String, u16), Lookup>>,
+    finished: Condvar,
+}
+
+impl Lookups {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<(String, u16), Lookup>> {
+        self.by_name.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn run(&self, name: String, port: u16) {
+        let found = socket_addresses(&name, port);
+        let mut by_name = self.lock();
+        let lookup = by_name.entry((name, port)).or_default();
+        let result = found.map(|addresses| lookup.addresses = Some(addresses));
+        lookup.unused = Some((uptime(), result));
+        lookup.is_running = false;
+        self.finished.notify_all();
+    }
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct System {
-    lookups: Arc<Mutex<Lookups>>,
+    lookups: Arc<Lookups>,
 }
 
 impl Host for System {
@@ -52,53 +84,55 @@ impl Host for System {
         process::id()
     }
 
-    /// The C library has no timeout, so a thread asks it. A result that comes too late serves the next call.
     fn look_up(&self, name: &str, port: u16, timeout: Duration) -> io::Result<Vec<SocketAddr>> {
         if let Ok(address) = name.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(address, port)]);
         }
 
-        let owned_name = name.to_owned();
-        let lookups = Arc::clone(&self.lookups);
-        let (sender, reply) = channel();
-        thread::Builder::new().spawn(move || {
-            let found = socket_addresses(&owned_name, port);
-            if let Ok(addresses) = &found {
-                let mut lookups = lookups.lock().unwrap_or_else(PoisonError::into_inner);
-                lookups.insert((owned_name, port), addresses.clone());
-            }
-            // The caller may have stopped waiting.
-            let _ = sender.send(found);
-        })?;
-
-        let error = match reply.recv_timeout(timeout) {
-            Ok(Ok(addresses)) => return Ok(addresses),
-            Ok(Err(error)) => error,
-            Err(_) => io::Error::new(ErrorKind::TimedOut, "the lookup of the host name timed out"),
-        };
-        let lookups = self.lookups.lock().unwrap_or_else(PoisonError::into_inner);
-        lookups.get(&(name.to_owned(), port)).cloned().ok_or(error)
+        self.await_lookup(name, port, timeout);
+        let mut by_name = self.lookups.lock();
+        let lookup = by_name.entry((name.to_owned(), port)).or_default();
+        match (lookup.unused.take(), &lookup.addresses) {
+            (_, Some(addresses)) => Ok(addresses.clone()),
+            (Some((_, Err(error))), None) => Err(error),
+            _ => Err(io::Error::new(ErrorKind::TimedOut, "the lookup of the host name timed out")),
+        }
     }
 
-    fn connect(
-        &self,
-        address: SocketAddr,
-        identity: Option<NodeIdentity<'_>>,
-        timeout: Duration,
-    ) -> io::Result<Box<dyn Socket>> {
-        let tcp = TcpStream::connect_timeout(&address, timeout)?;
+    fn await_lookup(&self, name: &str, port: u16, timeout: Duration) -> bool {
+        if name.parse::<IpAddr>().is_ok() {
+            return true;
+        }
+
+        let key = (name.to_owned(), port);
+        let mut by_name = self.lookups.lock();
+        let lookup = by_name.entry(key.clone()).or_default();
+        let is_fresh = lookup.unused.as_ref().is_some_and(|(at, _)| uptime() < *at + LOOKUP_FRESH_FOR);
+        if !lookup.is_running && !is_fresh {
+            let lookups = Arc::clone(&self.lookups);
+            let name = name.to_owned();
+            let spawned = thread::Builder::new().spawn(move || lookups.run(name, port));
+            lookup.is_running = spawned.is_ok();
+            lookup.unused = spawned.err().map(|error| (uptime(), Err(error)));
+        }
+        let waited =
+            self.lookups.finished.wait_timeout_while(by_name, timeout, |by_name| by_name[&key].is_running);
+        waited.is_ok_and(|(_, wait)| !wait.timed_out())
+    }
+
+    fn dial(&self, address: SocketAddr, identity: Option<NodeIdentity<'_>>) -> io::Result<Box<dyn Socket>> {
+        let tcp = TcpStream::from(mio::net::TcpStream::connect(address)?);
         tcp.set_nodelay(true)?;
         let stream = match identity {
             None => Stream::Plain(tcp),
             #[cfg(feature = "tls")]
             Some(NodeIdentity { name, pins }) => {
-                tcp.set_read_timeout(Some(timeout))?;
-                Stream::Encrypted(Box::new(tls::connect(tcp, name, pins)?))
+                Stream::Encrypted(Box::new(tls::client_stream(tcp, name, pins)?), pins.to_vec())
             }
             #[cfg(not(feature = "tls"))]
             Some(_) => return Err(io::Error::new(ErrorKind::Unsupported, "keva was built without TLS")),
         };
-        Ok(Box::new(SystemSocket { stream, is_nonblocking: false, timeout: None }))
+        Ok(Box::new(SystemSocket { stream, is_accepted: false, is_nonblocking: true, timeout: None }))
     }
 
     fn wait_for_input(&self, sockets: &[&dyn Socket], timeout: Duration) {
@@ -106,7 +140,8 @@ impl Host for System {
         for &socket in sockets {
             let socket: &dyn Any = socket;
             let socket: &SystemSocket = socket.downcast_ref().expect("this host has opened it");
-            sources.push(PollFd::new(socket.tcp(), PollFlags::IN));
+            let event = if socket.is_accepted { PollFlags::IN } else { PollFlags::OUT };
+            sources.push(PollFd::new(socket.tcp(), event));
         }
         let timeout = Timespec::try_from(timeout).expect("the wait is short");
         // After an error, such as an interruption, the caller comes back.
@@ -170,13 +205,15 @@ fn write_cache_file(folder: &Path, name: &str, text: &str) -> io::Result<()> {
 enum Stream {
     Plain(TcpStream),
     #[cfg(feature = "tls")]
-    Encrypted(Box<ClientStream>),
+    Encrypted(Box<ClientStream>, Vec<crate::secrets::Pin>),
 }
 
 /// A connection with its current options, so that only a change costs a system call.
 #[derive(Debug)]
 struct SystemSocket {
     stream: Stream,
+    /// The TCP handshake is complete.
+    is_accepted: bool,
     is_nonblocking: bool,
     timeout: Option<Duration>,
 }
@@ -186,7 +223,7 @@ impl SystemSocket {
         match &self.stream {
             Stream::Plain(tcp) => tcp,
             #[cfg(feature = "tls")]
-            Stream::Encrypted(stream) => &stream.sock,
+            Stream::Encrypted(stream, _) => &stream.sock,
         }
     }
 
@@ -194,12 +231,32 @@ impl SystemSocket {
         match &mut self.stream {
             Stream::Plain(tcp) => tcp,
             #[cfg(feature = "tls")]
-            Stream::Encrypted(stream) => stream,
+            Stream::Encrypted(stream, _) => stream,
         }
     }
 }
 
 impl Socket for SystemSocket {
+    fn advance_connect(&mut self) -> io::Result<ConnectStage> {
+        if !self.is_accepted {
+            if let Some(error) = self.tcp().take_error()? {
+                return Err(error);
+            }
+            if self.tcp().peer_addr().is_err() {
+                return Ok(ConnectStage::Tcp);
+            }
+            self.is_accepted = true;
+        }
+        #[cfg(feature = "tls")]
+        if let Stream::Encrypted(stream, pins) = &mut self.stream {
+            match tls::advance_handshake(stream, pins) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(ConnectStage::Tls),
+                result => result?,
+            }
+        }
+        Ok(ConnectStage::Connected)
+    }
+
     fn set_timeout(&mut self, timeout: Duration) -> io::Result<()> {
         if self.is_nonblocking != timeout.is_zero() {
             self.tcp().set_nonblocking(timeout.is_zero())?;
@@ -219,7 +276,7 @@ impl Read for SystemSocket {
         match &mut self.stream {
             Stream::Plain(tcp) => tcp.read(out),
             #[cfg(feature = "tls")]
-            Stream::Encrypted(stream) => stream.read(out),
+            Stream::Encrypted(stream, _) => stream.read(out),
         }
     }
 }

@@ -243,6 +243,8 @@ pub const WATCH_CHANGES_PER_SLICE_MAX: usize = 1024;
 /// A watcher that received nothing for this many milliseconds gets a comment with the revision. Users rely on
 /// one within 15 seconds.
 pub const WATCH_COMMENT_MS: u64 = 10_000;
+/// The same for a stream whose request has the header `Keva-Heartbeat`.
+pub(crate) const WATCH_HEARTBEAT_MS: u64 = 750;
 /// These comments are due at multiples of this many milliseconds, so that many watchers share one read
 /// barrier.
 pub const WATCH_COMMENT_GRID_MS: u64 = 250;

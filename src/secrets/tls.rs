@@ -103,7 +103,14 @@ pub fn server(certificate: &[u8], key: &[u8]) -> Result<Arc<ServerConfig>, Strin
 ///
 /// # Errors
 /// The node is not trusted, or the connection closes.
-pub fn connect(mut stream: TcpStream, host: &str, pins: &[Pin]) -> io::Result<ClientStream> {
+pub fn connect(stream: TcpStream, host: &str, pins: &[Pin]) -> io::Result<ClientStream> {
+    let mut stream = client_stream(stream, host, pins)?;
+    advance_handshake(&mut stream, pins)?;
+    Ok(stream)
+}
+
+/// The first half of [`connect`]. It sends nothing.
+pub(crate) fn client_stream(stream: TcpStream, host: &str, pins: &[Pin]) -> io::Result<ClientStream> {
     let verifier = if pins.is_empty() {
         let trusted = trusted_certificates()?;
         Verifier::of_certificates(trusted).map_err(io::Error::other)?
@@ -118,11 +125,16 @@ pub fn connect(mut stream: TcpStream, host: &str, pins: &[Pin]) -> io::Result<Cl
         .with_no_client_auth();
 
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-    let mut connection = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
-    while connection.is_handshaking() {
-        connection.complete_io(&mut stream).map_err(|error| explain(error, pins))?;
-    }
+    let connection = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
     Ok(StreamOwned::new(connection, stream))
+}
+
+/// The second half of [`connect`]. It can be called again after `WouldBlock`.
+pub(crate) fn advance_handshake(stream: &mut ClientStream, pins: &[Pin]) -> io::Result<()> {
+    while stream.conn.is_handshaking() {
+        stream.conn.complete_io(&mut stream.sock).map_err(|error| explain(error, pins))?;
+    }
+    Ok(())
 }
 
 /// Adds advice to a handshake error.

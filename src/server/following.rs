@@ -43,7 +43,9 @@ impl<S: NodeStorage> Node<S> {
 
         let time = self.time();
         let begun = match stream.source {
-            StreamSource::Changes(subscription) => self.begin_watch(ticket, subscription),
+            StreamSource::Changes(subscription) => {
+                self.begin_watch(ticket, subscription, stream.head.has_heartbeats)
+            }
             StreamSource::Backup => self.scans.begin_backup(ticket, &mut self.replica, time),
             StreamSource::Listing(listing) => {
                 self.make_room_for_listing(ticket);
@@ -68,7 +70,12 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    fn begin_watch(&mut self, ticket: Ticket, mut subscription: Subscription) -> Result<(), Problem> {
+    fn begin_watch(
+        &mut self,
+        ticket: Ticket,
+        mut subscription: Subscription,
+        wants_heartbeats: bool,
+    ) -> Result<(), Problem> {
         if !self.hub.has_capacity() {
             return Err(too_many_watchers());
         }
@@ -81,7 +88,7 @@ impl<S: NodeStorage> Node<S> {
         }
         let grant = self.pin_grant(ticket);
         subscription.writer_prefixes = grant.write_prefixes().to_vec();
-        let mut subscriber = self.subscriber(ticket);
+        let mut subscriber = Subscriber { wants_heartbeats, ..self.subscriber(ticket) };
         let prefix = &subscription.range.prefix;
         if grant.may_see_history(prefix).is_err() {
             subscriber.readable_since = self.replica.readable_since(grant.stored_name(), prefix);

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use crate::limits::{WATCH_BUFFER_BYTES_MAX, WATCH_COMMENT_GRID_MS, WATCH_COMMENT_MS};
+use crate::limits::{WATCH_BUFFER_BYTES_MAX, WATCH_COMMENT_GRID_MS, WATCH_COMMENT_MS, WATCH_HEARTBEAT_MS};
 use crate::raft::types::Index;
 use crate::replica::io::{Change, ChangeKind, Consistency, History, KeyRange, Store};
 use crate::util::fair_queue::ClientId;
@@ -112,6 +112,8 @@ pub(crate) struct Subscriber {
     /// It may not have had its right before this revision. Instead of an earlier change that is outdated, it gets a
     /// dump.
     pub(crate) readable_since: Index,
+    /// It needs frequent bookmarks, to notice soon that this node has failed.
+    pub(crate) wants_heartbeats: bool,
 }
 
 /// The progress of a dump: all keys, sent to a watcher whose changes are not in the history.
@@ -163,7 +165,8 @@ impl Watcher {
     /// When the next bookmark or the timeout is due. Bookmarks are aligned to a grid, so that many share one
     /// read barrier.
     pub(super) fn due_at(&self) -> Millis {
-        let earliest = self.last_sent.after(WATCH_COMMENT_MS);
+        let pause_ms = if self.subscriber.wants_heartbeats { WATCH_HEARTBEAT_MS } else { WATCH_COMMENT_MS };
+        let earliest = self.last_sent.after(pause_ms);
         let bookmark_at = Millis(earliest.0.next_multiple_of(WATCH_COMMENT_GRID_MS));
         self.subscription.until.min(bookmark_at)
     }

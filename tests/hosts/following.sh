@@ -63,7 +63,7 @@ start_clients() {
 
 has_reads() { (($(wc -l <reads) >= $1)); }
 
-# clients_work VALUE READS: the watch gets a change, and the job runs that many times. The lock is renewed every 10 s.
+# clients_work VALUE READS: the watch gets a change, and the job runs that many times. The lock is renewed every 5 s.
 clients_work() {
     wait_until ask 2 put app/value "$1"
     wait_until grep "$1" events

@@ -427,3 +427,18 @@ fn every_answer_names_its_node() {
     let last = client.responses().pop().expect("an answer");
     assert_eq!((last.status, last.header("keva-node")), (400, Some("host1")));
 }
+
+#[test]
+fn a_watch_gets_heartbeats_only_if_it_asks() {
+    for (header, bookmarks) in [("", 1..=1), ("Keva-Heartbeat: ?1\r\n", 7..=9)] {
+        let mut client = Client::new();
+        let headers = format!("Accept: application/x-ndjson\r\n{header}");
+        let watch = client.open(&request("GET", "/v1/storage/key/k?watch", &headers, ""));
+        client.pass(6_000);
+        let output = watch.output();
+        assert!(
+            output.contains(header) && bookmarks.contains(&output.matches("bookmark").count()),
+            "{output}"
+        );
+    }
+}

@@ -366,3 +366,42 @@ fn lines_and_their_results_are_counted() {
     assert_eq!(["keva_lines", "keva_waiters"].map(|name| client.metric(name)), [0.0, 0.0]);
     assert_eq!(results.map(|name| client.metric(&name)), [granted_before + 1.0, 2.0, 3.0]);
 }
+
+#[test]
+fn only_a_waiter_that_has_promised_heartbeats_loses_its_place_by_silence() {
+    let mut client = with_holder();
+    let promising = ["frozen", "asleep", "alive"]
+        .map(|name| join(&mut client, LOCK, &format!("Keva-Waiter: {name} 3s\r\n"), name));
+    let _plain = join(&mut client, LOCK, "", "curl");
+    for (pause_ms, count) in [(2_990, 4), (20, 2), (2_990, 2), (2_990, 2)] {
+        client.pass(pause_ms);
+        assert_eq!(waiters(&mut client, "lock").lines().count(), count);
+        assert_eq!(client.tell("GET", "/readyz", "Keva-Waiter: alive\r\n", "").status, 200);
+    }
+
+    // The promise ends with the grant.
+    release(&mut client, "lock");
+    client.pass(4_000);
+    assert_eq!(promising[2].statuses(), [200]);
+    assert_eq!(client.ask(get("lock")).text(), "alive");
+    assert_eq!(waiters(&mut client, "lock"), "1 lock curl\n");
+}
+
+#[test]
+fn a_node_that_stood_still_does_not_blame_its_waiters() {
+    let mut client = with_holder();
+    let _waiter = join(&mut client, LOCK, "Keva-Waiter: w 3s\r\n", "w");
+    client.now = client.now.after(20_000);
+    client.pass(1_000);
+    assert_eq!(waiters(&mut client, "lock"), "1 lock w\n");
+    client.pass(10_000);
+    assert_eq!(waiters(&mut client, "lock"), "");
+}
+
+#[test]
+fn a_malformed_promise_is_refused() {
+    for value in ["", "w soon", "w 0s", &"w".repeat(129)] {
+        let answer = with_holder().tell("POST", &path(LOCK), &format!("Keva-Waiter: {value}\r\n"), "");
+        assert_eq!(answer.problem(), (400, "bad-waiter".into()), "{value}");
+    }
+}

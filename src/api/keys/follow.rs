@@ -53,6 +53,9 @@ pub(crate) fn watch(
         source: StreamSource::Changes(subscription),
         error_form: None,
     };
+    if head.values("keva-heartbeat").any(|value| value == b"?1") {
+        stream.head.promise_heartbeats();
+    }
     // A browser's EventSource names `text/event-stream` in `Accept`.
     if is_named(head, FORMATS[0]) {
         stream.error_form = Some(error_for_event_source);

@@ -9,7 +9,7 @@ use crate::client::call::{Call, Client};
 use crate::client::error::{Error, ErrorKind, if_condition_held};
 use crate::client::host::BootTime;
 use crate::client::keys::{Put, Versions};
-use crate::client::lock::renewal::{Renewal, renew, renewal_due_at};
+use crate::client::lock::renewal::{Renewal, renew};
 use crate::client::transport::request::{Prepared, Request};
 
 /// A key that is written, renewed and deleted again.
@@ -93,7 +93,7 @@ impl HeldKey {
     /// When [`HeldKey::keep`] is due.
     #[must_use]
     pub fn due_at(&self) -> BootTime {
-        self.since.map_or(BootTime::default(), |since| renewal_due_at(since, self.ttl))
+        self.since.map_or(BootTime::default(), |since| since + self.ttl / 3)
     }
 
     /// Deletes the key if it still has the revision that this client wrote.

@@ -1,8 +1,8 @@
 //! A lock: a key with a time to live (TTL) that is written only if it does not exist.
 //!
 //! ```text
-//! request sent           renew                 give up         lock expires
-//!  |-- TTL / 3 ----------|-- TTL / 3 ----------|-- TTL / 3 ----|
+//! request sent   renew                         give up       kill     lock expires
+//!  |-- TTL / 6 --|-- TTL / 2 ------------------|-- TTL / 6 --|-- TTL / 6 --|
 //! ```
 //!
 //! The client counts from just before it sends the request, on a clock that keeps running during suspend. The
@@ -16,14 +16,14 @@ use crate::client::call::{Call, Client};
 use crate::client::error::{Error, if_condition_held};
 use crate::client::host::{BootTime, Host};
 use crate::client::keys::Written;
-use crate::client::lock::renewal::{Renewal, renew, renewal_due_at};
+use crate::client::lock::renewal::{Renewal, renew};
 use crate::client::older::success_at_level_3;
 use crate::client::transport::reply::Reply;
 use crate::client::transport::request::{Prepared, Request, TXN_PATH, in_millis};
 
 /// Timeout for deleting the key after a signal or a failure, while the user waits.
 pub const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Shortest pause before a renewal. It limits retries after a temporary error, such as a full disk.
+/// Pause after a temporary error, such as a full disk.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// The key of `keva lock` or `keva once`.
@@ -36,6 +36,7 @@ pub struct LockKey {
     /// The number of holders, if the key is one of several slots.
     pub(crate) slots: Option<u32>,
     pub(super) ttl: Duration,
+    pub(super) renewal_interval: Duration,
     /// The time just before the last successful write or renewal was first sent.
     pub(super) since: BootTime,
     /// A write that has found no line, and is in doubt. The next try repeats it, so that a late copy has no effect.
@@ -83,6 +84,7 @@ impl LockKey {
             revision: 0,
             slots: None,
             ttl,
+            renewal_interval: ttl / 6,
             since: host.now(),
             stray_write: None,
         }
@@ -108,16 +110,19 @@ impl LockKey {
     /// Renews the lock until it is lost or no longer needed. `Ok(true)`: it was released. `Ok(false)`: another
     /// client has deleted or overwritten the key.
     pub fn keep(&mut self, client: &mut Client, holder: &mut dyn Holder) -> Result<bool, Error> {
+        let mut due_at = self.since + self.renewal_interval;
         loop {
-            let until_renewal = client.host().time_left(renewal_due_at(self.since, self.ttl));
-            if let Some(timeout) = holder.pause(until_renewal.max(PAUSE)) {
+            if let Some(timeout) = holder.pause(client.host().time_left(due_at)) {
                 return self.release(&mut client.call().within(timeout));
             }
 
             let give_up_at = self.deadlines().give_up_at;
             match self.renew(&mut client.call().within(self.ttl).before(give_up_at)) {
-                Ok(true) => holder.on_renewed(self.deadlines()),
-                Err(_) if client.host().time_left(give_up_at) > PAUSE => {}
+                Ok(true) => {
+                    due_at = self.since + self.renewal_interval;
+                    holder.on_renewed(self.deadlines());
+                }
+                Err(_) if client.host().time_left(give_up_at) > PAUSE => due_at = client.host().now() + PAUSE,
                 end => return end,
             }
         }
@@ -134,11 +139,17 @@ impl LockKey {
         match renew(call, &self.key, self.ttl, self.revision)? {
             Renewal::Since(since) => {
                 self.since = since;
+                self.renewal_interval = self.ttl / 6;
                 Ok(true)
             }
             // Another revision does not prove that the lock is lost: the command may have written the same
             // value, or a write of this client may have succeeded without a reply.
-            Renewal::Changed | Renewal::Unsupported => self.rewrite(call),
+            Renewal::Changed => self.rewrite(call),
+            Renewal::Unsupported => {
+                // Each of these writes reaches every disk.
+                self.renewal_interval = self.ttl / 3;
+                self.rewrite(call)
+            }
         }
     }
 

@@ -24,8 +24,3 @@ pub(super) fn renew(call: &mut Call<'_>, key: &str, ttl: Duration, revision: u64
         Err(error) => Err(error),
     }
 }
-
-/// When a key whose TTL began at `since` is renewed.
-pub(super) fn renewal_due_at(since: BootTime, ttl: Duration) -> BootTime {
-    since + ttl / 3
-}

@@ -16,6 +16,9 @@ use crate::client::transport::request::Prepared;
 /// Timeout for deleting the key when the nodes have just been silent for [`RELEASE_TIMEOUT`].
 const LAST_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// A waiter keeps its place in line for its TTL without a heartbeat, but at least for this long.
+const SILENCE_MIN: Duration = Duration::from_secs(3);
+
 /// What [`LockKey::take`] does next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WaitPhase {
@@ -63,7 +66,7 @@ impl LockKey {
     ) -> Result<bool, Error> {
         loop {
             let mut is_held = self.wait_for_turn(call, deadline, report)?;
-            if is_held && call.is_grant_late(self.since, self.ttl) {
+            if is_held && call.is_grant_late(self.since, self.renewal_interval) {
                 let renewed = self.renew(call);
                 is_held = self.release_if_failed(call, renewed)?;
             }
@@ -207,7 +210,9 @@ impl LockKey {
             slots: self.slots,
             ..Put::new(&self.key, self.value.as_str())
         };
-        put.into_request().harmless_twice().prepare(call.host())
+        let mut request = put.into_request().harmless_twice();
+        request.silence_max = Some(self.ttl.max(SILENCE_MIN));
+        request.prepare(call.host())
     }
 }
 

@@ -52,43 +52,51 @@ impl OpenAttempt {
     pub(crate) fn has_ended(&mut self, now: BootTime) -> bool {
         self.connection.has_input() || self.ends_at <= now
     }
-
-    /// Reads the reply of an attempt that has ended. With `is_stream`, the body of a successful reply is left
-    /// unread.
-    pub(crate) fn receive(&mut self, is_stream: bool) -> io::Result<Reply> {
-        if !self.connection.has_input() {
-            return Err(ErrorKind::WouldBlock.into());
-        }
-        let head = self.connection.receive_head()?;
-        let mut body = Vec::new();
-        if is_stream && head.status == 200 {
-            return Ok(Reply { head, body });
-        }
-
-        (&mut self.connection).take(REPLY_BYTES_MAX + 1).read_to_end(&mut body)?;
-        if body.len() as u64 > REPLY_BYTES_MAX {
-            return Err(io::Error::new(ErrorKind::InvalidData, "the reply is too long to come from Keva"));
-        }
-        Ok(Reply { head, body })
-    }
 }
 
-/// Waits a moment for input on one of the connections, but not beyond `until`.
-pub(crate) fn wait_for_input<'a>(
-    host: &dyn Host,
-    open: impl Iterator<Item = &'a OpenAttempt>,
+/// What ends the next wait: input on one of the sockets, or the earliest of the times.
+#[derive(Default)]
+pub(super) struct Wakeups<'a> {
+    sockets: Vec<&'a dyn Socket>,
     until: Option<BootTime>,
-) {
-    let wait = match until {
-        Some(until) => host.time_left(until).min(LOOK_INTERVAL),
-        None => LOOK_INTERVAL,
-    };
-    let sockets: Vec<&dyn Socket> = open.map(|attempt| attempt.connection.socket()).collect();
-    host.wait_for_input(&sockets, wait);
+}
+
+impl<'a> Wakeups<'a> {
+    pub(super) fn at(&mut self, time: BootTime) {
+        self.until = Some(self.until.map_or(time, |until| until.min(time)));
+    }
+
+    pub(super) fn on_input(&mut self, socket: &'a dyn Socket) {
+        self.sockets.push(socket);
+    }
+
+    pub(super) fn wait(self, host: &dyn Host) {
+        let left = host.time_left(self.until.unwrap_or(BootTime::NEVER));
+        host.wait_for_input(&self.sockets, left.min(LOOK_INTERVAL));
+    }
 }
 
 /// Takes an attempt that has ended.
 pub(crate) fn take_ended(open: &mut Vec<OpenAttempt>, now: BootTime) -> Option<OpenAttempt> {
     let position = open.iter_mut().position(|attempt| attempt.has_ended(now))?;
     Some(open.remove(position))
+}
+
+/// Reads a reply that has begun, and fails otherwise. With `is_stream`, the body of a successful reply is left
+/// unread.
+pub(crate) fn receive(connection: &mut Connection, is_stream: bool) -> io::Result<Reply> {
+    if !connection.has_input() {
+        return Err(ErrorKind::WouldBlock.into());
+    }
+    let head = connection.receive_head()?;
+    let mut body = Vec::new();
+    if is_stream && head.status == 200 {
+        return Ok(Reply { head, body });
+    }
+
+    connection.take(REPLY_BYTES_MAX + 1).read_to_end(&mut body)?;
+    if body.len() as u64 > REPLY_BYTES_MAX {
+        return Err(io::Error::new(ErrorKind::InvalidData, "the reply is too long to come from Keva"));
+    }
+    Ok(Reply { head, body })
 }

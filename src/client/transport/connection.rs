@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::client::host::{Host, Socket};
 use crate::client::transport::endpoint::{Endpoint, EndpointSource};
-use crate::client::transport::request::Request;
+use crate::client::transport::request::{Request, in_millis};
 use crate::limits::REQUEST_HEAD_BYTES_MAX;
 use crate::secrets::AccessFile;
 
@@ -14,7 +14,7 @@ use crate::secrets::AccessFile;
 const HEADERS_MAX: usize = 64;
 /// Most interim (1xx) responses before the final one.
 const INTERIM_HEADS_MAX: usize = 16;
-/// Longest time to connect, so that the next node is tried soon.
+/// Longest time for each step of connecting.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The status and headers of a response.
@@ -90,17 +90,7 @@ impl Connection {
         endpoint.connect_to_any(host, timeout).map(Connection::over)
     }
 
-    /// Like [`Connection::open`], but only to the endpoint's current address, which must have been looked up.
-    pub(crate) fn open_current(
-        host: &dyn Host,
-        endpoint: &Endpoint,
-        timeout: Duration,
-    ) -> io::Result<Connection> {
-        let timeout = timeout.min(CONNECT_TIMEOUT);
-        endpoint.connect(host, timeout).map(Connection::over)
-    }
-
-    fn over(stream: Box<dyn Socket>) -> Connection {
+    pub(super) fn over(stream: Box<dyn Socket>) -> Connection {
         Connection {
             stream: BufReader::new(stream),
             rest: BodyRest::Bytes(0),
@@ -133,7 +123,7 @@ impl Connection {
     }
 
     /// Sets the timeout for each read and write.
-    pub(super) fn set_silence(&mut self, silence: Duration) -> io::Result<()> {
+    pub(in crate::client) fn set_silence(&mut self, silence: Duration) -> io::Result<()> {
         self.silence = silence;
         self.stream.get_mut().set_timeout(silence)
     }
@@ -306,6 +296,11 @@ fn encode(endpoint: &Endpoint, request: &Request, target: &str) -> io::Result<Ve
     if let Some(AccessFile { token, .. }) = &endpoint.access {
         write!(bytes, "Authorization: Bearer {}\r\n", token.as_str())?;
     }
+    if let Some(silence) = request.silence_max
+        && let Some(name) = request.waiter_name()
+    {
+        write!(bytes, "Keva-Waiter: {name} {}\r\n", in_millis(silence))?;
+    }
     if let EndpointSource::Learned { cluster } = endpoint.source {
         write!(bytes, "Keva-Members: {cluster}\r\n")?;
     } else if endpoint.asks_for_members {
@@ -385,8 +380,7 @@ pub(crate) mod fake_node {
             let heard = Arc::clone(&requests);
             thread::spawn(move || {
                 for reply in answers {
-                    let Ok((mut stream, _)) = listener.accept() else { return };
-                    let request = read_head(&mut stream);
+                    let Some((mut stream, request)) = next_request(&listener) else { return };
                     heard.lock().unwrap_or_else(PoisonError::into_inner).push(request);
                     // The client may have closed the connection already.
                     let _ = stream.write_all(reply.as_bytes());
@@ -415,6 +409,17 @@ pub(crate) mod fake_node {
         /// The heads of the requests that it received.
         pub(crate) fn requests(&self) -> Vec<String> {
             self.requests.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        }
+    }
+
+    /// Leaves out the checks and the unused connections of a client that finds this machine slow.
+    fn next_request(listener: &TcpListener) -> Option<(TcpStream, String)> {
+        loop {
+            let (mut stream, _) = listener.accept().ok()?;
+            let request = read_head(&mut stream);
+            if !request.is_empty() && !request.starts_with("GET /readyz") {
+                return Some((stream, request));
+            }
         }
     }
 

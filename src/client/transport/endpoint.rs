@@ -104,23 +104,25 @@ impl Endpoint {
     pub(super) fn connect_to_any(&self, host: &dyn Host, timeout: Duration) -> io::Result<Box<dyn Socket>> {
         let mut endpoint = self.clone();
         endpoint.look_up(host, timeout)?;
-        for _ in 1..endpoint.address_count() {
-            if let Ok(socket) = endpoint.connect(host, timeout) {
+        let connect =
+            |step: usize| host.finish_connect(endpoint.dial(host, self.address_index + step)?, timeout);
+        let last = endpoint.address_count().saturating_sub(1);
+        for step in 0..last {
+            if let Ok(socket) = connect(step) {
                 return Ok(socket);
             }
-            endpoint.address_index += 1;
         }
-        endpoint.connect(host, timeout)
+        connect(last)
     }
 
-    /// Connects to the current address. With TLS, also verifies the node's identity.
-    pub(super) fn connect(&self, host: &dyn Host, timeout: Duration) -> io::Result<Box<dyn Socket>> {
+    /// Begins to connect to one of the addresses that were looked up.
+    pub(super) fn dial(&self, host: &dyn Host, address_index: usize) -> io::Result<Box<dyn Socket>> {
         if self.addresses.is_empty() {
             return Err(io::Error::new(ErrorKind::NotFound, "the host has no address"));
         }
-        let address = self.addresses[self.address_index % self.addresses.len()];
+        let address = self.addresses[address_index % self.addresses.len()];
         if !matches!(self.source, EndpointSource::Learned { .. }) {
-            return host.connect(address, self.identity(), timeout);
+            return host.dial(address, self.identity());
         }
 
         // Any host can get a certificate from a CA that the system trusts.
@@ -128,7 +130,7 @@ impl Endpoint {
         if pins.is_empty() {
             return Err(io::Error::other("the access file has no key to verify this node"));
         }
-        host.connect(address, Some(NodeIdentity { name: &self.host, pins: &pins }), timeout)
+        host.dial(address, Some(NodeIdentity { name: &self.host, pins: &pins }))
     }
 
     /// `None` without TLS.
@@ -199,6 +201,11 @@ impl Endpoint {
         if self.addresses.iter().any(|address| address.ip() == ip) {
             self.addresses.clear();
         }
+    }
+
+    /// Whether [`Endpoint::look_up`] need not wait any more.
+    pub(super) fn await_lookup(&self, host: &dyn Host, timeout: Duration) -> bool {
+        host.await_lookup(&self.host, self.port, timeout)
     }
 
     /// Resolves the host name. If the lookup fails or times out, the previous result is used.

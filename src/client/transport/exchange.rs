@@ -7,11 +7,13 @@ use crate::client::call::Call;
 use crate::client::error::Error;
 use crate::client::host::BootTime;
 use crate::client::observer::WaitObserver;
-use crate::client::transport::attempt::{Attempt, AttemptError, OpenAttempt, take_ended, wait_for_input};
-use crate::client::transport::connection::{CONNECT_TIMEOUT, Connection};
+use crate::client::transport::attempt::{Attempt, AttemptError, OpenAttempt, Wakeups, receive, take_ended};
+use crate::client::transport::channel::Channel;
+use crate::client::transport::connection::Connection;
 use crate::client::transport::reply::{Reply, UNAUTHORIZED};
 use crate::client::transport::request::{Prepared, RETRY_WINDOW};
 use crate::client::transport::retry::{AttemptTimes, OTHER_CLUSTER, RetryState};
+use crate::client::transport::watchdog::Watchdog;
 
 /// Pause between two rounds over all nodes, and after a broken stream.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
@@ -27,6 +29,10 @@ pub(super) struct Exchange<'a> {
     open: Vec<OpenAttempt>,
     /// The latest attempt while it is open. Its end makes the next one due.
     pub(super) latest: Option<Attempt>,
+    /// The attempt that is connecting. No other one begins meanwhile.
+    connecting: Option<(Attempt, Channel)>,
+    /// Of that attempt, or else of the latest one.
+    pub(super) watchdog: Option<Watchdog>,
     /// When the next attempt begins.
     next_at: BootTime,
     /// The first attempt has begun. It does so even if the timeout is zero.
@@ -45,6 +51,11 @@ impl Exchange<'_> {
         !self.open.is_empty()
     }
 
+    /// Whether no attempt but one open one can have reached the cluster.
+    pub(super) fn is_only_attempt(&self) -> bool {
+        self.open.len() == 1 && !self.prepared.is_in_doubt() && !self.retry.is_in_doubt(false)
+    }
+
     /// Lets the latest attempt wait for `pause` longer before the next one begins.
     pub(super) fn delay_next_attempt(&mut self, pause: Duration) {
         self.next_at = self.next_at + pause;
@@ -61,6 +72,7 @@ impl Exchange<'_> {
     /// Makes another attempt at the same node due now. The latest one stays open.
     pub(super) fn overlap_latest(&mut self) {
         self.latest = None;
+        self.watchdog = None;
         self.moves_on = false;
         self.next_at = BootTime::default();
     }
@@ -126,7 +138,7 @@ impl Call<'_> {
         let mut exchange = self.begin_exchange(prepared, expected);
         while !self.is_cancelled() {
             match self.step(&mut exchange, is_stream) {
-                Progress::GoesOn | Progress::TakenOver => self.wait_for_step(&exchange, None, None),
+                Progress::GoesOn | Progress::TakenOver => self.wait_for_step(&exchange, Wakeups::default()),
                 Progress::Replied(reply, connection) => return Ok((reply, Some(connection))),
                 Progress::Ended => break,
             }
@@ -149,6 +161,8 @@ impl Call<'_> {
             observer: self.client.observer.on_wait(expected, self.policy.outage_after()),
             open: Vec::new(),
             latest: None,
+            connecting: None,
+            watchdog: None,
             next_at: BootTime::default(),
             has_begun: false,
             moves_on: false,
@@ -157,36 +171,42 @@ impl Call<'_> {
         }
     }
 
-    /// Waits a moment, until the next step has something to do. Input for `other` and the time `until` end
-    /// the wait too.
-    pub(super) fn wait_for_step(
-        &self,
-        exchange: &Exchange<'_>,
-        other: Option<&OpenAttempt>,
-        until: Option<BootTime>,
-    ) {
-        let next_at = self.next_attempt_at(exchange);
-        if next_at.is_some() || exchange.has_open() {
-            let earliest = [next_at, until].into_iter().flatten().min();
-            wait_for_input(self.host(), exchange.open.iter().chain(other), earliest);
+    /// Waits a moment, until the next step has something to do, or for one of the caller's `wakeups`.
+    pub(super) fn wait_for_step<'a>(&self, exchange: &'a Exchange<'_>, mut wakeups: Wakeups<'a>) {
+        if let Some((_, channel)) = &exchange.connecting {
+            channel.add_wakeups(BootTime::default(), &mut wakeups);
+        } else if let Some(next_at) = self.next_attempt_at(exchange) {
+            wakeups.at(next_at);
+        } else if !exchange.has_open() {
+            return;
         }
+        for open in &exchange.open {
+            wakeups.on_input(open.connection.socket());
+        }
+        if let Some(watchdog) = &exchange.watchdog {
+            watchdog.add_wakeups(&mut wakeups);
+        }
+        wakeups.wait(self.host());
     }
 
     /// Ends an attempt, or begins one that is due. It does not wait for a reply.
     pub(super) fn step(&mut self, exchange: &mut Exchange<'_>, is_stream: bool) -> Progress {
         let next_at = self.next_attempt_at(exchange);
-        if next_at.is_none() && exchange.open.is_empty() {
+        if next_at.is_none() && exchange.open.is_empty() && exchange.connecting.is_none() {
             return Progress::Ended;
         }
 
         if let Some(mut ended) = take_ended(&mut exchange.open, self.now()) {
-            let result = ended.receive(is_stream).map_err(AttemptError::Unknown);
+            let result = receive(&mut ended.connection, is_stream).map_err(AttemptError::Unknown);
             let is_taken_over = result.as_ref().is_ok_and(Reply::is_taken_over);
             if let Some(reply) = self.end_attempt(exchange, ended.attempt, result) {
                 self.client.nodes.move_to(ended.attempt.node);
                 self.client.nodes.learn_from(&*self.client.host, &reply.head);
                 if reply.head.status != UNAUTHORIZED {
                     self.client.was_accepted = true;
+                }
+                if exchange.prepared.request.wait.is_zero() && exchange.retry.in_line_until.is_none() {
+                    self.client.nodes.usual_time = self.now().since(ended.attempt.begun);
                 }
                 exchange.observer.on_reply();
                 return Progress::Replied(reply, ended.connection);
@@ -195,13 +215,12 @@ impl Call<'_> {
                 return Progress::TakenOver;
             }
             exchange.report_error();
-        } else if self.is_overdue(next_at) {
+        } else if exchange.connecting.is_none() && self.is_overdue(next_at) {
             self.choose_node(exchange);
-            exchange.observer.on_attempt(&self.client.endpoint().to_string());
-            let is_sent = self.begin_attempt(exchange);
-            if !is_sent {
-                exchange.report_error();
-            }
+            self.begin_attempt(exchange);
+        } else {
+            self.advance_connect(exchange);
+            self.advance_watchdog(exchange);
         }
 
         let is_refused = self.check_refusal(exchange);
@@ -230,38 +249,93 @@ impl Call<'_> {
         }
         if exchange.moves_on {
             self.client.nodes.move_on();
+            // A rival has taken over before this node's turn, or before it was connected.
+            let next = self.client.nodes.position();
+            if exchange.retry.has_tried(next)
+                && let Some(skipped) = self
+                    .client
+                    .nodes
+                    .rivals_of(next)
+                    .into_iter()
+                    .find(|node| !exchange.retry.has_tried(*node))
+            {
+                self.client.nodes.move_to(skipped);
+            }
         }
         exchange.moves_on = true;
     }
 
-    /// Sends the request to the current node. Returns whether it was sent.
-    fn begin_attempt(&mut self, exchange: &mut Exchange<'_>) -> bool {
-        let reused = self.client.nodes.take_connection(self.now());
-        let attempt =
-            Attempt { node: self.client.nodes.position(), begun: self.now(), is_reused: reused.is_some() };
-        exchange.latest = Some(attempt);
+    /// Sends the request to the current node, or begins to connect to it.
+    fn begin_attempt(&mut self, exchange: &mut Exchange<'_>) {
+        exchange.observer.on_attempt(&self.client.endpoint().to_string());
         exchange.has_begun = true;
+        let reused = self.client.nodes.take_connection(self.now());
+        let node = self.client.nodes.position();
+        let attempt = Attempt { node, begun: self.now(), is_reused: reused.is_some() };
+        if let Some(connection) = reused {
+            return self.on_connected(exchange, attempt, Ok(connection));
+        }
+        exchange.connecting = Some((attempt, Channel::new(node)));
+        exchange.watchdog = Some(Watchdog::of_connect(self.client, node));
+        self.advance_connect(exchange);
+    }
 
-        let sent = self.send_attempt(exchange, attempt, reused);
+    fn advance_connect(&mut self, exchange: &mut Exchange<'_>) {
+        let timeout = self.attempt_times(exchange).connect;
+        let Some((attempt, channel)) = &mut exchange.connecting else { return };
+        let attempt = *attempt;
+        let Some(connected) = channel.connect(self.client, timeout).transpose() else { return };
+        if connected.is_ok() {
+            self.client.nodes.usual_time = self.now().since(attempt.begun);
+        }
+        self.on_connected(exchange, attempt, connected);
+    }
+
+    /// Sends the request to a rival, if one takes over. An attempt that was sent stays open.
+    fn advance_watchdog(&mut self, exchange: &mut Exchange<'_>) {
+        let Some(watchdog) = &mut exchange.watchdog else { return };
+        let Some((node, connection)) = watchdog.advance(self.client, &exchange.retry) else { return };
+        if let Some(silent) = exchange.latest {
+            if self.host().has_passed(exchange.retry.end()) {
+                exchange.watchdog = None;
+                return;
+            }
+            exchange.retry.on_slow(silent.node, Duration::ZERO);
+        } else if self.client.nodes.read_access_file_again(&*self.client.host, false, exchange.has_open()) {
+            // The rival may no longer be among the nodes.
+            exchange.retry.forget_refusals();
+            return self.begin_attempt(exchange);
+        }
+        self.client.nodes.move_to(node);
+        exchange.observer.on_attempt(&self.client.endpoint().to_string());
+        self.on_connected(exchange, Attempt { node, begun: self.now(), is_reused: false }, Ok(connection));
+    }
+
+    fn on_connected(
+        &mut self,
+        exchange: &mut Exchange<'_>,
+        attempt: Attempt,
+        connected: io::Result<Connection>,
+    ) {
+        exchange.connecting = None;
+        exchange.latest = Some(attempt);
+        let sent = match connected {
+            Ok(connection) => self.send_attempt(exchange, attempt, connection),
+            Err(error) => Err(AttemptError::NotSent(error)),
+        };
         exchange.retry.count += 1;
         if let Err(error) = sent {
             self.end_attempt(exchange, attempt, Err(error));
-            return false;
+            exchange.report_error();
         }
-        true
     }
 
     fn send_attempt(
         &mut self,
         exchange: &mut Exchange<'_>,
         attempt: Attempt,
-        reused: Option<Connection>,
+        mut connection: Connection,
     ) -> Result<(), AttemptError> {
-        let mut connection = match reused {
-            Some(connection) => connection,
-            None => self.connect(exchange).map_err(AttemptError::NotSent)?,
-        };
-
         // The host may have been suspended since this attempt became due. A long suspend from here on ends the
         // connection.
         exchange.check_window(self.now())?;
@@ -276,15 +350,9 @@ impl Call<'_> {
 
         let sent_at = self.now();
         exchange.next_at = sent_at + times.patience;
+        exchange.watchdog = Some(Watchdog::of_request(self.client, attempt.node, request));
         exchange.open.push(OpenAttempt { attempt, connection, ends_at: sent_at + times.reply });
         Ok(())
-    }
-
-    fn connect(&mut self, exchange: &Exchange<'_>) -> io::Result<Connection> {
-        let lookup_timeout = self.attempt_times(exchange).connect.min(CONNECT_TIMEOUT);
-        self.client.nodes.look_up_current(&*self.client.host, lookup_timeout)?;
-        // The number of nodes may have changed with the lookup.
-        Connection::open_current(self.host(), self.client.endpoint(), self.attempt_times(exchange).connect)
     }
 
     fn attempt_times(&self, exchange: &Exchange<'_>) -> AttemptTimes {
@@ -332,8 +400,9 @@ impl Call<'_> {
 
         exchange.has_missed_node |= is_missed;
         self.widen_search(&exchange.retry, attempt.node.endpoint, may_have_moved);
+        let uses_positions = exchange.has_open() || exchange.connecting.is_some();
         let has_new_access =
-            self.client.nodes.read_access_file_again(&*self.client.host, is_denied, exchange.has_open());
+            self.client.nodes.read_access_file_again(&*self.client.host, is_denied, uses_positions);
         if has_new_access {
             exchange.retry.forget_refusals();
         }
@@ -359,6 +428,7 @@ impl Call<'_> {
     /// Decides when and where the next attempt goes, after the latest one has failed.
     fn plan_next_attempt(&self, exchange: &mut Exchange<'_>, repeats_node: bool) {
         exchange.latest = None;
+        exchange.watchdog = None;
         exchange.next_at = self.now();
         if repeats_node {
             exchange.moves_on = false;

@@ -176,5 +176,5 @@ fn cached(host: &dyn Host, name: &str) -> Option<Members> {
 /// On most hosts nothing listens there. Such an entry would count as a node that is down.
 fn has_default_node(host: &dyn Host) -> bool {
     let address = ENDPOINT_DEFAULT.parse().expect("it is an address with a port");
-    host.connect(address, None, LOCAL_CONNECT_TIMEOUT).is_ok()
+    host.dial(address, None).and_then(|socket| host.finish_connect(socket, LOCAL_CONNECT_TIMEOUT)).is_ok()
 }

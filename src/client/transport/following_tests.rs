@@ -1,140 +1,14 @@
 //! The client follows its cluster, on a host whose nodes, names and cache the test controls.
 
-use std::collections::BTreeMap;
-use std::io::{self, Cursor, ErrorKind, Read, Write};
-use std::net::SocketAddr;
 use std::ops::ControlFlow;
-use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use crate::client::call::{Client, ClientSetup};
 use crate::client::error::{Error, Refusal};
-use crate::client::host::{BootTime, Host, NodeIdentity, Socket};
+use crate::client::fake_host::{A, B, C, FakeHost};
 use crate::client::watch::Watched;
-use crate::secrets::{AccessFile, Pin};
+use crate::secrets::Pin;
 
-const A: &str = "192.0.2.1:80";
-const B: &str = "192.0.2.2:80";
-const C: &str = "192.0.2.3:80";
 const DEFAULT: &str = "127.0.0.1:8380";
-
-#[derive(Debug, Default)]
-struct World {
-    now: Duration,
-    /// What the node at each address replies. All other hosts are switched off.
-    replies: BTreeMap<String, String>,
-    /// This node has another key, with a certificate that the system trusts.
-    stranger: &'static str,
-    names: BTreeMap<&'static str, &'static str>,
-    file: String,
-    cache: BTreeMap<String, String>,
-    cache_writes: usize,
-    /// The names that were looked up, and the addresses that were dialled.
-    asked: Vec<String>,
-}
-
-#[derive(Debug, Default)]
-struct TestHost(Mutex<World>);
-
-#[derive(Debug)]
-struct Replying(Cursor<String>);
-
-impl Read for Replying {
-    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        self.0.read(out)
-    }
-}
-
-impl Write for Replying {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-impl Socket for Replying {
-    fn set_timeout(&mut self, _: Duration) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-impl Host for TestHost {
-    fn now(&self) -> BootTime {
-        BootTime(self.world().now)
-    }
-
-    fn random(&self) -> u128 {
-        unreachable!("these tests only read")
-    }
-
-    fn name(&self) -> String {
-        unreachable!("these tests take no lock")
-    }
-
-    fn process_id(&self) -> u32 {
-        unreachable!("these tests take no lock")
-    }
-
-    fn look_up(&self, name: &str, port: u16, _: Duration) -> io::Result<Vec<SocketAddr>> {
-        if let Ok(ip) = name.parse() {
-            return Ok(vec![SocketAddr::new(ip, port)]);
-        }
-        let mut world = self.world();
-        world.asked.push(name.to_owned());
-        let address = world.names.get(name).ok_or(ErrorKind::NotFound)?;
-        Ok(vec![address.parse().expect("an address")])
-    }
-
-    fn connect(
-        &self,
-        address: SocketAddr,
-        identity: Option<NodeIdentity<'_>>,
-        timeout: Duration,
-    ) -> io::Result<Box<dyn Socket>> {
-        let mut world = self.world();
-        let address = address.to_string();
-        let reply = world.replies.get(&address).cloned();
-        let is_probe = address == DEFAULT && identity.is_none();
-        if !is_probe {
-            world.asked.push(address.clone());
-            if reply.is_none() {
-                world.now += timeout;
-            }
-        }
-        if address == world.stranger && identity.is_some_and(|identity| !identity.pins.is_empty()) {
-            return Err(ErrorKind::InvalidData.into());
-        }
-        Ok(Box::new(Replying(Cursor::new(reply.ok_or(ErrorKind::TimedOut)?))))
-    }
-
-    fn wait_for_input(&self, sockets: &[&dyn Socket], timeout: Duration) {
-        if sockets.is_empty() {
-            self.sleep(timeout);
-        }
-    }
-
-    fn sleep(&self, time: Duration) {
-        self.world().now += time;
-    }
-
-    fn read_access_file(&self, _: &Path) -> Option<AccessFile> {
-        AccessFile::parse(&format!("oauth2-bearer = keva_test\n{}", self.world().file)).ok()
-    }
-
-    fn read_cache(&self, name: &str) -> Option<String> {
-        self.world().cache.get(name).cloned()
-    }
-
-    fn write_cache(&self, name: &str, text: &str) {
-        let mut world = self.world();
-        world.cache.insert(name.to_owned(), text.to_owned());
-        world.cache_writes += 1;
-    }
-}
 
 fn named(address: &str, name: &str) -> String {
     format!("{address}={name}")
@@ -145,22 +19,15 @@ fn pinned(keys: &[&str], nodes: &str) -> String {
     format!("pinnedpubkey = \"{}\"\n# keva-nodes: {nodes}\n", pins.join(";"))
 }
 
-impl TestHost {
-    fn with_file(file: String) -> Arc<TestHost> {
-        Arc::new(TestHost(Mutex::new(World { file, ..World::default() })))
+impl FakeHost {
+    fn with_file(file: String) -> FakeHost {
+        let host = FakeHost::default();
+        host.world().file = file;
+        host
     }
 
-    fn listing(nodes: &[&str]) -> Arc<TestHost> {
-        TestHost::with_file(pinned(&["key"], &nodes.join(",")))
-    }
-
-    fn world(&self) -> MutexGuard<'_, World> {
-        self.0.lock().expect("no panic")
-    }
-
-    /// From now on only these nodes run.
-    fn reply(&self, running: &[&str], reply: &str) {
-        self.world().replies = running.iter().map(|node| (node.to_string(), reply.to_owned())).collect();
+    fn listing(nodes: &[&str]) -> FakeHost {
+        FakeHost::with_file(pinned(&["key"], &nodes.join(",")))
     }
 
     fn run(&self, running: &[&str], revision: u64, members: &[&str]) {
@@ -168,32 +35,22 @@ impl TestHost {
         self.reply(running, &format!("HTTP/1.1 200 OK\r\nKeva-Members: 7 {revision} {members}\r\n\r\n"));
     }
 
-    fn client(self: &Arc<Self>, endpoints: &[&str]) -> Client {
-        let setup = ClientSetup {
-            endpoints: endpoints.iter().map(ToString::to_string).collect(),
-            access: self.read_access_file(Path::new("")),
-            access_path: Some("file".into()),
-            timeout: Duration::from_secs(15),
-        };
-        Client::new(Arc::<TestHost>::clone(self), setup).expect("a valid file")
-    }
-
     /// Reads a key in a new process, and returns what that has asked.
     #[track_caller]
-    fn get(self: &Arc<Self>) -> Vec<String> {
+    fn get(&self) -> Vec<String> {
         self.world().asked.clear();
         self.client(&[]).call().get("k").expect("a node answers");
         self.world().asked.clone()
     }
 
-    fn order(self: &Arc<Self>) -> Vec<String> {
+    fn order(&self) -> Vec<String> {
         self.client(&[]).nodes.endpoints().iter().map(ToString::to_string).collect()
     }
 }
 
 #[test]
 fn later_commands_go_straight_to_the_members_and_write_only_changes() {
-    let host = TestHost::listing(&[A]);
+    let host = FakeHost::listing(&[A]);
     host.run(&[A], 1, &[A]);
     assert_eq!(host.get(), [A]);
     assert_eq!(host.world().cache_writes, 1);
@@ -210,7 +67,7 @@ fn later_commands_go_straight_to_the_members_and_write_only_changes() {
 #[test]
 fn a_former_member_is_asked_only_when_the_members_fail() {
     for member_status in [None, Some(503), Some(401), Some(421)] {
-        let host = TestHost::listing(&[A, B]);
+        let host = FakeHost::listing(&[A, B]);
         host.run(&[A], 1, &[A, B]);
         host.get();
         host.run(&[A], 1, &[A]);
@@ -230,7 +87,7 @@ fn a_former_member_is_asked_only_when_the_members_fail() {
 
 #[test]
 fn a_running_client_learns_without_the_cache_or_from_it() {
-    let host = TestHost::listing(&[A]);
+    let host = FakeHost::listing(&[A]);
     let mut asking = host.client(&[]);
     let mut idle = host.client(&[]);
     host.run(&[A], 1, &[A, B]);
@@ -244,7 +101,7 @@ fn a_running_client_learns_without_the_cache_or_from_it() {
 
 #[test]
 fn a_running_client_takes_the_nodes_of_a_new_file() {
-    let host = TestHost::listing(&[A]);
+    let host = FakeHost::listing(&[A]);
     let mut client = host.client(&[]);
     host.run(&[A], 1, &[A, B]);
     client.call().get("k").expect("A answers");
@@ -257,7 +114,7 @@ fn a_running_client_takes_the_nodes_of_a_new_file() {
 
 #[test]
 fn a_watch_learns_the_members_from_its_stream() {
-    let host = TestHost::listing(&[A]);
+    let host = FakeHost::listing(&[A]);
     let head = "HTTP/1.1 200 OK\r\nKeva-Revision: 1\r\n\r\n";
     let put = |revision: u64| format!("{{\"event\":\"put\",\"revision\":{revision}}}\n");
     host.reply(&[A], &format!("{head}{{\"event\":\"members\",\"members\":\"7 2 {A},{B}\"}}\n{}", put(3)));
@@ -273,30 +130,33 @@ fn a_watch_learns_the_members_from_its_stream() {
 
 #[test]
 fn a_name_is_looked_up_only_when_its_address_fails() {
-    let host = TestHost::listing(&[&named(A, "a"), &named(B, "b")]);
+    let host = FakeHost::listing(&[&named(A, "a"), &named(B, "b")]);
     host.world().names = [("a", A), ("b", B)].into();
     host.run(&[A, B], 1, &[A, B]);
     assert_eq!(host.get(), [A]);
     host.run(&[B], 1, &[A, B]);
+    assert_eq!(host.get(), [A, B], "another node has answered first");
+    host.world().stranger = A;
     assert_eq!(host.get(), [A, "a", B], "the name leads to the host that has just failed");
+    host.world().stranger = "";
 
     host.world().names.insert("a", C);
     host.run(&[C], 2, &[&named(C, "a")]);
-    assert_eq!(host.get(), [A, "a", "a", C]);
+    assert_eq!(host.get(), [A, B, "a", "a", C]);
     assert_eq!(host.get(), [C]);
 }
 
 /// A node that is down would make the client wait for it, because it may have space.
 #[test]
 fn a_name_that_does_not_resolve_is_no_node() {
-    let host = TestHost::listing(&[&named(A, "a")]);
+    let host = FakeHost::listing(&[&named(A, "a")]);
     host.reply(&[A], "HTTP/1.1 507 x\r\n\r\n");
     assert!(host.client(&[]).call().get("k").is_err_and(|error| error.is_refused(Refusal::Full)));
 }
 
 #[test]
 fn a_node_that_is_behind_takes_no_member_away() {
-    let host = TestHost::listing(&[A]);
+    let host = FakeHost::listing(&[A]);
     let mut earlier = host.client(&[]);
     host.run(&[A], 9, &[A, B]);
     let mut later = host.client(&[]);
@@ -313,7 +173,7 @@ fn a_node_that_is_behind_takes_no_member_away() {
 
 #[test]
 fn a_restored_cluster_may_have_lower_revisions() {
-    let host = TestHost::listing(&[A]);
+    let host = FakeHost::listing(&[A]);
     host.run(&[A], 9, &[A, B]);
     host.get();
     host.reply(&[A], &format!("HTTP/1.1 200 OK\r\nKeva-Members: 8 1 {A},{C}\r\n\r\n"));
@@ -323,7 +183,7 @@ fn a_restored_cluster_may_have_lower_revisions() {
 
 #[test]
 fn a_proxy_stays_first_and_loopback_members_of_another_host_are_ignored() {
-    let host = TestHost::listing(&[C, A]);
+    let host = FakeHost::listing(&[C, A]);
     host.run(&[C], 1, &["127.0.0.2:80", A, B]);
     host.get();
     assert_eq!(host.order(), [C, A, B]);
@@ -342,7 +202,7 @@ fn nothing_is_learned_without_a_key_or_against_the_users_list() {
         (format!("# keva-nodes: {A}"), &[]),
     ];
     for (file, endpoints) in rows {
-        let host = TestHost::listing(&[A]);
+        let host = FakeHost::listing(&[A]);
         host.run(&[A], 1, &[A, B]);
         host.get();
 
@@ -359,7 +219,7 @@ fn nothing_is_learned_without_a_key_or_against_the_users_list() {
 fn a_learned_node_must_prove_the_pin_or_the_ca() {
     let authority = format!("# keva-nodes: {A}\n# keva-ca: {}= AAAA", "A".repeat(43));
     for file in [pinned(&["key"], A), authority] {
-        let host = TestHost::with_file(file);
+        let host = FakeHost::with_file(file);
         host.world().stranger = B;
         host.run(&[A], 1, &[A, B, C]);
         host.get();
@@ -370,7 +230,7 @@ fn a_learned_node_must_prove_the_pin_or_the_ca() {
 
 #[test]
 fn the_cache_outlasts_a_rotation_but_not_a_new_list() {
-    let host = TestHost::listing(&[A]);
+    let host = FakeHost::listing(&[A]);
     host.run(&[A], 1, &[A, B]);
     host.get();
     for keys in [&["new", "key"][..], &["new"]] {
@@ -385,7 +245,7 @@ fn the_cache_outlasts_a_rotation_but_not_a_new_list() {
 
 #[test]
 fn a_damaged_cache_counts_as_none() {
-    let host = TestHost::listing(&[A]);
+    let host = FakeHost::listing(&[A]);
     host.run(&[A], 1, &[A, B]);
     let too_long = format!("7 1 {}\n\n", [B; 100].join(","));
     for text in ["", "\0\0\n", "7 1 192.0.2.2:8", "7 1 http://192.0.2.2:80\n\n", "7 1 ,\n\n", &too_long] {
@@ -405,7 +265,7 @@ fn a_listener_on_the_default_port_is_always_tried() {
         (&[A, "http://127.0.0.1:8380"], &[A, DEFAULT]),
     ];
     for (listed, expected) in rows {
-        let host = TestHost::listing(listed);
+        let host = FakeHost::listing(listed);
         assert_eq!(host.order().len(), listed.len());
         host.run(&[DEFAULT], 1, &[A]);
         assert_eq!(host.order(), expected);
@@ -417,7 +277,7 @@ fn a_listener_on_the_default_port_is_always_tried() {
 #[test]
 fn another_cluster_with_the_same_secret_does_not_keep_the_client() {
     for (stranger, its_member) in [(DEFAULT, C), (B, B)] {
-        let host = TestHost::listing(&[A, B]);
+        let host = FakeHost::listing(&[A, B]);
         host.run(&[A], 1, &[A, B]);
         host.get();
         host.reply(&[stranger], &format!("HTTP/1.1 200 OK\r\nKeva-Members: 8 9 {its_member}\r\n\r\n"));
@@ -430,7 +290,7 @@ fn another_cluster_with_the_same_secret_does_not_keep_the_client() {
 
 #[test]
 fn a_moved_node_is_found_within_a_short_timeout_even_if_it_lists_its_old_address() {
-    let host = TestHost::listing(&[&named(A, "a")]);
+    let host = FakeHost::listing(&[&named(A, "a")]);
     host.world().names.insert("a", B);
     host.run(&[B], 1, &[&named(A, "a")]);
     host.client(&[]).call().within(Duration::from_secs(1)).get("k").expect("the name works");
@@ -440,7 +300,7 @@ fn a_moved_node_is_found_within_a_short_timeout_even_if_it_lists_its_old_address
 
 #[test]
 fn a_restored_copy_on_a_former_member_is_a_last_resort_and_teaches_nothing() {
-    let host = TestHost::listing(&[A]);
+    let host = FakeHost::listing(&[A]);
     for members in [A, B] {
         host.run(&[A], 1, &[members]);
         host.get();
@@ -452,7 +312,7 @@ fn a_restored_copy_on_a_former_member_is_a_last_resort_and_teaches_nothing() {
 
 #[test]
 fn a_file_with_only_a_proxy_learns_no_member() {
-    let host = TestHost::listing(&[C]);
+    let host = FakeHost::listing(&[C]);
     host.run(&[C], 1, &[A, B]);
     host.get();
     assert_eq!(host.order(), [C]);
@@ -460,5 +320,5 @@ fn a_file_with_only_a_proxy_learns_no_member() {
 
 #[test]
 fn a_damaged_name_counts_as_none() {
-    assert_eq!(TestHost::listing(&[&named(A, "")]).order(), [A]);
+    assert_eq!(FakeHost::listing(&[&named(A, "")]).order(), [A]);
 }

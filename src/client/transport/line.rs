@@ -1,10 +1,10 @@
 //! A write that waits in line.
 //!
-//! A node is silent while the write waits, and so is a node that has failed. So the client reads the line
-//! from time to time, on a second connection to the same node. Each sign that the wait goes on restarts its
-//! time: it is in the list, the node refuses only the read, or one of its attempts has taken the place over
-//! from another. Otherwise the retry loop goes on as for any write: it sends the write to the next node,
-//! where the idempotency key takes over the place, or fetches the grant.
+//! A node is silent while the write waits. The watchdog notices if the node has failed, but not if the write was lost
+//! on its way. So the client reads the line from time to time, on another connection to the same node. Each sign that
+//! the wait goes on restarts its time: it is in the list, the node refuses only the read, or one of its attempts has
+//! taken the place over from another. Otherwise the retry loop goes on as for any write: it sends the write to the
+//! next node, where the idempotency key takes over the place, or fetches the grant.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use crate::client::call::Call;
 use crate::client::error::Error;
 use crate::client::host::BootTime;
 use crate::client::observer::Silent;
-use crate::client::transport::attempt::{Attempt, OpenAttempt};
-use crate::client::transport::connection::Connection;
+use crate::client::transport::attempt::{Attempt, Wakeups};
+use crate::client::transport::channel::Channel;
 use crate::client::transport::exchange::{Exchange, PAUSE, Progress};
 use crate::client::transport::reply::{CONDITION_FAILED, Reply};
 use crate::client::transport::request::{Prepared, Request, key_path};
@@ -42,6 +42,7 @@ struct LineJson {
 struct WaiterJson {
     place: usize,
     key: String,
+    node: Option<String>,
     /// Missing if the value is not text.
     value: Option<String>,
 }
@@ -51,29 +52,27 @@ impl Waiter<'_> {
         Request::get(&key_path(self.key)).flag("waiters").header("Accept", "application/json")
     }
 
-    /// The place of the write of `value` in the reply to [`Waiter::read_line`].
+    /// The write of `value` in the reply to [`Waiter::read_line`].
     ///
     /// The list has no idempotency keys, so another `keva put` of the same value looks like this one. That
     /// only prolongs the wait for a reply: the overlapping attempt still fetches an outcome that was lost.
-    fn place_in(&self, reply: &Reply, value: &[u8]) -> Option<usize> {
+    fn find_in(&self, reply: &Reply, value: &[u8]) -> Option<WaiterJson> {
         let line: LineJson = reply.parse().ok()?;
         let value = str::from_utf8(value).ok();
-        let own =
-            line.waiters.iter().find(|other| other.key == self.key && other.value.as_deref() == value)?;
-        Some(own.place)
+        line.waiters.into_iter().find(|other| other.key == self.key && other.value.as_deref() == value)
     }
 }
 
 /// The reads of the line at the node of one attempt.
 struct Probe {
     attempt: Attempt,
+    /// The next read begins then, or the one in progress has not begun earlier.
     due_at: BootTime,
     /// The pause after a read that has shown nothing.
     short_pause: Duration,
-    /// The read that waits for its reply.
-    open: Option<OpenAttempt>,
-    /// When the latest read began. Its reply may lie unread during a suspend.
-    asked_at: BootTime,
+    channel: Channel,
+    /// The nodes that the last read has shown behind the attempt's address.
+    node_names: Vec<String>,
 }
 
 impl Probe {
@@ -89,42 +88,41 @@ impl Probe {
             attempt,
             due_at: call.now() + short_pause,
             short_pause,
-            open: None,
-            asked_at: attempt.begun,
+            channel: Channel::new(attempt.node),
+            node_names: Vec::new(),
         })
     }
 
-    /// Sends a read if one is due, and returns its reply once that has come. It does not wait for the reply,
-    /// because the grant or a signal may come first.
-    fn advance(&mut self, call: &Call<'_>, waiter: &Waiter<'_>, retry: &RetryState) -> Option<Reply> {
-        let Some(open) = &mut self.open else {
-            if call.host().has_passed(self.due_at) {
-                self.asked_at = call.now();
-                self.open = self.send(call, &waiter.read_line(), retry);
-                self.due_at = call.now() + self.short_pause;
-            }
-            return None;
-        };
-        if !open.has_ended(call.now()) {
+    /// Sends a read if one is due. Once its reply has come, returns that with a time before the read: the reply may
+    /// have lain unread during a suspend.
+    fn advance(
+        &mut self,
+        call: &mut Call<'_>,
+        waiter: &Waiter<'_>,
+        retry: &RetryState,
+    ) -> Option<(Reply, BootTime)> {
+        let asked_at = self.due_at;
+        if !call.host().has_passed(asked_at) {
             return None;
         }
-
+        let read = waiter.read_line();
+        let times = retry.times(&read, call.client.nodes.count(), call.now());
+        let result = self.channel.ask(call.client, &read, &times).transpose()?;
+        self.channel = Channel::new(self.attempt.node);
+        self.due_at = call.now() + self.short_pause;
         // The retry loop reports the errors of this node.
-        self.open.take()?.receive(false).ok()
+        Some((result.ok()?, asked_at))
     }
 
-    fn send(&self, call: &Call<'_>, read: &Request, retry: &RetryState) -> Option<OpenAttempt> {
-        let times = retry.times(read, call.client.nodes.count(), call.now());
-        let mut connection =
-            Connection::open_current(call.host(), call.client.endpoint(), times.connect).ok()?;
-        connection.send(call.client.endpoint(), read, &read.target(times.node), times.silence).ok()?;
-        Some(OpenAttempt { attempt: self.attempt, connection, ends_at: call.now() + times.reply })
+    /// Behind a load balancer, heartbeats may miss the write's node. The write then takes over its own place without
+    /// promising any.
+    fn check_heartbeats(&self, exchange: &mut Exchange<'_>) {
+        let checked = exchange.watchdog.as_ref().and_then(|watchdog| watchdog.checked_node.as_ref());
+        let is_balanced = checked.is_some_and(|checked| self.node_names.iter().any(|name| name != checked));
+        if is_balanced && exchange.prepared.request.silence_max.take().is_some() {
+            exchange.overlap_latest();
+        }
     }
-}
-
-/// Whether a node has refused to read the line for a reason that says nothing against its health.
-fn shows_life(reply: &Reply) -> bool {
-    reply.is_out_of_connections() || matches!(reply.head.status, 400..500)
 }
 
 impl Call<'_> {
@@ -175,21 +173,11 @@ impl Call<'_> {
         let mut probe: Option<Probe> = None;
         while !self.is_cancelled() {
             // This comes first, because a reply that has arrived makes the next attempt needless.
-            if let Some(probe) = &mut probe
-                && let Some(line) = probe.advance(self, waiter, &exchange.retry)
-            {
-                self.client.nodes.learn_from(&*self.client.host, &line.head);
-                let place = waiter.place_in(&line, &exchange.prepared.request.body);
-                if place.is_some() {
-                    self.client.was_accepted = true;
-                    exchange.on_listed(probe.asked_at);
-                }
-                if place.is_some() || (shows_life(&line) && !self.is_overdue(waiter.deadline)) {
-                    probe.due_at = self.prolong(exchange, waiter);
-                }
-                if let Some(place) = place {
+            if let Some(probe) = &mut probe {
+                if let Some(place) = self.advance_probe(probe, exchange, waiter) {
                     on_place(place);
                 }
+                probe.check_heartbeats(exchange);
             }
 
             match self.step(exchange, false) {
@@ -210,13 +198,41 @@ impl Call<'_> {
             if probe.as_ref().map(|probe| probe.attempt) != exchange.latest {
                 probe = Probe::of_latest(exchange, self);
             }
-            match &probe {
-                Some(Probe { open: Some(read), .. }) => self.wait_for_step(exchange, Some(read), None),
-                Some(Probe { due_at, .. }) => self.wait_for_step(exchange, None, Some(*due_at)),
-                None => self.wait_for_step(exchange, None, None),
+            let mut wakeups = Wakeups::default();
+            if let Some(probe) = &probe {
+                probe.channel.add_wakeups(probe.due_at, &mut wakeups);
             }
+            self.wait_for_step(exchange, wakeups);
         }
         self.give_up(exchange)
+    }
+
+    /// Returns the write's place, if a read of the line has just shown it.
+    fn advance_probe(
+        &mut self,
+        probe: &mut Probe,
+        exchange: &mut Exchange<'_>,
+        waiter: &Waiter<'_>,
+    ) -> Option<usize> {
+        let (line, asked_at) = probe.advance(self, waiter, &exchange.retry)?;
+        self.client.nodes.learn_from(&*self.client.host, &line.head);
+        let Some(listed) = waiter.find_in(&line, &exchange.prepared.request.body) else {
+            let is_only_refused = line.head.status >= 400 && line.shows_life();
+            if is_only_refused && !self.is_overdue(waiter.deadline) {
+                probe.due_at = self.prolong(exchange, waiter);
+            }
+            return None;
+        };
+
+        self.client.was_accepted = true;
+        exchange.on_listed(asked_at);
+        probe.node_names = Vec::from_iter(line.head.header("keva-node").map(String::from));
+        // Otherwise the list may still show an earlier attempt.
+        if exchange.is_only_attempt() {
+            probe.node_names.extend(listed.node);
+        }
+        probe.due_at = self.prolong(exchange, waiter);
+        Some(listed.place)
     }
 
     /// Restarts the time after a sign that the wait goes on. Returns when the next sign is needed.

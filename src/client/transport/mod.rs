@@ -4,6 +4,7 @@
 //!  connection refused, or 503      ──> try the next node; the request had no effect
 //!  this node refuses, as with 507  ──> try the next node; final when all reachable nodes refuse
 //!  connection breaks, or 504       ──> try the next node; the outcome is unknown, but a retry is safe
+//!  the node is silent, others work ──> try one of those too: see `watchdog`
 //!  no reply yet                    ──> try the next node too; the first final reply counts
 //!  any other reply                 ──> final
 //! ```
@@ -13,6 +14,7 @@
 //! line. The typed calls enter through `fetch`.
 
 mod attempt;
+mod channel;
 pub(crate) mod connection;
 pub(crate) mod endpoint;
 mod exchange;
@@ -24,6 +26,7 @@ pub(super) mod nodes;
 pub(crate) mod reply;
 pub(crate) mod request;
 pub(super) mod retry;
+mod watchdog;
 
 #[cfg(all(test, feature = "tls"))]
 mod following_tests;

@@ -1,6 +1,5 @@
 //! The nodes that a client knows, the one to try next, and the connection to it.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -35,6 +34,8 @@ pub(crate) struct Nodes {
     file_nodes: Option<FileNodes>,
     /// The members have failed in this request. Until then, a host that was removed and switched off costs no time.
     pub(super) tries_former: bool,
+    /// How long the last connect or reply took.
+    pub(super) usual_time: Duration,
 }
 
 impl Nodes {
@@ -68,6 +69,7 @@ impl Nodes {
             access_path: None,
             file_nodes: None,
             tries_former: false,
+            usual_time: Duration::ZERO,
         }
     }
 
@@ -75,6 +77,7 @@ impl Nodes {
     pub(crate) fn without_connection(&self) -> Nodes {
         Nodes {
             next: self.next,
+            usual_time: self.usual_time,
             access_path: self.access_path.clone(),
             file_nodes: self.file_nodes.clone(),
             ..Nodes::fixed(self.endpoints.clone())
@@ -122,8 +125,25 @@ impl Nodes {
         self.tries_former = self.current().source == EndpointSource::Former;
     }
 
-    pub(super) fn look_up_current(&mut self, host: &dyn Host, timeout: Duration) -> io::Result<()> {
-        self.endpoints[self.next].look_up(host, timeout)
+    pub(super) fn endpoint_mut(&mut self, node: NodePosition) -> &mut Endpoint {
+        &mut self.endpoints[node.endpoint]
+    }
+
+    /// The nodes that may take over from `node` before it has failed, in the order in which they are tried.
+    pub(super) fn rivals_of(&self, node: NodePosition) -> Vec<NodePosition> {
+        let mut rivals = Vec::new();
+        for (position, endpoint) in self.endpoints.iter().enumerate() {
+            // It is only a guess that this node belongs to the file's cluster.
+            let is_guess = position > 0 && self.are_from_file() && endpoint.is_default();
+            if self.is_in_use(endpoint) && !is_guess {
+                rivals.extend(
+                    (0..endpoint.address_count()).map(|address| NodePosition { endpoint: position, address }),
+                );
+            }
+        }
+        rivals.retain(|other| *other != node);
+        rivals.sort_by_key(|other| *other < node);
+        rivals
     }
 
     /// Finds out whether the node of this endpoint has moved, if it has a name.

@@ -92,6 +92,11 @@ impl Reply {
         self.has_code("too-many-connections")
     }
 
+    /// Whether it says nothing against the node's health, even if it refuses the request.
+    pub(super) fn shows_life(&self) -> bool {
+        self.head.status < 500 || self.is_out_of_connections()
+    }
+
     /// Whether the node cannot stream another listing. It still answers with pages.
     pub(crate) fn is_out_of_listings(&self) -> bool {
         self.has_code("too-many-listings")

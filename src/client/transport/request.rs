@@ -30,6 +30,8 @@ pub(crate) struct Request {
     pub(crate) body: Vec<u8>,
     /// How long the node is asked to wait for a change. It extends the timeouts.
     pub(crate) wait: Duration,
+    /// The write asks to lose its place in line if its client sends no heartbeat for this long.
+    pub(crate) silence_max: Option<Duration>,
     is_renewal: bool,
     needs_idempotency_key: bool,
     is_harmless_twice: bool,
@@ -84,6 +86,17 @@ impl Request {
     /// Lets a later call repeat the write even if the cluster may have forgotten its idempotency key.
     pub(crate) fn harmless_twice(self) -> Request {
         Request { is_harmless_twice: true, ..self }
+    }
+
+    /// Makes this request tell the node that the client of `waiting` is still there.
+    pub(super) fn heartbeat_of(self, waiting: &Request) -> Request {
+        self.maybe_header("Keva-Waiter", waiting.waiter_name())
+    }
+
+    /// The name in the heartbeats of this write, if it has any.
+    pub(super) fn waiter_name(&self) -> Option<&str> {
+        self.silence_max?;
+        self.headers.iter().find(|(name, _)| *name == IDEMPOTENCY_KEY).map(|(_, key)| key.as_str())
     }
 
     /// Gives a write its idempotency key.

@@ -67,7 +67,7 @@ impl RetryPolicy {
     }
 
     /// The timeout, if the call goes on after it without a limit.
-    pub(super) fn outage_after(&self) -> Option<Duration> {
+    pub(crate) fn outage_after(&self) -> Option<Duration> {
         if self.at_least_until == BootTime::NEVER { Some(self.timeout) } else { None }
     }
 }
@@ -220,6 +220,10 @@ impl RetryState {
         // A longer time has passed in a suspend of this host.
         self.slowest = self.slowest.max(waited).min(self.timeout);
         self.verdicts.insert(node, Verdict::Undecided);
+    }
+
+    pub(super) fn has_tried(&self, node: NodePosition) -> bool {
+        self.verdicts.contains_key(&node)
     }
 
     /// Records that an attempt may have taken effect, or may still do so.

@@ -59,7 +59,7 @@ pub(crate) struct WatchProgress {
     /// The next stream must start after this revision. `None`: it starts with the next change.
     pub(crate) since: Option<u64>,
     /// A full listing is in progress.
-    is_listing: bool,
+    pub(super) is_listing: bool,
     /// The last revision that had lines delivered, and the number of those lines.
     revision: u64,
     delivered: usize,

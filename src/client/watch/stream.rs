@@ -1,6 +1,6 @@
 //! Reads the events of a watch. A stream ends when its node stops, and the next node resumes it.
 
-use std::io::{BufRead as _, BufReader, Read};
+use std::io::{BufRead as _, BufReader, ErrorKind, Read};
 use std::ops::ControlFlow;
 use std::time::Duration;
 
@@ -15,6 +15,21 @@ use crate::limits::WATCH_COMMENT_MS;
 
 /// A working node sends at least a bookmark within this time.
 const SILENCE_MAX: Duration = Duration::from_millis(2 * WATCH_COMMENT_MS);
+
+/// The same for a node that has promised heartbeats. It leaves time for an election.
+const HEARTBEAT_SILENCE: Duration = Duration::from_secs(2);
+
+/// Why a stream was left.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum StreamEnd {
+    /// The caller wants no more events.
+    Stopped,
+    Closed,
+    /// The node went silent between two changes.
+    Silent,
+    /// It went silent within an event or a listing, which the next stream must repeat.
+    Stalled,
+}
 
 /// The keys that a watch follows.
 #[derive(Clone, Copy, Debug)]
@@ -95,20 +110,36 @@ impl Call<'_> {
             Watched::Key(key) => Request::get(&key_path(key)),
             Watched::Prefix(prefix) => Request::get(KEYS_PATH).parameter("prefix", prefix),
         };
-        let request = read.flag("watch").header("Accept", "application/x-ndjson");
-        let (head, connection) = self.open(request.maybe_parameter("since", progress.since), SILENCE_MAX)?;
+        let request =
+            read.flag("watch").header("Accept", "application/x-ndjson").header("Keva-Heartbeat", "?1");
+        let (head, mut connection) =
+            self.open(request.maybe_parameter("since", progress.since), SILENCE_MAX)?;
         let Some(revision) = head.number("keva-revision") else {
             return Err(Error::bad_reply("the reply has no revision; is this Keva?").into());
         };
 
+        let mut silence = SILENCE_MAX;
+        if head.header("keva-heartbeat").is_some() {
+            // On a link that loses packets, a long listing must still get through in the end.
+            silence =
+                silence.min(HEARTBEAT_SILENCE.saturating_mul(2u32.saturating_pow(self.client.watch_stalls)));
+            connection.set_silence(silence).map_err(Error::bad_reply)?;
+        }
+
         progress.begin(revision);
         let client = &mut *self.client;
-        let flow =
+        let end =
             follow(connection, progress, |members| client.nodes.learn(&*client.host, members), deliver)?;
-        if flow.is_continue() {
-            self.fail_over();
+        if end == StreamEnd::Stopped {
+            return Ok(ControlFlow::Break(()));
         }
-        Ok(flow)
+        client.watch_stalls = if end == StreamEnd::Stalled { client.watch_stalls + 1 } else { 0 };
+        if end != StreamEnd::Closed && self.policy.outage_after().is_none() {
+            // A watch that notices an outage early must not give up earlier for that.
+            self.policy.outlast_outages(Some(self.now() + SILENCE_MAX.saturating_sub(silence)));
+        }
+        self.fail_over();
+        Ok(ControlFlow::Continue(()))
     }
 }
 
@@ -122,14 +153,21 @@ fn follow<E: From<Error>>(
     progress: &mut WatchProgress,
     mut on_members: impl FnMut(&str),
     mut deliver: impl FnMut(Event<'_>) -> Result<ControlFlow<()>, E>,
-) -> Result<ControlFlow<()>, E> {
+) -> Result<StreamEnd, E> {
     let mut stream = BufReader::new(connection);
     let mut line = Vec::new();
     loop {
         line.clear();
         let read = (&mut stream).take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line);
-        if read.is_err() || !line.ends_with(b"\n") {
-            return Ok(ControlFlow::Continue(()));
+        if read.is_err_and(|error| error.kind() == ErrorKind::WouldBlock) {
+            return Ok(if line.is_empty() && !progress.is_listing {
+                StreamEnd::Silent
+            } else {
+                StreamEnd::Stalled
+            });
+        }
+        if !line.ends_with(b"\n") {
+            return Ok(StreamEnd::Closed);
         }
 
         let event: EventJson = parse(&line)?;
@@ -142,7 +180,7 @@ fn follow<E: From<Error>>(
         if is_new {
             let flow = deliver(Event { line: &line })?;
             if flow.is_break() {
-                return Ok(flow);
+                return Ok(StreamEnd::Stopped);
             }
         }
     }
@@ -176,7 +214,7 @@ mod tests {
                 Ok(ControlFlow::Continue(()))
             },
         );
-        assert_eq!(followed, Ok(ControlFlow::Continue(())));
+        assert_eq!(followed, Ok(StreamEnd::Closed));
         assert_eq!(count, 2);
     }
 }

@@ -16,6 +16,7 @@ use crate::net::slab::{Key, Slab};
 use crate::net::socket::Readiness;
 use crate::net::throttle::Throttle;
 use crate::replica::io::Ticket;
+use crate::server::client::heartbeats::Heartbeats;
 pub use crate::server::client::pending::PendingRequest;
 use crate::server::client::socket::ClientSocket;
 use crate::server::client::{Call, ClientContext};
@@ -87,6 +88,7 @@ pub struct Clients {
     descriptions_left: usize,
     pub(super) warnings: Throttle,
     standstill: Standstill,
+    heartbeats: Heartbeats,
     scratch: Vec<u8>,
 }
 
@@ -115,6 +117,7 @@ impl Clients {
             descriptions_left: DESCRIPTIONS_PER_TURN_MAX,
             warnings: Throttle::default(),
             standstill: Standstill::default(),
+            heartbeats: Heartbeats::default(),
             scratch: vec![0; READ_BYTES_MAX],
         }
     }
@@ -138,6 +141,9 @@ impl Clients {
     /// then run twice.
     pub fn read(&mut self, now: Millis) {
         let standstill_ms = self.standstill.update(now);
+        if standstill_ms > 0 {
+            self.heartbeats.awake_since = now;
+        }
         if standstill_ms > IDEMPOTENCY_MS_MIN / 2 {
             for key in self.table.keys() {
                 self.close(key);
@@ -191,6 +197,9 @@ impl Clients {
             client.tickets.push(ticket);
             if matches!(action, Action::Describe(_)) {
                 self.descriptions_left -= 1;
+            }
+            if let Some(header) = client.connection.take_waiter() {
+                self.heartbeats.on_request(read_at, ticket, header, action.options().waits);
             }
             if action.follows_changes() {
                 client.set_send_timeout(self.context.limits.stall_timeout_ms);
@@ -253,6 +262,7 @@ impl Clients {
         let Some(PendingRequest { client: key, call, .. }) = self.waiting.remove(&ticket) else { return };
         let client = self.table.get_mut(key).expect("tickets of closed connections are forgotten");
         client.tickets.retain(|open| *open != ticket);
+        self.heartbeats.forget(ticket);
         if client.connection.is_finished() {
             self.cancelled.push(ticket);
         }
@@ -272,7 +282,11 @@ impl Clients {
 
     /// Handles the deadlines that are due.
     pub fn handle_deadline(&mut self, now: Millis) {
-        while self.next_deadline().is_some_and(|deadline| deadline <= now) {
+        while let Some(ticket) = self.heartbeats.take_silent(now) {
+            log::debug!("closing the connection of a waiter that sends no heartbeats");
+            self.close(self.waiting[&ticket].client);
+        }
+        while self.deadlines.first().is_some_and(|(deadline, _)| *deadline <= now) {
             let (_, key) = self.deadlines.pop_first().expect("a deadline is due");
             let client = self.table.get_mut(key).expect("closed connections have no deadline");
             client.deadline = Millis::NEVER;
@@ -285,7 +299,8 @@ impl Clients {
     /// When [`Clients::handle_deadline`] is due.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Millis> {
-        self.deadlines.first().map(|(deadline, _)| *deadline)
+        let first = self.deadlines.first().map(|(deadline, _)| *deadline);
+        first.into_iter().chain(self.heartbeats.next_deadline()).min()
     }
 
     /// Writes queued output, and updates the state of each connection that was active in this turn.
@@ -346,6 +361,7 @@ impl Clients {
         }
         self.deadlines.remove(&(client.deadline, key));
         for ticket in client.tickets {
+            self.heartbeats.forget(ticket);
             self.waiting.remove(&ticket);
             self.cancelled.push(ticket);
         }

@@ -12,6 +12,7 @@ use crate::http::status::Status;
 use crate::limits::{LINGER_MS, SHUTDOWN_GRACE_MS, SMALL_WRITE_BYTES_MAX, SURPLUS_TIMEOUT_MS};
 use crate::replica::io::NotApplied;
 use crate::server::client::context::ClientContext;
+use crate::server::client::heartbeats::WaiterHeader;
 use crate::server::client::inbox::{Inbox, Incoming};
 use crate::server::client::outbox::{CallId, Outbox};
 use crate::server::client::pace::Pace;
@@ -416,6 +417,11 @@ impl ClientConnection {
     /// The client of the latest request with a valid token.
     pub(super) fn token_owner(&self) -> Option<ClientId> {
         self.inbox.token_owner
+    }
+
+    /// The header `Keva-Waiter` of the latest request.
+    pub(super) fn take_waiter(&mut self) -> Option<WaiterHeader> {
+        self.inbox.waiter.take()
     }
 
     /// Whether the body of a large request is being read.

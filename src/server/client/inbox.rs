@@ -16,6 +16,7 @@ use crate::http::status::Status;
 use crate::limits::REQUEST_HEADERS_MAX;
 use crate::net::buffer::Buffer;
 use crate::server::client::context::ClientContext;
+use crate::server::client::heartbeats::WaiterHeader;
 use crate::server::client::pace::Pace;
 use crate::util::fair_queue::ClientId;
 use crate::util::time::Millis;
@@ -77,6 +78,8 @@ pub(crate) struct Inbox {
     pub(crate) is_tls: bool,
     /// The client of the latest request with a valid token.
     pub(crate) token_owner: Option<ClientId>,
+    /// Of the latest request that was admitted.
+    pub(crate) waiter: Option<WaiterHeader>,
     last_token: LastToken,
 }
 
@@ -293,6 +296,7 @@ impl Inbox {
                 if let Some(name) = grant.token_name() {
                     self.token_owner = Some(ClientId::of(name));
                 }
+                self.waiter = WaiterHeader::of(&head)?;
                 form.has_members = MemberList::is_asked_for(&head, &grant);
                 self.route(&head, framing, form, context, grant)
                     .map_err(|problem| context.access.refusal(token_of(&head), problem))

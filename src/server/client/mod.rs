@@ -4,6 +4,7 @@ mod accepting;
 pub mod clients;
 pub(crate) mod connection;
 mod context;
+mod heartbeats;
 pub(crate) mod inbox;
 mod memory;
 pub(crate) mod outbox;

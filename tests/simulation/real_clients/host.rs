@@ -10,7 +10,7 @@ use std::sync::mpsc::{Receiver, Sender};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use keva::client::host::{BootTime, Host, NodeIdentity, Socket};
+use keva::client::host::{BootTime, ConnectStage, Host, NodeIdentity, Socket};
 use keva::limits::WATCH_COMMENT_MS;
 use keva::secrets::AccessFile;
 
@@ -251,12 +251,7 @@ impl Host for SimHost {
         Ok(named.map(|node| SocketAddr::from((address_of(node), port))).collect())
     }
 
-    fn connect(
-        &self,
-        address: SocketAddr,
-        identity: Option<NodeIdentity<'_>>,
-        timeout: Duration,
-    ) -> io::Result<Box<dyn Socket>> {
+    fn dial(&self, address: SocketAddr, identity: Option<NodeIdentity<'_>>) -> io::Result<Box<dyn Socket>> {
         assert!(identity.is_none(), "simulated nodes have no TLS");
         self.begin_call();
         let mut state = self.state.lock();
@@ -265,15 +260,7 @@ impl Host for SimHost {
         state.dialled.push(buffers.clone());
         drop(state);
 
-        let socket =
-            SimSocket { host: self.clone(), buffers: buffers.clone(), timeout: Duration::MAX, head: None };
-        self.wait(timeout, Wakeup::Writable(buffers.clone()));
-
-        let buffers = buffers.lock();
-        if buffers.is_connected {
-            return Ok(Box::new(socket));
-        }
-        self.fail(if buffers.ending.is_some() { ErrorKind::ConnectionRefused } else { ErrorKind::TimedOut })
+        Ok(Box::new(SimSocket { host: self.clone(), buffers, timeout: Duration::MAX, head: None }))
     }
 
     fn wait_for_input(&self, sockets: &[&dyn Socket], timeout: Duration) {
@@ -333,6 +320,19 @@ impl SimSocket {
 }
 
 impl Socket for SimSocket {
+    fn advance_connect(&mut self) -> io::Result<ConnectStage> {
+        self.host.begin_call();
+        let mut buffers = self.buffers.lock();
+        if buffers.is_connected {
+            buffers.is_in_use = true;
+            return Ok(ConnectStage::Connected);
+        }
+        if buffers.ending.is_some() {
+            return self.host.fail(ErrorKind::ConnectionRefused);
+        }
+        Ok(ConnectStage::Tcp)
+    }
+
     fn set_timeout(&mut self, timeout: Duration) -> io::Result<()> {
         self.timeout = timeout;
         Ok(())

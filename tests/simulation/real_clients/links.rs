@@ -25,6 +25,8 @@ pub(super) struct Buffers {
     node: usize,
     output_bytes_max: usize,
     pub(super) is_connected: bool,
+    /// The client has seen that it is connected.
+    pub(super) is_in_use: bool,
     pub(super) input: Vec<u8>,
     pub(super) output: Vec<u8>,
     pub(super) ending: Option<Ending>,
@@ -41,7 +43,7 @@ impl Buffers {
     }
 
     pub(super) fn is_readable(&self) -> bool {
-        !self.input.is_empty() || self.ending.is_some()
+        !self.input.is_empty() || self.ending.is_some() || (self.is_connected && !self.is_in_use)
     }
 
     pub(super) fn is_writable(&self) -> bool {

@@ -1,0 +1,172 @@
+//! The client leaves a silent node soon, and stays with a slow one. The time is virtual.
+
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use crate::client::error::Error;
+use crate::client::fake_host::{A, B, C, FakeHost, HOUR, Step};
+use crate::client::host::{BootTime, Host as _};
+use crate::client::keys::Put;
+use crate::client::lock::{Deadlines, Holder, LockKey};
+use crate::client::watch::Watched;
+
+const DONE: &str = "HTTP/1.1 200 OK\r\nKeva-Revision: 1\r\n\r\n";
+const TTL: Duration = Duration::from_secs(3);
+
+const PROMPT: Step = Step::reply(200, "");
+const OFF: Step = Step { connect_after: HOUR, ..PROMPT };
+const FROZEN: Step = Step { reply_after: HOUR, check_after: HOUR, ..PROMPT };
+
+fn millis(count: u64) -> Duration {
+    Duration::from_millis(count)
+}
+
+fn cluster(nodes: [Step; 3], reply: &str) -> FakeHost {
+    let host = FakeHost::default();
+    host.reply(&[A, B, C], reply);
+    host.world().delays = [A, B, C].into_iter().zip(nodes).collect();
+    host
+}
+
+fn requests(host: &FakeHost, start: &str) -> Vec<String> {
+    host.world().requests.iter().filter(|request| request.starts_with(start)).cloned().collect()
+}
+
+fn put(host: &FakeHost, endpoints: &[&str]) {
+    host.client(endpoints).call().put(Put::new("k", "v")).expect("a node works");
+}
+
+#[test]
+fn silent_nodes_cost_less_than_a_quarter_second() {
+    for (first, second, writes) in [(OFF, PROMPT, 1), (OFF, OFF, 1), (FROZEN, PROMPT, 2), (FROZEN, FROZEN, 2)]
+    {
+        let host = cluster([first, second, PROMPT], DONE);
+        put(&host, &[A, B, C]);
+        assert!(host.now().0 < millis(250), "{:?}", host.now());
+        assert_eq!(requests(&host, "PUT").len(), writes);
+    }
+}
+
+/// With multicast DNS, a host answers for its own name.
+#[test]
+fn a_name_that_hangs_costs_as_little() {
+    let host = cluster([PROMPT; 3], DONE);
+    host.world().hanging_name = "a.local";
+    put(&host, &["a.local", B]);
+    assert!(host.now().0 < millis(250));
+}
+
+#[test]
+fn a_slow_cluster_gets_each_write_once() {
+    let slow_disk = Step { reply_after: millis(2400), ..PROMPT };
+    let far = Step { connect_after: millis(300), check_after: millis(300), ..slow_disk };
+    let leader = Step { check_after: millis(300), ..slow_disk };
+    let follower = Step { check_after: millis(800), ..slow_disk };
+    for nodes in [[slow_disk; 3], [far; 3], [follower, leader, follower]] {
+        let host = cluster(nodes, DONE);
+        put(&host, &[A, B, C]);
+        assert_eq!(requests(&host, "PUT").len(), 1, "{nodes:?}");
+    }
+}
+
+#[test]
+fn a_far_node_gets_its_turn_after_near_ones_have_refused() {
+    let host = cluster(
+        [
+            Step { connect_after: millis(900), ..PROMPT },
+            Step { connect_after: millis(100), ..PROMPT },
+            PROMPT,
+        ],
+        "HTTP/1.1 507 x\r\n\r\n",
+    );
+    host.world().replies.insert(A.into(), DONE.into());
+    host.client(&[A, B, C]).call().single_round().put(Put::new("k", "v")).expect("A has space");
+    assert_eq!(requests(&host, "PUT").len(), 3);
+}
+
+/// A lock waits at A, whose list shows it at `listed_node`. Any other node grants it at once.
+fn wait_at_a(endpoints: &[&str], listed_node: &str, power_cut_at: Duration) -> FakeHost {
+    let line = format!(r#"{DONE}{{"waiters":[{{"place":1,"key":"k","node":"{listed_node}","value":"v"}}]}}"#);
+    let host = cluster([Step { reply_after: millis(60_000), ..PROMPT }, PROMPT, PROMPT], &line);
+    host.world().power_cut = Some((A, BootTime(power_cut_at)));
+    let mut lock = LockKey::new(&host, "k", HOUR);
+    lock.value = String::from("v");
+    assert_eq!(lock.take(&mut host.client(endpoints).call(), None, &mut |_| {}), Ok(true));
+    host
+}
+
+/// The leader drops the waiters of a node that has been silent for three seconds.
+#[test]
+fn a_waiter_leaves_a_silent_node_in_time() {
+    for at in (1..12_000).step_by(170).map(millis) {
+        let host = wait_at_a(&[A, B, C], "checked", at);
+        assert!(host.now().0 < at + millis(1600), "{at:?}: {:?}", host.now());
+    }
+}
+
+#[test]
+fn a_waiter_sends_the_heartbeats_that_it_has_promised() {
+    for endpoints in [&[A][..], &[A, B, C]] {
+        let host = wait_at_a(endpoints, "checked", HOUR);
+        let [write] = &requests(&host, "PUT")[..] else { panic!("the write was repeated") };
+        let header = write.lines().find_map(|line| line.strip_suffix(" 3600000ms")).expect("a promise");
+        let heartbeats = requests(&host, "GET /readyz").iter().filter(|check| check.contains(header)).count();
+        assert!((45..50).contains(&heartbeats), "{heartbeats}");
+    }
+}
+
+#[test]
+fn a_waiter_behind_a_load_balancer_takes_its_promise_back() {
+    let host = wait_at_a(&[A], "another", HOUR);
+    let promises: Vec<bool> =
+        requests(&host, "PUT").iter().map(|write| write.contains("Keva-Waiter")).collect();
+    assert_eq!(promises, [true, false]);
+}
+
+/// Runs for ten seconds. When A has lost power, the next renewal at another node waits for a slow election.
+struct Command(FakeHost);
+
+impl Holder for Command {
+    fn pause(&mut self, time: Duration) -> Option<Duration> {
+        self.0.sleep(time);
+        if self.0.now().0 < millis(10_000) { None } else { Some(TTL) }
+    }
+
+    fn on_renewed(&mut self, deadlines: Deadlines) {
+        assert_eq!(deadlines.kill_at.since(deadlines.give_up_at), TTL / 6);
+        if self.0.world().asked.iter().any(|node| node == B) {
+            self.0.world().delays.clear();
+        }
+    }
+}
+
+#[test]
+fn a_lock_of_three_seconds_outlasts_an_election() {
+    let electing = Step { reply_after: millis(1200), check_after: millis(1200), ..PROMPT };
+    let host = cluster([PROMPT, electing, electing], DONE);
+    host.world().power_cut = Some((A, BootTime(millis(2001))));
+    let mut client = host.client(&[A, B, C]);
+    let mut lock = LockKey::new(&host, "k", TTL);
+    assert_eq!(lock.try_take(&mut client.call()), Ok(true));
+    assert_eq!(lock.keep(&mut client, &mut Command(host)), Ok(true));
+}
+
+/// How long a watch needs for the change that only C sends. The streams of A and B go silent after `sent`.
+fn time_of_watch(header: &str, sent: &str) -> u64 {
+    let head = format!("HTTP/1.1 200 OK\r\n{header}Keva-Revision: 1\r\n\r\n");
+    let host = cluster([Step { close_after: HOUR, ..PROMPT }; 3], &format!("{head}{sent}"));
+    host.world().replies.insert(C.into(), head + "{\"event\":\"put\",\"revision\":2}\n");
+    let watched = host
+        .client(&[A, B, C])
+        .call()
+        .watch::<Error>(Watched::Key("k"), None, |_| Ok(ControlFlow::Break(())));
+    assert_eq!(watched, Ok(()));
+    host.now().0.as_secs()
+}
+
+#[test]
+fn a_watch_expects_only_the_heartbeats_that_its_node_has_promised() {
+    assert_eq!(time_of_watch("Keva-Heartbeat: ?1\r\n", ""), 2 + 2);
+    assert_eq!(time_of_watch("Keva-Heartbeat: ?1\r\n", "{\"event\""), 2 + 4);
+    assert_eq!(time_of_watch("", ""), 20 + 20);
+}

@@ -1,0 +1,130 @@
+//! A connection to one node that never makes the client wait for that node: not for the lookup of its name, for the
+//! handshakes, or for a reply to begin.
+
+use std::io::{self, ErrorKind};
+use std::mem;
+use std::time::Duration;
+
+use crate::client::call::Client;
+use crate::client::host::{BootTime, Connecting};
+use crate::client::transport::attempt::{NodePosition, Wakeups, receive};
+use crate::client::transport::connection::{CONNECT_TIMEOUT, Connection};
+use crate::client::transport::reply::Reply;
+use crate::client::transport::request::Request;
+use crate::client::transport::retry::AttemptTimes;
+
+/// A lookup has no socket to wait for, so the client waits for it in pieces of this length.
+const LOOKUP_SLICE: Duration = Duration::from_millis(5);
+
+/// After an error it is closed, and the next use connects again.
+#[derive(Debug)]
+pub(super) struct Channel {
+    pub(super) node: NodePosition,
+    stage: ChannelStage,
+}
+
+#[derive(Debug, Default)]
+enum ChannelStage {
+    #[default]
+    Closed,
+    LookingUp {
+        ends_at: BootTime,
+    },
+    Connecting(Connecting),
+    Idle(Connection),
+    Asked {
+        connection: Connection,
+        ends_at: BootTime,
+    },
+}
+
+impl Channel {
+    pub(super) fn new(node: NodePosition) -> Channel {
+        Channel { node, stage: ChannelStage::Closed }
+    }
+
+    /// Advances the connect, and gives the connection away once it is open. `timeout` is for each step.
+    pub(super) fn connect(
+        &mut self,
+        client: &mut Client,
+        timeout: Duration,
+    ) -> io::Result<Option<Connection>> {
+        let timeout = timeout.min(CONNECT_TIMEOUT);
+        let host = &*client.host;
+        let endpoint = client.nodes.endpoint_mut(self.node);
+        loop {
+            match mem::take(&mut self.stage) {
+                ChannelStage::Closed | ChannelStage::Asked { .. } => {
+                    self.stage = ChannelStage::LookingUp { ends_at: host.now() + timeout };
+                }
+                ChannelStage::LookingUp { ends_at } => {
+                    if !endpoint.await_lookup(host, LOOKUP_SLICE) && !host.has_passed(ends_at) {
+                        self.stage = ChannelStage::LookingUp { ends_at };
+                        return Ok(None);
+                    }
+                    endpoint.look_up(host, Duration::ZERO)?;
+                    let socket = endpoint.dial(host, self.node.address)?;
+                    self.stage = ChannelStage::Connecting(Connecting::new(socket, timeout, host.now()));
+                }
+                ChannelStage::Connecting(mut connecting) => {
+                    if connecting.advance(host.now())? {
+                        return Ok(Some(Connection::over(connecting.socket)));
+                    }
+                    self.stage = ChannelStage::Connecting(connecting);
+                    return Ok(None);
+                }
+                ChannelStage::Idle(mut connection) => {
+                    if !connection.has_input() {
+                        return Ok(Some(connection));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Advances a small read, and returns its reply once that has come.
+    pub(super) fn ask(
+        &mut self,
+        client: &mut Client,
+        read: &Request,
+        times: &AttemptTimes,
+    ) -> io::Result<Option<Reply>> {
+        let now = client.host().now();
+        if let ChannelStage::Asked { connection, ends_at } = &mut self.stage {
+            if !connection.has_input() && now < *ends_at {
+                return Ok(None);
+            }
+            return self.take_reply().map(Some);
+        }
+
+        let Some(mut connection) = self.connect(client, times.connect)? else { return Ok(None) };
+        let endpoint = &client.nodes.endpoints()[self.node.endpoint];
+        connection.send(endpoint, read, &read.target(times.node), times.silence)?;
+        self.stage = ChannelStage::Asked { connection, ends_at: now + times.reply };
+        Ok(None)
+    }
+
+    fn take_reply(&mut self) -> io::Result<Reply> {
+        let ChannelStage::Asked { mut connection, .. } = mem::take(&mut self.stage) else {
+            return Err(ErrorKind::NotConnected.into());
+        };
+        let reply = receive(&mut connection, false)?;
+        if connection.is_reusable() {
+            self.stage = ChannelStage::Idle(connection);
+        }
+        Ok(reply)
+    }
+
+    /// `due_at` is the time of its next use, which counts only while it has nothing to do.
+    pub(super) fn add_wakeups<'a>(&'a self, due_at: BootTime, wakeups: &mut Wakeups<'a>) {
+        match &self.stage {
+            ChannelStage::Closed | ChannelStage::Idle(_) => wakeups.at(due_at),
+            ChannelStage::LookingUp { .. } => wakeups.at(BootTime::default()),
+            ChannelStage::Connecting(connecting) => {
+                wakeups.on_input(&*connecting.socket);
+                wakeups.at(connecting.ends_at);
+            }
+            ChannelStage::Asked { connection, .. } => wakeups.on_input(connection.socket()),
+        }
+    }
+}

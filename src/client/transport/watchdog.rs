@@ -1,0 +1,168 @@
+//! Finds a better node for an attempt whose node is silent, without repeating the request.
+//!
+//! No timeout tells a silent node from a slow cluster, but a comparison does. While a reply is late, the client checks
+//! the attempt's node with `/readyz`, which needs a majority but no disk. If that is late too, it checks the other
+//! nodes: the *rivals*. One takes over when it has passed several checks while the attempt's node has passed none.
+//!
+//! While the attempt is still connecting, it has sent nothing, so a rival only needs to connect first (RFC 8305).
+
+use std::time::Duration;
+
+use crate::client::call::Client;
+use crate::client::host::BootTime;
+use crate::client::transport::attempt::{NodePosition, Wakeups};
+use crate::client::transport::channel::Channel;
+use crate::client::transport::connection::{CONNECT_TIMEOUT, Connection};
+use crate::client::transport::request::Request;
+use crate::client::transport::retry::{AttemptTimes, RetryState};
+
+/// The first check comes after twice the usual time of a reply, within these limits.
+const FIRST_CHECK_MIN: Duration = Duration::from_millis(100);
+const FIRST_CHECK_MAX: Duration = Duration::from_secs(1);
+/// Time between two checks of a healthy node. A waiter must move before the leader drops it, by default after three
+/// seconds. And a node that is short of connections closes only those that were idle for a second.
+const CHECK_INTERVAL: Duration = Duration::from_millis(1250);
+/// Least time for such a later check. Many clients may wait at one node, and must not all leave it after one slow turn.
+const LATER_CHECK_PATIENCE: Duration = Duration::from_millis(300);
+/// Pause after a failed check.
+const FAILURE_PAUSE: Duration = Duration::from_millis(250);
+/// Each rival begins this long after the one before it, so that the user's order counts.
+const RIVAL_DELAY: Duration = Duration::from_millis(40);
+/// With four rivals, a cluster of nine voters that works has a healthy one.
+const RIVALS_MAX: usize = 4;
+/// A follower may need twice the leader's time for a check, so two would prove nothing.
+const CHECKS_TO_TAKE_OVER: u32 = 3;
+/// A node without a leader must answer soon, because each check is also a waiter's heartbeat.
+const CHECK_TIMES: AttemptTimes = AttemptTimes {
+    connect: CONNECT_TIMEOUT,
+    silence: Duration::from_millis(100),
+    node: Duration::from_secs(1),
+    patience: Duration::ZERO,
+    reply: Duration::from_secs(2),
+};
+
+/// Looks after one attempt.
+#[derive(Debug)]
+pub(super) struct Watchdog {
+    own: Checker,
+    check: Request,
+    /// How many checks a rival must pass.
+    checks_needed: u32,
+    /// When the rivals begin, unless the attempt's node passes a check first.
+    rivals_at: BootTime,
+    rivals: Vec<Checker>,
+    /// The name of the node that has answered the last check at the attempt's address.
+    pub(super) checked_node: Option<String>,
+}
+
+/// The checks of one node.
+#[derive(Debug)]
+struct Checker {
+    channel: Channel,
+    due_at: BootTime,
+    passed: u32,
+}
+
+impl Checker {
+    fn new(node: NodePosition, due_at: BootTime) -> Checker {
+        Checker { channel: Channel::new(node), due_at, passed: 0 }
+    }
+}
+
+fn first_check_delay(client: &Client) -> Duration {
+    (2 * client.nodes.usual_time).clamp(FIRST_CHECK_MIN, FIRST_CHECK_MAX)
+}
+
+impl Watchdog {
+    /// For an attempt that begins to connect.
+    pub(super) fn of_connect(client: &Client, node: NodePosition) -> Watchdog {
+        Watchdog {
+            own: Checker::new(node, BootTime::NEVER),
+            check: Request::get("/readyz"),
+            checks_needed: 0,
+            rivals_at: client.host().now() + first_check_delay(client) * 7 / 5,
+            rivals: Vec::new(),
+            checked_node: None,
+        }
+    }
+
+    /// For an attempt that has just been sent.
+    pub(super) fn of_request(client: &Client, node: NodePosition, request: &Request) -> Watchdog {
+        let mut watchdog = Watchdog::of_connect(client, node);
+        watchdog.checks_needed = CHECKS_TO_TAKE_OVER;
+        watchdog.check = watchdog.check.heartbeat_of(request);
+        if client.nodes.count() > 1 {
+            watchdog.own.due_at = client.host().now() + first_check_delay(client);
+        } else if request.silence_max.is_some() {
+            watchdog.own.due_at = client.host().now() + CHECK_INTERVAL;
+        }
+        watchdog
+    }
+
+    /// Returns the rival that takes over, with a connection to it.
+    pub(super) fn advance(
+        &mut self,
+        client: &mut Client,
+        retry: &RetryState,
+    ) -> Option<(NodePosition, Connection)> {
+        let now = client.host().now();
+        if self.own.due_at <= now {
+            self.check_own(client, now);
+        }
+        if self.rivals_at <= now {
+            self.rivals_at = BootTime::NEVER;
+            // A node takes over only once, so this adds at most one repetition for each node.
+            let untried = client
+                .nodes
+                .rivals_of(self.own.channel.node)
+                .into_iter()
+                .filter(|node| !retry.has_tried(*node));
+            let mut due_at = now;
+            for node in untried.take(RIVALS_MAX) {
+                self.rivals.push(Checker::new(node, due_at));
+                due_at = due_at + RIVAL_DELAY;
+            }
+        }
+
+        for rival in self.rivals.iter_mut().filter(|rival| rival.due_at <= now) {
+            if rival.passed < self.checks_needed {
+                match rival.channel.ask(client, &self.check, &CHECK_TIMES) {
+                    Ok(None) => {}
+                    Ok(Some(reply)) if reply.is_success() => rival.passed += 1,
+                    Ok(Some(_)) | Err(_) => {
+                        rival.passed = 0;
+                        rival.due_at = now + FAILURE_PAUSE;
+                    }
+                }
+                continue;
+            }
+            match rival.channel.connect(client, CONNECT_TIMEOUT) {
+                Ok(None) => {}
+                Ok(Some(connection)) => return Some((rival.channel.node, connection)),
+                Err(_) => rival.due_at = now + FAILURE_PAUSE,
+            }
+        }
+        None
+    }
+
+    fn check_own(&mut self, client: &mut Client, now: BootTime) {
+        match self.own.channel.ask(client, &self.check, &CHECK_TIMES) {
+            Ok(None) => {}
+            Ok(Some(reply)) if reply.shows_life() => {
+                let took = now.since(self.own.due_at).min(FIRST_CHECK_MAX);
+                self.own.due_at = now + CHECK_INTERVAL.saturating_sub(took);
+                self.rivals_at = self.own.due_at + LATER_CHECK_PATIENCE.max(2 * took);
+                self.rivals.clear();
+                self.checked_node = reply.head.header("keva-node").map(String::from);
+            }
+            Ok(Some(_)) | Err(_) => self.own.due_at = now + FAILURE_PAUSE,
+        }
+    }
+
+    pub(super) fn add_wakeups<'a>(&'a self, wakeups: &mut Wakeups<'a>) {
+        wakeups.at(self.rivals_at);
+        for checker in self.rivals.iter().chain([&self.own]) {
+            checker.channel.add_wakeups(checker.due_at, wakeups);
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Notices a waiting client that has gone silent without closing its connection.
+//!
+//! A request with `Keva-Waiter: NAME TIME` promises that other requests bring `Keva-Waiter: NAME` to this node at least
+//! that often. Otherwise the node closes the connection, and so the client leaves its line. Heartbeats are whole
+//! requests because a proxy passes nothing else on, and a frozen process still answers TCP's keepalives.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use crate::api::request::query::parse_ttl_ms;
+use crate::http::head::RequestHead;
+use crate::http::problem::Problem;
+use crate::replica::io::Ticket;
+use crate::util::time::Millis;
+
+const NAME_BYTES_MAX: usize = 128;
+
+/// The header `Keva-Waiter`.
+#[derive(Debug)]
+pub(crate) struct WaiterHeader {
+    name: Rc<str>,
+    silence_ms: Option<u64>,
+}
+
+impl WaiterHeader {
+    pub(super) fn of(head: &RequestHead<'_, '_>) -> Result<Option<WaiterHeader>, Problem> {
+        let Some(value) = head.single("keva-waiter")? else { return Ok(None) };
+        let header = str::from_utf8(value).ok().and_then(WaiterHeader::parse);
+        if header.is_none() {
+            let detail = format!(
+                "Keva-Waiter takes a name of up to {NAME_BYTES_MAX} bytes, and optionally a time: host1 10s"
+            );
+            return Err(Problem::bad_request("bad-waiter", detail));
+        }
+        Ok(header)
+    }
+
+    fn parse(text: &str) -> Option<WaiterHeader> {
+        let (name, silence_ms) = match text.split_once(' ') {
+            Some((name, time)) => (name, Some(parse_ttl_ms(time.trim())?)),
+            None => (text, None),
+        };
+        if name.is_empty() || name.len() > NAME_BYTES_MAX {
+            return None;
+        }
+        Some(WaiterHeader { name: name.into(), silence_ms })
+    }
+}
+
+/// The requests in progress that have promised heartbeats.
+#[derive(Debug, Default)]
+pub(super) struct Heartbeats {
+    promises: BTreeMap<Ticket, Promise>,
+    names: BTreeMap<Rc<str>, Sender>,
+    /// One for each promise. A heartbeat does not move it, so it may be too early.
+    timers: BTreeSet<(Millis, Ticket)>,
+    /// Silence before this time does not count, because this node stood still.
+    pub(super) awake_since: Millis,
+}
+
+#[derive(Debug)]
+struct Promise {
+    name: Rc<str>,
+    silence_ms: u64,
+    timer: Millis,
+}
+
+#[derive(Debug, Default)]
+struct Sender {
+    heard_at: Millis,
+    promises: usize,
+}
+
+impl Heartbeats {
+    /// Only a request that `waits` can promise heartbeats. Any request is one.
+    pub(super) fn on_request(&mut self, now: Millis, ticket: Ticket, header: WaiterHeader, waits: bool) {
+        let WaiterHeader { name, silence_ms } = header;
+        if waits && let Some(silence_ms) = silence_ms {
+            let timer = now.after(silence_ms);
+            self.names.entry(Rc::clone(&name)).or_default().promises += 1;
+            self.promises.insert(ticket, Promise { name: Rc::clone(&name), silence_ms, timer });
+            self.timers.insert((timer, ticket));
+        }
+        if let Some(sender) = self.names.get_mut(&name) {
+            sender.heard_at = sender.heard_at.max(now);
+        }
+    }
+
+    /// The request is answered, or its connection is closed.
+    pub(super) fn forget(&mut self, ticket: Ticket) {
+        let Some(promise) = self.promises.remove(&ticket) else { return };
+        self.timers.remove(&(promise.timer, ticket));
+        let sender = self.names.get_mut(&promise.name).expect("each promise is counted");
+        sender.promises -= 1;
+        if sender.promises == 0 {
+            self.names.remove(&promise.name);
+        }
+    }
+
+    /// The next request whose client has been silent for too long.
+    pub(super) fn take_silent(&mut self, now: Millis) -> Option<Ticket> {
+        while self.next_deadline()? <= now {
+            let (_, ticket) = self.timers.pop_first()?;
+            let promise = self.promises.get_mut(&ticket).expect("a timer has a promise");
+            let heard_at = self.names[&promise.name].heard_at.max(self.awake_since);
+            promise.timer = heard_at.after(promise.silence_ms);
+            if promise.timer <= now {
+                self.forget(ticket);
+                return Some(ticket);
+            }
+            self.timers.insert((promise.timer, ticket));
+        }
+        None
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Millis> {
+        self.timers.first().map(|(timer, _)| *timer)
+    }
+}
