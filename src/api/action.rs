@@ -4,6 +4,7 @@ use std::fmt;
 
 pub use crate::api::auth::access::Denial;
 use crate::api::keys::listing_format::StreamedListing;
+use crate::api::request::headers::confirm_heartbeat;
 use crate::api::responder::{Answer, ErrorForm, KeyWaiter, ListWaiter, Page, Responder};
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
@@ -361,10 +362,9 @@ impl StreamHead {
         StreamHead { response, is_head: head.method == "HEAD", has_heartbeats: false }
     }
 
-    /// Earlier releases ignore the request's header, so the response confirms it.
     pub(crate) fn promise_heartbeats(&mut self) {
         self.has_heartbeats = true;
-        self.response.other_header = Some(Box::new(("Keva-Heartbeat", String::from("?1"))));
+        confirm_heartbeat(&mut self.response);
     }
 
     /// The head of the response.

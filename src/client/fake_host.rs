@@ -61,6 +61,8 @@ pub(super) struct World {
     pub(super) replies: BTreeMap<String, String>,
     /// The times of those nodes that are not prompt.
     pub(super) delays: BTreeMap<&'static str, Step>,
+    /// Replaces the nodes' replies to `/readyz`.
+    pub(super) check_reply: Option<&'static str>,
     /// The node at this address loses power at this time.
     pub(super) power_cut: Option<(&'static str, BootTime)>,
     /// This node has another key, with a certificate that the system trusts.
@@ -256,10 +258,15 @@ impl Read for FakeSocket {
 
 impl Write for FakeSocket {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        const READY: &str = "HTTP/1.1 200 OK\r\nKeva-Node: checked\r\nContent-Length: 0\r\n\r\n";
+        const READY: &str =
+            "HTTP/1.1 200 OK\r\nKeva-Node: checked\r\nKeva-Heartbeat: ?1\r\nContent-Length: 0\r\n\r\n";
         let request = String::from_utf8_lossy(bytes).into_owned();
         self.stays_open = request.starts_with("GET /readyz");
-        self.input.extend(if self.stays_open { READY.bytes() } else { self.reply.bytes() });
+        self.input.extend(if self.stays_open {
+            self.host.world().check_reply.unwrap_or(READY).bytes()
+        } else {
+            self.reply.bytes()
+        });
         let is_check = self.stays_open || request.contains("?waiters");
         self.event_at =
             self.host.now() + if is_check { self.step.check_after } else { self.step.reply_after };

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use crate::client::error::Error;
-use crate::client::fake_host::{A, B, C, FakeHost, HOUR, Step};
+use crate::client::fake_host::{A, B, C, FakeHost, HOUR, Step, World};
 use crate::client::host::{BootTime, Host as _};
 use crate::client::keys::Put;
 use crate::client::lock::{Deadlines, Holder, LockKey};
@@ -85,10 +85,10 @@ fn a_far_node_gets_its_turn_after_near_ones_have_refused() {
 }
 
 /// A lock waits at A, whose list shows it at `listed_node`. Any other node grants it at once.
-fn wait_at_a(endpoints: &[&str], listed_node: &str, power_cut_at: Duration) -> FakeHost {
+fn wait_at_a(endpoints: &[&str], listed_node: &str, prepare: impl FnOnce(&mut World)) -> FakeHost {
     let line = format!(r#"{DONE}{{"waiters":[{{"place":1,"key":"k","node":"{listed_node}","value":"v"}}]}}"#);
     let host = cluster([Step { reply_after: millis(60_000), ..PROMPT }, PROMPT, PROMPT], &line);
-    host.world().power_cut = Some((A, BootTime(power_cut_at)));
+    prepare(&mut host.world());
     let mut lock = LockKey::new(&host, "k", HOUR);
     lock.value = String::from("v");
     assert_eq!(lock.take(&mut host.client(endpoints).call(), None, &mut |_| {}), Ok(true));
@@ -99,7 +99,7 @@ fn wait_at_a(endpoints: &[&str], listed_node: &str, power_cut_at: Duration) -> F
 #[test]
 fn a_waiter_leaves_a_silent_node_in_time() {
     for at in (1..12_000).step_by(170).map(millis) {
-        let host = wait_at_a(&[A, B, C], "checked", at);
+        let host = wait_at_a(&[A, B, C], "checked", |world| world.power_cut = Some((A, BootTime(at))));
         assert!(host.now().0 < at + millis(1600), "{at:?}: {:?}", host.now());
     }
 }
@@ -107,7 +107,7 @@ fn a_waiter_leaves_a_silent_node_in_time() {
 #[test]
 fn a_waiter_sends_the_heartbeats_that_it_has_promised() {
     for endpoints in [&[A][..], &[A, B, C]] {
-        let host = wait_at_a(endpoints, "checked", HOUR);
+        let host = wait_at_a(endpoints, "checked", |_| {});
         let [write] = &requests(&host, "PUT")[..] else { panic!("the write was repeated") };
         let header = write.lines().find_map(|line| line.strip_suffix(" 3600000ms")).expect("a promise");
         let heartbeats = requests(&host, "GET /readyz").iter().filter(|check| check.contains(header)).count();
@@ -116,11 +116,30 @@ fn a_waiter_sends_the_heartbeats_that_it_has_promised() {
 }
 
 #[test]
-fn a_waiter_behind_a_load_balancer_takes_its_promise_back() {
-    let host = wait_at_a(&[A], "another", HOUR);
-    let promises: Vec<bool> =
-        requests(&host, "PUT").iter().map(|write| write.contains("Keva-Waiter")).collect();
-    assert_eq!(promises, [true, false]);
+fn a_waiter_whose_heartbeats_miss_its_node_takes_its_promise_back() {
+    for (node, check_reply) in
+        [("another", None), ("checked", Some("HTTP/1.1 404 x\r\nContent-Length: 0\r\n\r\n"))]
+    {
+        let host = wait_at_a(&[A], node, |world| world.check_reply = check_reply);
+        let promises: Vec<bool> =
+            requests(&host, "PUT").iter().map(|write| write.contains("Keva-Waiter")).collect();
+        assert_eq!(promises, [true, false]);
+    }
+}
+
+#[test]
+fn a_heartbeat_without_a_reply_does_not_delay_the_next() {
+    let host = cluster([Step { reply_after: millis(2900), ..FROZEN }; 3], DONE);
+    let taken = LockKey::new(&host, "k", HOUR).take(&mut host.client(&[A]).call(), None, &mut |_| {});
+    assert_eq!((taken, requests(&host, "GET /readyz").len()), (Ok(true), 2));
+}
+
+#[test]
+fn a_node_that_has_failed_once_can_take_over() {
+    let host = cluster([PROMPT, FROZEN, FROZEN], "HTTP/1.1 504 x\r\n\r\n");
+    let is_late = || host.now().0 > millis(250);
+    assert!(host.client(&[A, B, C]).call().unless(&is_late).get("k").is_err());
+    assert_eq!(requests(&host, "GET /v1").iter().filter(|read| read.contains(A)).count(), 2);
 }
 
 /// Runs for ten seconds. When A has lost power, the next renewal at another node waits for a slow election.

@@ -5,7 +5,7 @@
 
 use crate::api::action::{Action, Stream, StreamHead, StreamSource};
 use crate::api::request::condition::{parse_since, since};
-use crate::api::request::headers::{is_named, preferred};
+use crate::api::request::headers::{has_heartbeat, is_named, preferred};
 use crate::api::request::query::Query;
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
@@ -53,7 +53,7 @@ pub(crate) fn watch(
         source: StreamSource::Changes(subscription),
         error_form: None,
     };
-    if head.values("keva-heartbeat").any(|value| value == b"?1") {
+    if has_heartbeat(head) {
         stream.head.promise_heartbeats();
     }
     // A browser's EventSource names `text/event-stream` in `Accept`.

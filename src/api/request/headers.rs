@@ -5,6 +5,7 @@ use crate::api::request::query::shortened;
 use crate::http::framing::BodyLength;
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
+use crate::http::response::Response;
 use crate::http::status::Status;
 use crate::limits::{CONTENT_TYPE_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX};
 
@@ -58,6 +59,16 @@ pub(crate) fn preferred(head: &RequestHead<'_, '_>, offered: &[&str]) -> usize {
 /// Whether the client prefers JSON to plain text, which is the default.
 pub(crate) fn prefers_json(head: &RequestHead<'_, '_>) -> bool {
     preferred(head, &["text/plain", "application/json"]) > 0
+}
+
+/// Whether the request has `Keva-Heartbeat: ?1`: its client looks for a silent node every second or so.
+pub(crate) fn has_heartbeat(head: &RequestHead<'_, '_>) -> bool {
+    head.values("keva-heartbeat").any(|value| value == b"?1")
+}
+
+/// Earlier releases ignore that header, so the response repeats it.
+pub(crate) fn confirm_heartbeat(response: &mut Response) {
+    response.other_header = Some(Box::new(("Keva-Heartbeat", String::from("?1"))));
 }
 
 /// Whether `Accept` names this exact type with a weight above 0.

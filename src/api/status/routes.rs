@@ -2,7 +2,7 @@
 
 use crate::api::action::{Action, Subject, Submission};
 use crate::api::failure::not_applied;
-use crate::api::request::headers::{ALLOW_READ, check_method, preferred};
+use crate::api::request::headers::{ALLOW_READ, check_method, confirm_heartbeat, has_heartbeat, preferred};
 use crate::api::request::query::{Query, bad_parameter};
 use crate::api::request::target::no_such_path;
 use crate::api::responder::{Answer, NodeState, Page, Responder, failure};
@@ -131,18 +131,27 @@ pub(crate) fn ready(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, P
     let is_verbose = query.flag("verbose")?;
 
     let subject = if is_verbose { Subject::Status } else { Subject::Readiness };
-    let submission = Submission::once(Request::Barrier, Some(timeout_ms), Readiness { is_verbose });
+    let submission = Submission::once(
+        Request::Barrier,
+        Some(timeout_ms),
+        Readiness { is_verbose, is_heartbeat: has_heartbeat(head) },
+    );
     Ok(Action::Submit(Submission { subject, ..submission }))
 }
 
 #[derive(Debug)]
 struct Readiness {
     is_verbose: bool,
+    is_heartbeat: bool,
 }
 
 impl Responder for Readiness {
     fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
-        Ok(render_ready(self.is_verbose, &reply, &node.view()))
+        let mut response = render_ready(self.is_verbose, &reply, &node.view());
+        if self.is_heartbeat {
+            confirm_heartbeat(&mut response);
+        }
+        Ok(response)
     }
 
     fn fail(&self, reply: Reply, node: &dyn NodeState) -> Answer {

@@ -157,7 +157,8 @@ impl Lock {
         let is_held =
             lock.take(&mut client.call().unless(&|| signals.is_pending()), self.wait, &mut report)?;
         if !is_held {
-            let holders = holders.describe(client.timeout());
+            // The wait may have found a better node.
+            let holders = Holders::new(client.another(), lock).describe(client.timeout());
             let reason = format!("{holders}; try again later, or with a longer --wait");
             return Err(Failure { code: EXIT_BUSY, reason });
         }

@@ -21,6 +21,8 @@ const LOOKUP_SLICE: Duration = Duration::from_millis(5);
 pub(super) struct Channel {
     pub(super) node: NodePosition,
     stage: ChannelStage,
+    /// The name is not looked up again.
+    trusts_lookup: bool,
 }
 
 #[derive(Debug, Default)]
@@ -40,7 +42,12 @@ enum ChannelStage {
 
 impl Channel {
     pub(super) fn new(node: NodePosition) -> Channel {
-        Channel { node, stage: ChannelStage::Closed }
+        Channel { node, stage: ChannelStage::Closed, trusts_lookup: false }
+    }
+
+    /// For the node of an open attempt. It uses the same address, even if the name server hangs.
+    pub(super) fn beside(node: NodePosition) -> Channel {
+        Channel { trusts_lookup: true, ..Channel::new(node) }
     }
 
     /// Advances the connect, and gives the connection away once it is open. `timeout` is for each step.
@@ -58,11 +65,13 @@ impl Channel {
                     self.stage = ChannelStage::LookingUp { ends_at: host.now() + timeout };
                 }
                 ChannelStage::LookingUp { ends_at } => {
-                    if !endpoint.await_lookup(host, LOOKUP_SLICE) && !host.has_passed(ends_at) {
-                        self.stage = ChannelStage::LookingUp { ends_at };
-                        return Ok(None);
+                    if !self.trusts_lookup {
+                        if !endpoint.await_lookup(host, LOOKUP_SLICE) && !host.has_passed(ends_at) {
+                            self.stage = ChannelStage::LookingUp { ends_at };
+                            return Ok(None);
+                        }
+                        endpoint.look_up(host, Duration::ZERO)?;
                     }
-                    endpoint.look_up(host, Duration::ZERO)?;
                     let socket = endpoint.dial(host, self.node.address)?;
                     self.stage = ChannelStage::Connecting(Connecting::new(socket, timeout, host.now()));
                 }
@@ -109,7 +118,8 @@ impl Channel {
             return Err(ErrorKind::NotConnected.into());
         };
         let reply = receive(&mut connection, false)?;
-        if connection.is_reusable() {
+        // Only a node that confirms this lets the connection give way to other clients.
+        if connection.is_reusable() && reply.head.header("keva-heartbeat").is_some() {
             self.stage = ChannelStage::Idle(connection);
         }
         Ok(reply)

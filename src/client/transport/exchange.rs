@@ -306,6 +306,7 @@ impl Call<'_> {
             exchange.retry.forget_refusals();
             return self.begin_attempt(exchange);
         }
+        exchange.retry.spent_rivals.insert(node);
         self.client.nodes.move_to(node);
         exchange.observer.on_attempt(&self.client.endpoint().to_string());
         self.on_connected(exchange, Attempt { node, begun: self.now(), is_reused: false }, Ok(connection));

@@ -109,7 +109,8 @@ fn a_running_client_takes_the_nodes_of_a_new_file() {
     host.run(&[B, C], 1, &[C]);
     host.world().file = pinned(&["key"], C);
     client.call().get("k").expect("C answers");
-    assert_eq!(host.world().asked, [A, A, C]);
+    let requests = &host.world().requests;
+    assert!(requests.len() == 2 && requests[1].contains(C), "{requests:?}");
 }
 
 #[test]

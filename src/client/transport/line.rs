@@ -19,7 +19,6 @@ use crate::client::transport::channel::Channel;
 use crate::client::transport::exchange::{Exchange, PAUSE, Progress};
 use crate::client::transport::reply::{CONDITION_FAILED, Reply};
 use crate::client::transport::request::{Prepared, Request, key_path};
-use crate::client::transport::retry::RetryState;
 
 /// Pause before a read of the line, until the write shows there. Most waits are shorter.
 const FIRST_PROBE_PAUSE: Duration = Duration::from_millis(250);
@@ -88,7 +87,7 @@ impl Probe {
             attempt,
             due_at: call.now() + short_pause,
             short_pause,
-            channel: Channel::new(attempt.node),
+            channel: Channel::beside(attempt.node),
             node_names: Vec::new(),
         })
     }
@@ -99,22 +98,21 @@ impl Probe {
         &mut self,
         call: &mut Call<'_>,
         waiter: &Waiter<'_>,
-        retry: &RetryState,
+        exchange: &Exchange<'_>,
     ) -> Option<(Reply, BootTime)> {
         let asked_at = self.due_at;
         if !call.host().has_passed(asked_at) {
             return None;
         }
-        let read = waiter.read_line();
-        let times = retry.times(&read, call.client.nodes.count(), call.now());
+        let read = waiter.read_line().heartbeat_of(&exchange.prepared.request);
+        let times = exchange.retry.times(&read, call.client.nodes.count(), call.now());
         let result = self.channel.ask(call.client, &read, &times).transpose()?;
-        self.channel = Channel::new(self.attempt.node);
         self.due_at = call.now() + self.short_pause;
         // The retry loop reports the errors of this node.
         Some((result.ok()?, asked_at))
     }
 
-    /// Behind a load balancer, heartbeats may miss the write's node. The write then takes over its own place without
+    /// Behind a proxy, heartbeats may miss the write's node. The write then takes over its own place without
     /// promising any.
     fn check_heartbeats(&self, exchange: &mut Exchange<'_>) {
         let checked = exchange.watchdog.as_ref().and_then(|watchdog| watchdog.checked_node.as_ref());
@@ -214,7 +212,7 @@ impl Call<'_> {
         exchange: &mut Exchange<'_>,
         waiter: &Waiter<'_>,
     ) -> Option<usize> {
-        let (line, asked_at) = probe.advance(self, waiter, &exchange.retry)?;
+        let (line, asked_at) = probe.advance(self, waiter, exchange)?;
         self.client.nodes.learn_from(&*self.client.host, &line.head);
         let Some(listed) = waiter.find_in(&line, &exchange.prepared.request.body) else {
             let is_only_refused = line.head.status >= 400 && line.shows_life();

@@ -1,7 +1,7 @@
 //! The retry state of one request: the times of each attempt, which replies are final, and the error at the
 //! deadline.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
@@ -138,6 +138,8 @@ pub(crate) struct RetryState {
     /// No attempt was applied before this time, however early it began.
     unapplied_at: BootTime,
     verdicts: BTreeMap<NodePosition, Verdict>,
+    /// The nodes that were slow, or have taken over as a rival.
+    pub(super) spent_rivals: BTreeSet<NodePosition>,
     /// The refusal with the highest status, so that a full disk is reported rather than a wrong port.
     refusal: Option<Reply>,
     /// The refusals for lack of space.
@@ -220,10 +222,16 @@ impl RetryState {
         // A longer time has passed in a suspend of this host.
         self.slowest = self.slowest.max(waited).min(self.timeout);
         self.verdicts.insert(node, Verdict::Undecided);
+        self.spent_rivals.insert(node);
     }
 
     pub(super) fn has_tried(&self, node: NodePosition) -> bool {
         self.verdicts.contains_key(&node)
+    }
+
+    /// A node takes over only once, so rivals add at most one repetition for each node.
+    pub(super) fn may_take_over(&self, node: NodePosition) -> bool {
+        !self.spent_rivals.contains(&node) && !matches!(self.verdicts.get(&node), Some(Verdict::Refuses(_)))
     }
 
     /// Records that an attempt may have taken effect, or may still do so.

@@ -20,7 +20,7 @@ use crate::client::transport::retry::{AttemptTimes, RetryState};
 const FIRST_CHECK_MIN: Duration = Duration::from_millis(100);
 const FIRST_CHECK_MAX: Duration = Duration::from_secs(1);
 /// Time between two checks of a healthy node. A waiter must move before the leader drops it, by default after three
-/// seconds. And a node that is short of connections closes only those that were idle for a second.
+/// seconds.
 const CHECK_INTERVAL: Duration = Duration::from_millis(1250);
 /// Least time for such a later check. Many clients may wait at one node, and must not all leave it after one slow turn.
 const LATER_CHECK_PATIENCE: Duration = Duration::from_millis(300);
@@ -32,13 +32,13 @@ const RIVAL_DELAY: Duration = Duration::from_millis(40);
 const RIVALS_MAX: usize = 4;
 /// A follower may need twice the leader's time for a check, so two would prove nothing.
 const CHECKS_TO_TAKE_OVER: u32 = 3;
-/// A node without a leader must answer soon, because each check is also a waiter's heartbeat.
+/// Each check is also a waiter's heartbeat, so neither a lost one nor an election may delay the next.
 const CHECK_TIMES: AttemptTimes = AttemptTimes {
     connect: CONNECT_TIMEOUT,
     silence: Duration::from_millis(100),
     node: Duration::from_secs(1),
     patience: Duration::ZERO,
-    reply: Duration::from_secs(2),
+    reply: CHECK_INTERVAL,
 };
 
 /// Looks after one attempt.
@@ -46,12 +46,12 @@ const CHECK_TIMES: AttemptTimes = AttemptTimes {
 pub(super) struct Watchdog {
     own: Checker,
     check: Request,
-    /// How many checks a rival must pass.
-    checks_needed: u32,
+    /// The attempt has sent its request.
+    is_sent: bool,
     /// When the rivals begin, unless the attempt's node passes a check first.
     rivals_at: BootTime,
     rivals: Vec<Checker>,
-    /// The name of the node that has answered the last check at the attempt's address.
+    /// The name of the node that has answered the last check at the attempt's address. Empty if a proxy has.
     pub(super) checked_node: Option<String>,
 }
 
@@ -64,8 +64,8 @@ struct Checker {
 }
 
 impl Checker {
-    fn new(node: NodePosition, due_at: BootTime) -> Checker {
-        Checker { channel: Channel::new(node), due_at, passed: 0 }
+    fn new(channel: Channel, due_at: BootTime) -> Checker {
+        Checker { channel, due_at, passed: 0 }
     }
 }
 
@@ -77,9 +77,9 @@ impl Watchdog {
     /// For an attempt that begins to connect.
     pub(super) fn of_connect(client: &Client, node: NodePosition) -> Watchdog {
         Watchdog {
-            own: Checker::new(node, BootTime::NEVER),
-            check: Request::get("/readyz"),
-            checks_needed: 0,
+            own: Checker::new(Channel::beside(node), BootTime::NEVER),
+            check: Request::get("/readyz").header("Keva-Heartbeat", "?1"),
+            is_sent: false,
             rivals_at: client.host().now() + first_check_delay(client) * 7 / 5,
             rivals: Vec::new(),
             checked_node: None,
@@ -89,7 +89,7 @@ impl Watchdog {
     /// For an attempt that has just been sent.
     pub(super) fn of_request(client: &Client, node: NodePosition, request: &Request) -> Watchdog {
         let mut watchdog = Watchdog::of_connect(client, node);
-        watchdog.checks_needed = CHECKS_TO_TAKE_OVER;
+        watchdog.is_sent = true;
         watchdog.check = watchdog.check.heartbeat_of(request);
         if client.nodes.count() > 1 {
             watchdog.own.due_at = client.host().now() + first_check_delay(client);
@@ -111,21 +111,21 @@ impl Watchdog {
         }
         if self.rivals_at <= now {
             self.rivals_at = BootTime::NEVER;
-            // A node takes over only once, so this adds at most one repetition for each node.
-            let untried = client
+            let eligible = client
                 .nodes
                 .rivals_of(self.own.channel.node)
                 .into_iter()
-                .filter(|node| !retry.has_tried(*node));
+                .filter(|node| retry.may_take_over(*node));
             let mut due_at = now;
-            for node in untried.take(RIVALS_MAX) {
-                self.rivals.push(Checker::new(node, due_at));
+            for node in eligible.take(RIVALS_MAX) {
+                self.rivals.push(Checker::new(Channel::new(node), due_at));
                 due_at = due_at + RIVAL_DELAY;
             }
         }
 
         for rival in self.rivals.iter_mut().filter(|rival| rival.due_at <= now) {
-            if rival.passed < self.checks_needed {
+            let must_prove_health = self.is_sent || retry.has_tried(rival.channel.node);
+            if must_prove_health && rival.passed < CHECKS_TO_TAKE_OVER {
                 match rival.channel.ask(client, &self.check, &CHECK_TIMES) {
                     Ok(None) => {}
                     Ok(Some(reply)) if reply.is_success() => rival.passed += 1,
@@ -146,16 +146,19 @@ impl Watchdog {
     }
 
     fn check_own(&mut self, client: &mut Client, now: BootTime) {
-        match self.own.channel.ask(client, &self.check, &CHECK_TIMES) {
+        let result = self.own.channel.ask(client, &self.check, &CHECK_TIMES);
+        if let Ok(Some(reply)) = &result {
+            self.checked_node = Some(reply.head.header("keva-node").unwrap_or_default().to_owned());
+        }
+        match result {
             Ok(None) => {}
             Ok(Some(reply)) if reply.shows_life() => {
                 let took = now.since(self.own.due_at).min(FIRST_CHECK_MAX);
                 self.own.due_at = now + CHECK_INTERVAL.saturating_sub(took);
                 self.rivals_at = self.own.due_at + LATER_CHECK_PATIENCE.max(2 * took);
                 self.rivals.clear();
-                self.checked_node = reply.head.header("keva-node").map(String::from);
             }
-            Ok(Some(_)) | Err(_) => self.own.due_at = now + FAILURE_PAUSE,
+            Ok(Some(_)) | Err(_) => self.own.due_at = now.max(self.own.due_at + FAILURE_PAUSE),
         }
     }
 

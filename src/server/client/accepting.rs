@@ -55,7 +55,7 @@ impl Clients {
     ///
     /// 1. connections that have not sent a required token within [`CLIENT_IDLE_MS_MIN`], idle or not, oldest
     ///    first;
-    /// 2. connections that have been idle for at least that time, longest idle first.
+    /// 2. connections that have been idle for at least that time, or only carry heartbeats, longest idle first.
     ///
     /// Younger connections without a token join the first group if more than half of the allowed connections
     /// have no token. Otherwise they stay: their first request may be on its way.
@@ -72,7 +72,7 @@ impl Clients {
                 }
             } else if let Some(since) = client.connection.idle_since()
                 && !client.wants_read()
-                && now - since >= CLIENT_IDLE_MS_MIN
+                && (now - since >= CLIENT_IDLE_MS_MIN || client.connection.is_expendable())
             {
                 closable.push((ClosingRank::Idle, since, key));
             }

@@ -579,6 +579,23 @@ mod tests {
     }
 
     #[test]
+    fn a_connection_for_heartbeats_gives_way_at_once() {
+        for (header, count) in [("", 2), ("Keva-Heartbeat: ?1\r\n", 1)] {
+            let mut world = World::new();
+            world.clients.connections_max = 1;
+            let mut check = world.connect();
+            check
+                .write_all(format!("GET /readyz HTTP/1.1\r\nHost: localhost\r\n{header}\r\n").as_bytes())
+                .unwrap();
+            let (ticket, _) = world.call();
+            world.clients.respond(NOW, ticket, Ok(Response::empty(Status::OK)));
+            world.turn();
+            let _other = world.connect();
+            assert_eq!(world.clients.count(), count);
+        }
+    }
+
+    #[test]
     fn streams_are_written_in_several_turns() {
         let mut world = World::new();
         world.clients.connections_max = 1_000;

@@ -424,6 +424,11 @@ impl ClientConnection {
         self.inbox.waiter.take()
     }
 
+    /// Whether it may be closed as soon as it is idle.
+    pub(super) fn is_expendable(&self) -> bool {
+        self.inbox.is_expendable
+    }
+
     /// Whether the body of a large request is being read.
     pub(super) fn is_uploading(&self) -> bool {
         self.inbox.body().is_some_and(|body| body.announced() > SMALL_WRITE_BYTES_MAX as u64)

@@ -4,6 +4,7 @@ use std::mem::MaybeUninit;
 use std::rc::Rc;
 
 use crate::api::auth::member_list::MemberList;
+use crate::api::request::headers::has_heartbeat;
 use crate::api::responder::ErrorForm;
 use crate::api::route::{complete, error_form, route};
 use crate::api::{Action, Grant, HttpRequest, LastToken, Routed, token_of};
@@ -80,6 +81,8 @@ pub(crate) struct Inbox {
     pub(crate) token_owner: Option<ClientId>,
     /// Of the latest request that was admitted.
     pub(crate) waiter: Option<WaiterHeader>,
+    /// That request was a check beside a client's real request. It is cheap to repeat on a new connection.
+    pub(crate) is_expendable: bool,
     last_token: LastToken,
 }
 
@@ -297,6 +300,7 @@ impl Inbox {
                     self.token_owner = Some(ClientId::of(name));
                 }
                 self.waiter = WaiterHeader::of(&head)?;
+                self.is_expendable = head.target.starts_with("/readyz") && has_heartbeat(&head);
                 form.has_members = MemberList::is_asked_for(&head, &grant);
                 self.route(&head, framing, form, context, grant)
                     .map_err(|problem| context.access.refusal(token_of(&head), problem))
