@@ -32,6 +32,8 @@ pub(crate) struct Budget {
     pub(crate) proposals: u8,
     pub(crate) reads: u8,
     pub(crate) heartbeats: u8,
+    /// How often a follower suspects the first leader. A node that has crashed suspects no more.
+    pub(crate) suspicions: u8,
     /// How many configurations are written.
     pub(crate) lists: u8,
     /// With hosts: how many disks are lost, and how often nodes campaign without entries and with entries.
@@ -105,6 +107,7 @@ pub(crate) struct Observer {
 pub(crate) enum Action {
     Deliver(Arc<Envelope>, Ending),
     Timeout(NodeId),
+    Suspect(NodeId),
     Heartbeat(NodeId),
     Propose(NodeId),
     Read(NodeId),
@@ -151,6 +154,10 @@ pub(crate) fn position(id: NodeId) -> usize {
 }
 
 impl Cluster {
+    fn has_early_elections(&self) -> bool {
+        self.budget.suspicions > 0
+    }
+
     /// The state after an election in which everything arrives, and what is late is lost.
     fn settled(&self, mut state: State, leader: NodeId) -> State {
         let mut next = self.act(&state, &Action::Timeout(leader));
@@ -170,7 +177,16 @@ impl Cluster {
         let mut node = (*before.nodes[position(id)]).clone();
         let mut ending = Ending::Whole;
         let mut budget = before.budget;
+        let mut pre_votes = Vec::new();
         match action {
+            Action::Deliver(envelope, how) if self.has_early_elections() => {
+                node.step_early((**envelope).clone());
+                ending = *how;
+            }
+            Action::Suspect(_) => {
+                pre_votes = node.suspect();
+                budget.suspicions -= 1;
+            }
             Action::Deliver(envelope, how) => {
                 node.step((**envelope).clone());
                 ending = *how;
@@ -200,6 +216,7 @@ impl Cluster {
         let crashes = ending == Ending::CrashBeforeSync || matches!(action, Action::Crash(_));
         budget.crashes -= u8::from(crashes);
         let Turn { mut sent, reads } = node.finish(ending);
+        sent.extend(pre_votes);
         sent.retain(|envelope| {
             let is_wanted = self.pre_votes || !matches!(envelope.message, Message::PreVote { .. });
             let is_heard = !before.hosts.is_lost(envelope.to) && !is_dead(envelope, before.node(envelope.to));
@@ -264,6 +281,7 @@ impl Action {
             Action::Deliver(envelope, _) => envelope.to,
             Action::Ready(_, action) => action.node(),
             Action::Timeout(node)
+            | Action::Suspect(node)
             | Action::Heartbeat(node)
             | Action::Propose(node)
             | Action::Read(node)
@@ -284,13 +302,12 @@ impl Model for Cluster {
         let start = |(id, disk): (u64, &Disk)| {
             let founders = self.founders.get(NodeId(id)).map(|_| self.founders.clone());
             let is_unanimous = !self.hosts.is_empty();
-            Arc::new(Node::start(
-                NodeId(id),
-                founders,
-                is_unanimous,
-                disk.clone(),
-                keva::util::time::Millis(1),
-            ))
+            let mut node =
+                Node::start(NodeId(id), founders, is_unanimous, disk.clone(), keva::util::time::Millis(1));
+            if self.has_early_elections() {
+                node.raft.enable_suspicion();
+            }
+            Arc::new(node)
         };
         let nodes: Vec<Arc<Node>> = (1..).zip(&self.disks).map(start).collect();
         let mut observer = Observer::default();
@@ -326,6 +343,9 @@ impl Model for Cluster {
             let may_campaign = self.campaigns.contains(&(id, node.raft.term().next()));
             if !is_leader && may_campaign {
                 actions.push(Action::Timeout(id));
+            }
+            if budget.suspicions > 0 && !is_leader && node.raft.leader() == self.leader {
+                actions.push(Action::Suspect(id));
             }
             if is_leader && budget.heartbeats > 0 {
                 actions.push(Action::Heartbeat(id));

@@ -16,6 +16,8 @@ use crate::disk::Disk;
 const ELECTION_TIMEOUT_MS: u64 = 1 << 32;
 /// The heartbeat interval is derived from this.
 pub(crate) const WAIT_TIME_MS: u64 = 50;
+/// The rounds of pre-votes after which a suspicion is confirmed.
+const SUSPICION_ROUNDS: u8 = 4;
 
 /// A running node. Only the model's actions move its clock, and the clock's value does not affect later states.
 #[derive(Clone, Debug)]
@@ -83,6 +85,29 @@ impl Node {
             self.clock = self.clock.after(ELECTION_TIMEOUT_MS);
         }
         self.raft.step(self.clock, envelope).expect("memory does not fail");
+    }
+
+    /// A message arrives, and no time passes. So a follower grants a vote only if it suspects its leader.
+    pub(crate) fn step_early(&mut self, envelope: Envelope) {
+        self.raft.step(self.clock, envelope).expect("memory does not fail");
+    }
+
+    /// A request waits at a follower, and the leader is silent until the suspicion is confirmed. Returns the
+    /// messages of that time.
+    pub(crate) fn suspect(&mut self) -> Vec<Envelope> {
+        self.raft.set_demand(true);
+        let mut sent = Vec::new();
+        let mut rounds = 0;
+        while rounds < SUSPICION_ROUNDS && self.raft.leader().is_some() {
+            self.at_deadline();
+            let turn = self.finish(Ending::Whole);
+            if !turn.sent.is_empty() {
+                rounds += 1;
+                // Each round has the same pre-votes, and the wire repeats messages anyway.
+                sent = turn.sent;
+            }
+        }
+        sent
     }
 
     /// The election timer fires, or heartbeats are due on a leader.

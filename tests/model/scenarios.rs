@@ -31,6 +31,17 @@ const FOUR: &[u64] = &[1, 2, 3, 4];
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "elections-1", is_short: true, cluster: || elections(ALL, &[1], 1) },
     Scenario { name: "pre-votes", is_short: true, cluster: pre_votes },
+    Scenario { name: "suspicion", is_short: true, cluster: || suspicion(Budget::default()) },
+    Scenario {
+        name: "suspicion-write",
+        is_short: false,
+        cluster: || suspicion(Budget { proposals: 1, ..Budget::default() }),
+    },
+    Scenario {
+        name: "suspicion-read",
+        is_short: false,
+        cluster: || suspicion(Budget { reads: 1, ..Budget::default() }),
+    },
     Scenario { name: "elections-2", is_short: false, cluster: || elections(TWO, &[1, 2], 1) },
     Scenario { name: "elections-2a", is_short: false, cluster: || elections(ALL, &[1, 2], 0) },
     Scenario { name: "elections-2b", is_short: false, cluster: || elections(ALL, &[1, 2], 1) },
@@ -196,6 +207,20 @@ fn campaigns(candidates: &[u64], terms: &[u64]) -> Vec<(NodeId, Term)> {
 /// Three empty nodes, with every message of an election, including pre-votes.
 fn pre_votes() -> Cluster {
     Cluster { pre_votes: true, ..elections(TWO, &[1], 0) }
+}
+
+/// Followers suspect a leader that goes on working. No election timer fires, so a second leader was elected early.
+fn suspicion(budget: Budget) -> Cluster {
+    Cluster {
+        disks: vec![Disk::with_log(&[1], 1, 1); 3],
+        pre_votes: true,
+        leader: Some(NodeId(1)),
+        writers: vec![NodeId(1)],
+        readers: vec![NodeId(1)],
+        budget: Budget { suspicions: 2, ..budget },
+        reachable: &[("two leaders", has_two_leaders)],
+        ..elections(&[], &[], 0)
+    }
 }
 
 /// Three empty nodes: votes, and the no-op entries of the winners.
