@@ -21,8 +21,7 @@ impl<S: Storage> Raft<S> {
     /// reason to postpone an election. Only a former leader, whose timer was not running, restarts it.
     pub(super) fn become_follower(&mut self, now: Millis, term: Term, leader: Option<NodeId>) -> Result<()> {
         assert!(term >= self.term(), "the term must not decrease");
-        let is_new_term = term > self.term();
-        if is_new_term {
+        if term > self.term() {
             self.set_hard_state(term, None)?;
         }
 
@@ -30,8 +29,8 @@ impl<S: Storage> Raft<S> {
         self.role = Role::Follower(Follower::of(leader));
         if was_leader {
             self.reset_election_timer(now);
-            // If the leader continues during an early election, the candidate deposes it but may not win.
-            if is_new_term && self.detector.is_some() {
+            // It may have the only log that can win: after an outage, or if it went on during an early election.
+            if self.detector.is_some() {
                 self.timer.shorten_once(now);
             }
         }

@@ -145,3 +145,16 @@ fn a_voter_with_a_wait_time_agrees_only_after_that_time() {
         assert!((WAIT_TIME_MS..2 * WAIT_TIME_MS).contains(&pause_ms), "{pause_ms} ms");
     }
 }
+
+/// The leader has just stepped down, and no other node can win.
+#[test]
+fn the_end_of_an_outage_costs_no_timeout() {
+    let (mut cluster, leader, others) = steady(3, 12);
+    cluster.crash(others[1]);
+    cluster.isolate(leader);
+    cluster.start_write(leader, "missed", "v");
+    cluster.run_until("it steps down", |cluster| cluster.status(leader).leader.is_none());
+    cluster.heal();
+    let pause_ms = time_write(&mut cluster, others[0]);
+    assert!(pause_ms <= PAUSE_MS_MAX, "{pause_ms} ms");
+}
