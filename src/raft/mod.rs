@@ -36,7 +36,7 @@
 //! Three shortcuts make failover faster and do not affect safety. The network layer reports when the leader's
 //! process has ended, so followers need not wait for T. A leader that is shutting down tells its most
 //! up-to-date follower to campaign at once (thesis, section 3.10). And while a request waits, a majority can
-//! replace a leader that is unusually silent: see `suspicion`.
+//! replace a leader that is unusually silent: see `early_election`.
 //!
 //! # Reads
 //!
@@ -83,6 +83,7 @@
 pub(crate) mod append;
 pub(crate) mod backoff;
 mod durability;
+mod early_election;
 mod election;
 pub(crate) mod election_timer;
 pub mod entry;

@@ -3,7 +3,7 @@
 //! | subject | files |
 //! |---|---|
 //! | elections, leadership transfer | `election`, `election_timer`, `transfer` |
-//! | early elections | `suspicion`, `failure_detector` |
+//! | early elections | `early_election`, `suspicion`, `failure_detector` |
 //! | log replication | `append`, `progress`, `durability` |
 //! | snapshots | `snapshot`, `snapshot_sender` |
 //! | linearizable reads | `read_index`, `read_queue` |

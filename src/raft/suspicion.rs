@@ -1,26 +1,8 @@
-//! Early elections: followers replace a silent leader before the election timeout, if a request waits.
-//!
-//! 1. A follower *suspects* its leader when the silence is unusual (`failure_detector`), and it has a waiting
-//!    request or has received a pre-vote. So one request involves all nodes that miss the leader.
-//! 2. It sends a pre-vote with each tick. It keeps its leader and its election timer, and any message from the
-//!    leader ends the suspicion. So a false suspicion changes nothing.
-//! 3. After a few ticks it knows the other suspecting voters, and the suspicion is *confirmed*. It then grants
-//!    pre-votes, but only to the best of them. So there is normally one candidate, and no split vote.
-//! 4. With pre-votes from a majority, that voter starts an ordinary election.
-//!
-//! If this fails, the election timers fire as usual. Nodes that do not suspect, such as those of older releases,
-//! refuse the pre-votes until their election timeout has passed.
+//! What a follower knows while it suspects its leader. `early_election` has the rules.
 
 use std::collections::BTreeMap;
 
-use crate::raft::failure_detector::FailureDetector;
-use crate::raft::message::Message;
-use crate::raft::quorum::{VoteResult, vote_result};
-use crate::raft::raft::Raft;
-use crate::raft::role::{Follower, Role};
-use crate::raft::storage::{Result, Storage};
-use crate::raft::types::{EntryId, NodeId, Term};
-use crate::util::time::Millis;
+use crate::raft::types::{EntryId, NodeId};
 
 /// A suspicion is confirmed after this many ticks.
 const CONFIRMATION_TICKS: u8 = 3;
@@ -32,7 +14,7 @@ const RIVAL_TICKS: u8 = 6;
 pub(super) struct Suspicion {
     ticks_to_confirm: u8,
     /// `None` if this node cannot be the candidate.
-    own_rank: Option<Rank>,
+    pub(super) own_rank: Option<Rank>,
     /// The best other voter that asks for pre-votes.
     rival: Option<Rank>,
     ticks_to_forget_rival: u8,
@@ -42,156 +24,45 @@ pub(super) struct Suspicion {
 
 /// Orders the possible candidates. The log comes first, because no node votes for an older one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
-struct Rank {
-    last: EntryId,
-    leads: bool,
-    id: NodeId,
+pub(super) struct Rank {
+    pub(super) last: EntryId,
+    pub(super) leads: bool,
+    pub(super) id: NodeId,
 }
 
 impl Suspicion {
+    pub(super) fn new(own_id: NodeId, own_rank: Option<Rank>) -> Suspicion {
+        Suspicion {
+            ticks_to_confirm: CONFIRMATION_TICKS,
+            own_rank,
+            rival: None,
+            ticks_to_forget_rival: 0,
+            votes: BTreeMap::from([(own_id, true)]),
+        }
+    }
+
     pub(super) fn is_confirmed(&self) -> bool {
         self.ticks_to_confirm == 0
     }
 
-    fn supports(&self, candidate: NodeId) -> bool {
+    pub(super) fn supports(&self, candidate: NodeId) -> bool {
         let best = self.own_rank.max(self.rival);
         self.is_confirmed() && best.is_some_and(|best| best.id == candidate)
     }
 
-    fn tick(&mut self) {
+    /// Another voter has asked for a pre-vote.
+    pub(super) fn on_rival(&mut self, rank: Rank) {
+        if Some(rank) >= self.rival {
+            self.rival = Some(rank);
+            self.ticks_to_forget_rival = RIVAL_TICKS;
+        }
+    }
+
+    pub(super) fn tick(&mut self) {
         self.ticks_to_confirm = self.ticks_to_confirm.saturating_sub(1);
         self.ticks_to_forget_rival = self.ticks_to_forget_rival.saturating_sub(1);
         if self.ticks_to_forget_rival == 0 {
             self.rival = None;
         }
-    }
-}
-
-impl<S: Storage> Raft<S> {
-    /// Lets this node take part in early elections.
-    #[doc(hidden)]
-    pub fn enable_suspicion(&mut self) {
-        self.detector = Some(FailureDetector::new(self.config.election_timeout_ms));
-    }
-
-    /// Tells the next [`handle_deadline`](Raft::handle_deadline) whether a request waits for the leader.
-    #[doc(hidden)]
-    pub fn set_demand(&mut self, has_demand: bool) {
-        self.has_demand = has_demand;
-    }
-
-    pub(super) fn suspicion(&self) -> Option<&Suspicion> {
-        let Role::Follower(follower) = &self.role else { return None };
-        follower.suspicion.as_ref()
-    }
-
-    /// Records a sign of life from the leader. `is_new`: this node did not follow it before.
-    pub(super) fn on_leader_contact(&mut self, now: Millis, is_new: bool) {
-        self.timer.on_leader_contact(now, self.is_voter());
-        let Some(detector) = &mut self.detector else { return };
-        detector.on_leader_contact(now, is_new, self.members.latest().heartbeat_interval_ms());
-        if let Role::Follower(follower) = &mut self.role {
-            follower.is_asked = false;
-            follower.suspicion = None;
-        }
-    }
-
-    pub(super) fn next_tick_at(&self) -> Millis {
-        match (&self.role, &self.detector) {
-            (Role::Follower(Follower { leader: Some(_), .. }), Some(detector)) => detector.next_tick_at(),
-            _ => Millis::NEVER,
-        }
-    }
-
-    /// Begins or continues a suspicion, if there is a reason.
-    pub(super) fn handle_tick(&mut self, now: Millis) -> Result<()> {
-        let Some(detector) = &mut self.detector else { return Ok(()) };
-        let Role::Follower(follower) = &mut self.role else { return Ok(()) };
-        detector.tick(now);
-
-        let is_leader_needed = self.has_demand || follower.is_asked;
-        if let Some(suspicion) = &mut follower.suspicion {
-            suspicion.tick();
-        } else if is_leader_needed && detector.is_silence_unusual() && self.is_member() {
-            self.begin_suspicion()?;
-        }
-        let Some(suspicion) = self.suspicion() else { return Ok(()) };
-
-        // A node that cannot be the candidate only alerts the others. With an empty log it is not their rival.
-        let last = suspicion.own_rank.map_or(EntryId::default(), |rank| rank.last);
-        self.broadcast(&Message::PreVote { campaign_term: self.term().next(), last, moved: self.moved() });
-        self.maybe_campaign_early(now)
-    }
-
-    fn begin_suspicion(&mut self) -> Result<()> {
-        let mut own_rank = None;
-        if self.is_voter() && self.may_campaign()? {
-            own_rank = Some(self.rank(self.id(), self.last_id()));
-        }
-        if let Role::Follower(follower) = &mut self.role {
-            follower.suspicion = Some(Suspicion {
-                ticks_to_confirm: CONFIRMATION_TICKS,
-                own_rank,
-                rival: None,
-                ticks_to_forget_rival: 0,
-                votes: BTreeMap::from([(self.config.id, true)]),
-            });
-        }
-        Ok(())
-    }
-
-    fn rank(&self, id: NodeId, last: EntryId) -> Rank {
-        Rank { last, leads: self.leads(id), id }
-    }
-
-    /// Learns from a pre-vote that its sender misses the leader.
-    pub(super) fn note_pre_vote(&mut self, now: Millis, from: NodeId, campaign_term: Term, last: EntryId) {
-        if self.detector.is_none() || campaign_term <= self.term() || !self.has_peer(from) {
-            return;
-        }
-        if self.leader() == Some(from) {
-            // A leader sends no pre-votes, so it has stepped down.
-            self.forget_leader(now);
-            return;
-        }
-
-        let rank = Some(self.rank(from, last));
-        let is_voter = self.configuration().is_voter(from);
-        let Role::Follower(follower) = &mut self.role else { return };
-        follower.is_asked = true;
-        if let Some(suspicion) = &mut follower.suspicion
-            && is_voter
-            && rank >= suspicion.rival
-        {
-            suspicion.rival = rank;
-            suspicion.ticks_to_forget_rival = RIVAL_TICKS;
-        }
-    }
-
-    /// Whether this node agrees that `candidate` replaces the leader before the election timeout.
-    pub(super) fn supports_early(&self, candidate: NodeId) -> bool {
-        self.suspicion().is_some_and(|suspicion| suspicion.supports(candidate))
-    }
-
-    /// Tells the detector that this node has agreed to replace its leader, if it has one.
-    pub(super) fn note_replacement(&mut self) {
-        if let Some(leader) = self.leader()
-            && let Some(detector) = &mut self.detector
-        {
-            detector.on_replacing(leader);
-        }
-    }
-
-    pub(super) fn maybe_campaign_early(&mut self, now: Millis) -> Result<()> {
-        let Some(suspicion) = self.suspicion() else { return Ok(()) };
-        let has_majority = vote_result(self.configuration().voters(), &suspicion.votes) == VoteResult::Won;
-        if !has_majority || !suspicion.supports(self.id()) {
-            return Ok(());
-        }
-
-        log::info!("a majority finds the leader unusually silent: starting an election");
-        self.note_replacement();
-        self.timer.set_fast_for_early_election();
-        self.become_candidate(now, false)
     }
 }
