@@ -86,6 +86,12 @@ fn start_node(arguments: &NodeArguments) -> Result<(), Failure> {
 
     logging::start(log_filter);
     log::info!("keva {}: {}", env!("KEVA_VERSION"), describe(&settings));
+    if !may_suspect {
+        log::info!(
+            "wait_time is set, so this node always waits that long for a silent leader; delete it \
+             for a failover in half a second"
+        );
+    }
     for hint in &settings.hints {
         log::warn!("{hint}");
     }

@@ -128,6 +128,34 @@ impl<S: Storage> Raft<S> {
         }
     }
 
+    pub(super) fn note_ignored_candidate(&mut self) {
+        if self.detector.is_some()
+            && let Role::Follower(follower) = &mut self.role
+        {
+            follower.has_ignored_candidate = true;
+        }
+    }
+
+    /// Whether the end of the current role may leave no other node that can win. That happens after an outage,
+    /// and if the leader continues during an early election: the candidate deposes it, but has missed entries.
+    pub(super) fn may_be_needed_as_candidate(&self) -> bool {
+        match &self.role {
+            // A successor has the whole log, and must get the time for its sync.
+            Role::Leader(leader) => {
+                leader.transfer.as_ref().is_none_or(|transfer| !transfer.timeout_now_sent)
+            }
+            Role::Follower(follower) => follower.has_ignored_candidate,
+            Role::PreCandidate(_) | Role::Candidate(_) => false,
+        }
+    }
+
+    /// Campaigns before the election timeout, unless this node votes or hears a leader first.
+    pub(super) fn campaign_soon(&mut self, now: Millis) {
+        if self.detector.is_some() && self.is_voter() {
+            self.timer.shorten_once(now);
+        }
+    }
+
     pub(super) fn maybe_campaign_early(&mut self, now: Millis) -> Result<()> {
         let Some(suspicion) = self.suspicion() else { return Ok(()) };
         let has_majority = vote_result(self.configuration().voters(), &suspicion.votes) == VoteResult::Won;

@@ -26,13 +26,13 @@ impl<S: Storage> Raft<S> {
         }
 
         let was_leader = self.is_leader();
+        let may_be_needed = self.may_be_needed_as_candidate();
         self.role = Role::Follower(Follower::of(leader));
         if was_leader {
             self.reset_election_timer(now);
-            // It may have the only log that can win: after an outage, or if it went on during an early election.
-            if self.detector.is_some() {
-                self.timer.shorten_once(now);
-            }
+        }
+        if may_be_needed {
+            self.campaign_soon(now);
         }
         Ok(())
     }
@@ -268,6 +268,8 @@ impl<S: Storage> Raft<S> {
             }
             // Give the candidate time to win.
             self.reset_election_timer(now);
+        } else if vote_is_free && !self.is_up_to_date(last) {
+            self.campaign_soon(now);
         }
         self.send(from, Message::RequestVoteResponse { granted });
         Ok(())

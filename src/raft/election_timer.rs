@@ -68,9 +68,9 @@ impl ElectionTimer {
         self.fast_tries = Some(EARLY_ELECTION_SKIPPED_TRIES);
     }
 
-    /// Makes the timer due after one heartbeat interval, unless it is reset before.
+    /// Makes the timer due within one heartbeat interval, unless it is reset before.
     pub(super) fn shorten_once(&mut self, now: Millis) {
-        self.deadline = now.after(self.timeout_ms / HEARTBEATS_PER_ELECTION_TIMEOUT);
+        self.deadline = self.deadline.min(now.after(self.timeout_ms / HEARTBEATS_PER_ELECTION_TIMEOUT));
     }
 
     /// Makes the timer due at once, and restarts fast mode.

@@ -300,6 +300,7 @@ impl<S: Storage> Raft<S> {
         if term > self.term() {
             let is_ordinary_vote_request = matches!(message, Message::RequestVote { transfer: false, .. });
             if is_ordinary_vote_request && self.ignores_vote_requests(now) {
+                self.note_ignored_candidate();
                 return Ok(false);
             }
             self.become_follower(now, term, None)?;

@@ -37,13 +37,15 @@ pub(super) struct Follower {
     pub(super) is_full: bool,
     /// A peer has asked for a pre-vote since the leader was last heard from.
     pub(super) is_asked: bool,
+    /// A candidate of a later term has asked for a vote in vain, because the leader seemed alive.
+    pub(super) has_ignored_candidate: bool,
     pub(super) suspicion: Option<Suspicion>,
 }
 
 impl Follower {
     /// A new follower of `leader`.
     pub(super) fn of(leader: Option<NodeId>) -> Follower {
-        Follower { leader, is_full: false, is_asked: false, suspicion: None }
+        Follower { leader, is_full: false, is_asked: false, has_ignored_candidate: false, suspicion: None }
     }
 }
 

@@ -1,9 +1,11 @@
 //! False suspicions, and faults that other implementations have had with pre-votes.
 
+use std::sync::atomic::Ordering;
+
 use keva::raft::message::{Envelope, Message};
 use keva::raft::types::EntryId;
 
-use super::{PAUSE_MS_MAX, WAIT_TIME_MS, expect_early_election, is_pre_vote, steady, time_write};
+use super::{PAUSE_MS_MAX, WAIT_TIME_MS, configured, expect_early_election, is_pre_vote, steady, time_write};
 use crate::cluster::{WRITTEN, is_forward};
 
 /// In baidu/braft#366, the leader itself granted the pre-vote.
@@ -132,4 +134,50 @@ fn a_follower_that_returns_with_a_request_deposes_no_leader() {
         cluster.write(others[1], "k", "v");
         assert_eq!(cluster.status(others[1]).term, term);
     }
+}
+
+/// The leader has a `wait_time`, so only the other follower can campaign soon. It ignores the request for its
+/// vote, or refuses it if the candidate's sync is slow.
+#[test]
+fn a_candidate_that_cannot_win_costs_no_timeout() {
+    for sync_ms in [10, 800] {
+        let (_, leader, _) = steady(3, 8);
+        let (mut cluster, elected, others) =
+            configured(3, 8, |cluster| cluster.suspecting = cluster.others(leader));
+        assert_eq!(elected, leader);
+        let term = cluster.status(leader).term;
+        let candidate = others[1];
+        cluster.faults(candidate).hangs.store(true, Ordering::SeqCst);
+        cluster.lose(move |envelope| {
+            envelope.from == candidate
+                && envelope.term > term
+                && matches!(envelope.message, Message::PreVoteResponse { .. })
+        });
+        cluster.pause(leader);
+        cluster.start_read(candidate, "k");
+        cluster.run_until("it campaigns", |cluster| cluster.status(candidate).term > term);
+
+        cluster.unpause();
+        cluster.start_write(leader, "missed", "v");
+        cluster.run(5);
+        cluster.heal();
+        cluster.start_read(others[0], "k");
+        cluster.run(sync_ms);
+        cluster.faults(candidate).hangs.store(false, Ordering::SeqCst);
+        let pause_ms = time_write(&mut cluster, candidate);
+        // The stall has taught the follower to wait 1.1 s, and it campaigns 0.3 s after that.
+        assert!(pause_ms < 1_500, "{pause_ms} ms after a sync of {sync_ms} ms");
+    }
+}
+
+#[test]
+fn a_leader_waits_for_a_successor_with_a_slow_disk() {
+    let (mut cluster, leader, others) = steady(3, 9);
+    let term = cluster.status(leader).term;
+    for id in &others {
+        cluster.faults(*id).hangs.store(true, Ordering::SeqCst);
+    }
+    cluster.start_shutdown(leader);
+    cluster.run(800);
+    assert_eq!(cluster.status(leader).term, term.next());
 }
