@@ -1,15 +1,27 @@
 //! How many commands under `keva lock` with a short TTL are stopped when the leader goes silent.
 
+use std::time::{Duration, Instant};
+
 use super::Options;
 use super::running_command::RunningCommand;
 use super::silence::{Outage, Silence, stagger, wait_at_random};
 use super::store::{Links, Store};
-use super::table::Table;
+use super::table::{Table, milliseconds};
 use super::threads::side_by_side;
+use support::cluster::wait_until;
 use support::node_process::NodeProcess;
 
 /// Shorter than an outage, so the return of the node saves no lock.
 const TTL: &str = "3s";
+/// Between two looks for the new leader.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+struct Round {
+    /// From the silence until another node leads. It shows whether the nodes or the commands were too slow.
+    election: Duration,
+    /// The messages of the commands that were stopped.
+    stopped: Vec<String>,
+}
 
 pub fn silent_locks(options: &Options) {
     let mut cases = Vec::new();
@@ -22,20 +34,29 @@ pub fn silent_locks(options: &Options) {
         "{} commands under keva lock --ttl {TTL}, and {} silent leaders; a stopped command is replaced",
         options.holders, options.rounds
     );
-    let mut table = Table::new(&title, &["", "stopped", "round by round"]);
+    let mut table = Table::new(&title, &["", "stopped", "longest election", "stopped by an election of"]);
     for ((silence, links), rounds) in cases.iter().zip(&results) {
-        let total: usize = rounds.iter().map(Vec::len).sum();
-        let each: Vec<String> = rounds.iter().map(|stopped| stopped.len().to_string()).collect();
-        table.row(vec![format!("{}, {}", silence.name(), links.name()), total.to_string(), each.join(" ")]);
+        let total: usize = rounds.iter().map(|round| round.stopped.len()).sum();
+        let longest = rounds.iter().map(|round| round.election).max().unwrap_or_default();
+        let harmful = rounds.iter().filter(|round| !round.stopped.is_empty());
+        let each = Vec::from_iter(
+            harmful.map(|round| format!("{}: {}", milliseconds(round.election), round.stopped.len())),
+        );
+        table.row(vec![
+            format!("{}, {}", silence.name(), links.name()),
+            total.to_string(),
+            milliseconds(longest),
+            each.join(", "),
+        ]);
     }
     table.print();
-    if let Some(message) = results.iter().flatten().flatten().next() {
+    if let Some(message) = results.iter().flatten().find_map(|round| round.stopped.first()) {
         println!("  One of them said: {}", message.trim_end());
     }
 }
 
-/// For each round, the messages of the commands that were stopped. Their renewals are the only requests.
-fn measure(silence: Silence, links: Links, options: &Options) -> Vec<Vec<String>> {
+/// The renewals are the only requests for keys.
+fn measure(silence: Silence, links: Links, options: &Options) -> Vec<Round> {
     let mut store = Store::start_keva(&NodeProcess::program(), links, options);
     stagger();
     let mut holders = Vec::new();
@@ -47,10 +68,23 @@ fn measure(silence: Silence, links: Links, options: &Options) -> Vec<Vec<String>
         }
         let leader = store.leader();
         wait_at_random();
-        Outage::begin(&store, leader, silence, |_| {}).end(&mut store);
+        let mut election = Duration::ZERO;
+        let outage =
+            Outage::begin(&store, leader, silence, |start| election = time_election(&store, leader, start));
+        outage.end(&mut store);
 
         let stopped = holders.extract_if(.., RunningCommand::has_ended);
-        rounds.push(stopped.map(|holder| holder.errors()).collect());
+        rounds.push(Round { election, stopped: stopped.map(|holder| holder.errors()).collect() });
     }
     rounds
+}
+
+fn time_election(store: &Store, silent: usize, start: Instant) -> Duration {
+    let mut others = store.nodes.clone();
+    others.remove(silent);
+    wait_until("another node to lead", || {
+        std::thread::sleep(POLL_INTERVAL);
+        others.iter().any(|node| store.is_leader(*node))
+    });
+    start.elapsed()
 }

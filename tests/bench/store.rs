@@ -259,7 +259,7 @@ impl Store {
         })
     }
 
-    fn is_leader(&self, node: SocketAddr) -> bool {
+    pub fn is_leader(&self, node: SocketAddr) -> bool {
         if self.protocol == Protocol::Keva {
             self.metric(node, "keva_is_leader") == 1
         } else {
