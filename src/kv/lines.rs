@@ -7,7 +7,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::kv::attribution::client_of;
-use crate::kv::command::{Acquisition, Attribution, check_acquisition, check_key, slot_prefix};
+use crate::kv::command::{
+    Acquisition, Attribution, Command, Operation, check_acquisition, check_key, slot_prefix,
+};
 use crate::kv::idempotency::RetryId;
 use crate::kv::item::memory_bytes;
 use crate::kv::outcome::Refusal;
@@ -201,6 +203,46 @@ impl Lines {
 
     pub(super) fn names(&self) -> impl Iterator<Item = &LineName> {
         self.by_line.keys()
+    }
+
+    /// The waiters that may get their keys by this command, each with its TTL.
+    pub(crate) fn next_after(&self, command: &Command) -> Vec<(WriteId, Option<u64>)> {
+        let mut next = Vec::new();
+        for name in self.freed_by(command) {
+            let Some(first) = self.first_in(&name) else { continue };
+            let places = first.acquisition.slots.unwrap_or(1) as usize;
+            for joined in self.by_line[&name].iter().take(places) {
+                let waiter = &self.waiters[joined];
+                next.push((waiter.owner, waiter.acquisition.ttl_ms));
+            }
+        }
+        next
+    }
+
+    /// The lines whose key or slot the command may delete.
+    fn freed_by(&self, command: &Command) -> BTreeSet<LineName> {
+        let mut names = BTreeSet::new();
+        match command {
+            Command::Delete { key, .. } | Command::Forget { key, .. } => self.find_affected(key, &mut names),
+            Command::DeletePrefix { prefix } | Command::ForgetPrefix { prefix } => {
+                self.find_affected(prefix, &mut names);
+                names.extend(self.names().filter(|name| name.as_str().starts_with(prefix)).cloned());
+            }
+            Command::Expire { keys } | Command::ExpireLeases { keys } => {
+                for (key, _) in keys {
+                    self.find_affected(key, &mut names);
+                }
+            }
+            Command::Transaction(transaction) => {
+                for operation in transaction.operations() {
+                    if let Operation::Delete { key } = operation {
+                        self.find_affected(key, &mut names);
+                    }
+                }
+            }
+            _ => {}
+        }
+        names
     }
 
     /// Adds to `names` the lines in which a change of `key` may let a waiter pass.

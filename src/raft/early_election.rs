@@ -119,6 +119,11 @@ impl<S: Storage> Raft<S> {
         self.suspicion().is_some_and(|suspicion| suspicion.supports(candidate))
     }
 
+    /// The leader that this node has helped to replace, for as long as it stays silent.
+    pub(crate) fn replaced_leader(&self) -> Option<NodeId> {
+        self.detector.as_ref()?.replaced_leader()
+    }
+
     /// Tells the detector that this node has agreed to replace its leader, if it has one.
     pub(super) fn note_replacement(&mut self) {
         if let Some(leader) = self.leader()

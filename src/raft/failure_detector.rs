@@ -103,6 +103,10 @@ impl FailureDetector {
         }
     }
 
+    pub(super) fn replaced_leader(&self) -> Option<NodeId> {
+        self.replaced.map(|(leader, _)| leader)
+    }
+
     pub(super) fn on_process_ended(&mut self, peer: NodeId) {
         self.replaced.take_if(|(leader, _)| *leader == peer);
     }

@@ -248,6 +248,12 @@ impl<S: NodeStorage> Replica<S> {
         payload: &mut HeldPayload,
         time: LogicalTime,
     ) -> Result<Proposal, StorageError> {
+        if let Some(command) = self.drop_before(payload) {
+            let drop = Payload { id: self.writes.id_of(0), time, write: command.into() }.encode();
+            if let Proposal::Appended(index) = self.propose(&mut HeldPayload::Own(drop), time)? {
+                self.leadership.dropping = index;
+            }
+        }
         if !self.may_append(payload.len()) {
             return Ok(Proposal::NotNow);
         }

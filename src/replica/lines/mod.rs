@@ -12,6 +12,7 @@ use crate::kv::attribution::client_of;
 use crate::kv::command::{Command, Write};
 use crate::kv::lines::waiter_memory_bytes;
 use crate::kv::outcome::{Applied, WaitEnd};
+use crate::kv::payload::Payload;
 use crate::kv::session::WriteId;
 use crate::limits::LINES_BYTES_MAX;
 use crate::raft::storage::{NodeStorage, StorageError};
@@ -181,6 +182,26 @@ impl<S: NodeStorage> Replica<S> {
             self.leadership.dropping = index;
         }
         Ok(())
+    }
+
+    /// The command that must come before `payload`, so that a dead host blocks no lock for long.
+    ///
+    /// After an early election, the former leader's waiters have the rest of an election timeout to move to another
+    /// node. They lose that time only if one of them would get its key for longer than an election timeout.
+    pub(super) fn drop_before(&self, payload: &[u8]) -> Option<Command> {
+        let former = self.raft.replaced_leader()?;
+        let lines = self.store.lines();
+        let is_in_progress = self.leadership.dropping > self.store.applied_index();
+        if is_in_progress || !lines.processes().any(|owner| owner.origin == former) {
+            return None;
+        }
+
+        let Payload { write, .. } = Payload::decode(payload).ok()?;
+        let is_long =
+            |ttl_ms: Option<u64>| ttl_ms.is_none_or(|ttl_ms| ttl_ms > self.raft.election_timeout_ms());
+        let mut next = lines.next_after(&write.command).into_iter();
+        let (owner, _) = next.find(|(owner, ttl_ms)| owner.origin == former && is_long(*ttl_ms))?;
+        Some(Command::DropWaiters { origin: former, incarnation: owner.incarnation })
     }
 
     fn track_peers_behind(&mut self, now: Millis) {

@@ -3,6 +3,7 @@
 mod disruption;
 mod failover;
 mod patience;
+mod waiters;
 
 use keva::limits::ELECTION_TIMEOUT_MS_DEFAULT as WAIT_TIME_MS;
 use keva::raft::members::LEVEL;
