@@ -57,6 +57,14 @@ fn a_name_that_hangs_costs_as_little() {
 }
 
 #[test]
+fn a_replaced_token_does_not_keep_the_client_at_a_silent_node() {
+    let host = cluster([FROZEN, PROMPT, PROMPT], DONE);
+    host.world().check_reply = Some("HTTP/1.1 401 x\r\nContent-Length: 0\r\n\r\n");
+    put(&host, &[A, B, C]);
+    assert!(host.now().0 < millis(250));
+}
+
+#[test]
 fn a_slow_cluster_gets_each_write_once() {
     let slow_disk = Step { reply_after: millis(2400), ..PROMPT };
     let far = Step { connect_after: millis(300), check_after: millis(300), ..slow_disk };

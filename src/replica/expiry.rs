@@ -70,7 +70,7 @@ impl<S: NodeStorage> Replica<S> {
             self.clock.start_leading(term, written, now);
             self.leadership.logged_time = written;
             self.leadership.deadlines.start(self.clock.read(now));
-            self.suspect_former_leader();
+            self.suspect_former_leader(now);
             // Followers hold their writes back until they have this time.
             self.raft.broadcast_heartbeat();
         }

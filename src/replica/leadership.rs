@@ -65,6 +65,8 @@ pub(crate) struct Leadership {
     pub(super) renewals: RenewalInbox,
     /// Since when each peer has not kept up, as far as that was observed for its waiters.
     pub(super) behind_since: BTreeMap<NodeId, Millis>,
+    /// The former leader, if it was replaced for its silence and has not kept up since.
+    pub(super) silent_predecessor: Option<NodeId>,
     /// The index of the last proposed entry that drops waiters.
     pub(super) dropping: Index,
     /// The index of the last proposed entry that only has a time.

@@ -149,7 +149,7 @@ fn begin(condition: Condition, store: &Store) -> Cause {
     let mut cause = Cause::default();
     match condition {
         Condition::Syncs => {
-            std::fs::write(store.directory().join("slow"), "").expect("a file in the scratch directory")
+            std::fs::write(store.directory().join("slow"), "").expect("a file in the scratch directory");
         }
         Condition::Loss => cause.loss = Some(PacketRules::lose(LOSS_PERCENT, &store.peers)),
         Condition::Rate => cause.rate_limit = Some(RateLimit::start(BITS_PER_SECOND, &store.peers)),

@@ -13,6 +13,7 @@ use crate::client::host::BootTime;
 use crate::client::transport::attempt::{NodePosition, Wakeups};
 use crate::client::transport::channel::Channel;
 use crate::client::transport::connection::{CONNECT_TIMEOUT, Connection};
+use crate::client::transport::reply::UNAUTHORIZED;
 use crate::client::transport::request::Request;
 use crate::client::transport::retry::{AttemptTimes, RetryState};
 
@@ -128,7 +129,10 @@ impl Watchdog {
             if must_prove_health && rival.passed < CHECKS_TO_TAKE_OVER {
                 match rival.channel.ask(client, &self.check, &CHECK_TIMES) {
                     Ok(None) => {}
-                    Ok(Some(reply)) if reply.is_success() => rival.passed += 1,
+                    // After a refusal of the real request, the client looks for a new token.
+                    Ok(Some(reply)) if reply.is_success() || reply.head.status == UNAUTHORIZED => {
+                        rival.passed += 1
+                    }
                     Ok(Some(_)) | Err(_) => {
                         rival.passed = 0;
                         rival.due_at = now + FAILURE_PAUSE;

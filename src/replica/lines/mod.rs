@@ -154,13 +154,16 @@ impl<S: NodeStorage> Replica<S> {
         if self.raft.last_index() > applied { Fit::Undecided } else { Fit::Yes }
     }
 
-    /// A new leader knows for how long the former one has been silent. So after a power cut there, the lock
-    /// does not go to each of that node's waiters in turn.
-    pub(super) fn suspect_former_leader(&mut self) {
-        if let Some(former) = self.last_leader.take()
-            && let Some(heard_at) = self.leader_heard_at
-        {
-            self.leadership.behind_since.insert(former, heard_at);
+    /// A new leader knows for how long the former one has been silent. That node's waiters could not move without a
+    /// leader, so they get at least a third of an election timeout for that.
+    pub(super) fn suspect_former_leader(&mut self, now: Millis) {
+        let Some(former) = self.last_leader.take() else { return };
+        let Some(heard_at) = self.leader_heard_at else { return };
+        let earliest = Millis(now.0.saturating_sub(self.raft.election_timeout_ms() / 3 * 2));
+        self.leadership.behind_since.insert(former, heard_at.max(earliest));
+        let has_timed_out = now - heard_at >= self.raft.election_timeout_ms();
+        if has_timed_out || self.raft.replaced_leader() == Some(former) {
+            self.leadership.silent_predecessor = Some(former);
         }
     }
 
@@ -186,10 +189,10 @@ impl<S: NodeStorage> Replica<S> {
 
     /// The command that must come before `payload`, so that a dead host blocks no lock for long.
     ///
-    /// After an early election, the former leader's waiters have the rest of an election timeout to move to another
-    /// node. They lose that time only if one of them would get its key for longer than an election timeout.
+    /// The waiters of a silent former leader have some time to move to another node. They lose it only
+    /// if one of them would get its key for longer than an election timeout.
     pub(super) fn drop_before(&self, payload: &[u8]) -> Option<Command> {
-        let former = self.raft.replaced_leader()?;
+        let former = self.leadership.silent_predecessor?;
         let lines = self.store.lines();
         let is_in_progress = self.leadership.dropping > self.store.applied_index();
         if is_in_progress || !lines.processes().any(|owner| owner.origin == former) {
@@ -210,6 +213,7 @@ impl<S: NodeStorage> Replica<S> {
         for (id, progress) in self.raft.peers() {
             if progress.keeps_up() {
                 behind_since.remove(&id);
+                self.leadership.silent_predecessor.take_if(|former| *former == id);
             } else {
                 behind_since.entry(id).or_insert(now);
             }

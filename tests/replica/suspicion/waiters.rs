@@ -1,10 +1,10 @@
-//! The waiters of a leader that was replaced early.
+//! The waiters of a leader that has gone silent.
 
 use keva::kv::command::{Acquisition, Write};
 use keva::raft::types::NodeId;
 use keva::replica::io::Request;
 
-use super::{WAIT_TIME_MS, expect_early_election, steady};
+use super::{WAIT_TIME_MS, configured, expect_early_election, steady, time_write};
 use crate::cluster::{Cluster, WRITTEN, write_of};
 use support::commands::{acquire, delete, lock};
 
@@ -46,5 +46,19 @@ fn they_keep_their_places_if_they_move_before_their_turn() {
     cluster.run(1_500);
     join(&mut cluster, others[1], "moving", 30_000);
     cluster.run(WAIT_TIME_MS);
+    assert_eq!(release(&mut cluster, others[0]), "moving");
+}
+
+#[test]
+fn they_can_move_after_a_slow_election_too() {
+    let (mut cluster, leader, others) = configured(3, 3, |cluster| cluster.suspecting.clear());
+    cluster.write(leader, "lock", "holder");
+    join(&mut cluster, leader, "moving", 30_000);
+    join(&mut cluster, others[0], "last", 30_000);
+    cluster.isolate(leader);
+    assert!(time_write(&mut cluster, others[0]) > WAIT_TIME_MS / 2);
+
+    cluster.run(500);
+    join(&mut cluster, others[1], "moving", 30_000);
     assert_eq!(release(&mut cluster, others[0]), "moving");
 }
