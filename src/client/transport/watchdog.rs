@@ -131,7 +131,7 @@ impl Watchdog {
                     Ok(None) => {}
                     // After a refusal of the real request, the client looks for a new token.
                     Ok(Some(reply)) if reply.is_success() || reply.head.status == UNAUTHORIZED => {
-                        rival.passed += 1
+                        rival.passed += 1;
                     }
                     Ok(Some(_)) | Err(_) => {
                         rival.passed = 0;
