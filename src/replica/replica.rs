@@ -12,7 +12,7 @@ use crate::raft::raft::{Config, Raft};
 use crate::raft::storage::{NodeStorage, StorageError};
 use crate::raft::types::{NodeId, Term};
 use crate::replica::clock::Clock;
-use crate::replica::cluster::bootstrap::{Bootstrap, BootstrapConfig, check_cluster};
+use crate::replica::cluster::bootstrap::{Bootstrap, BootstrapConfig, check_cluster, has_begun_to_join};
 use crate::replica::cluster::membership::MembershipState;
 use crate::replica::cluster::requests::ClusterRequests;
 use crate::replica::io::{MemoryUse, Outcome, Reply, Ticket, TurnOutput};
@@ -135,7 +135,7 @@ impl<S: NodeStorage> Replica<S> {
     ///
     /// # Panics
     /// When the incarnation of this node is 0.
-    pub fn new(config: ReplicaConfig, storage: S, now: Millis) -> Result<Replica<S>, StorageError> {
+    pub fn new(mut config: ReplicaConfig, storage: S, now: Millis) -> Result<Replica<S>, StorageError> {
         assert!(config.bootstrap.own.is_met(), "incarnations start at 1");
 
         let store = restore(&storage)?;
@@ -148,6 +148,9 @@ impl<S: NodeStorage> Replica<S> {
         // (a digest of 0 means that it only joins).
         let is_alone = config.digest != 0 && config.bootstrap.others.is_empty();
         check_cluster(raft.configuration(), &config.bootstrap, is_alone)?;
+        if is_alone && has_begun_to_join(raft.storage()) {
+            config.bootstrap.has_lost_data = true;
+        }
         raft.learn(now, config.bootstrap.own.clone())?;
 
         let incarnation = config.bootstrap.own.process_id.incarnation;

@@ -3,6 +3,7 @@
 use keva::limits::{JOIN_ERRORS_BEFORE_WARNING, JOIN_PAUSE_MS};
 use keva::raft::members::{Configuration, LEVEL, LEVEL_FIRST, Member, Membership};
 use keva::raft::message::{Envelope, JoinError, Message};
+use keva::raft::storage::Storage as _;
 use keva::raft::types::{ClusterId, Incarnation, NodeId, ProcessId, Term};
 use keva::replica::bootstrap::{BootstrapConfig, PeerInfo};
 use keva::replica::io::{Consistency, NotApplied, Outcome, Request};
@@ -365,5 +366,23 @@ fn a_follower_with_a_conflicting_configuration_stops() {
         }
         let stops = result.is_err_and(|error| error.to_string().contains("differs from the one"));
         assert_eq!(stops, difference != 0, "seen by the leader: {is_seen_by_leader}");
+    }
+}
+
+#[test]
+fn a_lone_node_that_crashed_while_it_joined_founds_no_second_cluster() {
+    for (term, vote, founds) in [(0, None, true), (1, Some(NodeId(1)), true), (8, None, false)] {
+        let mut storage = MemoryStorage::default();
+        let mut hard_state = storage.hard_state();
+        hard_state.term = Term(term);
+        hard_state.vote = vote;
+        storage.set_hard_state(hard_state).expect("memory works");
+        let mut config = ReplicaConfig { digest: 1, ..config(NodeId(1), 1) };
+        config.raft.founders = None;
+        config.bootstrap.pause_ms = 0;
+
+        let mut replica = Replica::new(config, storage, Millis(0)).expect("a good disk");
+        replica.handle_deadline(Millis(1)).expect("memory works");
+        assert_eq!(replica.raft().configuration().is_voter(NodeId(1)), founds, "term {term}");
     }
 }

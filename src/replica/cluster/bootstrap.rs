@@ -24,7 +24,7 @@ use crate::raft::members::{Configuration, LEVEL, Member, Membership, UPGRADE_LEV
 use crate::raft::message::JoinError;
 use crate::raft::quorum::majority;
 use crate::raft::storage::{NodeStorage, StorageError};
-use crate::raft::types::{ClusterId, NodeId};
+use crate::raft::types::{ClusterId, Index, NodeId, Term};
 use crate::replica::cluster::join_list::{self, ListClaim, NewNode, election_text, pause_text};
 use crate::replica::replica::Replica;
 use crate::util::loopback::is_loopback;
@@ -441,6 +441,13 @@ impl<S: NodeStorage> Replica<S> {
         // After the pause only a new handshake can change anything, and that is input.
         if pause_end > self.bootstrap.checked_at { pause_end } else { Millis::NEVER }
     }
+}
+
+/// Whether a node that is alone in its settings has heard from a leader, but has stored none of its entries. It has
+/// lost its disk before, and must not found a second cluster. In a term of its own it would have voted for itself.
+pub(crate) fn has_begun_to_join(storage: &impl NodeStorage) -> bool {
+    let hard_state = storage.hard_state();
+    hard_state.term > Term(0) && hard_state.vote.is_none() && storage.last_index() == Index(0)
 }
 
 /// Refuses a working directory whose cluster does not match the settings of this node.
