@@ -29,7 +29,12 @@ impl IgnoredSignals {
     /// Asks the system. Without `/proc`, no signal counts as ignored.
     #[must_use]
     pub fn read() -> IgnoredSignals {
-        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+        IgnoredSignals::of("self")
+    }
+
+    /// Those that another process ignores now.
+    pub(crate) fn of(process: impl std::fmt::Display) -> IgnoredSignals {
+        let status = std::fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
         IgnoredSignals(ignored_signals(&status))
     }
 

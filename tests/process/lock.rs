@@ -197,13 +197,14 @@ fn a_lost_lock_ends_the_command() {
     assert!(!pids.iter().any(|pid| runs(pid)), "whatever session it has put itself into");
     assert_eq!(caller.ask("GET", "/v1/storage/key/lost", "").1, "thief");
 
-    // If no renewal has noticed the loss, the release does.
-    let script = "echo x > short; until test -e go; do sleep 0.01; done";
-    let child = caller.start(&["lock", "short", "--ttl", "10m", "--", "sh", "-c", script]);
-    caller.wait_file("short");
-    assert_eq!(caller.ask("DELETE", "/v1/storage/key/short", "").0, 200);
-    write(caller.directory.join("go"), "");
-    check_end(child, 125, "", "lost the lock \"short\" while the command ran");
+    // If the command exits before the loss is noticed, the release notices it.
+    let delete = ["lock", "short", "--ttl", "10m", "--", env!("CARGO_BIN_EXE_keva"), "delete", "short"];
+    let (code, _, errors) = caller.start(&delete).end();
+    assert_eq!(code, Some(125));
+    assert!(
+        errors.contains("lost the lock \"short\"") && errors.contains("deleted or overwrote"),
+        "{errors}"
+    );
 }
 
 /// The value and the revision of a lock stay the same across renewals, so a transaction can check them until the lock is

@@ -42,6 +42,7 @@ mod recipes;
 mod renewals;
 mod scripts;
 mod secrets;
+mod services;
 mod settings;
 mod signals;
 #[cfg(feature = "tls")]
@@ -54,3 +55,4 @@ mod tls;
 mod upgrade;
 mod watch;
 mod wire;
+mod wrappers;

@@ -156,14 +156,13 @@ fn a_signal_for_the_command_does_not_reach_the_check() {
 }
 
 #[test]
-fn hold_does_not_start_its_command_with_a_useless_check_or_endpoint() {
+fn hold_does_not_start_its_command_with_a_useless_check() {
     let (_cluster, caller) = start();
     let hold =
         |options: &[&str]| caller.start(&[&["hold", "k", "x"], options, &["--", "echo", "never"]].concat());
     check_end(hold(&["--check", " "]), 125, "", "must not be empty");
     check_end(hold(&["--check-interval", "1s"]), 125, "", "--check");
-    let gone = ["--check", "true", "--endpoint", "127.0.0.1:1", "--timeout", "50ms"];
-    check_end(hold(&gone), 125, "", "Connection refused");
+    check_end(hold(&["--check", "true", "--check-failures", "0"]), 125, "", "--check-failures");
 }
 
 /// `upgrade.rs` has clusters that are below level 3.

@@ -13,13 +13,13 @@ use support::caller::{Caller, Running, check_end, runs};
 use support::cluster::{Cluster, ClusterOptions, report, wait_for, wait_until};
 use support::disks::wait_said;
 
-fn send(pid: &str, signal: Signal) {
+pub(crate) fn send(pid: &str, signal: Signal) {
     let pid = pid.trim().parse().ok().and_then(Pid::from_raw).expect("a number");
     kill_process(pid, signal).expect("it runs");
 }
 
 /// Runs a shell script with the program as `$KEVA`, at a terminal of its own.
-fn at_a_terminal(caller: &Caller, script: &str) -> Running {
+pub(crate) fn at_a_terminal(caller: &Caller, script: &str) -> Running {
     let mut command = Command::new("script");
     command.args(["-qec", script, "/dev/null"]).env("KEVA", env!("CARGO_BIN_EXE_keva"));
     command.env("KEVA_ENDPOINT", &caller.endpoints).env("SHELL", "/bin/sh").current_dir(&caller.directory);

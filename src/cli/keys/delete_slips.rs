@@ -32,13 +32,13 @@ pub(super) fn warn_of_other_keys(client: &mut Client, prefix: &str) -> Result<()
     }
 
     let folder = format!("{prefix}/");
-    let has_folder = !look_before(client, Listing::limited(&folder, 1))?.is_empty();
+    let has_folder = !look_before(&mut client.call(), Listing::limited(&folder, 1))?.is_empty();
     let before_folder = Listing { end: Some(folder), ..Listing::limited(prefix, NEIGHBOURS_MAX) };
     // 0 is the character after the slash.
     let after_folder =
         Listing { start: Some(format!("{prefix}0")), ..Listing::limited(prefix, NEIGHBOURS_MAX) };
     for listing in [before_folder, after_folder] {
-        for listed in look_before(client, listing)? {
+        for listed in look_before(&mut client.call(), listing)? {
             if listed.key != prefix && (has_folder || is_in_other_folder(&listed.key, prefix)) {
                 warn_of_missing_slash(prefix, &listed.key);
                 return Ok(());
@@ -52,15 +52,16 @@ pub(super) fn warn_of_other_keys(client: &mut Client, prefix: &str) -> Result<()
 pub(super) fn warn_unless_known(client: &mut Client, scope: Scope<'_>) -> Result<(), Failure> {
     let (Scope::Key(name) | Scope::Prefix(name)) = scope else { return Ok(()) };
     let is_prefix = matches!(scope, Scope::Prefix(_));
-    let exists =
-        look_before(client, Listing::limited(name, 1))?.iter().any(|listed| is_prefix || listed.key == name);
+    let exists = look_before(&mut client.call(), Listing::limited(name, 1))?
+        .iter()
+        .any(|listed| is_prefix || listed.key == name);
     // If the history cannot be read, the deletion fails too, and says why.
     if exists || client.call().has_changes(scope) != Ok(false) {
         return Ok(());
     }
 
     let folder = name.trim_end_matches(|character| character != '/');
-    let neighbours = look_before(client, Listing::limited(folder, NEIGHBOURS_MAX))?;
+    let neighbours = look_before(&mut client.call(), Listing::limited(folder, NEIGHBOURS_MAX))?;
     let meant = suggestion(name, neighbours.iter().map(|listed| listed.key.as_str()));
     warn(&format!(
         "neither the keys nor the history have {}, so there is nothing to forget{meant}",

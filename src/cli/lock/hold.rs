@@ -9,24 +9,27 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::cli::duration::{duration, lock_ttl};
+use crate::cli::duration::lock_ttl;
 use crate::cli::failure::Failure;
-use crate::cli::lock::check::Check;
+use crate::cli::lock::check::{Check, CheckOptions};
 use crate::cli::lock::renewer::socket_pair;
-use crate::cli::process::boot_time::wait_readable;
+use crate::cli::process::boot_time::{BootTime, wait_readable};
 use crate::cli::process::output::warn;
 use crate::cli::process::running_command::{IDLE_WAIT, RunningCommand};
 use crate::cli::process::signals::Signals;
 use crate::cli::process::table::quoted;
 use crate::cli::slips::lookup::{find_permanent, look_before};
 use crate::cli::slips::names::warn_of_unfinished_key;
-use crate::client::Client;
 use crate::client::listing::Listing;
 use crate::client::lock::{HeldKey, RELEASE_TIMEOUT};
 use crate::client::observer::Silent;
+use crate::client::{Call, Client, Error};
 
 /// Pause after a failed request.
 const PAUSE: Duration = Duration::from_secs(1);
+
+/// With a check, the command waits only this long for the cluster.
+const START_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The arguments of `keva hold`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -40,10 +43,10 @@ process does not overwrite it, but writes its own value again if the key disappe
 
   keva hold services/web/$(hostname) 192.0.2.7:80 -- nginx -g 'daemon off;'
 
-With --check, the key exists only while the check succeeds. keva starts the command at once, writes the key \
-after the first success, and deletes it after a failure. A check that takes a third of --ttl has failed, and \
-is killed with its child processes. Its standard output is discarded. Among several holders of one key, the \
-one that became healthy last wins.
+With --check, the key exists only while the check succeeds. keva starts the command at once, even in an \
+outage, writes the key after the first success, and deletes it after a failure. A check that takes too long has \
+failed, and is killed with its child processes. Its standard output is discarded. Among several holders \
+of one key, the one that became healthy last wins.
 
   keva hold services/web/$(hostname) 192.0.2.7:80 --check 'curl -sf localhost' -- nginx -g 'daemon off;'
 
@@ -59,25 +62,16 @@ pub struct Hold {
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = lock_ttl)]
     ttl: Duration,
 
-    /// Keep the key only while this shell command succeeds
-    #[arg(long, value_name = "COMMAND", value_parser = check_script)]
-    check: Option<String>,
+    #[command(flatten)]
+    health: CheckOptions,
 
-    /// Time between two checks; at most 1s while the check fails [default: a third of --ttl]
-    #[arg(long, value_name = "TIME", value_parser = duration, requires = "check")]
-    check_interval: Option<Duration>,
+    /// Delete the key as soon as a signal asks the command to stop, not when it has exited
+    #[arg(long)]
+    delete_on_stop: bool,
 
     /// The command to run, with its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
-}
-
-/// An empty script would always succeed. It usually comes from a variable that is not set.
-fn check_script(text: &str) -> Result<String, String> {
-    if text.trim().is_empty() {
-        return Err(String::from("it must not be empty"));
-    }
-    Ok(text.to_owned())
 }
 
 /// What the main thread tells the thread that keeps the key.
@@ -139,15 +133,16 @@ impl CommandState {
 impl Hold {
     /// Keeps a key alive while a command runs.
     pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
-        self.warn_of_slips(&mut client)?;
+        warn_of_unfinished_key(&self.key);
         let timeout = client.timeout();
-        let state = CommandState::new(self.check.is_none())?;
+        let check = self.health.start(self.ttl, self.ttl, "the key is not held until it succeeds");
+        let state = CommandState::new(check.is_none())?;
         let mut key = HeldKey::new(&self.key, &self.value, self.ttl);
         if state.is_healthy() {
+            self.warn_if_permanent(&mut client.call())?;
             key.keep(&mut client, &|| false)?;
         } else {
-            // Wrong endpoints, an invalid key and a missing right show before the command starts.
-            key.check_write(&mut client.call())?;
+            self.check_key(&mut client, &key)?;
         }
 
         signals.end_at_once(false);
@@ -158,7 +153,7 @@ impl Hold {
             // A renewal may take long, and signals must not wait for it.
             thread::scope(|scope| {
                 scope.spawn(|| self.keep_alive(&mut client, &mut key, &state));
-                self.run_checks(command, &state, signals);
+                self.report_health(command, check, &state, signals);
                 command.wait(signals, || Some(IDLE_WAIT));
                 state.end();
             });
@@ -176,9 +171,22 @@ impl Hold {
         command?.exit_result()
     }
 
-    fn warn_of_slips(&self, client: &mut Client) -> Result<(), Failure> {
-        warn_of_unfinished_key(&self.key);
-        let listed = look_before(client, Listing::limited(&self.key, 1))?;
+    /// An invalid key and a missing right show before the command starts. An outage does not hold it up.
+    fn check_key(&self, client: &mut Client, key: &HeldKey) -> Result<(), Error> {
+        let deadline = BootTime::now() + START_TIMEOUT;
+        let is_late = || deadline.has_passed();
+        let call = &mut client.call().before(deadline).unless(&is_late);
+        match self.warn_if_permanent(call).and_then(|()| key.check_write(call)) {
+            Err(error) if error.is_unanswered() => {
+                warn(&format!("starting the command, and writing its key when the cluster answers: {error}"));
+                Ok(())
+            }
+            checked => checked,
+        }
+    }
+
+    fn warn_if_permanent(&self, call: &mut Call<'_>) -> Result<(), Error> {
+        let listed = look_before(call, Listing::limited(&self.key, 1))?;
         if let Some(permanent) = find_permanent(&listed, &self.key) {
             let key = quoted(&self.key);
             warn(&format!(
@@ -190,22 +198,28 @@ impl Hold {
         Ok(())
     }
 
-    /// Runs the check, if there is one, again and again until the command has exited.
-    fn run_checks(&self, command: &mut RunningCommand, state: &CommandState, signals: &Signals) {
-        let Some(script) = &self.check else { return };
-        let mut check = Check::new(script, self.ttl, self.check_interval);
-
+    /// Tells the other thread whether the key should exist, until the command has exited.
+    fn report_health(
+        &self,
+        command: &mut RunningCommand,
+        mut check: Option<Check<'_>>,
+        state: &CommandState,
+        signals: &Signals,
+    ) {
         loop {
-            let has_exited = command.has_exited(signals, |pid, status| check.on_exit(pid, status));
+            let has_exited = match &mut check {
+                Some(check) => check.advance(command, signals, IDLE_WAIT),
+                None => command.has_exited(signals, |_, _| {}),
+            };
+            if self.delete_on_stop && (has_exited || command.was_asked_to_exit()) {
+                return state.set_healthy(false);
+            }
             if has_exited {
                 return;
             }
 
-            if let Some(pid) = check.advance() {
-                command.exclude(pid);
-            }
-            state.set_healthy(check.is_passing());
-            signals.pause(check.time_left());
+            state.set_healthy(check.as_ref().is_none_or(Check::is_passing));
+            signals.pause(check.as_ref().map_or(IDLE_WAIT, Check::time_left));
         }
     }
 

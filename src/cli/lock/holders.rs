@@ -35,9 +35,14 @@ impl Holders {
         Holders { client, name, has_slots, announced: None }
     }
 
-    /// At a terminal, says why the command waits, and again whenever its place has changed.
-    pub(super) fn announce(&mut self, position: Position) {
-        if self.announced == Some(position) || !stderr().is_terminal() {
+    /// Says why the command waits: at a terminal whenever its place has changed, and once for a standby.
+    pub(super) fn announce(&mut self, position: Position, is_standby: bool) {
+        let is_due = if stderr().is_terminal() {
+            self.announced != Some(position)
+        } else {
+            is_standby && self.announced.is_none()
+        };
+        if !is_due {
             return;
         }
         self.announced = Some(position);

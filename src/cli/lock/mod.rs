@@ -15,8 +15,11 @@ use clap::{Args, value_parser};
 
 use crate::cli::duration::{duration_or_zero, lock_ttl};
 use crate::cli::failure::{EXIT_BUSY, Failure};
+use crate::cli::lock::check::CheckOptions;
 use crate::cli::lock::holders::Holders;
 use crate::cli::lock::renewer::Renewer;
+use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::output::is_logging;
 use crate::cli::process::running_command::RunningCommand;
 use crate::cli::process::signals::Signals;
 use crate::cli::slips::names::warn_of_unfinished_key;
@@ -35,13 +38,17 @@ Clients get the lock in the order in which they have asked. A cluster from an ol
 no slots until you run keva upgrade: there, the fastest client gets the lock.
 
 If the lock cannot be renewed, keva stops the command and its child processes (SIGTERM, then SIGKILL) before \
-the lock expires. If the host was suspended for too long, keva stops them when it wakes up.
+the lock expires. If the host was suspended for too long, keva stops them when it wakes up. If the key is \
+deleted, they get SIGTERM within a second.
 
-A signal that asks keva to stop is passed to the command and its child processes. The children get 5 more \
-seconds after the command exits. Other signals that would end keva, such as SIGHUP, go only to the command. \
-If the command exits by itself, its children continue without the lock.
+With --check, keva stops a command that is sick, releases the lock, and exits with 125. For systemd units, see \
+keva help services.
 
-If keva is killed with SIGKILL, Linux kills the command: with its process group, unless it runs in a terminal.
+A signal that asks keva to stop reaches the command and its child processes once, and keva holds the lock until \
+all have exited. Other signals that would end keva, such as SIGHUP, go only to the command. If the command \
+exits by itself, its children continue without the lock.
+
+If keva is killed with SIGKILL, the command and its child processes are killed too.
 
 keva cannot stop processes of other users, such as those under sudo. It waits until they exit.
 
@@ -51,7 +58,7 @@ the command runs on without the lock.
 
 Exit codes (as for env and timeout): the command's own code, or 128 + the signal that ended it, or
   124  another client holds the lock, and --wait has run out
-  125  keva failed: invalid usage, no node answers, or the lock was lost and the command stopped
+  125  keva failed: invalid usage, no node answers, or the command was stopped for a lost lock or a check
   126  the command cannot be started (127: it was not found); nothing was done";
 
 /// The arguments of `keva lock`.
@@ -74,6 +81,22 @@ pub struct Lock {
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=i64::from(SLOTS_MAX)))]
     slots: Option<u32>,
 
+    /// After an outage has stopped the command: how long to try to release the lock, so that the next holder
+    /// need not wait for --ttl [default: until shortly before it could expire]
+    #[arg(long, value_name = "TIME", value_parser = duration_or_zero)]
+    release_timeout: Option<Duration>,
+
+    #[command(flatten)]
+    health: CheckOptions,
+
+    /// How long the command may take to pass its first check
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration_or_zero, requires = "check")]
+    check_start: Duration,
+
+    /// How long a sick command may take to exit after SIGTERM, until it is killed
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration_or_zero, requires = "check")]
+    grace: Duration,
+
     /// The command to run, with its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
@@ -93,11 +116,19 @@ impl Lock {
         };
 
         let kill_switch = command.kill_switch();
+        if self.wait_until_sick(&mut command, &renewer, signals) {
+            return Err(self.give_way(command, renewer, signals));
+        }
         let has_exited = command.wait(signals, || renewer.time_left());
         if !has_exited {
             // The lock cannot be kept.
             let is_ended = command.end(signals, renewer.kill_at());
-            return Err(renewer.loss(is_ended));
+            let loss = renewer.loss(is_ended);
+            // A killed command has not cleaned up. Its service manager has time for that until the lock expires.
+            if !command.was_killed() {
+                renewer.release_after_loss(self.release_timeout, signals);
+            }
+            return Err(loss);
         }
         // Processes that the command has left in the background continue.
         drop(kill_switch);
@@ -105,6 +136,52 @@ impl Lock {
         let timeout = if command.was_asked_to_stop() { RELEASE_TIMEOUT } else { timeout };
         renewer.release(timeout, signals)?;
         command.exit_result()
+    }
+
+    /// Repeats the check. Returns `false` if there is none, or if the command ends for another reason.
+    fn wait_until_sick(&self, command: &mut RunningCommand, renewer: &Renewer, signals: &Signals) -> bool {
+        let Some(mut check) = self.health.start(self.ttl, self.check_start, "stopping the command") else {
+            return false;
+        };
+        while let Some(time_left) = renewer.time_left() {
+            let has_exited = check.advance(command, signals, time_left);
+            if has_exited || command.was_asked_to_exit() {
+                break;
+            }
+            if check.is_sick() {
+                return true;
+            }
+            signals.pause(check.time_left().min(renewer.time_left().unwrap_or_default()));
+        }
+        false
+    }
+
+    /// Stops a sick command. The lock is renewed meanwhile.
+    fn give_way(&self, mut command: RunningCommand, renewer: Renewer, signals: &Signals) -> Failure {
+        let kill_at = BootTime::now() + self.grace;
+        command.terminate();
+        let has_exited = command.wait(signals, || {
+            if kill_at.has_passed() {
+                return None;
+            }
+            Some(renewer.time_left()?.min(kill_at.time_left()))
+        });
+        if !has_exited {
+            command.end(signals, kill_at.min(renewer.kill_at()));
+        }
+
+        let key = &self.key;
+        if command.was_killed() {
+            return Failure::failed(format!(
+                "killed the command, whose check has failed; the lock \"{key}\" will expire"
+            ));
+        }
+        match renewer.release(RELEASE_TIMEOUT, signals) {
+            Ok(()) => Failure::failed(format!(
+                "stopped the command, whose check has failed, and gave up the lock \"{key}\""
+            )),
+            Err(loss) => loss,
+        }
     }
 
     /// Takes the lock and starts the command.
@@ -129,7 +206,7 @@ impl Lock {
             let key = &self.key;
             Err(Failure::failed(format!("the lock \"{key}\" came too late, so the command was not started")))
         } else {
-            RunningCommand::start(&self.command, |process| process.envs(environment))
+            RunningCommand::start_guarded(&self.command, |process| process.envs(environment))
         };
 
         match command {
@@ -151,7 +228,9 @@ impl Lock {
             WaitPhase::Writing => signals.end_at_once(false),
             WaitPhase::Idle => signals.end_at_once(true),
             WaitPhase::Withdrawing => signals.end_at_second(),
-            WaitPhase::Blocked(position) => holders.announce(position),
+            WaitPhase::Blocked(position) => {
+                holders.announce(position, self.health.is_given() || is_logging())
+            }
         };
 
         let is_held =

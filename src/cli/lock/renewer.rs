@@ -1,7 +1,7 @@
 //! A thread that renews a lock. The main thread never waits for the network, so it can stop the command in
 //! time.
 
-use std::io::Write as _;
+use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
@@ -35,8 +35,10 @@ struct SharedState {
     deadlines: Deadlines,
     /// Set when the main thread wants the lock released: the timeout for that.
     release_within: Option<Duration>,
+    /// Why the renewals have ended, if no node has replied in time.
+    renewal_error: Option<Error>,
     /// The thread's result. `Ok(true)`: the lock was released. `Ok(false)`: another client deleted or
-    /// overwrote the key. An error: no node replied in time.
+    /// overwrote the key. An error: the release has failed.
     end: Option<Result<bool, Error>>,
 }
 
@@ -56,11 +58,18 @@ impl Renewer {
         let state = Arc::new(Mutex::new(SharedState {
             deadlines: lock.deadlines(),
             release_within: None,
+            renewal_error: None,
             end: None,
         }));
-        let mut holder = MainThread { state: Arc::clone(&state), paused };
+        let mut holder = MainThread { state: Arc::clone(&state), paused, is_releasing: false };
         thread::spawn(move || {
-            let end = lock.keep(&mut client, &mut holder);
+            let mut end = lock.keep(&mut client, &mut holder);
+            if end.is_err() && !holder.is_releasing {
+                lock_state(&holder.state).renewal_error = end.err();
+                let _ = waker.write_all(&[0]);
+                let Some(timeout) = holder.await_release() else { return };
+                end = lock.release(&mut client.call().within(timeout));
+            }
             lock_state(&holder.state).end = Some(end);
             // The main thread may have stopped listening.
             let _ = waker.write_all(&[0]);
@@ -72,7 +81,7 @@ impl Renewer {
     pub(crate) fn time_left(&self) -> Option<Duration> {
         let state = lock_state(&self.state);
         let left = state.deadlines.give_up_at.time_left();
-        if state.end.is_some() || left.is_zero() {
+        if state.end.is_some() || state.renewal_error.is_some() || left.is_zero() {
             return None;
         }
         Some(left)
@@ -86,10 +95,10 @@ impl Renewer {
     /// The error for a lost lock. `is_ended`: the command and all its children were stopped in time.
     pub(crate) fn loss(&self, is_ended: bool) -> Failure {
         let state = lock_state(&self.state);
-        let reason = match &state.end {
-            Some(Ok(false)) => OVERWRITTEN,
-            Some(Err(error)) => &error.reason,
-            Some(Ok(true)) | None => "no node renewed it in time",
+        let reason = match (&state.end, &state.renewal_error) {
+            (Some(Ok(false)), _) => OVERWRITTEN,
+            (_, Some(error)) => &error.reason,
+            _ => "no node renewed it in time",
         };
         let effect = if is_ended {
             "stopped the command and its child processes"
@@ -101,36 +110,56 @@ impl Renewer {
 
     /// Releases the lock. Fails if the lock was already lost.
     pub(crate) fn release(self, timeout: Duration, signals: &Signals) -> Result<(), Failure> {
+        let key = self.key.clone();
+        // A renewal in progress may retry far beyond the timeout. After `kill_at` the lock is about to expire anyway.
+        let deadline = BootTime::now() + 2 * timeout;
+        match self.try_release(timeout, signals, |kill_at| kill_at.min(deadline)) {
+            Some(true) => {}
+            Some(false) => {
+                return Err(Failure::failed(format!(
+                    "lost the lock \"{key}\" while the command ran: {OVERWRITTEN}"
+                )));
+            }
+            None => warn(&format!("cannot release the lock \"{key}\"; it will expire")),
+        }
+        Ok(())
+    }
+
+    /// Tries to release a lock that was given up. Otherwise it gets a whole new TTL when the outage ends.
+    pub(crate) fn release_after_loss(self, timeout: Option<Duration>, signals: &Signals) {
+        // A script may clean up after this process, and rely on its exit before the lock expires.
+        let timeout = timeout.unwrap_or(self.kill_at().time_left());
+        let deadline = BootTime::now() + timeout;
+        if !timeout.is_zero() {
+            self.try_release(timeout, signals, |_| deadline);
+        }
+    }
+
+    /// Whether the lock was still held, if a node has replied. `deadline` gets the current `kill_at`.
+    fn try_release(
+        self,
+        timeout: Duration,
+        signals: &Signals,
+        deadline: impl Fn(BootTime) -> BootTime,
+    ) -> Option<bool> {
         let begun = BootTime::now();
-        // A renewal in progress may retry far beyond the deadline.
-        let deadline = begun + 2 * timeout;
         lock_state(&self.state).release_within = Some(timeout);
         drop(self.pause);
 
         loop {
-            let state = lock_state(&self.state);
-            match state.end {
-                Some(Ok(true)) => return Ok(()),
-                Some(Ok(false)) => {
-                    let lost = format!("lost the lock \"{}\" while the command ran", self.key);
-                    return Err(Failure::failed(format!("{lost}: {OVERWRITTEN}")));
-                }
-                Some(Err(_)) => break,
-                None => {}
+            let mut state = lock_state(&self.state);
+            if let Some(end) = state.end.take() {
+                return end.ok();
             }
-            // After `kill_at` the lock is about to expire anyway.
-            let left = state.deadlines.kill_at.min(deadline).time_left();
+            let until = deadline(state.deadlines.kill_at);
             drop(state);
 
             let is_aborted = signals.is_pending() && (begun + ABORT_AFTER).has_passed();
-            if left.is_zero() || is_aborted {
-                break;
+            if is_aborted || until.has_passed() {
+                return None;
             }
-            signals.pause(left);
+            signals.pause(until.time_left());
         }
-
-        warn(&format!("cannot release the lock \"{}\"; it will expire", self.key));
-        Ok(())
     }
 }
 
@@ -147,12 +176,23 @@ fn lock_state(state: &Mutex<SharedState>) -> MutexGuard<'_, SharedState> {
 struct MainThread {
     state: Arc<Mutex<SharedState>>,
     paused: UnixStream,
+    is_releasing: bool,
+}
+
+impl MainThread {
+    /// Waits until the main thread is done. Returns the timeout for the release, if it wants one.
+    fn await_release(&mut self) -> Option<Duration> {
+        self.paused.read_to_end(&mut Vec::new()).ok()?;
+        lock_state(&self.state).release_within
+    }
 }
 
 impl Holder for MainThread {
     fn pause(&mut self, time: Duration) -> Option<Duration> {
         wait_readable(&self.paused, time);
-        lock_state(&self.state).release_within
+        let timeout = lock_state(&self.state).release_within;
+        self.is_releasing = timeout.is_some();
+        timeout
     }
 
     fn on_renewed(&mut self, deadlines: Deadlines) {

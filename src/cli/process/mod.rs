@@ -2,6 +2,8 @@
 
 pub(crate) mod boot_time;
 pub(crate) mod effects;
+mod guard;
+mod helper_shell;
 pub(crate) mod input;
 pub(crate) mod leftover;
 pub(crate) mod output;
@@ -10,3 +12,5 @@ pub(crate) mod running_command;
 pub(crate) mod signals;
 pub(crate) mod system_signals;
 pub(crate) mod table;
+pub(crate) mod tree;
+mod witness;

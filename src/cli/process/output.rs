@@ -6,7 +6,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::{env, process, thread};
 
-use rustix::event::{PollFd, PollFlags, poll};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{FileType, fstat};
 use rustix::io::retry_on_intr;
 
 use crate::cli::failure::Failure;
@@ -80,6 +81,26 @@ pub(crate) fn exit_when_output_closes() {
 /// Prints a warning to standard error. Write errors are ignored.
 pub(crate) fn warn(line: &str) {
     write_warning(&format!("keva: {line}"));
+}
+
+/// Like [`warn`], for a thread that must stop a command in time: the line is dropped if no reader takes it.
+pub(crate) fn warn_unless_blocked(line: &str) {
+    let errors = io::stderr();
+    let mut events = [PollFd::new(&errors, PollFlags::OUT)];
+    if retry_on_intr(|| poll(&mut events, Some(&Timespec::default()))) == Ok(1) {
+        warn(line);
+    }
+}
+
+/// Whether standard error is a log: the journal, a file, or the output of a container. Cron collects its mail in
+/// a pipe or in a deleted file.
+pub(crate) fn is_logging() -> bool {
+    let Ok(stat) = fstat(io::stderr()) else { return false };
+    match FileType::from_raw_mode(stat.st_mode) {
+        FileType::RegularFile => stat.st_nlink > 0,
+        FileType::Socket => true,
+        _ => process::id() == 1,
+    }
 }
 
 /// Warns if other users can read a file that was just created for its owner alone.

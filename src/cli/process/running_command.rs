@@ -1,10 +1,10 @@
 //! Supervises the user's command: forwards signals to it, and can stop it with all its descendants.
 //!
 //! This process is a child subreaper, so orphans become its children instead of children of process 1. All
-//! descendants can therefore be found, and none is left once this process has no children.
+//! descendants can therefore be found.
 
 use std::ffi::{OsStr, OsString};
-use std::fs::{self, DirEntry, File};
+use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -13,22 +13,31 @@ use std::time::Duration;
 
 use rustix::io::Errno;
 use rustix::process::{
-    Pid, Signal, WaitOptions, WaitStatus, getpgrp, getpid, kill_process, set_child_subreaper, wait,
+    Pid, Signal, WaitOptions, WaitStatus, getpgid, getpgrp, getpid, kill_process, set_child_subreaper, wait,
 };
 use rustix::termios::tcgetpgrp;
 
 use crate::cli::failure::{DETAILED_CODES_VARIABLE, EXIT_NOT_FOUND, EXIT_NOT_STARTED, EXIT_SIGNAL, Failure};
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::effects::HAS_STARTED_COMMAND;
-use crate::cli::process::output::warn;
+use crate::cli::process::guard::{Guard, unmark};
+use crate::cli::process::helper_shell::is_helper_shell;
+use crate::cli::process::output::warn_unless_blocked;
 use crate::cli::process::signals::{Signals, end_by, signal_text};
 use crate::cli::process::system_signals::{KillSwitch, signal_of};
+use crate::cli::process::tree::{descendants, own_descendants};
+use crate::cli::process::witness::{Reach, SENDER_DELAY, Witnesses};
+use crate::util::signals::IgnoredSignals;
 
 /// Interval between rounds of SIGKILL, which catch processes that were forked in the meantime.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How often the descendants are counted during a stop. Only the exit of a child wakes this process.
+const CHILD_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a signal that a witness has reported is awaited here.
+const OWN_SIGNAL_TIMEOUT: Duration = Duration::from_millis(500);
 /// Wake-up interval when there is no deadline to check.
 pub(crate) const IDLE_WAIT: Duration = Duration::from_secs(3600);
-/// How long descendants may keep running after a signal has ended the command.
+/// How long descendants may keep running after the command, unless they are handling a request to stop.
 const CHILD_GRACE: Duration = Duration::from_secs(5);
 /// The signals that ask a process to stop.
 const STOP_SIGNALS: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT];
@@ -52,10 +61,17 @@ pub(crate) struct RunningCommand {
     stop_signal: Option<Signal>,
     /// One of [`EXIT_SIGNALS`] has arrived, even if SIGHUP came after it.
     was_asked_to_exit: bool,
-    /// Processes that were already sent SIGTERM. Many programs skip their cleanup on a second one.
-    terminated: Vec<Pid>,
-    /// Descendants that are not the command's: a health check, or a daemon that an earlier command started.
+    /// SIGTERM has reached all processes. Many programs skip their cleanup on a second one, and the processes of
+    /// the cleanup must get none.
+    is_terminated: bool,
+    /// The processes that were asked to stop, and do not ignore that. They get all the time that they need.
+    stopping: Vec<Pid>,
+    /// SIGKILL has ended a process before it could clean up.
+    was_killed: bool,
+    /// Descendants that are not the command's: helpers, a health check, or a daemon of an earlier command.
     unrelated: Vec<Pid>,
+    witnesses: Witnesses,
+    guard: Option<Guard>,
 }
 
 impl RunningCommand {
@@ -63,6 +79,24 @@ impl RunningCommand {
     pub(crate) fn start(
         words: &[OsString],
         prepare: impl FnOnce(&mut Command) -> &mut Command,
+    ) -> Result<RunningCommand, Failure> {
+        RunningCommand::spawn(words, prepare, own_descendants(), None)
+    }
+
+    /// Like [`RunningCommand::start`]. If this process dies while it waits, all the command's processes are killed.
+    pub(crate) fn start_guarded(
+        words: &[OsString],
+        prepare: impl FnOnce(&mut Command) -> &mut Command,
+    ) -> Result<RunningCommand, Failure> {
+        let unrelated = own_descendants();
+        RunningCommand::spawn(words, prepare, unrelated, Guard::start().ok())
+    }
+
+    fn spawn(
+        words: &[OsString],
+        prepare: impl FnOnce(&mut Command) -> &mut Command,
+        mut unrelated: Vec<Pid>,
+        guard: Option<Guard>,
     ) -> Result<RunningCommand, Failure> {
         let (program, arguments) = words.split_first().expect("the command line requires a command");
         let terminal = File::open("/dev/tty").ok();
@@ -74,21 +108,30 @@ impl RunningCommand {
 
         // Needed to find orphans. It cannot fail on Linux.
         let _ = set_child_subreaper(Some(getpid()));
-        let name = program.to_string_lossy().into_owned();
-        let unrelated = descendants(getpid(), &[]);
-        let child = command.spawn().map_err(|error| start_failure(program, &error))?;
+        let spawned = match &guard {
+            Some(guard) => guard.mark(|| command.spawn()),
+            None => command.spawn(),
+        };
+        let child = spawned.map_err(|error| start_failure(program, &error))?;
         HAS_STARTED_COMMAND.store(true, Ordering::SeqCst);
 
-        let pid = Pid::from_child(&child);
+        // An earlier witness could report a signal that the command has missed.
+        let witnesses = Witnesses::start(terminal.is_some());
+        unrelated.extend(witnesses.pids());
+        unrelated.extend(guard.as_ref().map(Guard::pid));
         Ok(RunningCommand {
-            pid,
-            name,
+            pid: Pid::from_child(&child),
+            name: program.to_string_lossy().into_owned(),
             status: None,
             terminal,
             stop_signal: None,
             was_asked_to_exit: false,
-            terminated: Vec::new(),
+            is_terminated: false,
+            stopping: Vec::new(),
+            was_killed: false,
             unrelated,
+            witnesses,
+            guard,
         })
     }
 
@@ -123,30 +166,78 @@ impl RunningCommand {
     }
 
     /// Waits for the command and forwards signals. `watch` returns the time until it must be called again, or
-    /// `None` to stop waiting. Returns whether the command has exited.
+    /// `None` to stop waiting. Returns whether the command has exited, and its stop is complete.
     pub(crate) fn wait(&mut self, signals: &Signals, mut watch: impl FnMut() -> Option<Duration>) -> bool {
-        loop {
-            while let Some(signal) = signals.take() {
-                self.forward(signal);
-            }
-
-            let has_more = self.has_more();
-            if let Some(status) = self.status {
-                // A command that was ended by a signal could not clean up its children, so that is done
-                // below.
-                let has_exited_by_itself = self.stop_signal.is_none() && !status.signaled();
-                if has_exited_by_itself || !has_more {
-                    return true;
-                }
-            }
-
+        while !self.advance(signals, watch().unwrap_or_default(), |_, _| {}) {
             let Some(time_left) = watch() else { return false };
-            if self.status.is_some() {
-                let kill_at = BootTime::now() + time_left.min(CHILD_GRACE);
+            signals.pause(time_left);
+        }
+
+        let children = self.process_tree();
+        let ending_signal = self.ending_signal();
+        let is_stopped = ending_signal.is_some_and(|signal| STOP_SIGNALS.contains(&signal));
+        if self.stop_signal.is_none() && !self.is_terminated && (is_stopped || !children.is_empty()) {
+            let delay = if is_stopped { SENDER_DELAY } else { Duration::ZERO };
+            self.await_own_signal(signals, delay, watch().unwrap_or_default());
+        }
+
+        // A command that was ended by a signal could not clean up its children.
+        let has_exited_by_itself =
+            self.stop_signal.is_none() && !self.is_terminated && ending_signal.is_none();
+        if !has_exited_by_itself {
+            return self.wait_for_children(signals, watch);
+        }
+        if self.guard.is_some() {
+            children.into_iter().for_each(unmark);
+        }
+        self.end_helpers();
+        true
+    }
+
+    /// A signal to all processes can end the command before this process has noticed it.
+    fn await_own_signal(&mut self, signals: &Signals, delay: Duration, time_left: Duration) {
+        let deadline = BootTime::now() + time_left;
+        if self.witnesses.collect(delay, time_left) {
+            let expected_by = deadline.min(BootTime::now() + OWN_SIGNAL_TIMEOUT);
+            while !signals.is_pending() && !expected_by.has_passed() {
+                signals.pause(expected_by.time_left());
+            }
+        }
+        self.forward_pending(signals, deadline.time_left());
+    }
+
+    /// The rest of [`RunningCommand::wait`]. A start script exits at once, while its program still cleans up.
+    fn wait_for_children(&mut self, signals: &Signals, mut watch: impl FnMut() -> Option<Duration>) -> bool {
+        let is_ended_on_request = self.stop_signal.is_some() && self.stop_signal == self.ending_signal();
+        let was_requested = self.is_terminated || self.was_asked_to_exit || is_ended_on_request;
+        let mut kill_at = BootTime::now() + CHILD_GRACE;
+        let mut notice_at = kill_at;
+        loop {
+            self.advance(signals, watch().unwrap_or_default(), |_, _| {});
+            let children = self.process_tree();
+            if children.is_empty() {
+                self.end_helpers();
+                return true;
+            }
+            let Some(time_left) = watch() else { return false };
+
+            self.stopping.retain(|pid| children.contains(pid));
+            if self.stopping.is_empty() {
+                self.terminate();
+            }
+            if was_requested && let Some(pid) = self.stopping.first() {
+                kill_at = BootTime::now() + CHILD_GRACE;
+                if notice_at.has_passed() {
+                    notice_at = BootTime::NEVER;
+                    warn_unless_blocked(&format!(
+                        "waiting for process {pid} to stop; another signal gives it 5 seconds"
+                    ));
+                }
+            } else if kill_at.has_passed() {
                 self.end(signals, kill_at);
                 return true;
             }
-            signals.pause(time_left);
+            signals.pause(time_left.min(CHILD_POLL_INTERVAL));
         }
     }
 
@@ -155,13 +246,20 @@ impl RunningCommand {
         self.unrelated.push(pid);
     }
 
-    /// Forwards signals, and returns whether the command has exited. It does not wait. Only one place may
+    /// Forwards signals, and returns whether the command has exited. It does not wait for that. Only one place may
     /// reap the children of this process, so `on_exit` gets the status of each other child.
     pub(crate) fn has_exited(&mut self, signals: &Signals, on_exit: impl FnMut(Pid, WaitStatus)) -> bool {
-        while let Some(signal) = signals.take() {
-            self.forward(signal);
-        }
+        self.advance(signals, IDLE_WAIT, on_exit)
+    }
 
+    /// Like [`RunningCommand::has_exited`], within `time_left`.
+    pub(crate) fn advance(
+        &mut self,
+        signals: &Signals,
+        time_left: Duration,
+        on_exit: impl FnMut(Pid, WaitStatus),
+    ) -> bool {
+        self.forward_pending(signals, time_left);
         self.reap(on_exit);
         self.status.is_some()
     }
@@ -199,16 +297,35 @@ impl RunningCommand {
                 continue;
             }
 
+            self.was_killed = true;
             for pid in self.process_tree() {
                 let killed = kill_process(pid, Signal::KILL);
                 if killed == Err(Errno::PERM) && !is_refused {
                     is_refused = true;
-                    warn(&format!("process {pid} belongs to another user and cannot be stopped; waiting"));
+                    warn_unless_blocked(&format!(
+                        "process {pid} belongs to another user and cannot be stopped; waiting"
+                    ));
                 }
             }
             signals.pause(POLL_INTERVAL);
         }
+        self.end_helpers();
         !is_refused
+    }
+
+    /// This process may die from a signal next, and then nothing is dropped.
+    fn end_helpers(&mut self) {
+        self.guard = None;
+        self.witnesses = Witnesses::default();
+    }
+
+    /// Whether SIGKILL has ended one of its processes, as far as this process can know.
+    pub(crate) fn was_killed(&self) -> bool {
+        self.was_killed || self.ending_signal() == Some(Signal::KILL)
+    }
+
+    fn ending_signal(&self) -> Option<Signal> {
+        signal_of(self.status?.terminating_signal()?)
     }
 
     /// Whether a signal has asked the command to stop.
@@ -257,12 +374,12 @@ impl RunningCommand {
 
     /// Reaps exited children. Returns whether any of the command's processes remain.
     fn has_more(&mut self) -> bool {
-        let has_children = self.reap(|_, _| {});
-        has_children && (self.unrelated.is_empty() || !self.process_tree().is_empty())
+        self.reap(|_, _| {});
+        !self.process_tree().is_empty()
     }
 
-    /// Reaps exited children. Returns whether this process has any other children.
-    fn reap(&mut self, mut on_exit: impl FnMut(Pid, WaitStatus)) -> bool {
+    /// Reaps exited children.
+    fn reap(&mut self, mut on_exit: impl FnMut(Pid, WaitStatus)) {
         loop {
             match wait(WaitOptions::NOHANG) {
                 Ok(Some((pid, status))) if pid == self.pid => self.status = Some(status),
@@ -272,33 +389,76 @@ impl RunningCommand {
                     on_exit(pid, status);
                 }
                 Err(Errno::INTR) => {}
-                Ok(None) => return true,
-                Err(_) => return false,
+                Ok(None) | Err(_) => return,
             }
         }
     }
 
-    fn forward(&mut self, signal: Signal) {
-        if STOP_SIGNALS.contains(&signal) {
-            self.stop_signal = Some(signal);
+    fn forward_pending(&mut self, signals: &Signals, time_left: Duration) {
+        let deadline = BootTime::now() + time_left;
+        self.witnesses.poll();
+        while let Some(signal) = signals.take() {
+            if STOP_SIGNALS.contains(&signal) {
+                self.witnesses.collect(SENDER_DELAY, deadline.time_left());
+                // `timeout` signals this process and then its group.
+                signals.discard(signal);
+                self.forward_stop(signal);
+            } else if self.status.is_none() {
+                let _ = kill_process(self.pid, signal);
+            }
+            if deadline.has_passed() {
+                return;
+            }
         }
+    }
+
+    fn forward_stop(&mut self, signal: Signal) {
+        let is_urged = self.was_asked_to_exit && self.status.is_some();
+        self.stop_signal = Some(signal);
         self.was_asked_to_exit |= EXIT_SIGNALS.contains(&signal);
 
-        // The terminal has sent it to the command already.
-        if self.is_typed(signal) {
-            return;
-        }
-        if signal == Signal::TERM {
-            self.terminated.clear();
+        let likely_reach = if self.is_typed(signal) { Reach::Job } else { Reach::ThisProcess };
+        let reach = self.witnesses.take_reach(signal).unwrap_or(likely_reach);
+        self.signal_tree(signal, reach);
+        if is_urged && EXIT_SIGNALS.contains(&signal) {
             self.terminate();
-            return;
+            self.stopping.clear();
+        }
+    }
+
+    /// Sends one of the [`STOP_SIGNALS`] to the processes that should get it, except those within `reach`.
+    fn signal_tree(&mut self, signal: Signal, reach: Reach) {
+        // SIGHUP may mean "reload", and would kill children that do not handle it. A process that has left the
+        // terminal's job wants no Ctrl-C.
+        let is_for_children = signal == Signal::TERM || (signal != Signal::HUP && reach != Reach::Job);
+        let mut receivers = Vec::new();
+        let mut stopping = Vec::new();
+        for pid in self.process_tree() {
+            let has_signal =
+                reach == Reach::All || (reach == Reach::Job && getpgid(Some(pid)) == Ok(getpgrp()));
+            let needs_signal = !has_signal && (is_for_children || pid == self.pid);
+            if needs_signal {
+                receivers.push(pid);
+            }
+            if (has_signal || needs_signal) && !IgnoredSignals::of(pid).contains(signal) {
+                stopping.push(pid);
+            }
         }
 
-        // Signals such as SIGHUP may mean "reload", and would kill children that do not handle them.
-        let receivers = if KEYBOARD_SIGNALS.contains(&signal) { self.process_tree() } else { vec![self.pid] };
+        // An inner keva finds its witnesses signalled, however slow this process is.
+        receivers.sort_by_cached_key(|pid| !is_helper_shell(*pid));
         for pid in receivers {
             // The process may have just exited.
-            let _ = kill_process(pid, signal);
+            let is_sent = kill_process(pid, signal).is_ok();
+            if is_sent && signal == Signal::TERM {
+                // A suspended process handles the signal only after SIGCONT.
+                let _ = kill_process(pid, Signal::CONT);
+            }
+        }
+
+        self.is_terminated |= signal == Signal::TERM;
+        if EXIT_SIGNALS.contains(&signal) {
+            self.stopping = stopping;
         }
     }
 
@@ -312,19 +472,10 @@ impl RunningCommand {
         self.terminal.as_ref().is_some_and(|terminal| tcgetpgrp(terminal) == Ok(getpgrp()))
     }
 
-    /// Sends SIGTERM to each process that has not received it yet.
-    fn terminate(&mut self) {
-        for pid in self.process_tree() {
-            if self.terminated.contains(&pid) {
-                continue;
-            }
-
-            let is_sent = kill_process(pid, Signal::TERM).is_ok();
-            if is_sent {
-                // A suspended process handles the signal only after SIGCONT.
-                let _ = kill_process(pid, Signal::CONT);
-            }
-            self.terminated.push(pid);
+    /// Sends SIGTERM to all processes, unless they have it already.
+    pub(crate) fn terminate(&mut self) {
+        if !self.is_terminated {
+            self.signal_tree(Signal::TERM, Reach::ThisProcess);
         }
     }
 
@@ -353,77 +504,4 @@ fn start_failure(program: &OsStr, error: &io::Error) -> Failure {
 
 fn exit_code(number: i32) -> u8 {
     u8::try_from(number).unwrap_or(u8::MAX)
-}
-
-/// All descendants of `ancestor`, parents first, in any process group or session. Skips `unrelated` and
-/// their descendants. Empty if `/proc` is missing.
-pub(crate) fn descendants(ancestor: Pid, unrelated: &[Pid]) -> Vec<Pid> {
-    let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
-    let mut processes: Vec<Process> = entries.flatten().filter_map(|entry| Process::read(&entry)).collect();
-    processes.retain(|process| !unrelated.contains(&process.pid));
-
-    let mut process_tree = vec![ancestor];
-    let mut next = 0;
-    while let Some(parent) = process_tree.get(next).copied() {
-        for process in &processes {
-            if process.parent == parent {
-                process_tree.push(process.pid);
-            }
-        }
-        next += 1;
-    }
-    process_tree.split_off(1)
-}
-
-/// A process of this host.
-struct Process {
-    pid: Pid,
-    parent: Pid,
-}
-
-impl Process {
-    /// Reads an entry of `/proc`. `None` if it is not a process, has no parent, or is gone.
-    fn read(entry: &DirEntry) -> Option<Process> {
-        let number = entry.file_name().to_str()?.parse().ok()?;
-        let pid = Pid::from_raw(number)?;
-
-        // The kernel truncates process names, even in the middle of a UTF-8 character.
-        let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
-        let parent = parent(&String::from_utf8_lossy(&stat))?;
-        Some(Process { pid, parent })
-    }
-}
-
-/// The parent process ID in `/proc/PID/stat`. It follows the process ID, the name (which may contain any
-/// character) and the state.
-fn parent(stat: &str) -> Option<Pid> {
-    let (_, rest) = stat.rsplit_once(") ")?;
-    let number = rest.split(' ').nth(1)?.parse().ok()?;
-    Pid::from_raw(number)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The kernel truncates this name in the middle of its last character.
-    #[test]
-    fn names_do_not_hide_processes() {
-        let directory = tempfile::tempdir().expect("a scratch directory");
-        let program = directory.path().join("fourteen-bytesé");
-        std::os::unix::fs::symlink("/bin/sleep", &program).expect("a name that is free");
-
-        let mut child = std::process::Command::new(&program).arg("60").spawn().expect("it starts");
-        assert!(descendants(getpid(), &[]).contains(&Pid::from_child(&child)));
-
-        child.kill().expect("it can be killed");
-        child.wait().expect("it ends");
-    }
-
-    #[test]
-    fn names_do_not_hide_parents() {
-        assert_eq!(parent("12 (a) R 3) S 7 12 12 0"), Pid::from_raw(7));
-        assert_eq!(parent("1 (init) S 0 1 1 0"), None);
-        assert_eq!(parent(""), None);
-    }
 }

@@ -11,7 +11,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use std::{fs, process, thread};
+use std::{fs, mem, process, thread};
 
 use rustix::process::{Signal, WaitOptions, wait};
 use signal_hook::{iterator, low_level};
@@ -42,6 +42,8 @@ pub struct Signals {
 struct SignalState {
     /// The signals that have not been handled yet, oldest first, each once.
     pending: VecDeque<Signal>,
+    /// SIGWINCH, with which some servers are stopped, waits for the command. It ends nothing here.
+    has_window_change: bool,
     /// Whether a signal ends the process immediately, because only the temporary file needs cleanup.
     ends_at_once: bool,
     /// Whether a signal ends the process immediately if another one is pending.
@@ -66,8 +68,13 @@ impl Signals {
         waker.set_nonblocking(true)?;
         wakes.set_nonblocking(true)?;
 
-        let state =
-            SignalState { pending: VecDeque::new(), ends_at_once: true, ends_at_second: false, temp: None };
+        let state = SignalState {
+            pending: VecDeque::new(),
+            has_window_change: false,
+            ends_at_once: true,
+            ends_at_second: false,
+            temp: None,
+        };
         Ok(Signals { state: Arc::new(Mutex::new(state)), wakes, waker })
     }
 
@@ -79,6 +86,8 @@ impl Signals {
         // lock expires.
         if File::open("/dev/tty").is_err() {
             caught.extend(SUSPENDING);
+            // A terminal sends this one to the command itself.
+            caught.push(Signal::WINCH);
         }
         caught.retain(is_wanted);
 
@@ -145,7 +154,16 @@ impl Signals {
 
     /// Takes the oldest pending signal.
     pub(crate) fn take(&self) -> Option<Signal> {
-        lock(&self.state).pending.pop_front()
+        let mut state = lock(&self.state);
+        if mem::take(&mut state.has_window_change) {
+            return Some(Signal::WINCH);
+        }
+        state.pending.pop_front()
+    }
+
+    /// Drops a signal if it is pending.
+    pub(super) fn discard(&self, signal: Signal) {
+        lock(&self.state).pending.retain(|pending| *pending != signal);
     }
 
     /// A socket for other threads: writing a byte to it interrupts the pause.
@@ -168,6 +186,8 @@ impl SignalState {
             if self.ends_at_once {
                 while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
             }
+        } else if signal == Signal::WINCH {
+            self.has_window_change = !self.ends_at_once;
         } else if SUSPENDING.contains(&signal) {
             if self.ends_at_once {
                 let _ = low_level::emulate_default_handler(signal.as_raw());

@@ -2,18 +2,17 @@
 //!
 //! An error reply counts as no keys: the command's own request reports its cause.
 
-use crate::cli::failure::Failure;
-use crate::client::Client;
 use crate::client::listing::{ListedKey, Listing};
+use crate::client::{Call, Client, Error};
 
 /// Most keys that are searched for one that the user may have meant.
 pub(crate) const NEIGHBOURS_MAX: usize = 100;
 
 /// Before the command's write. Fails only if no node can answer, so that an outage costs one timeout.
-pub(crate) fn look_before(client: &mut Client, listing: Listing<'_>) -> Result<Vec<ListedKey>, Failure> {
-    match client.call().first_page(listing) {
+pub(crate) fn look_before(call: &mut Call<'_>, listing: Listing<'_>) -> Result<Vec<ListedKey>, Error> {
+    match call.first_page(listing) {
         Ok(keys) => Ok(keys),
-        Err(error) if error.is_unanswered() => Err(error.into()),
+        Err(error) if error.is_unanswered() => Err(error),
         Err(_) => Ok(Vec::new()),
     }
 }

@@ -8,6 +8,7 @@
 //! The client counts from just before it sends the request, on a clock that keeps running during suspend. The
 //! cluster starts counting later, so the lock lasts at least as long as the client assumes.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -25,6 +26,10 @@ use crate::client::transport::request::{Prepared, Request, TXN_PATH, in_millis};
 pub const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a temporary error, such as a full disk.
 const PAUSE: Duration = Duration::from_millis(200);
+
+/// A holder reads or renews its key this often, so that it notices a deletion within a second. A watch would be
+/// quicker, but needs a second connection for each lock.
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The key of `keva lock` or `keva once`.
 #[derive(Debug)]
@@ -111,9 +116,21 @@ impl LockKey {
     /// client has deleted or overwritten the key.
     pub fn keep(&mut self, client: &mut Client, holder: &mut dyn Holder) -> Result<bool, Error> {
         let mut due_at = self.since + self.renewal_interval;
+        let mut look_at = self.since + LOOK_INTERVAL;
         loop {
-            if let Some(timeout) = holder.pause(client.host().time_left(due_at)) {
+            if let Some(timeout) = holder.pause(client.host().time_left(due_at.min(look_at))) {
                 return self.release(&mut client.call().within(timeout));
+            }
+
+            look_at = client.host().now() + LOOK_INTERVAL;
+            if look_at < due_at {
+                match self.look(client, due_at) {
+                    Ok(true) => {}
+                    Ok(false) => return Ok(false),
+                    // The renewal deals with the cause.
+                    Err(_) => look_at = due_at,
+                }
+                continue;
             }
 
             let give_up_at = self.deadlines().give_up_at;
@@ -126,6 +143,14 @@ impl LockKey {
                 end => return end,
             }
         }
+    }
+
+    /// Whether the key still has this client's value. It does not delay the renewal that is due at `due_at`.
+    fn look(&self, client: &mut Client, due_at: BootTime) -> Result<bool, Error> {
+        let host = Arc::clone(&client.host);
+        let is_due = || host.has_passed(due_at);
+        let item = client.call().within(self.ttl).unless(&is_due).get(&self.key)?;
+        Ok(item.is_some_and(|item| item.value == self.value.as_bytes()))
     }
 
     /// Releases the lock. Returns whether it was still held.

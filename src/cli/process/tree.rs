@@ -1,0 +1,88 @@
+//! Finds the processes below another one.
+
+use std::fs::{self, DirEntry};
+
+use rustix::io::Errno;
+use rustix::process::{Pid, WaitId, WaitIdOptions, getpid, waitid};
+
+/// All descendants of this process. Without children, this costs one system call.
+pub(super) fn own_descendants() -> Vec<Pid> {
+    let only_look = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    if matches!(waitid(WaitId::All, only_look), Err(Errno::CHILD)) {
+        return Vec::new();
+    }
+    descendants(getpid(), &[])
+}
+
+/// All descendants of `ancestor`, parents first, in any process group or session. Skips `unrelated` and
+/// their descendants. Empty if `/proc` is missing.
+pub(crate) fn descendants(ancestor: Pid, unrelated: &[Pid]) -> Vec<Pid> {
+    let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
+    let mut processes: Vec<Process> = entries.flatten().filter_map(|entry| Process::read(&entry)).collect();
+    processes.retain(|process| !unrelated.contains(&process.pid));
+
+    let mut process_tree = vec![ancestor];
+    let mut next = 0;
+    while let Some(parent) = process_tree.get(next).copied() {
+        for process in &processes {
+            if process.parent == parent {
+                process_tree.push(process.pid);
+            }
+        }
+        next += 1;
+    }
+    process_tree.split_off(1)
+}
+
+/// A process of this host.
+struct Process {
+    pid: Pid,
+    parent: Pid,
+}
+
+impl Process {
+    /// Reads an entry of `/proc`. `None` if it is not a process, has no parent, or is gone.
+    fn read(entry: &DirEntry) -> Option<Process> {
+        let number = entry.file_name().to_str()?.parse().ok()?;
+        let pid = Pid::from_raw(number)?;
+
+        // The kernel truncates process names, even in the middle of a UTF-8 character.
+        let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
+        let parent = parent(&String::from_utf8_lossy(&stat))?;
+        Some(Process { pid, parent })
+    }
+}
+
+/// The parent process ID in `/proc/PID/stat`. It follows the process ID, the name (which may contain any
+/// character) and the state.
+fn parent(stat: &str) -> Option<Pid> {
+    let (_, rest) = stat.rsplit_once(") ")?;
+    let number = rest.split(' ').nth(1)?.parse().ok()?;
+    Pid::from_raw(number)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The kernel truncates this name in the middle of its last character.
+    #[test]
+    fn names_do_not_hide_processes() {
+        let directory = tempfile::tempdir().expect("a scratch directory");
+        let program = directory.path().join("fourteen-bytesé");
+        std::os::unix::fs::symlink("/bin/sleep", &program).expect("a name that is free");
+
+        let mut child = std::process::Command::new(&program).arg("60").spawn().expect("it starts");
+        assert!(descendants(getpid(), &[]).contains(&Pid::from_child(&child)));
+
+        child.kill().expect("it can be killed");
+        child.wait().expect("it ends");
+    }
+
+    #[test]
+    fn names_do_not_hide_parents() {
+        assert_eq!(parent("12 (a) R 3) S 7 12 12 0"), Pid::from_raw(7));
+        assert_eq!(parent("1 (init) S 0 1 1 0"), None);
+        assert_eq!(parent(""), None);
+    }
+}

@@ -1,0 +1,177 @@
+//! Services under `keva lock` and `keva hold`: slow stops, health checks, standbys and outages.
+
+use std::fs::{self, File};
+
+use rustix::process::Signal;
+
+use crate::program::write;
+use crate::signals::{at_a_terminal, send};
+use crate::wrappers::idle_family;
+use support::caller::{Caller, Running, check_end, runs};
+use support::cluster::{Cluster, wait_until};
+
+/// After SIGTERM, it runs until the file `go` exists.
+const SLOW_STOP: &str = "exec 2> /dev/null; trap 'echo x > stopping' TERM; echo $$ > pid; \
+                         until test -e go || test ! -e pid; do sleep 0.05; done";
+const SERVER: &str = "echo $$ > pid; exec sleep 600";
+
+fn start() -> (Cluster, Caller) {
+    let cluster = Cluster::start(1);
+    let caller = Caller::new(&cluster, "client");
+    write(caller.directory.join("slow"), SLOW_STOP);
+    (cluster, caller)
+}
+
+/// Runs a script under a wrapper, whose standard error goes to the file `log`.
+fn start_logged(caller: &Caller, wrapper: &str, script: &str) -> Running {
+    let words: Vec<&str> = wrapper.split(' ').chain(["--", "sh", "-c", script]).collect();
+    let log = File::create(caller.directory.join("log")).expect("a file");
+    Running(caller.keva(&words).stderr(log).spawn().expect("it starts"))
+}
+
+fn exit_code(mut running: Running) -> Option<i32> {
+    wait_until("the exit", || !running.is_running());
+    running.0.wait().expect("it has ended").code()
+}
+
+fn is_held(caller: &Caller) -> bool {
+    caller.ask("GET", "/v1/storage/key/seat", "").0 == 200
+}
+
+#[test]
+fn a_program_below_a_start_script_gets_its_time_until_another_signal() {
+    let (_cluster, caller) = start();
+    let lock = start_logged(&caller, "lock seat --ttl 10h", "sh slow; true");
+    let pid = caller.wait_file("pid");
+    lock.send(Signal::TERM);
+    assert!(caller.wait_file("log").contains(&format!("waiting for process {} to stop", pid.trim())));
+    assert!(runs(&pid) && is_held(&caller));
+
+    lock.send(Signal::TERM);
+    assert_eq!(exit_code(lock), None);
+    assert!(!runs(&pid) && !is_held(&caller));
+}
+
+#[test]
+fn a_child_that_ignores_the_stop_is_killed() {
+    let (_cluster, caller) = start();
+    let lock = start_logged(&caller, "lock seat", &format!("sh -c 'trap \"\" TERM; {SERVER}'; true"));
+    let pid = caller.wait_file("pid");
+    lock.send(Signal::TERM);
+    assert_eq!(exit_code(lock), None);
+    assert!(!runs(&pid));
+}
+
+#[test]
+fn a_daemon_outlives_a_normal_exit_but_not_an_outer_lock() {
+    let (_cluster, caller) = start();
+    let keva = env!("CARGO_BIN_EXE_keva");
+    let script = format!("'{keva}' lock inner -- setsid -f sh slow; echo x > done; exec sleep 600");
+    let outer = start_logged(&caller, "lock seat", &script);
+    let pid = caller.wait_file("pid");
+    caller.wait_file("done");
+    send(&pid, Signal::TERM);
+    caller.wait_file("stopping");
+
+    outer.send(Signal::KILL);
+    wait_until("the end of the daemon", || !runs(&pid));
+}
+
+#[test]
+fn signals_that_a_terminal_usually_sends_are_passed_on() {
+    let (_cluster, caller) = start();
+    let lock = start_logged(&caller, "lock seat", &format!("trap 'exit 7' WINCH; {SLOW_STOP}"));
+    caller.wait_file("pid");
+    lock.send(Signal::WINCH);
+    assert_eq!(exit_code(lock), Some(7));
+
+    let terminal =
+        at_a_terminal(&caller, "exec \"$KEVA\" lock seat -- sh -c 'echo $PPID > keva; exec sleep 600'");
+    let keva = caller.wait_file("keva");
+    idle_family(&terminal);
+    send(&keva, Signal::INT);
+    wait_until("the exit", || !runs(&keva));
+}
+
+#[test]
+fn a_holder_that_has_given_up_releases_after_the_outage() {
+    let (mut cluster, caller) = start();
+    let lock = start_logged(&caller, "lock seat --ttl 15s --release-timeout 1h", SERVER);
+    let pid = caller.wait_file("pid");
+    // The same value keeps the lock. With its node down, the holder cannot shorten this TTL again.
+    lock.send(Signal::STOP);
+    let value = caller.ask("GET", "/v1/storage/key/seat", "").1;
+    assert_eq!(caller.ask("PUT", "/v1/storage/key/seat?ttl=10h", &value).0, 200);
+    cluster.node(0).kill();
+    lock.send(Signal::CONT);
+
+    wait_until("the stop", || !runs(&pid));
+    cluster.start_node(0);
+    assert_eq!(exit_code(lock), Some(125));
+    assert!(!is_held(&caller));
+}
+
+#[test]
+fn a_holder_that_had_to_kill_does_not_wait_to_release() {
+    let (mut cluster, caller) = start();
+    let lock = start_logged(&caller, "lock seat --ttl 9s --release-timeout 1h", SLOW_STOP);
+    caller.wait_file("pid");
+    cluster.node(0).kill();
+    assert_eq!(exit_code(lock), Some(125));
+}
+
+/// The check passes only in its 5th and 8th run.
+#[test]
+fn a_sick_holder_gives_way_after_failures_in_a_row() {
+    let (_cluster, caller) = start();
+    let check = "test -e pid || exit; echo >> runs; case $(wc -l < runs) in 5 | 8) ;; *) exit 4 ;; esac";
+    let lock = ["lock", "seat", "--ttl", "10h", "--grace", "1h", "--check", check, "--check-start", "1h"];
+    let rest = ["--check-interval", "10ms", "--check-failures", "3", "--", "sh", "slow"];
+    let holder = caller.start(&[&lock[..], &rest].concat());
+    caller.wait_file("stopping");
+    assert_eq!(caller.wait_file("runs").len(), 11);
+
+    let standby = start_logged(&caller, "lock seat", "test -e go");
+    let notice = caller.wait_file("log");
+    assert!(notice.ends_with("has the lock \"seat\"; waiting for it at place 1\n"), "{notice}");
+    write(caller.directory.join("go"), "");
+    let (code, _, errors) = holder.end();
+    assert_eq!((code, errors.matches("exit code 4").count()), (Some(125), 5), "{errors}");
+    assert_eq!(exit_code(standby), Some(0));
+    assert_eq!(caller.wait_file("log"), notice);
+}
+
+#[test]
+fn a_service_that_never_works_and_hangs_is_killed_and_its_lock_expires() {
+    let (_cluster, caller) = start();
+    let check = "until test -e pid; do sleep 0.01; done; false";
+    let lock = ["lock", "seat", "--ttl", "10h", "--check", check, "--check-start", "0s", "--grace", "10ms"];
+    let (code, _, errors) = caller.start(&[&lock[..], &["--", "sh", "slow"]].concat()).end();
+    assert_eq!(code, Some(125));
+    assert!(errors.contains("killed the command"), "{errors}");
+    assert!(!runs(&caller.wait_file("pid")) && is_held(&caller));
+}
+
+#[test]
+fn hold_can_delete_its_key_when_the_stop_begins() {
+    let (_cluster, caller) = start();
+    let hold = caller.start(&["hold", "seat", "x", "--ttl", "10h", "--delete-on-stop", "--", "sh", "slow"]);
+    let pid = caller.wait_file("pid");
+    assert!(is_held(&caller));
+    hold.send(Signal::TERM);
+    wait_until("the deletion", || !is_held(&caller));
+    assert!(runs(&pid));
+    fs::remove_file(caller.directory.join("pid")).expect("it is there");
+    check_end(hold, 0, "", "");
+}
+
+#[test]
+fn hold_with_a_check_starts_its_command_in_an_outage() {
+    let (mut cluster, caller) = start();
+    cluster.node(0).pause();
+    let _hold = start_logged(&caller, "hold seat x --check true --timeout 1h", SERVER);
+    caller.wait_file("pid");
+    assert!(caller.wait_file("log").contains("when the cluster answers"));
+    cluster.node(0).resume();
+    wait_until("the key", || is_held(&caller));
+}
