@@ -38,13 +38,14 @@ macro_rules! topic {
 }
 
 /// All topics, in reading order.
-pub static TOPICS: [Topic; 12] = [
+pub static TOPICS: [Topic; 13] = [
     topic!("install", "packages, containers, Kubernetes, starting and stopping, upgrades"),
     topic!("api", "the HTTP API: requests, status codes and limits"),
     topic!("recipes", "locks, counters and watches with curl or BusyBox"),
     topic!("clients", "a client for Python and one for Node.js"),
     topic!("commands", "using keva in a shell"),
     topic!("programs", "keys as variables, files and lists of servers for your programs"),
+    topic!("services", "systemd units: a floating address, one active service, a nightly job"),
     topic!("members", "adding and removing nodes; a router as tiebreaker; a lost majority"),
     topic!("disks", "slow, full, damaged or lost disks; backups"),
     topic!("security", "secrets, tokens and certificates"),

@@ -23,6 +23,12 @@ reload-service        src/help/commands.md  sh       /etc/app.conf && systemctl 
 check-files           src/help/disks.md     sh       keva check --working-directory /var/lib/keva
 nginx-web-server      src/help/programs.md  sh       keva hold web/host1 192.0.2.11:8080
 nginx-proxy           src/help/programs.md  sh       cat > upstreams.sh
+address-unit          src/help/services.md  ini      /floating-address.service
+address-script        src/help/services.md  sh       # /usr/local/sbin/floating-address
+worker-unit           src/help/services.md  ini      /worker.service
+report-crontab        src/help/services.md  text     # /etc/cron.d/report
+files-unit            src/help/services.md  ini      /nginx-files.service
+blog-unit             src/help/services.md  ini      /blog.service
 terraform-token       src/help/tools.md     console  keva access add terraform
 terraform-backend     src/help/tools.md     hcl      /v1/terraform/home
 prometheus-targets    src/help/tools.md     console  keva access add prometheus

@@ -328,7 +328,7 @@ case_the_manifests_and_the_help_name_the_image_of_this_version() {
 case_a_program_without_a_time_in_its_version_is_packaged() {
     local version
     mkdir src
-    cp "$ROOT/src/version.sh" src
+    cp -r "$ROOT"/src/{help,version.sh} src
     touch LICENSE README.md keva.toml
     stub dpkg-deb ''
     stub objdump ''
