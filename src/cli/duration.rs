@@ -1,7 +1,8 @@
-//! Parsers for durations on the command line.
+//! Durations on the command line and in messages.
 
 use std::time::Duration;
 
+use crate::cli::process::table::counted;
 use crate::config::units::parse_duration_ms;
 use crate::limits::TTL_MS_MAX;
 
@@ -21,6 +22,17 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
         return Err(String::from("it must be greater than zero"));
     }
     Ok(time)
+}
+
+/// A time in its largest unit that fits twice, as in `90 minutes` or `3 days`.
+pub(super) fn rough_text(time: Duration) -> String {
+    let seconds = time.as_secs();
+    for (length, unit) in [(86_400, "day"), (3_600, "hour"), (60, "minute")] {
+        if seconds >= 2 * length {
+            return counted(seconds / length, unit);
+        }
+    }
+    counted(seconds, "second")
 }
 
 /// A key's time to live.

@@ -98,6 +98,12 @@ impl Client {
         Ok(Client { nodes: Nodes::fixed(vec![endpoint]), ..self.sibling() })
     }
 
+    /// An independent client for each single node.
+    pub(crate) fn for_each_node(&self) -> Vec<Client> {
+        let for_one = |endpoint| Client { nodes: Nodes::fixed(vec![endpoint]), ..self.another() };
+        self.endpoints().into_iter().map(for_one).collect()
+    }
+
     /// The node to try next. After a reply, it is the node that has sent it.
     pub(crate) fn endpoint(&self) -> &Endpoint {
         self.nodes.current()

@@ -1,7 +1,7 @@
 //! The calls about the cluster as a whole: its state, its members, its format level and its snapshot.
 
 use std::io::Read;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use serde::Deserialize;
 
@@ -134,6 +134,14 @@ impl ClusterView {
 }
 
 impl Call<'_> {
+    /// The time since 1970 at the node that answers, in whole seconds.
+    pub(crate) fn wall_clock(&mut self) -> Result<Duration, Error> {
+        let reply = self.execute(Request::get("/livez"))?;
+        let date = reply.head.header("date").unwrap_or_default();
+        let time = httpdate::parse_http_date(date).map_err(Error::bad_reply)?;
+        time.duration_since(UNIX_EPOCH).map_err(Error::bad_reply)
+    }
+
     /// Any node that runs can answer, even without a majority.
     pub(crate) fn cluster(&mut self) -> Result<ClusterView, Error> {
         let reply = self.execute(Request::get("/v1/cluster"))?;

@@ -36,6 +36,7 @@ mod lost_disks;
 mod members;
 mod memory;
 mod metrics;
+mod once;
 mod program;
 mod readme;
 mod recipes;

@@ -1,0 +1,182 @@
+//! `keva once`.
+
+mod clock_check;
+mod period;
+
+use std::ffi::OsString;
+use std::time::{Duration, SystemTime};
+
+use clap::Args;
+use jiff::Timestamp;
+
+use crate::cli::duration::{rough_text, ttl};
+use crate::cli::failure::Failure;
+use crate::cli::lock::once::clock_check::check_clock;
+use crate::cli::lock::once::period::{Period, local_zone};
+use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::output::warn;
+use crate::cli::process::running_command::{IDLE_WAIT, RunningCommand};
+use crate::cli::process::signals::Signals;
+use crate::cli::process::table::quoted;
+use crate::cli::slips::lookup::{find_permanent, look_after, look_before};
+use crate::cli::slips::names::warn_of_unfinished_key;
+use crate::client::Client;
+use crate::client::listing::{ListedKey, Listing};
+use crate::client::lock::{LockKey, RELEASE_TIMEOUT};
+
+/// The time of a write is in whole seconds, and a key expires a little late.
+const AGE_MARGIN: Duration = Duration::from_secs(2);
+
+const HELP: &str = "\
+Use this for a job that is in the crontab of many hosts. The first host to create the key runs the command. \
+The other hosts do nothing and exit with 0. The key stays until it expires, even if that host fails, so the \
+command does not run twice.
+
+With --every, the command runs once in each period, however often the hosts try. The key is KEY, a slash and \
+the beginning of the period, which the command gets in KEVA_PERIOD. Periods above an hour follow local time.
+  keva once report --every 1d -- make-report
+
+To get one successful run a day, let all hosts try every hour:
+  keva once report --every 1d --until-success -- make-report
+
+Without --every, --ttl must be shorter than the time between two runs, and longer than any host may be late. \
+It stands still while the cluster is down, so an outage can cost the next run; keva then warns.
+
+Exit codes (as for env and timeout): the command's own code, or 128 + the signal that ended it, or
+  0    the key exists already, so the command was not run
+  125  keva failed: invalid usage, no node answers, or with --every, the clock is wrong
+  126  the command cannot be started (127: it was not found); nothing was done";
+
+/// The arguments of `keva once`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(after_help = HELP)]
+pub struct Once {
+    /// The key that records the run
+    key: String,
+
+    /// Run the command once in each period of this length, such as 1d or 15m; at least 10s
+    #[arg(long, value_name = "PERIOD", value_parser = Period::parse, conflicts_with = "ttl")]
+    every: Option<Period>,
+
+    /// Time to live of the key; after it expires, the command can run again
+    #[arg(long, value_name = "TIME", default_value = "20h", value_parser = ttl)]
+    ttl: Duration,
+
+    /// Delete the key if the command fails, so that the next host tries again
+    #[arg(long)]
+    until_success: bool,
+
+    /// The command to run, with its arguments
+    #[arg(last = true, required = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
+}
+
+impl Once {
+    /// Runs the command if this process is the first to create the key.
+    pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
+        warn_of_unfinished_key(&self.key);
+        let Some(period) = self.every else {
+            let key = LockKey::new(client.host(), &self.key, self.ttl);
+            return self.run_if_first(client, key, None, signals);
+        };
+        if self.key.is_empty() {
+            return Err(Failure::usage("the key is empty"));
+        }
+
+        let time = SystemTime::now();
+        let read_at = BootTime::now();
+        let name = period.name(Timestamp::try_from(time).map_err(Failure::failed)?, &local_zone());
+        let folder = self.key.strip_suffix('/').unwrap_or(&self.key);
+        let key = LockKey::new(client.host(), &format!("{folder}/{name}"), period.ttl());
+
+        // Clocks are most often wrong just after a power cut, so the check waits for a majority.
+        look_before(&mut client.call(), Listing::limited(&key.key, 1))?;
+        check_clock(&client, time, read_at, period.skew_max())?;
+        self.run_if_first(client, key, Some(&name), signals)
+    }
+
+    fn run_if_first(
+        &self,
+        mut client: Client,
+        mut key: LockKey,
+        period_name: Option<&str>,
+        signals: &Signals,
+    ) -> Result<(), Failure> {
+        let timeout = client.timeout();
+
+        // A signal must not leave the key behind without the command having run.
+        signals.end_at_once(false);
+        let taken = key.try_take(&mut client.call().unless(&|| signals.is_pending()));
+        if taken != Ok(true) {
+            signals.end_at_once(true);
+            taken?;
+            self.warn_of_old_key(&mut client, &key.key);
+            return Ok(());
+        }
+        if signals.is_pending() {
+            release(&mut client, &key, RELEASE_TIMEOUT);
+            signals.end_at_once(true);
+            return Ok(());
+        }
+
+        let mut command = RunningCommand::start(&self.command, |process| match period_name {
+            Some(name) => process.env("KEVA_PERIOD", name),
+            None => process,
+        });
+        if let Ok(command) = &mut command {
+            // There is no time limit.
+            command.wait(signals, || Some(IDLE_WAIT));
+        }
+
+        let is_to_be_repeated = match &command {
+            Ok(command) => self.until_success && !command.has_succeeded(),
+            Err(_) => true,
+        };
+        if is_to_be_repeated {
+            let was_asked_to_stop = command.as_ref().is_ok_and(RunningCommand::was_asked_to_stop);
+            let has_signal = signals.is_pending() || was_asked_to_stop;
+            // No host retries until the key is gone. A new signal cuts the wait for the deletion short.
+            signals.end_at_once(!has_signal);
+            let timeout = if has_signal { RELEASE_TIMEOUT } else { timeout };
+            release(&mut client, &key, timeout);
+        }
+        command?.exit_result()
+    }
+
+    /// Warns if the key that prevents this run is not from a recent one.
+    fn warn_of_old_key(&self, client: &mut Client, key: &str) {
+        let listed = look_after(client, Listing::limited(key, 1));
+        let shown = quoted(key);
+        if find_permanent(&listed, key).is_some() {
+            warn(&format!(
+                "the key {shown} never expires, so the command never runs; name another key, or delete this one"
+            ));
+        } else if self.every.is_none()
+            && let Some(age) = find_age(&listed, key)
+            && age > self.ttl + AGE_MARGIN
+        {
+            warn(&format!(
+                "the command was not run, although the key {shown} is {} old, which is more than --ttl; keys \
+                 expire late after an outage: delete this one, and use --every",
+                rough_text(age)
+            ));
+        }
+    }
+}
+
+/// By the wall clock. A cluster without a history does not know it.
+fn find_age(listed: &[ListedKey], key: &str) -> Option<Duration> {
+    let found = listed.iter().find(|listed| listed.key == key)?;
+    let written = found.written.as_ref()?.parse().ok()?;
+    Timestamp::now().duration_since(written).try_into().ok()
+}
+
+/// Deletes the key, unless another client has written it since.
+fn release(client: &mut Client, key: &LockKey, timeout: Duration) {
+    if let Err(reason) = key.release(&mut client.call().within(timeout)) {
+        warn(&format!(
+            "cannot delete the key \"{}\", so no host retries until it expires: {reason}",
+            key.key
+        ));
+    }
+}
