@@ -2,6 +2,8 @@
 
 mod env;
 mod files;
+mod outages;
+mod reloads;
 
 use std::io::{BufRead as _, BufReader};
 

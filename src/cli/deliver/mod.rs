@@ -2,12 +2,16 @@
 
 mod directory;
 pub(super) mod env;
+mod env_cache;
 mod exclude;
+mod fallback;
 mod file_names;
 mod prefix;
 pub(super) mod pull;
+mod pull_command;
 mod pull_guard;
 mod pull_plan;
+mod pull_revision;
 mod pull_writer;
 pub(super) mod push;
 mod push_files;

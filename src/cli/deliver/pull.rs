@@ -1,6 +1,5 @@
 //! `keva pull`.
 
-use std::ffi::OsString;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -9,16 +8,18 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::cli::deliver::directory::Directory;
+use crate::cli::deliver::fallback::{FALLBACK_DEFAULT, FALLBACK_HELP, Fallback, FirstRead};
 use crate::cli::deliver::file_names::check_names;
 use crate::cli::deliver::prefix::Prefix;
+use crate::cli::deliver::pull_command::{PendingRun, PullCommand};
 use crate::cli::deliver::pull_guard::{check_directory, check_plan, warn_unless_writable};
 use crate::cli::deliver::pull_plan::PullPlan;
+use crate::cli::deliver::pull_revision::{pulled_revision, record_revision};
 use crate::cli::deliver::pull_writer::execute;
 use crate::cli::deliver::report::{Report, Warnings};
-use crate::cli::duration::duration_or_zero;
+use crate::cli::duration::{duration, duration_or_zero};
 use crate::cli::failure::Failure;
 use crate::cli::keys::mirror::{Mirror, SETTLE_DEFAULT, SETTLE_HELP};
-use crate::cli::keys::watch::run_for_set;
 use crate::cli::process::output::{print_line, warn};
 use crate::cli::process::signals::Signals;
 use crate::cli::process::table::NameList;
@@ -42,7 +43,7 @@ alone.
 With --watch, keva keeps running. It runs the command after the first pull, and after each later one that has \
 changed a file. If a later pull fails, keva warns, and tries again. KEVA_REVISION has the revision.
 
-  keva pull --watch nginx/ /etc/nginx/conf.d -- nginx -s reload")]
+  keva pull --watch nginx/ /etc/nginx/conf.d --command-timeout 30s --command-retries 5 -- nginx -s reload")]
 pub struct Pull {
     /// The keys that begin with this prefix and a slash become files
     #[arg(value_parser = Prefix::parse)]
@@ -68,6 +69,14 @@ pub struct Pull {
     #[arg(long, conflicts_with = "watch")]
     dry_run: bool,
 
+    /// If no majority answers, use the keys of a single node, or keep the files if they may be newer
+    #[arg(long)]
+    stale: bool,
+
+    #[arg(long, value_name = "TIME", value_parser = duration, requires = "stale")]
+    #[arg(default_value = FALLBACK_DEFAULT, help = FALLBACK_HELP)]
+    fallback_after: Duration,
+
     /// Keep running, and pull again after each change
     #[arg(long)]
     watch: bool,
@@ -76,9 +85,8 @@ pub struct Pull {
     #[arg(default_value = SETTLE_DEFAULT, help = SETTLE_HELP)]
     settle: Duration,
 
-    /// With --watch: a command to run after each change
-    #[arg(last = true, value_name = "COMMAND", requires = "watch")]
-    command: Vec<OsString>,
+    #[command(flatten)]
+    command: PullCommand,
 }
 
 /// The owner must be able to read the file, because the next pull compares it.
@@ -114,15 +122,18 @@ impl Pull {
         let mut state =
             PullState { signals, finder, mount_warnings: Warnings::default(), has_changed: false };
         if self.watch {
-            let mirror = Mirror::start(client, self.prefix.0.clone(), self.settle, signals)?;
-            return self.keep_current(mirror, state);
+            return self.watch(client, state);
         }
 
         // The lock comes first. Otherwise these keys could overwrite newer ones of the pull that has it.
         let directory = self.lock_directory()?;
-        let set = self.prefix.read(&mut client)?;
-        let report = self.pull(&set, directory, &mut state)?;
-        print_line(report.text("file", self.dry_run))
+        let first = if self.stale {
+            self.read_or_fall_back(&client)?
+        } else {
+            FirstRead::Current(self.prefix.read(&mut client)?)
+        };
+        self.pull_first(first, directory, &mut state)?;
+        Ok(())
     }
 
     /// Refuses to delete the file that this command needs.
@@ -139,47 +150,124 @@ impl Pull {
         Ok(())
     }
 
-    fn keep_current(&self, mut mirror: Mirror, mut state: PullState<'_>) -> Result<(), Failure> {
-        let signals = state.signals;
-        let set = mirror.next(signals)?;
-        let report = self.pull(&set, self.lock_directory()?, &mut state)?;
-        // Even without a change: an earlier process may have been stopped between its pull and its command.
-        self.announce(&set, &report, signals)?;
+    fn read_or_fall_back(&self, client: &Client) -> Result<FirstRead, Failure> {
+        let fallback = Fallback {
+            after: self.fallback_after,
+            is_endless: self.watch,
+            has_own: pulled_revision(&self.directory, &self.prefix).is_some(),
+            accepts: &|set| {
+                self.prefix.required_entries(set).is_ok_and(|entries| check_names(&entries).is_ok())
+            },
+        };
+        fallback.read(client, &self.prefix)
+    }
 
+    /// Returns the revision that the files have afterwards, or 0 if it is unknown.
+    fn pull_first(
+        &self,
+        first: FirstRead,
+        directory: Option<Directory>,
+        state: &mut PullState<'_>,
+    ) -> Result<u64, Failure> {
+        let pulled = pulled_revision(&self.directory, &self.prefix);
+        let is_safe = |set: &KeySet| match pulled {
+            Some(revision) => set.revision >= revision,
+            None => !self.prefix.entries(set).iter().any(|entry| self.directory.join(entry.name).exists()),
+        };
+
+        let (set, deletes) = match first {
+            FirstRead::Current(set) => (set, self.delete),
+            FirstRead::Outage { stale: Some(set), cause } if is_safe(&set) => {
+                let revision = set.revision;
+                warn(&format!("using the keys of one node, which may be old (revision {revision}): {cause}"));
+                let is_empty = fs::read_dir(&self.directory).map_or(true, |mut files| files.next().is_none());
+                (set, self.delete && (pulled.is_some() || is_empty))
+            }
+            FirstRead::Outage { cause, .. } => {
+                let revision = pulled.map_or(String::from("unknown"), |revision| revision.to_string());
+                warn(&format!("keeping the files, which may be old (revision {revision}): {cause}"));
+                return Ok(pulled.unwrap_or(0));
+            }
+        };
+        self.print(&self.pull(&set, deletes, directory, state)?)?;
+        Ok(set.revision)
+    }
+
+    fn watch(&self, client: Client, mut state: PullState<'_>) -> Result<(), Failure> {
+        let mut first = None;
+        if self.stale {
+            first = Some(self.read_or_fall_back(&client)?);
+        }
+        let mut mirror = Mirror::start(client, self.prefix.0.clone(), self.settle, state.signals)?;
+        let first = match first {
+            Some(first) => first,
+            None => FirstRead::Current(mirror.next(state.signals)?),
+        };
+
+        let revision = self.pull_first(first, self.lock_directory()?, &mut state)?;
+        state.has_changed = false;
+        // Even without a change: an earlier process may have been stopped between its pull and its command.
+        let retry = self.command.run(PendingRun::first(revision), state.signals)?;
+        self.keep_current(mirror, retry, state)
+    }
+
+    fn keep_current(
+        &self,
+        mut mirror: Mirror,
+        mut pending: Option<PendingRun>,
+        mut state: PullState<'_>,
+    ) -> Result<(), Failure> {
+        let mut warnings = Warnings::default();
+        let mut unwritten = None;
         loop {
-            let mut set = mirror.next(signals)?;
-            let mut warnings = Warnings::default();
-            state.has_changed = false;
-            let report = loop {
-                match self.lock_directory().and_then(|directory| self.pull(&set, directory, &mut state)) {
-                    Ok(report) => break report,
+            if let Some(set) = mirror.take()?.or(unwritten.take()) {
+                match self
+                    .lock_directory()
+                    .and_then(|directory| self.pull(&set, self.delete, directory, &mut state))
+                {
+                    Ok(report) => {
+                        warnings.clear();
+                        if state.has_changed {
+                            state.has_changed = false;
+                            self.print(&report)?;
+                            pending = Some(PendingRun::first(set.revision));
+                        }
+                    }
                     Err(failure) => {
                         warnings.warn(format!("the files are not current, still trying: {failure}"));
+                        unwritten = Some(set);
                     }
                 }
-                signals.pause(RETRY_PAUSE.min(mirror.time_left()));
-                set = mirror.take()?.unwrap_or(set);
-            };
-
-            if state.has_changed {
-                self.announce(&set, &report, signals)?;
             }
+
+            let mut pause = mirror.time_left();
+            if unwritten.is_some() {
+                pause = pause.min(RETRY_PAUSE);
+            }
+            // The command must not see the files of an incomplete pull.
+            if let Some(run) = pending
+                && !state.has_changed
+            {
+                if run.due_at.has_passed() {
+                    pending = self.command.run(run, state.signals)?;
+                    continue;
+                }
+                pause = pause.min(run.due_at.time_left());
+            }
+            state.signals.pause(pause);
         }
     }
 
-    /// Prints the report, and runs the command.
-    fn announce(&self, set: &KeySet, report: &Report, signals: &Signals) -> Result<(), Failure> {
+    fn print(&self, report: &Report) -> Result<(), Failure> {
+        let printed = print_line(report.text("file", self.dry_run));
         // The files matter more than the log: it may be on a full disk, or its reader may be gone.
-        let _ = print_line(report.text("file", false));
-        if self.command.is_empty() {
-            return Ok(());
-        }
-        run_for_set(&self.command, set.revision, &[], signals)
+        if self.watch { Ok(()) } else { printed }
     }
 
     fn pull(
         &self,
         set: &KeySet,
+        deletes: bool,
         mut directory: Option<Directory>,
         state: &mut PullState<'_>,
     ) -> Result<Report, Failure> {
@@ -193,7 +281,7 @@ impl Pull {
         if self.delete && !self.force {
             check_directory(&self.directory)?;
         }
-        let plan = PullPlan::new(&entries, directory.as_ref(), self.delete, self.mode)?;
+        let plan = PullPlan::new(&entries, directory.as_ref(), deletes, self.mode)?;
         if let Some(directory) = &directory
             && !self.force
         {
@@ -212,7 +300,15 @@ impl Pull {
             warn_unless_writable(&plan, &self.directory);
         } else if let Some(directory) = &directory {
             state.has_changed |= !plan.report.actions.is_empty();
+            // After a power cut, no file may be newer than the recorded revision.
+            if pulled_revision(&self.directory, &self.prefix).is_some() {
+                record_revision(directory, &self.prefix, set.revision);
+            }
             execute(&plan, directory, state.signals)?;
+            // Files that were spared are still of an unknown revision.
+            if deletes == self.delete {
+                record_revision(directory, &self.prefix, set.revision);
+            }
         }
         Ok(plan.report)
     }

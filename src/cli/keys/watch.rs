@@ -152,12 +152,7 @@ impl Watch {
 }
 
 /// Runs a command for the keys of one revision. Its failure is only a warning.
-pub(crate) fn run_for_set(
-    command: &[OsString],
-    revision: u64,
-    input: &[u8],
-    signals: &Signals,
-) -> Result<(), Failure> {
+fn run_for_set(command: &[OsString], revision: u64, input: &[u8], signals: &Signals) -> Result<(), Failure> {
     let input = memory_file(input)?;
     let finished = RunningCommand::run(command, signals, |process| {
         process.env("KEVA_REVISION", revision.to_string()).stdin(input)

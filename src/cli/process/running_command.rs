@@ -141,9 +141,22 @@ impl RunningCommand {
         signals: &Signals,
         prepare: impl FnOnce(&mut Command) -> &mut Command,
     ) -> Result<RunningCommand, Failure> {
+        RunningCommand::run_while(words, signals, || Some(IDLE_WAIT), prepare)
+    }
+
+    /// Like [`RunningCommand::run`], but stops the command when `watch` ends the [wait](RunningCommand::wait).
+    pub(crate) fn run_while(
+        words: &[OsString],
+        signals: &Signals,
+        watch: impl FnMut() -> Option<Duration>,
+        prepare: impl FnOnce(&mut Command) -> &mut Command,
+    ) -> Result<RunningCommand, Failure> {
         signals.end_at_once(false);
         let mut command = RunningCommand::start(words, prepare)?;
-        command.wait(signals, || Some(IDLE_WAIT));
+        let has_exited = command.wait(signals, watch);
+        if !has_exited {
+            command.stop(signals, BootTime::now() + CHILD_GRACE);
+        }
 
         if let Some(signal) = command.stop_signal {
             // The command may have handled Ctrl-C from the terminal and then succeeded.

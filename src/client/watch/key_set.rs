@@ -87,8 +87,17 @@ impl KeySet {
 
 impl Call<'_> {
     pub fn read_set(&mut self, prefix: &str) -> Result<KeySet, Error> {
+        self.first_set(prefix, false)
+    }
+
+    /// Like [`Call::read_set`], from one node that does not ask the others.
+    pub(crate) fn read_stale_set(&mut self, prefix: &str) -> Result<KeySet, Error> {
+        self.first_set(prefix, true)
+    }
+
+    fn first_set(&mut self, prefix: &str, is_stale: bool) -> Result<KeySet, Error> {
         let mut set = KeySet::default();
-        self.watch_set(prefix, |update| {
+        self.follow_set(prefix, is_stale, |update| {
             set.apply(update)?;
             Ok(ControlFlow::Break(()))
         })?;
@@ -99,6 +108,15 @@ impl Call<'_> {
     pub fn watch_set(
         &mut self,
         prefix: &str,
+        take: impl FnMut(Update) -> Result<ControlFlow<()>, Error>,
+    ) -> Result<(), Error> {
+        self.follow_set(prefix, false, take)
+    }
+
+    fn follow_set(
+        &mut self,
+        prefix: &str,
+        is_stale: bool,
         mut take: impl FnMut(Update) -> Result<ControlFlow<()>, Error>,
     ) -> Result<(), Error> {
         let mut collector = Collector::default();
@@ -108,8 +126,8 @@ impl Call<'_> {
         };
         loop {
             // Each stream begins with all keys. A revision means nothing to a cluster that was created again.
-            let flow =
-                self.read_stream(Watched::Prefix(prefix), &mut WatchProgress::new(Some(0)), &mut deliver)?;
+            let mut progress = WatchProgress::new(Some(0));
+            let flow = self.read_stream(Watched::Prefix(prefix), is_stale, &mut progress, &mut deliver)?;
             if flow.is_break() {
                 return Ok(());
             }

@@ -91,7 +91,7 @@ impl Call<'_> {
     ) -> Result<(), E> {
         let mut progress = WatchProgress::new(since);
         loop {
-            let flow = self.read_stream(watched, &mut progress, &mut deliver)?;
+            let flow = self.read_stream(watched, false, &mut progress, &mut deliver)?;
             if flow.is_break() {
                 return Ok(());
             }
@@ -103,6 +103,7 @@ impl Call<'_> {
     pub(super) fn read_stream<E: From<Error>>(
         &mut self,
         watched: Watched<'_>,
+        is_stale: bool,
         progress: &mut WatchProgress,
         deliver: impl FnMut(Event<'_>) -> Result<ControlFlow<()>, E>,
     ) -> Result<ControlFlow<()>, E> {
@@ -110,8 +111,11 @@ impl Call<'_> {
             Watched::Key(key) => Request::get(&key_path(key)),
             Watched::Prefix(prefix) => Request::get(KEYS_PATH).parameter("prefix", prefix),
         };
-        let request =
-            read.flag("watch").header("Accept", "application/x-ndjson").header("Keva-Heartbeat", "?1");
+        let request = read
+            .consistency(is_stale)
+            .flag("watch")
+            .header("Accept", "application/x-ndjson")
+            .header("Keva-Heartbeat", "?1");
         let (head, mut connection) =
             self.open(request.maybe_parameter("since", progress.since), SILENCE_MAX)?;
         let Some(revision) = head.number("keva-revision") else {
