@@ -150,6 +150,11 @@ impl Call<'_> {
         found(key, self.fetch(Request::get(&key_path(key)))?)
     }
 
+    /// Like [`Call::get`], for a read that is repeated several times a second.
+    pub(super) fn get_repeatedly(&mut self, key: &str) -> Result<Option<Item>, Error> {
+        found(key, self.fetch(Request::get(&key_path(key)).heartbeat())?)
+    }
+
     /// Like [`Call::get`], from one node that does not ask the others.
     pub fn get_stale(&mut self, key: &str) -> Result<Option<Item>, Error> {
         found(key, self.fetch(Request::get(&key_path(key)).consistency(true))?)

@@ -1,14 +1,15 @@
 //! Services under `keva lock` and `keva hold`: slow stops, health checks, standbys and outages.
 
 use std::fs::{self, File};
+use std::process::Command;
 
 use rustix::process::Signal;
 
 use crate::program::write;
 use crate::signals::{at_a_terminal, send};
-use crate::wrappers::idle_family;
+use crate::wrappers::{idle_family, signal_each};
 use support::caller::{Caller, Running, check_end, runs};
-use support::cluster::{Cluster, wait_until};
+use support::cluster::{Cluster, ClusterOptions, report, wait_until};
 
 /// After SIGTERM, it runs until the file `go` exists.
 const SLOW_STOP: &str = "exec 2> /dev/null; trap 'echo x > stopping' TERM; echo $$ > pid; \
@@ -60,6 +61,102 @@ fn a_child_that_ignores_the_stop_is_killed() {
     lock.send(Signal::TERM);
     assert_eq!(exit_code(lock), None);
     assert!(!runs(&pid));
+}
+
+#[test]
+fn a_cleanup_that_ignores_further_signals_gets_its_time() {
+    let (_cluster, caller) = start();
+    write(caller.directory.join("slow"), SLOW_STOP.replace("echo x", "trap \"\" TERM; echo x"));
+    let lock = start_logged(&caller, "lock seat --ttl 10h", "sh slow; true");
+    caller.wait_file("pid");
+    let processes = idle_family(&lock);
+    lock.send(Signal::STOP);
+    signal_each(&processes, Signal::TERM);
+    caller.wait_file("stopping");
+    lock.send(Signal::CONT);
+    assert!(caller.wait_file("log").contains("waiting for process"));
+}
+
+/// The outer lock signals `other` last, because it is deepest in the tree.
+#[test]
+fn an_outer_lock_adds_no_signal_to_that_of_an_inner_one() {
+    let (_cluster, caller) = start();
+    write(caller.directory.join("slow"), SLOW_STOP.replace("x > stopping", "x >> stopping"));
+    write(caller.directory.join("other"), SERVER.replace("pid", "other.pid"));
+    let keva = env!("CARGO_BIN_EXE_keva");
+    let script = format!("((sh other; true); true) & '{keva}' lock inner --ttl 10h -- sh slow; true");
+    let outer = start_logged(&caller, "lock seat --ttl 10h", &script);
+    let other = caller.wait_file("other.pid");
+    caller.wait_file("pid");
+    caller.ask("DELETE", "/v1/storage/key/inner", "");
+    caller.wait_file("stopping");
+    caller.ask("DELETE", "/v1/storage/key/seat", "");
+    wait_until("the outer stop", || !runs(&other));
+    write(caller.directory.join("go"), "");
+    assert_eq!(exit_code(outer), Some(125));
+    assert_eq!(caller.wait_file("stopping"), "x\n");
+}
+
+#[test]
+fn the_grace_limits_a_stop_and_the_time_after_a_deletion() {
+    for script in ["exec sh slow", "sh slow; true"] {
+        for is_deleted in [false, true] {
+            let (_cluster, caller) = start();
+            let lock = start_logged(&caller, "lock seat --ttl 10h --grace 10ms", script);
+            let pid = caller.wait_file("pid");
+            if is_deleted {
+                caller.ask("DELETE", "/v1/storage/key/seat", "");
+            } else {
+                lock.send(Signal::TERM);
+            }
+            assert_ne!(exit_code(lock), Some(0));
+            assert!(!runs(&pid) && !is_held(&caller));
+        }
+    }
+}
+
+/// As under `su`. The signal wakes keva, which then notices the daemon.
+#[test]
+fn processes_with_new_limits_and_sessions_do_not_outlive_a_killed_lock() {
+    for start_server in ["setsid sh slow &", "setsid -f sh slow;"] {
+        let (_cluster, caller) = start();
+        let script = format!(
+            "trap 'echo x > woken' USR1; prlimit --pid $$ --locks=1000; {start_server} echo x > started; \
+             while :; do sleep 0.05; done"
+        );
+        let lock = start_logged(&caller, "lock seat", &script);
+        let pid = caller.wait_file("pid");
+        caller.wait_file("started");
+        lock.send(Signal::USR1);
+        caller.wait_file("woken");
+        idle_family(&lock);
+        lock.send(Signal::KILL);
+        wait_until("the end of the server", || !runs(&pid));
+    }
+}
+
+#[test]
+fn checks_go_on_after_a_signal_that_the_command_survives() {
+    let (_cluster, caller) = start();
+    let lock = ["lock", "seat", "--grace", "10ms", "--check", "test ! -e dump", "--check-start", "0s"];
+    let script = format!("trap 'echo x > dump' INT; {SLOW_STOP}");
+    let holder =
+        caller.start(&[&lock[..], &["--check-interval", "10ms", "--", "sh", "-c", &script]].concat());
+    caller.wait_file("pid");
+    holder.send(Signal::INT);
+    let (code, _, errors) = holder.end();
+    assert!(code == Some(125) && errors.contains("whose check has failed"), "{errors}");
+}
+
+#[test]
+fn a_signal_ends_the_wait_for_a_release() {
+    let (mut cluster, caller) = start();
+    let lock = start_logged(&caller, "lock seat --ttl 9s --release-timeout 1h", SERVER);
+    let pid = caller.wait_file("pid");
+    cluster.node(0).kill();
+    wait_until("the stop", || !runs(&pid) && idle_family(&lock).len() == 1);
+    lock.send(Signal::TERM);
+    assert_eq!(exit_code(lock), Some(125));
 }
 
 #[test]
@@ -174,4 +271,46 @@ fn hold_with_a_check_starts_its_command_in_an_outage() {
     assert!(caller.wait_file("log").contains("when the cluster answers"));
     cluster.node(0).resume();
     wait_until("the key", || is_held(&caller));
+}
+
+#[test]
+fn holders_do_not_use_up_the_connections_of_a_node() {
+    let cluster =
+        Cluster::start_with(&ClusterOptions::new(1).settings("[limits]\nclient_connections = 16\n"));
+    let caller = Caller::new(&cluster, "client");
+    let mut holders = Vec::new();
+    for number in 0..20 {
+        let name = format!("seat{number}");
+        holders.push(start_logged(&caller, &format!("lock {name} --ttl 10h"), &SERVER.replace("pid", &name)));
+        caller.wait_file(&name);
+    }
+}
+
+/// The child outlives its start script, and then looks for the lock.
+#[test]
+fn the_lock_stays_while_a_child_runs_that_keva_cannot_see() {
+    let unshare = || {
+        let mut command = Command::new("unshare");
+        command.args([
+            "--map-root-user",
+            "--mount",
+            "sh",
+            "-c",
+            "mount -t tmpfs none /proc && exec \"$@\"",
+            "-",
+        ]);
+        command
+    };
+    if !unshare().arg("true").status().is_ok_and(|status| status.success()) {
+        return report("\n!!!! SKIPPED a lock without /proc: it needs a mount namespace !!!!\n");
+    }
+
+    let (cluster, caller) = start();
+    let keva = env!("CARGO_BIN_EXE_keva");
+    let script = format!("(sleep 1; '{keva}' get seat > value; echo $? > found) & kill -KILL $$");
+    let mut command = unshare();
+    command.args([keva, "lock", "seat", "--", "sh", "-c", &script]).current_dir(&caller.directory);
+    command.env("KEVA_ENDPOINT", cluster.client_address(0).to_string()).env_remove("KEVA_ACCESS_FILE");
+    assert_eq!(command.output().expect("it starts").status.code(), Some(137));
+    assert_eq!(caller.wait_file("found"), "0\n");
 }

@@ -211,7 +211,7 @@ impl Drop for Case {
     }
 }
 
-fn signal_each(processes: &[String], signal: Signal) {
+pub(crate) fn signal_each(processes: &[String], signal: Signal) {
     for pid in processes {
         // It may have ended with an earlier one.
         let _ = kill_process(pid.parse().ok().and_then(Pid::from_raw).expect("a number"), signal);

@@ -24,7 +24,7 @@ pub(super) struct CheckOptions {
     #[arg(id = "check", long, value_name = "COMMAND", value_parser = check_script)]
     script: Option<String>,
 
-    /// Time between two checks; at most 1s while the check fails [default: a third of --ttl]
+    /// Time between two checks; at most 1s while the command starts or is sick [default: a third of --ttl]
     #[arg(id = "check_interval", long = "check-interval", value_name = "TIME")]
     #[arg(value_parser = duration, requires = "check")]
     interval: Option<Duration>,
@@ -131,6 +131,16 @@ impl Check<'_> {
         self.health == Health::Sick
     }
 
+    /// Forgets the current run and all failures. The next run is due after the interval, and at least after a second.
+    pub(super) fn postpone(&mut self) {
+        self.run = None;
+        self.due_at = BootTime::now() + self.interval.max(RETRY_PAUSE_MAX);
+        self.failures = 0;
+        if self.is_sick() {
+            self.health = Health::Passing;
+        }
+    }
+
     /// The time until [`Check::advance`] has something to do.
     pub(super) fn time_left(&self) -> Duration {
         self.due_at.time_left()
@@ -219,7 +229,8 @@ impl Check<'_> {
         }
 
         self.run = None;
-        let pause = if self.is_passing() { self.interval } else { self.interval.min(RETRY_PAUSE_MAX) };
+        let is_tolerated = is_counted && !self.is_sick();
+        let pause = if is_tolerated { self.interval } else { self.interval.min(RETRY_PAUSE_MAX) };
         self.due_at = BootTime::now() + pause;
     }
 }

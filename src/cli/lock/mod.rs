@@ -18,7 +18,6 @@ use crate::cli::failure::{EXIT_BUSY, Failure};
 use crate::cli::lock::check::CheckOptions;
 use crate::cli::lock::holders::Holders;
 use crate::cli::lock::renewer::Renewer;
-use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::output::is_logging;
 use crate::cli::process::running_command::RunningCommand;
 use crate::cli::process::signals::Signals;
@@ -26,6 +25,11 @@ use crate::cli::slips::names::warn_of_unfinished_key;
 use crate::client::Client;
 use crate::client::lock::{LockKey, RELEASE_TIMEOUT, WaitPhase};
 use crate::limits::SLOTS_MAX;
+
+/// The default of `--grace` for a sick command.
+const SICK_GRACE: Duration = Duration::from_secs(10);
+/// Without `--grace`, checks pause this long after SIGINT or SIGQUIT. It is the time that systemd gives a stop.
+const CHECK_PAUSE: Duration = Duration::from_secs(90);
 
 const HELP: &str = "\
 The lock is a key. keva waits in line until it can create the key, renews it while the command runs, and \
@@ -45,12 +49,13 @@ With --check, keva stops a command that is sick, releases the lock, and exits wi
 keva help services.
 
 A signal that asks keva to stop reaches the command and its child processes once, and keva holds the lock until \
-all have exited. Other signals that would end keva, such as SIGHUP, go only to the command. If the command \
+all have exited. Other signals that would end keva, such as SIGHUP, go only to the command. Children that \
+ignore it are killed 5 seconds after the others have exited. If the command \
 exits by itself, its children continue without the lock.
 
 If keva is killed with SIGKILL, the command and its child processes are killed too.
 
-keva cannot stop processes of other users, such as those under sudo. It waits until they exit.
+Only root can stop processes of other users, such as those under sudo. Otherwise keva waits until they exit.
 
 In a terminal, Ctrl-C and Ctrl-Z reach the command directly. A job that is suspended for longer than --ttl \
 loses the lock, and is stopped when it resumes. If only keva is suspended, as with kill -STOP or kill -TSTP, \
@@ -93,9 +98,10 @@ pub struct Lock {
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration_or_zero, requires = "check")]
     check_start: Duration,
 
-    /// How long a sick command may take to exit after SIGTERM, until it is killed
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration_or_zero, requires = "check")]
-    grace: Duration,
+    /// How long the command and its child processes may take to exit after SIGTERM, until they are killed
+    /// [default: 10s after a failed check, else as long as the lock lasts]
+    #[arg(long, value_name = "TIME", value_parser = duration_or_zero)]
+    grace: Option<Duration>,
 
     /// The command to run, with its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
@@ -115,7 +121,7 @@ impl Lock {
             }
         };
 
-        let kill_switch = command.kill_switch();
+        command.grace = self.grace;
         if self.wait_until_sick(&mut command, &renewer, signals) {
             return Err(self.give_way(command, renewer, signals));
         }
@@ -130,8 +136,6 @@ impl Lock {
             }
             return Err(loss);
         }
-        // Processes that the command has left in the background continue.
-        drop(kill_switch);
 
         let timeout = if command.was_asked_to_stop() { RELEASE_TIMEOUT } else { timeout };
         renewer.release(timeout, signals)?;
@@ -144,30 +148,30 @@ impl Lock {
             return false;
         };
         while let Some(time_left) = renewer.time_left() {
-            let has_exited = check.advance(command, signals, time_left);
-            if has_exited || command.was_asked_to_exit() {
-                break;
+            let is_stopping = command.was_asked_to_exit_within(self.grace.unwrap_or(CHECK_PAUSE));
+            if is_stopping {
+                check.postpone();
             }
             if check.is_sick() {
                 return true;
             }
-            signals.pause(check.time_left().min(renewer.time_left().unwrap_or_default()));
+            command.pause(signals, check.time_left().min(time_left));
+
+            let has_exited = check.advance(command, signals, renewer.time_left().unwrap_or_default());
+            if has_exited || command.is_terminated() {
+                break;
+            }
         }
         false
     }
 
     /// Stops a sick command. The lock is renewed meanwhile.
     fn give_way(&self, mut command: RunningCommand, renewer: Renewer, signals: &Signals) -> Failure {
-        let kill_at = BootTime::now() + self.grace;
+        command.grace.get_or_insert(SICK_GRACE);
         command.terminate();
-        let has_exited = command.wait(signals, || {
-            if kill_at.has_passed() {
-                return None;
-            }
-            Some(renewer.time_left()?.min(kill_at.time_left()))
-        });
+        let has_exited = command.wait(signals, || renewer.time_left());
         if !has_exited {
-            command.end(signals, kill_at.min(renewer.kill_at()));
+            command.end(signals, renewer.kill_at());
         }
 
         let key = &self.key;

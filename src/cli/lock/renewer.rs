@@ -15,8 +15,7 @@ use crate::client::lock::{Deadlines, Holder, LockKey};
 use crate::client::observer::Silent;
 use crate::client::{Client, Error};
 
-/// A signal within this time after the command's exit may be the one that ended the command. A later signal
-/// means that the user does not want to wait for the release.
+/// A signal ends the wait for a release, but not before this time: it may be the one that ended the command.
 const ABORT_AFTER: Duration = Duration::from_secs(1);
 const OVERWRITTEN: &str = "another client deleted or overwrote the key";
 
@@ -151,11 +150,13 @@ impl Renewer {
             if let Some(end) = state.end.take() {
                 return end.ok();
             }
-            let until = deadline(state.deadlines.kill_at);
+            let mut until = deadline(state.deadlines.kill_at);
             drop(state);
 
-            let is_aborted = signals.is_pending() && (begun + ABORT_AFTER).has_passed();
-            if is_aborted || until.has_passed() {
+            if signals.is_pending() {
+                until = until.min(begun + ABORT_AFTER);
+            }
+            if until.has_passed() {
                 return None;
             }
             signals.pause(until.time_left());

@@ -1,80 +1,137 @@
 //! Kills all that ran under a lock if this process dies, even by `kill -9`.
 //!
 //! The orphans then have another parent, and may have changed their session and overwritten their environment,
-//! as daemons do. So they carry a mark that they inherit and have no reason to touch: a random number as their
-//! soft `RLIMIT_LOCKS`, which Linux stores but does not enforce. A shell waits for the end of this process, and
-//! searches `/proc` for the mark.
+//! as daemons do. A shell waits for the end of this process, and kills these with all their descendants:
+//!
+//! - The processes with a mark that they inherit: a random number as their soft `RLIMIT_LOCKS`, which Linux
+//!   stores but does not enforce.
+//! - The last known children of this process, because `su` resets all limits.
+//!
+//! A kill switch follows when the shell is gone too. An earlier one would cut descendants off from their parents.
 
 use std::io;
+use std::process::{Child, Command};
+use std::time::Duration;
 
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit, setrlimit};
 
 use crate::cli::process::helper_shell::{HelperShell, ProcessGroup};
+use crate::cli::process::system_signals::KillSwitch;
+use crate::cli::process::tree::{has_process_list, own_children, own_descendants};
 use crate::util::entropy::entropy;
 
+/// How often [`Guard::follow_children`] is due. Linux does not report an adoption.
+pub(super) const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
+/// A line with this many process IDs is still written in one piece.
+const FOLLOWED_MAX: usize = 256;
 /// A mark is below twice this number, so that it fits the limits of a 32-bit system.
 const MARK_MIN: u64 = 1 << 30;
-/// Each round of SIGKILL catches the processes that were forked during the one before.
+/// Each round of a search finds the processes that were forked during the one before.
 const ROUNDS_MAX: u32 = 100;
 
-/// A line of input calls it off. Zombies stay in `/proc`, so it stops when it finds nothing new. The `/proc` of
-/// another namespace would name the wrong processes.
+/// It suspends what it finds until it finds nothing new. The `/proc` of another namespace would name the wrong
+/// processes.
 const SCRIPT: &str = r#"
 trap '' HUP INT QUIT TERM USR1 USR2
-read -r line && exit
-[ /proc/self -ef /proc/$$ ] || exit
-while [ $((rounds -= 1)) -ge 0 ]; do
-    found=$(grep -ls "^Max file locks  *$mark " /proc/[0-9]*/limits)
-    [ "$found" = "$killed" ] && exit
-    for file in $found; do
-        file=${file#/proc/}
-        kill -KILL "${file%/limits}"
+while read -r line; do
+    [ "$line" = off ] && exit
+    set -- $line
+done
+cd /proc && [ self -ef $$ ] || exit
+kill -STOP "$@"
+while [ $# != "$count" ] && [ $((rounds -= 1)) -ge 0 ]; do
+    count=$#
+    for file in $(IFS='|'; grep -lsE "^Max file locks +$mark |^PPid:.($*)\$" [0-9]*/limits [0-9]*/status); do
+        pid=${file%/*}
+        case " $* " in *" $pid "*) continue ;; esac
+        kill -STOP "$pid"
+        set -- "$@" "$pid"
     done
-    killed=$found
-done"#;
+done
+kill -KILL "$@""#;
 
-/// Armed until it is dropped.
+/// Armed until it is dropped. A small container or a sandbox may offer neither a shell nor a kill switch.
 #[derive(Debug)]
 pub(super) struct Guard {
-    shell: HelperShell,
+    kill_switch: Option<KillSwitch>,
+    shell: Option<HelperShell>,
     mark: u64,
+    /// What the shell knows.
+    children: Vec<Pid>,
 }
 
 impl Guard {
-    pub(super) fn start() -> io::Result<Guard> {
+    pub(super) fn start() -> Guard {
         let mark = MARK_MIN + (entropy() as u64) % MARK_MIN;
         let script = format!("mark={mark} rounds={ROUNDS_MAX}{SCRIPT}");
-        // The guard of an outer lock must kill this process, but not this shell.
-        let no_mark = getrlimit(Resource::Locks).maximum;
-        let shell = with_limit(no_mark, || HelperShell::start("lock-guard", &script, ProcessGroup::Own))?;
-        Ok(Guard { shell, mark })
+        let kill_switch = KillSwitch::unarmed().ok();
+        let mut shell = None;
+        if has_process_list() {
+            // If an outer keva is killed at the same time, its guard must leave this shell to its work.
+            let no_mark = getrlimit(Resource::Locks).maximum;
+            let start = || HelperShell::start("lock-guard", &script, ProcessGroup::Own, kill_switch.as_ref());
+            shell = with_limit(no_mark, start).ok();
+        }
+        Guard { kill_switch, shell, mark, children: Vec::new() }
     }
 
-    pub(super) fn pid(&self) -> Pid {
-        self.shell.pid()
+    pub(super) fn pid(&self) -> Option<Pid> {
+        self.shell.as_ref().map(HelperShell::pid)
     }
 
-    /// Marks the processes that `spawn` starts.
-    pub(super) fn mark<T>(&self, spawn: impl FnOnce() -> T) -> T {
-        with_limit(Some(self.mark), spawn)
+    /// Starts a process with the mark.
+    pub(super) fn spawn(&self, command: &mut Command) -> io::Result<Child> {
+        with_limit(Some(self.mark), || command.spawn())
+    }
+
+    pub(super) fn arm_kill_switch(&self, target: i32) {
+        if let Some(kill_switch) = &self.kill_switch {
+            // It is only a last resort.
+            let _ = kill_switch.arm(target);
+        }
+    }
+
+    /// Must also be called after a child is reaped, because its process ID may be reused.
+    pub(super) fn follow_children(&mut self, unrelated: &[Pid]) {
+        let Some(shell) = &self.shell else { return };
+        let mut children = own_children(unrelated);
+        children.truncate(FOLLOWED_MAX);
+        if children != self.children {
+            let numbers: Vec<String> = children.iter().map(Pid::to_string).collect();
+            shell.send_line(&numbers.join(" "));
+            self.children = children;
+        }
     }
 }
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        self.shell.send_line();
+        if let Some(shell) = &self.shell {
+            shell.send_line("off");
+        }
     }
 }
 
-/// Gives a process that outlives its lock the mark of the outer lock, or none.
-pub(super) fn unmark(pid: Pid) {
-    // It may have just exited.
-    let _ = prlimit(Some(pid), Resource::Locks, getrlimit(Resource::Locks));
+/// Gives the processes that outlive their lock the mark of the outer lock, or none.
+pub(super) fn unmark(unrelated: &[Pid]) {
+    let inherited = getrlimit(Resource::Locks);
+    let mut unmarked = Vec::new();
+    for _ in 0..ROUNDS_MAX {
+        let process_tree = own_descendants(unrelated);
+        if process_tree == unmarked {
+            return;
+        }
+        for pid in &process_tree {
+            // It may have just exited.
+            let _ = prlimit(Some(*pid), Resource::Locks, inherited);
+        }
+        unmarked = process_tree;
+    }
 }
 
 fn with_limit<T>(current: Option<u64>, spawn: impl FnOnce() -> T) -> T {
     let inherited = getrlimit(Resource::Locks);
-    // With a low hard limit there is no mark, and only the kill switch is left.
+    // With a low hard limit there is no mark.
     let _ = setrlimit(Resource::Locks, Rlimit { current, ..inherited });
     let spawned = spawn();
     let _ = setrlimit(Resource::Locks, inherited);

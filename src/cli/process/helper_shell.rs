@@ -15,6 +15,7 @@ use std::{env, fs};
 use rustix::process::Pid;
 
 use crate::cli::process::boot_time::{BootTime, wait_readable};
+use crate::cli::process::system_signals::KillSwitch;
 
 /// The script is in a variable, so that `ps` shows a short line.
 const ARGUMENTS: [&str; 2] = ["-c", "eval \"$SCRIPT\""];
@@ -38,7 +39,12 @@ pub(super) struct HelperShell {
 
 impl HelperShell {
     /// Fails without `/bin/sh`, as in a minimal container.
-    pub(super) fn start(name: &str, script: &str, group: ProcessGroup) -> io::Result<HelperShell> {
+    pub(super) fn start(
+        name: &str,
+        script: &str,
+        group: ProcessGroup,
+        shared: Option<&KillSwitch>,
+    ) -> io::Result<HelperShell> {
         let (socket, other_end) = UnixStream::pair()?;
         socket.set_nonblocking(true)?;
         let other_end = OwnedFd::from(other_end);
@@ -49,6 +55,9 @@ impl HelperShell {
         command.args(ARGUMENTS).arg(name).current_dir("/");
         command.env_clear().env("SCRIPT", script).env("PATH", path);
         command.stdin(other_end.try_clone()?).stdout(other_end).stderr(Stdio::null());
+        if let Some(kill_switch) = shared {
+            kill_switch.share_with(&mut command)?;
+        }
         if group == ProcessGroup::Own {
             command.process_group(0);
         }
@@ -64,10 +73,9 @@ impl HelperShell {
         self.has_exited
     }
 
-    /// Sends an empty line.
-    pub(super) fn send_line(&self) {
+    pub(super) fn send_line(&self, line: &str) {
         // If the shell is gone, the next read shows that.
-        let _ = (&self.socket).write(b"\n");
+        let _ = (&self.socket).write(format!("{line}\n").as_bytes());
     }
 
     /// The next byte of the output. `None` at its end, or if there is none by the deadline.

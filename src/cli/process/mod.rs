@@ -2,6 +2,7 @@
 
 pub(crate) mod boot_time;
 pub(crate) mod effects;
+mod forwarding;
 mod guard;
 mod helper_shell;
 pub(crate) mod input;

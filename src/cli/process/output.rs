@@ -96,11 +96,11 @@ pub(crate) fn warn_unless_blocked(line: &str) {
 /// a pipe or in a deleted file.
 pub(crate) fn is_logging() -> bool {
     let Ok(stat) = fstat(io::stderr()) else { return false };
-    match FileType::from_raw_mode(stat.st_mode) {
-        FileType::RegularFile => stat.st_nlink > 0,
-        FileType::Socket => true,
-        _ => process::id() == 1,
+    let file_type = FileType::from_raw_mode(stat.st_mode);
+    if file_type.is_file() {
+        return stat.st_nlink > 0;
     }
+    file_type.is_socket() || process::id() == 1
 }
 
 /// Warns if other users can read a file that was just created for its owner alone.

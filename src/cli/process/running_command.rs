@@ -13,21 +13,20 @@ use std::time::Duration;
 
 use rustix::io::Errno;
 use rustix::process::{
-    Pid, Signal, WaitOptions, WaitStatus, getpgid, getpgrp, getpid, kill_process, set_child_subreaper, wait,
+    Pid, Signal, WaitOptions, WaitStatus, getpgrp, getpid, kill_process, set_child_subreaper, wait,
 };
 use rustix::termios::tcgetpgrp;
 
 use crate::cli::failure::{DETAILED_CODES_VARIABLE, EXIT_NOT_FOUND, EXIT_NOT_STARTED, EXIT_SIGNAL, Failure};
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::effects::HAS_STARTED_COMMAND;
-use crate::cli::process::guard::{Guard, unmark};
-use crate::cli::process::helper_shell::is_helper_shell;
+use crate::cli::process::forwarding::forward;
+use crate::cli::process::guard::{FOLLOW_INTERVAL, Guard, unmark};
 use crate::cli::process::output::warn_unless_blocked;
 use crate::cli::process::signals::{Signals, end_by, signal_text};
 use crate::cli::process::system_signals::{KillSwitch, signal_of};
-use crate::cli::process::tree::{descendants, own_descendants};
+use crate::cli::process::tree::{has_children, own_descendants};
 use crate::cli::process::witness::{Reach, SENDER_DELAY, Witnesses};
-use crate::util::signals::IgnoredSignals;
 
 /// Interval between rounds of SIGKILL, which catch processes that were forked in the meantime.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -59,11 +58,13 @@ pub(crate) struct RunningCommand {
     terminal: Option<File>,
     /// The last signal that asked it to stop.
     stop_signal: Option<Signal>,
-    /// One of [`EXIT_SIGNALS`] has arrived, even if SIGHUP came after it.
-    was_asked_to_exit: bool,
-    /// SIGTERM has reached all processes. Many programs skip their cleanup on a second one, and the processes of
-    /// the cleanup must get none.
-    is_terminated: bool,
+    /// When the last of the [`EXIT_SIGNALS`] has arrived, even if SIGHUP came after it.
+    asked_to_exit_at: Option<BootTime>,
+    /// When SIGTERM first reached all processes. Many programs skip their cleanup on a second one, and the
+    /// processes of the cleanup must get none.
+    terminated_at: Option<BootTime>,
+    /// The time from then until SIGKILL, if it is limited.
+    pub(crate) grace: Option<Duration>,
     /// The processes that were asked to stop, and do not ignore that. They get all the time that they need.
     stopping: Vec<Pid>,
     /// SIGKILL has ended a process before it could clean up.
@@ -80,7 +81,7 @@ impl RunningCommand {
         words: &[OsString],
         prepare: impl FnOnce(&mut Command) -> &mut Command,
     ) -> Result<RunningCommand, Failure> {
-        RunningCommand::spawn(words, prepare, own_descendants(), None)
+        RunningCommand::spawn(words, prepare, own_descendants(&[]), None)
     }
 
     /// Like [`RunningCommand::start`]. If this process dies while it waits, all the command's processes are killed.
@@ -88,8 +89,12 @@ impl RunningCommand {
         words: &[OsString],
         prepare: impl FnOnce(&mut Command) -> &mut Command,
     ) -> Result<RunningCommand, Failure> {
-        let unrelated = own_descendants();
-        RunningCommand::spawn(words, prepare, unrelated, Guard::start().ok())
+        let unrelated = own_descendants(&[]);
+        let command = RunningCommand::spawn(words, prepare, unrelated, Some(Guard::start()))?;
+        if let Some(guard) = &command.guard {
+            guard.arm_kill_switch(command.kill_target());
+        }
+        Ok(command)
     }
 
     fn spawn(
@@ -109,7 +114,7 @@ impl RunningCommand {
         // Needed to find orphans. It cannot fail on Linux.
         let _ = set_child_subreaper(Some(getpid()));
         let spawned = match &guard {
-            Some(guard) => guard.mark(|| command.spawn()),
+            Some(guard) => guard.spawn(&mut command),
             None => command.spawn(),
         };
         let child = spawned.map_err(|error| start_failure(program, &error))?;
@@ -118,15 +123,16 @@ impl RunningCommand {
         // An earlier witness could report a signal that the command has missed.
         let witnesses = Witnesses::start(terminal.is_some());
         unrelated.extend(witnesses.pids());
-        unrelated.extend(guard.as_ref().map(Guard::pid));
+        unrelated.extend(guard.as_ref().and_then(Guard::pid));
         Ok(RunningCommand {
             pid: Pid::from_child(&child),
             name: program.to_string_lossy().into_owned(),
             status: None,
             terminal,
             stop_signal: None,
-            was_asked_to_exit: false,
-            is_terminated: false,
+            asked_to_exit_at: None,
+            terminated_at: None,
+            grace: None,
             stopping: Vec::new(),
             was_killed: false,
             unrelated,
@@ -169,13 +175,29 @@ impl RunningCommand {
         Ok(command)
     }
 
-    /// Makes Linux kill the command if this process dies, for as long as the result exists. That includes its
-    /// process group, except in a terminal: there the group also holds the user's shell script or pipeline.
+    /// Makes Linux kill the command if this process dies, for as long as the result exists.
     pub(crate) fn kill_switch(&self) -> Option<KillSwitch> {
-        let pid = self.pid.as_raw_nonzero().get();
-        let target = if self.terminal.is_some() { pid } else { -pid };
         // This is only a last resort, and some sandboxes do not offer it.
-        KillSwitch::new(target).ok()
+        KillSwitch::new(self.kill_target()).ok()
+    }
+
+    /// The command's process group, except in a terminal: there it also holds the user's script or pipeline.
+    fn kill_target(&self) -> i32 {
+        let pid = self.pid.as_raw_nonzero().get();
+        if self.terminal.is_some() { pid } else { -pid }
+    }
+
+    /// Pauses until a signal arrives or this command needs attention, at most for `time_left`.
+    pub(crate) fn pause(&self, signals: &Signals, time_left: Duration) {
+        let interval = if self.guard.is_some() { FOLLOW_INTERVAL } else { IDLE_WAIT };
+        signals.pause(time_left.min(interval).min(self.grace_end().time_left()));
+    }
+
+    fn grace_end(&self) -> BootTime {
+        match (self.terminated_at, self.grace) {
+            (Some(terminated_at), Some(grace)) => terminated_at + grace,
+            _ => BootTime::NEVER,
+        }
     }
 
     /// Waits for the command and forwards signals. `watch` returns the time until it must be called again, or
@@ -183,25 +205,29 @@ impl RunningCommand {
     pub(crate) fn wait(&mut self, signals: &Signals, mut watch: impl FnMut() -> Option<Duration>) -> bool {
         while !self.advance(signals, watch().unwrap_or_default(), |_, _| {}) {
             let Some(time_left) = watch() else { return false };
-            signals.pause(time_left);
+            if self.grace_end().has_passed() {
+                self.kill(signals);
+                return true;
+            }
+            self.pause(signals, time_left);
         }
 
         let children = self.process_tree();
         let ending_signal = self.ending_signal();
         let is_stopped = ending_signal.is_some_and(|signal| STOP_SIGNALS.contains(&signal));
-        if self.stop_signal.is_none() && !self.is_terminated && (is_stopped || !children.is_empty()) {
+        if self.stop_signal.is_none() && !self.is_terminated() && (is_stopped || !children.is_empty()) {
             let delay = if is_stopped { SENDER_DELAY } else { Duration::ZERO };
             self.await_own_signal(signals, delay, watch().unwrap_or_default());
         }
 
         // A command that was ended by a signal could not clean up its children.
         let has_exited_by_itself =
-            self.stop_signal.is_none() && !self.is_terminated && ending_signal.is_none();
+            self.stop_signal.is_none() && !self.is_terminated() && ending_signal.is_none();
         if !has_exited_by_itself {
             return self.wait_for_children(signals, watch);
         }
-        if self.guard.is_some() {
-            children.into_iter().for_each(unmark);
+        if self.guard.is_some() && !children.is_empty() {
+            unmark(&self.unrelated);
         }
         self.end_helpers();
         true
@@ -222,36 +248,42 @@ impl RunningCommand {
     /// The rest of [`RunningCommand::wait`]. A start script exits at once, while its program still cleans up.
     fn wait_for_children(&mut self, signals: &Signals, mut watch: impl FnMut() -> Option<Duration>) -> bool {
         let is_ended_on_request = self.stop_signal.is_some() && self.stop_signal == self.ending_signal();
-        let was_requested = self.is_terminated || self.was_asked_to_exit || is_ended_on_request;
-        let mut kill_at = BootTime::now() + CHILD_GRACE;
-        let mut notice_at = kill_at;
+        let was_requested = self.is_terminated() || self.was_asked_to_exit() || is_ended_on_request;
+        let grace = self.grace.unwrap_or(CHILD_GRACE);
+        let mut kill_at = BootTime::now() + grace;
+        let mut notice_at = BootTime::now() + CHILD_GRACE;
         loop {
             self.advance(signals, watch().unwrap_or_default(), |_, _| {});
-            let children = self.process_tree();
-            if children.is_empty() {
+            if !self.has_more() {
                 self.end_helpers();
                 return true;
             }
             let Some(time_left) = watch() else { return false };
 
+            let children = self.process_tree();
             self.stopping.retain(|pid| children.contains(pid));
             if self.stopping.is_empty() {
                 self.terminate();
             }
             if was_requested && let Some(pid) = self.stopping.first() {
-                kill_at = BootTime::now() + CHILD_GRACE;
+                kill_at = BootTime::now() + grace;
                 if notice_at.has_passed() {
                     notice_at = BootTime::NEVER;
                     warn_unless_blocked(&format!(
-                        "waiting for process {pid} to stop; another signal gives it 5 seconds"
+                        "waiting for process {pid} to stop; another signal gives it at most {grace:?}"
                     ));
                 }
-            } else if kill_at.has_passed() {
-                self.end(signals, kill_at);
+            }
+            if kill_at.min(self.grace_end()).has_passed() {
+                self.kill(signals);
                 return true;
             }
-            signals.pause(time_left.min(CHILD_POLL_INTERVAL));
+            self.pause(signals, time_left.min(CHILD_POLL_INTERVAL));
         }
+    }
+
+    fn kill(&mut self, signals: &Signals) {
+        self.end(signals, BootTime::now());
     }
 
     /// Keeps the command's signals away from another child of this process, and from its descendants.
@@ -302,11 +334,12 @@ impl RunningCommand {
     fn stop(&mut self, signals: &Signals, kill_at: BootTime) -> bool {
         self.terminate();
 
+        let kill_at = kill_at.min(self.grace_end());
         let mut is_refused = false;
         while self.has_more() {
             let left = kill_at.time_left();
             if !left.is_zero() {
-                signals.pause(left);
+                self.pause(signals, left);
                 continue;
             }
 
@@ -348,7 +381,17 @@ impl RunningCommand {
 
     /// Like [`RunningCommand::was_asked_to_stop`], but without SIGHUP.
     pub(crate) fn was_asked_to_exit(&self) -> bool {
-        self.was_asked_to_exit
+        self.asked_to_exit_at.is_some()
+    }
+
+    /// Whether that has happened within this time. Some programs survive SIGINT and SIGQUIT.
+    pub(crate) fn was_asked_to_exit_within(&self, time: Duration) -> bool {
+        self.asked_to_exit_at.is_some_and(|asked_at| !(asked_at + time).has_passed())
+    }
+
+    /// Whether its processes have got SIGTERM.
+    pub(crate) fn is_terminated(&self) -> bool {
+        self.terminated_at.is_some()
     }
 
     pub(crate) fn has_succeeded(&self) -> bool {
@@ -388,6 +431,9 @@ impl RunningCommand {
     /// Reaps exited children. Returns whether any of the command's processes remain.
     fn has_more(&mut self) -> bool {
         self.reap(|_, _| {});
+        if self.unrelated.is_empty() {
+            return has_children();
+        }
         !self.process_tree().is_empty()
     }
 
@@ -402,8 +448,11 @@ impl RunningCommand {
                     on_exit(pid, status);
                 }
                 Err(Errno::INTR) => {}
-                Ok(None) | Err(_) => return,
+                Ok(None) | Err(_) => break,
             }
+        }
+        if let Some(guard) = &mut self.guard {
+            guard.follow_children(&self.unrelated);
         }
     }
 
@@ -426,9 +475,11 @@ impl RunningCommand {
     }
 
     fn forward_stop(&mut self, signal: Signal) {
-        let is_urged = self.was_asked_to_exit && self.status.is_some();
+        let is_urged = self.was_asked_to_exit() && self.status.is_some();
         self.stop_signal = Some(signal);
-        self.was_asked_to_exit |= EXIT_SIGNALS.contains(&signal);
+        if EXIT_SIGNALS.contains(&signal) {
+            self.asked_to_exit_at = Some(BootTime::now());
+        }
 
         let likely_reach = if self.is_typed(signal) { Reach::Job } else { Reach::ThisProcess };
         let reach = self.witnesses.take_reach(signal).unwrap_or(likely_reach);
@@ -441,35 +492,10 @@ impl RunningCommand {
 
     /// Sends one of the [`STOP_SIGNALS`] to the processes that should get it, except those within `reach`.
     fn signal_tree(&mut self, signal: Signal, reach: Reach) {
-        // SIGHUP may mean "reload", and would kill children that do not handle it. A process that has left the
-        // terminal's job wants no Ctrl-C.
-        let is_for_children = signal == Signal::TERM || (signal != Signal::HUP && reach != Reach::Job);
-        let mut receivers = Vec::new();
-        let mut stopping = Vec::new();
-        for pid in self.process_tree() {
-            let has_signal =
-                reach == Reach::All || (reach == Reach::Job && getpgid(Some(pid)) == Ok(getpgrp()));
-            let needs_signal = !has_signal && (is_for_children || pid == self.pid);
-            if needs_signal {
-                receivers.push(pid);
-            }
-            if (has_signal || needs_signal) && !IgnoredSignals::of(pid).contains(signal) {
-                stopping.push(pid);
-            }
+        let stopping = forward(signal, reach, self.pid, self.process_tree());
+        if signal == Signal::TERM {
+            self.terminated_at.get_or_insert(BootTime::now());
         }
-
-        // An inner keva finds its witnesses signalled, however slow this process is.
-        receivers.sort_by_cached_key(|pid| !is_helper_shell(*pid));
-        for pid in receivers {
-            // The process may have just exited.
-            let is_sent = kill_process(pid, signal).is_ok();
-            if is_sent && signal == Signal::TERM {
-                // A suspended process handles the signal only after SIGCONT.
-                let _ = kill_process(pid, Signal::CONT);
-            }
-        }
-
-        self.is_terminated |= signal == Signal::TERM;
         if EXIT_SIGNALS.contains(&signal) {
             self.stopping = stopping;
         }
@@ -487,14 +513,14 @@ impl RunningCommand {
 
     /// Sends SIGTERM to all processes, unless they have it already.
     pub(crate) fn terminate(&mut self) {
-        if !self.is_terminated {
+        if !self.is_terminated() {
             self.signal_tree(Signal::TERM, Reach::ThisProcess);
         }
     }
 
     /// The command and its descendants.
     fn process_tree(&self) -> Vec<Pid> {
-        let process_tree = descendants(getpid(), &self.unrelated);
+        let process_tree = own_descendants(&self.unrelated);
         // The child has not been reaped, so its process ID is still valid.
         if process_tree.is_empty() && self.status.is_none() { vec![self.pid] } else { process_tree }
     }

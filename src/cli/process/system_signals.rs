@@ -6,6 +6,7 @@
 use std::ffi::{c_int, c_void};
 use std::io::{self, PipeReader, PipeWriter, pipe};
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd};
+use std::process::Command;
 use std::sync::atomic::{AtomicI32, Ordering};
 
 use rustix::process::Signal;
@@ -83,15 +84,30 @@ pub(crate) struct KillSwitch {
 impl KillSwitch {
     /// `target` is a process ID, or the negative ID of a process group.
     pub(crate) fn new(target: i32) -> io::Result<KillSwitch> {
+        let switch = KillSwitch::unarmed()?;
+        switch.arm(target)?;
+        Ok(switch)
+    }
+
+    pub(super) fn unarmed() -> io::Result<KillSwitch> {
         let (reader, writer) = pipe()?;
-        let switch = KillSwitch { reader, writer };
+        Ok(KillSwitch { reader, writer })
+    }
+
+    pub(super) fn arm(&self, target: i32) -> io::Result<()> {
         // Either end may be closed first.
-        for end in switch.ends() {
+        for end in self.ends() {
             control(end, F_SETSIG, libc::SIGKILL)?;
             control(end, libc::F_SETOWN, target)?;
             control(end, libc::F_SETFL, libc::O_ASYNC)?;
         }
-        Ok(switch)
+        Ok(())
+    }
+
+    /// Delays the kill until `command` has ended too. It must print nothing.
+    pub(super) fn share_with(&self, command: &mut Command) -> io::Result<()> {
+        command.stdout(self.writer.try_clone()?).stderr(self.reader.try_clone()?);
+        Ok(())
     }
 
     fn ends(&self) -> [BorrowedFd<'_>; 2] {

@@ -1,17 +1,41 @@
 //! Finds the processes below another one.
 
 use std::fs::{self, DirEntry};
+use std::path::Path;
 
 use rustix::io::Errno;
 use rustix::process::{Pid, WaitId, WaitIdOptions, getpid, waitid};
 
-/// All descendants of this process. Without children, this costs one system call.
-pub(super) fn own_descendants() -> Vec<Pid> {
+pub(super) fn has_process_list() -> bool {
+    Path::new("/proc/self").exists()
+}
+
+/// It needs no `/proc`.
+pub(super) fn has_children() -> bool {
     let only_look = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-    if matches!(waitid(WaitId::All, only_look), Err(Errno::CHILD)) {
+    !matches!(waitid(WaitId::All, only_look), Err(Errno::CHILD))
+}
+
+/// The children of the main thread, which also adopts the orphans. This reads only one file.
+pub(super) fn own_children(unrelated: &[Pid]) -> Vec<Pid> {
+    let list = fs::read_to_string(format!("/proc/self/task/{}/children", getpid())).unwrap_or_default();
+    let children = list.split_whitespace().filter_map(|number| Pid::from_raw(number.parse().ok()?));
+    children.filter(|pid| !unrelated.contains(pid)).collect()
+}
+
+/// The [`descendants`] of this process, with the children that the mount option `hidepid` hides.
+pub(super) fn own_descendants(unrelated: &[Pid]) -> Vec<Pid> {
+    if !has_children() {
         return Vec::new();
     }
-    descendants(getpid(), &[])
+
+    let mut process_tree = descendants(getpid(), unrelated);
+    for child in own_children(unrelated) {
+        if !process_tree.contains(&child) {
+            process_tree.push(child);
+        }
+    }
+    process_tree
 }
 
 /// All descendants of `ancestor`, parents first, in any process group or session. Skips `unrelated` and
@@ -45,12 +69,14 @@ impl Process {
     fn read(entry: &DirEntry) -> Option<Process> {
         let number = entry.file_name().to_str()?.parse().ok()?;
         let pid = Pid::from_raw(number)?;
-
-        // The kernel truncates process names, even in the middle of a UTF-8 character.
-        let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
-        let parent = parent(&String::from_utf8_lossy(&stat))?;
-        Some(Process { pid, parent })
+        Some(Process { pid, parent: parent_of(pid)? })
     }
+}
+
+pub(super) fn parent_of(pid: Pid) -> Option<Pid> {
+    // The kernel truncates process names, even in the middle of a UTF-8 character.
+    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
+    parent(&String::from_utf8_lossy(&stat))
 }
 
 /// The parent process ID in `/proc/PID/stat`. It follows the process ID, the name (which may contain any

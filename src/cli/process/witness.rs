@@ -5,9 +5,9 @@
 //!
 //! | sender | the witness in its own process group | the one in the terminal's job |
 //! |---|---|---|
-//! | `kill PID`, `pkill keva`, `docker stop`, systemd with `KillMode=mixed` | no | no |
+//! | `kill PID`, `pkill keva`, `docker stop`, systemd with `KillMode=mixed`, an outer `keva` | no | no |
 //! | Ctrl-C, `kill %1`, a terminal that closes | no | yes |
-//! | systemd by default, a shutdown, an outer `keva` | yes | yes |
+//! | systemd by default, a shutdown | yes | yes |
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,9 +16,12 @@ use rustix::process::{Pid, Signal};
 
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::helper_shell::{ANSWER_TIMEOUT, HelperShell, ProcessGroup};
+use crate::cli::process::tree::has_process_list;
 
 /// How long a sender may need to get from this process to the witness.
 pub(super) const SENDER_DELAY: Duration = Duration::from_millis(100);
+/// An outer `keva` sends this to the witnesses of an inner one. Any report ends the wait for the sender.
+pub(super) const NO_FURTHER_SIGNAL: Signal = Signal::USR1;
 /// An older report belongs to a signal that this process did not get.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(1);
 
@@ -33,6 +36,7 @@ while :; do
     129) printf '\001' ;;
     130) printf '\002' ;;
     131) printf '\003' ;;
+    138) printf '\012' ;;
     143) printf '\017' ;;
     1??) ;;
     *) exit ;;
@@ -46,6 +50,7 @@ pub(super) enum Reach {
     ThisProcess,
     /// Its process group in a terminal.
     Job,
+    /// All in its control group.
     All,
 }
 
@@ -68,6 +73,11 @@ struct Witness {
 
 impl Witnesses {
     pub(super) fn start(has_terminal: bool) -> Witnesses {
+        // Without `/proc`, they could not be told from the command's children.
+        if !has_process_list() {
+            return Witnesses::default();
+        }
+
         let mut all = Vec::new();
         all.extend(Witness::start(Reach::All, ProcessGroup::Own));
         if has_terminal {
@@ -96,7 +106,7 @@ impl Witnesses {
             while witness.reported_at.is_empty() && witness.read(now + delay.min(time_left)) {}
 
             // The shell handles a pending signal before it answers.
-            witness.shell.send_line();
+            witness.shell.send_line("");
             witness.open_questions += 1;
             while witness.open_questions > 0 && witness.read(now + ANSWER_TIMEOUT.min(time_left)) {}
         }
@@ -121,7 +131,7 @@ impl Witnesses {
 
 impl Witness {
     fn start(reach: Reach, group: ProcessGroup) -> Option<Witness> {
-        let shell = HelperShell::start("signal-witness", SCRIPT, group).ok()?;
+        let shell = HelperShell::start("signal-witness", SCRIPT, group, None).ok()?;
         Some(Witness { shell, reach, reported_at: BTreeMap::new(), open_questions: 0 })
     }
 

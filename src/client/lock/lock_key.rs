@@ -149,7 +149,7 @@ impl LockKey {
     fn look(&self, client: &mut Client, due_at: BootTime) -> Result<bool, Error> {
         let host = Arc::clone(&client.host);
         let is_due = || host.has_passed(due_at);
-        let item = client.call().within(self.ttl).unless(&is_due).get(&self.key)?;
+        let item = client.call().within(self.ttl).unless(&is_due).get_repeatedly(&self.key)?;
         Ok(item.is_some_and(|item| item.value == self.value.as_bytes()))
     }
 

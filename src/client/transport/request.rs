@@ -110,7 +110,13 @@ impl Request {
     /// Renews a key, or the keys with a prefix, for `ttl`.
     pub(crate) fn renew(path: &str, ttl: Duration) -> Request {
         let request = Request { is_renewal: true, ..Request::new("POST", path, Vec::new()) };
-        request.flag("renew").parameter("ttl", in_millis(ttl))
+        request.flag("renew").parameter("ttl", in_millis(ttl)).heartbeat()
+    }
+
+    /// Marks a request that is repeated so often that its connection never seems idle. A full node may close
+    /// that connection between two requests.
+    pub(crate) fn heartbeat(self) -> Request {
+        self.header("Keva-Heartbeat", "?1")
     }
 
     /// A request without an idempotency key. It may be applied twice or late, so a write must not touch keys

@@ -79,7 +79,7 @@ impl Watchdog {
     pub(super) fn of_connect(client: &Client, node: NodePosition) -> Watchdog {
         Watchdog {
             own: Checker::new(Channel::beside(node), BootTime::NEVER),
-            check: Request::get("/readyz").header("Keva-Heartbeat", "?1"),
+            check: Request::get("/readyz").heartbeat(),
             is_sent: false,
             rivals_at: client.host().now() + first_check_delay(client) * 7 / 5,
             rivals: Vec::new(),

@@ -81,7 +81,7 @@ pub(crate) struct Inbox {
     pub(crate) token_owner: Option<ClientId>,
     /// Of the latest request that was admitted.
     pub(crate) waiter: Option<WaiterHeader>,
-    /// That request was a check beside a client's real request. It is cheap to repeat on a new connection.
+    /// That request was a frequent check or renewal. It is cheap to repeat on a new connection.
     pub(crate) is_expendable: bool,
     last_token: LastToken,
 }
@@ -300,7 +300,7 @@ impl Inbox {
                     self.token_owner = Some(ClientId::of(name));
                 }
                 self.waiter = WaiterHeader::of(&head)?;
-                self.is_expendable = head.target.starts_with("/readyz") && has_heartbeat(&head);
+                self.is_expendable = has_heartbeat(&head);
                 form.has_members = MemberList::is_asked_for(&head, &grant);
                 self.route(&head, framing, form, context, grant)
                     .map_err(|problem| context.access.refusal(token_of(&head), problem))

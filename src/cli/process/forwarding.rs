@@ -1,0 +1,102 @@
+//! Decides which processes of a command get a signal that asks them to stop.
+
+use std::fs;
+use std::path::Path;
+
+use rustix::process::{Pid, Signal, getpgid, getpgrp, kill_process};
+
+use crate::cli::process::helper_shell::is_helper_shell;
+use crate::cli::process::tree::{descendants, parent_of};
+use crate::cli::process::witness::{NO_FURTHER_SIGNAL, Reach};
+use crate::util::signals::IgnoredSignals;
+
+/// Sends the signal to the processes that should get it, except those within `reach`. Returns all that have it
+/// now, and may be handling it.
+pub(super) fn forward(signal: Signal, reach: Reach, command: Pid, process_tree: Vec<Pid>) -> Vec<Pid> {
+    // SIGHUP may mean "reload", and would kill children that do not handle it. A process that has left the
+    // terminal's job wants no Ctrl-C.
+    let is_for_children = signal == Signal::TERM || (signal != Signal::HUP && reach != Reach::Job);
+    let delegated = below_inner_keva(signal, &process_tree);
+    let mut receivers = Vec::new();
+    let mut stopping = Vec::new();
+    for pid in process_tree {
+        if delegated.contains(&pid) {
+            if reach == Reach::ThisProcess && is_for_children && is_helper_shell(pid) {
+                let _ = kill_process(pid, NO_FURTHER_SIGNAL);
+            }
+            continue;
+        }
+
+        let has_signal = is_within(reach, pid);
+        if !has_signal {
+            if !is_for_children && pid != command {
+                continue;
+            }
+            receivers.push(pid);
+        }
+
+        // Many handlers of SIGTERM begin by ignoring a second one.
+        let may_be_in_handler = has_signal && signal == Signal::TERM;
+        if may_be_in_handler || !IgnoredSignals::of(pid).contains(signal) {
+            stopping.push(pid);
+        }
+    }
+
+    for pid in receivers {
+        // The process may have just exited.
+        let is_sent = kill_process(pid, signal).is_ok();
+        if is_sent && signal == Signal::TERM {
+            // A suspended process handles the signal only after SIGCONT.
+            let _ = kill_process(pid, Signal::CONT);
+        }
+    }
+    stopping
+}
+
+/// The processes to which another `keva` passes the signal. Only that one knows whether it has stopped them already,
+/// as when two locks are lost in the same outage.
+fn below_inner_keva(signal: Signal, process_tree: &[Pid]) -> Vec<Pid> {
+    let mut delegated = Vec::new();
+    for pid in process_tree {
+        if !delegated.contains(pid)
+            && is_helper_shell(*pid)
+            && let Some(keva) = parent_of(*pid)
+            && process_tree.contains(&keva)
+            && !IgnoredSignals::of(keva).contains(signal)
+        {
+            delegated.extend(descendants(keva, &[]));
+        }
+    }
+    delegated
+}
+
+fn is_within(reach: Reach, pid: Pid) -> bool {
+    match reach {
+        Reach::ThisProcess => false,
+        Reach::Job => getpgid(Some(pid)) == Ok(getpgrp()),
+        Reach::All => {
+            let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+            let other = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
+            is_in_control_group(&other, &own)
+        }
+    }
+}
+
+/// Compares two files `/proc/PID/cgroup`. systemd does not signal a process that `su` has moved into a session.
+fn is_in_control_group(other: &str, own: &str) -> bool {
+    other.lines().zip(own.lines()).all(|(other, own)| Path::new(other).starts_with(own))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_control_group_includes_those_below_it() {
+        let own = "1:cpu:/\n0::/system.slice/a.service\n";
+        assert!(is_in_control_group(own, own));
+        assert!(is_in_control_group("1:cpu:/slow\n0::/system.slice/a.service/worker\n", own));
+        assert!(!is_in_control_group("1:cpu:/\n0::/system.slice/a.service2\n", own));
+        assert!(!is_in_control_group("1:cpu:/\n0::/user.slice/session-1.scope\n", own));
+    }
+}
