@@ -8,6 +8,8 @@ shopt -s lastpipe
 unset CDPATH
 # shellcheck source=scripts/tools.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/tools.bash"
+# shellcheck source=scripts/debian.bash
+source "$ROOT/scripts/debian.bash"
 # shellcheck source=tests/excerpts.bash
 source "$ROOT/tests/excerpts.bash"
 
@@ -64,6 +66,7 @@ Stages, in the order in which they run. Where a script is named, it has --help a
            demo           a cluster of three nodes with that program
            memory         full nodes in control groups of 64 and 256 MiB, ten minutes each beside greedy clients
            package        a clean Debian installs the package and follows the instructions
+           drill          three Debians run the units of "keva help services" beside keepalived, under faults (drill.sh)
            container      the container image, with the documented commands
            fresh          a Debian with only Rust runs the first commands of README.md on what is committed, as root and
                           as a user with sudo, and prints their times; with --all, only as that user and without the tests
@@ -76,7 +79,7 @@ EOF
 readonly LINTS=(format references scripts python javascript lints)
 readonly COMMIT=("${LINTS[@]}" night-lints documentation tests api browser alerts doors upgrade)
 readonly NIGHT=("${COMMIT[@]}" simulator semver mutants states oracle chaos hosts manifests patroni powercut fuzz)
-readonly ALL=("${NIGHT[@]}" release compare demo memory package container fresh)
+readonly ALL=("${NIGHT[@]}" release compare demo memory package drill container fresh)
 # Not in the workspace: see the Cargo.toml of each.
 readonly SEPARATE_PACKAGES=(tests/model tests/oracle tests/powercut)
 readonly CARGO_TEST=(cargo test --locked --no-fail-fast)
@@ -171,7 +174,7 @@ check_scripts() {
 
     if get shellcheck; then
         shellcheck scripts/*.sh scripts/*.bash src/*.sh tests/*.{sh,bash} tests/hosts/* tests/doors/*.{sh,bash} .ci/run \
-            tests/process/slips/*.sh
+            tests/drill/*.sh tests/process/slips/*.sh
     else
         skip "shellcheck is missing: the shell scripts were NOT checked; install it (apt-get install shellcheck)"
     fi
@@ -455,9 +458,9 @@ from_conda() {
 
 # Everything that tests/installed.sh does.
 check_package() {
-    local root init result=0
-    if ! has_namespaces || ! make_debian "$target/package/debian"; then
-        skip "the package was NOT installed in a clean Debian: that needs root, debootstrap, iproute2, Debian's packages and network namespaces"
+    local root group init result=0
+    if ! has_namespaces || ! group=$(new_control_group) || ! make_debian "$target/package/debian"; then
+        skip "the package was NOT installed in a clean Debian: that needs root, debootstrap, iproute2, Debian's packages, namespaces and control groups of version 2"
         return 0
     fi
     root=$target/package/root
@@ -467,10 +470,9 @@ check_package() {
     echo host1 >"$root/etc/hostname"
     scripts/package.sh --program "$target/release/keva" --out "$root/root"
     cp -r --parents Cargo.toml README.md src/help tests/{excerpts.bash,installed.sh} "$root/srv"
-    boot "$root" >"$root.log" 2>&1 &
-    # Init is the only child of the command that makes its namespaces.
+    unshare --net tests/boot.sh "$root" "$group" >"$root.log" 2>&1 &
     # shellcheck disable=SC2016
-    if init=$(timeout 30 sh -c 'until grep -o "[0-9]*" "/proc/$1/task/$1/children"; do sleep 0.1; done' - "$!") &&
+    if init=$(timeout 30 sh -c 'until grep -qx unshare "/proc/$1/comm" && grep -o "[0-9]*" "/proc/$1/task/$1/children"; do sleep 0.1; done' - "$!") &&
         timeout 60 sh -c 'until [ "$(nsenter -t "$1" -m -p -r -w systemctl is-system-running --wait)" = running ]; do sleep 0.1; done' - "$init" 2>/dev/null; then
         nsenter -t "$init" -m -u -i -n -p -r -w env -i HOME=/root PATH=/usr/sbin:/usr/bin:/sbin:/bin /srv/tests/installed.sh || result=$?
     else
@@ -479,45 +481,19 @@ check_package() {
     fi
     kill -KILL "$!" || true
     wait "$!" || true
+    remove_control_group "$group"
     rm -rf -- "$root"
     return "$result"
 }
 
-has_namespaces() {
-    unshare --net --pid --fork ip link set lo up 2>/dev/null
-}
-
-# Of the release that this machine runs, whose libraries the program was linked with.
-make_debian() {
-    [[ ! -e $1/usr/bin/sudo ]] || return 0
-    get debootstrap || return 1
-    rm -rf -- "$1" "$1.new"
-    # shellcheck source=/dev/null
-    debootstrap --variant=minbase --include=iproute2,sudo,systemd-sysv "$(. /etc/os-release && printf '%s' "$VERSION_CODENAME")" "$1.new" >/dev/null &&
-        mv -- "$1.new" "$1"
-}
-
-# Starts the system in this directory. It ends with the shell that wants it.
-boot() {
-    # shellcheck disable=SC2016
-    exec setpriv --pdeathsig KILL unshare --kill-child --mount --uts --ipc --net --pid --fork --cgroup --propagation private sh -ec '
-        ip link set lo up
-        mount --bind "$1" "$1"
-        cd -- "$1"
-        mount -t proc proc proc
-        mount -t sysfs sysfs sys
-        mount -t tmpfs tmpfs run
-        if [ -e /sys/fs/cgroup/cgroup.controllers ]; then
-            mount -t cgroup2 cgroup2 sys/fs/cgroup
-        else
-            mount -t tmpfs tmpfs sys/fs/cgroup
-            mkdir sys/fs/cgroup/systemd
-            mount -t cgroup -o none,name=systemd,xattr cgroup sys/fs/cgroup/systemd
-        fi
-        # In a mere chroot, the system could make no namespaces for users.
-        pivot_root . mnt
-        exec chroot . sh -ec "umount --lazy /mnt; exec env -i container=other PATH=$PATH /sbin/init --log-target=console"
-    ' - "$1"
+check_drill() {
+    local code=0
+    scripts/drill.sh || code=$?
+    if ((code == 3)); then
+        skip "the units for services were NOT tried under faults; see above"
+        return 0
+    fi
+    return "$code"
 }
 
 # Runs the commands for containers in src/help/install.md.

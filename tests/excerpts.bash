@@ -12,6 +12,9 @@ demo                  README.md             line     scripts/cluster.sh demo
 all-tests             README.md             line     scripts/check.sh
 cargo-install         README.md             line     cargo install --locked --git URL
 trial-nodes           README.md             console  apt install ./target/package/keva_VERSION_amd64.deb
+production-secret     README.md             sh       keva secret keva.secret
+production-service    README.md             sh       sudo systemctl enable --now keva
+production-tokens     README.md             sh       keva access add root
 container             src/help/install.md   sh       podman load -i target/package/keva_VERSION_amd64.tar
 kubernetes-install    src/help/install.md   sh       kubectl create secret generic keva --from-file
 kubernetes-upgrade    src/help/install.md   sh       kubectl apply -f scripts/package/kubernetes.yml &&
@@ -29,6 +32,14 @@ worker-unit           src/help/services.md  ini      /worker.service
 report-crontab        src/help/services.md  text     # /etc/cron.d/report
 files-unit            src/help/services.md  ini      /nginx-files.service
 blog-unit             src/help/services.md  ini      /blog.service
+service-tokens        src/help/services.md  sh       keva access add address
+address-install       src/help/services.md  sh       enable --now floating-address
+worker-install        src/help/services.md  sh       enable --now worker
+report-install        src/help/services.md  sh       examples/report.cron
+files-publish         src/help/services.md  sh       keva push conf.d
+files-install         src/help/services.md  sh       enable --now nginx-files
+blog-publish          src/help/services.md  sh       keva put blog/title
+blog-install          src/help/services.md  sh       enable --now blog
 terraform-token       src/help/tools.md     console  keva access add terraform
 terraform-backend     src/help/tools.md     hcl      /v1/terraform/home
 prometheus-targets    src/help/tools.md     console  keva access add prometheus

@@ -53,6 +53,24 @@ keva put app/config new
 timeout 30 sh -c 'until grep -qx new /run/app.conf; do sleep 0.1; done' 2>/dev/null
 echo 'a service got its configuration'
 
+# The drill runs all examples for services. Here, they must be those of the help, and systemd must know each line.
+examples=/usr/share/doc/keva/examples
+excerpt address-unit | cmp - $examples/floating-address.service
+excerpt address-script | cmp - $examples/floating-address
+excerpt worker-unit | cmp - $examples/worker.service
+excerpt report-crontab | cmp - $examples/report.cron
+excerpt files-unit | cmp - $examples/nginx-files.service
+excerpt blog-unit | cmp - $examples/blog.service
+[[ -x $examples/floating-address && $(wc -l <$examples/floating-address) -le 10 ]]
+systemd-analyze verify $examples/*.service 2>&1 | diff /dev/null -
+# The drill shortens the period of this line.
+run_excerpt service-tokens '/scp/d; /export/d' >/dev/null
+install -m 600 report.access /etc
+printf '#!/bin/sh\necho written\n' | install /dev/stdin /usr/local/bin/report
+line=$(sed -n 's/^0 3 \* \* \* root //p' $examples/report.cron)
+[[ $(env -i sh -c "$line; $line") == written ]]
+echo 'the examples for services are those of the help'
+
 systemctl stop keva
 chown -R root: /var/lib/keva
 systemctl start keva

@@ -1,0 +1,59 @@
+#!/usr/bin/env bash
+# The units of "keva help services" on three booted Debians, under faults: see --help.
+set -euo pipefail
+# With CDPATH, cd may go elsewhere, and prints where.
+unset CDPATH
+# shellcheck source=scripts/tools.bash
+source "$(dirname -- "${BASH_SOURCE[0]}")/tools.bash"
+# shellcheck source=scripts/debian.bash
+source "$ROOT/scripts/debian.bash"
+
+usage() {
+    cat <<'TEXT'
+Usage: scripts/drill.sh [OPTIONS]
+
+Boots three Debians with systemd in namespaces. They get the package, the production set-up of README, the units of
+"keva help services", and keepalived. A fourth host uses the services. The drill first times takeovers, and then cuts
+power and cables, and freezes, reboots, stops and upgrades hosts. tests/drill/README.md lists the checks.
+
+Needs root on Debian; exits with 3 if it cannot run. The events and journals stay in target/drill/logs.
+KEVA_BIN names the program [default: an optimized one, built now].
+
+Options:
+  --minutes N     how long the random faults go on [default: 5]
+  --rounds N      how often each takeover is timed before them [default: 5]
+  --seed N        decides the faults, their hosts and their lengths [default: random]
+  --faults LIST   only these kinds, with commas between them; tests/drill/README.md has the names
+  --plant NAME    make a mistake in the units, so that the drill must fail; may be repeated
+  -h, --help      print this
+TEXT
+}
+
+readonly PACKAGES=cron,curl,dbus,ifupdown,iputils-arping,keepalived,nginx,procps,python3
+readonly directory=$CARGO_TARGET_DIR/drill
+
+check_options "$@"
+if ! { get ip && get python3 && get curl && has_namespaces && group=$(new_control_group) &&
+    make_debian "$directory/debian" "$PACKAGES"; }; then
+    echo "drill.sh: this needs root, debootstrap, iproute2, Debian's packages, namespaces and control groups of version 2" >&2
+    exit 3
+fi
+program=$(realpath -m -- "${KEVA_BIN:-$CARGO_TARGET_DIR/release/keva}")
+cd -- "$ROOT"
+[[ -n ${KEVA_BIN:-} ]] || cargo build --locked --release --bin keva
+
+exec {lock}>"$directory/lock"
+if ! flock --nonblock "$lock"; then
+    echo "drill.sh: another drill uses $directory; wait for it, or set CARGO_TARGET_DIR" >&2
+    exit 2
+fi
+trap 'remove_control_group "$group"; rm -rf -- "$directory/run"' EXIT
+umask 022
+rm -rf -- "$directory"/{logs,run}
+mkdir -p -- "$directory"/{logs,run/shared} "$group"
+cp -- "$program" "$directory/run/keva"
+scripts/package.sh --program "$program" --out "$directory/run/shared" >/dev/null
+cp -r --parents Cargo.toml README.md src/help tests/{drill,excerpts.bash} "$directory/run/shared"
+# All hosts, links and mounts end with this command.
+setpriv --pdeathsig KILL unshare --kill-child --net --pid --fork --mount-proc \
+    python3 -B -u tests/drill/drill.py "$directory" "$group" "$@"

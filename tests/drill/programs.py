@@ -1,0 +1,69 @@
+#!/usr/bin/python3 -IS
+"""The user's programs on a host of the drill. The name of the installed file chooses one."""
+
+import contextlib
+import os
+import signal
+import socket
+import sys
+import time
+
+HOST = socket.gethostname()
+# A next holder that starts too early overlaps with this.
+CLEANUP_SECONDS = 0.3
+START_TIME_FIELD = 21
+
+
+def announce(subject: str) -> None:
+    """The observer sees the connection close when this process ends, even by SIGKILL."""
+    observer = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    observer.connect("/srv/observer")
+    observer.send(f"{HOST} {subject}".encode())
+    observer.detach()
+
+
+def serve(port: int, text: str) -> None:
+    server = socket.create_server(("", port))
+    while True:
+        client, _ = server.accept()
+        with client, contextlib.suppress(OSError):
+            client.settimeout(1)
+            client.recv(4096)
+            client.sendall(f"HTTP/1.0 200 OK\r\n\r\n{text}".encode())
+
+
+def worker() -> None:
+    announce("worker")
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    try:
+        serve(8081, HOST)
+    finally:
+        time.sleep(CLEANUP_SECONDS)
+
+
+def blog() -> None:
+    serve(8082, os.environ["TITLE"])
+
+
+def report() -> None:
+    """A run belongs to the period in which `keva once` was started. The kernel knows when that was."""
+    period = int(os.environ.get("PERIOD", "60"))
+    with open(f"/proc/{os.getppid()}/stat") as status:
+        # Rounded up, because the start follows the period's beginning by less than a tick.
+        ticks = int(status.read().split()[START_TIME_FIELD]) + 1
+    age = time.clock_gettime(time.CLOCK_BOOTTIME) - ticks / os.sysconf("SC_CLK_TCK")
+    announce(f"job-{period}/{int((time.time() - age) // period)}")
+
+
+def responder() -> None:
+    """Tells the fourth host which host is behind an address."""
+    server = socket.socket(type=socket.SOCK_DGRAM)
+    server.bind(("", 7))
+    while True:
+        _, client = server.recvfrom(1)
+        with contextlib.suppress(OSError):
+            server.sendto(HOST.encode(), client)
+
+
+PROGRAMS = {"worker": worker, "blog": blog, "report": report, "responder": responder}
+PROGRAMS[os.path.basename(sys.argv[0])]()
