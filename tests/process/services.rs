@@ -92,9 +92,24 @@ fn an_outer_lock_adds_no_signal_to_that_of_an_inner_one() {
     caller.wait_file("stopping");
     caller.ask("DELETE", "/v1/storage/key/seat", "");
     wait_until("the outer stop", || !runs(&other));
+    idle_family(&outer);
     write(caller.directory.join("go"), "");
     assert_eq!(exit_code(outer), Some(125));
     assert_eq!(caller.wait_file("stopping"), "x\n");
+}
+
+#[test]
+fn a_daemon_that_an_inner_keva_leaves_behind_gets_its_signal() {
+    let (_cluster, caller) = start();
+    let keva = env!("CARGO_BIN_EXE_keva");
+    let script = format!("sh slow & exec '{keva}' hold inner x -- sh -c 'echo x > started; exec sleep 600'");
+    let lock = start_logged(&caller, "lock seat", &script);
+    caller.wait_file("pid");
+    caller.wait_file("started");
+    idle_family(&lock);
+    lock.send(Signal::TERM);
+    caller.wait_file("stopping");
+    assert!(is_held(&caller));
 }
 
 #[test]
@@ -309,7 +324,10 @@ fn the_lock_stays_while_a_child_runs_that_keva_cannot_see() {
     let keva = env!("CARGO_BIN_EXE_keva");
     let script = format!("(sleep 1; '{keva}' get seat > value; echo $? > found) & kill -KILL $$");
     let mut command = unshare();
-    command.args([keva, "lock", "seat", "--", "sh", "-c", &script]).current_dir(&caller.directory);
+    command
+        .arg(support::built::program())
+        .args(["lock", "seat", "--", "sh", "-c", &script])
+        .current_dir(&caller.directory);
     command.env("KEVA_ENDPOINT", cluster.client_address(0).to_string()).env_remove("KEVA_ACCESS_FILE");
     assert_eq!(command.output().expect("it starts").status.code(), Some(137));
     assert_eq!(caller.wait_file("found"), "0\n");

@@ -30,6 +30,8 @@ const MAGIC: &str = "keva-env-cache ";
 /// Far more than the largest environment needs as JSON.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 const WRITTEN_BY_OTHERS: u32 = 0o022;
+/// The error for a file that is a cache, but may be forged. If it stayed, it could be used after a `chmod`.
+const UNTRUSTED: ErrorKind = ErrorKind::InvalidData;
 /// Pause before a save that has failed is tried again.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
@@ -88,6 +90,7 @@ impl<'a> Cache<'a> {
                 None => String::from("it is damaged; the next values will replace it"),
             },
             Err(error) if error.kind() == ErrorKind::NotFound => return None,
+            Err(error) if error.kind() == UNTRUSTED => format!("{error}; the next values will replace it"),
             Err(error) => {
                 // It may be a file that the user needs.
                 self.path = None;
@@ -191,7 +194,7 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
         return Err(io::Error::other("it is not a cache of keva env"));
     }
     if metadata.uid() != geteuid().as_raw() || metadata.mode() & WRITTEN_BY_OTHERS != 0 {
-        return Err(io::Error::other("another user can write it"));
+        return Err(io::Error::new(UNTRUSTED, "another user can write it"));
     }
     Ok(bytes)
 }

@@ -300,14 +300,24 @@ impl Pull {
             warn_unless_writable(&plan, &self.directory);
         } else if let Some(directory) = &directory {
             state.has_changed |= !plan.report.actions.is_empty();
+            let pulled = pulled_revision(&self.directory, &self.prefix);
+            // A new attribute would wake the programs that watch the directory.
+            let is_unchanged =
+                plan.report.actions.is_empty() && pulled.is_some_and(|old| old <= set.revision);
+            let record = || {
+                if self.stale || !is_unchanged {
+                    record_revision(directory, &self.prefix, set.revision);
+                }
+            };
             // After a power cut, no file may be newer than the recorded revision.
-            if pulled_revision(&self.directory, &self.prefix).is_some() {
-                record_revision(directory, &self.prefix, set.revision);
-            }
-            execute(&plan, directory, state.signals)?;
+            execute(&plan, directory, state.signals, || {
+                if pulled.is_some() {
+                    record();
+                }
+            })?;
             // Files that were spared are still of an unknown revision.
             if deletes == self.delete {
-                record_revision(directory, &self.prefix, set.revision);
+                record();
             }
         }
         Ok(plan.report)

@@ -79,16 +79,16 @@ impl PullCommand {
         let mut is_overdue = false;
         let time_left = || {
             is_overdue = stop_at.has_passed();
-            if is_overdue {
-                return None;
-            }
-            if warn_at.has_passed() {
+            if warn_at < stop_at && warn_at.has_passed() {
                 warn_at = BootTime::NEVER;
                 warn_unless_blocked(&format!(
                     "the command still runs after {}, and no file is updated until it ends; --command-timeout \
                      limits that",
                     rough_text(SLOW_AFTER)
                 ));
+            }
+            if is_overdue {
+                return None;
             }
             Some(stop_at.min(warn_at).time_left().min(IDLE_WAIT))
         };

@@ -22,15 +22,23 @@ struct Staging<'a> {
 }
 
 /// A signal takes effect only when the directory has all old files or all new ones.
-pub(super) fn execute(plan: &PullPlan<'_>, directory: &Directory, signals: &Signals) -> Result<(), Failure> {
+pub(super) fn execute(
+    plan: &PullPlan<'_>,
+    directory: &Directory,
+    signals: &Signals,
+    on_staged: impl FnOnce(),
+) -> Result<(), Failure> {
     remove_all(directory, &plan.leftovers)?;
 
     signals.end_at_once(false);
     let mut staging = Staging::default();
     let result = match staging.write(plan, directory, signals) {
-        Ok(()) => staging.put_in_place(plan, directory).map_err(|failure| {
-            Failure::failed(format!("{failure}; the pull is incomplete: fix that, and pull again"))
-        }),
+        Ok(()) => {
+            on_staged();
+            staging.put_in_place(plan, directory).map_err(|failure| {
+                Failure::failed(format!("{failure}; the pull is incomplete: fix that, and pull again"))
+            })
+        }
         Err(failure) => Err(Failure::failed(format!("{failure}; no file was changed"))),
     };
     if result.is_err() {

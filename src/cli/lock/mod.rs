@@ -49,9 +49,9 @@ With --check, keva stops a command that is sick, releases the lock, and exits wi
 keva help services.
 
 A signal that asks keva to stop reaches the command and its child processes once, and keva holds the lock until \
-all have exited. Other signals that would end keva, such as SIGHUP, go only to the command. Children that \
-ignore it are killed 5 seconds after the others have exited. If the command \
-exits by itself, its children continue without the lock.
+all have exited. Children that ignore it are killed 5 seconds after the others have exited. Other signals that \
+would end keva, such as SIGHUP, go only to the command. If the command exits by itself, its children continue \
+without the lock.
 
 If keva is killed with SIGKILL, the command and its child processes are killed too.
 

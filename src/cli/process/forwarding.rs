@@ -3,54 +3,81 @@
 use std::fs;
 use std::path::Path;
 
-use rustix::process::{Pid, Signal, getpgid, getpgrp, kill_process};
+use rustix::process::{Pid, Signal, getpgid, getpgrp, getpid, kill_process};
 
 use crate::cli::process::helper_shell::is_helper_shell;
 use crate::cli::process::tree::{descendants, parent_of};
 use crate::cli::process::witness::{NO_FURTHER_SIGNAL, Reach};
 use crate::util::signals::IgnoredSignals;
 
-/// Sends the signal to the processes that should get it, except those within `reach`. Returns all that have it
-/// now, and may be handling it.
-pub(super) fn forward(signal: Signal, reach: Reach, command: Pid, process_tree: Vec<Pid>) -> Vec<Pid> {
-    // SIGHUP may mean "reload", and would kill children that do not handle it. A process that has left the
-    // terminal's job wants no Ctrl-C.
-    let is_for_children = signal == Signal::TERM || (signal != Signal::HUP && reach != Reach::Job);
-    let delegated = below_inner_keva(signal, &process_tree);
-    let mut receivers = Vec::new();
-    let mut stopping = Vec::new();
-    for pid in process_tree {
-        if delegated.contains(&pid) {
-            if reach == Reach::ThisProcess && is_for_children && is_helper_shell(pid) {
-                let _ = kill_process(pid, NO_FURTHER_SIGNAL);
-            }
-            continue;
-        }
+/// Who has got the signal.
+#[derive(Debug, Default)]
+pub(super) struct Forwarded {
+    /// The processes that were asked to stop, and do not ignore that. They get all the time that they need.
+    pub(super) stopping: Vec<Pid>,
+    /// The processes whose SIGTERM was left to an inner `keva`.
+    delegated: Vec<Pid>,
+}
 
-        let has_signal = is_within(reach, pid);
-        if !has_signal {
-            if !is_for_children && pid != command {
+impl Forwarded {
+    /// Sends the signal to the processes that should get it, except those within `reach`.
+    pub(super) fn send(signal: Signal, reach: Reach, command: Pid, process_tree: Vec<Pid>) -> Forwarded {
+        // SIGHUP may mean "reload", and would kill children that do not handle it. A process that has left the
+        // terminal's job wants no Ctrl-C.
+        let is_for_children = signal == Signal::TERM || (signal != Signal::HUP && reach != Reach::Job);
+        let below_keva = below_inner_keva(signal, &process_tree);
+        let mut receivers = Vec::new();
+        let mut forwarded = Forwarded::default();
+        for pid in process_tree {
+            let has_signal = is_within(reach, pid);
+            let needs_signal = !has_signal && (is_for_children || pid == command);
+            if needs_signal && below_keva.contains(&pid) {
+                forwarded.delegate(pid, signal);
                 continue;
             }
-            receivers.push(pid);
+            if needs_signal {
+                receivers.push(pid);
+            }
+
+            // Many handlers of SIGTERM begin by ignoring a second one.
+            let may_be_in_handler = has_signal && signal == Signal::TERM;
+            let is_asked = has_signal || needs_signal;
+            if may_be_in_handler || (is_asked && !IgnoredSignals::of(pid).contains(signal)) {
+                forwarded.stopping.push(pid);
+            }
         }
 
-        // Many handlers of SIGTERM begin by ignoring a second one.
-        let may_be_in_handler = has_signal && signal == Signal::TERM;
-        if may_be_in_handler || !IgnoredSignals::of(pid).contains(signal) {
-            stopping.push(pid);
+        for pid in receivers {
+            // The process may have just exited.
+            let is_sent = kill_process(pid, signal).is_ok();
+            if is_sent && signal == Signal::TERM {
+                // A suspended process handles the signal only after SIGCONT.
+                let _ = kill_process(pid, Signal::CONT);
+            }
+        }
+        forwarded
+    }
+
+    fn delegate(&mut self, pid: Pid, signal: Signal) {
+        if is_helper_shell(pid) {
+            let _ = kill_process(pid, NO_FURTHER_SIGNAL);
+        } else if signal == Signal::TERM {
+            self.delegated.push(pid);
         }
     }
 
-    for pid in receivers {
-        // The process may have just exited.
-        let is_sent = kill_process(pid, signal).is_ok();
-        if is_sent && signal == Signal::TERM {
-            // A suspended process handles the signal only after SIGCONT.
-            let _ = kill_process(pid, Signal::CONT);
+    /// Sends SIGTERM to what an inner `keva` has left behind, such as the daemon of an earlier command.
+    pub(super) fn terminate_adopted(&mut self) {
+        for orphan in self.delegated.clone() {
+            if self.delegated.contains(&orphan) && parent_of(orphan) == Some(getpid()) {
+                let mut process_tree = vec![orphan];
+                process_tree.extend(descendants(orphan, &[]));
+                self.delegated.retain(|pid| !process_tree.contains(pid));
+                let forwarded = Forwarded::send(Signal::TERM, Reach::ThisProcess, orphan, process_tree);
+                self.stopping.extend(forwarded.stopping);
+            }
         }
     }
-    stopping
 }
 
 /// The processes to which another `keva` passes the signal. Only that one knows whether it has stopped them already,

@@ -20,7 +20,7 @@ use rustix::termios::tcgetpgrp;
 use crate::cli::failure::{DETAILED_CODES_VARIABLE, EXIT_NOT_FOUND, EXIT_NOT_STARTED, EXIT_SIGNAL, Failure};
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::effects::HAS_STARTED_COMMAND;
-use crate::cli::process::forwarding::forward;
+use crate::cli::process::forwarding::Forwarded;
 use crate::cli::process::guard::{FOLLOW_INTERVAL, Guard, unmark};
 use crate::cli::process::output::warn_unless_blocked;
 use crate::cli::process::signals::{Signals, end_by, signal_text};
@@ -65,8 +65,8 @@ pub(crate) struct RunningCommand {
     terminated_at: Option<BootTime>,
     /// The time from then until SIGKILL, if it is limited.
     pub(crate) grace: Option<Duration>,
-    /// The processes that were asked to stop, and do not ignore that. They get all the time that they need.
-    stopping: Vec<Pid>,
+    /// The result of the last of the [`EXIT_SIGNALS`].
+    forwarded: Forwarded,
     /// SIGKILL has ended a process before it could clean up.
     was_killed: bool,
     /// Descendants that are not the command's: helpers, a health check, or a daemon of an earlier command.
@@ -133,7 +133,7 @@ impl RunningCommand {
             asked_to_exit_at: None,
             terminated_at: None,
             grace: None,
-            stopping: Vec::new(),
+            forwarded: Forwarded::default(),
             was_killed: false,
             unrelated,
             witnesses,
@@ -206,7 +206,7 @@ impl RunningCommand {
         while !self.advance(signals, watch().unwrap_or_default(), |_, _| {}) {
             let Some(time_left) = watch() else { return false };
             if self.grace_end().has_passed() {
-                self.kill(signals);
+                self.end(signals, BootTime::now());
                 return true;
             }
             self.pause(signals, time_left);
@@ -261,11 +261,11 @@ impl RunningCommand {
             let Some(time_left) = watch() else { return false };
 
             let children = self.process_tree();
-            self.stopping.retain(|pid| children.contains(pid));
-            if self.stopping.is_empty() {
+            self.forwarded.stopping.retain(|pid| children.contains(pid));
+            if self.forwarded.stopping.is_empty() {
                 self.terminate();
             }
-            if was_requested && let Some(pid) = self.stopping.first() {
+            if was_requested && let Some(pid) = self.forwarded.stopping.first() {
                 kill_at = BootTime::now() + grace;
                 if notice_at.has_passed() {
                     notice_at = BootTime::NEVER;
@@ -275,15 +275,11 @@ impl RunningCommand {
                 }
             }
             if kill_at.min(self.grace_end()).has_passed() {
-                self.kill(signals);
+                self.end(signals, BootTime::now());
                 return true;
             }
             self.pause(signals, time_left.min(CHILD_POLL_INTERVAL));
         }
-    }
-
-    fn kill(&mut self, signals: &Signals) {
-        self.end(signals, BootTime::now());
     }
 
     /// Keeps the command's signals away from another child of this process, and from its descendants.
@@ -451,6 +447,7 @@ impl RunningCommand {
                 Ok(None) | Err(_) => break,
             }
         }
+        self.forwarded.terminate_adopted();
         if let Some(guard) = &mut self.guard {
             guard.follow_children(&self.unrelated);
         }
@@ -486,18 +483,18 @@ impl RunningCommand {
         self.signal_tree(signal, reach);
         if is_urged && EXIT_SIGNALS.contains(&signal) {
             self.terminate();
-            self.stopping.clear();
+            self.forwarded.stopping.clear();
         }
     }
 
     /// Sends one of the [`STOP_SIGNALS`] to the processes that should get it, except those within `reach`.
     fn signal_tree(&mut self, signal: Signal, reach: Reach) {
-        let stopping = forward(signal, reach, self.pid, self.process_tree());
+        let forwarded = Forwarded::send(signal, reach, self.pid, self.process_tree());
         if signal == Signal::TERM {
             self.terminated_at.get_or_insert(BootTime::now());
         }
         if EXIT_SIGNALS.contains(&signal) {
-            self.stopping = stopping;
+            self.forwarded = forwarded;
         }
     }
 

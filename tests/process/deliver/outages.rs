@@ -3,7 +3,7 @@
 use std::fs::{self, Permissions};
 use std::io::{BufReader, Write as _};
 use std::net::TcpListener;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::thread;
 
 use super::{expect_warning, set, start, wait_text};
@@ -48,8 +48,9 @@ fn a_single_node_moves_values_forward_but_never_back() {
 
     let stale = format!("{lone} --stale");
     check_env(&caller, &format!("{lone} {HASTY}"), "1", "using the cached values");
-    check_env(&caller, &stale, "2", "using the values of one node");
-    check_pull(&caller, &format!("out {stale}"), "using the keys of one node");
+    let unhurried = format!("{stale} --fallback-after 8s");
+    check_env(&caller, &unhurried, "2", "using the values of one node");
+    check_pull(&caller, &format!("out {unhurried}"), "using the keys of one node");
     check_pull(&caller, &format!("new {stale} {HASTY}"), "using the keys of one node");
     assert_eq!([file("out/n"), file("new/n")], ["2", "2"]);
 
@@ -111,6 +112,8 @@ fn only_a_sound_cache_of_the_same_prefix_is_used() {
     assert_eq!(read(&path), "N=mine\n");
     write(&path, "\0\0\0");
     check_env(&caller, PATIENT, "good", "it is damaged");
+    fs::set_permissions(&path, Permissions::from_mode(0o660)).expect("it is ours");
+    check_env(&caller, PATIENT, "good", "another user can write it");
     assert_eq!(path.metadata().expect("it exists").permissions().mode() & 0o777, 0o600);
     caller.check(&words("env app/ --cache no/folder -- true"), 0, "", "cannot write the cache no/folder");
 
@@ -166,7 +169,21 @@ fn a_refused_token_is_no_outage_even_beside_a_silent_node() {
         }
     });
     for nodes in [format!("{},{refusing}", caller.endpoints), refusing] {
-        let line = format!("env app/ --cache cache --endpoint {nodes} --detailed-exit-codes -- true");
+        let line = format!(
+            "env app/ --cache cache --endpoint {nodes} --fallback-after 8s --detailed-exit-codes -- true"
+        );
         assert_eq!(caller.start(&words(&line)).end().0, Some(116));
     }
+}
+
+#[test]
+fn a_pull_that_changes_nothing_does_not_touch_the_directory() {
+    let (_cluster, caller) = start();
+    let pull = |key: &str| {
+        set(&caller, key, "1");
+        check_pull(&caller, "out", "");
+        let metadata = caller.directory.join("out").metadata().expect("it exists");
+        (metadata.ctime(), metadata.ctime_nsec())
+    };
+    assert_eq!(pull("app/n"), pull("other"));
 }

@@ -26,7 +26,7 @@ fn a_command_that_hangs_is_reported_and_stopped_with_its_children() {
     set(&caller, "app/n", "1\n");
     let script = "[ -e well ] && exit; trap 'exit 0' TERM; sleep 600 & echo $! > child; wait";
     let mut pull =
-        caller.start(&["pull", "app/", "out", "--watch", "--command-timeout=13s", "--", "sh", "-c", script]);
+        caller.start(&["pull", "app/", "out", "--watch", "--command-timeout=11s", "--", "sh", "-c", script]);
     let child = caller.wait_file("child");
     write(caller.directory.join("well"), "");
     set(&caller, "app/n", "2\n");

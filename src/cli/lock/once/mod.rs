@@ -71,6 +71,24 @@ pub struct Once {
     command: Vec<OsString>,
 }
 
+/// The run of one period.
+struct PeriodRun {
+    name: String,
+    latest_start: BootTime,
+}
+
+impl PeriodRun {
+    fn check_delay(&self) -> Result<(), Failure> {
+        if !self.latest_start.has_passed() {
+            return Ok(());
+        }
+        Err(Failure::failed(format!(
+            "the cluster answered long after the period {} had ended, so the command was not run",
+            self.name
+        )))
+    }
+}
+
 impl Once {
     /// Runs the command if this process is the first to create the key.
     pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
@@ -92,14 +110,15 @@ impl Once {
         // Clocks are most often wrong just after a power cut, so the check waits for a majority.
         look_before(&mut client.call(), Listing::limited(&key.key, 1))?;
         check_clock(&client, time, read_at, period.skew_max())?;
-        self.run_if_first(client, key, Some(&name), signals)
+        let run = PeriodRun { name, latest_start: read_at + period.delay_max() };
+        self.run_if_first(client, key, Some(&run), signals)
     }
 
     fn run_if_first(
         &self,
         mut client: Client,
         mut key: LockKey,
-        period_name: Option<&str>,
+        period_run: Option<&PeriodRun>,
         signals: &Signals,
     ) -> Result<(), Failure> {
         let timeout = client.timeout();
@@ -118,9 +137,12 @@ impl Once {
             signals.end_at_once(true);
             return Ok(());
         }
+        if let Some(run) = period_run {
+            run.check_delay()?;
+        }
 
-        let mut command = RunningCommand::start(&self.command, |process| match period_name {
-            Some(name) => process.env("KEVA_PERIOD", name),
+        let mut command = RunningCommand::start(&self.command, |process| match period_run {
+            Some(run) => process.env("KEVA_PERIOD", &run.name),
             None => process,
         });
         if let Ok(command) = &mut command {

@@ -22,7 +22,7 @@ const FIRST_MONDAY: i64 = 4 * DAY;
 /// Clocks are compared in whole seconds, which is too coarse for a shorter period.
 const SECONDS_MIN: i64 = 10;
 const SECONDS_MAX: i64 = 366 * DAY;
-/// A key outlasts its period by this much more, for a host whose request is delayed.
+/// A run may start this much more than a period late.
 const DELAY_MAX: i64 = 5 * 60;
 /// The largest difference between two time zones.
 const ZONE_SPREAD: i64 = 26 * HOUR;
@@ -67,10 +67,15 @@ impl Period {
         }
     }
 
-    /// Long enough for the period to end on every host.
+    /// Long enough for the period to end on every host, and for the latest request after that.
     pub(super) fn ttl(self) -> Duration {
-        let margin = if self.is_local() { ZONE_SPREAD } else { DELAY_MAX };
-        Duration::from_secs((2 * self.seconds + margin).unsigned_abs())
+        let spread = if self.is_local() { ZONE_SPREAD } else { 0 };
+        Duration::from_secs((self.seconds + spread).unsigned_abs()) + 2 * self.skew_max() + self.delay_max()
+    }
+
+    /// After this time, a free key proves nothing: that of another host's run may have expired.
+    pub(super) fn delay_max(self) -> Duration {
+        Duration::from_secs((self.seconds + DELAY_MAX).unsigned_abs())
     }
 
     /// How far a host's clock may be from those of the nodes.
