@@ -24,9 +24,10 @@ new_control_group() {
         realpath -m -- "$top/$(sed -n 's/^0:://p' /proc/self/cgroup)/keva-$$"
 }
 
-# Its processes were killed, but may need a moment to exit.
+# Kills its processes first.
 remove_control_group() {
     [[ -d $1 ]] || return 0
+    echo 1 >"$1/cgroup.kill"
     # shellcheck disable=SC2016
     timeout 30 sh -c 'until grep -qx "populated 0" "$1/cgroup.events"; do sleep 0.1; done' - "$1"
     find "$1" -depth -type d -delete

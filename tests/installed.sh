@@ -63,8 +63,8 @@ excerpt files-unit | cmp - $examples/nginx-files.service
 excerpt blog-unit | cmp - $examples/blog.service
 [[ -x $examples/floating-address && $(wc -l <$examples/floating-address) -le 10 ]]
 systemd-analyze verify $examples/*.service 2>&1 | diff /dev/null -
-# The drill shortens the period of this line.
-run_excerpt service-tokens '/scp/d; /export/d' >/dev/null
+run_excerpt service-tokens '/scp/d; /export/d' 2>&1 >/dev/null | diff /dev/null -
+# The drill shortens the period of the crontab line.
 install -m 600 report.access /etc
 printf '#!/bin/sh\necho written\n' | install /dev/stdin /usr/local/bin/report
 line=$(sed -n 's/^0 3 \* \* \* root //p' $examples/report.cron)

@@ -81,7 +81,7 @@ step_plant() {
     no-release) sed -i '/^KillMode/a KillSignal=SIGKILL' floating-address.service ;;
     two-workers) sed -i 's/--ttl/--slots 2 &/' worker.service ;;
     no-restart) sed -i /^Restart=/d worker.service ;;
-    key-per-host) sed -i "s:jobs/report:&-$HOSTNAME:" report.cron ;;
+    key-per-host) sed -i "s:report/runs:&-$HOSTNAME:" report.cron ;;
     wrong-token) sed -i s/report.access/blog.access/ report.cron ;;
     no-delete) sed -i 's/ --delete//' nginx-files.service ;;
     no-cache) sed -i 's/ --stale --cache [^ ]*//' blog.service ;;
