@@ -13,7 +13,7 @@ use crate::client::host::{BootTime, ConnectStage, Host, NodeIdentity, Socket};
 use crate::client::transport::endpoint::ENDPOINT_DEFAULT;
 use crate::secrets::AccessFile;
 
-pub(super) const A: &str = "192.0.2.1:80";
+pub(crate) const A: &str = "192.0.2.1:80";
 pub(super) const B: &str = "192.0.2.2:80";
 pub(super) const C: &str = "192.0.2.3:80";
 pub(super) const HOUR: Duration = Duration::from_secs(3600);
@@ -79,7 +79,7 @@ pub(super) struct World {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct FakeHost(Arc<Mutex<World>>);
+pub(crate) struct FakeHost(Arc<Mutex<World>>);
 
 impl FakeHost {
     pub(super) fn world(&self) -> MutexGuard<'_, World> {
@@ -87,11 +87,11 @@ impl FakeHost {
     }
 
     /// From now on only these nodes run.
-    pub(super) fn reply(&self, running: &[&str], reply: &str) {
+    pub(crate) fn reply(&self, running: &[&str], reply: &str) {
         self.world().replies = running.iter().map(|node| (node.to_string(), reply.to_owned())).collect();
     }
 
-    pub(super) fn client(&self, endpoints: &[&str]) -> Client {
+    pub(crate) fn client(&self, endpoints: &[&str]) -> Client {
         let access = self.read_access_file(Path::new(""));
         let setup = ClientSetup {
             endpoints: endpoints.iter().map(ToString::to_string).collect(),

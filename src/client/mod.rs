@@ -46,7 +46,7 @@ pub use self::call::{Call, Client, ClientSetup};
 pub use self::error::{Error, ErrorKind, Refusal};
 
 #[cfg(test)]
-mod fake_host;
+pub(crate) mod fake_host;
 #[cfg(test)]
 mod silence_tests;
 #[cfg(test)]

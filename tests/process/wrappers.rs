@@ -160,7 +160,7 @@ impl Case {
             }
             Ending::SignalToKeva => self.running.send(Signal::TERM),
             Ending::CtrlC => {
-                self.running.0.stdin.as_mut().expect("it is piped").write_all(b"\x03").expect("it reads")
+                self.running.0.stdin.as_mut().expect("it is piped").write_all(b"\x03").expect("it reads");
             }
             Ending::Kill | Ending::KillInTerminal => send(&self.wrappers[depth], Signal::KILL),
             Ending::DeletedKey => {

@@ -233,7 +233,7 @@ impl Lock {
             WaitPhase::Idle => signals.end_at_once(true),
             WaitPhase::Withdrawing => signals.end_at_second(),
             WaitPhase::Blocked(position) => {
-                holders.announce(position, self.health.is_given() || is_logging())
+                holders.announce(position, self.health.is_given() || is_logging());
             }
         };
 

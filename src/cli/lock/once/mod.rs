@@ -202,3 +202,31 @@ fn release(client: &mut Client, key: &LockKey, timeout: Duration) {
         ));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::failure::EXIT_NOT_FOUND;
+    use crate::client::fake_host::{A, FakeHost};
+
+    #[test]
+    fn a_free_key_starts_no_run_that_is_too_late() {
+        let host = FakeHost::default();
+        host.reply(&[A], "HTTP/1.1 200 OK\r\nKeva-Revision: 7\r\nContent-Length: 0\r\n\r\n");
+        let once = Once {
+            key: String::from("job"),
+            every: None,
+            ttl: Duration::from_secs(60),
+            until_success: false,
+            command: vec![OsString::from("/no/such/job")],
+        };
+        let signals = Signals::new().expect("a socket pair");
+        let failure = |latest_start| {
+            let run = PeriodRun { name: String::from("today"), latest_start };
+            let key = LockKey::new(&host, &once.key, once.ttl);
+            once.run_if_first(host.client(&[A]), key, Some(&run), &signals).expect_err("nothing runs")
+        };
+        assert_eq!(failure(BootTime::NEVER).code, EXIT_NOT_FOUND);
+        assert!(failure(BootTime::now()).reason.contains("long after the period today"));
+    }
+}
