@@ -92,15 +92,27 @@ class Drill:
             limit = SECONDS_MAX.get((name, subject))
             if limit and max(times) > limit:
                 problems.append(f"{line}; the limit is {limit} s")
-            if (name, subject) == ("active-power", ADDRESS):
-                behind = median(times) - median(self.times[phase, name, KEEPALIVED])
-                if behind > BEHIND_KEEPALIVED_SECONDS_MAX:
-                    problems.append(f"{line}; that is {behind:.2f} s later than keepalived")
         return problems
+
+    def judge_takeovers(self) -> list[str]:
+        """Over both phases: a short random one has too few power cuts for a median."""
+        medians = {}
+        for subject in (ADDRESS, KEEPALIVED):
+            times = self.times.get(("rounds", "active-power", subject), [])
+            times = times + self.times.get(("random", "active-power", subject), [])
+            if not times:
+                return []
+            medians[subject] = median(times)
+
+        behind = medians[ADDRESS] - medians[KEEPALIVED]
+        if behind <= BEHIND_KEEPALIVED_SECONDS_MAX:
+            return []
+        return [f"after a power cut, the address answered {behind:.2f} s later than keepalived's"]
 
     def judge(self) -> list[str]:
         events = list(self.observer.events)
-        problems = self.judge_times() + judge_holders(events, ADDRESS) + judge_holders(events, WORKER)
+        problems = self.judge_times() + self.judge_takeovers()
+        problems += judge_holders(events, ADDRESS) + judge_holders(events, WORKER)
         # Only for its figures.
         judge_holders(events, KEEPALIVED)
         for period in JOB_PERIODS:

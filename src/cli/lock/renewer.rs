@@ -36,6 +36,8 @@ struct SharedState {
     release_within: Option<Duration>,
     /// Why the renewals have ended, if no node has replied in time.
     renewal_error: Option<Error>,
+    /// The renewals ended so late that a missing key may have expired, as after a frozen host.
+    was_overdue: bool,
     /// The thread's result. `Ok(true)`: the lock was released. `Ok(false)`: another client deleted or
     /// overwrote the key. An error: the release has failed.
     end: Option<Result<bool, Error>>,
@@ -58,11 +60,13 @@ impl Renewer {
             deadlines: lock.deadlines(),
             release_within: None,
             renewal_error: None,
+            was_overdue: false,
             end: None,
         }));
         let mut holder = MainThread { state: Arc::clone(&state), paused, is_releasing: false };
         thread::spawn(move || {
             let mut end = lock.keep(&mut client, &mut holder);
+            lock_state(&holder.state).was_overdue = lock.deadlines().kill_at.has_passed();
             if end.is_err() && !holder.is_releasing {
                 lock_state(&holder.state).renewal_error = end.err();
                 let _ = waker.write_all(&[0]);
@@ -95,7 +99,7 @@ impl Renewer {
     pub(crate) fn loss(&self, is_ended: bool) -> Failure {
         let state = lock_state(&self.state);
         let reason = match (&state.end, &state.renewal_error) {
-            (Some(Ok(false)), _) => OVERWRITTEN,
+            (Some(Ok(false)), None) if !state.was_overdue => OVERWRITTEN,
             (_, Some(error)) => &error.reason,
             _ => "no node renewed it in time",
         };
