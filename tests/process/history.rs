@@ -1,5 +1,6 @@
 //! Who changed a key, and what was there: `keva history`, `get --at`, `keys --writers` and `rm --forget`.
 
+mod if_changed;
 #[cfg(feature = "tls")]
 mod tokens;
 mod undo;

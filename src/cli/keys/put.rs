@@ -5,16 +5,21 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, value_parser};
 
+use crate::api::keys::content_type::guessed_content_type;
 use crate::cli::duration::{duration_or_zero, ttl};
 use crate::cli::failure::Failure;
 use crate::cli::process::input::{read_input, refuse_empty};
-use crate::cli::process::output::{print, warn};
+use crate::cli::process::output::{print, print_line, warn};
 use crate::cli::process::table::quoted;
 use crate::cli::slips::files::CredentialFinder;
 use crate::cli::slips::names::warn_of_unfinished_key;
 use crate::client::Client;
-use crate::client::keys::{self, NewValue};
+use crate::client::error::if_condition_held;
+use crate::client::keys::{self, Item, NewValue};
 use crate::limits::SLOTS_MAX;
+
+/// How often `--if-changed` compares, if other clients write the key each time.
+const COMPARISONS_MAX: usize = 100;
 
 /// The arguments of `keva put`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -57,6 +62,10 @@ pub struct Put {
     #[arg(long)]
     if_absent: bool,
 
+    /// Write only if that changes the key, and print "written" or "unchanged"
+    #[arg(long, conflicts_with_all = ["append", "add", "ttl", "if_absent", "slots", "wait"])]
+    if_changed: bool,
+
     /// Write only if the key exists, or if fewer than N keys begin with its part up to the last slash
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=i64::from(SLOTS_MAX)))]
     #[arg(conflicts_with_all = ["if_rev", "add", "append"])]
@@ -76,6 +85,10 @@ impl Put {
             None => {
                 let bytes = self.value()?;
                 self.warn_of_slips(&client, &bytes);
+                if self.if_changed {
+                    let has_written = self.put_if_changed(&mut client, &bytes)?;
+                    return print_line(if has_written { "written" } else { "unchanged" });
+                }
                 if self.append { NewValue::Append(bytes) } else { NewValue::Set(bytes) }
             }
         };
@@ -98,6 +111,37 @@ impl Put {
             print(&written.sum)?;
         }
         Ok(())
+    }
+
+    /// Returns whether it has written. A transaction could compare neither large values nor content types.
+    fn put_if_changed(&self, client: &mut Client, value: &[u8]) -> Result<bool, Failure> {
+        for _ in 0..COMPARISONS_MAX {
+            let item = client.call().get(&self.key)?;
+            let revision = item.as_ref().map(|item| item.revision);
+            let is_allowed = self.if_rev.is_none() || self.if_rev == revision;
+            if is_allowed && item.is_some_and(|item| stays_the_same(&item, value)) {
+                return Ok(false);
+            }
+
+            let if_revision = self.if_rev.or(revision);
+            let put = keys::Put {
+                if_revision,
+                if_absent: if_revision.is_none(),
+                ..keys::Put::new(&self.key, value)
+            };
+            let result = client.call().put(put);
+            if self.if_rev.is_some() {
+                result?;
+                return Ok(true);
+            }
+            if if_condition_held(result)?.is_some() {
+                return Ok(true);
+            }
+        }
+        Err(Failure::no(format!(
+            "nothing was written, because other clients keep changing {}; try again, or leave out --if-changed",
+            quoted(&self.key)
+        )))
     }
 
     fn warn_of_slips(&self, client: &Client, value: &[u8]) {
@@ -128,4 +172,11 @@ impl Put {
         }
         Ok(value)
     }
+}
+
+/// A put also removes the time to live and a stored content type.
+fn stays_the_same(item: &Item, value: &[u8]) -> bool {
+    item.value == value
+        && item.ttl.is_none()
+        && item.content_type.as_deref() == Some(guessed_content_type(value))
 }

@@ -198,3 +198,36 @@ fn the_keyboard_is_enough() {
     console.browser.wait("document.activeElement.id === 'help-undo-a-change'");
     console.check_view();
 }
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn any_listed_version_is_restored() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    let first = client.ask("PUT", "/v1/storage/key/a", &[("Content-Type", "image/png")], b"\xff");
+    let restore = format!("Restore revision {}", first.revision().expect("a write has one"));
+    put(&mut client, "a", "second");
+    put(&mut client, "a", "third");
+    let Some(mut console) = Console::open(&url(&cluster, 0)) else { return };
+    console.click("a");
+
+    console.click(&restore);
+    console.sees("a gets its earlier value");
+    put(&mut client, "a", "theirs");
+    console.answer(&restore, "Restore");
+    console.sees("Not restored: the key was changed meanwhile.");
+    assert_eq!(get(&mut client, "a"), "theirs");
+    console.check_view();
+
+    client.ask("DELETE", "/v1/storage/key/a", &[], b"");
+    console.sees("deleted it");
+    console.click(&restore);
+    console.answer(&restore, "Restore");
+    console.sees("Restored.");
+    let restored = client.ask("GET", "/v1/storage/key/a", &[], b"");
+    assert!(restored.body == b"\xff" && restored.header("content-type") == Some("image/png"));
+
+    put(&mut client, "a?ttl=1h", "held");
+    console.has_value("Value", "held");
+    assert!(!console.offers(&restore));
+}

@@ -13,7 +13,7 @@ use support::disks::put;
 
 /// Runs `keva` through a proxy, which calls `before_write` with the number of each write before it passes the
 /// write on. If that returns an answer, the write gets it instead.
-fn run_through_proxy(
+pub(super) fn run_through_proxy(
     cluster: &Cluster,
     words: &[&str],
     mut before_write: impl FnMut(usize) -> Option<String>,
