@@ -1,6 +1,7 @@
 //! Who changed a key, and what was there: `keva history`, `get --at`, `keys --writers` and `rm --forget`.
 
 mod if_changed;
+mod rewind;
 #[cfg(feature = "tls")]
 mod tokens;
 mod undo;
@@ -85,6 +86,8 @@ pub(crate) fn assert_history_needs_upgrade(shell: &Shell, key: &str, advice: &st
         &["history", "--prefix", key, "--diff"],
         &["history", "--json"],
         &["undo", key],
+        &["undo", key, "--last-change"],
+        &["undo", "--prefix", key, "--to", "10m"],
         &["undo", "--rev", "3", "--dry-run"],
         &["get", key, "--at", "3"],
         &["keys", "--writers"],

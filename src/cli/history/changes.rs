@@ -34,6 +34,11 @@ impl Change {
         describe_write(self.revision, self.writer.as_deref(), self.written.as_deref())
     }
 
+    /// Whether the history has a version for it. Otherwise only the value that it wrote is known.
+    pub(super) fn is_recorded(&self) -> bool {
+        !matches!(self.previous, Previous::Unknown)
+    }
+
     /// What the change did, as one word.
     pub(super) fn verb(&self) -> &'static str {
         match (self.event, &self.previous) {

@@ -1,12 +1,16 @@
 //! `keva history` and `keva undo`: who changed a key, what was there before, and the way back.
 //!
 //! An undo is the client's work. It reads the changes of one write with the values that they replaced, and
-//! writes those values again, each on the condition that its key has not changed since.
+//! writes those values again, each on the condition that its key has not changed since. To take back several
+//! writes, it first merges each key's changes into one.
 
 pub(crate) mod changes;
 mod diff;
+mod last_change;
 pub(crate) mod list;
+mod moment;
 mod next_command;
+mod rewind;
 pub(crate) mod undo;
 mod undo_file;
 mod undo_plan;

@@ -4,13 +4,25 @@ use crate::client::history::Scope;
 
 /// The command that undoes one write. With the revision, it does no harm when it runs twice, or late.
 pub(super) fn undo(revision: u64, scope: Scope<'_>) -> String {
+    with_scope(&format!("keva undo --rev {revision}"), scope)
+}
+
+pub(super) fn undo_to(revision: u64, scope: Scope<'_>) -> String {
+    with_scope(&format!("keva undo --to-rev {revision}"), scope)
+}
+
+pub(super) fn undo_last_change(key: &str) -> String {
+    with_scope("keva undo --last-change", Scope::Key(key))
+}
+
+fn with_scope(command: &str, scope: Scope<'_>) -> String {
     match scope {
-        Scope::Key(key) => format!("keva undo --rev {revision} {}", key_argument(key)),
+        Scope::Key(key) => format!("{command} {}", key_argument(key)),
         Scope::Prefix(prefix) => {
             let separator = if prefix.starts_with('-') { '=' } else { ' ' };
-            format!("keva undo --rev {revision} --prefix{separator}{}", shell_word(prefix))
+            format!("{command} --prefix{separator}{}", shell_word(prefix))
         }
-        Scope::All => format!("keva undo --rev {revision}"),
+        Scope::All => command.to_owned(),
     }
 }
 

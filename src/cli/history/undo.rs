@@ -2,15 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use clap::{Args, value_parser};
+use clap::{ArgGroup, Args, value_parser};
 
 use crate::cli::backup::restore_in_use::skipped_tool_keys;
 use crate::cli::failure::Failure;
 use crate::cli::history::changes::{nothing_found, scope_of, warn_of_dropped};
-use crate::cli::history::undo_plan::{Step, StepState, has_value, plan};
+use crate::cli::history::moment::Moment;
+use crate::cli::history::rewind::{self, Target};
+use crate::cli::history::undo_plan::{Selection, Step, StepState, has_value, plan, plan_merged};
 use crate::cli::history::undo_report::{Counts, describe, explain};
 use crate::cli::history::undo_writer::write_all;
-use crate::cli::history::{next_command, undo_file};
+use crate::cli::history::{last_change, next_command, undo_file};
 use crate::cli::process::output::print;
 use crate::cli::process::table::{aligned, counted, quoted};
 use crate::client::Client;
@@ -24,8 +26,9 @@ fn after_help() -> String {
     format!(
         "\
 An undo writes the old values again, with their content types, and deletes the keys that the write created. \
-It is a write like any other, so a second keva undo KEY takes back the first. With --rev, a second run only \
-does what is left to do. The undone value stays in the history: for a secret, see keva help security.
+It is a write like any other, so a second keva undo KEY takes back the first. With --rev or --to-rev, a \
+second run only does what is left to do. The undone value stays in the history: for a secret, \
+see keva help security.
 
 It leaves alone, and names:
   - keys that were changed again, and keys whose old value is no longer kept
@@ -36,6 +39,7 @@ Examples:
   keva undo app/db
   keva history --prefix app/     (shows the revision of a deletion by prefix)
   keva undo --rev 345 --dry-run
+  keva undo --prefix app/ --to 10m --dry-run
 
 Exit codes (the same with --dry-run):
   0  all selected keys that you may write are as they were before the write
@@ -46,8 +50,9 @@ Exit codes (the same with --dry-run):
 /// The arguments of `keva undo`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = after_help())]
+#[command(group = ArgGroup::new("writes").args(["rev", "to", "to_rev"]))]
 pub struct Undo {
-    /// The key whose last change is undone; with --rev: the only key to undo
+    /// The key whose last change is undone; with --rev, --to or --to-rev: the only key to undo
     #[arg(required_unless_present_any = ["rev", "prefix"])]
     key: Option<String>,
 
@@ -55,8 +60,20 @@ pub struct Undo {
     #[arg(long, value_name = "REVISION", value_parser = value_parser!(u64).range(1..))]
     rev: Option<u64>,
 
-    /// With --rev: undo only the keys that begin with this prefix
-    #[arg(long, value_name = "PREFIX", requires = "rev", conflicts_with = "key")]
+    /// Go back to the key's last other value, past the writes that have changed nothing
+    #[arg(long, conflicts_with_all = ["writes", "prefix"])]
+    last_change: bool,
+
+    /// Undo all writes after this time: 10m for ten minutes ago, or 2026-12-26T08:00:00Z
+    #[arg(long, value_name = "TIME", value_parser = Moment::parse, allow_hyphen_values = true)]
+    to: Option<Moment>,
+
+    /// Undo all writes after this revision
+    #[arg(long, value_name = "REVISION", value_parser = value_parser!(u64).range(1..))]
+    to_rev: Option<u64>,
+
+    /// With --rev, --to or --to-rev: undo only the keys that begin with this prefix
+    #[arg(long, value_name = "PREFIX", requires = "writes", conflicts_with = "key")]
     prefix: Option<String>,
 
     /// Print what would happen to each key, and change nothing
@@ -65,56 +82,60 @@ pub struct Undo {
 }
 
 impl Undo {
-    /// Takes back the changes of one write.
+    /// Takes back the selected changes.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         let scope = scope_of(self.key.as_deref(), self.prefix.as_deref());
-        let Changes { changes, dropped } = self.read(&mut client, scope)?;
-        let revision = changes[0].revision;
-        if dropped > 0 {
-            warn_of_dropped(revision, dropped);
-        }
+        let target = self.to.map(Target::Time).or(self.to_rev.map(Target::Revision));
+        let Selection { changes, subject, command, gap } = match (target, scope) {
+            (Some(target), _) => rewind::select(&mut client, scope, target)?,
+            (None, Scope::Key(key)) if self.last_change => last_change::select(&mut client, key)?,
+            (None, _) => self.select_write(&mut client, scope)?,
+        };
 
-        let mut steps = plan(&mut client, changes)?;
+        let is_one_write = target.is_none() && !self.last_change;
+        let mut steps =
+            if is_one_write { plan(&mut client, changes)? } else { plan_merged(&mut client, changes)? };
         if let [step] = &steps[..]
             && let StepState::LeftAlone(obstacle) = &step.state
         {
             return Err(Failure::no(format!(
-                "cannot undo {} of {}: {}",
-                step.change.describe_write(),
+                "cannot undo {subject} of {}: {}",
                 quoted(&step.change.key),
                 explain(step, obstacle)
             )));
         }
-        let remarks = self.remarks(&mut client, &steps[0].change)?;
+        let remarks = if is_one_write { self.remarks(&mut client, &steps[0].change)? } else { String::new() };
 
         let mut revisions = Vec::new();
         let written = if self.dry_run { Ok(()) } else { write_all(&mut client, &mut steps, &mut revisions) };
 
         // A closed output must not hide a failure.
-        let report = describe(&steps, self.dry_run) + &remarks + &next_commands(scope, &revisions);
+        let report = describe(&subject, &steps, self.dry_run) + &remarks + &next_commands(scope, &revisions);
         let printed = print(report.as_bytes());
         if let Err(failure) = written {
-            return Err(unfinished(&mut client, scope, &steps, &failure));
+            return Err(unfinished(&mut client, scope, &steps, &command, &failure));
         }
-        check_complete(&Counts::of(&steps, self.dry_run), dropped)?;
+        check_complete(&Counts::of(&steps, self.dry_run), gap)?;
         printed
     }
 
     /// Reads the changes to undo: at least one. All values are read before the first write, because the
     /// undo's own writes may push them out of the history.
-    fn read(&self, client: &mut Client, scope: Scope<'_>) -> Result<Changes, Failure> {
+    fn select_write(&self, client: &mut Client, scope: Scope<'_>) -> Result<Selection, Failure> {
         let limit = if self.key.is_some() { Some(1) } else { None };
         let query = Query { scope, revision: self.rev, limit, with_values: true };
-        let mut found = client.call().history(&query)?;
-        if found.changes.is_empty() {
-            return Err(nothing_found(&query));
-        }
+        let Changes { changes, dropped } = client.call().history(&query)?;
+        let Some(first) = changes.first() else { return Err(nothing_found(&query)) };
 
-        if self.key.is_some() {
-            // The change of this key was found, so the dropped ones are of other keys.
-            found.dropped = 0;
+        let mut gap = None;
+        // If the change of a single key was found, the dropped ones are of other keys.
+        if dropped > 0 && self.key.is_none() {
+            warn_of_dropped(first.revision, dropped);
+            gap = Some(format!("{} no longer in the history", counted(dropped, "change")));
         }
-        Ok(found)
+        let subject = first.describe_write();
+        let command = next_command::undo(first.revision, scope);
+        Ok(Selection { changes, subject, command, gap })
     }
 
     /// What may surprise a user who has named only a key.
@@ -126,9 +147,10 @@ impl Undo {
 
         let revision = change.revision;
         if has_kept_value(client, change)? {
-            let command = next_command::history(&change.key);
-            remarks +=
-                &format!("note: revision {revision} did not change the value; for earlier ones: {command}\n");
+            let command = next_command::undo_last_change(&change.key);
+            remarks += &format!(
+                "note: revision {revision} did not change the value; to undo the last change: {command}\n"
+            );
         } else if let Some(earlier) = undone_by(client, change)? {
             remarks += &format!(
                 "note: revision {revision} had itself taken back revision {earlier}. Undoing it again and \
@@ -187,14 +209,12 @@ fn next_commands(scope: Scope<'_>, revisions: &[u64]) -> String {
     format!("\n{}", aligned(&rows))
 }
 
-fn check_complete(counts: &Counts, dropped: u64) -> Result<(), Failure> {
+fn check_complete(counts: &Counts, gap: Option<String>) -> Result<(), Failure> {
     let mut missing = Vec::new();
     if counts.left_alone > 0 {
         missing.push(format!("{} left alone", counted(counts.left_alone, "key")));
     }
-    if dropped > 0 {
-        missing.push(format!("{} no longer in the history", counted(dropped, "change")));
-    }
+    missing.extend(gap);
 
     if missing.is_empty() {
         return Ok(());
@@ -205,7 +225,13 @@ fn check_complete(counts: &Counts, dropped: u64) -> Result<(), Failure> {
 }
 
 /// The error of an undo whose write has failed: how far it got, and how to go on.
-fn unfinished(client: &mut Client, scope: Scope<'_>, steps: &[Step], failure: &Failure) -> Failure {
+fn unfinished(
+    client: &mut Client,
+    scope: Scope<'_>,
+    steps: &[Step],
+    command: &str,
+    failure: &Failure,
+) -> Failure {
     let revision = steps[0].change.revision;
     let Counts { restored, deleted, pending, .. } = Counts::of(steps, false);
     let written = restored + deleted;
@@ -216,9 +242,8 @@ fn unfinished(client: &mut Client, scope: Scope<'_>, steps: &[Step], failure: &F
 
     let unwritten: Vec<&Step> =
         steps.iter().filter(|step| step.is_pending() && step.old_value().is_some()).collect();
-    let command = next_command::undo(revision, scope);
     let mut advice = format!("When the cluster accepts writes again, continue with: {command}");
-    if !are_still_kept(client, scope, revision, &unwritten) {
+    if !are_still_kept(client, scope, &unwritten) {
         advice += "\n";
         advice += &save_rest(revision, &unwritten, pending - unwritten.len() as u64);
     }
@@ -246,14 +271,19 @@ fn save_rest(revision: u64, steps: &[&Step], deletions: u64) -> String {
 }
 
 /// Whether the cluster confirms that its history has the old values of these steps.
-fn are_still_kept(client: &mut Client, scope: Scope<'_>, revision: u64, steps: &[&Step]) -> bool {
+fn are_still_kept(client: &mut Client, scope: Scope<'_>, steps: &[&Step]) -> bool {
     if steps.is_empty() {
         return true;
     }
 
-    let query = Query { scope, revision: Some(revision), limit: None, with_values: false };
+    let query = Query { scope, revision: None, limit: None, with_values: false };
     let Ok(Changes { changes, .. }) = client.call().history(&query) else { return false };
-    let with_value = changes.iter().filter(|change| matches!(change.previous, Previous::Kept(_)));
-    let kept: BTreeSet<&str> = with_value.map(|change| change.key.as_str()).collect();
-    steps.iter().all(|step| kept.contains(step.change.key.as_str()))
+    let kept: BTreeSet<(&str, u64)> = changes.iter().filter_map(replaced_value).collect();
+    steps.iter().filter_map(|step| replaced_value(&step.change)).all(|value| kept.contains(&value))
+}
+
+/// The key and the revision of the value that a change has replaced, if that is kept.
+fn replaced_value(change: &Change) -> Option<(&str, u64)> {
+    let Previous::Kept(old) = &change.previous else { return None };
+    Some((&change.key, old.revision))
 }

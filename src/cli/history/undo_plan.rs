@@ -9,10 +9,23 @@ use crate::cli::process::output::warn;
 use crate::cli::process::table::quoted;
 use crate::client::Client;
 use crate::client::history::{Change, Event, OldValue, Previous};
+use crate::client::keys::Item;
 use crate::client::listing::ListedKey;
 
 /// Up to this many keys are examined one by one. Their common prefix may have a million other keys.
 const SINGLE_KEYS_MAX: usize = 8;
+
+/// What an undo is to take back.
+pub(super) struct Selection {
+    /// At most one for each key. The last is undone first.
+    pub(super) changes: Vec<Change>,
+    /// The words after "undo of".
+    pub(super) subject: String,
+    /// The command that continues this undo, however much later.
+    pub(super) command: String,
+    /// What the history lacks, beyond the keys that it can name.
+    pub(super) gap: Option<String>,
+}
 
 /// One change, and what the undo does with it.
 #[derive(Debug)]
@@ -41,6 +54,8 @@ pub(super) enum Obstacle {
     /// The key was changed while the undo ran.
     ChangedMeanwhile,
     ValueGone,
+    /// The history lacks some of the changes to take back.
+    PastUnknown,
     HasTtl,
     InUse(Skip),
     /// This lock of a tool protects the key, and is held.
@@ -79,6 +94,29 @@ pub(super) fn plan(client: &mut Client, changes: Vec<Change>) -> Result<Vec<Step
         // A token may have several prefixes, and no right to list what they have in common.
         let branch = |step: &Step| step.change.key[prefix.len()..].chars().next();
         groups.extend(group.chunk_by_mut(|one, other| branch(one) == branch(other)));
+    }
+    Ok(steps)
+}
+
+/// Like [`plan`], for changes that each stand for several writes. Those may have cancelled each other out.
+pub(super) fn plan_merged(client: &mut Client, changes: Vec<Change>) -> Result<Vec<Step>, Failure> {
+    let mut steps = plan(client, changes)?;
+    for Step { change, state, .. } in &mut steps {
+        let is_as_before = match (&*state, &change.previous) {
+            (StepState::LeftAlone(Obstacle::ValueGone), Previous::Unknown) => {
+                *state = StepState::LeftAlone(Obstacle::PastUnknown);
+                continue;
+            }
+            (StepState::LeftAlone(Obstacle::ChangedSince(_)), _) => false,
+            (_, Previous::Absent) => change.event == Event::Delete,
+            (StepState::Pending | StepState::LeftAlone(Obstacle::Locked(_)), Previous::Kept(old)) => {
+                change.size == Some(old.size) && has_value(client, &change.key, old)?
+            }
+            _ => false,
+        };
+        if is_as_before {
+            *state = StepState::AlreadyUndone;
+        }
     }
     Ok(steps)
 }
@@ -156,9 +194,13 @@ fn has_previous_value(client: &mut Client, change: &Change, now: &ListedKey) -> 
 /// Whether the key has this value now.
 pub(super) fn has_value(client: &mut Client, key: &str, value: &OldValue) -> Result<bool, Failure> {
     let Some(item) = client.call().get(key)? else { return Ok(false) };
+    Ok(is_same_value(&item, value))
+}
+
+pub(super) fn is_same_value(item: &Item, value: &OldValue) -> bool {
     let expected_type = value.content_type.as_deref().unwrap_or(guessed_content_type(&item.value));
     let has_type = item.content_type.as_deref() == Some(expected_type);
-    Ok(has_type && value.bytes.as_ref() == Some(&item.value))
+    has_type && value.bytes.as_ref() == Some(&item.value)
 }
 
 /// Makes the step depend on the lock that protects its key, if there is one. The holder has read the key, and

@@ -57,7 +57,7 @@ impl Counts {
 
 /// Names the write, and says what became of its keys. Those that are left alone come last, where they are
 /// seen.
-pub(super) fn describe(steps: &[Step], is_dry_run: bool) -> String {
+pub(super) fn describe(subject: &str, steps: &[Step], is_dry_run: bool) -> String {
     let mut undone = Vec::new();
     let mut left_alone = Vec::new();
     for step in steps {
@@ -78,8 +78,10 @@ pub(super) fn describe(steps: &[Step], is_dry_run: bool) -> String {
     }
 
     let title = if is_dry_run { "dry run, nothing is changed: undo of" } else { "undo of" };
-    let mut text = format!("{title} {}\n{}", steps[0].change.describe_write(), aligned(&rows));
-    if steps.len() > 1 {
+    let mut text = format!("{title} {subject}\n{}", aligned(&rows));
+    if steps.is_empty() {
+        text += "no change was found\n";
+    } else if steps.len() > 1 {
         text += &Counts::of(steps, is_dry_run).summary(steps.len(), is_dry_run);
     }
     text
@@ -122,6 +124,10 @@ pub(super) fn explain(step: &Step, obstacle: &Obstacle) -> String {
         Obstacle::Locked(lock) => {
             let lock = next_command::shell_word(lock);
             return format!("its lock is held; try again when that run has ended (keva get {lock} shows it)");
+        }
+        Obstacle::PastUnknown => {
+            let command = next_command::history(&step.change.key);
+            format!("the history does not show what it was then; for what is left: {command}")
         }
         Obstacle::ValueGone => return explain_gone(&step.change.previous),
     };

@@ -26,7 +26,7 @@ pub(super) fn warn_of_remaining_keys(client: &mut Client, key: &str) {
 }
 
 /// For `--prefix app` beside `app-prod/`. Without any folder, as for `job1` and `job2`, it is probably meant.
-pub(super) fn warn_of_other_keys(client: &mut Client, prefix: &str) -> Result<(), Failure> {
+pub(crate) fn warn_of_other_keys(client: &mut Client, prefix: &str) -> Result<(), Failure> {
     if !ends_in_word(prefix) {
         return Ok(());
     }

@@ -44,4 +44,12 @@ fn a_token_is_the_writer_and_undoes_what_it_may_write() {
     assert!(report.contains("21 keys: 21 restored\n"), "{report}");
     assert!(!table.contains("hidden") && !report.contains("hidden"), "{table}{report}");
     assert_eq!(run("root", "keys --count"), "21\n");
+
+    let good = run("web", "get app/a/db --revision");
+    for words in ["put app/a/db 1", "put app/a/new 1", "put app/a/new 2"] {
+        run("web", &format!("{words} --if-changed"));
+    }
+    let undo = format!("undo --to-rev {} --prefix", good.trim());
+    assert_fails(&cluster, &format!("{undo} app/ --access-file web.access"), 1, "write");
+    assert!(run("web", &format!("{undo} app/a/")).contains("2 keys: 1 restored, 1 deleted\n"));
 }

@@ -29,7 +29,7 @@ pub(super) fn run_through_proxy(
 }
 
 /// The same with a function that sees every request.
-fn run_intercepted(
+pub(super) fn run_intercepted(
     cluster: &Cluster,
     words: &[&str],
     mut before_request: impl FnMut(&str) -> Option<String>,

@@ -1,0 +1,50 @@
+//! `keva undo --last-change`: looks past the writes that have only repeated a key's value.
+
+use crate::cli::failure::Failure;
+use crate::cli::history::changes::nothing_found;
+use crate::cli::history::next_command;
+use crate::cli::history::undo_plan::{Selection, is_same_value};
+use crate::cli::process::table::quoted;
+use crate::client::Client;
+use crate::client::history::{Change, Event, Previous, Query, Scope};
+
+/// The last write that has changed the value, and its repetitions, as one change.
+pub(super) fn select(client: &mut Client, key: &str) -> Result<Selection, Failure> {
+    let query = Query { scope: Scope::Key(key), revision: None, limit: None, with_values: true };
+    let mut changes = client.call().history(&query)?.changes.into_iter();
+    let Some(mut merged) = changes.next() else { return Err(nothing_found(&query)) };
+    let mut subject = merged.describe_write();
+    let mut revision = merged.revision;
+
+    // If the key has changed again, the plan says so.
+    let item = client.call().get(key)?.filter(|item| item.revision == merged.revision);
+    let mut versions = changes.filter(Change::is_recorded);
+    while let (Some(item), Previous::Kept(old)) = (&item, &merged.previous)
+        && is_same_value(item, old)
+    {
+        let Some(earlier) = versions.next().filter(|earlier| leads_to(earlier, old.revision, old.size))
+        else {
+            return Err(Failure::no(format!(
+                "{} has had its value at least since revision {}, and the history no longer has the one \
+                 before; only a backup may have it: see keva restore --help",
+                quoted(key),
+                old.revision
+            )));
+        };
+        subject = earlier.describe_write();
+        revision = earlier.revision;
+        merged.previous = earlier.previous;
+    }
+
+    let command = next_command::undo_to(revision - 1, query.scope);
+    Ok(Selection { changes: vec![merged], subject, command, gap: None })
+}
+
+/// Whether no other value lies between this change and the value with this revision and size. A key loses its
+/// replaced values oldest first, but its creation can outlast them.
+fn leads_to(earlier: &Change, revision: u64, size: u64) -> bool {
+    if matches!(earlier.previous, Previous::Absent) {
+        return earlier.revision == revision;
+    }
+    earlier.event == Event::Put && earlier.size == Some(size)
+}

@@ -1,0 +1,199 @@
+//! Finds the revision for the time of `keva undo --to`. Only revisions order writes, so a time counts only if
+//! the clocks agree with each other and with the revisions.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use jiff::Timestamp;
+
+use crate::cli::duration::{duration, rough_text};
+use crate::cli::failure::Failure;
+use crate::client::Client;
+use crate::client::history::{Change, Previous, Query, Scope};
+use crate::client::listing::Listing;
+use crate::config::host_and_port;
+
+/// How far two clocks may differ, in seconds.
+const CLOCK_DIFFERENCE_S_MAX: u64 = 5;
+/// The leader's own address may be out of this host's reach.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+const USE_REVISION: &str = "find the last good revision with keva history, and use --to-rev";
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Moment {
+    Ago(Duration),
+    At(Timestamp),
+}
+
+impl Moment {
+    pub(super) fn parse(text: &str) -> Result<Moment, String> {
+        // Read as a revision, 10 for 10m would take back nearly all that was ever written.
+        if text.trim().parse::<f64>().is_ok() {
+            return Err(format!(
+                "it has no unit; write {text}m for minutes, or --to-rev {text} for a revision"
+            ));
+        }
+        if let Ok(time) = text.parse() {
+            return Ok(Moment::At(time));
+        }
+        duration(text).map(Moment::Ago).map_err(|_| {
+            String::from(
+                "write how long ago, as in 90s, 10m or 2h, or a time with its zone, as in \
+                 2026-12-26T08:00:00Z or 2026-12-26T09:00+01:00",
+            )
+        })
+    }
+
+    /// The last revision that is known to be no later than this moment. `changes` are those of the scope.
+    pub(super) fn revision(
+        self,
+        client: &mut Client,
+        scope: Scope<'_>,
+        changes: &[Change],
+    ) -> Result<u64, Failure> {
+        let now_s = agreed_time_s(client)?;
+        let time_s = match self {
+            Moment::Ago(time) => now_s.saturating_sub(time.as_secs()),
+            Moment::At(time) => seconds_of(time),
+        };
+        if time_s > now_s {
+            return Err(Failure::usage(format!(
+                "{} is in the future: it is {} now; check the time zone",
+                time_text(time_s),
+                time_text(now_s)
+            )));
+        }
+
+        let mut boundary = Boundary { time_s, last_before: 0, first_after: u64::MAX };
+        boundary.add_changes(changes);
+        boundary.add_other_writes(client, scope)?;
+        boundary.add_replaced_values(client, changes)?;
+        boundary.revision()
+    }
+}
+
+fn seconds_of(time: Timestamp) -> u64 {
+    u64::try_from(time.as_second()).unwrap_or(0)
+}
+
+fn time_text(time_s: u64) -> String {
+    Timestamp::UNIX_EPOCH.checked_add(Duration::from_secs(time_s)).unwrap_or(Timestamp::MAX).to_string()
+}
+
+/// The cluster's time in seconds since 1970, if this host's clock confirms it.
+fn agreed_time_s(client: &mut Client) -> Result<u64, Failure> {
+    let cluster_time = match leader_time(client) {
+        Some(time) => time,
+        None => client.call().wall_clock()?,
+    };
+    let difference_s = cluster_time.as_secs().abs_diff(seconds_of(Timestamp::now()));
+    if difference_s > CLOCK_DIFFERENCE_S_MAX {
+        return Err(Failure::no(format!(
+            "the clocks of the cluster and of this host differ by {}, so a time may select the wrong writes; \
+             {USE_REVISION}",
+            rough_text(Duration::from_secs(difference_s))
+        )));
+    }
+    Ok(cluster_time.as_secs())
+}
+
+/// The leader's clock dates the writes. `None` if the client's own node leads, or the leader does not answer.
+fn leader_time(client: &mut Client) -> Option<Duration> {
+    let view = client.call().cluster().ok()?;
+    let leader = view.leader.filter(|leader| *leader != view.node)?;
+    let member = view.members.iter().find(|member| member.identity == leader)?;
+    let mut leader_client = client.for_node(&host_and_port(&member.address, member.user_port)).ok()?;
+    leader_client.call().within(LEADER_TIMEOUT).single_round().wall_clock().ok()
+}
+
+/// The nearest known revisions on both sides of a time.
+struct Boundary {
+    time_s: u64,
+    /// 0 if there is none.
+    last_before: u64,
+    first_after: u64,
+}
+
+impl Boundary {
+    fn add(&mut self, revision: u64, written: Option<&str>) {
+        let Some(Ok(time)) = written.map(str::parse) else { return };
+        if seconds_of(time) <= self.time_s {
+            self.last_before = self.last_before.max(revision);
+        } else {
+            self.first_after = self.first_after.min(revision);
+        }
+    }
+
+    fn add_changes(&mut self, changes: &[Change]) {
+        for change in changes {
+            self.add(change.revision, change.written.as_deref());
+        }
+    }
+
+    /// Adds the changes outside of the scope, and the keys whose last change the history has dropped.
+    fn add_other_writes(&mut self, client: &mut Client, scope: Scope<'_>) -> Result<(), Failure> {
+        let query = Query { scope: Scope::All, revision: None, limit: None, with_values: false };
+        client.call().each_history_page::<_, Failure>(&query, |_, page: Vec<Change>| {
+            self.add_changes(&page);
+            Ok(())
+        })?;
+
+        let Scope::Prefix(prefix) = scope else { return Ok(()) };
+        client.call().each_key(Listing::of(prefix), |listed| {
+            if listed.ttl.is_none() {
+                self.add(listed.revision, listed.written.as_deref());
+            }
+            Ok(())
+        })
+    }
+
+    /// A value outlasts the record of its write. Then only the history of its own key has its time.
+    fn add_replaced_values(&mut self, client: &mut Client, changes: &[Change]) -> Result<(), Failure> {
+        let mut keys_by_revision = BTreeMap::new();
+        for change in changes {
+            if let Previous::Kept(old) = &change.previous {
+                keys_by_revision.insert(old.revision, &change.key);
+            }
+        }
+
+        for (revision, key) in keys_by_revision.into_iter().rev() {
+            if self.last_before < revision && revision < self.first_after {
+                let query = Query { scope: Scope::Key(key), revision: None, limit: None, with_values: false };
+                self.add_changes(&client.call().history(&query)?.changes);
+            }
+        }
+        Ok(())
+    }
+
+    fn revision(&self) -> Result<u64, Failure> {
+        let Boundary { time_s, last_before, first_after } = *self;
+        let time = time_text(time_s);
+        if last_before == 0 {
+            return Err(Failure::no(format!("the history knows of no write up to {time}; {USE_REVISION}")));
+        }
+        if first_after < last_before {
+            return Err(Failure::no(format!(
+                "a leader's clock was wrong: revision {first_after} is dated after {time}, and the later \
+                 revision {last_before} is not; {USE_REVISION}"
+            )));
+        }
+        Ok(last_before)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_counts_only_if_it_divides_the_revisions() {
+        let revision_at = |time_s| {
+            let mut boundary = Boundary { time_s, last_before: 0, first_after: u64::MAX };
+            for (revision, written_s) in [(1, 10), (2, 10), (3, 30), (4, 20), (5, 40)] {
+                boundary.add(revision, Some(&time_text(written_s)));
+            }
+            boundary.revision().ok()
+        };
+        assert_eq!([9, 10, 19, 20, 29, 30].map(revision_at), [None, Some(2), Some(2), None, None, Some(4)]);
+    }
+}

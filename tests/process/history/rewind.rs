@@ -1,0 +1,151 @@
+//! `keva undo` across several writes: `--last-change`, `--to` and `--to-rev`.
+
+use serde_json::json;
+
+use super::undo_interrupted::{run_intercepted, run_through_proxy};
+use super::{assert_lines, delete_prefix, paste, read, send, set, start, transact};
+use support::cluster::wait_until;
+
+#[test]
+fn the_last_change_lies_before_the_repetitions() {
+    let (cluster, shell) = start();
+    let put_old = || send(&cluster, "PUT", "key/a", &[("Content-Type", "text/csv")], b"old");
+    put_old();
+    let [changed, ..] = ["new"; 4].map(|value| set(&cluster, "a", value));
+    let report = paste(&cluster, &shell.run(&["undo", "a"]), "to undo the last change:");
+    assert!(report.starts_with(&format!("undo of revision {changed} ")), "{report}");
+    let answer = read(&cluster, "a");
+    assert_eq!((&*answer.text(), answer.header("content-type")), ("old", Some("text/csv")));
+
+    shell.run(&["rm", "a"]);
+    shell.run(&["undo", "a", "--last-change"]);
+    put_old();
+    assert!(shell.run(&["undo", "a", "--last-change", "--dry-run"]).contains("would delete"));
+
+    shell.run(&["history", "--keep", "0"]);
+    shell.run(&["history", "--keep", "1MiB"]);
+    put_old();
+    shell.fail(&["undo", "a", "--last-change"], 1, "no longer has the one before");
+}
+
+#[test]
+fn a_prefix_goes_back_to_a_revision() {
+    let (cluster, shell) = start();
+    let keys = ["a/changed", "a/deleted", "a/new", "a/passing", "a/same", "b"];
+    let values = || keys.map(|key| read(&cluster, key).text());
+    let [.., good] = ["a/changed", "a/deleted", "a/same"].map(|key| set(&cluster, key, "old").to_string());
+    for value in ["1", "2"] {
+        transact(&cluster, keys.map(|key| json!({"put": key, "value": value})));
+    }
+    transact(&cluster, ["a/deleted", "a/passing"].map(|key| json!({"delete": key})));
+    set(&cluster, "a/same", "old");
+    send(&cluster, "PUT", "key/a/lock?ttl=1h", &[], b"held");
+    let wrong = values();
+
+    let words = ["undo", "--prefix", "a/", "--to-rev", &good];
+    let plan = shell.run(&[&words[..], &["--dry-run"]].concat());
+    assert!(plan.ends_with("5 keys: 2 to restore, 1 to delete, 2 already undone\n"), "{plan}");
+    assert_eq!(values(), wrong);
+
+    let report = shell.run(&words);
+    assert_eq!(values(), ["old", "old", "", "", "old", "2"]);
+    assert_eq!(read(&cluster, "a/lock").text(), "held");
+    assert!(shell.run(&words).ends_with("5 keys: 5 already undone\n"));
+    paste(&cluster, &report, "to take this undo back:");
+    assert_eq!(values(), wrong);
+
+    shell.run(&["undo", "a/changed", "--to-rev", &good]);
+    assert_eq!(values()[..2], ["old", ""]);
+}
+
+#[test]
+fn a_key_whose_past_is_not_certain_is_named() {
+    let (cluster, shell) = start();
+    let [.., good] =
+        ["a/busy", "a/fine", "a/recreated", "a/secret"].map(|key| set(&cluster, key, "old").to_string());
+    // The deletion is pushed out, so the key looks new.
+    delete_prefix(&cluster, "a/recreated");
+    set(&cluster, "a/busy", "first");
+    for number in 0..10 {
+        set(&cluster, "a/busy", &number.to_string());
+        set(&cluster, "a/recreated", &number.to_string());
+    }
+    set(&cluster, "a/fine", "wrong");
+    shell.run(&["rm", "a/secret", "--forget"]);
+
+    let words = ["undo", "--prefix", "a/", "--to-rev", &good];
+    let expected = [
+        &*format!("undo of the writes after revision {good}"),
+        "restored a/fine ...",
+        "left alone a/busy the history does not show what it was then...",
+        "left alone a/recreated the history does not show what it was then...",
+        "left alone a/secret ...forgotten...",
+        "4 keys: 1 restored, 3 left alone",
+        "to take this undo back: ...",
+    ];
+    assert_lines(&shell.fail(&words, 1, "3 keys left alone"), &expected);
+
+    // Neither the history nor a watch has this deletion.
+    shell.run(&["rm", "a/fine", "--forget"]);
+    shell.run(&["history", "--keep", "0"]);
+    shell.run(&["history", "--keep", "1MiB"]);
+    set(&cluster, "a/fine", "new");
+    let ended = shell.run_with(&words, b"");
+    assert!(ended.code == 1 && ended.stderr.contains("does not reach back"), "{ended:?}");
+    assert!(ended.stdout.ends_with(b"3 keys: 3 left alone\n"), "{ended:?}");
+}
+
+#[test]
+fn other_clients_win_over_a_way_back() {
+    let (cluster, _) = start();
+    let keys = ["terraform/a/state", "terraform/b/state", "terraform/c/state"];
+    let [good, ..] = ["old", "1", "2"]
+        .map(|value| transact(&cluster, keys.map(|key| json!({"put": key, "value": value}))));
+    let words = ["undo", "--prefix", "terraform/", "--to-rev", &good.to_string()];
+    let (code, report, _) = run_through_proxy(&cluster, &words, |write| {
+        if write == 1 {
+            set(&cluster, "terraform/a/state", "newer");
+            set(&cluster, "terraform/b/lock", "held");
+        }
+        None
+    });
+    assert_eq!(code, 1, "{report}");
+    assert_eq!(keys.map(|key| read(&cluster, key).text()), ["newer", "2", "old"]);
+}
+
+#[test]
+fn a_time_selects_the_later_writes_unless_it_is_doubtful() {
+    let (cluster, shell) = start();
+    let write = |key: &str, value: &str| {
+        set(&cluster, key, value);
+        read(&cluster, key).header("keva-written").expect("it is known").to_owned()
+    };
+    let time = write("a/key", "old");
+    wait_until("the next second begins", || write("clock", "") > time);
+    write("a/key", "wrong");
+
+    for (prefix, target, code, reason) in [
+        ("a/", "--to=10", 2, "--to-rev 10"),
+        ("a/", "--to=2026-01-01T10:00", 2, "with its zone"),
+        ("a/", "--to=9000-01-01T10:00Z", 2, "in the future"),
+        ("a/", "--to=10d", 1, "no write up to"),
+        ("a/", "--to-rev=99999999", 1, "the newest is"),
+        ("a/", "--last-change", 2, "--prefix"),
+        ("typo/", "--to=1s", 1, "no change"),
+    ] {
+        assert_eq!(shell.fail(&["undo", "--prefix", prefix, target], code, reason), "");
+    }
+
+    shell.fail(&["undo", "a/key", "--to", "-10m"], 2, "write how long ago");
+
+    let words = ["undo", "--prefix", "a/", "--to", &time];
+    let wrong_clock = "HTTP/1.1 200 OK\r\nDate: Sun, 06 Nov 1994 08:49:37 GMT\r\nContent-Length: 0\r\n\r\n";
+    let (code, _, errors) = run_intercepted(&cluster, &words, |request| {
+        if request.starts_with("GET /livez") { Some(wrong_clock.to_owned()) } else { None }
+    });
+    assert!(code == 1 && errors.contains("the clocks"), "{errors}");
+    assert_eq!(read(&cluster, "a/key").text(), "wrong");
+
+    shell.run(&words);
+    assert_eq!(read(&cluster, "a/key").text(), "old");
+}
