@@ -1,6 +1,6 @@
 // Takes back one write, by the rules of `keva undo`: a key is written only if it is still as that write left it.
 
-/** @import {Change} from "./api.js" */
+/** @import {Change, Previous} from "./api.js" */
 import { ask, conditionOn, historyPages, isConflict, KEYS_PATH, keyPages, keyPath } from "./api.js";
 import { byId, code, make } from "./dom.js";
 import { commonFolder, counted } from "./format.js";
@@ -15,6 +15,11 @@ const NAMES_SHOWN_MAX = 8;
 const VALUE_SHOWN_LENGTH_MAX = 80;
 /** `keva undo` checks the locks and members of the tools that keep keys here. */
 const TOOL_PREFIXES = (byId("view").dataset.toolPrefixes ?? "").split(" ");
+
+/** @param {string} key */
+function isOfTool(key) {
+  return TOOL_PREFIXES.some((prefix) => key.startsWith(prefix));
+}
 
 /** @param {Change} change */
 export function canUndo({ latest, previous }) {
@@ -138,7 +143,7 @@ export function undoWrite(revision, scope, refresh) {
       );
       return;
     }
-    if (steps.some(({ key }) => TOOL_PREFIXES.some((prefix) => key.startsWith(prefix)))) {
+    if (steps.some(({ key }) => isOfTool(key))) {
       tell(
         `Not undone: Terraform or Patroni may be using these keys. Run keva undo --rev ${revision}, which checks that.`,
         "bad",
@@ -164,5 +169,35 @@ export function undoWrite(revision, scope, refresh) {
       return;
     }
     return `Undone for ${counted(progress.done, "key")}.`;
+  });
+}
+
+/**
+ * Writes an earlier value, if the key is still as the viewer sees it.
+ * @param {{key: string, revision: number}} item @param {Previous} previous @param {() => void} refresh
+ */
+export function restoreVersion({ key, revision }, previous, refresh) {
+  return act("restored", async () => {
+    if (isOfTool(key)) {
+      const advice = `Run keva undo KEY --to-rev ${previous.revision}, which checks that.`;
+      tell(`Not restored: Terraform or Patroni may be using this key. ${advice}`, "bad");
+      return;
+    }
+
+    /** @type {Change[]} */
+    const steps = [{ key, revision, event: revision ? "put" : "delete", latest: true, previous }];
+    const question = `Restore revision ${previous.revision}?`;
+    const agrees = await confirmAction(question, "Restore", ...describePlan(steps, 0));
+    if (!agrees) {
+      return;
+    }
+
+    const progress = { done: 0 };
+    await writeSteps(steps, progress).finally(refresh);
+    if (progress.done === 0) {
+      tell("Not restored: the key was changed meanwhile.", "bad");
+      return;
+    }
+    return "Restored.";
   });
 }

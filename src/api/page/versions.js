@@ -6,7 +6,7 @@ import { historyPages, keyPath } from "./api.js";
 import { diffView } from "./diff.js";
 import { button, make } from "./dom.js";
 import { age } from "./format.js";
-import { canUndo, undoWrite } from "./undo.js";
+import { canUndo, restoreVersion, undoWrite } from "./undo.js";
 import { bytesOf } from "./value.js";
 
 /** @param {Change} change */
@@ -35,8 +35,22 @@ function valueAfter(change, changes, item) {
   if (change.revision === item.revision) {
     return item.bytes;
   }
-  const next = changes.find(({ previous }) => previous?.revision === change.revision);
-  return bytesOf(next?.previous ?? {});
+  return bytesOf(replacedValue(change, changes) ?? {});
+}
+
+/** What a change has written, if a later one has replaced it. @param {Change} change @param {Change[]} changes */
+function replacedValue(change, changes) {
+  return changes.find(({ previous }) => previous?.revision === change.revision)?.previous;
+}
+
+/** @param {Change["previous"]} value @param {Item} item @param {() => void} refresh */
+function restoreButton(value, item, refresh) {
+  if (!value?.kept || item.ttl !== null) {
+    return false;
+  }
+  return button("Restore", () => restoreVersion(item, value, refresh), {
+    "aria-label": `Restore revision ${value.revision}`,
+  });
 }
 
 /** @param {Change[]} changes @param {Item} item @param {() => void} refresh */
@@ -63,6 +77,7 @@ export function versionList(changes, item, refresh) {
       who,
       make("span", { class: "quiet" }, `revision ${revision}`),
       undo,
+      restoreButton(replacedValue(change, changes), item, refresh),
     );
     return make("li", { class: "card", "data-id": revision }, head, diff);
   });
