@@ -1,7 +1,7 @@
 //! Writes a snapshot of the state at one index incrementally, while later entries are applied.
 //!
-//! Idempotency records and versions come first, in log order. They are bounded and immutable, so the snapshot
-//! shares them with the state. The items come from a [`FrozenView`].
+//! Idempotency records and versions come first, in log order. They are bounded, and the snapshot shares
+//! their bytes with the state. The items come from a [`FrozenView`].
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,8 +15,7 @@ use crate::kv::sections::Sections;
 use crate::kv::session::Sessions;
 use crate::kv::snapshot::{Header, encode_record, hash_record};
 use crate::kv::state_hash::StateHash;
-use crate::kv::version::Version;
-use crate::kv::version_format::{encode_version, hash_version};
+use crate::kv::versions::list::FrozenVersions;
 use crate::limits::SNAPSHOT_SLICE_BYTES;
 
 /// A snapshot in progress.
@@ -30,7 +29,7 @@ pub(super) struct Capture {
     /// The records that are not written yet.
     records: VecDeque<Arc<Record>>,
     /// The versions that are not written yet.
-    versions: VecDeque<Arc<Version>>,
+    versions: FrozenVersions,
     pub(super) view: FrozenView,
     /// The last item's value, if it is written in slices, and how much of it is written.
     long_value: Option<(Arc<[u8]>, usize)>,
@@ -50,7 +49,7 @@ impl Capture {
             written: 0,
             frame: header.encode(sessions, sections),
             records,
-            versions: sections.versions.shared().into(),
+            versions: sections.versions.freeze(),
             view: FrozenView::new(header.applied_index, KeyRange::default()),
             long_value: None,
             hash: header.hash(sessions, sections),
@@ -77,9 +76,9 @@ impl Capture {
             hash_record(hash, &record);
         }
         while out.len() < full_len {
-            let Some(version) = versions.pop_front() else { break };
-            encode_version(&version, out);
-            hash_version(hash, &version);
+            let Some(version) = versions.take_next() else { break };
+            version.encode(out);
+            version.hash(hash);
         }
 
         let budget_left = full_len.saturating_sub(out.len());

@@ -9,6 +9,7 @@ use crate::kv::attribution::Attribution;
 use crate::kv::item::Item;
 use crate::kv::store::{PAGE_BYTES_MAX, Store};
 use crate::kv::version::{Before, Position, Version};
+use crate::kv::versions::stored::StoredVersion;
 use crate::limits::KEY_VERSIONS_MAX;
 use crate::raft::types::Index;
 
@@ -148,9 +149,10 @@ impl Store {
             return None;
         }
 
-        let first_later_change = self.versions.of(key).find(|version| version.position.revision > revision);
+        let first_later_change =
+            self.versions.positions_of(key).find(|position| position.revision > revision);
         let item = match first_later_change {
-            Some(version) => version.kept()?.clone(),
+            Some(position) => self.versions.at(position).kept()?,
             None => self.items.get(key)?,
         };
         // The versions in between may have been dropped.
@@ -172,15 +174,16 @@ impl Store {
                 let sorted: BTreeSet<Position> = found.map(|(_, position)| position).collect();
                 let versions = sorted.range(positions).rev().map(|position| self.versions.at(*position));
                 HistoryPage::of(
-                    versions.map(|version| (version.position, Some(self.listed_change(version)))),
+                    versions.map(|version| (version.position(), Some(self.listed_change(version)))),
                     query,
                 )
             }
             HistoryScope::Prefixes(prefixes) => {
-                let candidates = self.versions.within(positions).rev().map(|version| {
-                    let is_wanted = prefixes.iter().any(|prefix| version.key.starts_with(prefix));
+                let candidates = self.versions.within(positions).map(|version| {
+                    let key = version.key();
+                    let is_wanted = prefixes.iter().any(|prefix| key.starts_with(prefix.as_bytes()));
                     let change = if is_wanted { Some(self.listed_change(version)) } else { None };
-                    (version.position, change)
+                    (version.position(), change)
                 });
                 HistoryPage::of(candidates, query)
             }
@@ -211,10 +214,10 @@ impl Store {
 
     /// All that is known of a key's changes, newest first.
     fn changes_of(&self, key: &str) -> Vec<ListedChange> {
-        let mut changes: Vec<ListedChange> =
-            self.versions.of(key).map(|version| self.listed_change(version)).collect();
-        let replaced = self.versions.of(key).filter_map(Version::kept);
-        changes.extend(replaced.map(|item| ListedChange::of_item(key, item, false)));
+        let versions = || self.versions.positions_of(key).map(|position| self.versions.at(position));
+        let mut changes: Vec<ListedChange> = versions().map(|version| self.listed_change(version)).collect();
+        let replaced = versions().filter_map(StoredVersion::kept);
+        changes.extend(replaced.map(|item| ListedChange::of_item(key, &item, false)));
         changes.extend(self.items.get(key).map(|item| ListedChange::of_item(key, &item, true)));
 
         // The sort is stable, so a change that has a version is listed by that.
@@ -223,13 +226,13 @@ impl Store {
         changes
     }
 
-    fn listed_change(&self, version: &Version) -> ListedChange {
-        let Version { key, position, attribution, size, before } = version.clone();
+    fn listed_change(&self, version: StoredVersion<'_>) -> ListedChange {
+        let Version { key, position, attribution, size, before } = version.unpack();
         let revision = position.revision;
 
         let current = self.items.get(&key).map(|item| item.revision);
         let left_behind = if size.is_some() { Some(revision) } else { None };
-        let is_newest = self.versions.of(&key).next_back().is_some_and(|newest| newest.position == position);
+        let is_newest = self.versions.positions_of(&key).next_back() == Some(position);
         let is_latest = is_newest && current == left_behind;
         let is_kept = self.item_at(&key, revision).is_some();
         ListedChange {

@@ -9,18 +9,21 @@ pub(super) struct Interner<T> {
     /// By number: the text, and how many keys use it.
     texts: Vec<Option<(T, u64)>>,
     unused: Vec<usize>,
+    /// The number that was acquired last, which is usually wanted again.
+    latest: usize,
 }
 
 impl<T> Default for Interner<T> {
     fn default() -> Interner<T> {
-        Interner { numbers: BTreeMap::new(), texts: Vec::new(), unused: Vec::new() }
+        Interner { numbers: BTreeMap::new(), texts: Vec::new(), unused: Vec::new(), latest: 0 }
     }
 }
 
 impl<T: Ord + Clone> Interner<T> {
     /// Counts another use of the text, and returns its number.
     pub(super) fn acquire(&mut self, text: &T) -> usize {
-        if let Some(&number) = self.numbers.get(text) {
+        if let Some(number) = self.number_of(text) {
+            self.latest = number;
             *self.uses_mut(number) += 1;
             return number;
         }
@@ -36,7 +39,7 @@ impl<T: Ord + Clone> Interner<T> {
 
     /// Ends one use of the text.
     pub(super) fn release(&mut self, text: &T) {
-        let number = self.numbers[text];
+        let number = self.number_of(text).expect("the text is in use");
         let uses = self.uses_mut(number);
         *uses -= 1;
         if *uses > 0 {
@@ -51,6 +54,15 @@ impl<T: Ord + Clone> Interner<T> {
     pub(super) fn get(&self, number: usize) -> &T {
         let (text, _) = self.texts[number].as_ref().expect("the number is in use");
         text
+    }
+
+    fn number_of(&self, text: &T) -> Option<usize> {
+        if let Some(Some((latest, _))) = self.texts.get(self.latest)
+            && latest == text
+        {
+            return Some(self.latest);
+        }
+        self.numbers.get(text).copied()
     }
 
     fn uses_mut(&mut self, number: usize) -> &mut u64 {

@@ -32,8 +32,8 @@ pub(super) fn encode_numbers(numbers: impl IntoIterator<Item = u64>, out: &mut V
     }
 }
 
-/// An item's revision, its expiry time, its three lengths packed into one number, and its lease.
-fn item_numbers(key: &str, item: &Item) -> impl Iterator<Item = u64> {
+/// An item's revision, its expiry time, and its three lengths packed into one number.
+fn item_numbers(key: &str, item: &Item) -> [u64; 3] {
     let type_len = match &item.content_type {
         Some(content_type) => content_type.len() as u64,
         None => u64::from(NO_TYPE),
@@ -47,8 +47,7 @@ fn item_numbers(key: &str, item: &Item) -> impl Iterator<Item = u64> {
     }
     // 0 can stand for "never", because a TTL is at least one millisecond.
     let end = item.expires_at.map_or(0, |end| end.0);
-    let lease_numbers = item.lease.iter().flat_map(|lease| [lease.ttl_ms, lease.entry.0]);
-    [item.revision.0, end, lengths].into_iter().chain(lease_numbers)
+    [item.revision.0, end, lengths]
 }
 
 fn item_texts<'a>(key: &'a str, item: &'a Item) -> [&'a [u8]; 3] {
@@ -56,14 +55,12 @@ fn item_texts<'a>(key: &'a str, item: &'a Item) -> [&'a [u8]; 3] {
     [key.as_bytes(), content_type.as_bytes(), &item.value]
 }
 
-pub(super) fn encode_item(key: &str, item: &Item, out: &mut Vec<u8>) {
-    encode_item_head(key, item, out);
-    out.extend_from_slice(&item.value);
-}
-
 /// Encodes all of an item that comes before its value.
 pub(super) fn encode_item_head(key: &str, item: &Item, out: &mut Vec<u8>) {
-    encode_numbers(item_numbers(key, item), out);
+    out.extend_from_slice(item_numbers(key, item).map(u64::to_le_bytes).as_flattened());
+    if let Some(lease) = &item.lease {
+        encode_numbers([lease.ttl_ms, lease.entry.0], out);
+    }
     if let Some(attribution) = &item.attribution {
         attribution.encode(out);
     }
@@ -75,6 +72,9 @@ pub(super) fn encode_item_head(key: &str, item: &Item, out: &mut Vec<u8>) {
 /// Adds an item to the hash. Items must be added in key order.
 pub(super) fn hash_item(hash: &mut StateHash, key: &str, item: &Item) {
     hash.numbers(item_numbers(key, item));
+    if let Some(lease) = &item.lease {
+        hash.numbers([lease.ttl_ms, lease.entry.0]);
+    }
     if let Some(attribution) = &item.attribution {
         hash_attribution(hash, attribution);
     }

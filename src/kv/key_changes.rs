@@ -11,7 +11,7 @@ use crate::kv::item::Item;
 use crate::kv::outcome::Applied;
 use crate::kv::range::KeyRange;
 use crate::kv::store::Store;
-use crate::kv::version::{Before, Position, Version};
+use crate::kv::version::{Before, Version};
 use crate::raft::types::Index;
 
 /// Whether a version may keep the value that a change replaces.
@@ -40,7 +40,7 @@ impl Store {
 
     /// Deletes a key, and the values in its versions.
     pub(super) fn forget(&mut self, revision: Index, key: &str) {
-        let positions: Vec<Position> = self.versions.of(key).map(|version| version.position).collect();
+        let positions = self.versions.positions_of(key);
         for position in positions {
             self.versions.forget(position);
         }
@@ -169,7 +169,7 @@ impl Store {
         if old_value == OldValue::Forget || version.cost() > budget {
             version = version.without_value();
         }
-        self.versions.push(version, budget);
+        self.scanned += self.versions.push(&version, budget);
     }
 }
 

@@ -2,12 +2,13 @@
 //!
 //! A tree with a slot and two allocations for each key needs about 190 bytes besides the data. Here, up to 32
 //! neighbours share one allocation, and a key needs about 10. The pages stand in groups of up to 32. A lookup
-//! is three binary searches: for the group, the page and the record.
+//! is three binary searches: for the group, the page and the record. A write tries its hints first.
 
 use std::ops::Bound;
 use std::sync::Arc;
 
-use crate::kv::packed_page::{PAGE_RECORDS_MAX, Page, Record, release_spare};
+use crate::kv::packed_hints::{Hint, Hints};
+use crate::kv::packed_page::{PAGE_RECORDS_MAX, Page, Record, compare_keys, release_spare};
 
 /// A page with fewer records is joined with a neighbour, if both fit in one.
 const PAGE_RECORDS_MIN: usize = PAGE_RECORDS_MAX / 4;
@@ -18,8 +19,9 @@ pub(super) struct PackedMap {
     /// No group and no page is empty.
     groups: Vec<Group>,
     len: usize,
-    /// The location of the last slot, which is often wanted again. It may be out of date.
-    last_slot: Location,
+    hints: Hints,
+    /// The location of the last slot, if its key was removed.
+    last_removal: Option<Location>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -97,13 +99,29 @@ impl PackedMap {
     }
 
     pub(super) fn slot(&mut self, key: &[u8]) -> Slot<'_> {
-        let location = if self.is_at(self.last_slot, key) {
-            Location { is_occupied: true, ..self.last_slot }
-        } else {
-            self.locate(key)
+        // Deleting a prefix removes one key after the other from the same location.
+        let location = match self.last_removal.take() {
+            Some(location) if self.is_at(location, key) => location,
+            _ => self.locate_by_hints(key),
         };
-        self.last_slot = location;
         Slot { map: self, location }
+    }
+
+    fn locate_by_hints(&mut self, key: &[u8]) -> Location {
+        let Some(row) = self.hints.row_of(key) else { return self.locate(key) };
+        for hint in self.hints.get(row) {
+            let location =
+                Location { group: hint.group(), page: hint.page(), record: hint.record(), is_occupied: true };
+            if self.is_at(location, key) {
+                return location;
+            }
+        }
+
+        let location = self.locate(key);
+        if let Some(hint) = Hint::new(location.group, location.page, location.record) {
+            self.hints.add(row, hint);
+        }
+        location
     }
 
     /// Whether the key is at a location that may no longer exist.
@@ -120,7 +138,8 @@ impl PackedMap {
 
     fn locate(&self, key: &[u8]) -> Location {
         let Some((_, later_groups)) = self.groups.split_first() else { return Location::default() };
-        let group = later_groups.partition_point(|group| group.first_keys.first_key() <= key);
+        let group =
+            later_groups.partition_point(|group| compare_keys(group.first_keys.first_key(), key).is_le());
         let Group { first_keys, pages, .. } = &self.groups[group];
         let page = first_keys.search(key).unwrap_or_else(|next| next.saturating_sub(1));
 
@@ -142,6 +161,7 @@ impl PackedMap {
 
     fn insert(&mut self, mut location: Location, record: Record<'_>) {
         self.len += 1;
+        self.hints.free_unless_for(self.len);
         if self.groups.is_empty() {
             let mut page = Page::default();
             page.insert(0, record);
@@ -177,6 +197,8 @@ impl PackedMap {
 
     fn remove(&mut self, location: Location) {
         self.len -= 1;
+        self.hints.free_unless_for(self.len);
+        self.last_removal = Some(location);
         let group = &mut self.groups[location.group];
         group.len -= 1;
         let page = &mut group.pages[location.page];
@@ -257,6 +279,8 @@ impl Slot<'_> {
     pub(super) fn set(self, record: Record<'_>) {
         let Slot { map, location } = self;
         if location.is_occupied {
+            // Only a map whose keys are overwritten gains by hints.
+            map.hints.grow_for(map.len);
             map.page_mut(location).replace(location.record, record);
         } else {
             map.insert(location, record);
@@ -344,6 +368,15 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(32))]
+
+        #[test]
+        fn keys_are_compared_bytewise(keys in prop::collection::vec("a{0,18}[ab\0é]{0,3}", 30)) {
+            for left in &keys {
+                for right in &keys {
+                    assert_eq!(compare_keys(left.as_bytes(), right.as_bytes()), left.cmp(right));
+                }
+            }
+        }
 
         #[test]
         fn it_behaves_like_a_plain_map(runs in runs()) {

@@ -4,10 +4,13 @@
 //!  | key len | key | body |      one record; `key len` has 16 bits
 //! ```
 
+use std::cmp::Ordering;
 use std::ops::Range;
 use std::sync::Arc;
 
 use arrayvec::ArrayVec;
+
+use crate::util::bytes::u64_at;
 
 /// Most records in a page. An insertion moves half of them.
 pub(super) const PAGE_RECORDS_MAX: usize = 32;
@@ -52,6 +55,26 @@ fn offset(bytes: usize) -> u16 {
     u16::try_from(bytes).expect("records are short enough")
 }
 
+/// Like `left.cmp(right)`. For short keys, calling `memcmp` takes longer than comparing two words.
+#[inline(always)]
+pub(super) fn compare_keys(left: &[u8], right: &[u8]) -> Ordering {
+    const WORD_BYTES: usize = size_of::<u64>();
+    let len = left.len().min(right.len());
+    if !(WORD_BYTES..=2 * WORD_BYTES).contains(&len) {
+        return left.cmp(right);
+    }
+
+    // The two words may overlap.
+    for start in [0, len - WORD_BYTES] {
+        let left_word = u64_at(&left[..len], start);
+        let right_word = u64_at(&right[..len], start);
+        if left_word != right_word {
+            return left_word.swap_bytes().cmp(&right_word.swap_bytes());
+        }
+    }
+    left.len().cmp(&right.len())
+}
+
 /// Frees unused capacity, unless it is so little that the next write may need it again.
 pub(super) fn release_spare<T>(list: &mut Vec<T>) {
     if list.capacity() - list.len() > list.len() / 4 {
@@ -79,7 +102,7 @@ impl Page {
 
     /// The position of a key, or else the position at which it belongs.
     pub(super) fn search(&self, key: &[u8]) -> Result<usize, usize> {
-        self.starts.binary_search_by(|start| self.key_at(usize::from(*start)).cmp(key))
+        self.starts.binary_search_by(|start| compare_keys(self.key_at(usize::from(*start)), key))
     }
 
     pub(super) fn get(&self, position: usize) -> Record<'_> {
@@ -115,7 +138,9 @@ impl Page {
         header.copy_from_slice(&offset(key.len()).to_le_bytes());
         rest[..key.len()].copy_from_slice(key);
         rest[key.len()..].copy_from_slice(body);
-        self.attach(position, attachment.cloned());
+        if attachment.is_some() || self.has_attachment(position) {
+            self.attach(position, attachment.cloned());
+        }
     }
 
     pub(super) fn remove(&mut self, position: usize) {
@@ -189,6 +214,10 @@ impl Page {
     /// Gives a record another length, and returns its bytes.
     fn resize(&mut self, position: usize, len: usize) -> &mut [u8] {
         let old = self.span(position);
+        if len == old.len() {
+            return &mut self.bytes[old];
+        }
+
         let end = old.start + len;
         if end > old.end {
             let growth = end - old.end;
@@ -196,7 +225,7 @@ impl Page {
             self.bytes.reserve_exact(growth);
             self.bytes.resize(old_total + growth, 0);
             self.bytes.copy_within(old.end..old_total, end);
-        } else if end < old.end {
+        } else {
             self.bytes.drain(end..old.end);
             release_spare(&mut self.bytes);
         }

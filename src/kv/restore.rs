@@ -16,7 +16,7 @@ use crate::kv::state_hash::StateHash;
 use crate::kv::store::Store;
 use crate::kv::tokens::Tokens;
 use crate::kv::version::Before;
-use crate::kv::version_format::hash_version;
+use crate::kv::versions::format::hash_version;
 use crate::util::bytes::u64_at;
 
 /// Why a snapshot cannot be loaded.
@@ -237,7 +237,7 @@ impl Restore {
         if let Before::Kept(item) = &mut version.before {
             share_value(item, before.item_at(&version.key, item.revision));
         }
-        let fits = self.store.versions.load(version);
+        let fits = self.store.versions.load(&version);
         ensure(fits, broken("is out of order, or exceeds a limit"))
     }
 

@@ -14,7 +14,7 @@ use crate::kv::snapshot::{
     VERSION_WITH_TOKENS, VERSION_WITHOUT_TOKENS,
 };
 use crate::kv::version::{Before, Position, Version};
-use crate::kv::version_format::{NO_SIZE, VERSION_HEADER_BYTES};
+use crate::kv::versions::format::{NO_SIZE, VERSION_HEADER_BYTES};
 use crate::limits::{
     CONTENT_TYPE_BYTES_MAX, COUNTER_MAX, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_MS_MIN,
     IDEMPOTENT_OUTCOME_BYTES_MAX, KEY_BYTES_MAX, LEASE_HORIZON_MS, TTL_MS_MAX, VALUE_BYTES_MAX,

@@ -24,7 +24,6 @@ use crate::kv::session::{Sessions, WriteId};
 use crate::kv::snapshot::{Header, frame_bytes, hash_record, version_for};
 use crate::kv::tokens::Tokens;
 use crate::kv::version::Position;
-use crate::kv::version_format::hash_version;
 use crate::kv::versions::Versions;
 use crate::kv::views::{ScanId, Views};
 use crate::limits::{PAGE_KEYS_MAX, WHOLE_RANGE_BYTES_MAX};
@@ -342,8 +341,8 @@ impl Store {
         for record in &self.idempotency.records {
             hash_record(&mut hash, record);
         }
-        for version in self.versions.iter() {
-            hash_version(&mut hash, version);
+        for version in self.versions.stored() {
+            version.hash(&mut hash);
         }
         for (key, item) in self.items.iter_from(Bound::Unbounded) {
             hash_item(&mut hash, key, &item);

@@ -9,6 +9,9 @@ use crate::kv::item::Item;
 use crate::limits::VERSION_OVERHEAD_BYTES;
 use crate::raft::types::Index;
 
+/// How many bits [`Position::rank`] uses.
+pub(super) const RANK_BITS: u32 = u64::BITS + u32::BITS;
+
 /// One change of one key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Version {
@@ -64,6 +67,16 @@ impl Position {
     #[must_use]
     pub fn last_of(revision: Index) -> Position {
         Position { revision, number: u32::MAX }
+    }
+
+    /// A number with the same order, which is quicker to compare.
+    pub(super) fn rank(self) -> u128 {
+        u128::from(self.revision.0) << u32::BITS | u128::from(self.number)
+    }
+
+    /// The position whose rank is in the lowest [`RANK_BITS`].
+    pub(super) fn of_rank(rank: u128) -> Position {
+        Position { revision: Index((rank >> u32::BITS) as u64), number: rank as u32 }
     }
 }
 

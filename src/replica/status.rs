@@ -65,7 +65,8 @@ impl<S: NodeStorage> Replica<S> {
         }
 
         let versions = self.store.versions();
-        let oldest = versions.iter().next();
+        let oldest = versions.first();
+        let oldest = oldest.as_ref();
         Some(HistoryStatus {
             versions: versions.count(),
             bytes: versions.bytes(),

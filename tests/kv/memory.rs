@@ -15,9 +15,13 @@ const ALLOCATION_BYTES: i64 = 16;
 const STRIDES: [u64; 3] = [1, 1_117, KEYS - 1];
 
 fn apply(store: &mut Store, command: Command) {
+    apply_as(store, "deployment", command);
+}
+
+fn apply_as(store: &mut Store, writer: &str, command: Command) {
     let index = store.applied_index().next();
     let id = WriteId { origin: NodeId(1), incarnation: Incarnation(1), seq: index.0 };
-    let attribution = Some(Attribution { writer: "deployment".into(), time_s: 1_798_272_000 });
+    let attribution = Some(Attribution { writer: writer.into(), time_s: 1_798_272_000 });
     let write = Write { attribution, ..command.into() };
     store.apply(index, Payload { id, time: LogicalTime(index.0), write });
 }
@@ -79,5 +83,76 @@ fn deleted_keys_give_their_memory_back() {
             }
         });
         assert!(bytes <= store.memory_bytes(), "{bytes} bytes with stride {stride}");
+    }
+}
+
+fn put(key: String, value: Vec<u8>) -> Command {
+    Command::Put {
+        key,
+        value: value.into(),
+        content_type: None,
+        condition: Condition::default(),
+        ttl_ms: None,
+    }
+}
+
+#[test]
+fn the_versions_of_deleted_keys_are_in_few_allocations() {
+    let mut store = Store::default();
+    let heap = allocation_counter::measure(|| {
+        fill(&mut store, STRIDES[1], 900, None);
+        apply(&mut store, Command::DeletePrefix { prefix: "bench/".into() });
+        apply(&mut store, Command::Tick);
+    });
+    assert_eq!(store.versions().count() as u64, 2 * KEYS);
+    assert!(heap.count_current.unsigned_abs() < KEYS / 4, "{} allocations", heap.count_current);
+}
+
+/// Leaves only versions. Between those that stay, a busy key has lost others, and some have lost their values.
+fn leave_holes(store: &mut Store, writer: &str, value_bytes: usize, lost_between: usize) {
+    for number in 0..400 {
+        let key = key(number);
+        apply_as(store, writer, put(key.clone(), vec![b'v'; value_bytes]));
+        apply_as(store, writer, Command::Delete { key, condition: Condition::default() });
+        for _ in 0..lost_between {
+            apply_as(store, writer, put("busy".into(), vec![b'b'; value_bytes]));
+        }
+    }
+    for number in (0..400).step_by(3) {
+        apply_as(store, writer, Command::Forget { key: key(number), condition: Condition::default() });
+    }
+}
+
+#[test]
+fn the_cost_of_versions_covers_the_holes_between_them() {
+    /// The oldest and the newest chunk may be mostly unused.
+    const END_CHUNKS_BYTES: u64 = 64 << 10;
+    for (writer_bytes, value_bytes) in [(1, 0), (56, 100), (57, 100), (255, 0), (9, 4_096), (9, 4_097)] {
+        for lost_between in [1, 7] {
+            let writer = "w".repeat(writer_bytes);
+            let (store, bytes) =
+                measured(8 << 20, |store| leave_holes(store, &writer, value_bytes, lost_between));
+            let counted = store.total_memory_bytes();
+            assert!(
+                bytes <= counted + END_CHUNKS_BYTES,
+                "{bytes} bytes count as {counted}: {writer_bytes}, {value_bytes}, {lost_between}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_snapshot_has_nothing_of_a_forgotten_value() {
+    for value_bytes in [100, 5_000] {
+        let mut store = Store::default();
+        leave_holes(&mut store, "deployment", value_bytes, 1);
+        apply(&mut store, Command::ForgetPrefix { prefix: "bench/".into() });
+
+        let mut snapshot = Vec::new();
+        store.begin_snapshot();
+        while !store.write_snapshot(&mut snapshot, 1 << 20) {}
+        let has = |part: &[u8]| snapshot.windows(part.len()).any(|window| window == part);
+        assert!(has(b"bbbbbbbb") && !has(b"vvvvvvvv"));
+        assert!(Store::restore(&snapshot).is_ok_and(|restored| restored == store));
     }
 }

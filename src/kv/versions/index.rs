@@ -7,7 +7,7 @@ use arrayvec::ArrayVec;
 
 use crate::kv::packed_map::PackedMap;
 use crate::kv::packed_page::{RECORD_BYTES_MAX, Record};
-use crate::kv::version::Position;
+use crate::kv::version::{Position, Version};
 use crate::limits::{KEY_BYTES_MAX, KEY_VERSIONS_MAX};
 use crate::raft::types::Index;
 use crate::util::bytes::{u32_at, u64_at};
@@ -34,6 +34,11 @@ pub(super) struct Summary {
 pub(super) struct VersionIndex(PackedMap);
 
 impl Summary {
+    pub(super) fn of(version: &Version) -> Summary {
+        let cost = u32::try_from(version.cost()).expect("values are short enough");
+        Summary { position: version.position, cost, is_creation: version.is_creation() }
+    }
+
     fn encode(&self) -> [u8; SUMMARY_BYTES] {
         let mut bytes = [0; SUMMARY_BYTES];
         bytes[..8].copy_from_slice(&self.position.revision.0.to_le_bytes());
@@ -80,8 +85,8 @@ impl VersionIndex {
     }
 
     /// Lets `change` edit the summaries of a key.
-    pub(super) fn update(&mut self, key: &str, change: impl FnOnce(&mut Summaries)) {
-        let slot = self.0.slot(key.as_bytes());
+    pub(super) fn update(&mut self, key: &[u8], change: impl FnOnce(&mut Summaries)) {
+        let slot = self.0.slot(key);
         let mut summaries = Summaries::new();
         decode_all(slot.get(), &mut summaries);
         change(&mut summaries);
@@ -91,6 +96,6 @@ impl VersionIndex {
 
         let mut encoded = ArrayVec::<_, SUMMARIES_MAX>::new();
         encoded.extend(summaries.iter().map(Summary::encode));
-        slot.set(Record { key: key.as_bytes(), body: encoded.as_flattened(), attachment: None });
+        slot.set(Record { key, body: encoded.as_flattened(), attachment: None });
     }
 }

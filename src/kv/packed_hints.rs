@@ -1,0 +1,82 @@
+//! Remembers where keys were in a [`PackedMap`](crate::kv::packed_map::PackedMap), so that most writes to an
+//! existing key need no search.
+//!
+//! A hint is only a guess, which the map checks. Each hash has two hints, and a newer one displaces the older.
+//! So keys that are chosen to collide cost two comparisons and the usual search, and the hash needs no secret.
+
+use crate::kv::packed_page::PAGE_RECORDS_MAX;
+
+/// A smaller map is searched quickly enough.
+const KEYS_MIN: usize = 64;
+/// A hint cannot name most places of a larger map.
+const KEYS_MAX: usize = 32 << 10;
+/// 2^64 divided by the golden ratio.
+const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
+
+/// The numbers of a group, a page and a record.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Hint(u16);
+
+/// About one pair of hints for each key.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Hints(Vec<[Hint; 2]>);
+
+impl Hint {
+    /// `None` if the group's number is too high.
+    pub(super) fn new(group: usize, page: usize, record: usize) -> Option<Hint> {
+        u16::try_from((group * PAGE_RECORDS_MAX + page) * PAGE_RECORDS_MAX + record).ok().map(Hint)
+    }
+
+    pub(super) fn group(self) -> usize {
+        usize::from(self.0) / (PAGE_RECORDS_MAX * PAGE_RECORDS_MAX)
+    }
+
+    pub(super) fn page(self) -> usize {
+        usize::from(self.0) / PAGE_RECORDS_MAX % PAGE_RECORDS_MAX
+    }
+
+    pub(super) fn record(self) -> usize {
+        usize::from(self.0) % PAGE_RECORDS_MAX
+    }
+}
+
+impl Hints {
+    /// The row of a key, if there are hints.
+    pub(super) fn row_of(&self, key: &[u8]) -> Option<usize> {
+        let mask = self.0.len().checked_sub(1)?;
+        Some(hash(key) as usize & mask)
+    }
+
+    pub(super) fn get(&self, row: usize) -> [Hint; 2] {
+        self.0[row]
+    }
+
+    pub(super) fn add(&mut self, row: usize, hint: Hint) {
+        self.0[row] = [hint, self.0[row][0]];
+    }
+
+    /// Makes room for the hints of this many keys. That loses the present ones.
+    pub(super) fn grow_for(&mut self, keys: usize) {
+        if keys > self.0.len() && (KEYS_MIN..=KEYS_MAX).contains(&keys) {
+            self.0 = vec![Default::default(); keys.next_power_of_two()];
+        }
+    }
+
+    /// Frees the hints if the map has become much smaller or larger than they are made for.
+    pub(super) fn free_unless_for(&mut self, keys: usize) {
+        if keys < self.0.len() / 4 || keys > 2 * KEYS_MAX {
+            self.0 = Vec::new();
+        }
+    }
+}
+
+fn hash(key: &[u8]) -> u64 {
+    let mix = |hash: u64, word: u64| (hash ^ word).wrapping_mul(MULTIPLIER).rotate_left(u32::BITS);
+    let Some(last) = key.last_chunk() else {
+        return key.iter().copied().map(u64::from).fold(0, mix);
+    };
+    let (words, _) = key.as_chunks();
+    let start = mix(0, u64::from_le_bytes(*last));
+    let hash = words.iter().copied().map(u64::from_le_bytes).fold(start, mix);
+    mix(hash, 0)
+}

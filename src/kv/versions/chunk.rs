@@ -1,0 +1,235 @@
+//! A chunk of a [`VersionList`](crate::kv::versions::list::VersionList): neighbouring versions in one allocation.
+//!
+//! A version that goes leaves a hole, which nothing reads. Each version costs more of the budget than it needs
+//! here, and the holes may take that difference. Then the chunk is copied without them.
+
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+
+use crate::kv::version::{Position, Version};
+use crate::kv::versions::format::{PackedVersion, encode_version};
+use crate::kv::versions::stored::StoredVersion;
+use crate::limits::VERSION_OVERHEAD_BYTES;
+use crate::raft::types::Index;
+
+/// Most bytes in a chunk. Removing a version copies at most so many.
+pub(super) const CHUNK_BYTES_MAX: usize = 32 << 10;
+/// Most versions in a chunk. Removing one moves the spans of the later ones.
+const CHUNK_VERSIONS_MAX: usize = 512;
+/// A longer value keeps its own allocation. A shorter one would pin a page of memory that it does not fill.
+const PACKED_VALUE_BYTES_MAX: usize = 4 << 10;
+/// Most bytes in both writers of a packed version. Copies of longer ones would exceed the version's cost.
+const PACKED_WRITERS_BYTES_MAX: usize = 112;
+/// What a version needs in the indexes besides its key, in bytes.
+const INDEX_BYTES: usize = 72;
+/// The holes that a long version allows, in bytes.
+const LONG_HOLE_BYTES: usize = 8;
+
+/// Versions, oldest first. A clone shares the bytes.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Chunk {
+    bytes: Arc<Vec<u8>>,
+    spans: Vec<Span>,
+    /// The versions that are too long to be packed, in order. Their spans are empty.
+    long: Vec<Arc<Version>>,
+    /// The part of `bytes` that is not holes.
+    used_bytes: usize,
+    /// What removed versions still take, in `bytes` and in the lists.
+    hole_bytes: usize,
+    hole_bytes_max: usize,
+    creations: usize,
+    /// See [`Chunk::unpacked`].
+    unpacked: OnceLock<Vec<Version>>,
+}
+
+/// Where a version is in the bytes. A [`Position`] as one field would add padding.
+#[derive(Clone, Copy, Debug)]
+struct Span {
+    revision: Index,
+    number: u32,
+    start: u16,
+    end: u16,
+}
+
+impl Span {
+    fn new(position: Position, range: Range<usize>) -> Span {
+        let offset = |bytes| u16::try_from(bytes).expect("a chunk is short enough");
+        let Position { revision, number } = position;
+        Span { revision, number, start: offset(range.start), end: offset(range.end) }
+    }
+
+    fn position(self) -> Position {
+        Position { revision: self.revision, number: self.number }
+    }
+
+    fn range(self) -> Range<usize> {
+        usize::from(self.start)..usize::from(self.end)
+    }
+}
+
+fn is_long(version: &Version) -> bool {
+    let mut writers_bytes = version.attribution.writer.len();
+    if let Some(item) = version.kept() {
+        if item.value.len() > PACKED_VALUE_BYTES_MAX {
+            return true;
+        }
+        writers_bytes += item.attribution.as_ref().map_or(0, |attribution| attribution.writer.len());
+    }
+    writers_bytes > PACKED_WRITERS_BYTES_MAX
+}
+
+/// The part of a version's cost that is left for holes, in bytes.
+fn hole_bytes_allowed_by(version: StoredVersion<'_>) -> usize {
+    let StoredVersion::Packed(packed) = version else { return LONG_HOLE_BYTES };
+    VERSION_OVERHEAD_BYTES as usize - size_of::<Span>() - INDEX_BYTES - packed.key_start()
+}
+
+impl Chunk {
+    /// The versions of neighbouring chunks, without holes. They must fit in one.
+    pub(super) fn joined(chunks: &[&Chunk]) -> Chunk {
+        let used_bytes = chunks.iter().map(|chunk| chunk.used_bytes).sum();
+        let mut bytes = Vec::with_capacity(used_bytes);
+        let mut joined = Chunk { used_bytes, ..Chunk::default() };
+        joined.spans.reserve_exact(chunks.iter().map(|chunk| chunk.len()).sum());
+        for chunk in chunks {
+            for span in &chunk.spans {
+                let start = bytes.len();
+                bytes.extend_from_slice(&chunk.bytes[span.range()]);
+                joined.spans.push(Span::new(span.position(), start..bytes.len()));
+            }
+            joined.long.reserve_exact(chunk.long.len());
+            joined.long.extend_from_slice(&chunk.long);
+            joined.hole_bytes_max += chunk.hole_bytes_max;
+            joined.creations += chunk.creations;
+        }
+        joined.bytes = Arc::new(bytes);
+        joined
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.spans.len()
+    }
+
+    pub(super) fn has_creations(&self) -> bool {
+        self.creations > 0
+    }
+
+    pub(super) fn hole_bytes(&self) -> usize {
+        self.hole_bytes
+    }
+
+    pub(super) fn has_too_many_holes(&self) -> bool {
+        self.hole_bytes > self.hole_bytes_max
+    }
+
+    pub(super) fn can_join(&self, other: &Chunk) -> bool {
+        self.used_bytes + other.used_bytes <= CHUNK_BYTES_MAX
+            && self.len() + other.len() <= CHUNK_VERSIONS_MAX
+    }
+
+    /// Whether a version fits that has this size in a snapshot.
+    pub(super) fn has_room_for(&self, version: &Version, snapshot_bytes: u64) -> bool {
+        let has_bytes = self.bytes.len() + snapshot_bytes as usize <= CHUNK_BYTES_MAX;
+        self.len() < CHUNK_VERSIONS_MAX && (has_bytes || is_long(version))
+    }
+
+    pub(super) fn position(&self, row: usize) -> Position {
+        self.spans[row].position()
+    }
+
+    /// How many versions are older than `position`.
+    pub(super) fn count_before(&self, position: Position) -> usize {
+        // Most entries have one version, and revisions alone are quicker to compare.
+        let older = self.spans.partition_point(|span| span.revision < position.revision);
+        if position.number == 0 {
+            return older;
+        }
+        older + self.spans[older..].partition_point(|span| span.position() < position)
+    }
+
+    pub(super) fn get(&self, row: usize) -> StoredVersion<'_> {
+        let span = self.spans[row];
+        if span.range().is_empty() {
+            return StoredVersion::Long(&self.long[self.count_long_before(span)]);
+        }
+        StoredVersion::Packed(PackedVersion { bytes: &self.bytes[span.range()] })
+    }
+
+    fn count_long_before(&self, span: Span) -> usize {
+        self.long.partition_point(|version| version.position < span.position())
+    }
+
+    /// Copies of all versions, for tests that want references. They stay until the chunk changes.
+    pub(super) fn unpacked(&self) -> &[Version] {
+        self.unpacked.get_or_init(|| (0..self.len()).map(|row| self.get(row).unpack()).collect())
+    }
+
+    /// Adds the newest version. There must be room for it.
+    pub(super) fn push(&mut self, version: &Version) {
+        let start = self.bytes.len();
+        if is_long(version) {
+            self.long.push(Arc::new(version.clone()));
+        } else {
+            let bytes = Arc::make_mut(&mut self.bytes);
+            // Growing in steps would leave small pieces all over the heap.
+            bytes.reserve_exact(CHUNK_BYTES_MAX - start);
+            encode_version(version, bytes);
+        }
+
+        self.spans.push(Span::new(version.position, start..self.bytes.len()));
+        self.used_bytes += self.bytes.len() - start;
+        self.hole_bytes_max += hole_bytes_allowed_by(self.get(self.len() - 1));
+        self.creations += usize::from(version.is_creation());
+        self.unpacked.take();
+    }
+
+    /// Frees the room for further versions.
+    pub(super) fn close(&mut self) {
+        Arc::make_mut(&mut self.bytes).shrink_to_fit();
+        self.spans.shrink_to_fit();
+        self.long.shrink_to_fit();
+    }
+
+    /// Returns the size that the version had in a snapshot, in bytes.
+    pub(super) fn remove(&mut self, row: usize) -> u64 {
+        let version = self.get(row);
+        let snapshot_bytes = version.snapshot_bytes();
+        let is_creation = version.is_creation();
+        self.hole_bytes_max -= hole_bytes_allowed_by(version);
+        self.creations -= usize::from(is_creation);
+
+        let span = self.spans.remove(row);
+        if span.range().is_empty() {
+            self.long.remove(self.count_long_before(span));
+            self.hole_bytes += size_of::<Arc<Version>>();
+        }
+        self.used_bytes -= span.range().len();
+        self.hole_bytes += span.range().len() + size_of::<Span>();
+        self.unpacked.take();
+        snapshot_bytes
+    }
+
+    /// Overwrites a version that keeps an item with the same version without it.
+    pub(super) fn forget(&mut self, row: usize, without_value: &Version) {
+        self.unpacked.take();
+        let old = self.spans[row].range();
+        if old.is_empty() {
+            let number = self.count_long_before(self.spans[row]);
+            self.long[number] = Arc::new(without_value.clone());
+            return;
+        }
+
+        let mut encoded = Vec::with_capacity(old.len());
+        encode_version(without_value, &mut encoded);
+        let end = old.start + encoded.len();
+        self.hole_bytes_max -= hole_bytes_allowed_by(self.get(row));
+        let bytes = Arc::make_mut(&mut self.bytes);
+        bytes[old.start..end].copy_from_slice(&encoded);
+        bytes[end..old.end].fill(0);
+
+        self.spans[row] = Span::new(without_value.position, old.start..end);
+        self.used_bytes -= old.end - end;
+        self.hole_bytes += old.end - end;
+        self.hole_bytes_max += hole_bytes_allowed_by(self.get(row));
+    }
+}

@@ -1,0 +1,59 @@
+//! The earlier versions of all keys: those that have a newer version with a replaced item.
+
+use crate::kv::version::{Position, RANK_BITS};
+use crate::kv::versions::index::Summary;
+use crate::kv::versions::max_set::MaxSet;
+use crate::limits::{KEY_VERSIONS_MAX, VALUE_BYTES_MAX};
+
+const _: () = assert!(KEY_VERSIONS_MAX * 2 * VALUE_BYTES_MAX <= u32::MAX as usize, "their cost has 32 bits");
+
+/// The earlier versions of one key: their cost, and below it the rank of the oldest. The greatest goes first:
+/// the most costly, and of those the newest. That is usually the key that was just written, whose memory is
+/// still in the processor's cache.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Earlier(u128);
+
+/// One element for each key that has earlier versions.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(super) struct EarlierSet {
+    keys: MaxSet<Earlier>,
+    bytes: u64,
+}
+
+impl Earlier {
+    pub(super) fn of(summaries: &[Summary]) -> Option<Earlier> {
+        let mut earlier = summaries.iter().filter(|summary| !summary.is_creation);
+        earlier.next_back()?;
+
+        let oldest = earlier.clone().next()?.position;
+        let cost: u32 = earlier.map(|summary| summary.cost).sum();
+        Some(Earlier(u128::from(cost) << RANK_BITS | oldest.rank()))
+    }
+
+    fn cost(self) -> u64 {
+        (self.0 >> RANK_BITS) as u64
+    }
+}
+
+impl EarlierSet {
+    /// The cost of all earlier versions.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(super) fn next_to_drop(&self) -> Option<Position> {
+        self.keys.greatest().map(|earlier| Position::of_rank(earlier.0))
+    }
+
+    /// Call this when the versions of a key have changed.
+    pub(super) fn replace(&mut self, old: Option<Earlier>, new: Option<Earlier>) {
+        if let Some(old) = old {
+            self.keys.remove(&old);
+            self.bytes -= old.cost();
+        }
+        if let Some(new) = new {
+            self.keys.insert(new);
+            self.bytes += new.cost();
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! The versions with their costs, and the rule for which of them goes next.
+//!
+//! Each change gets the summaries of the version's key, and keeps them up to date. So the caller looks a key up
+//! once, although a write usually adds one version to it and drops another.
+
+use std::collections::BTreeMap;
+
+use crate::kv::version::{Position, Version};
+use crate::kv::versions::earlier::{Earlier, EarlierSet};
+use crate::kv::versions::index::{Summaries, Summary};
+use crate::kv::versions::list::{Place, VersionList};
+use crate::raft::types::Index;
+
+/// Creations and earlier versions each have the budget divided by this.
+const SHARES: u64 = 8;
+
+/// All that is known of the versions, except for the index by key.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(super) struct Ledger {
+    pub(super) list: VersionList,
+    /// For each entry that has lost some of its versions, but not all: how many.
+    pub(super) dropped: BTreeMap<Index, u64>,
+    /// The cost of all versions.
+    pub(super) bytes: u64,
+    creation_bytes: u64,
+    earlier: EarlierSet,
+}
+
+fn row_of(position: Position, summaries: &Summaries) -> usize {
+    summaries.iter().position(|summary| summary.position == position).expect("each version has a summary")
+}
+
+impl Ledger {
+    /// `None` if the versions fit in the budget.
+    pub(super) fn next_to_drop(&mut self, budget: u64) -> Option<Position> {
+        if self.bytes <= budget {
+            return None;
+        }
+
+        let share = budget / SHARES;
+        let position = if self.creation_bytes > share {
+            self.list.oldest_creation()
+        } else if self.earlier.bytes() > share {
+            self.earlier.next_to_drop()
+        } else {
+            self.list.oldest()
+        };
+        Some(position.expect("only versions have a cost"))
+    }
+
+    /// Adds the newest version.
+    pub(super) fn push(&mut self, version: &Version, summaries: &mut Summaries) {
+        let summary = Summary::of(version);
+        let old = Earlier::of(summaries);
+        summaries.push(summary);
+        self.earlier.replace(old, Earlier::of(summaries));
+
+        if summary.is_creation {
+            self.creation_bytes += u64::from(summary.cost);
+        }
+        self.bytes += u64::from(summary.cost);
+        self.list.push(version);
+    }
+
+    pub(super) fn remove(&mut self, place: Place, position: Position, summaries: &mut Summaries) {
+        let old = Earlier::of(summaries);
+        let summary = summaries.remove(row_of(position, summaries));
+        self.earlier.replace(old, Earlier::of(summaries));
+
+        if summary.is_creation {
+            self.creation_bytes -= u64::from(summary.cost);
+        }
+        self.bytes -= u64::from(summary.cost);
+        self.list.remove(place);
+    }
+
+    /// Removes a version, and counts it as lost.
+    pub(super) fn drop_at(&mut self, position: Position, applying: Index, summaries: &mut Summaries) {
+        let place = self.list.place_of(position);
+        self.count_loss(place, position.revision, applying);
+        self.remove(place, position, summaries);
+    }
+
+    /// Call this before a version is dropped. The entry that is being applied keeps its count even without a
+    /// version, because more may follow.
+    pub(super) fn count_loss(&mut self, place: Place, revision: Index, applying: Index) {
+        if revision == applying || self.list.has_neighbour_of(place, revision) {
+            *self.dropped.entry(revision).or_default() += 1;
+        } else {
+            self.dropped.remove(&revision);
+        }
+    }
+
+    /// Replaces a version that keeps an item by the same version without it.
+    pub(super) fn forget(&mut self, place: Place, without_value: &Version, summaries: &mut Summaries) {
+        let row = row_of(without_value.position, summaries);
+        self.bytes -= u64::from(summaries[row].cost) - without_value.cost();
+
+        let old = Earlier::of(summaries);
+        summaries[row] = Summary::of(without_value);
+        self.earlier.replace(old, Earlier::of(summaries));
+        self.list.forget(place, without_value);
+    }
+}
