@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::kv::command::Command;
 use crate::kv::outcome::Applied;
-use crate::kv::state_hash::StateHash;
+use crate::kv::snapshot::state_hash::StateHash;
 use crate::limits::{
     IDEMPOTENCY_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_MS_MIN, IDEMPOTENCY_RECORDS_MAX,
     IDEMPOTENT_OUTCOME_BYTES_MAX,

@@ -1,4 +1,4 @@
-//! The writes that wait in line for a lock or a slot, with their indexes. `waiting.rs` has the rules.
+//! The writes that wait in line for a lock or a slot, with their indexes. `apply/waiting.rs` has the rules.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;

@@ -287,7 +287,7 @@ pub fn is_same_write(payload: &[u8], other: &[u8]) -> bool {
 mod tests {
     use super::*;
     use crate::kv::command::OPERATION_OVERHEAD_BYTES;
-    use crate::kv::snapshot;
+    use crate::kv::snapshot::format;
     use crate::limits::{
         COMMAND_OVERHEAD_BYTES_MAX, CONDITION_REVISIONS_MAX, CONTENT_TYPE_BYTES_MAX, EXPIRIES_MAX,
         IDEMPOTENCY_BYTES_MAX, IDEMPOTENCY_MS_MIN, IDEMPOTENCY_RECORDS_MAX, IDEMPOTENT_OUTCOME_BYTES_MAX,
@@ -313,7 +313,7 @@ mod tests {
     /// version, and nodes that support both versions.
     #[test]
     fn these_limits_are_part_of_the_format() {
-        assert_eq!((VERSION, snapshot::VERSION), (4, 5));
+        assert_eq!((VERSION, format::VERSION), (4, 5));
         assert_eq!([RENEWED_KEYS_MAX, RENEWED_PREFIX_KEYS_MAX], [256, 10_000]);
         assert_eq!([LINE_WAITERS_MAX, RECENT_GRANTS_MAX], [1_024, 1_024]);
         assert_eq!([LEASE_HORIZON_MS, LINES_BYTES_MAX, SLOTS_MAX.into()], [600_000, 4_194_304, 1_000]);

@@ -13,8 +13,10 @@ use std::sync::Arc;
 
 use crate::kv::attribution::{ATTRIBUTION_HEADER_BYTES, Attribution};
 use crate::kv::item::{ITEM_HEADER_BYTES, Item, item_bytes};
-use crate::kv::item_format::{HAS_ATTRIBUTION, NO_TYPE, encode_item_head, hash_attribution, hash_item};
-use crate::kv::state_hash::StateHash;
+use crate::kv::snapshot::item_format::{
+    HAS_ATTRIBUTION, NO_TYPE, encode_item_head, hash_attribution, hash_item,
+};
+use crate::kv::snapshot::state_hash::StateHash;
 use crate::kv::version::{Before, Position, Version};
 use crate::raft::types::Index;
 use crate::util::bytes::{u16_at, u32_at, u64_at};

@@ -5,8 +5,8 @@ use std::ops::Bound;
 
 use arrayvec::ArrayVec;
 
-use crate::kv::packed_map::PackedMap;
-use crate::kv::packed_page::{RECORD_BYTES_MAX, Record};
+use crate::kv::packed::map::PackedMap;
+use crate::kv::packed::page::{RECORD_BYTES_MAX, Record};
 use crate::kv::version::{Position, Version};
 use crate::limits::{KEY_BYTES_MAX, KEY_VERSIONS_MAX};
 use crate::raft::types::Index;

@@ -1,7 +1,7 @@
 //! A version as it is stored in memory. Reading its key or position copies nothing.
 
 use crate::kv::item::Item;
-use crate::kv::state_hash::StateHash;
+use crate::kv::snapshot::state_hash::StateHash;
 use crate::kv::version::{Position, Version};
 use crate::kv::versions::format::{PackedVersion, encode_version, hash_version, version_bytes};
 

@@ -1,4 +1,4 @@
-//! Waiting in line, as far as nodes take part in it. The lines themselves are state: see `kv/waiting.rs`.
+//! Waiting in line, as far as nodes take part in it. The lines themselves are state: see `kv/apply/waiting.rs`.
 //!
 //! Joining is a write. Once that is applied, its client moves from `Writes` to `Waits`, and is answered by
 //! the entry that grants the key or ends the wait. A waiter must not stay in a line without a client:

@@ -15,14 +15,14 @@ const SECOND_FACTOR: u64 = 0xd6e8_feb8_6659_fd93;
 /// Each step is a bijection in both the previous hash and the input number. So two sequences that differ in
 /// exactly one number never have the same hash.
 #[derive(Clone, Debug)]
-pub(super) struct StateHash(u64);
+pub(in crate::kv) struct StateHash(u64);
 
 impl StateHash {
-    pub(super) fn new() -> StateHash {
+    pub(in crate::kv) fn new() -> StateHash {
         StateHash(FACTOR)
     }
 
-    pub(super) fn number(&mut self, number: u64) {
+    pub(in crate::kv) fn number(&mut self, number: u64) {
         let mut hash = (self.0 ^ number).wrapping_mul(FACTOR);
         // Multiplication propagates differences only to higher bits, so the next number could cancel a
         // difference in the top bit. The shift spreads it to lower bits.
@@ -30,7 +30,7 @@ impl StateHash {
         self.0 = hash.wrapping_mul(SECOND_FACTOR);
     }
 
-    pub(super) fn numbers(&mut self, numbers: impl IntoIterator<Item = u64>) {
+    pub(in crate::kv) fn numbers(&mut self, numbers: impl IntoIterator<Item = u64>) {
         for number in numbers {
             self.number(number);
         }
@@ -38,7 +38,7 @@ impl StateHash {
 
     /// Adds bytes, eight at a time. The length is not included: callers must add it as a number to separate
     /// consecutive strings.
-    pub(super) fn bytes(&mut self, bytes: &[u8]) {
+    pub(in crate::kv) fn bytes(&mut self, bytes: &[u8]) {
         let (words, rest) = bytes.as_chunks::<8>();
         for word in words {
             self.number(u64::from_le_bytes(*word));
@@ -51,7 +51,7 @@ impl StateHash {
     }
 
     /// Adds the length and the bytes of the value as MessagePack, without holding them in memory.
-    pub(super) fn packed(&mut self, value: &impl Serialize) {
+    pub(in crate::kv) fn packed(&mut self, value: &impl Serialize) {
         let mut len = 0;
         pack_in_pieces(value, |piece| len += piece.len());
         self.number(len as u64);
@@ -74,7 +74,7 @@ impl StateHash {
     }
 
     /// The hash of everything so far.
-    pub(super) fn get(&self) -> u64 {
+    pub(in crate::kv) fn get(&self) -> u64 {
         self.0 ^ (self.0 >> 32)
     }
 }

@@ -11,9 +11,9 @@ use crate::kv::range::KeyRange;
 
 /// A count in progress.
 #[derive(Clone, Debug)]
-pub(super) struct Count {
+pub(in crate::kv) struct Count {
     /// Identifies the request that this count is for.
-    pub(super) request: u64,
+    pub(in crate::kv) request: u64,
     range: KeyRange,
     /// The last key that was counted. `None` before the first.
     cursor: Option<Box<str>>,
@@ -21,13 +21,13 @@ pub(super) struct Count {
 }
 
 impl Count {
-    pub(super) fn new(request: u64, range: KeyRange) -> Count {
+    pub(in crate::kv) fn new(request: u64, range: KeyRange) -> Count {
         Count { request, range, cursor: None, count: 0 }
     }
 
     /// Counts up to `left` more keys, and subtracts them from `left`. Returns the total once the range is
     /// exhausted.
-    pub(super) fn advance(&mut self, items: &Items, left: &mut usize) -> Option<u64> {
+    pub(in crate::kv) fn advance(&mut self, items: &Items, left: &mut usize) -> Option<u64> {
         if self.range.is_whole() {
             return Some(items.count());
         }
@@ -54,7 +54,7 @@ impl Count {
     }
 
     /// Adjusts the count after an entry wrote or deleted `key`.
-    pub(super) fn on_change(&mut self, key: &str, existed: bool, exists: bool) {
+    pub(in crate::kv) fn on_change(&mut self, key: &str, existed: bool, exists: bool) {
         let is_counted = self.cursor.as_deref().is_some_and(|cursor| key <= cursor);
         if !is_counted || !self.range.contains(key) {
             return;

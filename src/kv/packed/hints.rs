@@ -1,10 +1,10 @@
-//! Remembers where keys were in a [`PackedMap`](crate::kv::packed_map::PackedMap), so that most writes to an
+//! Remembers where keys were in a [`PackedMap`](crate::kv::packed::map::PackedMap), so that most writes to an
 //! existing key need no search.
 //!
 //! A hint is only a guess, which the map checks. Each hash has two hints, and a newer one displaces the older.
 //! So keys that are chosen to collide cost two comparisons and the usual search, and the hash needs no secret.
 
-use crate::kv::packed_page::PAGE_RECORDS_MAX;
+use crate::kv::packed::page::PAGE_RECORDS_MAX;
 
 /// A smaller map is searched quickly enough.
 const KEYS_MIN: usize = 64;

@@ -1,15 +1,21 @@
 //! The commands of the state machine, and their validation.
 
+mod condition;
+mod coordination;
+mod rules;
+
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 pub use crate::kv::attribution::{Attribution, HISTORY_LEVEL};
-pub use crate::kv::condition::{Condition, Matcher, Requirement};
-pub use crate::kv::coordination::{Acquisition, COORDINATION_LEVEL, Renewal, RenewalTarget, slot_prefix};
-pub use crate::kv::rules::{CommandError, check_key};
-pub(super) use crate::kv::rules::{OPERATION_OVERHEAD_BYTES, check_acquisition, ensure};
-use crate::kv::rules::{check_condition, check_renewal, check_ttl, check_value, renewal_bytes};
+pub use crate::kv::command::condition::{Condition, Matcher, Requirement};
+pub use crate::kv::command::coordination::{
+    Acquisition, COORDINATION_LEVEL, Renewal, RenewalTarget, slot_prefix,
+};
+pub use crate::kv::command::rules::{CommandError, check_key};
+pub(super) use crate::kv::command::rules::{OPERATION_OVERHEAD_BYTES, check_acquisition, ensure};
+use crate::kv::command::rules::{check_condition, check_renewal, check_ttl, check_value, renewal_bytes};
 use crate::kv::tokens::{TOKENS_LEVEL, TokenChange};
 use crate::kv::version::VersionLimits;
 use crate::limits::{

@@ -24,24 +24,24 @@ const SKIPPED_ITEM_BYTES: usize = 64;
 
 /// The items of a range as they were at `index`.
 #[derive(Clone, Debug)]
-pub(super) struct FrozenView {
+pub(in crate::kv) struct FrozenView {
     /// The last entry whose effects are visible.
-    pub(super) index: Index,
+    pub(in crate::kv) index: Index,
     range: KeyRange,
     /// The last key that was visited. `None` before the first.
     cursor: Option<Box<str>>,
     /// The old items of the keys after the cursor that were changed or deleted since `index`.
-    pub(super) saved: Items,
+    pub(in crate::kv) saved: Items,
 }
 
 impl FrozenView {
     /// A view of the current state, whose last applied entry is `index`.
-    pub(super) fn new(index: Index, range: KeyRange) -> FrozenView {
+    pub(in crate::kv) fn new(index: Index, range: KeyRange) -> FrozenView {
         FrozenView { index, range, cursor: None, saved: Items::default() }
     }
 
     /// Saves an item that an entry has replaced, renewed or deleted, if the view still needs it.
-    pub(super) fn save_old(&mut self, key: &str, old: &Item) {
+    pub(in crate::kv) fn save_old(&mut self, key: &str, old: &Item) {
         if !self.range.contains(key) {
             return;
         }
@@ -59,7 +59,7 @@ impl FrozenView {
     /// Passes the next items to `visit` until `budget` bytes are used. `visit` returns the cost of each item,
     /// and the last item may exceed the budget. `items` is the current state. Returns whether all items were
     /// visited.
-    pub(super) fn scan(
+    pub(in crate::kv) fn scan(
         &mut self,
         items: &Items,
         budget: usize,

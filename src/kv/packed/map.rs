@@ -7,15 +7,15 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use crate::kv::packed_hints::{Hint, Hints};
-use crate::kv::packed_page::{PAGE_RECORDS_MAX, Page, Record, compare_keys, release_spare};
+use crate::kv::packed::hints::{Hint, Hints};
+use crate::kv::packed::page::{PAGE_RECORDS_MAX, Page, Record, compare_keys, release_spare};
 
 /// A page with fewer records is joined with a neighbour, if both fit in one.
 const PAGE_RECORDS_MIN: usize = PAGE_RECORDS_MAX / 4;
 
 /// The map. Equal content can be divided into pages in different ways, and equality ignores that.
 #[derive(Clone, Debug, Default)]
-pub(super) struct PackedMap {
+pub(in crate::kv) struct PackedMap {
     /// No group and no page is empty.
     groups: Vec<Group>,
     len: usize,
@@ -44,26 +44,29 @@ struct Location {
 
 /// The place of one key, to read and then change it with a single lookup.
 #[derive(Debug)]
-pub(super) struct Slot<'a> {
+pub(in crate::kv) struct Slot<'a> {
     map: &'a mut PackedMap,
     location: Location,
 }
 
 impl PackedMap {
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::kv) fn len(&self) -> usize {
         self.len
     }
 
-    pub(super) fn get(&self, key: &[u8]) -> Option<Record<'_>> {
+    pub(in crate::kv) fn get(&self, key: &[u8]) -> Option<Record<'_>> {
         self.record_at(self.locate(key))
     }
 
-    pub(super) fn first(&self) -> Option<Record<'_>> {
+    pub(in crate::kv) fn first(&self) -> Option<Record<'_>> {
         Some(self.groups.first()?.pages[0].get(0))
     }
 
     /// Iterates in key order, starting at `first`.
-    pub(super) fn iter_from<'a>(&'a self, first: Bound<&[u8]>) -> impl Iterator<Item = Record<'a>> + use<'a> {
+    pub(in crate::kv) fn iter_from<'a>(
+        &'a self,
+        first: Bound<&[u8]>,
+    ) -> impl Iterator<Item = Record<'a>> + use<'a> {
         let mut start = match first {
             Bound::Included(key) | Bound::Excluded(key) => self.locate(key),
             Bound::Unbounded => Location::default(),
@@ -77,7 +80,7 @@ impl PackedMap {
     }
 
     /// The number of keys from `first` up to, but without, `end`. It adds up whole groups and pages.
-    pub(super) fn count_between(&self, first: &[u8], end: &[u8]) -> usize {
+    pub(in crate::kv) fn count_between(&self, first: &[u8], end: &[u8]) -> usize {
         if self.groups.is_empty() || first >= end {
             return 0;
         }
@@ -89,7 +92,7 @@ impl PackedMap {
     }
 
     /// The number of keys that begin with `prefix`, if only text follows it. It visits none of them.
-    pub(super) fn count_with_prefix(&self, prefix: &[u8]) -> usize {
+    pub(in crate::kv) fn count_with_prefix(&self, prefix: &[u8]) -> usize {
         // UTF-8 never has this byte.
         self.count_between(prefix, &[prefix, &[u8::MAX]].concat())
     }
@@ -98,7 +101,7 @@ impl PackedMap {
         records_in(&self.groups[location.group].pages[..location.page]) + location.record
     }
 
-    pub(super) fn slot(&mut self, key: &[u8]) -> Slot<'_> {
+    pub(in crate::kv) fn slot(&mut self, key: &[u8]) -> Slot<'_> {
         // Deleting a prefix removes one key after the other from the same location.
         let location = match self.last_removal.take() {
             Some(location) if self.is_at(location, key) => location,
@@ -132,7 +135,7 @@ impl PackedMap {
     }
 
     /// Adds a key without a body, for a map that is used as a set.
-    pub(super) fn add_key(&mut self, key: &[u8]) {
+    pub(in crate::kv) fn add_key(&mut self, key: &[u8]) {
         self.slot(key).set(Record::of_key(key));
     }
 
@@ -263,12 +266,12 @@ impl Group {
 }
 
 impl Slot<'_> {
-    pub(super) fn get(&self) -> Option<Record<'_>> {
+    pub(in crate::kv) fn get(&self) -> Option<Record<'_>> {
         self.map.record_at(self.location)
     }
 
     /// See [`Page::take_attachment`].
-    pub(super) fn take_attachment(&mut self) -> Option<Arc<[u8]>> {
+    pub(in crate::kv) fn take_attachment(&mut self) -> Option<Arc<[u8]>> {
         if !self.location.is_occupied {
             return None;
         }
@@ -276,7 +279,7 @@ impl Slot<'_> {
     }
 
     /// The record must have the key of this slot.
-    pub(super) fn set(self, record: Record<'_>) {
+    pub(in crate::kv) fn set(self, record: Record<'_>) {
         let Slot { map, location } = self;
         if location.is_occupied {
             // Only a map whose keys are overwritten gains by hints.
@@ -288,7 +291,7 @@ impl Slot<'_> {
     }
 
     /// Removes the record, if there is one.
-    pub(super) fn clear(self) {
+    pub(in crate::kv) fn clear(self) {
         if self.location.is_occupied {
             self.map.remove(self.location);
         }

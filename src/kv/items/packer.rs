@@ -1,4 +1,4 @@
-//! An item in memory: a record of a [`PackedMap`](crate::kv::packed_map::PackedMap).
+//! An item in memory: a record of a [`PackedMap`](crate::kv::packed::map::PackedMap).
 //!
 //! ```text
 //!  | flags | revision | expiry time | TTL and entry of the lease | content type | writer and time | value |
@@ -12,9 +12,9 @@ use std::sync::Arc;
 use arrayvec::ArrayVec;
 
 use crate::kv::attribution::{Attribution, Writer};
-use crate::kv::interner::Interner;
 use crate::kv::item::{Item, Lease};
-use crate::kv::packed_page::{RECORD_BYTES_MAX, Record};
+use crate::kv::items::interner::Interner;
+use crate::kv::packed::page::{RECORD_BYTES_MAX, Record};
 use crate::limits::KEY_BYTES_MAX;
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;

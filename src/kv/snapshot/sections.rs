@@ -17,7 +17,7 @@ const SECTION_HEADER_BYTES: usize = 16;
 
 /// The kinds of sections, with the numbers that they have in snapshots.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Section {
+pub(in crate::kv) enum Section {
     Tokens = 1,
     Waiters = 2,
     Grants = 3,
@@ -29,10 +29,10 @@ const SECTIONS: [Section; 4] = [Section::Tokens, Section::Waiters, Section::Gran
 
 /// The state that is written as sections.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sections<'a> {
-    pub(super) tokens: &'a Tokens,
-    pub(super) lines: &'a Lines,
-    pub(super) versions: &'a Versions,
+pub(in crate::kv) struct Sections<'a> {
+    pub(in crate::kv) tokens: &'a Tokens,
+    pub(in crate::kv) lines: &'a Lines,
+    pub(in crate::kv) versions: &'a Versions,
 }
 
 impl Sections<'_> {
@@ -55,16 +55,16 @@ impl Sections<'_> {
     }
 
     /// The sections that are not empty.
-    pub(super) fn used(self) -> impl Iterator<Item = Section> {
+    pub(in crate::kv) fn used(self) -> impl Iterator<Item = Section> {
         SECTIONS.into_iter().filter(move |section| self.content_len(*section) > 0)
     }
 
     /// The length of [`Sections::encode`].
-    pub(super) fn encoded_len(self) -> usize {
+    pub(in crate::kv) fn encoded_len(self) -> usize {
         self.used().map(|section| SECTION_HEADER_BYTES + self.content_len(section)).sum()
     }
 
-    pub(super) fn encode(self) -> Vec<u8> {
+    pub(in crate::kv) fn encode(self) -> Vec<u8> {
         let mut out = Vec::new();
         for section in self.used() {
             let content = self.content(section);
@@ -77,7 +77,7 @@ impl Sections<'_> {
 }
 
 /// Decodes the sections of a snapshot up to `applied`. `None` if they are invalid.
-pub(super) fn decode_sections(mut bytes: &[u8], applied: Index) -> Option<(Tokens, Lines, Versions)> {
+pub(in crate::kv) fn decode_sections(mut bytes: &[u8], applied: Index) -> Option<(Tokens, Lines, Versions)> {
     let mut tokens = Tokens::default();
     let mut lines = Lines::default();
     let mut versions = Versions::default();

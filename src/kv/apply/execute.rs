@@ -2,25 +2,25 @@
 
 use std::sync::Arc;
 
+use crate::kv::apply::item_builder::ItemBuilder;
+use crate::kv::apply::key_changes::OldValue;
+use crate::kv::apply::transaction::{Overlay, Writes};
 use crate::kv::attribution::client_of;
 use crate::kv::command::{Command, Condition, Write, ensure, outcome_revision};
 use crate::kv::history::ChangeKind;
 use crate::kv::idempotency::{Record, RetryId, StoredOutcome, decode_outcome, fingerprint};
 use crate::kv::item::Item;
-use crate::kv::item_builder::ItemBuilder;
-use crate::kv::key_changes::OldValue;
 use crate::kv::lines::Waiter;
 use crate::kv::outcome::{Applied, Refusal};
 use crate::kv::session::WriteId;
 use crate::kv::store::Store;
-use crate::kv::transaction::{Overlay, Writes};
 use crate::raft::types::Index;
 use crate::util::fair_queue::ClientId;
 
 impl Store {
     /// Executes the write of the entry at `index`, unless its idempotency key was used before. Returns `None`
     /// if it has removed `removals_max` keys or versions in this call; repeat the call to continue.
-    pub(super) fn execute(
+    pub(in crate::kv) fn execute(
         &mut self,
         index: Index,
         id: WriteId,
@@ -82,7 +82,7 @@ impl Store {
     }
 
     /// Stores the outcome of a write for its retries, if it has an idempotency key.
-    pub(super) fn remember(
+    pub(in crate::kv) fn remember(
         &mut self,
         revision: Index,
         retry_id: Option<RetryId>,
@@ -165,7 +165,7 @@ impl Store {
     }
 
     /// Builds the items of the entry at `index`.
-    pub(super) fn item_builder(&self, index: Index) -> ItemBuilder {
+    pub(in crate::kv) fn item_builder(&self, index: Index) -> ItemBuilder {
         ItemBuilder { revision: index, now: self.logical_time, attribution: self.attribution.clone() }
     }
 

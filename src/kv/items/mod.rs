@@ -2,12 +2,15 @@
 //!
 //! The items are packed, so each one that is returned is a copy. Only a long value is shared.
 
+mod interner;
+mod packer;
+
 use std::ops::Bound;
 
 use crate::kv::item::{Item, extra_bytes, item_bytes, lease_memory_bytes};
-use crate::kv::item_packer::{Body, ItemPacker, has_ttl};
-use crate::kv::packed_map::PackedMap;
-use crate::kv::packed_page::Record;
+use crate::kv::items::packer::{Body, ItemPacker, has_ttl};
+use crate::kv::packed::map::PackedMap;
+use crate::kv::packed::page::Record;
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
 

@@ -6,21 +6,21 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::kv::frozen_view::FrozenView;
 use crate::kv::idempotency::Record;
-use crate::kv::item_format::{encode_item_head, hash_item};
 use crate::kv::items::Items;
 use crate::kv::range::KeyRange;
-use crate::kv::sections::Sections;
 use crate::kv::session::Sessions;
-use crate::kv::snapshot::{Header, encode_record, hash_record};
-use crate::kv::state_hash::StateHash;
+use crate::kv::snapshot::format::{Header, encode_record, hash_record};
+use crate::kv::snapshot::item_format::{encode_item_head, hash_item};
+use crate::kv::snapshot::sections::Sections;
+use crate::kv::snapshot::state_hash::StateHash;
 use crate::kv::versions::list::FrozenVersions;
+use crate::kv::views::frozen_view::FrozenView;
 use crate::limits::SNAPSHOT_SLICE_BYTES;
 
 /// A snapshot in progress.
 #[derive(Clone, Debug)]
-pub(super) struct Capture {
+pub(in crate::kv) struct Capture {
     /// The final length of the snapshot, in bytes.
     bytes: u64,
     written: u64,
@@ -30,15 +30,15 @@ pub(super) struct Capture {
     records: VecDeque<Arc<Record>>,
     /// The versions that are not written yet.
     versions: FrozenVersions,
-    pub(super) view: FrozenView,
+    pub(in crate::kv) view: FrozenView,
     /// The last item's value, if it is written in slices, and how much of it is written.
     long_value: Option<(Arc<[u8]>, usize)>,
     /// The hash of everything written so far.
-    pub(super) hash: StateHash,
+    pub(in crate::kv) hash: StateHash,
 }
 
 impl Capture {
-    pub(super) fn new(
+    pub(in crate::kv) fn new(
         header: &Header,
         sessions: &Sessions,
         sections: Sections<'_>,
@@ -58,7 +58,7 @@ impl Capture {
 
     /// Appends about `budget` bytes to `out`, and at most one item, record, version or slice of a long value
     /// more. `items` is the current state. Returns whether the snapshot is complete.
-    pub(super) fn write(&mut self, items: &Items, out: &mut Vec<u8>, budget: usize) -> bool {
+    pub(in crate::kv) fn write(&mut self, items: &Items, out: &mut Vec<u8>, budget: usize) -> bool {
         if self.long_value.is_some() {
             self.write_long_value(out, budget);
             return false;

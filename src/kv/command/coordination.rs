@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::kv::condition::{Condition, Requirement};
+use crate::kv::command::condition::{Condition, Requirement};
 use crate::kv::key_marks::Keys;
 
 /// The format level from which a cluster has leases and lines.

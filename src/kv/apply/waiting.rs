@@ -8,11 +8,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::kv::apply::item_builder::ItemBuilder;
 use crate::kv::attribution::client_of;
 use crate::kv::command::Acquisition;
 use crate::kv::history::ChangeKind;
 use crate::kv::idempotency::RetryId;
-use crate::kv::item_builder::ItemBuilder;
 use crate::kv::lines::{Grant, LineName, Lines, LinesPage, ListedWaiter, Waiter};
 use crate::kv::outcome::{Applied, Refusal, WaitEnd};
 use crate::kv::range::KeyRange;
@@ -52,7 +52,7 @@ impl Store {
     }
 
     /// Executes an acquisition that is not a retry. `waiter.joined` is the index of its entry.
-    pub(super) fn acquire(&mut self, waiter: Waiter) -> Result<Applied, Refusal> {
+    pub(in crate::kv) fn acquire(&mut self, waiter: Waiter) -> Result<Applied, Refusal> {
         let acquisition = &waiter.acquisition;
         self.lines.check_slots(acquisition)?;
 
@@ -80,7 +80,12 @@ impl Store {
     /// Handles a write that has the idempotency key of a waiter: it takes over that place. Returns `None` if
     /// the write is to be executed, because it has no such key, or because it gives the place up by not
     /// waiting.
-    pub(super) fn take_over(&mut self, owner: WriteId, retry_id: &RetryId, waits: bool) -> Option<Applied> {
+    pub(in crate::kv) fn take_over(
+        &mut self,
+        owner: WriteId,
+        retry_id: &RetryId,
+        waits: bool,
+    ) -> Option<Applied> {
         let waiter = self.lines.with_idempotency_key(&retry_id.key)?;
         if waiter.retry_id.as_ref() != Some(retry_id) {
             return Some(Applied::KeyReused);
@@ -96,12 +101,12 @@ impl Store {
     }
 
     /// A retry has received the stored outcome. If that is a grant, it must not be undone any more.
-    pub(super) fn confirm_grant(&mut self, idempotency_key: &str) {
+    pub(in crate::kv) fn confirm_grant(&mut self, idempotency_key: &str) {
         self.lines.take_grant(|grant| grant.idempotency_key.as_deref() == Some(idempotency_key));
     }
 
     /// Removes a waiter whose time is up.
-    pub(super) fn time_out(&mut self, index: Index, owner: WriteId) {
+    pub(in crate::kv) fn time_out(&mut self, index: Index, owner: WriteId) {
         let Some(joined) = self.lines.joined_at(owner) else { return };
         let waiter = self.lines.remove(joined);
         let outcome = self.why_not_granted(&waiter.acquisition);
@@ -111,7 +116,7 @@ impl Store {
     }
 
     /// Removes a waiter whose client is gone, or undoes its grant.
-    pub(super) fn abandon(&mut self, index: Index, owner: WriteId) {
+    pub(in crate::kv) fn abandon(&mut self, index: Index, owner: WriteId) {
         if let Some(joined) = self.lines.joined_at(owner) {
             self.lines.remove(joined);
             return;
@@ -130,7 +135,7 @@ impl Store {
     }
 
     /// Removes all waiters of one process.
-    pub(super) fn drop_waiters(&mut self, origin: NodeId, incarnation: Incarnation) {
+    pub(in crate::kv) fn drop_waiters(&mut self, origin: NodeId, incarnation: Incarnation) {
         let owners: Vec<WriteId> = self.lines.owners_in(origin, incarnation).collect();
         for owner in owners {
             let joined = self.lines.joined_at(owner).expect("just listed");
@@ -140,7 +145,7 @@ impl Store {
     }
 
     /// Grants what the command of the entry at `index` has freed.
-    pub(super) fn advance_lines(&mut self, index: Index) {
+    pub(in crate::kv) fn advance_lines(&mut self, index: Index) {
         let mut postponed = BTreeSet::new();
         // A grant is a change, too, and makes its lines due again.
         while self.has_due_lines() {

@@ -1,16 +1,19 @@
 //! The readers that scan the keys incrementally while entries are applied: a snapshot, a count, and the
 //! scans for clients.
 
+pub(super) mod count;
+pub(super) mod frozen_view;
+
 use std::collections::BTreeMap;
 
-use crate::kv::capture::Capture;
-use crate::kv::count::Count;
-use crate::kv::frozen_view::FrozenView;
 use crate::kv::item::Item;
 use crate::kv::items::Items;
 use crate::kv::range::KeyRange;
+use crate::kv::snapshot::capture::Capture;
 use crate::kv::store::Store;
 use crate::kv::versions::Versions;
+use crate::kv::views::count::Count;
+use crate::kv::views::frozen_view::FrozenView;
 
 /// Most bytes of keys and values that are kept for the backup and all listings, because they changed before a
 /// client received them. Above this, a scan is cancelled: its client is too slow for the write rate.

@@ -1,4 +1,4 @@
-//! A page of a [`PackedMap`](crate::kv::packed_map::PackedMap): a list of records in one allocation.
+//! A page of a [`PackedMap`](crate::kv::packed::map::PackedMap): a list of records in one allocation.
 //!
 //! ```text
 //!  | key len | key | body |      one record; `key len` has 16 bits
@@ -13,23 +13,23 @@ use arrayvec::ArrayVec;
 use crate::util::bytes::u64_at;
 
 /// Most records in a page. An insertion moves half of them.
-pub(super) const PAGE_RECORDS_MAX: usize = 32;
+pub(in crate::kv) const PAGE_RECORDS_MAX: usize = 32;
 /// Most bytes in the key and the body of a record together, so that 16 bits can name each byte of a page.
-pub(super) const RECORD_BYTES_MAX: usize = u16::MAX as usize / PAGE_RECORDS_MAX - HEADER_BYTES;
+pub(in crate::kv) const RECORD_BYTES_MAX: usize = u16::MAX as usize / PAGE_RECORDS_MAX - HEADER_BYTES;
 const HEADER_BYTES: usize = 2;
 
 /// A key, and what the map holds for it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Record<'a> {
-    pub(super) key: &'a [u8],
-    pub(super) body: &'a [u8],
+pub(in crate::kv) struct Record<'a> {
+    pub(in crate::kv) key: &'a [u8],
+    pub(in crate::kv) body: &'a [u8],
     /// Bytes that are too long for the body. They are shared, and never copied.
-    pub(super) attachment: Option<&'a Arc<[u8]>>,
+    pub(in crate::kv) attachment: Option<&'a Arc<[u8]>>,
 }
 
 /// Records, sorted by key. It has little spare capacity, because pages are most of a node's memory.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Page {
+pub(in crate::kv) struct Page {
     bytes: Vec<u8>,
     /// Where each record begins in `bytes`.
     starts: ArrayVec<u16, PAGE_RECORDS_MAX>,
@@ -41,7 +41,7 @@ pub(super) struct Page {
 
 impl Record<'_> {
     /// A record that is only a key.
-    pub(super) fn of_key(key: &[u8]) -> Record<'_> {
+    pub(in crate::kv) fn of_key(key: &[u8]) -> Record<'_> {
         Record { key, body: &[], attachment: None }
     }
 }
@@ -57,7 +57,7 @@ fn offset(bytes: usize) -> u16 {
 
 /// Like `left.cmp(right)`. For short keys, calling `memcmp` takes longer than comparing two words.
 #[inline(always)]
-pub(super) fn compare_keys(left: &[u8], right: &[u8]) -> Ordering {
+pub(in crate::kv) fn compare_keys(left: &[u8], right: &[u8]) -> Ordering {
     const WORD_BYTES: usize = size_of::<u64>();
     let len = left.len().min(right.len());
     if !(WORD_BYTES..=2 * WORD_BYTES).contains(&len) {
@@ -76,36 +76,36 @@ pub(super) fn compare_keys(left: &[u8], right: &[u8]) -> Ordering {
 }
 
 /// Frees unused capacity, unless it is so little that the next write may need it again.
-pub(super) fn release_spare<T>(list: &mut Vec<T>) {
+pub(in crate::kv) fn release_spare<T>(list: &mut Vec<T>) {
     if list.capacity() - list.len() > list.len() / 4 {
         list.shrink_to_fit();
     }
 }
 
 impl Page {
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::kv) fn len(&self) -> usize {
         self.starts.len()
     }
 
-    pub(super) fn is_full(&self) -> bool {
+    pub(in crate::kv) fn is_full(&self) -> bool {
         self.starts.is_full()
     }
 
     /// The key of the first record.
-    pub(super) fn first_key(&self) -> &[u8] {
+    pub(in crate::kv) fn first_key(&self) -> &[u8] {
         self.key_at(0)
     }
 
-    pub(super) fn key(&self, position: usize) -> &[u8] {
+    pub(in crate::kv) fn key(&self, position: usize) -> &[u8] {
         self.key_at(usize::from(self.starts[position]))
     }
 
     /// The position of a key, or else the position at which it belongs.
-    pub(super) fn search(&self, key: &[u8]) -> Result<usize, usize> {
+    pub(in crate::kv) fn search(&self, key: &[u8]) -> Result<usize, usize> {
         self.starts.binary_search_by(|start| compare_keys(self.key_at(usize::from(*start)), key))
     }
 
-    pub(super) fn get(&self, position: usize) -> Record<'_> {
+    pub(in crate::kv) fn get(&self, position: usize) -> Record<'_> {
         let span = self.span(position);
         let key = self.key_at(span.start);
         let body = &self.bytes[span.start + HEADER_BYTES + key.len()..span.end];
@@ -117,19 +117,19 @@ impl Page {
         Record { key, body, attachment }
     }
 
-    pub(super) fn records_from(&self, first: usize) -> impl Iterator<Item = Record<'_>> {
+    pub(in crate::kv) fn records_from(&self, first: usize) -> impl Iterator<Item = Record<'_>> {
         (first..self.len()).map(|position| self.get(position))
     }
 
     /// Adds a record before the one at `position`. The page must not be full.
-    pub(super) fn insert(&mut self, position: usize, record: Record<'_>) {
+    pub(in crate::kv) fn insert(&mut self, position: usize, record: Record<'_>) {
         self.starts.insert(position, offset(self.start(position)));
         let before = self.attached & first_bits(position);
         self.attached = before | (self.attached ^ before) << 1;
         self.replace(position, record);
     }
 
-    pub(super) fn replace(&mut self, position: usize, record: Record<'_>) {
+    pub(in crate::kv) fn replace(&mut self, position: usize, record: Record<'_>) {
         let Record { key, body, attachment } = record;
         assert!(key.len() + body.len() <= RECORD_BYTES_MAX, "records are short enough");
 
@@ -143,7 +143,7 @@ impl Page {
         }
     }
 
-    pub(super) fn remove(&mut self, position: usize) {
+    pub(in crate::kv) fn remove(&mut self, position: usize) {
         self.resize(position, 0);
         self.attach(position, None);
         self.starts.remove(position);
@@ -153,7 +153,7 @@ impl Page {
 
     /// Takes the attachment of a record that is about to be replaced or removed, and leaves an empty one. A
     /// clone would have to fetch its counter from memory.
-    pub(super) fn take_attachment(&mut self, position: usize) -> Option<Arc<[u8]>> {
+    pub(in crate::kv) fn take_attachment(&mut self, position: usize) -> Option<Arc<[u8]>> {
         if !self.has_attachment(position) {
             return None;
         }
@@ -162,7 +162,7 @@ impl Page {
     }
 
     /// Keeps the first `count` records, and returns a page with the others.
-    pub(super) fn split_off(&mut self, count: usize) -> Page {
+    pub(in crate::kv) fn split_off(&mut self, count: usize) -> Page {
         let kept_bytes = self.starts[count];
         let rest = Page {
             bytes: self.bytes.split_off(usize::from(kept_bytes)),
@@ -178,7 +178,7 @@ impl Page {
     }
 
     /// Adds the records of the next page. They must fit.
-    pub(super) fn append(&mut self, mut next: Page) {
+    pub(in crate::kv) fn append(&mut self, mut next: Page) {
         self.attached |= next.attached << self.len();
         let own_bytes = offset(self.bytes.len());
         self.starts.extend(next.starts.iter().map(|start| own_bytes + start));

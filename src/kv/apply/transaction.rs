@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::kv::apply::item_builder::ItemBuilder;
 use crate::kv::command::{Operation, Requirement, Transaction};
 use crate::kv::item::Item;
-use crate::kv::item_builder::ItemBuilder;
 use crate::kv::items::Items;
 use crate::kv::outcome::{Applied, OperationResult, Refusal, TransactionResult};
 use crate::limits::{
@@ -24,11 +24,11 @@ const _: () = assert!(
 );
 
 /// The new item for each written key. `None` deletes the key.
-pub(super) type Writes = BTreeMap<String, Option<Item>>;
+pub(in crate::kv) type Writes = BTreeMap<String, Option<Item>>;
 
 /// A transaction in progress.
 #[derive(Debug)]
-pub(super) struct Overlay<'a> {
+pub(in crate::kv) struct Overlay<'a> {
     items: &'a Items,
     builder: ItemBuilder,
     writes: Writes,
@@ -41,7 +41,7 @@ pub(super) struct Overlay<'a> {
 }
 
 impl<'a> Overlay<'a> {
-    pub(super) fn new(items: &'a Items, builder: ItemBuilder, is_stored: bool) -> Overlay<'a> {
+    pub(in crate::kv) fn new(items: &'a Items, builder: ItemBuilder, is_stored: bool) -> Overlay<'a> {
         Overlay {
             items,
             builder,
@@ -53,7 +53,7 @@ impl<'a> Overlay<'a> {
     }
 
     /// Executes the transaction. Returns its outcome and the writes to apply.
-    pub(super) fn run(mut self, transaction: Transaction) -> Result<(Applied, Writes), Refusal> {
+    pub(in crate::kv) fn run(mut self, transaction: Transaction) -> Result<(Applied, Writes), Refusal> {
         let fails =
             |(key, requirement): &(String, Requirement)| !requirement.holds(self.items.get(key).as_ref());
         let failed = transaction.conditions.iter().position(fails);

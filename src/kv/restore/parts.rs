@@ -6,13 +6,13 @@ use crate::kv::attribution::{ATTRIBUTION_HEADER_BYTES, Attribution};
 use crate::kv::command::ensure;
 use crate::kv::idempotency::{RECORD_HEADER_BYTES, Record, StoredOutcome, decode_outcome};
 use crate::kv::item::{ITEM_HEADER_BYTES, Item, LEASE_BYTES, Lease};
-use crate::kv::item_format::{HAS_ATTRIBUTION, HAS_LEASE, NO_TYPE};
 use crate::kv::restore::{Restore, RestoreError};
 use crate::kv::session::{Sessions, WriteId};
-use crate::kv::snapshot::{
+use crate::kv::snapshot::format::{
     HEADER_BYTES, Header, MAGIC, SECTIONS_HEADER_BYTES, SESSION_BYTES, TRAILER_BYTES, VERSION,
     VERSION_WITH_TOKENS, VERSION_WITHOUT_TOKENS,
 };
+use crate::kv::snapshot::item_format::{HAS_ATTRIBUTION, HAS_LEASE, NO_TYPE};
 use crate::kv::version::{Before, Position, Version};
 use crate::kv::versions::format::{NO_SIZE, VERSION_HEADER_BYTES};
 use crate::limits::{

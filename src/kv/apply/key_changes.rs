@@ -16,13 +16,13 @@ use crate::raft::types::Index;
 
 /// Whether a version may keep the value that a change replaces.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum OldValue {
+pub(in crate::kv) enum OldValue {
     Keep,
     Forget,
 }
 
 impl Store {
-    pub(super) fn put(&mut self, key: &str, item: Item) {
+    pub(in crate::kv) fn put(&mut self, key: &str, item: Item) {
         let old = self.items.put(key, &item);
         let change = Change {
             revision: item.revision,
@@ -34,12 +34,12 @@ impl Store {
         self.on_change(change, old, OldValue::Keep);
     }
 
-    pub(super) fn remove(&mut self, revision: Index, key: &str, kind: ChangeKind) {
+    pub(in crate::kv) fn remove(&mut self, revision: Index, key: &str, kind: ChangeKind) {
         self.remove_key(revision, key.into(), kind, OldValue::Keep);
     }
 
     /// Deletes a key, and the values in its versions.
-    pub(super) fn forget(&mut self, revision: Index, key: &str) {
+    pub(in crate::kv) fn forget(&mut self, revision: Index, key: &str) {
         let positions = self.versions.positions_of(key);
         for position in positions {
             self.versions.forget(position);
@@ -57,7 +57,7 @@ impl Store {
 
     /// Deletes keys with the prefix, until `max` keys or versions are gone. Returns `None` if there may be
     /// more.
-    pub(super) fn remove_prefix(
+    pub(in crate::kv) fn remove_prefix(
         &mut self,
         revision: Index,
         prefix: &str,
@@ -83,7 +83,12 @@ impl Store {
 
     /// Removes the values from up to `max` versions of keys with the prefix. When none is left, deletes up to
     /// `max` such keys. Returns `None` if there may be more to do.
-    pub(super) fn forget_prefix(&mut self, revision: Index, prefix: &str, max: usize) -> Option<Applied> {
+    pub(in crate::kv) fn forget_prefix(
+        &mut self,
+        revision: Index,
+        prefix: &str,
+        max: usize,
+    ) -> Option<Applied> {
         let progress = self.progress.get_or_insert_default();
         // The versions that the deletions add have no values.
         if progress.deleted == 0 {
@@ -113,7 +118,7 @@ impl Store {
     }
 
     /// Drops up to `max` versions that exceed a new budget. Returns `None` if there are more.
-    pub(super) fn fit_versions(&mut self, revision: Index, max: usize) -> Option<Applied> {
+    pub(in crate::kv) fn fit_versions(&mut self, revision: Index, max: usize) -> Option<Applied> {
         self.trim_versions(revision, max);
         if self.versions.bytes() > self.versions_budget() {
             self.progress.get_or_insert_default();
@@ -124,7 +129,7 @@ impl Store {
         Some(Applied::Written)
     }
 
-    pub(super) fn trim_versions(&mut self, revision: Index, max: usize) {
+    pub(in crate::kv) fn trim_versions(&mut self, revision: Index, max: usize) {
         self.scanned += self.versions.trim(self.versions_budget(), revision, max);
     }
 

@@ -12,21 +12,21 @@
 
 use crate::kv::attribution::Attribution;
 use crate::kv::item::Item;
-use crate::kv::state_hash::StateHash;
+use crate::kv::snapshot::state_hash::StateHash;
 use crate::limits::{CONTENT_TYPE_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 /// The `type len` of an item without a content type.
-pub(super) const NO_TYPE: u16 = u16::MAX;
+pub(in crate::kv) const NO_TYPE: u16 = u16::MAX;
 /// Set in the `key len` of an item with a lease.
-pub(super) const HAS_LEASE: u16 = 1 << 15;
+pub(in crate::kv) const HAS_LEASE: u16 = 1 << 15;
 /// Set in the `key len` of an item with an attribution.
-pub(super) const HAS_ATTRIBUTION: u16 = 1 << 14;
+pub(in crate::kv) const HAS_ATTRIBUTION: u16 = 1 << 14;
 
 const _: () = assert!(KEY_BYTES_MAX < HAS_ATTRIBUTION as usize);
 const _: () = assert!(CONTENT_TYPE_BYTES_MAX < NO_TYPE as usize, "NO_TYPE must not be a valid length");
 const _: () = assert!(VALUE_BYTES_MAX <= u32::MAX as usize);
 
-pub(super) fn encode_numbers(numbers: impl IntoIterator<Item = u64>, out: &mut Vec<u8>) {
+pub(in crate::kv) fn encode_numbers(numbers: impl IntoIterator<Item = u64>, out: &mut Vec<u8>) {
     for number in numbers {
         out.extend_from_slice(&number.to_le_bytes());
     }
@@ -56,7 +56,7 @@ fn item_texts<'a>(key: &'a str, item: &'a Item) -> [&'a [u8]; 3] {
 }
 
 /// Encodes all of an item that comes before its value.
-pub(super) fn encode_item_head(key: &str, item: &Item, out: &mut Vec<u8>) {
+pub(in crate::kv) fn encode_item_head(key: &str, item: &Item, out: &mut Vec<u8>) {
     out.extend_from_slice(item_numbers(key, item).map(u64::to_le_bytes).as_flattened());
     if let Some(lease) = &item.lease {
         encode_numbers([lease.ttl_ms, lease.entry.0], out);
@@ -70,7 +70,7 @@ pub(super) fn encode_item_head(key: &str, item: &Item, out: &mut Vec<u8>) {
 }
 
 /// Adds an item to the hash. Items must be added in key order.
-pub(super) fn hash_item(hash: &mut StateHash, key: &str, item: &Item) {
+pub(in crate::kv) fn hash_item(hash: &mut StateHash, key: &str, item: &Item) {
     hash.numbers(item_numbers(key, item));
     if let Some(lease) = &item.lease {
         hash.numbers([lease.ttl_ms, lease.entry.0]);
@@ -83,7 +83,7 @@ pub(super) fn hash_item(hash: &mut StateHash, key: &str, item: &Item) {
     }
 }
 
-pub(super) fn hash_attribution(hash: &mut StateHash, attribution: &Attribution) {
+pub(in crate::kv) fn hash_attribution(hash: &mut StateHash, attribution: &Attribution) {
     hash.numbers([attribution.time_s, attribution.writer.len() as u64]);
     hash.bytes(attribution.writer.as_bytes());
 }

@@ -77,7 +77,7 @@ impl Matcher {
 
 impl Requirement {
     /// Whether the requirement holds for `current`. `None` means that the key does not exist.
-    pub(super) fn holds(&self, current: Option<&Item>) -> bool {
+    pub(in crate::kv) fn holds(&self, current: Option<&Item>) -> bool {
         match self {
             Requirement::Revision(revision) => current.is_some_and(|item| item.revision == *revision),
             Requirement::Absent => current.is_none(),
@@ -87,7 +87,7 @@ impl Requirement {
     }
 
     /// The size of the expected value, in bytes.
-    pub(super) fn value_len(&self) -> usize {
+    pub(in crate::kv) fn value_len(&self) -> usize {
         match self {
             Requirement::Value(value) => value.len(),
             Requirement::Revision(_) | Requirement::Absent | Requirement::Exists => 0,

@@ -10,15 +10,15 @@ use crate::util::time::LogicalTime;
 
 /// The revision, time and attribution of the entry that is being applied.
 #[derive(Debug)]
-pub(super) struct ItemBuilder {
-    pub(super) revision: Index,
-    pub(super) now: LogicalTime,
-    pub(super) attribution: Option<Attribution>,
+pub(in crate::kv) struct ItemBuilder {
+    pub(in crate::kv) revision: Index,
+    pub(in crate::kv) now: LogicalTime,
+    pub(in crate::kv) attribution: Option<Attribution>,
 }
 
 impl ItemBuilder {
     /// A new item. Without `ttl_ms`, it never expires.
-    pub(super) fn item(
+    pub(in crate::kv) fn item(
         &self,
         value: impl Into<Arc<[u8]>>,
         content_type: Option<Arc<str>>,
@@ -38,7 +38,7 @@ impl ItemBuilder {
 
     /// Adds `by` to the key's number, and returns the sum and the new item. A missing key counts as 0.
     /// Whitespace around the number is ignored, because `echo 5` in a shell ends with a newline.
-    pub(super) fn add(
+    pub(in crate::kv) fn add(
         &self,
         key: &str,
         current: Option<&Item>,

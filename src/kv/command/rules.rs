@@ -2,8 +2,8 @@
 
 use thiserror::Error;
 
-use crate::kv::condition::{Condition, Matcher};
-use crate::kv::coordination::{Acquisition, Renewal, RenewalTarget, slot_prefix};
+use crate::kv::command::condition::{Condition, Matcher};
+use crate::kv::command::coordination::{Acquisition, Renewal, RenewalTarget, slot_prefix};
 use crate::limits::{
     CONDITION_REVISIONS_MAX, CONTENT_TYPE_BYTES_MAX, EXPIRIES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, KEY_BYTES_MAX,
     SLOTS_MAX, TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX, TRANSACTION_OPERATIONS_MAX, TTL_MS_MAX,
@@ -63,14 +63,14 @@ pub enum CommandError {
 
 /// An upper bound on the encoded size of an operation or requirement, without its key, content type and
 /// value. It must be the same on all nodes: see `limits`.
-pub(super) const OPERATION_OVERHEAD_BYTES: usize = 64;
+pub(in crate::kv) const OPERATION_OVERHEAD_BYTES: usize = 64;
 
 /// Returns `error` unless `holds` is true.
-pub(super) fn ensure<E>(holds: bool, error: E) -> Result<(), E> {
+pub(in crate::kv) fn ensure<E>(holds: bool, error: E) -> Result<(), E> {
     if holds { Ok(()) } else { Err(error) }
 }
 
-pub(super) fn check_value(
+pub(in crate::kv) fn check_value(
     value: &[u8],
     content_type: Option<&str>,
     ttl_ms: Option<u64>,
@@ -81,7 +81,7 @@ pub(super) fn check_value(
     ensure(type_len <= CONTENT_TYPE_BYTES_MAX, CommandError::ContentTypeTooLong)
 }
 
-pub(super) fn check_ttl(ttl_ms: Option<u64>) -> Result<(), CommandError> {
+pub(in crate::kv) fn check_ttl(ttl_ms: Option<u64>) -> Result<(), CommandError> {
     let Some(ttl_ms) = ttl_ms else { return Ok(()) };
     ensure((1..=TTL_MS_MAX).contains(&ttl_ms), CommandError::Ttl)
 }
@@ -95,7 +95,7 @@ pub fn check_key(key: &str) -> Result<(), CommandError> {
     ensure(key.len() <= KEY_BYTES_MAX, CommandError::KeyTooLong)
 }
 
-pub(super) fn check_condition(condition: &Condition) -> Result<(), CommandError> {
+pub(in crate::kv) fn check_condition(condition: &Condition) -> Result<(), CommandError> {
     for matcher in [&condition.if_match, &condition.if_none_match] {
         if let Some(Matcher::Revisions(revisions)) = matcher {
             ensure(revisions.len() <= CONDITION_REVISIONS_MAX, CommandError::TooManyRevisions)?;
@@ -105,13 +105,13 @@ pub(super) fn check_condition(condition: &Condition) -> Result<(), CommandError>
 }
 
 /// An upper bound on the encoded size of a renewal's value and requirements, in bytes.
-pub(super) fn renewal_bytes(renewal: &Renewal) -> usize {
+pub(in crate::kv) fn renewal_bytes(renewal: &Renewal) -> usize {
     let RenewalTarget::Value { value, requirements, .. } = &renewal.target else { return 0 };
     let expected = requirements.iter().map(|requirement| requirement.value_len() + OPERATION_OVERHEAD_BYTES);
     value.len() + expected.sum::<usize>()
 }
 
-pub(super) fn check_renewal(renewal: &Renewal) -> Result<(), CommandError> {
+pub(in crate::kv) fn check_renewal(renewal: &Renewal) -> Result<(), CommandError> {
     check_key(renewal.name())?;
     check_ttl(renewal.ttl_ms)?;
     ensure(renewal.ttl_ms.is_some() || renewal.is_rewrite(), CommandError::Ttl)?;
@@ -121,7 +121,7 @@ pub(super) fn check_renewal(renewal: &Renewal) -> Result<(), CommandError> {
     ensure(renewal_bytes(renewal) <= VALUE_BYTES_MAX, CommandError::ValueTooLong)
 }
 
-pub(super) fn check_acquisition(acquisition: &Acquisition) -> Result<(), CommandError> {
+pub(in crate::kv) fn check_acquisition(acquisition: &Acquisition) -> Result<(), CommandError> {
     let Acquisition { key, value, content_type, ttl_ms, if_absent, slots, wait_ms } = acquisition;
     check_key(key)?;
     check_value(value, content_type.as_deref(), *ttl_ms)?;

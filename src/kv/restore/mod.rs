@@ -3,16 +3,18 @@
 //! Everything is validated, so the result is always a valid state. Memory is allocated only for data that is
 //! present, never on the basis of a length field alone.
 
+mod parts;
+
 use thiserror::Error;
 
 use crate::kv::command::ensure;
 use crate::kv::item::Item;
-use crate::kv::item_format::hash_item;
-use crate::kv::sections::decode_sections;
-use crate::kv::snapshot::{
+use crate::kv::snapshot::format::{
     Header, TRAILER_BYTES, VERSION, VERSION_COUNT_BYTES, VERSION_WITH_TOKENS, hash_record,
 };
-use crate::kv::state_hash::StateHash;
+use crate::kv::snapshot::item_format::hash_item;
+use crate::kv::snapshot::sections::decode_sections;
+use crate::kv::snapshot::state_hash::StateHash;
 use crate::kv::store::Store;
 use crate::kv::tokens::Tokens;
 use crate::kv::version::Before;

@@ -25,44 +25,44 @@
 //! identical.
 
 use crate::kv::idempotency::Record;
-use crate::kv::item_format::encode_numbers;
-use crate::kv::sections::{Section, Sections};
 use crate::kv::session::Sessions;
-use crate::kv::state_hash::StateHash;
+use crate::kv::snapshot::item_format::encode_numbers;
+use crate::kv::snapshot::sections::{Section, Sections};
+use crate::kv::snapshot::state_hash::StateHash;
 use crate::limits::{IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENT_OUTCOME_BYTES_MAX};
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
 
-pub(super) const MAGIC: [u8; 8] = *b"KEVAKEYS";
-pub(super) const VERSION: u32 = 5;
-pub(super) const VERSION_WITH_TOKENS: u32 = 4;
-pub(super) const VERSION_WITHOUT_TOKENS: u32 = 3;
-pub(super) const SECTIONS_HEADER_BYTES: usize = 8;
-pub(super) const VERSION_COUNT_BYTES: usize = 8;
-pub(super) const HEADER_BYTES: usize = 56;
-pub(super) const SESSION_BYTES: usize = 24;
-pub(super) const TRAILER_BYTES: usize = 8;
+pub(in crate::kv) const MAGIC: [u8; 8] = *b"KEVAKEYS";
+pub(in crate::kv) const VERSION: u32 = 5;
+pub(in crate::kv) const VERSION_WITH_TOKENS: u32 = 4;
+pub(in crate::kv) const VERSION_WITHOUT_TOKENS: u32 = 3;
+pub(in crate::kv) const SECTIONS_HEADER_BYTES: usize = 8;
+pub(in crate::kv) const VERSION_COUNT_BYTES: usize = 8;
+pub(in crate::kv) const HEADER_BYTES: usize = 56;
+pub(in crate::kv) const SESSION_BYTES: usize = 24;
+pub(in crate::kv) const TRAILER_BYTES: usize = 8;
 
 const _: () = assert!(IDEMPOTENCY_KEY_BYTES_MAX <= u8::MAX as usize);
 const _: () = assert!(IDEMPOTENT_OUTCOME_BYTES_MAX <= u32::MAX as usize);
 
 /// The header of a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Header {
-    pub(super) version: u32,
-    pub(super) applied_index: Index,
-    pub(super) logical_time: LogicalTime,
-    pub(super) sessions: u32,
-    pub(super) records: u64,
+pub(in crate::kv) struct Header {
+    pub(in crate::kv) version: u32,
+    pub(in crate::kv) applied_index: Index,
+    pub(in crate::kv) logical_time: LogicalTime,
+    pub(in crate::kv) sessions: u32,
+    pub(in crate::kv) records: u64,
     /// The number of versions of keys.
-    pub(super) versions: u64,
-    pub(super) items: u64,
+    pub(in crate::kv) versions: u64,
+    pub(in crate::kv) items: u64,
     /// The length of the snapshot, including header and trailer.
-    pub(super) bytes: u64,
+    pub(in crate::kv) bytes: u64,
 }
 
 /// The lowest version that can hold a state. `has_new_items`: an item has a lease or an attribution.
-pub(super) fn version_for(sections: Sections<'_>, has_new_items: bool) -> u32 {
+pub(in crate::kv) fn version_for(sections: Sections<'_>, has_new_items: bool) -> u32 {
     let has_versions = sections.versions.count() > 0;
     if has_new_items || has_versions || sections.used().any(|section| section != Section::Tokens) {
         VERSION
@@ -75,7 +75,7 @@ pub(super) fn version_for(sections: Sections<'_>, has_new_items: bool) -> u32 {
 
 impl Header {
     /// Encodes the header, the sessions and the sections.
-    pub(super) fn encode(&self, sessions: &Sessions, sections: Sections<'_>) -> Vec<u8> {
+    pub(in crate::kv) fn encode(&self, sessions: &Sessions, sections: Sections<'_>) -> Vec<u8> {
         let numbers = [
             u64::from_le_bytes(MAGIC),
             u64::from(self.version) | u64::from(self.sessions) << 32,
@@ -100,7 +100,7 @@ impl Header {
     }
 
     /// Starts the state hash with the header, the sessions and the sections.
-    pub(super) fn hash(&self, sessions: &Sessions, sections: Sections<'_>) -> StateHash {
+    pub(in crate::kv) fn hash(&self, sessions: &Sessions, sections: Sections<'_>) -> StateHash {
         let numbers =
             [self.applied_index.0, self.logical_time.0, self.sessions.into(), self.records, self.items];
         let mut hash = StateHash::new();
@@ -127,7 +127,7 @@ impl Header {
 }
 
 /// The size of the header, the sessions, the sections and the trailer, in bytes.
-pub(super) fn frame_bytes(version: u32, sessions: &Sessions, sections: Sections<'_>) -> u64 {
+pub(in crate::kv) fn frame_bytes(version: u32, sessions: &Sessions, sections: Sections<'_>) -> u64 {
     let sections_bytes = match version {
         VERSION => SECTIONS_HEADER_BYTES + sections.encoded_len() + VERSION_COUNT_BYTES,
         VERSION_WITH_TOKENS => SECTIONS_HEADER_BYTES + sections.tokens.encoded_len(),
@@ -136,7 +136,7 @@ pub(super) fn frame_bytes(version: u32, sessions: &Sessions, sections: Sections<
     (HEADER_BYTES + SESSION_BYTES * sessions.count() + sections_bytes + TRAILER_BYTES) as u64
 }
 
-pub(super) fn encode_record(record: &Record, out: &mut Vec<u8>) {
+pub(in crate::kv) fn encode_record(record: &Record, out: &mut Vec<u8>) {
     encode_numbers([record.revision.0, record.time.0, record.fingerprint], out);
     let key_len = u8::try_from(record.key.len()).expect("idempotency keys are short enough");
     out.push(key_len);
@@ -147,7 +147,7 @@ pub(super) fn encode_record(record: &Record, out: &mut Vec<u8>) {
 }
 
 /// Adds a record to the hash. Records must be added in log order.
-pub(super) fn hash_record(hash: &mut StateHash, record: &Record) {
+pub(in crate::kv) fn hash_record(hash: &mut StateHash, record: &Record) {
     let lengths = record.key.len() as u64 | (record.outcome.encoded_len() as u64) << 32;
     hash.numbers([record.revision.0, record.time.0, record.fingerprint, lengths]);
     hash.bytes(record.key.as_bytes());

@@ -1,0 +1,9 @@
+//! What commands do to the [`Store`](crate::kv::store::Store). Each begins in `execute`, and changes keys
+//! through `key_changes`.
+
+mod execute;
+mod footprint;
+mod item_builder;
+mod key_changes;
+mod transaction;
+mod waiting;
