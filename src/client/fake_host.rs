@@ -157,7 +157,10 @@ impl Host for FakeHost {
         } else if is_default {
             step = world.steps.pop_front().ok_or(ErrorKind::ConnectionRefused)?;
             if step.status > 0 {
-                reply = format!("HTTP/1.1 {} x\r\nKeva-Revision: 1\r\n\r\n{}", step.status, step.body);
+                reply = format!(
+                    "HTTP/1.1 {} x\r\nConnection: close\r\nKeva-Revision: 1\r\n\r\n{}",
+                    step.status, step.body
+                );
             }
         } else {
             step.connect_after = HOUR;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::client::call::Client;
 use crate::client::error::{Error, ErrorKind, Refusal};
+use crate::client::fake_host::{FakeHost, Step};
 use crate::client::host::BootTime;
 use crate::client::transport::connection::fake_node::{FakeNode, client_of};
 use crate::client::transport::endpoint::Endpoint;
@@ -196,14 +197,16 @@ fn a_failure_says_whether_anything_was_changed() {
 #[test]
 fn a_long_wait_is_split() {
     for unchanged in [204, 304] {
-        let reply = format!("HTTP/1.1 {unchanged} x\r\n\r\n");
-        let node = FakeNode::start(&[&reply, &reply, DONE, &reply]);
-        let mut client = client(&[&node], 30_000);
+        // On a real clock, the time for a new connection shortens a wait.
+        let host = FakeHost::default();
+        host.world().steps =
+            [unchanged, unchanged, 200, unchanged].map(|status| Step::reply(status, "")).into();
+        let mut client = host.client(&[]);
         for (deadline, status) in [(BootTime::NEVER, 200), (BootTime::default(), unchanged)] {
             let reply = client.call().poll(&Request::get("/x"), unchanged, deadline).expect("an answer");
             assert_eq!(reply.head.status, status);
         }
-        let waits = node.requests();
+        let waits = host.world().requests.clone();
         assert!(waits[..3].iter().all(|head| head.starts_with("GET /x?wait=10000ms&")), "{waits:?}");
         assert!(waits[3].starts_with("GET /x?wait=1ms&"), "{waits:?}");
     }
