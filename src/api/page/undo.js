@@ -82,6 +82,10 @@ function putPrevious({ key, event, revision, previous }) {
 
 /** Halves the steps until they fit, and until a key that has changed is alone. @param {Change[]} steps @param {{done: number}} progress */
 async function writeSteps(steps, progress) {
+  if (steps.length === 0) {
+    return;
+  }
+
   const body = steps.length <= BATCH_KEYS_MAX ? transactionOf(steps) : null;
   const fits = body !== null && body.length <= BATCH_CHARACTERS_MAX;
   if (fits || steps.length === 1) {
@@ -159,7 +163,11 @@ export function undoWrite(revision, scope, refresh) {
       return;
     }
 
-    await writeSteps(steps, progress).finally(refresh);
+    // A value may have been forgotten while the dialog was open.
+    const confirmed = new Set(steps.map(({ key }) => key));
+    const current = await planUndo(revision, scope);
+    const stillPossible = current.steps.filter(({ key }) => confirmed.has(key));
+    await writeSteps(stillPossible, progress).finally(refresh);
     const changed = steps.length - progress.done;
     if (changed > 0) {
       tell(
@@ -170,6 +178,16 @@ export function undoWrite(revision, scope, refresh) {
     }
     return `Undone for ${counted(progress.done, "key")}.`;
   });
+}
+
+/** Forgetting the value of a deleted key changes no revision. @param {string} key @param {Previous} value */
+async function isStillKept(key, value) {
+  for await (const page of historyPages(keyPath(key), {}, null)) {
+    if (page.changes.some(({ previous }) => previous?.revision === value.revision && previous.kept)) {
+      return true;
+    }
+  }
+  return false;
 }
 
 /**
@@ -189,6 +207,11 @@ export function restoreVersion({ key, revision }, previous, refresh) {
     const question = `Restore revision ${previous.revision}?`;
     const agrees = await confirmAction(question, "Restore", ...describePlan(steps, 0));
     if (!agrees) {
+      return;
+    }
+    if (!(await isStillKept(key, previous))) {
+      tell("Not restored: the history no longer has that value.", "bad");
+      refresh();
       return;
     }
 

@@ -6,7 +6,7 @@ use crate::cli::history::next_command;
 use crate::cli::history::undo_plan::{Selection, is_same_value};
 use crate::cli::process::table::quoted;
 use crate::client::Client;
-use crate::client::history::{Change, Event, Previous, Query, Scope};
+use crate::client::history::{Change, Previous, Query, Scope};
 
 /// The last write that has changed the value, and its repetitions, as one change.
 pub(super) fn select(client: &mut Client, key: &str) -> Result<Selection, Failure> {
@@ -22,8 +22,7 @@ pub(super) fn select(client: &mut Client, key: &str) -> Result<Selection, Failur
     while let (Some(item), Previous::Kept(old)) = (&item, &merged.previous)
         && is_same_value(item, old)
     {
-        let Some(earlier) = versions.next().filter(|earlier| leads_to(earlier, old.revision, old.size))
-        else {
+        let Some(earlier) = versions.next().filter(|earlier| earlier.revision == old.revision) else {
             return Err(Failure::no(format!(
                 "{} has had its value at least since revision {}, and the history no longer has the one \
                  before; only a backup may have it: see keva restore --help",
@@ -36,15 +35,13 @@ pub(super) fn select(client: &mut Client, key: &str) -> Result<Selection, Failur
         merged.previous = earlier.previous;
     }
 
+    if matches!(merged.previous, Previous::Absent) {
+        return Err(Failure::no(format!(
+            "{} has had no other value since it was created; to delete it, use keva rm",
+            quoted(key)
+        )));
+    }
+
     let command = next_command::undo_to(revision - 1, query.scope);
     Ok(Selection { changes: vec![merged], subject, command, gap: None })
-}
-
-/// Whether no other value lies between this change and the value with this revision and size. A key loses its
-/// replaced values oldest first, but its creation can outlast them.
-fn leads_to(earlier: &Change, revision: u64, size: u64) -> bool {
-    if matches!(earlier.previous, Previous::Absent) {
-        return earlier.revision == revision;
-    }
-    earlier.event == Event::Put && earlier.size == Some(size)
 }

@@ -201,6 +201,28 @@ fn the_keyboard_is_enough() {
 
 #[test]
 #[ignore = "needs a browser: apt-get install chromium"]
+fn a_value_that_is_forgotten_during_the_dialog_is_not_restored() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    let written = client.ask("PUT", "/v1/storage/key/a", &[], b"secret");
+    let revision = written.revision().expect("a write has one");
+    let restore = format!("Restore revision {revision}");
+    let Some(mut console) = Console::open(&url(&cluster, 0)) else { return };
+    console.click("a");
+    console.sees("created it");
+    client.ask("DELETE", "/v1/storage/key/a", &[], b"");
+    console.sees("deleted it");
+
+    console.click(&restore);
+    console.sees(&format!("{restore}?"));
+    client.ask("DELETE", "/v1/storage/key/a?forget", &[], b"");
+    console.answer(&restore, "Restore");
+    console.sees("the history no longer has that value");
+    assert_eq!(get(&mut client, "a"), "");
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
 fn any_listed_version_is_restored() {
     let cluster = Cluster::start(1);
     let mut client = cluster.client(0);

@@ -20,12 +20,27 @@ fn the_last_change_lies_before_the_repetitions() {
     shell.run(&["rm", "a"]);
     shell.run(&["undo", "a", "--last-change"]);
     put_old();
-    assert!(shell.run(&["undo", "a", "--last-change", "--dry-run"]).contains("would delete"));
+    shell.fail(&["undo", "a", "--last-change"], 1, "no other value");
 
     shell.run(&["history", "--keep", "0"]);
     shell.run(&["history", "--keep", "1MiB"]);
     put_old();
     shell.fail(&["undo", "a", "--last-change"], 1, "no longer has the one before");
+}
+
+#[test]
+fn the_last_change_is_not_guessed_across_a_dropped_creation() {
+    let (cluster, shell) = start();
+    shell.run(&["history", "--keep", "64KiB"]);
+    set(&cluster, "b", "old");
+    shell.run(&["put", "b", "tmp", "--ttl", "1h"]);
+    shell.run(&["rm", "b"]);
+    set(&cluster, "b", "new");
+    set(&cluster, "b", "new");
+    for number in 0..250 {
+        set(&cluster, &format!("other{number}"), "x");
+    }
+    shell.fail(&["undo", "b", "--last-change"], 1, "no longer has the one before");
 }
 
 #[test]
