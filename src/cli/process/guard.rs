@@ -13,7 +13,7 @@ use std::io;
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit, setrlimit};
+use rustix::process::{Pid, Resource, Rlimit, getpid, getrlimit, prlimit, setrlimit};
 
 use crate::cli::process::helper_shell::{HelperShell, ProcessGroup};
 use crate::cli::process::system_signals::KillSwitch;
@@ -31,6 +31,9 @@ const ROUNDS_MAX: u32 = 100;
 
 /// It suspends what it finds until it finds nothing new. The `/proc` of another namespace would name the wrong
 /// processes.
+///
+/// Its input ends a moment before the children of this process become orphans. If one is suspended by then, Linux
+/// sends SIGHUP to its group, and the descendants lose their parent. So the shell first waits to be an orphan itself.
 const SCRIPT: &str = r#"
 trap '' HUP INT QUIT TERM USR1 USR2
 while read -r line; do
@@ -38,6 +41,8 @@ while read -r line; do
     set -- $line
 done
 cd /proc && [ self -ef $$ ] || exit
+tries=$rounds
+while grep -q "^PPid:.$parent\$" $$/status && [ $((tries -= 1)) -ge 0 ]; do sleep 0.01; done
 kill -STOP "$@"
 while [ $# != "$count" ] && [ $((rounds -= 1)) -ge 0 ]; do
     count=$#
@@ -63,7 +68,7 @@ pub(super) struct Guard {
 impl Guard {
     pub(super) fn start() -> Guard {
         let mark = MARK_MIN + (entropy() as u64) % MARK_MIN;
-        let script = format!("mark={mark} rounds={ROUNDS_MAX}{SCRIPT}");
+        let script = format!("parent={} mark={mark} rounds={ROUNDS_MAX}{SCRIPT}", getpid());
         let kill_switch = KillSwitch::unarmed().ok();
         let mut shell = None;
         if has_process_list() {
@@ -136,4 +141,17 @@ fn with_limit<T>(current: Option<u64>, spawn: impl FnOnce() -> T) -> T {
     let spawned = spawn();
     let _ = setrlimit(Resource::Locks, inherited);
     spawned
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_is_suspended_while_the_parent_is_still_exiting() {
+        let stubs = r#"kill() { echo "kill $1"; }; sleep() { echo sleep; parent=gone; }"#;
+        let script = format!("{stubs}; parent={} mark=none rounds={ROUNDS_MAX}{SCRIPT}", getpid());
+        let output = Command::new("/bin/sh").args(["-c", &script]).output().expect("a shell");
+        assert_eq!(String::from_utf8_lossy(&output.stdout), "sleep\nkill -STOP\nkill -KILL\n");
+    }
 }
