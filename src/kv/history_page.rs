@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::kv::attribution::Attribution;
 use crate::kv::item::Item;
 use crate::kv::store::{PAGE_BYTES_MAX, Store};
-use crate::kv::version::{Before, Position, Version};
+use crate::kv::version::{Before, Position, Version, VersionKind};
 use crate::kv::versions::stored::StoredVersion;
 use crate::limits::KEY_VERSIONS_MAX;
 use crate::raft::types::Index;
@@ -142,7 +142,8 @@ impl HistoryPage {
 }
 
 impl Store {
-    /// The item that the key had at a revision, if that is known and kept.
+    /// The item that the key had at a revision, if that is known and kept. After writes that have changed nothing,
+    /// it may have the revision and the attribution of the write that they have repeated.
     #[must_use]
     pub fn item_at(&self, key: &str, revision: Index) -> Option<Item> {
         if revision > self.applied_index {
@@ -152,11 +153,21 @@ impl Store {
         let first_later_change =
             self.versions.positions_of(key).find(|position| position.revision > revision);
         let item = match first_later_change {
-            Some(position) => self.versions.at(position).kept()?,
+            Some(position) => self.replaced_item(key, self.versions.at(position))?,
             None => self.items.get(key)?,
         };
         // The versions in between may have been dropped.
         if item.revision <= revision { Some(item) } else { None }
+    }
+
+    /// The item that a version of this key has replaced, if it is kept.
+    fn replaced_item(&self, key: &str, version: StoredVersion<'_>) -> Option<Item> {
+        let item = version.kept()?;
+        if version.kind() != VersionKind::Repeat {
+            return Some(item);
+        }
+        let Item { value, content_type, .. } = self.items.get(key)?;
+        Some(Item { value, content_type, ..item })
     }
 
     /// One page of changes, newest first.
@@ -216,7 +227,7 @@ impl Store {
     fn changes_of(&self, key: &str) -> Vec<ListedChange> {
         let versions = || self.versions.positions_of(key).map(|position| self.versions.at(position));
         let mut changes: Vec<ListedChange> = versions().map(|version| self.listed_change(version)).collect();
-        let replaced = versions().filter_map(StoredVersion::kept);
+        let replaced = versions().filter_map(|version| self.replaced_item(key, version));
         changes.extend(replaced.map(|item| ListedChange::of_item(key, &item, false)));
         changes.extend(self.items.get(key).map(|item| ListedChange::of_item(key, &item, true)));
 
@@ -227,7 +238,13 @@ impl Store {
     }
 
     fn listed_change(&self, version: StoredVersion<'_>) -> ListedChange {
-        let Version { key, position, attribution, size, before } = version.unpack();
+        let Version { key, position, attribution, mut size, mut before } = version.unpack();
+        if version.kind() == VersionKind::Repeat
+            && let Some(item) = self.replaced_item(&key, version)
+        {
+            size = Some(item.size());
+            before = Before::Kept(item);
+        }
         let revision = position.revision;
 
         let current = self.items.get(&key).map(|item| item.revision);

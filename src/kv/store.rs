@@ -51,6 +51,8 @@ pub struct Store {
     pub(super) tokens: Tokens,
     pub(super) lines: Lines,
     pub(super) versions: Versions,
+    /// See [`Store::set_level`].
+    pub(super) level: u16,
     /// The lines in which a waiter may be able to pass. It may name others too, so it is not part of the
     /// state.
     pub(super) due_lines: BTreeSet<LineName>,
@@ -150,6 +152,13 @@ impl Store {
         // The leader's own commands have no sequence number. They are proposed once, and name what they
         // remove.
         id.seq == 0 || self.sessions.advance(id)
+    }
+
+    /// Sets the format level by whose rules the next entries are applied: that of the last configuration before
+    /// them in the log. The configuration holds it, so the state's own snapshot does not.
+    #[doc(hidden)]
+    pub fn set_level(&mut self, level: u16) {
+        self.level = level;
     }
 
     /// Sets the size in bytes above which the changes of an entry are discarded.
@@ -306,7 +315,7 @@ impl Store {
     /// The approximate memory of keys, waiters and versions, in bytes.
     #[must_use]
     pub fn total_memory_bytes(&self) -> u64 {
-        self.memory_bytes() + self.versions.bytes()
+        self.memory_bytes() + self.versions.bytes() + self.versions.repeat_bytes()
     }
 
     /// The recent changes of permanent keys, with the values that they have replaced.
@@ -318,7 +327,7 @@ impl Store {
     /// The bytes that the versions may cost now.
     #[must_use]
     pub fn versions_budget(&self) -> u64 {
-        self.versions.budget(self.memory_bytes())
+        self.versions.budget(self.memory_bytes()).without_repeats
     }
 
     /// The newest applied write of each origin.

@@ -9,6 +9,10 @@ use crate::kv::item::Item;
 use crate::limits::VERSION_OVERHEAD_BYTES;
 use crate::raft::types::Index;
 
+/// The format level from which a write that changes nothing leaves a [`VersionKind::Repeat`].
+pub(super) const REPEATS_LEVEL: u16 = 4;
+/// The `size` of a [`VersionKind::Repeat`]. No value is that long.
+pub(super) const REPEAT_SIZE: u32 = u32::MAX - 1;
 /// How many bits [`Position::rank`] uses.
 pub(super) const RANK_BITS: u32 = u64::BITS + u32::BITS;
 
@@ -45,6 +49,21 @@ pub enum Before {
     Kept(Item),
     /// The key had an item with this revision. It had a time to live, was too large, or was forgotten.
     NotKept(Index),
+}
+
+/// The kinds of versions. Each has its own rule for when it is dropped.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum VersionKind {
+    Creation,
+    /// The key was overwritten or deleted.
+    Replacement,
+    /// The latest of some writes that have changed nothing. Its item has the revision and the attribution of the
+    /// write before them, and neither value nor content type: the key still has those.
+    Repeat,
+}
+
+impl VersionKind {
+    pub(super) const COUNT: usize = 3;
 }
 
 /// What the leader has logged about the space that the nodes have for versions.
@@ -102,6 +121,45 @@ impl Version {
     #[must_use]
     pub fn is_creation(&self) -> bool {
         matches!(self.before, Before::Absent)
+    }
+
+    /// Whether the change has written what the key had already. Then `size` and the kept value mean nothing.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_repeat(&self) -> bool {
+        self.size == Some(REPEAT_SIZE)
+    }
+
+    pub(super) fn kind(&self) -> VersionKind {
+        if self.is_creation() {
+            VersionKind::Creation
+        } else if self.is_repeat() {
+            VersionKind::Repeat
+        } else {
+            VersionKind::Replacement
+        }
+    }
+
+    /// The same write as a [`VersionKind::Repeat`].
+    pub(super) fn into_repeat(mut self) -> Version {
+        self.size = Some(REPEAT_SIZE);
+        if let Before::Kept(item) = &mut self.before {
+            item.value = Arc::default();
+            item.content_type = None;
+        }
+        self
+    }
+
+    /// Dates the replaced item back to the write that `first` is of. All writes since have repeated that one.
+    pub(super) fn date_back_to(&mut self, first: Item) {
+        match &mut self.before {
+            Before::Kept(item) => {
+                item.revision = first.revision;
+                item.attribution = first.attribution;
+            }
+            Before::NotKept(revision) => *revision = first.revision,
+            Before::Absent => {}
+        }
     }
 
     /// The same change without the replaced value.

@@ -14,6 +14,7 @@ use crate::raft::types::{Index, Term};
 use crate::replica::io::Outcome;
 use crate::replica::lines::waits::LineStep;
 use crate::replica::replica::Replica;
+use crate::replica::restore::apply_without_command;
 use crate::util::time::Millis;
 
 /// Each entry counts as at least this many bytes of [`APPLY_BYTES_PER_TURN_MAX`]. Applying a small entry
@@ -145,7 +146,7 @@ impl<S: NodeStorage> Replica<S> {
         let entry = self.raft.storage().entry(index)?;
         let bytes = entry.bytes().len();
         if entry.kind() != EntryKind::Command {
-            self.store.apply_empty(index);
+            apply_without_command(&mut self.store, entry)?;
             self.snapshots.on_applied(bytes);
             return Ok(Some(bytes));
         }

@@ -16,7 +16,7 @@ use crate::raft::entry::{EntryKind, encode_entry};
 use crate::raft::members::{Configuration, Member, configuration_entry};
 use crate::raft::storage::{NodeStorage, SnapshotMeta, SnapshotProgress, Storage, StorageError};
 use crate::raft::types::{ClusterId, EntryId, HardState, Index, NodeId};
-use crate::replica::restore::restore;
+use crate::replica::restore::{apply_without_command, restore};
 
 /// After a recovery, revisions continue after the next multiple of this.
 pub const RECOVERY_LEAP: u64 = 1_000_000_000_000;
@@ -163,7 +163,7 @@ pub fn read_state(storage: &impl Storage) -> Result<Store, StorageError> {
     for index in state.applied_index().0 + 1..=storage.last_index().0 {
         let entry = storage.entry(Index(index))?;
         if entry.kind() != EntryKind::Command {
-            state.apply_empty(Index(index));
+            apply_without_command(&mut state, entry)?;
             continue;
         }
 

@@ -3,7 +3,8 @@
 use crate::kv::restore::{Restore, RestoreError};
 use crate::kv::store::Store;
 use crate::limits::SNAPSHOT_CHUNK_BYTES;
-use crate::raft::members::first_entry;
+use crate::raft::entry::{Entry, EntryKind};
+use crate::raft::members::{Configuration, LEVEL_FIRST, first_entry};
 use crate::raft::storage::{SnapshotMeta, Storage, StorageError};
 
 /// Bytes of a received snapshot that are restored in one turn, to keep turns short.
@@ -18,6 +19,8 @@ pub(crate) struct Restoring {
     /// Bytes read so far.
     offset: u64,
     state: Restore,
+    /// The format level of the snapshot's configuration.
+    level: u16,
 }
 
 /// Loads the whole newest snapshot. Without a snapshot, returns the state of an empty log.
@@ -33,7 +36,7 @@ pub(crate) fn restore(storage: &impl Storage) -> Result<Store, StorageError> {
 
 impl Restoring {
     pub(crate) fn new(snapshot: SnapshotMeta) -> Restoring {
-        Restoring { snapshot, offset: 0, state: Restore::new(snapshot.bytes) }
+        Restoring { snapshot, offset: 0, state: Restore::new(snapshot.bytes), level: LEVEL_FIRST }
     }
 
     /// Reads at most `parts` more records and items. Returns whether the end is reached. For `before`, see
@@ -63,6 +66,7 @@ impl Restoring {
             {
                 let members_len = members.bytes().len();
                 rest = &chunk[members_len..];
+                self.level = configured_level(members)?;
                 self.state = Restore::new(self.snapshot.bytes - members_len as u64);
             }
 
@@ -79,12 +83,27 @@ impl Restoring {
 
     /// Returns the state. Call it after the end is reached.
     pub(crate) fn finish(self) -> Result<Store, StorageError> {
-        let store = self.state.finish().map_err(|error| refusal(self.snapshot, error))?;
+        let mut store = self.state.finish().map_err(|error| refusal(self.snapshot, error))?;
         if store.applied_index() != self.snapshot.last.index {
             return Err(refusal(self.snapshot, RestoreError::Header));
         }
+        store.set_level(self.level);
         Ok(store)
     }
+}
+
+/// Applies an entry that is no command.
+pub(super) fn apply_without_command(store: &mut Store, entry: Entry<'_>) -> Result<(), StorageError> {
+    if entry.kind() == EntryKind::Configuration {
+        store.set_level(configured_level(entry)?);
+    }
+    store.apply_empty(entry.index());
+    Ok(())
+}
+
+fn configured_level(entry: Entry<'_>) -> Result<u16, StorageError> {
+    let configuration = Configuration::decode(entry.payload()).map_err(StorageError::Refused)?;
+    Ok(configuration.level)
 }
 
 /// Logs each quarter of a large snapshot, because an operator may be waiting.

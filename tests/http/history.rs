@@ -223,9 +223,8 @@ fn pages_of_any_length_add_up_to_the_whole() {
 #[test]
 fn pages_are_bounded_by_their_bytes() {
     let mut client = guarded(None);
-    let value = "v".repeat(70_000);
-    for _ in 0..6 {
-        WEB.write(&mut client, "PUT key/app/k", &value);
+    for digit in 0..6 {
+        WEB.write(&mut client, "PUT key/app/k", &digit.to_string().repeat(70_000));
     }
     for target in ["key/app/k?history", "keys?history"] {
         let (changes, count) = all_pages(&mut client, target);

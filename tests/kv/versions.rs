@@ -56,6 +56,48 @@ fn busy_keys_do_not_push_out_the_last_version_of_a_quiet_key() {
 }
 
 #[test]
+fn from_level_4_repeats_push_out_nothing() {
+    let mut state = with_quiet_key();
+    state.store.set_level(4);
+    let _ = state.run(import("app/", 500));
+    let change = |number| put(&format!("app/{number:03}"), "w");
+    for number in 0..500 {
+        if state.store.versions().bytes() + 2 * VERSION_OVERHEAD_BYTES > KEEP_BYTES {
+            let _ = state.run(change(number));
+        } else {
+            state.run_as("job", change(number));
+        }
+    }
+    let changes = |state: &Machine| {
+        Vec::from_iter(state.store.versions().iter().filter(|version| !version.is_repeat()).cloned())
+    };
+    let before = changes(&state);
+
+    for _ in 0..2 * KEY_VERSIONS_MAX {
+        for number in 0..500 {
+            state.run_as("job", change(number));
+        }
+        state.run_as("job", put("quiet", "wrong"));
+    }
+    assert_eq!(changes(&state), before);
+    assert!(state.store.versions().count() < before.len() + 500, "the repeats have filled their room");
+}
+
+#[test]
+fn a_repeat_names_the_write_that_has_changed_the_value() {
+    let mut state = with_quiet_key();
+    state.store.set_level(4);
+    for _ in 0..3 {
+        state.run_as("job", put("quiet", "wrong"));
+    }
+    let scope = HistoryScope::Key("quiet".into());
+    let query = HistoryQuery { scope, revision: None, after: None, limit: 1, with_values: true };
+    let page = state.store.changes_page(&query);
+    let Some(Before::Kept(item)) = &page.changes[0].before else { panic!("{page:?}") };
+    assert_eq!((&*item.value, item.revision), (&b"wrong"[..], Index(3)));
+}
+
+#[test]
 fn a_large_busy_key_does_not_push_it_out() {
     for value_bytes in [KEEP_BYTES / 10, KEEP_BYTES / 2, 2 * KEEP_BYTES] {
         let mut state = with_quiet_key();

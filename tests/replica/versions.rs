@@ -190,7 +190,8 @@ fn a_dead_voter_does_not_limit_the_versions() {
 /// Leaves versions that cost more than [`LIMIT_BYTES`]. Returns their cost.
 fn write_versions(cluster: &mut Cluster, id: NodeId) -> u64 {
     for number in 0..40 {
-        assert_eq!(ask(cluster, id, put(&format!("k{}", number % 5), &value("a"))), WRITTEN);
+        let letter = if number / 5 % 2 == 0 { "b" } else { "a" };
+        assert_eq!(ask(cluster, id, put(&format!("k{}", number % 5), &value(letter))), WRITTEN);
     }
     cluster.settle();
 

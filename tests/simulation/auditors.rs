@@ -374,7 +374,7 @@ impl Auditor {
         }
     }
 
-    /// One write with several versions.
+    /// One write with several versions. Only its first value needs the tag, so the others can change nothing.
     fn transaction(&mut self, plan: &Plan, prefix: &str, tag: u64) -> Transaction {
         let mut then = Vec::new();
         for _ in 0..self.rng.usize(2..8) {
@@ -382,7 +382,11 @@ impl Auditor {
             if !then.is_empty() && self.rng.u32(..5) == 0 {
                 then.push(Operation::Delete { key });
             } else {
-                then.push(Operation::Put { key, value: self.value(tag), content_type: None, ttl_ms: None });
+                let mut value = self.value(tag);
+                if !then.is_empty() && !tag.is_multiple_of(4) {
+                    value = b"same".to_vec();
+                }
+                then.push(Operation::Put { key, value, content_type: None, ttl_ms: None });
             }
         }
         Transaction { conditions: Vec::new(), then, otherwise: None }

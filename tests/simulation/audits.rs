@@ -127,9 +127,10 @@ impl Audit {
 
     fn check_dropped(&self, model: &Model, versions: &[Recorded], body: &Value) -> Result<(), String> {
         let Some(wanted) = self.revision else { return Ok(()) };
-        let left = versions.iter().filter(|version| version.revision == wanted).count();
+        let own = || versions.iter().filter(|version| version.revision == wanted);
+        let left = own().filter(|version| !version.is_repeat).count();
         let is_empty = body["changes"].as_array().is_some_and(Vec::is_empty);
-        let dropped = if is_empty || left == 0 { 0 } else { model.versions.made_by(wanted) - left };
+        let dropped = if is_empty || own().count() == 0 { 0 } else { model.versions.made_by(wanted) - left };
         if body["dropped"] == dropped { Ok(()) } else { Err(format!("{dropped} versions were dropped")) }
     }
 
@@ -171,7 +172,8 @@ impl Audit {
                 if previous["kept"] == true && model.versions.is_forgotten(&key, old.revision, revision) {
                     return Err("the previous value was forgotten".to_owned());
                 }
-                self.check_previous(previous, old)
+                let written = previous["revision"].as_u64().unwrap_or(0);
+                self.check_previous(previous, model.held_since(&key, written, changed_at - 1).unwrap_or(old))
             }
             (Some(_), None) => Err("the change has created the key".to_owned()),
         }
@@ -194,7 +196,10 @@ impl Audit {
 fn is_available(model: &Model, revision: u64, versions: &[Recorded], key: &str, written: u64) -> bool {
     let is_current = model.at(key, revision).is_some_and(|current| current.revision == written);
     let mut own = versions.iter().filter(|version| *version.key == *key);
-    is_current || own.any(|version| version.replaced == Some(written) && version.kept_bytes.is_some())
+    let has_replaced_it = |version: &Recorded| {
+        version.replaced.is_some_and(|replaced| (replaced..version.revision).contains(&written))
+    };
+    is_current || own.any(|version| has_replaced_it(version) && version.kept_bytes.is_some())
 }
 
 /// A listed change says whether its own value and the previous one are kept.
@@ -233,6 +238,8 @@ pub(crate) fn check_past_read(
     if model.versions.is_forgotten(key, content.revision, revision) {
         return Err("the value was forgotten".to_owned());
     }
+    // A write that has changed nothing may be answered with the one that it has repeated.
+    let content = model.held_since(key, answer.head.etag.unwrap_or(0), wanted).unwrap_or(content);
     // The current value comes with the TTL that it has now.
     let current = model.at(key, revision).filter(|current| current.revision == content.revision);
     check_read(caller, key, current.or(Some(content)), answer)

@@ -209,6 +209,8 @@ marks! {
     CreationDropped: "version of a creation dropped",
     EarlierVersionDropped: "earlier version of a busy key dropped",
     OldestVersionDropped: "oldest version dropped",
+    RepeatTakenOver: "version followed a write that changed nothing",
+    RepeatDropped: "version of a write that changed nothing dropped",
     WritePartlyDropped: "write listed that has lost some versions",
     VersionsLimitedByMemory: "memory limit logged for the versions",
     VersionsLimitedByDisk: "full disk logged for the versions",

@@ -20,7 +20,8 @@ After the upgrade:
   - Clients can wait in line and share slots: keva lock, and keva put with --wait or --slots.
   - Each change has a writer and a time, and the value that it replaces is kept: keva history and keva undo.
     To delete a secret with its earlier values, use keva rm --forget.
-  - From level 4 on, a node that was removed while it was joining stays removed.
+  - From level 4 on, a node that was removed while it was joining stays removed, and a write that changes
+    nothing pushes no value out of the history.
 
 The cluster keeps working meanwhile. A second run changes nothing. If the cluster checks tokens, this \
 command needs the root token:

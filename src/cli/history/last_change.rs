@@ -18,17 +18,15 @@ pub(super) fn select(client: &mut Client, key: &str) -> Result<Selection, Failur
 
     // If the key has changed again, the plan says so.
     let item = client.call().get(key)?.filter(|item| item.revision == merged.revision);
-    let mut versions = changes.filter(Change::is_recorded);
+    let mut versions = changes.filter(Change::is_recorded).peekable();
+    if !merged.is_recorded() {
+        return Err(gap_before(key, merged.revision, versions.next()));
+    }
     while let (Some(item), Previous::Kept(old)) = (&item, &merged.previous)
         && is_same_value(item, old)
     {
-        let Some(earlier) = versions.next().filter(|earlier| earlier.revision == old.revision) else {
-            return Err(Failure::no(format!(
-                "{} has had its value at least since revision {}, and the history no longer has the one \
-                 before; only a backup may have it: see keva restore --help",
-                quoted(key),
-                old.revision
-            )));
+        let Some(earlier) = versions.next_if(|earlier| earlier.revision == old.revision) else {
+            return Err(gap_before(key, old.revision, versions.next()));
         };
         subject = earlier.describe_write();
         revision = earlier.revision;
@@ -44,4 +42,17 @@ pub(super) fn select(client: &mut Client, key: &str) -> Result<Selection, Failur
 
     let command = next_command::undo_to(revision - 1, query.scope);
     Ok(Selection { changes: vec![merged], subject, command, gap: None })
+}
+
+/// The error if the history does not say what `revision` has replaced. `older` is the newest change before it.
+fn gap_before(key: &str, revision: u64, older: Option<Change>) -> Failure {
+    let advice = match older {
+        Some(_) => format!("it has older changes: see {}", next_command::history(key)),
+        None => String::from("only a backup may have it: see keva restore --help"),
+    };
+    Failure::no(format!(
+        "{} has had its value at least since revision {revision}, and the history no longer has the one before; \
+         {advice}",
+        quoted(key)
+    ))
 }

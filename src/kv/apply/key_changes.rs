@@ -11,7 +11,7 @@ use crate::kv::item::Item;
 use crate::kv::outcome::Applied;
 use crate::kv::range::KeyRange;
 use crate::kv::store::Store;
-use crate::kv::version::{Before, Version};
+use crate::kv::version::{Before, REPEATS_LEVEL, Version};
 use crate::raft::types::Index;
 
 /// Whether a version may keep the value that a change replaces.
@@ -120,7 +120,7 @@ impl Store {
     /// Drops up to `max` versions that exceed a new budget. Returns `None` if there are more.
     pub(in crate::kv) fn fit_versions(&mut self, revision: Index, max: usize) -> Option<Applied> {
         self.trim_versions(revision, max);
-        if self.versions.bytes() > self.versions_budget() {
+        if !self.versions.fit_in(self.versions.budget(self.memory_bytes())) {
             self.progress.get_or_insert_default();
             return None;
         }
@@ -130,7 +130,8 @@ impl Store {
     }
 
     pub(in crate::kv) fn trim_versions(&mut self, revision: Index, max: usize) {
-        self.scanned += self.versions.trim(self.versions_budget(), revision, max);
+        let budget = self.versions.budget(self.memory_bytes());
+        self.scanned += self.versions.trim(budget, revision, max);
     }
 
     fn on_change(&mut self, change: Change, old: Option<Item>, old_value: OldValue) {
@@ -148,7 +149,12 @@ impl Store {
     }
 
     fn record_version(&mut self, change: &Change, old: Option<Item>, old_value: OldValue) {
-        let Some(attribution) = change.attribution.clone() else { return };
+        let Some(attribution) = change.attribution.clone() else {
+            if is_permanent(old.as_ref()) {
+                self.versions.drop_repeat(&change.key, change.revision);
+            }
+            return;
+        };
         let new = match &change.kind {
             ChangeKind::Put(item) => Some(item),
             ChangeKind::Delete | ChangeKind::Expire => None,
@@ -160,6 +166,7 @@ impl Store {
         if deletion.is_none() && !is_permanent(old.as_ref()) && !is_permanent(new) {
             return;
         }
+        let is_repeat = self.level >= REPEATS_LEVEL && deletion.is_none() && is_unchanged(old.as_ref(), new);
         let before = match (deletion, old) {
             (Some(deletion), _) => deletion.before,
             (None, Some(item)) if item.expires_at.is_none() => Before::Kept(item),
@@ -170,12 +177,21 @@ impl Store {
         let size = new.map(Item::size);
         let position = self.versions.next_position(change.revision);
         let mut version = Version { key: Arc::clone(&change.key), position, attribution, size, before };
-        let budget = self.versions_budget();
-        if old_value == OldValue::Forget || version.cost() > budget {
+        let budget = self.versions.budget(self.memory_bytes());
+        if is_repeat {
+            version = version.into_repeat();
+        } else if old_value == OldValue::Forget || version.cost() > budget.without_repeats {
             version = version.without_value();
         }
-        self.scanned += self.versions.push(&version, budget);
+        self.scanned += self.versions.push(&change.key, version, budget);
     }
+}
+
+/// Whether a write has left a permanent key with the value and the content type that it had.
+fn is_unchanged(old: Option<&Item>, new: Option<&Item>) -> bool {
+    let (Some(old), Some(new)) = (old, new) else { return false };
+    let are_permanent = old.expires_at.is_none() && new.expires_at.is_none();
+    are_permanent && old.content_type == new.content_type && old.value == new.value
 }
 
 /// Whether the key exists, and has no time to live.

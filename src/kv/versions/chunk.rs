@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
-use crate::kv::version::{Position, Version};
+use crate::kv::version::{Position, Version, VersionKind};
 use crate::kv::versions::format::{PackedVersion, encode_version};
 use crate::kv::versions::stored::StoredVersion;
 use crate::limits::VERSION_OVERHEAD_BYTES;
@@ -37,7 +37,8 @@ pub(super) struct Chunk {
     /// What removed versions still take, in `bytes` and in the lists.
     hole_bytes: usize,
     hole_bytes_max: usize,
-    creations: usize,
+    /// How many versions of each kind there are.
+    counts: [u16; VersionKind::COUNT],
     /// See [`Chunk::unpacked`].
     unpacked: OnceLock<Vec<Version>>,
 }
@@ -100,7 +101,9 @@ impl Chunk {
             joined.long.reserve_exact(chunk.long.len());
             joined.long.extend_from_slice(&chunk.long);
             joined.hole_bytes_max += chunk.hole_bytes_max;
-            joined.creations += chunk.creations;
+            for (sum, count) in joined.counts.iter_mut().zip(chunk.counts) {
+                *sum += count;
+            }
         }
         joined.bytes = Arc::new(bytes);
         joined
@@ -110,8 +113,8 @@ impl Chunk {
         self.spans.len()
     }
 
-    pub(super) fn has_creations(&self) -> bool {
-        self.creations > 0
+    pub(super) fn has_any(&self, kind: VersionKind) -> bool {
+        self.counts[kind as usize] > 0
     }
 
     pub(super) fn hole_bytes(&self) -> usize {
@@ -179,7 +182,7 @@ impl Chunk {
         self.spans.push(Span::new(version.position, start..self.bytes.len()));
         self.used_bytes += self.bytes.len() - start;
         self.hole_bytes_max += hole_bytes_allowed_by(self.get(self.len() - 1));
-        self.creations += usize::from(version.is_creation());
+        self.counts[version.kind() as usize] += 1;
         self.unpacked.take();
     }
 
@@ -194,9 +197,9 @@ impl Chunk {
     pub(super) fn remove(&mut self, row: usize) -> u64 {
         let version = self.get(row);
         let snapshot_bytes = version.snapshot_bytes();
-        let is_creation = version.is_creation();
+        let kind = version.kind();
         self.hole_bytes_max -= hole_bytes_allowed_by(version);
-        self.creations -= usize::from(is_creation);
+        self.counts[kind as usize] -= 1;
 
         let span = self.spans.remove(row);
         if span.range().is_empty() {

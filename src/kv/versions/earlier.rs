@@ -1,6 +1,6 @@
 //! The earlier versions of all keys: those that have a newer version with a replaced item.
 
-use crate::kv::version::{Position, RANK_BITS};
+use crate::kv::version::{Position, RANK_BITS, VersionKind};
 use crate::kv::versions::index::Summary;
 use crate::kv::versions::max_set::MaxSet;
 use crate::limits::{KEY_VERSIONS_MAX, VALUE_BYTES_MAX};
@@ -22,7 +22,7 @@ pub(super) struct EarlierSet {
 
 impl Earlier {
     pub(super) fn of(summaries: &[Summary]) -> Option<Earlier> {
-        let mut earlier = summaries.iter().filter(|summary| !summary.is_creation);
+        let mut earlier = summaries.iter().filter(|summary| summary.kind == VersionKind::Replacement);
         earlier.next_back()?;
 
         let oldest = earlier.clone().next()?.position;

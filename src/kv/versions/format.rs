@@ -7,7 +7,7 @@
 //!
 //! `number` and `size` have 32 bits, the other numbers 64. `before` is the revision of the replaced item, or 0
 //! for a creation. An item is encoded as in `item_format.rs`, with the key. A kept item has no time to live,
-//! and so no lease.
+//! and so no lease. From format level 4, `size` can be [`REPEAT_SIZE`].
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::kv::snapshot::item_format::{
     HAS_ATTRIBUTION, NO_TYPE, encode_item_head, hash_attribution, hash_item,
 };
 use crate::kv::snapshot::state_hash::StateHash;
-use crate::kv::version::{Before, Position, Version};
+use crate::kv::version::{Before, Position, REPEAT_SIZE, Version, VersionKind};
 use crate::raft::types::Index;
 use crate::util::bytes::{u16_at, u32_at, u64_at};
 
@@ -96,8 +96,14 @@ impl<'a> PackedVersion<'a> {
         Position { revision: Index(u64_at(self.bytes, 0)), number: u32_at(self.bytes, NUMBER_AT) }
     }
 
-    pub(super) fn is_creation(self) -> bool {
-        u64_at(self.bytes, BEFORE_AT) == 0
+    pub(super) fn kind(self) -> VersionKind {
+        if u64_at(self.bytes, BEFORE_AT) == 0 {
+            VersionKind::Creation
+        } else if u32_at(self.bytes, SIZE_AT) == REPEAT_SIZE {
+            VersionKind::Repeat
+        } else {
+            VersionKind::Replacement
+        }
     }
 
     pub(super) fn has_item(self) -> bool {
@@ -169,7 +175,7 @@ impl<'a> PackedVersion<'a> {
         };
         let before = match self.kept() {
             Some(item) => Before::Kept(item),
-            None if self.is_creation() => Before::Absent,
+            None if self.kind() == VersionKind::Creation => Before::Absent,
             None => Before::NotKept(Index(u64_at(self.bytes, BEFORE_AT))),
         };
         let attribution = unpack_attribution(self.attribution());

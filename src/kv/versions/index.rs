@@ -7,13 +7,13 @@ use arrayvec::ArrayVec;
 
 use crate::kv::packed::map::PackedMap;
 use crate::kv::packed::page::{RECORD_BYTES_MAX, Record};
-use crate::kv::version::{Position, Version};
+use crate::kv::version::{Position, Version, VersionKind};
 use crate::limits::{KEY_BYTES_MAX, KEY_VERSIONS_MAX};
 use crate::raft::types::Index;
 use crate::util::bytes::{u32_at, u64_at};
 
-/// A key has one version too many until its oldest is dropped.
-const SUMMARIES_MAX: usize = KEY_VERSIONS_MAX + 1;
+/// A key may also have a repeat, and for a moment one version too many.
+const SUMMARIES_MAX: usize = KEY_VERSIONS_MAX + 2;
 const SUMMARY_BYTES: usize = 17;
 
 const _: () = assert!(KEY_BYTES_MAX + SUMMARIES_MAX * SUMMARY_BYTES <= RECORD_BYTES_MAX);
@@ -26,7 +26,7 @@ pub(super) type Summaries = ArrayVec<Summary, SUMMARIES_MAX>;
 pub(super) struct Summary {
     pub(super) position: Position,
     pub(super) cost: u32,
-    pub(super) is_creation: bool,
+    pub(super) kind: VersionKind,
 }
 
 /// The keys that have versions.
@@ -36,7 +36,7 @@ pub(super) struct VersionIndex(PackedMap);
 impl Summary {
     pub(super) fn of(version: &Version) -> Summary {
         let cost = u32::try_from(version.cost()).expect("values are short enough");
-        Summary { position: version.position, cost, is_creation: version.is_creation() }
+        Summary { position: version.position, cost, kind: version.kind() }
     }
 
     fn encode(&self) -> [u8; SUMMARY_BYTES] {
@@ -44,14 +44,25 @@ impl Summary {
         bytes[..8].copy_from_slice(&self.position.revision.0.to_le_bytes());
         bytes[8..12].copy_from_slice(&self.position.number.to_le_bytes());
         bytes[12..16].copy_from_slice(&self.cost.to_le_bytes());
-        bytes[16] = u8::from(self.is_creation);
+        bytes[16] = self.kind as u8;
         bytes
     }
 
     fn decode(bytes: &[u8; SUMMARY_BYTES]) -> Summary {
         let position = Position { revision: Index(u64_at(bytes, 0)), number: u32_at(bytes, 8) };
-        Summary { position, cost: u32_at(bytes, 12), is_creation: bytes[16] != 0 }
+        let kind = match bytes[16] {
+            0 => VersionKind::Creation,
+            1 => VersionKind::Replacement,
+            _ => VersionKind::Repeat,
+        };
+        Summary { position, cost: u32_at(bytes, 12), kind }
     }
+}
+
+/// The position of a key's repeat, if it has one.
+pub(super) fn repeat_in(summaries: &[Summary]) -> Option<Position> {
+    let newest = summaries.last()?;
+    if newest.kind == VersionKind::Repeat { Some(newest.position) } else { None }
 }
 
 fn decode_all(record: Option<Record<'_>>, summaries: &mut Summaries) {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::kv::version::{Position, Version};
+use crate::kv::version::{Position, Version, VersionKind};
 use crate::kv::versions::earlier::{Earlier, EarlierSet};
 use crate::kv::versions::index::{Summaries, Summary};
 use crate::kv::versions::list::{Place, VersionList};
@@ -14,14 +14,22 @@ use crate::raft::types::Index;
 /// Creations and earlier versions each have the budget divided by this.
 const SHARES: u64 = 8;
 
+/// What the versions may cost, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::kv) struct Budget {
+    pub(in crate::kv) without_repeats: u64,
+    pub(super) with_repeats: u64,
+}
+
 /// All that is known of the versions, except for the index by key.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(super) struct Ledger {
     pub(super) list: VersionList,
     /// For each entry that has lost some of its versions, but not all: how many.
     pub(super) dropped: BTreeMap<Index, u64>,
-    /// The cost of all versions.
+    /// The cost of all versions but the repeats.
     pub(super) bytes: u64,
+    pub(super) repeat_bytes: u64,
     creation_bytes: u64,
     earlier: EarlierSet,
 }
@@ -31,15 +39,21 @@ fn row_of(position: Position, summaries: &Summaries) -> usize {
 }
 
 impl Ledger {
+    pub(super) fn fits(&self, budget: Budget) -> bool {
+        self.bytes <= budget.without_repeats && self.bytes + self.repeat_bytes <= budget.with_repeats
+    }
+
     /// `None` if the versions fit in the budget.
-    pub(super) fn next_to_drop(&mut self, budget: u64) -> Option<Position> {
-        if self.bytes <= budget {
+    pub(super) fn next_to_drop(&mut self, budget: Budget) -> Option<Position> {
+        if self.fits(budget) {
             return None;
         }
 
-        let share = budget / SHARES;
-        let position = if self.creation_bytes > share {
-            self.list.oldest_creation()
+        let share = budget.without_repeats / SHARES;
+        let position = if self.bytes <= budget.without_repeats {
+            self.list.oldest_of(VersionKind::Repeat)
+        } else if self.creation_bytes > share {
+            self.list.oldest_of(VersionKind::Creation)
         } else if self.earlier.bytes() > share {
             self.earlier.next_to_drop()
         } else {
@@ -55,10 +69,15 @@ impl Ledger {
         summaries.push(summary);
         self.earlier.replace(old, Earlier::of(summaries));
 
-        if summary.is_creation {
-            self.creation_bytes += u64::from(summary.cost);
+        let cost = u64::from(summary.cost);
+        match summary.kind {
+            VersionKind::Creation => {
+                self.bytes += cost;
+                self.creation_bytes += cost;
+            }
+            VersionKind::Replacement => self.bytes += cost,
+            VersionKind::Repeat => self.repeat_bytes += cost,
         }
-        self.bytes += u64::from(summary.cost);
         self.list.push(version);
     }
 
@@ -67,10 +86,15 @@ impl Ledger {
         let summary = summaries.remove(row_of(position, summaries));
         self.earlier.replace(old, Earlier::of(summaries));
 
-        if summary.is_creation {
-            self.creation_bytes -= u64::from(summary.cost);
+        let cost = u64::from(summary.cost);
+        match summary.kind {
+            VersionKind::Creation => {
+                self.bytes -= cost;
+                self.creation_bytes -= cost;
+            }
+            VersionKind::Replacement => self.bytes -= cost,
+            VersionKind::Repeat => self.repeat_bytes -= cost,
         }
-        self.bytes -= u64::from(summary.cost);
         self.list.remove(place);
     }
 
@@ -81,13 +105,23 @@ impl Ledger {
         self.remove(place, position, summaries);
     }
 
+    /// Adds the newest version in the place of its key's repeat, which is at `repeat`.
+    pub(super) fn push_over(&mut self, repeat: Position, version: &mut Version, summaries: &mut Summaries) {
+        let first = self.list.get(self.list.place_of(repeat)).kept();
+        version.date_back_to(first.expect("a repeat has an item"));
+        // In the other order, each repeat of a single key would free a chunk and allocate the next.
+        self.push(version, summaries);
+        self.drop_at(repeat, version.position.revision, summaries);
+    }
+
     /// Call this before a version is dropped. The entry that is being applied keeps its count even without a
-    /// version, because more may follow.
+    /// version, because more may follow. A repeat is no loss: there is nothing to undo.
     pub(super) fn count_loss(&mut self, place: Place, revision: Index, applying: Index) {
-        if revision == applying || self.list.has_neighbour_of(place, revision) {
-            *self.dropped.entry(revision).or_default() += 1;
-        } else {
+        let keeps_count = revision == applying || self.list.has_neighbour_of(place, revision);
+        if !keeps_count {
             self.dropped.remove(&revision);
+        } else if self.list.get(place).kind() != VersionKind::Repeat {
+            *self.dropped.entry(revision).or_default() += 1;
         }
     }
 

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use crate::kv::version::{Position, Version};
+use crate::kv::version::{Position, Version, VersionKind};
 use crate::kv::versions::chunk::{CHUNK_BYTES_MAX, Chunk};
 use crate::kv::versions::format::version_bytes;
 use crate::kv::versions::stored::StoredVersion;
@@ -20,8 +20,8 @@ pub(super) struct VersionList {
     last_ranks: Vec<u128>,
     len: usize,
     snapshot_bytes: u64,
-    /// No creation is older. `None`: there has been none.
-    creations_from: Option<Position>,
+    /// For each kind: no such version is older. `None`: there has been none.
+    kinds_from: [Option<Position>; VersionKind::COUNT],
 }
 
 /// Where a version is, or the end of the list. It is valid until the list changes.
@@ -114,14 +114,14 @@ impl VersionList {
         self.last_ranks.last().copied().map(Position::of_rank)
     }
 
-    /// The search goes on where the last one has ended, and skips the chunks without a creation.
-    pub(super) fn oldest_creation(&mut self) -> Option<Position> {
-        let mut start = self.find(self.creations_from?);
+    /// The search goes on where the last one has ended, and skips the chunks without this kind.
+    pub(super) fn oldest_of(&mut self, kind: VersionKind) -> Option<Position> {
+        let mut start = self.find(self.kinds_from[kind as usize]?);
         for chunk in self.chunks.range(start.chunk..) {
-            if chunk.has_creations() {
-                let row = (start.row..chunk.len()).find(|row| chunk.get(*row).is_creation())?;
-                self.creations_from = Some(chunk.position(row));
-                return self.creations_from;
+            if chunk.has_any(kind) {
+                let row = (start.row..chunk.len()).find(|row| chunk.get(*row).kind() == kind)?;
+                self.kinds_from[kind as usize] = Some(chunk.position(row));
+                return Some(chunk.position(row));
             }
             start.row = 0;
         }
@@ -182,8 +182,9 @@ impl VersionList {
         self.len += 1;
         self.snapshot_bytes += snapshot_bytes;
         // An entry that has lost its newest versions uses their positions again.
-        if version.is_creation() && self.creations_from.is_none_or(|from| position < from) {
-            self.creations_from = Some(position);
+        let from = &mut self.kinds_from[version.kind() as usize];
+        if from.is_none_or(|from| position < from) {
+            *from = Some(position);
         }
     }
 
@@ -317,7 +318,7 @@ mod tests {
                     lose_one(&mut list, &mut plain, &mut rng);
                 }
                 let creation = plain.iter().find(|version| version.is_creation());
-                assert_eq!(list.oldest_creation(), creation.map(|version| version.position));
+                assert_eq!(list.oldest_of(VersionKind::Creation), creation.map(|version| version.position));
                 assert_eq!(list.newest(), plain.last().map(|version| version.position));
             }
 

@@ -6,6 +6,11 @@
 //! the budget. Otherwise the oldest of all goes. The eighth keeps room for them, so that a new key has a
 //! history even after a mass deletion has filled the budget.
 //!
+//! From format level 4, a write that changes nothing leaves a *repeat*. It has no value, and only says since when
+//! the key has had its present one. The key's next version takes that over and removes the repeat, so the other
+//! versions are as if no write had been repeated. Repeats do not count towards the budget. They have what it
+//! leaves free and half as much again, as far as memory and disks allow. The oldest goes first.
+//!
 //! | module | subject |
 //! |---|---|
 //! | `ledger` | the costs, and that rule; `earlier` ranks the busy keys |
@@ -24,9 +29,9 @@ pub(super) mod stored;
 
 use std::ops::{Bound, RangeBounds as _};
 
-use crate::kv::version::{Position, Version, VersionLimits};
-use crate::kv::versions::index::VersionIndex;
-use crate::kv::versions::ledger::Ledger;
+use crate::kv::version::{Position, Version, VersionKind, VersionLimits};
+use crate::kv::versions::index::{Summary, VersionIndex, repeat_in};
+use crate::kv::versions::ledger::{Budget, Ledger};
 use crate::kv::versions::list::{FrozenVersions, Place};
 use crate::kv::versions::stored::StoredVersion;
 use crate::limits::{KEY_VERSIONS_MAX, VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_MAX};
@@ -56,6 +61,12 @@ impl Default for Versions {
             by_key: VersionIndex::default(),
         }
     }
+}
+
+/// The budget while memory and disks have room.
+fn budget_for(keep_bytes: u64) -> Budget {
+    // The leader logs the limit of memory only when twice `keep_bytes` no longer fit, so this must be less.
+    Budget { without_repeats: keep_bytes, with_repeats: keep_bytes + keep_bytes / 2 }
 }
 
 impl Versions {
@@ -92,10 +103,15 @@ impl Versions {
         self.ledger.list.len()
     }
 
-    /// The cost of all versions, in bytes.
+    /// The cost of all versions that count towards the budget, in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.ledger.bytes
+    }
+
+    /// The cost of the repeats, in bytes.
+    pub(super) fn repeat_bytes(&self) -> u64 {
+        self.ledger.repeat_bytes
     }
 
     /// The budget that the operator has set, in bytes.
@@ -117,15 +133,19 @@ impl Versions {
     }
 
     /// What the versions may cost while keys and waiters use this much memory.
-    pub(super) fn budget(&self, used_bytes: u64) -> u64 {
-        let mut budget = self.keep_bytes;
+    pub(super) fn budget(&self, used_bytes: u64) -> Budget {
+        let mut with_repeats = budget_for(self.keep_bytes).with_repeats;
         if let Some(memory_bytes) = self.limits.memory_bytes {
-            budget = budget.min(memory_bytes.saturating_sub(used_bytes));
+            with_repeats = with_repeats.min(memory_bytes.saturating_sub(used_bytes));
         }
         if let Some(disk_bytes) = self.limits.disk_bytes {
-            budget = budget.min(disk_bytes);
+            with_repeats = with_repeats.min(disk_bytes);
         }
-        budget
+        Budget { without_repeats: with_repeats.min(self.keep_bytes), with_repeats }
+    }
+
+    pub(super) fn fit_in(&self, budget: Budget) -> bool {
+        self.ledger.fits(budget)
     }
 
     /// The versions in a range, newest first.
@@ -184,21 +204,23 @@ impl Versions {
 
     /// Adds the newest version. The key loses its oldest one if it has too many. This also begins the
     /// work of [`Versions::trim`], as long as that concerns the same key, and returns how many that has dropped.
-    ///
-    /// An entry that has filled the budget alone keeps its first versions. So the rest of a mass deletion is
-    /// quick.
-    pub(super) fn push(&mut self, version: &Version, budget: u64) -> usize {
+    pub(super) fn push(&mut self, key: &str, mut version: Version, budget: Budget) -> usize {
         let applying = version.position.revision;
-        let has_only_own = self.ledger.list.oldest().is_none_or(|oldest| oldest.revision == applying);
-        if has_only_own && self.ledger.bytes + version.cost() > budget {
-            *self.ledger.dropped.entry(applying).or_default() += 1;
+        if !self.admits(&version, budget) {
+            self.drop_repeat(key, applying);
+            if !version.is_repeat() {
+                *self.ledger.dropped.entry(applying).or_default() += 1;
+            }
             return 0;
         }
 
         let mut count = 0;
-        self.by_key.update(version.key.as_bytes(), |summaries| {
-            self.ledger.push(version, summaries);
-            if summaries.len() > KEY_VERSIONS_MAX {
+        self.by_key.update(key.as_bytes(), |summaries| {
+            match repeat_in(summaries) {
+                Some(repeat) => self.ledger.push_over(repeat, &mut version, summaries),
+                None => self.ledger.push(&version, summaries),
+            }
+            if summaries.len() > KEY_VERSIONS_MAX && !version.is_repeat() {
                 self.ledger.drop_at(summaries[0].position, applying, summaries);
             }
             while let Some(position) = self.ledger.next_to_drop(budget)
@@ -211,13 +233,37 @@ impl Versions {
         count
     }
 
+    /// An entry that has filled the budget alone keeps its first versions. So the rest of a mass deletion is
+    /// quick.
+    fn admits(&self, version: &Version, budget: Budget) -> bool {
+        let bytes = self.ledger.bytes + version.cost();
+        if version.is_repeat() {
+            return bytes <= budget.with_repeats;
+        }
+        let applying = version.position.revision;
+        let has_older = self.ledger.list.oldest().is_some_and(|oldest| oldest.revision != applying);
+        has_older || bytes <= budget.without_repeats
+    }
+
+    /// Call this when a key is written or deleted without a version.
+    pub(super) fn drop_repeat(&mut self, key: &str, applying: Index) {
+        if self.ledger.repeat_bytes == 0 {
+            return;
+        }
+        self.by_key.update(key.as_bytes(), |summaries| {
+            if let Some(repeat) = repeat_in(summaries) {
+                self.ledger.drop_at(repeat, applying, summaries);
+            }
+        });
+    }
+
     /// Removes and returns the version that the entry which is being applied has given this key already.
     pub(super) fn take_back(&mut self, key: &str, applying: Index) -> Option<Version> {
         if self.ledger.list.newest()?.revision != applying {
             return None;
         }
-        let position = self.by_key.get(key).last()?.position;
-        if position.revision != applying {
+        let Summary { position, kind, .. } = *self.by_key.get(key).last()?;
+        if position.revision != applying || kind == VersionKind::Repeat {
             return None;
         }
         let place = self.ledger.list.place_of(position);
@@ -230,7 +276,7 @@ impl Versions {
     pub(super) fn forget(&mut self, position: Position) {
         let place = self.ledger.list.place_of(position);
         let stored = self.ledger.list.get(place);
-        if !stored.has_item() {
+        if !stored.has_item() || stored.kind() == VersionKind::Repeat {
             return;
         }
         let version = stored.unpack().without_value();
@@ -239,7 +285,7 @@ impl Versions {
     }
 
     /// Drops versions until they fit in the budget, but at most `max`. Returns how many it has dropped.
-    pub(super) fn trim(&mut self, budget: u64, applying: Index, max: usize) -> usize {
+    pub(super) fn trim(&mut self, budget: Budget, applying: Index, max: usize) -> usize {
         let mut count = 0;
         while count < max
             && let Some(position) = self.ledger.next_to_drop(budget)
@@ -328,13 +374,16 @@ impl Versions {
         let position = version.position;
         let is_newest = self.ledger.list.newest().is_none_or(|newest| newest < position);
         let summaries = self.by_key.get(&version.key);
-        let is_of_new_entry = summaries.last().is_none_or(|last| last.position.revision < position.revision);
-        if !is_newest || !is_of_new_entry || summaries.len() == KEY_VERSIONS_MAX {
+        let can_follow = summaries.last().is_none_or(|last| {
+            last.position.revision < position.revision && last.kind != VersionKind::Repeat
+        });
+        let is_too_many = summaries.len() == KEY_VERSIONS_MAX && !version.is_repeat();
+        if !is_newest || !can_follow || is_too_many {
             return false;
         }
 
         self.by_key.update(version.key.as_bytes(), |summaries| self.ledger.push(version, summaries));
-        self.ledger.bytes <= self.keep_bytes
+        self.fit_in(budget_for(self.keep_bytes))
     }
 
     /// Whether the section of a snapshot fits its versions.

@@ -2,7 +2,7 @@
 
 use crate::kv::item::Item;
 use crate::kv::snapshot::state_hash::StateHash;
-use crate::kv::version::{Position, Version};
+use crate::kv::version::{Position, Version, VersionKind};
 use crate::kv::versions::format::{PackedVersion, encode_version, hash_version, version_bytes};
 
 /// A version in a chunk.
@@ -28,10 +28,10 @@ impl<'a> StoredVersion<'a> {
         }
     }
 
-    pub(super) fn is_creation(self) -> bool {
+    pub(in crate::kv) fn kind(self) -> VersionKind {
         match self {
-            StoredVersion::Packed(packed) => packed.is_creation(),
-            StoredVersion::Long(version) => version.is_creation(),
+            StoredVersion::Packed(packed) => packed.kind(),
+            StoredVersion::Long(version) => version.kind(),
         }
     }
 

@@ -48,20 +48,34 @@ impl Model {
         self.versions.records.iter().filter(|record| record.name == name).collect()
     }
 
+    /// A record as clients see it: a repeat has the key's value.
+    fn completed(&self, record: &Record) -> Record {
+        let mut record = record.clone();
+        if record.is_repeat
+            && let Old::Kept(first) = &mut record.old
+        {
+            let current = &self.keys[&record.name];
+            first.value.clone_from(&current.value);
+            first.content_type.clone_from(&current.content_type);
+            record.size = Some(current.value.len() as u32);
+        }
+        record
+    }
+
     /// Each value of the key that is still there, and the revision that replaced it.
-    fn values_of(&self, name: &str) -> Vec<(&Key, u64)> {
+    fn values_of(&self, name: &str) -> Vec<(Key, u64)> {
         let mut values = Vec::new();
         for record in self.records_of(name) {
-            if let Old::Kept(key) = &record.old {
+            if let Old::Kept(key) = self.completed(record).old {
                 values.push((key, record.revision));
             }
         }
-        values.extend(self.keys.get(name).map(|key| (key, u64::MAX)));
+        values.extend(self.keys.get(name).map(|key| (key.clone(), u64::MAX)));
         values
     }
 
     fn row_of(&self, record: &Record) -> Row {
-        let Record { name, revision, attribution, size, old, .. } = record.clone();
+        let Record { name, revision, attribution, size, old, .. } = self.completed(record);
         let current = self.keys.get(&name);
         let is_latest = match size {
             Some(_) => current.is_some_and(|key| key.revision == revision),
@@ -108,12 +122,15 @@ fn check_reads_at(store: &Store, model: &Model, past: &[Keys], name: &str) {
     for (keys, revision) in past.iter().zip(0..) {
         let found = store.item_at(name, Index(revision)).as_ref().map(key_of);
         let expected = values.iter().find(|(key, replaced)| (key.revision..*replaced).contains(&revision));
-        assert_eq!(found.as_ref(), expected.map(|(key, _)| *key), "{name} at {revision}");
+        assert_eq!(found.as_ref(), expected.map(|(key, _)| key), "{name} at {revision}");
 
         if let Some(found) = found {
             let then = keys.get(name).expect("a key that did not exist has no value");
-            // A renewal may have come since.
-            assert_eq!(&Key { end: then.end, lease: then.lease, ..found }, then, "{name} at {revision}");
+            let is_same = (&found.value, &found.content_type) == (&then.value, &then.content_type);
+            assert!(is_same, "{name} at {revision}: {found:?} is not {then:?}");
+            // The write may have been repeated, and a renewal may have come since.
+            let first = &past[found.revision as usize][name];
+            assert_eq!(&Key { end: first.end, lease: first.lease, ..found }, first, "{name} at {revision}");
         }
     }
     assert_eq!(store.item_at(name, store.applied_index().next()), None, "{name} in the future");
@@ -173,6 +190,7 @@ fn step_with_versions() -> impl Strategy<Value = Step> {
     let key = || prop_oneof![1 => "0/0", 2 => "[0-2]/[0-7]"];
     let len = prop_oneof![12 => 0..3usize, 3 => 0..400usize, 1 => 0..4_000usize];
     let command = prop_oneof![
+        6 => key().prop_map(|key| typed(&key, b"1", None)),
         12 => (key(), len, any::<u8>(), prop::option::weighted(0.2, Just("text/plain")))
             .prop_map(|(key, len, byte, content_type)| typed(&key, &vec![byte; len], content_type)),
         2 => key().prop_map(|key| delete(&key)),
@@ -219,6 +237,8 @@ fn the_runs_reach_every_rule() {
         Rule::ShortOfMemory,
         Rule::GrantAfterDeletion,
         Rule::Forgotten,
+        Rule::RepeatTakenOver,
+        Rule::OldestRepeat,
     ]);
     let mut runner = TestRunner::deterministic();
     let cases = case();

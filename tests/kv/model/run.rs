@@ -36,6 +36,8 @@ pub(super) enum Step {
     Leave(usize, bool),
     Writer(Option<String>),
     RemovalsMax(usize),
+    /// The cluster reaches format level 4.
+    Upgrade,
     Pass,
     Begin,
     Write(usize),
@@ -54,6 +56,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         2 => (0..3usize, any::<bool>()).prop_map(|(pick, is_gone)| Step::Leave(pick, is_gone)),
         2 => prop::option::weighted(0.75, "[a-c]{1,2}").prop_map(Step::Writer),
         1 => (1..9usize).prop_map(Step::RemovalsMax),
+        1 => Just(Step::Upgrade),
         1 => Just(Step::Pass),
         2 => Just(Step::Begin),
         6 => (1..200usize).prop_map(Step::Write),
@@ -151,6 +154,10 @@ impl Run {
             }
             Step::Writer(writer) => self.writer = writer,
             Step::RemovalsMax(count) => self.removals_max = count,
+            Step::Upgrade => {
+                self.store.set_level(4);
+                self.model.versions.level = 4;
+            }
             Step::Pass => self.store.apply_empty(index),
             Step::Begin if self.draft.is_none() => {
                 self.draft = Some((self.store.clone(), Vec::new()));

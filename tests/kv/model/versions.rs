@@ -41,7 +41,9 @@ pub(super) struct Record {
     pub(super) number: u32,
     pub(super) attribution: Attribution,
     pub(super) size: Option<u32>,
+    /// For a repeat: without the value and the content type.
     pub(super) old: Old,
+    pub(super) is_repeat: bool,
 }
 
 impl Record {
@@ -51,8 +53,9 @@ impl Record {
             revision: version.position.revision.0,
             number: version.position.number,
             attribution: Attribution::clone(&version.attribution),
-            size: version.size,
+            size: if version.is_repeat() { None } else { version.size },
             old: Old::of(&version.before),
+            is_repeat: version.is_repeat(),
         }
     }
 
@@ -81,6 +84,8 @@ pub(super) enum Rule {
     ShortOfMemory,
     GrantAfterDeletion,
     Forgotten,
+    RepeatTakenOver,
+    OldestRepeat,
 }
 
 pub(super) struct Versions {
@@ -90,6 +95,7 @@ pub(super) struct Versions {
     dropped: Vec<u64>,
     pub(super) keep_bytes: u64,
     pub(super) limits: VersionLimits,
+    pub(super) level: u16,
     pub(super) reached: BTreeSet<Rule>,
 }
 
@@ -100,6 +106,7 @@ impl Default for Versions {
             dropped: Vec::new(),
             keep_bytes: 8 << 20,
             limits: VersionLimits::default(),
+            level: 3,
             reached: BTreeSet::new(),
         }
     }
@@ -121,13 +128,26 @@ impl Versions {
         places.iter().map(|place| self.records[*place].cost()).sum()
     }
 
+    /// Without the repeats.
     fn total_cost(&self) -> u64 {
-        self.records.iter().map(Record::cost).sum()
+        self.cost(&self.places(|record| !record.is_repeat))
     }
 
-    /// The versions of a key that are no creations, without the newest of them.
+    fn repeats(&self) -> Vec<usize> {
+        self.places(|record| record.is_repeat)
+    }
+
+    /// Removes the key's repeat, and returns the write that it has repeated.
+    fn take_repeat(&mut self, name: &str) -> Option<Key> {
+        let place = self.records.iter().position(|record| record.name == name && record.is_repeat)?;
+        let Old::Kept(first) = self.records.remove(place).old else { panic!("a repeat names a write") };
+        Some(first)
+    }
+
+    /// The versions of a key that are neither creations nor repeats, without the newest of them.
     fn earlier(&self, name: &str) -> Vec<usize> {
-        let mut places = self.places(|record| record.name == name && !record.is_creation());
+        let mut places =
+            self.places(|record| record.name == name && !record.is_creation() && !record.is_repeat);
         places.pop();
         places
     }
@@ -150,7 +170,9 @@ impl Versions {
 
     fn evict(&mut self, place: usize, rule: Rule) {
         let record = self.records.remove(place);
-        self.dropped.push(record.revision);
+        if !record.is_repeat {
+            self.dropped.push(record.revision);
+        }
         self.reached.insert(rule);
     }
 
@@ -163,7 +185,7 @@ impl Versions {
         let name = record.name.clone();
         self.records.push(record);
 
-        let places = self.places(|record| record.name == name);
+        let places = self.places(|record| record.name == name && !record.is_repeat);
         if places.len() > 10 {
             self.evict(places[0], Rule::TooManyOfOneKey);
         }
@@ -194,7 +216,11 @@ impl Model {
     }
 
     fn budget(&self) -> u64 {
-        let mut budget = self.versions.keep_bytes;
+        self.budget_with_repeats().min(self.versions.keep_bytes)
+    }
+
+    fn budget_with_repeats(&self) -> u64 {
+        let mut budget = self.versions.keep_bytes * 3 / 2;
         if let Some(limit) = self.versions.limits.memory_bytes {
             budget = budget.min(limit.saturating_sub(self.memory_bytes()));
         }
@@ -213,6 +239,11 @@ impl Model {
                 self.versions.reached.insert(Rule::ShortOfMemory);
             }
         }
+
+        let room = self.budget_with_repeats() - self.versions.total_cost();
+        while self.versions.cost(&self.versions.repeats()) > room {
+            self.versions.evict(self.versions.repeats()[0], Rule::OldestRepeat);
+        }
     }
 
     /// Writes or deletes one key.
@@ -226,12 +257,35 @@ impl Model {
     }
 
     /// Records that the key, which was `old`, has changed.
-    fn record(&mut self, revision: u64, name: &str, old: Option<Key>, keeps_value: bool) {
+    fn record(&mut self, revision: u64, name: &str, mut old: Option<Key>, keeps_value: bool) {
+        let has_only_own = self.versions.records.first().is_some_and(|oldest| oldest.revision == revision);
+        if let Some(old) = &mut old
+            && let Some(first) = self.versions.take_repeat(name)
+        {
+            old.revision = first.revision;
+            old.attribution = first.attribution;
+            self.versions.reached.insert(Rule::RepeatTakenOver);
+        }
+
         let Some(attribution) = self.attribution.clone() else { return };
         let new = self.keys.get(name);
         let size = new.map(|new| new.value.len() as u32);
-        let mut record =
-            Record { name: name.into(), revision, number: 0, attribution, size, old: Old::Absent };
+        let mut record = Record {
+            name: name.into(),
+            revision,
+            number: 0,
+            attribution,
+            size,
+            old: Old::Absent,
+            is_repeat: false,
+        };
+        if let (Some(old), Some(new)) = (&old, new)
+            && self.versions.level >= 4
+            && (&old.value, &old.content_type, old.end, new.end)
+                == (&new.value, &new.content_type, None, None)
+        {
+            return self.record_repeat(record, old.clone());
+        }
 
         let is_permanent = |key: &Key| key.end.is_none();
         let of_this_entry = self.versions.places(|record| record.name == name && record.revision == revision);
@@ -253,7 +307,6 @@ impl Model {
             self.versions.reached.insert(Rule::TooLargeToKeep);
         }
 
-        let has_only_own = self.versions.records.first().is_some_and(|oldest| oldest.revision == revision);
         if has_only_own && self.versions.total_cost() + record.cost() > self.budget() {
             self.versions.dropped.push(revision);
             self.versions.reached.insert(Rule::RestOfOneWrite);
@@ -262,10 +315,18 @@ impl Model {
         self.versions.push(record);
     }
 
+    fn record_repeat(&mut self, record: Record, first: Key) {
+        let old = Old::Kept(Key { value: Vec::new(), content_type: None, ..first });
+        let record = Record { size: None, old, is_repeat: true, ..record };
+        if self.versions.total_cost() + record.cost() <= self.budget_with_repeats() {
+            self.versions.push(record);
+        }
+    }
+
     /// Deletes the keys that match, and the values in their versions. Returns the number of deleted keys.
     pub(super) fn forget(&mut self, revision: u64, is_forgotten: impl Fn(&str) -> bool) -> u64 {
         for record in &mut self.versions.records {
-            if is_forgotten(&record.name) && matches!(record.old, Old::Kept(_)) {
+            if is_forgotten(&record.name) && !record.is_repeat && matches!(record.old, Old::Kept(_)) {
                 record.old.drop_value();
                 self.versions.reached.insert(Rule::Forgotten);
             }
@@ -287,6 +348,8 @@ impl Model {
         let expected = &self.versions;
         assert_eq!(versions.iter().map(Record::of).collect::<Vec<_>>(), expected.records);
         assert_eq!((versions.count(), versions.bytes()), (expected.records.len(), expected.total_cost()));
+        let repeat_bytes = expected.cost(&expected.repeats());
+        assert_eq!(store.total_memory_bytes(), self.memory_bytes() + expected.total_cost() + repeat_bytes);
         assert_eq!((versions.keep_bytes(), versions.limits()), (expected.keep_bytes, expected.limits));
 
         for revision in BTreeSet::from_iter(expected.dropped.iter().copied()) {

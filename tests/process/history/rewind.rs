@@ -29,6 +29,23 @@ fn the_last_change_lies_before_the_repetitions() {
 }
 
 #[test]
+fn a_hundred_identical_writes_push_no_value_out() {
+    let (cluster, shell) = start();
+    set(&cluster, "a", "old");
+    let revisions = ["new"; 101].map(|value| set(&cluster, "a", value));
+    let in_between = revisions[50].to_string();
+    assert_eq!(shell.run(&["get", "a", "--at", &in_between]).trim_end(), "new");
+    assert_eq!(shell.run(&["history", "a", "--json"]).lines().count(), 3);
+
+    shell.run(&["undo", "a"]);
+    assert_eq!(read(&cluster, "a").text(), "new");
+    shell.run(&["undo", "a", "--last-change"]);
+    assert_eq!(read(&cluster, "a").text(), "old");
+    shell.run(&["undo", "a", "--to-rev", &in_between]);
+    assert_eq!(read(&cluster, "a").text(), "new");
+}
+
+#[test]
 fn the_last_change_is_not_guessed_across_a_dropped_creation() {
     let (cluster, shell) = start();
     shell.run(&["history", "--keep", "64KiB"]);
@@ -40,7 +57,7 @@ fn the_last_change_is_not_guessed_across_a_dropped_creation() {
     for number in 0..250 {
         set(&cluster, &format!("other{number}"), "x");
     }
-    shell.fail(&["undo", "b", "--last-change"], 1, "no longer has the one before");
+    shell.fail(&["undo", "b", "--last-change"], 1, "no longer has the one before; it has older changes");
 }
 
 #[test]

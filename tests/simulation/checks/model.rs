@@ -62,6 +62,14 @@ pub(crate) struct Content {
     pub(crate) attribution: Option<Rc<Attribution>>,
 }
 
+impl Content {
+    /// Whether writing this over `old` changes nothing.
+    pub(super) fn repeats(&self, old: &Content) -> bool {
+        let are_permanent = self.ttl_ms.is_none() && old.ttl_ms.is_none();
+        are_permanent && self.value == old.value && self.content_type == old.content_type
+    }
+}
+
 /// How a key changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
@@ -122,6 +130,20 @@ impl Model {
         let versions = self.keys.get(key)?;
         let count = versions.partition_point(|(since, _)| *since <= revision);
         versions[..count].last()?.1.as_ref()
+    }
+
+    /// What entry `written` has put into the key, if all later writes up to `revision` have only repeated it.
+    pub(crate) fn held_since(&self, key: &str, written: u64, revision: u64) -> Option<&Content> {
+        let current = self.at(key, revision)?;
+        if current.revision == written {
+            return Some(current);
+        }
+
+        let first = self.at(key, written).filter(|first| first.revision == written && written < revision)?;
+        let mut later = self.versions_from(key, written).iter().take_while(|(since, _)| *since <= revision);
+        let is_held =
+            later.all(|(_, content)| content.as_ref().is_some_and(|content| content.repeats(first)));
+        if is_held && self.versions.level >= 4 { Some(first) } else { None }
     }
 
     /// The content of all keys with a prefix at a revision, in order.
@@ -210,6 +232,8 @@ impl Model {
         };
         if is_attributed {
             self.versions.record(&key.into(), revision, (old.as_ref(), new), &mut self.marks);
+        } else if old.is_some() && new.is_none_or(|new| new.revision == revision) {
+            self.versions.take_repeat(key);
         }
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use keva::kv::command::{Command, Operation, RenewalTarget, Write};
 use keva::kv::payload::Payload;
 use keva::raft::entry::{Entry, EntryKind};
+use keva::raft::members::Configuration;
 use keva::raft::types::{Index, NodeId, Term};
 
 use super::late_writes::LateWrites;
@@ -138,6 +139,9 @@ impl Record {
             let payload = Payload::decode(entry.payload()).expect("only valid commands are committed");
             decision = self.carry_out(entry.index().0, &payload);
             write = Some(payload.write);
+        } else if entry.kind() == EntryKind::Configuration {
+            let configuration = Configuration::decode(entry.payload()).expect("it is committed");
+            self.model.versions.level = configuration.level;
         }
         let (term, crc) = (entry.term(), entry.crc());
         let at = self.ttls.now;

@@ -27,6 +27,8 @@ pub(crate) struct Recorded {
     pub(crate) replaced: Option<u64>,
     /// The size of that value and its content type, if they are kept.
     pub(crate) kept_bytes: Option<u64>,
+    /// The write has changed nothing. It keeps 0 bytes, because the key still has the value.
+    pub(crate) is_repeat: bool,
 }
 
 impl Recorded {
@@ -38,12 +40,24 @@ impl Recorded {
                 (Some(item.revision.0), Some(content_bytes(&item.value, item.content_type.as_deref())))
             }
         };
-        Recorded { key: Rc::from(&*version.key), revision: version.position.revision.0, replaced, kept_bytes }
+        let revision = version.position.revision.0;
+        Recorded {
+            key: Rc::from(&*version.key),
+            revision,
+            replaced,
+            kept_bytes,
+            is_repeat: version.is_repeat(),
+        }
     }
 
     fn cost(&self) -> u64 {
         VERSION_OVERHEAD_BYTES + 2 * self.key.len() as u64 + self.kept_bytes.unwrap_or(0)
     }
+}
+
+/// What counts towards the budget.
+fn cost_without_repeats(list: &[Recorded]) -> u64 {
+    list.iter().filter(|version| !version.is_repeat).map(Recorded::cost).sum()
 }
 
 fn content_bytes(value: &[u8], content_type: Option<&str>) -> u64 {
@@ -62,18 +76,24 @@ struct State {
 impl State {
     /// The budget while the keys need `memory_bytes`.
     fn budget(&self, memory_bytes: u64) -> u64 {
+        self.budget_with_repeats(memory_bytes).min(self.keep_bytes)
+    }
+
+    fn budget_with_repeats(&self, memory_bytes: u64) -> u64 {
         let memory = self.limits.memory_bytes.map_or(u64::MAX, |limit| limit.saturating_sub(memory_bytes));
-        self.keep_bytes.min(memory).min(self.limits.disk_bytes.unwrap_or(u64::MAX))
+        (self.keep_bytes * 3 / 2).min(memory).min(self.limits.disk_bytes.unwrap_or(u64::MAX))
     }
 }
 
 /// See the module documentation.
 #[derive(Debug)]
 pub(crate) struct Versions {
+    /// The format level of the last configuration in the log.
+    pub(super) level: u16,
     state: State,
     /// The state after each entry that has changed it.
     states: Vec<(u64, State)>,
-    /// By revision: how many versions the entry has made.
+    /// By revision: how many versions the entry has made, without repeats.
     made: BTreeMap<u64, usize>,
     /// For each key: the entries that have forgotten its values.
     forgets: BTreeMap<Rc<str>, Vec<u64>>,
@@ -86,7 +106,13 @@ impl Default for Versions {
             keep_bytes: VERSIONS_BYTES_DEFAULT,
             limits: VersionLimits::default(),
         };
-        Versions { states: vec![(0, state.clone())], state, made: BTreeMap::new(), forgets: BTreeMap::new() }
+        Versions {
+            level: 1,
+            states: vec![(0, state.clone())],
+            state,
+            made: BTreeMap::new(),
+            forgets: BTreeMap::new(),
+        }
     }
 }
 
@@ -105,7 +131,7 @@ impl Versions {
         self.state.limits
     }
 
-    /// How many versions this entry has made.
+    /// How many versions this entry has made, without repeats.
     pub(crate) fn made_by(&self, revision: u64) -> usize {
         self.made.get(&revision).copied().unwrap_or(0)
     }
@@ -138,11 +164,18 @@ impl Versions {
     pub(super) fn forget(&mut self, key: &Rc<str>, revision: u64, marks: &mut Vec<Mark>) {
         self.forgets.entry(Rc::clone(key)).or_default().push(revision);
         for version in self.state.list.iter_mut().flatten() {
-            if version.key == *key && version.kept_bytes.is_some() {
+            if version.key == *key && version.kept_bytes.is_some() && !version.is_repeat {
                 version.kept_bytes = None;
                 marks.push(Mark::ValueForgotten);
             }
         }
+    }
+
+    /// Removes the key's repeat, and returns the revision of the write that it has repeated.
+    pub(super) fn take_repeat(&mut self, key: &str) -> Option<u64> {
+        let list = self.state.list.as_mut()?;
+        let place = list.iter().position(|version| *version.key == *key && version.is_repeat)?;
+        list.remove(place).replaced
     }
 
     /// A write with an attribution has changed a key from `old` to `new`.
@@ -155,6 +188,18 @@ impl Versions {
     ) {
         let budget = self.state.budget(0);
         let is_forgotten = old.is_some_and(|old| self.is_forgotten(key, old.revision, revision));
+        let oldest = self.state.list.iter().flatten().next();
+        let has_only_own = oldest.is_some_and(|oldest| oldest.revision == revision);
+        let repeated = self.take_repeat(key);
+        if repeated.is_some() {
+            marks.push(Mark::RepeatTakenOver);
+        }
+        let replaced = repeated.or(old.map(|old| old.revision));
+        let mut version =
+            Recorded { key: Rc::clone(key), revision, replaced, kept_bytes: None, is_repeat: false };
+        if self.level >= 4 && old.zip(new).is_some_and(|(old, new)| new.repeats(old)) {
+            return self.record_repeat(Recorded { kept_bytes: Some(0), is_repeat: true, ..version }, marks);
+        }
         let Some(list) = &mut self.state.list else { return };
 
         // A grant after a deletion in the same entry.
@@ -167,12 +212,6 @@ impl Versions {
             return;
         }
 
-        let mut version = Recorded {
-            key: Rc::clone(key),
-            revision,
-            replaced: old.map(|old| old.revision),
-            kept_bytes: None,
-        };
         if let Some(old) = old
             && old.ttl_ms.is_none()
             && !is_forgotten
@@ -185,8 +224,7 @@ impl Versions {
             }
         }
         *self.made.entry(revision).or_default() += 1;
-        let has_only_own = list.first().is_some_and(|oldest| oldest.revision == revision);
-        if has_only_own && list.iter().map(Recorded::cost).sum::<u64>() + version.cost() > budget {
+        if has_only_own && cost_without_repeats(list) + version.cost() > budget {
             return;
         }
         list.push(version);
@@ -199,6 +237,15 @@ impl Versions {
         self.shrink(marks);
     }
 
+    fn record_repeat(&mut self, repeat: Recorded, marks: &mut Vec<Mark>) {
+        let budget = self.state.budget_with_repeats(0);
+        let Some(list) = &mut self.state.list else { return };
+        if cost_without_repeats(list) + repeat.cost() <= budget {
+            list.push(repeat);
+            self.shrink(marks);
+        }
+    }
+
     /// Completes an entry.
     pub(super) fn finish(&mut self, revision: u64, marks: &mut Vec<Mark>) {
         self.shrink(marks);
@@ -209,11 +256,17 @@ impl Versions {
 
     fn shrink(&mut self, marks: &mut Vec<Mark>) {
         let budget = self.state.budget(0);
+        let budget_with_repeats = self.state.budget_with_repeats(0);
         let Some(list) = &mut self.state.list else { return };
-        while list.iter().map(Recorded::cost).sum::<u64>() > budget {
+        while cost_without_repeats(list) > budget {
             let (place, mark) = next_to_go(list, budget);
             list.remove(place);
             marks.push(mark);
+        }
+        while list.iter().map(Recorded::cost).sum::<u64>() > budget_with_repeats {
+            let oldest = list.iter().position(|version| version.is_repeat).expect("the others fit");
+            list.remove(oldest);
+            marks.push(Mark::RepeatDropped);
         }
     }
 }
@@ -227,7 +280,7 @@ fn next_to_go(list: &[Recorded], budget: u64) -> (usize, Mark) {
 
     let mut replacements: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (place, version) in list.iter().enumerate() {
-        if version.replaced.is_some() {
+        if version.replaced.is_some() && !version.is_repeat {
             replacements.entry(&version.key).or_default().push(place);
         }
     }
@@ -269,7 +322,11 @@ impl Model {
         let state = self.versions.state_at(index);
         let found: Vec<Recorded> = versions.iter().map(Recorded::of).collect();
 
-        let bytes: u64 = found.iter().map(Recorded::cost).sum();
+        let all_bytes: u64 = found.iter().map(Recorded::cost).sum();
+        let fits = all_bytes <= state.budget_with_repeats(store.memory_bytes());
+        assert!(fits, "after entry {index}, the versions cost {all_bytes} bytes with the repeats");
+
+        let bytes = cost_without_repeats(&found);
         let budget = state.budget(store.memory_bytes());
         assert!(bytes <= budget, "after entry {index}, the versions cost {bytes} bytes of {budget}");
         assert_eq!((versions.bytes(), store.versions_budget()), (bytes, budget), "after entry {index}");
@@ -293,20 +350,22 @@ impl Model {
         let revision = version.position.revision.0;
         let Some(change) = self.change_of(&version.key, revision) else { return false };
         let size = change.value.as_ref().map(|value| value.len() as u32);
-        let is_same_change =
-            version.size == size && change.attribution.as_deref() == Some(&version.attribution);
+        let is_same_change = (version.size == size || version.is_repeat())
+            && change.attribution.as_deref() == Some(&version.attribution);
 
-        let is_same_before = match (&version.before, self.at(&version.key, revision - 1)) {
-            (Before::Absent, old) => old.is_none() || self.is_handed_over(&version.key, revision),
-            (Before::NotKept(replaced), Some(old)) => replaced.0 == old.revision,
-            (Before::Kept(item), Some(old)) => {
-                item.revision.0 == old.revision
-                    && *item.value == *old.value
+        let key = &version.key;
+        let is_same_before = match &version.before {
+            Before::Absent => self.at(key, revision - 1).is_none() || self.is_handed_over(key, revision),
+            Before::NotKept(replaced) => self.held_since(key, replaced.0, revision - 1).is_some(),
+            Before::Kept(item) if version.is_repeat() => self
+                .held_since(key, item.revision.0, revision)
+                .is_some_and(|old| item.attribution.as_ref() == old.attribution.as_deref()),
+            Before::Kept(item) => self.held_since(key, item.revision.0, revision - 1).is_some_and(|old| {
+                *item.value == *old.value
                     && item.content_type.as_deref() == old.content_type.as_deref()
                     && item.attribution.as_ref() == old.attribution.as_deref()
                     && old.ttl_ms.is_none()
-            }
-            (Before::NotKept(_) | Before::Kept(_), None) => false,
+            }),
         };
         is_same_change && is_same_before
     }
