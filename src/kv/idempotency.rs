@@ -5,8 +5,9 @@
 //! count or total size. So all nodes evict the same records at the same entry.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::Cursor;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -42,6 +43,9 @@ pub(super) struct RetryId {
     /// The hash of the command: see [`fingerprint`].
     pub(super) fingerprint: u64,
 }
+
+/// The revision and the idempotency key of a record.
+pub(super) type RecordId = (Index, Arc<str>);
 
 /// The stored outcome of one write.
 #[derive(Clone, Debug)]
@@ -99,6 +103,13 @@ impl StoredOutcome {
         }
     }
 
+    pub(super) fn decoded(&self) -> Applied {
+        match self {
+            StoredOutcome::Encoded(bytes) => decode_outcome(bytes).expect("stored outcomes were validated"),
+            StoredOutcome::Shared(outcome, _) => (**outcome).clone(),
+        }
+    }
+
     pub(super) fn encoded_len(&self) -> usize {
         match self {
             StoredOutcome::Encoded(bytes) => bytes.len(),
@@ -114,6 +125,10 @@ impl PartialEq for StoredOutcome {
 }
 
 impl Record {
+    fn id(&self) -> RecordId {
+        (self.revision, Arc::clone(&self.key))
+    }
+
     /// The record's size in a snapshot, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         (RECORD_HEADER_BYTES + self.key.len() + self.outcome.encoded_len()) as u64
@@ -126,6 +141,8 @@ pub(super) struct Idempotency {
     /// In log order. The records are shared with a snapshot in progress.
     pub(super) records: VecDeque<Arc<Record>>,
     by_key: BTreeMap<Arc<str>, Arc<Record>>,
+    /// The records whose outcomes have values of keys.
+    with_values: BTreeSet<RecordId>,
     /// The size of all records in a snapshot, in bytes.
     pub(super) bytes: u64,
 }
@@ -136,9 +153,12 @@ impl Idempotency {
     }
 
     /// Adds the record of the newest entry. Returns whether its key is new; the caller must treat `false` as
-    /// an error.
+    /// an error. `has_values`: see [`Applied::has_values`].
     #[must_use]
-    pub(super) fn push(&mut self, record: Record) -> bool {
+    pub(super) fn push(&mut self, record: Record, has_values: bool) -> bool {
+        if has_values {
+            self.with_values.insert(record.id());
+        }
         let record = Arc::new(record);
         self.bytes += record.bytes();
         self.records.push_back(Arc::clone(&record));
@@ -148,12 +168,51 @@ impl Idempotency {
 
     /// Removes the record of a write that was undone or has expired early. A retry is executed.
     pub(super) fn forget(&mut self, key: &str, revision: Index) {
+        if let Some(position) = self.position(key, revision) {
+            self.remove(position);
+        }
+    }
+
+    fn position(&self, key: &str, revision: Index) -> Option<usize> {
         let first = self.records.partition_point(|record| record.revision < revision);
         let mut of_entry = self.records.range(first..).take_while(|record| record.revision == revision);
-        let Some(offset) = of_entry.position(|record| *record.key == *key) else { return };
-        let record = self.records.remove(first + offset).expect("just found");
+        let offset = of_entry.position(|record| *record.key == *key)?;
+        Some(first + offset)
+    }
+
+    fn remove(&mut self, position: usize) {
+        let record = self.records.remove(position).expect("the position is that of a record");
         self.bytes -= record.bytes();
-        self.by_key.remove(key);
+        self.by_key.remove(&record.key);
+        self.with_values.remove(&record.id());
+    }
+
+    /// Whether any outcome has a value of a key.
+    pub(super) fn has_values(&self) -> bool {
+        !self.with_values.is_empty()
+    }
+
+    /// The first outcome after `last` that has a value of a key.
+    pub(super) fn next_with_values(&self, last: Option<&RecordId>) -> Option<(RecordId, Applied)> {
+        let start = last.map_or(Bound::Unbounded, Bound::Excluded);
+        let id = self.with_values.range::<RecordId, _>((start, Bound::Unbounded)).next()?;
+        let (_, key) = id;
+        Some((id.clone(), self.by_key[key].outcome.decoded()))
+    }
+
+    /// Replaces the outcome of a record by one that is not longer. A snapshot in progress keeps the old one.
+    pub(super) fn replace_outcome(&mut self, id: &RecordId, outcome: &Applied) {
+        let (revision, key) = id;
+        let position = self.position(key, *revision).expect("the record exists");
+        let old = &self.records[position];
+        let new = Arc::new(Record { key: Arc::clone(key), outcome: StoredOutcome::of(outcome), ..**old });
+
+        self.bytes = self.bytes - old.bytes() + new.bytes();
+        self.by_key.insert(Arc::clone(key), Arc::clone(&new));
+        self.records[position] = new;
+        if !outcome.has_values() {
+            self.with_values.remove(id);
+        }
     }
 
     /// Evicts the oldest records until all limits are met at `now`.
@@ -163,10 +222,7 @@ impl Idempotency {
             if !must_go {
                 break;
             }
-
-            self.bytes -= oldest.bytes();
-            self.by_key.remove(&oldest.key);
-            self.records.pop_front();
+            self.remove(0);
         }
     }
 

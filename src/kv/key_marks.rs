@@ -23,6 +23,15 @@ pub(crate) enum Keys<'a> {
     Prefix(&'a str),
 }
 
+impl Keys<'_> {
+    pub(crate) fn contains(self, key: &str) -> bool {
+        match self {
+            Keys::One(name) => key == name,
+            Keys::Prefix(prefix) => key.starts_with(prefix),
+        }
+    }
+}
+
 impl KeyMarks {
     /// Sets a mark, which replaces an earlier one of the same key or prefix.
     pub(crate) fn mark(&mut self, keys: Keys<'_>, revision: Index) {

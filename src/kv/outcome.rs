@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::raft::types::Index;
 
+/// No key has this revision.
+const FORGOTTEN_REVISION: Index = Index(0);
+
 /// The outcome of applying a write.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Applied {
@@ -65,14 +68,20 @@ impl Applied {
     /// The size of the values that a transaction has read, in bytes.
     #[must_use]
     pub fn read_bytes(&self) -> usize {
-        let Applied::Transaction(TransactionResult { results, .. }) = self else { return 0 };
-        let mut bytes = 0;
-        for result in results {
-            if let OperationResult::Got { found: Some((_, value)), .. } = result {
-                bytes += value.len();
-            }
-        }
-        bytes
+        self.read_values().map(<[u8]>::len).sum()
+    }
+
+    /// Whether a transaction has read a value that is not forgotten.
+    pub(super) fn has_values(&self) -> bool {
+        self.read_values().next().is_some()
+    }
+
+    fn read_values(&self) -> impl Iterator<Item = &[u8]> {
+        let results = match self {
+            Applied::Transaction(transaction) => transaction.results.as_slice(),
+            _ => &[],
+        };
+        results.iter().filter_map(OperationResult::read_value).map(|(_, value)| value)
     }
 }
 
@@ -179,10 +188,33 @@ pub enum OperationResult {
         /// The key.
         key: String,
         /// The key's revision and value, or `None` if it does not exist. If the transaction wrote the key
-        /// earlier, the revision is the transaction's.
+        /// earlier, the revision is the transaction's. For a retry after the value was forgotten, the revision is
+        /// 0 and the value is empty.
         #[serde(with = "found")]
         found: Option<(Index, Arc<[u8]>)>,
     },
+}
+
+impl OperationResult {
+    /// What a stored outcome keeps of a read whose value was forgotten.
+    pub(super) fn forgotten(key: String) -> OperationResult {
+        OperationResult::Got { key, found: Some((FORGOTTEN_REVISION, Arc::default())) }
+    }
+
+    /// Whether this is a read whose value was forgotten.
+    pub(crate) fn is_forgotten(&self) -> bool {
+        matches!(self, OperationResult::Got { found: Some((FORGOTTEN_REVISION, _)), .. })
+    }
+
+    /// The key and the value that were read, unless the key was missing or the value is forgotten.
+    pub(crate) fn read_value(&self) -> Option<(&str, &[u8])> {
+        match self {
+            OperationResult::Got { key, found: Some((_, value)) } if !self.is_forgotten() => {
+                Some((key, value))
+            }
+            _ => None,
+        }
+    }
 }
 
 /// Serializes a value that is shared with the store as a byte string.

@@ -24,6 +24,11 @@ impl Store {
         self.idempotency.bytes + RECORD_OVERHEAD_BYTES * self.idempotency.records.len() as u64
     }
 
+    /// Whether an outcome of an entry before `index` is stored.
+    pub(crate) fn has_outcome_before(&self, index: Index) -> bool {
+        self.idempotency.records.front().is_some_and(|oldest| oldest.revision < index)
+    }
+
     /// Up to `max` outcomes that must expire so that `bytes_max` are left. Each is the oldest of the client that
     /// holds most, so a client cannot make the retries of a more modest one take effect twice. The outcomes
     /// that this node has loaded from a snapshot count as those of one client.

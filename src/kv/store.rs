@@ -7,7 +7,7 @@ use std::vec::Drain;
 
 use crate::kv::attribution::{Attribution, SharedWriters};
 use crate::kv::history::{Change, Changes};
-use crate::kv::idempotency::Idempotency;
+use crate::kv::idempotency::{Idempotency, RecordId};
 use crate::kv::item::{ITEM_HEADER_BYTES, Item, Lease};
 use crate::kv::items::Items;
 use crate::kv::lines::{LineName, Lines};
@@ -81,6 +81,8 @@ pub(super) struct Progress {
     pub(super) deleted: u64,
     /// The key and position of the last version that it has searched for values to forget.
     pub(super) searched: Option<(String, Position)>,
+    /// The last stored outcome that it has searched for values to forget.
+    pub(super) last_outcome: Option<RecordId>,
 }
 
 impl PartialEq for Store {

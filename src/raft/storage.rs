@@ -53,6 +53,18 @@ pub enum Purpose {
     Essential,
 }
 
+/// How far an erasure is: see [`NodeStorage::begin_erasure`].
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ErasureStage {
+    /// None is in progress.
+    Idle,
+    /// It waits for a snapshot that covers this entry.
+    NeedsSnapshot(Index),
+    /// It needs only further calls of [`NodeStorage::prepare`] and [`NodeStorage::maintain`].
+    Working,
+}
+
 /// The callback that a background thread calls when it has finished a job.
 pub type Wake = Arc<dyn Fn() + Send + Sync>;
 
@@ -331,6 +343,42 @@ pub trait NodeStorage: Storage {
     /// When the disk fails, and [`StorageError::Damaged`] when corruption is found.
     fn maintain(&mut self, _has_all: bool) -> Result<()> {
         Ok(())
+    }
+
+    /// Whether the files may have forgotten values. The storage assumes that when a leader's snapshot replaces
+    /// its log, because that snapshot may cover an entry that has forgotten some.
+    #[doc(hidden)]
+    fn is_erasure_due(&self) -> bool {
+        false
+    }
+
+    /// Records whether an erasure is due. That is durable before any later snapshot.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    #[doc(hidden)]
+    fn set_erasure_due(&mut self, _is_due: bool) -> Result<()> {
+        Ok(())
+    }
+
+    /// Begins to remove the committed entries up to `last`, and the snapshots before it, from all files except
+    /// those that were set aside.
+    ///
+    /// # Panics
+    /// When no erasure is due.
+    #[doc(hidden)]
+    fn begin_erasure(&mut self, _last: Index) {}
+
+    /// How far the erasure is.
+    #[doc(hidden)]
+    fn erasure_stage(&self) -> ErasureStage {
+        ErasureStage::Idle
+    }
+
+    /// The names of the files that were set aside.
+    #[doc(hidden)]
+    fn set_aside_files(&self) -> &[String] {
+        &[]
     }
 
     /// Statistics since the start of the process, and the current disk space.

@@ -163,8 +163,10 @@ impl<S: NodeStorage> Replica<S> {
         let Some(applied) = applied else { return Ok(None) };
 
         self.snapshots.on_applied(bytes);
+        let has_forgotten =
+            traits.forgotten.is_some() && matches!(applied, Applied::Written | Applied::Deleted(_));
         if let Some(name) = &traits.forgotten
-            && matches!(applied, Applied::Written | Applied::Deleted(_))
+            && has_forgotten
         {
             let keys = if traits.is_for_prefix { Keys::Prefix(name) } else { Keys::One(name) };
             self.history.withhold(keys, index);
@@ -190,6 +192,9 @@ impl<S: NodeStorage> Replica<S> {
             self.writes.on_applied(seq, entry.payload(), outcome, revision, &mut self.replies);
         }
         self.after_command(now, entry.term());
+        if has_forgotten {
+            self.on_forgotten()?;
+        }
 
         // After a restart without a majority, this node serves stale reads and its status by the tokens that
         // it has applied.
@@ -256,6 +261,7 @@ impl<S: NodeStorage> Replica<S> {
         self.clock.on_installed(snapshot.last.term, self.store.logical_time(), now);
         self.history.clear(after);
         self.snapshots.on_restored();
+        self.schedule_erasure_if_due();
         log::info!("loaded the leader's snapshot up to entry {}", snapshot.last);
 
         self.find_waits_again(now);

@@ -8,7 +8,8 @@
 //! - **Reads** are answered from this node's own state, once it has applied everything that was committed
 //!   when the read arrived. The leader supplies that index, once for all reads of a turn.
 //! - **Snapshots** keep the log short. Every node takes its own, in slices between other work. A node that
-//!   needs entries which the leader's log no longer has installs the leader's snapshot.
+//!   needs entries which the leader's log no longer has installs the leader's snapshot. Forgotten values
+//!   leave the files with a snapshot of their own: see `erasure.rs`.
 //! - **Expiry** is the leader's job. Every node follows the leader's clock, so the next leader continues
 //!   where the last one stopped.
 //! - **Renewals** are decided by the leader in memory, and reach the log only now and then: see `renewal/`.
@@ -22,6 +23,7 @@ mod abridged;
 pub(crate) mod applying;
 mod clock;
 pub(crate) mod cluster;
+mod erasure;
 pub(crate) mod expiry;
 mod held_payload;
 pub mod io;

@@ -15,6 +15,7 @@ use crate::replica::clock::Clock;
 use crate::replica::cluster::bootstrap::{Bootstrap, BootstrapConfig, check_cluster, has_begun_to_join};
 use crate::replica::cluster::membership::MembershipState;
 use crate::replica::cluster::requests::ClusterRequests;
+use crate::replica::erasure::Erasures;
 use crate::replica::io::{MemoryUse, Outcome, Reply, Ticket, TurnOutput};
 use crate::replica::leadership::Leadership;
 use crate::replica::level::Levels;
@@ -71,6 +72,8 @@ pub struct Replica<S: NodeStorage> {
     pub(super) wall_clock_s: u64,
     /// This node's own snapshots of `store`.
     pub(super) snapshots: Snapshots,
+    /// When forgotten values leave this node's files.
+    pub(super) erasures: Erasures,
     /// See [`ReplicaConfig::keys_per_turn`].
     pub(super) keys_per_turn: usize,
     /// This node's memory limit. `None` until it is set.
@@ -184,6 +187,7 @@ impl<S: NodeStorage> Replica<S> {
             look_ahead: None,
             read_rights: ReadRights::default(),
             snapshots: Snapshots::new(config.snapshot_log_bytes),
+            erasures: Erasures::default(),
             replies: Vec::new(),
             renewed: Vec::new(),
             stopping: false,
@@ -195,6 +199,7 @@ impl<S: NodeStorage> Replica<S> {
 
         // The first handshake must already name the cluster.
         replica.record_membership()?;
+        replica.schedule_erasure_if_due();
         Ok(replica)
     }
 

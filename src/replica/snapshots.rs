@@ -8,7 +8,7 @@
 //!
 //! A snapshot is due when the log after the newest one has grown to a fraction of the data, or when the
 //! newest one is much larger than the current data. So disk use is a bounded multiple of the data, and the
-//! work is a bounded multiple of the bytes written. The decision depends only on sizes, never on a clock.
+//! work is a bounded multiple of the bytes written. Apart from erasures, the decision depends only on sizes.
 
 use crate::kv::store::Store;
 use crate::limits::{
@@ -209,6 +209,8 @@ impl<S: NodeStorage> Replica<S> {
     pub fn maintain(&mut self) -> Result<(), StorageError> {
         self.history.erase_forgotten();
         self.update_shares();
+        // The storage then creates what a new erasure needs.
+        self.maintain_erasures()?;
         if let Some(failure) = &mut self.snapshots.failure {
             failure.rounds += 1;
         }
@@ -244,7 +246,7 @@ impl<S: NodeStorage> Replica<S> {
         }
 
         // A failed snapshot stays due until it succeeds. If it found no space, growth is refused until then.
-        if self.snapshots.failure.is_some() {
+        if self.snapshots.failure.is_some() || self.is_snapshot_due_for_erasure() {
             return Ok(true);
         }
 
@@ -326,6 +328,7 @@ impl<S: NodeStorage> Replica<S> {
             return Ok(());
         }
 
+        self.charge_erasure(bytes);
         self.store.begin_snapshot();
         log::debug!("taking a snapshot up to entry {last}, {bytes} bytes");
         self.snapshots.failure = None;

@@ -31,6 +31,7 @@
 //! | `snapshot.tmp`, `snapshot-2.tmp` | the next snapshot, or the file reserved for it |
 //! | `damaged-<number>-*` | segments and snapshots that were set aside because of damage |
 //! | `spare-<number>.tmp` | a new or reused file for a future segment; the last is kept for a full disk |
+//! | `erasure-due` | empty; the other files may have forgotten values |
 //! | other `*.tmp` | incomplete files |
 //!
 //! # Invariants
@@ -59,6 +60,7 @@
 //! - A start never cuts off damaged data that was durable. In a cluster it sets log and snapshots aside and
 //!   takes a new node ID; that new node gets all data from the others. The only voter refuses to start, and
 //!   so does a node whose term and vote are lost.
+//! - After an erasure, no file has an entry or a snapshot from before its beginning, unless it was set aside.
 //! - An idle node writes nothing.
 //!
 //! # Limits

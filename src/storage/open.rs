@@ -14,6 +14,7 @@ use crate::storage::identity::{
 use crate::storage::log::segment::{SEGMENT_HEADER_BYTES, parse_segment_name, segment_name};
 use crate::storage::log::spare::{SpareFiles, parse_spare_name};
 use crate::storage::log::{Log, SegmentMaker};
+use crate::storage::log_storage::erasure::ERASURE_MARK;
 use crate::storage::log_storage::{LogStorage, StorageOptions};
 use crate::storage::recovery::{RecoveredLog, RecoveryReport, find_snapshot, read_headers, recover_log};
 use crate::storage::set_aside::{parse_set_aside_name, set_aside};
@@ -27,7 +28,7 @@ const TEMPORARIES: [&str; 3] = [IDENTITY_TEMPORARY, HARD_STATE_TEMPORARY, "segme
 
 /// Whether a node may have created a file with this name.
 pub(crate) fn is_known_name(name: &str) -> bool {
-    [IDENTITY_NAME, HARD_STATE_NAME].contains(&name)
+    [IDENTITY_NAME, HARD_STATE_NAME, ERASURE_MARK].contains(&name)
         || SNAPSHOT_TEMPORARIES.contains(&name)
         || is_temporary(name)
         || parse_segment_name(name).is_some()

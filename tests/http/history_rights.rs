@@ -245,3 +245,22 @@ fn only_a_watch_from_before_the_forgotten_value_is_reset() {
     let before_the_put = ADMIN.watch(&mut client, "keys?watch&since=3");
     assert_eq!(event_columns(&before_the_put, &names), json!([["reset", 7], ["put", 7], ["sync", 7]]));
 }
+
+#[test]
+fn a_retry_gets_no_forgotten_value_and_is_not_executed() {
+    let mut client = guarded(None);
+    ADMIN.write(&mut client, "PUT key/app/db", "secret");
+    let body = json!({"then": [{"get": "app/db"}, {"add": "app/runs", "by": 1}]}).to_string();
+    let run = |client: &mut Client| ADMIN.ask(client, "POST txn", "Idempotency-Key: once\r\n", &body).json();
+    let first = run(&mut client);
+    assert_eq!(first["results"][0]["value"], "secret");
+
+    ADMIN.write(&mut client, "DELETE key/app/db?forget", "");
+    let retry = run(&mut client);
+    assert_eq!(retry["revision"], first["revision"]);
+    assert_eq!(
+        retry["results"],
+        json!([{"get": "app/db", "forgotten": true}, {"add": "app/runs", "value": 1}])
+    );
+    assert_eq!(ADMIN.get(&mut client, "key/app/runs").text(), "1");
+}

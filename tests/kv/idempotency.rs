@@ -1,7 +1,7 @@
 //! Writes with an idempotency key.
 
 use keva::kv::command::{Command, Condition, Matcher, Write};
-use keva::kv::outcome::Applied;
+use keva::kv::outcome::{Applied, OperationResult, TransactionResult};
 use keva::kv::payload::Payload;
 use keva::kv::store::Store;
 use keva::limits::{IDEMPOTENCY_BYTES_MAX, IDEMPOTENCY_MS_MIN, IDEMPOTENCY_RECORDS_MAX};
@@ -10,7 +10,7 @@ use keva::util::time::LogicalTime;
 
 use crate::snapshots::snapshot;
 use crate::writes::{Machine, id};
-use support::commands::{add, append, delete, op_get, put, put_if, typed, when};
+use support::commands::{add, append, delete, forget, op_get, put, put_if, typed, when};
 
 fn repeated(revision: u64, first: Applied) -> Applied {
     Applied::Repeated { revision: Index(revision), first: Box::new(first) }
@@ -111,4 +111,68 @@ fn the_oldest_key_is_dropped_when_the_outcomes_are_too_large() {
     assert!(state.store.snapshot_bytes() < (IDEMPOTENCY_BYTES_MAX + value.len()) as u64 + 1000);
     assert!(matches!(state.run_once(0, "1", read()), Applied::Repeated { .. }));
     assert!(matches!(state.run_once(0, "0", read()), Applied::Transaction(_)));
+}
+
+/// A state at this format level with two stored outcomes, which have both read `app/db`, `app/db2` and `other`.
+fn with_stored_reads(level: u16) -> (Machine, Command) {
+    let mut state =
+        Machine::after(vec![put("app/db", "secret"), put("app/db2", "two"), put("other", "kept")]);
+    state.store.set_level(level);
+    let reads = when(vec![], vec![op_get("app/db"), op_get("app/db2"), op_get("other")]);
+    for name in ["first", "second"] {
+        let _ = state.run_once(0, name, reads.clone());
+    }
+    (state, reads)
+}
+
+/// The values that a retry gets. A forgotten one is `None`.
+fn values_for_retry(state: &mut Machine, name: &str, command: &Command) -> Vec<Option<String>> {
+    let Applied::Repeated { first, .. } = state.run_once(0, name, command.clone()) else {
+        panic!("the retry was executed")
+    };
+    let Applied::Transaction(TransactionResult { results, .. }) = *first else { panic!("{first:?}") };
+    let value_of = |result: &OperationResult| match result {
+        OperationResult::Got { found: Some((Index(0), value)), .. } if value.is_empty() => None,
+        OperationResult::Got { found: Some((_, value)), .. } => {
+            Some(String::from_utf8_lossy(value).into_owned())
+        }
+        other => panic!("{other:?}"),
+    };
+    results.iter().map(value_of).collect()
+}
+
+#[test]
+fn stored_outcomes_lose_forgotten_values_from_level_4() {
+    let all = [Some("secret"), Some("two"), Some("kept")];
+    let if_absent = Command::Forget { key: "app/db".into(), condition: absent() };
+    for (level, command, expected) in [
+        (4, forget("app/db"), [None, Some("two"), Some("kept")]),
+        (4, Command::ForgetPrefix { prefix: "app/".into() }, [None, None, Some("kept")]),
+        (4, if_absent, all),
+        (4, delete("app/db"), all),
+        (3, forget("app/db"), all),
+    ] {
+        let (mut state, reads) = with_stored_reads(level);
+        // A node that has loaded the outcomes from a snapshot, and takes the smallest steps, has the same state.
+        let mut loaded = Store::restore(&snapshot(&mut state.store)).unwrap();
+        loaded.set_level(level);
+        let payload = Payload { id: id(1, 1, 6), time: LogicalTime(0), write: command.clone().into() };
+        let mut steps = 1;
+        while loaded.apply_some(Index(6), payload.clone(), 1).is_none() {
+            steps += 1;
+        }
+        let _ = state.run(command.clone());
+        assert!(loaded == state.store && loaded.is_settled(), "{command:?}");
+        assert_eq!(steps > 1, expected != all, "each outcome is a step: {command:?}");
+
+        let bytes = snapshot(&mut state.store);
+        assert_eq!(bytes.windows(6).any(|window| window == b"secret"), expected == all, "{command:?}");
+        assert!(Store::restore(&bytes).unwrap() == state.store);
+        for name in ["first", "second"] {
+            assert_eq!(
+                values_for_retry(&mut state, name, &reads),
+                expected.map(|value| value.map(String::from))
+            );
+        }
+    }
 }

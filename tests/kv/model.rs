@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use keva::kv::attribution::Attribution;
 use keva::kv::command::{Command, Operation, Requirement, Transaction, Write};
 use keva::kv::item::Item;
-use keva::kv::outcome::{Applied, WaitEnd};
+use keva::kv::outcome::{Applied, OperationResult, WaitEnd};
 use keva::kv::session::WriteId;
 use keva::kv::tokens::{StoredToken, TokenChange};
 use keva::limits::IDEMPOTENCY_MS_MIN;
@@ -93,6 +93,19 @@ impl Model {
     fn remember(&mut self, revision: u64, name: Option<&str>, command: &Command, outcome: Applied) {
         if let Some(name) = name {
             self.names.insert(name.into(), (self.time, without_wait(command), revision, outcome));
+        }
+    }
+
+    fn forget_stored_values(&mut self, is_forgotten: impl Fn(&str) -> bool) {
+        for (.., outcome) in self.names.values_mut() {
+            let Applied::Transaction(transaction) = outcome else { continue };
+            for result in &mut transaction.results {
+                if let OperationResult::Got { key, found: Some(found) } = result
+                    && is_forgotten(key)
+                {
+                    *found = (Index(0), [].into());
+                }
+            }
         }
     }
 
@@ -250,7 +263,7 @@ impl Model {
     }
 
     fn transaction(&self, keys: &mut Keys, revision: u64, transaction: &Transaction) -> Applied {
-        use keva::kv::outcome::{OperationResult, TransactionResult};
+        use keva::kv::outcome::TransactionResult;
         let failed =
             transaction.conditions.iter().position(|(key, requirement)| !self.holds(key, requirement));
         let operations = match (failed, &transaction.otherwise) {

@@ -1,5 +1,6 @@
 //! Who changed a key, and what was there: `keva history`, `get --at`, `keys --writers` and `rm --forget`.
 
+mod erasure;
 mod if_changed;
 mod rewind;
 #[cfg(feature = "tls")]

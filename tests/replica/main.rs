@@ -4,6 +4,7 @@
 mod availability;
 mod backups;
 mod cluster;
+mod erasure;
 mod expiry;
 mod founding;
 mod health;

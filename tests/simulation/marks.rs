@@ -102,6 +102,7 @@ marks! {
     InstalledOverConflict: "snapshot installed over a conflicting log",
     LogCompacted: "log's beginning removed",
     CompactedWithMargin: "log's beginning removed but for a margin",
+    Erased: "files erased",
     FileReused: "file of a segment used again",
     Counted: "number added",
     NotANumber: "number added to something else",

@@ -343,7 +343,7 @@ fn check_write(record: &Record, write: &Write, revision: u64, answer: &Answer) -
             head.status == 200
                 && body["succeeded"] == *succeeded
                 && body["revision"] == revision
-                && body["results"] == Value::Array(results.clone())
+                && are_results_right(record, revision, results, &body["results"])
         }
         Decision::Failed(current) => head.status == 412 && head.etag == *current,
         Decision::RequirementFailed(_) => head.status == 412,
@@ -514,4 +514,24 @@ fn is_same_write(logged: &Write, sent: &Write) -> bool {
     let hashed =
         sent.idempotency_key.as_ref().map(|key| TokenHash::of(format!("\0{key}").as_bytes()).to_string());
     logged.command == sent.command && [&sent.idempotency_key, &hashed].contains(&&logged.idempotency_key)
+}
+
+/// A retry may lack the values that an entry after `revision` has forgotten.
+fn are_results_right(record: &Record, revision: u64, expected: &[Value], told: &Value) -> bool {
+    let is_forgotten = |key: &str| {
+        let mut later = (revision + 1..=record.len()).filter_map(|index| record.get(index).write.as_ref());
+        later.any(|write| match &write.command {
+            Command::Forget { key: forgotten, .. } => forgotten == key,
+            Command::ForgetPrefix { prefix } => key.starts_with(prefix),
+            _ => false,
+        })
+    };
+    let is_right = |(expected, told): (&Value, &Value)| match expected["get"].as_str() {
+        Some(key) if *told == json!({"get": key, "forgotten": true}) => {
+            expected.get("value").is_some() && is_forgotten(key)
+        }
+        _ => expected == told,
+    };
+    told.as_array()
+        .is_some_and(|told| told.len() == expected.len() && expected.iter().zip(told).all(is_right))
 }

@@ -4,6 +4,7 @@
 mod check;
 mod damage;
 mod directory;
+mod erasure;
 mod full;
 mod helpers;
 mod model;

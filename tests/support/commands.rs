@@ -137,3 +137,7 @@ pub fn op_get(key: &str) -> Operation {
 pub fn revisions(list: &[u64]) -> Option<Matcher> {
     Some(Matcher::Revisions(list.iter().copied().map(Index).collect()))
 }
+
+pub fn forget(key: &str) -> Command {
+    Command::Forget { key: key.into(), condition: Condition::default() }
+}

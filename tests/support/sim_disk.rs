@@ -291,6 +291,13 @@ impl SimDisk {
         self.0.borrow().names.keys().cloned().collect()
     }
 
+    /// The names of the files that have these bytes.
+    pub fn files_with(&self, needle: &[u8]) -> Vec<String> {
+        let has_needle =
+            |name: &String| self.bytes(name).windows(needle.len()).any(|window| window == needle);
+        self.names().into_iter().filter(has_needle).collect()
+    }
+
     /// The bytes of a file.
     pub fn bytes(&self, name: &str) -> Vec<u8> {
         let state = self.0.borrow();

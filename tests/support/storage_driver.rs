@@ -184,7 +184,7 @@ impl Driver {
                 let last_kept = self.rng.range(fixed, self.state().log.len() as u64 + 1);
                 self.truncate(last_kept)?;
             }
-            11 => self.storage().prepare()?,
+            11 => self.prepare()?,
             12..=17 => self.operate_on_snapshot()?,
             18 => self.storage().maintain(true)?,
             _ => {
@@ -196,6 +196,20 @@ impl Driver {
                 }
                 assert!(!self.storage().is_dirty());
             }
+        }
+        Ok(())
+    }
+
+    /// The work between two turns, sometimes with an erasure.
+    fn prepare(&mut self) -> Result<(), StorageError> {
+        if self.chance(2) {
+            self.storage().set_erasure_due(true)?;
+            let last = self.state().hard_state.commit_index.max(Index(self.state().covered()));
+            self.storage().begin_erasure(last);
+            self.storage().maintain(true)?;
+        }
+        for _ in 0..self.rng.range(1, 8) {
+            self.storage().prepare()?;
         }
         Ok(())
     }

@@ -95,6 +95,9 @@ fn write_result(result: &OperationResult, revision: Index, out: &mut Vec<u8>) {
         OperationResult::Added { key, value } => ("add", key, format!(",\"value\":{value}")),
         OperationResult::Deleted { key, existed } => ("delete", key, format!(",\"existed\":{existed}")),
         OperationResult::Got { key, found: None } => ("get", key, String::from(",\"missing\":true")),
+        OperationResult::Got { key, .. } if result.is_forgotten() => {
+            ("get", key, String::from(",\"forgotten\":true"))
+        }
         OperationResult::Got { key, found: Some((revision, _)) } => {
             ("get", key, format!(",\"revision\":{revision}"))
         }
@@ -105,7 +108,7 @@ fn write_result(result: &OperationResult, revision: Index, out: &mut Vec<u8>) {
     out.push(b':');
     write_string(key, out);
     out.extend_from_slice(rest.as_bytes());
-    if let OperationResult::Got { found: Some((_, value)), .. } = result {
+    if let Some((_, value)) = result.read_value() {
         write_value(value, out);
     }
     out.push(b'}');

@@ -8,7 +8,7 @@ use crate::kv::apply::transaction::{Overlay, Writes};
 use crate::kv::attribution::client_of;
 use crate::kv::command::{Command, Condition, Write, ensure, outcome_revision};
 use crate::kv::history::ChangeKind;
-use crate::kv::idempotency::{Record, RetryId, StoredOutcome, decode_outcome, fingerprint};
+use crate::kv::idempotency::{Record, RetryId, StoredOutcome, fingerprint};
 use crate::kv::item::Item;
 use crate::kv::lines::Waiter;
 use crate::kv::outcome::{Applied, Refusal};
@@ -35,6 +35,7 @@ impl Store {
             return Some(outcome);
         }
 
+        self.forget_stored_values(&command, removals_max)?;
         self.attribution = attribution.map(|attribution| self.shared_writers.share(attribution));
         let result = match command {
             Command::DeletePrefix { prefix } => {
@@ -76,7 +77,7 @@ impl Store {
         }
 
         let revision = known.revision;
-        let first = decode_outcome(&known.outcome.encoded()).expect("stored outcomes were validated");
+        let first = known.outcome.decoded();
         self.confirm_grant(&retry_id.key);
         Some(Applied::Repeated { revision, first: Box::new(first) })
     }
@@ -91,9 +92,9 @@ impl Store {
     ) {
         let Some(RetryId { key, fingerprint }) = retry_id else { return };
         let time = self.logical_time;
-        let outcome = StoredOutcome::of(outcome);
-        let is_new =
-            self.idempotency.push(Record { key: key.into(), fingerprint, time, revision, outcome, client });
+        let stored = StoredOutcome::of(outcome);
+        let record = Record { key: key.into(), fingerprint, time, revision, outcome: stored, client };
+        let is_new = self.idempotency.push(record, outcome.has_values());
         assert!(is_new, "a key that is remembered is not executed again");
         self.idempotency.evict(time);
     }

@@ -80,8 +80,10 @@ impl Store {
                 let keys =
                     self.items.count_with_prefix(prefix) + self.versions.count_keys_with_prefix(prefix);
                 // Earlier entries may add versions, and each repetition searches all of them again.
-                keys.saturating_mul(APPLY_BYTES_PER_CHANGED_KEY).max(APPLY_BYTES_PER_TURN_MAX)
+                let work = keys.saturating_mul(APPLY_BYTES_PER_CHANGED_KEY).max(APPLY_BYTES_PER_TURN_MAX);
+                work.saturating_add(self.stored_values_work())
             }
+            Command::Forget { .. } => self.stored_values_work(),
             Command::Transaction(transaction) => {
                 let works = transaction.operations().map(|operation| match operation {
                     Operation::Get { key } => value_len(key),

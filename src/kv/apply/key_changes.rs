@@ -46,6 +46,8 @@ impl Store {
         }
         self.remove_key(revision, key.into(), ChangeKind::Delete, OldValue::Forget);
         self.views.forget(&KeyRange::key(key));
+        // The stored outcomes may have taken several steps.
+        self.progress = None;
     }
 
     /// Deleting a missing key is no change.

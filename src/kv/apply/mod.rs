@@ -5,5 +5,6 @@ mod execute;
 mod footprint;
 mod item_builder;
 mod key_changes;
+mod stored_values;
 mod transaction;
 mod waiting;

@@ -215,11 +215,11 @@ impl Restore {
         hash: &mut StateHash,
     ) -> Result<(), RestoreError> {
         let broken = |rule| RestoreError::Record(number, rule);
-        let record = self.read_record(header, broken)?;
+        let (record, has_values) = self.read_record(header, broken)?;
         hash_record(hash, &record);
 
         let is_waiting = self.store.lines.with_idempotency_key(&record.key).is_some();
-        let is_new = self.store.idempotency.push(record);
+        let is_new = self.store.idempotency.push(record, has_values);
         ensure(is_new && !is_waiting, broken("has a duplicate key"))?;
         ensure(!self.store.idempotency.is_over_limit(), broken("exceeds the limit on stored outcomes"))
     }

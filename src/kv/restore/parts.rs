@@ -90,11 +90,12 @@ impl Restore {
         Ok(sessions)
     }
 
+    /// Returns the record, and whether its outcome has values of keys.
     pub(super) fn read_record(
         &mut self,
         header: &Header,
         broken: impl Fn(&'static str) -> RestoreError,
-    ) -> Result<Record, RestoreError> {
+    ) -> Result<(Record, bool), RestoreError> {
         let last = self.store.idempotency.records.back();
         let last_revision = last.map_or(Index(1), |last| last.revision);
         let last_time = last.map_or(LogicalTime(0), |last| last.time);
@@ -119,16 +120,17 @@ impl Restore {
         let is_too_old = header.logical_time - time > IDEMPOTENCY_MS_MIN;
         let is_in_order = time >= last_time && time <= header.logical_time;
         ensure(is_in_order && !is_too_old, broken("has an invalid time"))?;
-        ensure(decode_outcome(outcome).is_some(), broken("has an invalid outcome"))?;
+        let decoded = decode_outcome(outcome).ok_or(broken("has an invalid outcome"))?;
 
-        Ok(Record {
+        let record = Record {
             client: ClientId::default(),
             key: key.into(),
             fingerprint,
             time,
             revision,
             outcome: StoredOutcome::Encoded(outcome.into()),
-        })
+        };
+        Ok((record, decoded.has_values()))
     }
 
     pub(super) fn read_item(

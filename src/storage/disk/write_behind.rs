@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use crate::raft::storage::{DiskSpace, StorageError, Wake};
 use crate::storage::disk::directory::{Directory, DiskChange, Helper, damaged, io_error};
-use crate::storage::disk::region::{Region, Unreadable};
+use crate::storage::disk::region::{Region, Unreadable, chunks};
 
 /// Most bytes of writes that are queued while the disk is busy. Above this, the node blocks, so that a
 /// hanging disk cannot fill the memory.
@@ -315,6 +315,13 @@ impl<D: Directory> WriteBehind<D> {
         !self.0.borrow().changes.is_empty()
     }
 
+    /// Whether a rename or a removal is queued or running.
+    pub(crate) fn has_name_changes(&self) -> bool {
+        let queue = self.0.borrow();
+        let is_running = queue.in_flight.as_ref().is_some_and(|names| !names.is_empty());
+        is_running || queue.changes.iter().any(|change| !change.names().is_empty())
+    }
+
     /// Passes the queued changes to the helper without waiting. The previous batch must have finished.
     pub(crate) fn begin(&self) -> Result<(), StorageError> {
         self.with_queue(Queue::begin)
@@ -402,10 +409,25 @@ impl<D: Directory> OpenFile<D> {
 
     /// Like [`OpenFile::write_at`], without a copy.
     pub(crate) fn write_owned(&mut self, offset: usize, bytes: Vec<u8>) -> Result<(), StorageError> {
+        self.write_shared(offset, Arc::new(bytes))
+    }
+
+    /// Like [`OpenFile::write_at`], for zeros from `start` to `end`. The writes share one buffer.
+    pub(crate) fn write_zeros(&mut self, start: usize, end: usize) -> Result<(), StorageError> {
+        let mut zeros = Arc::new(Vec::new());
+        for (offset, len) in chunks(start, end) {
+            if zeros.len() != len {
+                zeros = Arc::new(vec![0; len]);
+            }
+            self.write_shared(offset, Arc::clone(&zeros))?;
+        }
+        Ok(())
+    }
+
+    fn write_shared(&mut self, offset: usize, bytes: Arc<Vec<u8>>) -> Result<(), StorageError> {
         assert!(!self.is_sealed && offset + bytes.len() <= self.size(), "a write stays in an open file");
         self.free_written_buffers();
 
-        let bytes = Arc::new(bytes);
         self.change("write", |file| DiskChange::Write(file, offset, Arc::clone(&bytes)))?;
 
         let queue = self.queue.borrow();
@@ -423,10 +445,9 @@ impl<D: Directory> OpenFile<D> {
         self.change("sync", DiskChange::Sync)
     }
 
-    /// Fills the file with zeros: see [`Writer::fill`](crate::storage::disk::region::Writer::fill).
-    pub(crate) fn fill(&mut self) -> Result<(), StorageError> {
-        let size = self.size();
-        self.change("fill", |file| DiskChange::Fill(file, size))
+    /// Fills the first `len` bytes with zeros: see [`Writer::fill`](crate::storage::disk::region::Writer::fill).
+    pub(crate) fn fill(&mut self, len: usize) -> Result<(), StorageError> {
+        self.change("fill", |file| DiskChange::Fill(file, len))
     }
 
     /// Reads synced bytes back from the disk and compares their CRC-32C: see [`WriteBehind::take_mismatch`].

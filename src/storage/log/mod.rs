@@ -83,7 +83,9 @@ impl SegmentMaker {
 
         file.write_at(0, &header.encode(self.owner))?;
         spare.directory.publish(&mut file, &segment_name(start.seq))?;
-        Ok(Segment::new(header, file))
+        let mut segment = Segment::new(header, file);
+        segment.used_end = segment.end.max(stale_end);
+        Ok(segment)
     }
 
     /// Creates the first segment of an empty log, with the number `seq`.
@@ -211,8 +213,7 @@ impl<D: Directory> Log<D> {
 
         let entry_bytes = entry.bytes().len();
         if record_bytes(entry_bytes) > self.active().free_bytes() {
-            let last = EntryId::new(last_term, self.last_index());
-            self.begin_segment(last, self.active().last_crc, entry_bytes)?;
+            self.continue_in_new_segment(entry_bytes)?;
         }
 
         let synced_upto = self.durable_index;
@@ -223,6 +224,12 @@ impl<D: Directory> Log<D> {
             self.active_mut().write()?;
         }
         Ok(())
+    }
+
+    /// Starts a segment after the last entry, large enough for an entry of `entry_bytes`.
+    pub(crate) fn continue_in_new_segment(&mut self, entry_bytes: usize) -> Result<(), StorageError> {
+        let last_term = self.term(self.last_index()).expect("the last term is known");
+        self.begin_segment(EntryId::new(last_term, self.last_index()), self.active().last_crc, entry_bytes)
     }
 
     /// Queues one write and one sync for everything appended. The entries are durable once the helper has
@@ -350,7 +357,26 @@ impl<D: Directory> Log<D> {
             margin += kept_bytes as u64;
             first_kept -= 1;
         }
+        self.remove_first(first_kept)
+    }
 
+    /// The position from which the segments have no entry up to `last`, and no bytes from a previous use of their
+    /// file. `None` if that does not hold for the last one.
+    pub(crate) fn first_clean(&self, last: Index) -> Option<usize> {
+        let is_clean =
+            |segment: &&Segment<D>| segment.header.base_index > last && segment.header.stale_end == 0;
+        let clean = self.segments.iter().rev().take_while(is_clean).count();
+        if clean == 0 { None } else { Some(self.segments.len() - clean) }
+    }
+
+    /// Like [`Log::compact_to`], for the first `count` segments, which a snapshot of `snapshot_bytes` covers.
+    pub(crate) fn drop_first(&mut self, count: usize, snapshot_bytes: u64) -> Result<(), StorageError> {
+        let dropped = self.remove_first(count);
+        self.spare.retire(dropped, snapshot_bytes)
+    }
+
+    /// Removes and returns the segments before this position.
+    fn remove_first(&mut self, first_kept: usize) -> Vec<Segment<D>> {
         let first = self.segments[first_kept].header.base_index;
         self.term_index.forget_before(first);
         self.segments.drain(..first_kept).collect()

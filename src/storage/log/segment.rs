@@ -31,7 +31,7 @@ use crate::raft::entry::{ENTRY_HEADER_BYTES, Entry};
 use crate::raft::storage::StorageError;
 use crate::raft::types::{Incarnation, Index, NodeId, Term};
 use crate::storage::disk::directory::Directory;
-use crate::storage::disk::region::{CHUNK_BYTES, chunks};
+use crate::storage::disk::region::chunks;
 use crate::storage::disk::stamp::{put, read_header, stamp};
 use crate::storage::disk::write_behind::OpenFile;
 use crate::storage::log::record::{
@@ -88,6 +88,8 @@ pub(crate) struct Segment<D: Directory> {
     offsets: Vec<u32>,
     /// Where the next record goes.
     pub(crate) end: usize,
+    /// From here on the file is known to read as zeros.
+    pub(crate) used_end: usize,
     /// The crc of the record pushed or accepted last, or of the one before the first.
     pub(crate) last_crc: u32,
     /// The newest records, up to `end`, which are not written to the file yet.
@@ -164,6 +166,7 @@ impl<D: Directory> Segment<D> {
     pub(crate) fn new(header: SegmentHeader, file: OpenFile<D>) -> Segment<D> {
         Segment {
             header,
+            used_end: file.size(),
             file,
             offsets: Vec::new(),
             end: SEGMENT_HEADER_BYTES,
@@ -211,6 +214,7 @@ impl<D: Directory> Segment<D> {
         let units = u32::try_from(self.end / RECORD_ALIGN_BYTES).expect("the size of a segment is a u32");
         self.offsets.push(units);
         self.end += record_bytes(entry_bytes);
+        self.used_end = self.used_end.max(self.end);
     }
 
     fn probe(&self, offset: usize) -> Probe<'_> {
@@ -259,11 +263,7 @@ impl<D: Directory> Segment<D> {
 
     /// Zeros the `bytes` after the last record, so that they can never pass as records again.
     pub(crate) fn clear_after_end(&mut self, bytes: usize) -> Result<(), StorageError> {
-        let zeros = vec![0; CHUNK_BYTES.min(bytes)];
-        for (offset, len) in chunks(self.end, self.end + bytes) {
-            self.file.write_at(offset, &zeros[..len])?;
-        }
-        Ok(())
+        self.file.write_zeros(self.end, self.end + bytes)
     }
 
     /// Rewrites all records from `index` to the end, and returns their size in bytes. They may have been read

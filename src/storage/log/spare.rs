@@ -10,7 +10,7 @@
 //! An unfilled file still works.
 //!
 //! Segments that leave the log become spare files, as many as the log is likely to need until the next
-//! snapshot. They are not filled, which would double the bytes that the log writes: their blocks are written
+//! snapshot. Except by an erasure, they are not filled, which would double the bytes that the log writes: their blocks are written
 //! already, and their old content never passes as valid (see [`segment`](crate::storage::log::segment)). The
 //! oldest segment leaves first, so a crash leaves the end of the old log before the new one. Recovery then
 //! finds a log that begins earlier, or files that the new log has invalidated.
@@ -86,12 +86,18 @@ struct LargeFile {
 enum SpareStage {
     /// The file reads as zeros, but its blocks were never written.
     Allocated,
-    /// A helper is writing zeros.
-    Filling,
-    /// Zeros were written to all of it.
+    /// A helper is writing zeros. `was_used`: they replace bytes from a previous use.
+    Filling { was_used: bool },
+    /// Zeros were written to all of it, or over all bytes from a previous use.
     Filled,
-    /// It holds bytes from a previous use.
-    Used,
+    /// Up to this offset, it holds bytes from a previous use.
+    Used { end: usize },
+}
+
+impl SpareFile {
+    fn is_filling(&self) -> bool {
+        matches!(self.stage, SpareStage::Filling { .. })
+    }
 }
 
 /// A file that becomes a segment.
@@ -145,7 +151,8 @@ impl<D: Directory> SpareFiles<D> {
     /// Adopts a file from the last process. Its name is durable.
     pub(crate) fn keep(&mut self, number: u64) {
         self.next = self.next.max(number + 1);
-        self.files.push_back(SpareFile { name: spare_name(number), stage: SpareStage::Used });
+        let stage = SpareStage::Used { end: self.usual };
+        self.files.push_back(SpareFile { name: spare_name(number), stage });
     }
 
     /// Takes the files of segments that a snapshot of `snapshot_bytes` has replaced, oldest first, and
@@ -170,7 +177,8 @@ impl<D: Directory> SpareFiles<D> {
             if is_reusable && is_needed {
                 let new_name = self.next_name();
                 self.directory.rename(&name, &new_name)?;
-                self.files.push_back(SpareFile { name: new_name, stage: SpareStage::Used });
+                let stage = SpareStage::Used { end: segment.used_end };
+                self.files.push_back(SpareFile { name: new_name, stage });
             } else {
                 self.directory.remove(&name)?;
             }
@@ -341,7 +349,7 @@ impl<D: Directory> SpareFiles<D> {
     /// # Errors
     /// When the disk fails.
     pub(crate) fn on_filled(&mut self, has_space: bool) -> Result<bool, StorageError> {
-        let Some(position) = self.files.iter().position(|file| file.stage == SpareStage::Filling) else {
+        let Some(position) = self.files.iter().position(SpareFile::is_filling) else {
             return Ok(false);
         };
 
@@ -355,23 +363,46 @@ impl<D: Directory> SpareFiles<D> {
         Ok(true)
     }
 
-    /// Gives the idle background helper the next file to fill. Creates a spare file first if there is none.
+    /// Gives the idle background helper the next file to fill, and returns whether there was one. With
+    /// `must_erase`, that may be a used file. Creates a spare file first if there is none.
     ///
     /// # Errors
     /// When the disk fails. A full disk is not an error.
-    pub(crate) fn advance_fill(&mut self) -> Result<(), StorageError> {
+    pub(crate) fn advance_fill(&mut self, must_erase: bool) -> Result<bool, StorageError> {
         if !self.is_full() {
             self.ensure_files(1)?;
         }
-        let Some(file) = self.files.iter_mut().find(|file| file.stage == SpareStage::Allocated) else {
-            return Ok(());
-        };
 
-        let mut open = self.background.open_unread(&file.name)?;
-        open.fill()?;
-        open.sync()?;
-        file.stage = SpareStage::Filling;
-        self.background.begin()
+        for file in &mut self.files {
+            let len = match file.stage {
+                SpareStage::Allocated => self.usual,
+                SpareStage::Used { end } if must_erase => end,
+                SpareStage::Used { .. } | SpareStage::Filling { .. } | SpareStage::Filled => continue,
+            };
+            let mut open = self.background.open_unread(&file.name)?;
+            open.fill(len)?;
+            open.sync()?;
+            file.stage = SpareStage::Filling { was_used: file.stage != SpareStage::Allocated };
+            self.background.begin()?;
+            return Ok(true);
+        }
+        Ok(false)
+    }
+
+    /// The number of files of the usual size.
+    pub(crate) fn count(&self) -> usize {
+        self.files.len()
+    }
+
+    /// Creates a file besides the reserve, if there is none and the disk has space. If it has not, the disk does
+    /// not count as full for that: no entry needs the file.
+    pub(crate) fn try_to_exceed_reserve(&mut self) -> Result<(), StorageError> {
+        let no_space = self.no_space;
+        let has_files = self.ensure_files(FILES_WHEN_NOT_FULL)?;
+        if !has_files {
+            self.no_space = no_space;
+        }
+        Ok(())
     }
 
     /// Takes a file, under its temporary name, for a segment that can hold an entry of `entry_bytes`. Creates
@@ -399,19 +430,23 @@ impl<D: Directory> SpareFiles<D> {
     /// Takes a file of the usual size. There must be one.
     fn take_usual(&mut self) -> Result<NewFile<D>, StorageError> {
         // Creating another file is faster than waiting for the helper, unless the disk is full.
-        if self.files.iter().all(|file| file.stage == SpareStage::Filling) {
+        if self.files.iter().all(SpareFile::is_filling) {
             self.ensure_files(self.files.len() + 1)?;
         }
 
-        let ready = self.files.iter().position(|file| file.stage != SpareStage::Filling);
+        let ready = self.files.iter().position(|file| !file.is_filling());
         let position = ready.unwrap_or(0);
-        let SpareFile { name, stage } = self.files.remove(position).expect("there is one");
-        if stage == SpareStage::Filling {
+        let spare = self.files.remove(position).expect("there is one");
+        if spare.is_filling() {
             self.background.settle()?;
         }
 
-        let stale_end = if stage == SpareStage::Used { self.usual } else { 0 };
-        let file = self.directory.open_unread(&name)?;
+        // A full disk may have ended the filling.
+        let stale_end = match spare.stage {
+            SpareStage::Used { .. } | SpareStage::Filling { was_used: true } => self.usual,
+            SpareStage::Allocated | SpareStage::Filling { was_used: false } | SpareStage::Filled => 0,
+        };
+        let file = self.directory.open_unread(&spare.name)?;
         Ok(NewFile { file, stale_end })
     }
 }

@@ -10,6 +10,11 @@ impl<D: Directory> LogStorage<D> {
     /// Begins the draft of a snapshot up to `last`. Returns `false` if there is no space.
     pub(super) fn begin_draft(&mut self, last: EntryId, bytes: u64) -> Result<bool, StorageError> {
         self.finish_rename()?;
+        // This node will never apply the entries that the leader's snapshot covers.
+        if !self.log.has(last) {
+            self.mark_erasure(true)?;
+        }
+
         let mut has_begun = self.try_to_begin_draft(last, bytes)?;
         if !has_begun {
             has_begun = self.begin_draft_on_full_disk(last, bytes)?;
@@ -41,7 +46,7 @@ impl<D: Directory> LogStorage<D> {
                 return Ok(false);
             }
         }
-        self.snapshots.begin(last, bytes)
+        self.snapshots.begin(last, bytes, self.erasure.is_due)
     }
 
     /// Frees all space that can be freed, and tries again to begin the draft.

@@ -2,7 +2,7 @@
 
 use super::LogStorage;
 use crate::limits::SCRUB_BYTES_PER_SECOND;
-use crate::raft::storage::{NodeStorage, StorageError, StorageUse, Wake};
+use crate::raft::storage::{ErasureStage, NodeStorage, StorageError, StorageUse, Wake};
 use crate::raft::types::{Index, ProcessId};
 use crate::storage::disk::directory::Directory;
 
@@ -42,8 +42,13 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
     fn prepare(&mut self) -> Result<(), StorageError> {
         self.try_write(|storage| {
             let is_busy = storage.poll_background()?;
-            if !is_busy {
-                storage.log.spare.advance_fill()?;
+            if is_busy {
+                return Ok(());
+            }
+            let erased = storage.erasure_to_advance();
+            let is_filling = storage.log.spare.advance_fill(erased.is_some())?;
+            if !is_filling && let Some(last) = erased {
+                storage.advance_erasure(last)?;
             }
             Ok(())
         })
@@ -52,6 +57,7 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
     fn maintain(&mut self, has_all: bool) -> Result<(), StorageError> {
         self.try_write(|storage| {
             storage.log.spare.maintain()?;
+            storage.maintain_erasure()?;
 
             for segment in &storage.log.segments {
                 segment.file.release();
@@ -66,6 +72,26 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
             let LogStorage { scrub, log, snapshots, hard_state_file, .. } = storage;
             scrub.advance(log, snapshots, hard_state_file, SCRUB_BYTES_PER_SECOND)
         })
+    }
+
+    fn is_erasure_due(&self) -> bool {
+        self.erasure.is_due
+    }
+
+    fn set_erasure_due(&mut self, is_due: bool) -> Result<(), StorageError> {
+        self.try_write(|storage| storage.mark_erasure(is_due))
+    }
+
+    fn begin_erasure(&mut self, last: Index) {
+        self.erasure.begin(last);
+    }
+
+    fn erasure_stage(&self) -> ErasureStage {
+        self.current_erasure_stage()
+    }
+
+    fn set_aside_files(&self) -> &[String] {
+        &self.set_aside
     }
 
     fn usage(&self) -> StorageUse {

@@ -1,6 +1,7 @@
 //! A node's storage as a whole: working directory, hard state, log and snapshots.
 
 mod drafts;
+pub(crate) mod erasure;
 mod maintenance;
 
 use std::time::Duration;
@@ -15,6 +16,7 @@ use crate::storage::disk::stamp::{HARD_STATE_ADVICE, RESTART_ADVICE, RESTORE_ADV
 use crate::storage::disk::write_behind::WriteBehind;
 use crate::storage::hard_state::{HARD_STATE_NAME, HardStateFile, Slot};
 use crate::storage::log::Log;
+use crate::storage::log_storage::erasure::Erasure;
 use crate::storage::scrub::Scrub;
 use crate::storage::set_aside::set_aside_names;
 use crate::storage::snapshot::snapshots::Snapshots;
@@ -58,6 +60,8 @@ pub struct LogStorage<D: Directory> {
     hard_state_dirty: bool,
     /// The periodic check of the stored files for damage.
     scrub: Scrub,
+    /// The removal of forgotten values from the files.
+    erasure: Erasure,
     /// Names of the files that were set aside.
     set_aside: Vec<String>,
     /// This node's last own snapshot did not fit on the disk. Writes that grow the data are refused then:
@@ -120,6 +124,7 @@ impl<D: Directory> LogStorage<D> {
             hard_state: slot.state,
             hard_state_dirty: false,
             scrub: Scrub::start(),
+            erasure: Erasure::new(&names),
             set_aside: set_aside_names(&names),
             own_snapshot_failed: false,
             received_snapshot_failed: false,
@@ -226,9 +231,10 @@ impl<D: Directory> LogStorage<D> {
         }
 
         let checks_passed = !self.background.take_mismatch();
-        // A mismatch has two meanings. After a batch that filled a spare file, the disk is full. After any
+        // A mismatch has two meanings. After a batch that filled a file, the disk is full. After any
         // other batch, the snapshot was not read back as it was written.
         let has_filled = self.log.spare.on_filled(checks_passed)?;
+        self.snapshots.on_filled(checks_passed)?;
         if !has_filled && !checks_passed {
             self.snapshots.is_corrupt = true;
         }

@@ -14,6 +14,8 @@ pub(crate) struct Draft<D: Directory> {
     pub(crate) file: OpenFile<D>,
     pub(crate) state: SnapshotDraft,
     pub(crate) stage: DraftStage,
+    /// Up to this offset, the bytes after the content must be overwritten with zeros.
+    stale_end: usize,
     /// The crc of all content written so far.
     crc: u32,
     /// The crc of each chunk written so far. The last chunk may be incomplete.
@@ -33,10 +35,11 @@ pub(crate) enum DraftStage {
 }
 
 impl<D: Directory> Draft<D> {
-    /// An empty draft of `bytes`, in a file that is large enough. The file's old content does not matter.
-    pub(crate) fn new(file: OpenFile<D>, last: EntryId, bytes: u64) -> Draft<D> {
+    /// An empty draft of `bytes`, in a file that is large enough. Nothing will be left of the file's old
+    /// content up to `stale_end`.
+    pub(crate) fn new(file: OpenFile<D>, last: EntryId, bytes: u64, stale_end: usize) -> Draft<D> {
         let state = SnapshotDraft { last, bytes, written: 0 };
-        Draft { file, state, stage: DraftStage::Content, crc: 0, chunk_crcs: Vec::new() }
+        Draft { file, state, stage: DraftStage::Content, stale_end, crc: 0, chunk_crcs: Vec::new() }
     }
 
     /// The metadata of the future snapshot. The draft must be complete.
@@ -97,6 +100,7 @@ impl<D: Directory> Draft<D> {
         let (table_offset, table) = encode_table(&self.chunk_crcs, self.state.bytes);
         let header = SnapshotHeader { meta: self.meta(), table_crc: crc32c::crc32c(&table) };
         let block = header.encode(owner);
+        self.file.write_zeros(content_offset(self.state.bytes), self.stale_end)?;
         self.file.write_at(table_offset, &table)?;
         self.file.write_at(0, &block)?;
         self.file.sync()?;

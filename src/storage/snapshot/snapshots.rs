@@ -44,6 +44,16 @@ pub(crate) struct Snapshots<D: Directory> {
 struct Reserve {
     name: String,
     size: usize,
+    /// Up to this offset, it may hold bytes of an earlier snapshot or draft.
+    stale_end: usize,
+    /// The helper is overwriting those bytes with zeros.
+    is_filling: bool,
+}
+
+impl Reserve {
+    fn used(name: String, size: usize) -> Reserve {
+        Reserve { name, size, stale_end: size, is_filling: false }
+    }
 }
 
 /// The file size for a content of `bytes`, with some slack, so that the file can be reused when the data
@@ -71,7 +81,7 @@ impl<D: Directory> Snapshots<D> {
             Err(error) if is_no_space(&error) => return self.background.remove(name),
             Err(error) => return Err(error),
         };
-        self.keep_closed(Reserve { name: name.to_owned(), size })
+        self.keep_closed(Reserve::used(name.to_owned(), size))
     }
 
     fn keep_closed(&mut self, file: Reserve) -> Result<(), StorageError> {
@@ -109,7 +119,13 @@ impl<D: Directory> Snapshots<D> {
     }
 
     /// Begins a draft. Returns `false` if there is no space; the reserve is then kept for a smaller snapshot.
-    pub(crate) fn begin(&mut self, last: EntryId, bytes: u64) -> Result<bool, StorageError> {
+    /// With `must_be_clean`, no bytes of an earlier snapshot stay after the content.
+    pub(crate) fn begin(
+        &mut self,
+        last: EntryId,
+        bytes: u64,
+        must_be_clean: bool,
+    ) -> Result<bool, StorageError> {
         assert!(
             bytes > 0 && last.index > self.last().index,
             "a snapshot is not empty, and newer than the last"
@@ -138,7 +154,8 @@ impl<D: Directory> Snapshots<D> {
             Err(error) if is_no_space(&error) => return Ok(false),
             Err(error) => return Err(error),
         };
-        self.draft = Some(Draft::new(file, last, bytes));
+        let stale_end = if must_be_clean { reserve.stale_end } else { 0 };
+        self.draft = Some(Draft::new(file, last, bytes, stale_end));
         self.reserve = None;
         Ok(true)
     }
@@ -147,7 +164,8 @@ impl<D: Directory> Snapshots<D> {
     /// `bytes`, and returns whether it did.
     pub(crate) fn release_draft(&mut self, bytes: u64) -> Result<bool, StorageError> {
         if let Some(draft) = self.draft.take() {
-            self.reserve = Some(Reserve { size: draft.file.size(), name: draft.file.name });
+            let size = draft.file.size();
+            self.reserve = Some(Reserve::used(draft.file.name, size));
         }
 
         // The caller may pass more than any snapshot can have, which matters where the address space is
@@ -189,12 +207,45 @@ impl<D: Directory> Snapshots<D> {
         };
         match allocated {
             Ok(()) => {
-                self.reserve = Some(Reserve { name, size });
+                let stale_end = self.reserve.as_ref().map_or(0, |reserve| reserve.stale_end);
+                self.reserve = Some(Reserve { name, size, stale_end, is_filling: false });
                 Ok(true)
             }
             Err(error) if is_no_space(&error) => Ok(false),
             Err(error) => Err(error),
         }
+    }
+
+    /// Lets the idle helper overwrite what the reserve has of earlier snapshots. Returns whether it has any.
+    pub(crate) fn fill_reserve(&mut self) -> Result<bool, StorageError> {
+        let Some(reserve) = self.reserve.as_mut().filter(|reserve| reserve.stale_end > 0) else {
+            return Ok(false);
+        };
+
+        match self.background.open_unread(&reserve.name) {
+            Ok(mut file) => {
+                file.fill(reserve.stale_end)?;
+                file.sync()?;
+                reserve.is_filling = true;
+            }
+            Err(error) if is_no_space(&error) => {
+                self.background.remove(&reserve.name)?;
+                self.reserve = None;
+            }
+            Err(error) => return Err(error),
+        }
+        self.background.begin()?;
+        Ok(true)
+    }
+
+    /// Handles the end of the helper's batch: see [`SpareFiles::on_filled`](crate::storage::log::spare).
+    pub(crate) fn on_filled(&mut self, has_space: bool) -> Result<(), StorageError> {
+        let Some(reserve) = self.reserve.take_if(|reserve| reserve.is_filling) else { return Ok(()) };
+        if !has_space {
+            return self.background.remove(&reserve.name);
+        }
+        self.reserve = Some(Reserve { stale_end: 0, is_filling: false, ..reserve });
+        Ok(())
     }
 
     /// Removes the file of a corrupt draft to free its space. Returns whether there was one.
@@ -260,7 +311,7 @@ impl<D: Directory> Snapshots<D> {
 
         let name = self.free_name();
         self.background.rename(old_name, &name)?;
-        self.reserve = Some(Reserve { name, size });
+        self.reserve = Some(Reserve::used(name, size));
         // After a crash, a reused file must not reappear with its old name and new content.
         self.background.sync_names()
     }
@@ -276,7 +327,7 @@ impl<D: Directory> Snapshots<D> {
     pub(crate) fn drop_draft(&mut self) -> Result<(), StorageError> {
         let Some(draft) = self.draft.take() else { return Ok(()) };
         let size = draft.file.size();
-        self.keep_closed(Reserve { name: draft.file.name, size })
+        self.keep_closed(Reserve::used(draft.file.name, size))
     }
 }
 

@@ -325,6 +325,9 @@ impl Model {
 
     /// Deletes the keys that match, and the values in their versions. Returns the number of deleted keys.
     pub(super) fn forget(&mut self, revision: u64, is_forgotten: impl Fn(&str) -> bool) -> u64 {
+        if self.versions.level >= 4 {
+            self.forget_stored_values(&is_forgotten);
+        }
         for record in &mut self.versions.records {
             if is_forgotten(&record.name) && !record.is_repeat && matches!(record.old, Old::Kept(_)) {
                 record.old.drop_value();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use keva::kv::store::Store;
 use keva::limits::{IN_FLIGHT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES, UNCOMMITTED_BYTES_MAX};
-use keva::raft::storage::{SnapshotMeta, Storage, StorageError, snapshot_id};
+use keva::raft::storage::{ErasureStage, NodeStorage, SnapshotMeta, Storage, StorageError, snapshot_id};
 use keva::raft::types::{EntryId, Index};
 use keva::replica::replica::Replica;
 
@@ -23,6 +23,7 @@ struct Seen {
     /// The snapshot that the node is writing from its own state.
     own_draft: Option<EntryId>,
     is_full: bool,
+    is_erasing: bool,
     last: Index,
     /// For how many turns the files have exceeded their long-term limit.
     oversized_turns: u32,
@@ -77,6 +78,11 @@ impl Snapshots {
         }
         seen.log_start = start;
         note_space(marks, seen, storage);
+        let was_erasing =
+            std::mem::replace(&mut seen.is_erasing, storage.erasure_stage() != ErasureStage::Idle);
+        if was_erasing && !seen.is_erasing {
+            marks.hit(Mark::Erased);
+        }
         let before = std::mem::replace(&mut seen.newest, newest);
         let draft = storage.snapshot_draft().filter(|_| !replica.raft().is_receiving_snapshot());
         let own = std::mem::replace(&mut seen.own_draft, draft.map(|draft| draft.last));
@@ -116,6 +122,7 @@ impl Snapshots {
     /// A node's process ended: what it was doing is forgotten.
     pub(crate) fn on_end(&mut self, node: usize) {
         (self.seen[node].own_draft, self.seen[node].is_full) = (None, false);
+        self.seen[node].is_erasing = false;
     }
 
     /// Checks the size of a node's files against the size of its data.

@@ -1,0 +1,215 @@
+//! When this node erases forgotten values from its files. The storage does the work.
+//!
+//! An erasure costs a snapshot, and serves all entries before it. A pause and a budget bound what erasures write,
+//! whatever the clients do. Time is counted in rounds of maintenance, which are a second apart.
+
+use crate::limits::MAINTENANCE_PAUSE_MS;
+use crate::raft::storage::{ErasureStage, NodeStorage, StorageError};
+use crate::raft::types::Index;
+use crate::replica::replica::Replica;
+
+/// Rounds between the beginning of an erasure and its snapshot. Peers get the entries that it will drop meanwhile.
+const GRACE_ROUNDS: u32 = 5;
+/// Rounds after that snapshot in which no erasure begins.
+const PAUSE_ROUNDS: u32 = 20;
+/// A value that is still in the files after this many rounds causes a warning.
+const LATE_ROUNDS: u32 = 60;
+/// Bytes that erasures may write in a row.
+const BURST_BYTES: u64 = 1 << 30;
+/// Bytes that they may write in the long run: 4 GiB a day.
+const BYTES_PER_ROUND: u64 = (4 << 30) / (24 * 3_600_000 / MAINTENANCE_PAUSE_MS);
+/// What an erasure writes besides its snapshot, in bytes: headers, and the journal of the file system.
+const OVERHEAD_BYTES: u64 = 256 << 10;
+
+/// The erasure schedule of one node.
+#[derive(Debug, Default)]
+pub(super) struct Erasures {
+    /// The next erasure removes the entries up to this one.
+    last: Index,
+    /// The rounds since the first entry that no erasure has begun for.
+    waiting: Option<u32>,
+    /// The rounds since the first entry of the erasure in progress.
+    running: Option<u32>,
+    /// Stored outcomes before this index were in the state when a value was forgotten. They have checksums of
+    /// their writes, and below format level 4 the values that they read. One more erasure follows their end.
+    outcomes_before: Option<Index>,
+    /// Rounds until the next erasure or its snapshot may begin.
+    pause: u32,
+    /// Bytes that erasures have written, less those that the rounds since then allow.
+    spent_bytes: u64,
+}
+
+impl Erasures {
+    fn may_write(&self) -> bool {
+        self.pause == 0 && self.spent_bytes < BURST_BYTES
+    }
+
+    fn schedule(&mut self, last: Index) {
+        self.last = last;
+        self.waiting.get_or_insert(0);
+    }
+
+    fn on_begun(&mut self) {
+        self.running = self.waiting.take();
+        self.pause = GRACE_ROUNDS;
+        self.spent_bytes += OVERHEAD_BYTES;
+    }
+
+    fn on_snapshot(&mut self, bytes: u64) {
+        self.pause = PAUSE_ROUNDS;
+        // Zeros then replace the previous snapshot. Those for the log are no more than the log has written.
+        self.spent_bytes += 2 * bytes;
+    }
+
+    /// Counts a round. Returns whether an erasure is late from now on.
+    fn count_round(&mut self) -> bool {
+        self.pause = self.pause.saturating_sub(1);
+        self.spent_bytes = self.spent_bytes.saturating_sub(BYTES_PER_ROUND);
+        for rounds in self.waiting.iter_mut().chain(&mut self.running) {
+            *rounds = rounds.saturating_add(1);
+        }
+        self.running.or(self.waiting) == Some(LATE_ROUNDS)
+    }
+}
+
+impl<S: NodeStorage> Replica<S> {
+    /// The entry that was just applied has forgotten values.
+    pub(super) fn on_forgotten(&mut self) -> Result<(), StorageError> {
+        self.raft.storage_mut().set_erasure_due(true)?;
+        self.schedule_erasure_if_due();
+        Ok(())
+    }
+
+    /// Takes over from the storage that an erasure is due. Call it whenever the state was loaded from a snapshot,
+    /// which may cover an entry that has forgotten values.
+    pub(super) fn schedule_erasure_if_due(&mut self) {
+        if !self.raft.storage().is_erasure_due() {
+            return;
+        }
+
+        let applied = self.store.applied_index();
+        self.erasures.schedule(applied);
+        if self.store.has_outcome_before(applied) {
+            self.erasures.outcomes_before = Some(applied);
+        }
+    }
+
+    /// Begins an erasure if one is due, and notices its end. Call it in each round of maintenance.
+    pub(super) fn maintain_erasures(&mut self) -> Result<(), StorageError> {
+        if self.raft.storage().erasure_stage() == ErasureStage::Idle && self.erasures.running.take().is_some()
+        {
+            self.report_erasure();
+        }
+        let is_late = self.erasures.count_round();
+        if is_late {
+            log::warn!("deleted values are still in this node's files after a minute: {}", self.why_late());
+        }
+        // The leader's snapshot is about to replace the state, and has made an erasure due.
+        let is_installing = self.raft.is_receiving_snapshot() || self.restoring.is_some();
+        if is_installing || self.erasures.running.is_some() {
+            return Ok(());
+        }
+
+        let erasures = &mut self.erasures;
+        if erasures.outcomes_before.take_if(|index| !self.store.has_outcome_before(*index)).is_some() {
+            erasures.schedule(self.store.applied_index());
+        }
+        if erasures.waiting.is_some() && erasures.may_write() {
+            self.raft.storage_mut().begin_erasure(erasures.last);
+            erasures.on_begun();
+        }
+
+        let is_due =
+            erasures.waiting.is_some() || erasures.running.is_some() || erasures.outcomes_before.is_some();
+        self.raft.storage_mut().set_erasure_due(is_due)
+    }
+
+    /// Whether the erasure in progress wants a snapshot now. A peer that receives the newest one would have to
+    /// start again, and might never catch up.
+    pub(super) fn is_snapshot_due_for_erasure(&self) -> bool {
+        let ErasureStage::NeedsSnapshot(index) = self.raft.storage().erasure_stage() else { return false };
+        self.store.applied_index() >= index && self.erasures.may_write() && !self.raft.is_sending_snapshot()
+    }
+
+    /// A snapshot of this many bytes begins. If an erasure wants it, the next one has to wait.
+    pub(super) fn charge_erasure(&mut self, snapshot_bytes: u64) {
+        if self.is_snapshot_due_for_erasure() {
+            self.erasures.on_snapshot(snapshot_bytes);
+        }
+    }
+
+    fn report_erasure(&self) {
+        log::info!("erased deleted values from the log, the snapshot and the spare files");
+        let set_aside = self.raft.storage().set_aside_files();
+        if !set_aside.is_empty() {
+            log::warn!(
+                "files that were set aside may still have deleted values: {}. The node removes them when it has \
+                 caught up",
+                set_aside.join(", ")
+            );
+        }
+    }
+
+    fn why_late(&self) -> String {
+        let storage = self.raft.storage();
+        if let Some(excess_bytes) = self.erasures.spent_bytes.checked_sub(BURST_BYTES) {
+            let seconds = excess_bytes.div_ceil(BYTES_PER_ROUND) * MAINTENANCE_PAUSE_MS / 1_000;
+            format!(
+                "to spare the disk, the next erasure waits {seconds} s. A restart of the node ends that wait"
+            )
+        } else if storage.is_full() {
+            String::from("the disk has no space for a snapshot. Free disk space")
+        } else if self.raft.is_sending_snapshot() || self.raft.is_receiving_snapshot() {
+            String::from("the erasure waits until a snapshot has reached another node")
+        } else if self.raft.leader().is_none() {
+            String::from("the erasure waits until the cluster has a leader")
+        } else {
+            String::from("the disk is slow, and the erasure continues")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The number of erasures in a day in which one is always due.
+    fn erasures_in_a_day(snapshot_bytes: u64) -> u64 {
+        let mut erasures = Erasures::default();
+        let mut count = 0;
+        for _ in 0..86_400 {
+            erasures.count_round();
+            erasures.waiting.get_or_insert(0);
+            if !erasures.may_write() {
+                continue;
+            }
+            if erasures.running.take().is_some() {
+                erasures.on_snapshot(snapshot_bytes);
+                count += 1;
+            } else {
+                erasures.on_begun();
+            }
+        }
+        count
+    }
+
+    #[test]
+    fn the_first_day_of_erasures_writes_five_gibibytes() {
+        for snapshot_bytes in [8 << 20, 150 << 20, 2 << 30] {
+            let bytes = 2 * snapshot_bytes + OVERHEAD_BYTES;
+            let written = erasures_in_a_day(snapshot_bytes) * bytes;
+            assert!(written.abs_diff(5 << 30) <= bytes, "{written} bytes for snapshots of {snapshot_bytes}");
+        }
+    }
+
+    #[test]
+    fn little_data_never_waits_for_the_budget() {
+        let mut erasures = Erasures::default();
+        erasures.on_begun();
+        erasures.on_snapshot(400 << 10);
+        for _ in 0..GRACE_ROUNDS + PAUSE_ROUNDS {
+            erasures.count_round();
+        }
+        assert_eq!(erasures.spent_bytes, 0);
+    }
+}

@@ -1,0 +1,165 @@
+//! When forgotten values leave the files of a node, and what that costs. The node is alone, on a simulated disk.
+
+use keva::kv::command::{Command, Write};
+use keva::limits::{IDEMPOTENCY_MS_MIN, MAINTENANCE_PAUSE_MS};
+use keva::raft::members::{LEVEL, Member};
+use keva::raft::storage::{NodeStorage, Storage};
+use keva::replica::io::{Outcome, Request, Ticket};
+use keva::replica::replica::{Replica, ReplicaConfig};
+use keva::util::time::Millis;
+
+use crate::cluster::{ELECTION_TIMEOUT_MS, attributed, config_among, node};
+use support::commands::{forget, op_get, put, when};
+use support::members::voters;
+use support::sim_disk::SimDisk;
+use support::storage_fixture::{SimStorage, must_open};
+
+const SECRET: &str = "leaked-password";
+const TURNS_PER_ROUND: usize = 8;
+
+struct Host {
+    disk: SimDisk,
+    replica: Replica<SimStorage>,
+    now: Millis,
+    level: u16,
+    snapshot_log_bytes: u64,
+}
+
+impl Host {
+    fn start(disk: SimDisk, level: u16, snapshot_log_bytes: u64) -> Host {
+        let mut storage = must_open(&disk, disk.operations());
+        storage.start_helper(std::sync::Arc::new(|| {})).expect("the disk is sound");
+        let mut founders = voters(1, ELECTION_TIMEOUT_MS);
+        founders.level = level;
+        let own = Member { process_id: storage.process_id(), ..founders.members()[0].clone() };
+        let founders = founders.with_members(vec![own]);
+        let config = ReplicaConfig { snapshot_log_bytes, ..config_among(node(1), founders) };
+        let replica = Replica::new(config, storage, Millis(0)).expect("the disk is sound");
+        let mut host = Host { disk, replica, now: Millis(0), level, snapshot_log_bytes };
+        host.run_seconds(2);
+        host
+    }
+
+    fn with_secret(level: u16, snapshot_log_bytes: u64) -> Host {
+        let mut host = Host::start(SimDisk::default(), level, snapshot_log_bytes);
+        host.write(attributed(put("app/db", SECRET)));
+        assert!(host.has_secret());
+        host
+    }
+
+    fn cut_power(self) -> Host {
+        let Host { disk, replica, level, snapshot_log_bytes, .. } = self;
+        drop(replica);
+        disk.crash_losing_all();
+        Host::start(disk, level, snapshot_log_bytes)
+    }
+
+    /// Returns the outcome of the request that ended in this turn.
+    fn turn(&mut self) -> Option<Outcome> {
+        self.replica.handle_deadline(self.now).expect("the disk is sound");
+        self.replica.drain_immediate(self.now, &mut Vec::new()).expect("the disk is sound");
+        let mut output = self.replica.sync(self.now).expect("the disk is sound");
+        self.replica.prepare(1 << 20).expect("the disk is sound");
+        while let Some((number, _)) = self.disk.waiting_work().pop() {
+            self.disk.work(number);
+        }
+        output.replies.pop().map(|reply| reply.outcome)
+    }
+
+    fn run_seconds(&mut self, seconds: u64) {
+        for _ in 0..seconds {
+            self.now = self.now.after(MAINTENANCE_PAUSE_MS);
+            self.replica.maintain().expect("the disk is sound");
+            for _ in 0..TURNS_PER_ROUND {
+                self.turn();
+            }
+        }
+    }
+
+    fn write(&mut self, write: Write) {
+        self.replica.submit(self.now, Ticket(1), Request::Write(write), self.now.after(1_000));
+        let outcome = (0..100).find_map(|_| self.turn());
+        assert!(matches!(outcome, Some(Outcome::Applied(_))), "{outcome:?}");
+    }
+
+    fn has_secret(&self) -> bool {
+        !self.disk.files_with(SECRET.as_bytes()).is_empty()
+    }
+
+    fn snapshot_index(&self) -> u64 {
+        self.replica.raft().storage().snapshot().unwrap_or_default().last.index.0
+    }
+}
+
+#[test]
+fn a_forgotten_value_leaves_within_a_minute_and_no_turn_waits() {
+    let mut host = Host::with_secret(LEVEL, u64::MAX);
+    let waits = host.disk.waits();
+    // The second one comes at every moment of the erasure of the first, and of the pause after it.
+    for seconds_between in 0..30 {
+        host.write(attributed(forget("other")));
+        host.run_seconds(seconds_between);
+        host.write(attributed(put("app/db", SECRET)));
+        host.write(attributed(forget("app/db")));
+        host.run_seconds(60);
+        assert!(!host.has_secret(), "{seconds_between} s after another one");
+    }
+    assert_eq!(host.disk.waits(), waits);
+
+    let written = host.disk.bytes_written();
+    host.run_seconds(600);
+    assert_eq!(host.disk.bytes_written(), written, "an idle node writes nothing");
+    assert!(!host.replica.raft().storage().is_erasure_due());
+}
+
+/// The next process does not apply the entry again, because a snapshot covers it.
+#[test]
+fn a_power_cut_does_not_end_an_erasure() {
+    let mut host = Host::with_secret(LEVEL, 1);
+    host.write(attributed(forget("app/db")));
+    let forgotten = host.replica.store().applied_index().0;
+    while host.snapshot_index() < forgotten {
+        host.write(attributed(put("other", "1")));
+    }
+
+    assert!(host.has_secret());
+    host.snapshot_log_bytes = u64::MAX;
+    let mut host = host.cut_power();
+    host.run_seconds(60);
+    assert!(!host.has_secret());
+}
+
+#[test]
+fn stored_outcomes_lose_the_value_at_once_or_below_level_4_at_their_end() {
+    for level in [3, 4] {
+        let mut host = Host::with_secret(level, u64::MAX);
+        let read = attributed(when(vec![], vec![op_get("app/db")]));
+        host.write(Write { idempotency_key: Some("once".into()), ..read });
+        host.write(attributed(Command::ForgetPrefix { prefix: "app/".into() }));
+        host.run_seconds(60);
+        assert_eq!(host.has_secret(), level == 3);
+
+        let mut host = host.cut_power();
+        host.run_seconds(IDEMPOTENCY_MS_MIN / 1_000 + 1);
+        host.write(attributed(put("other", "1")));
+        host.run_seconds(60);
+        assert!(!host.has_secret());
+        assert_eq!(host.disk.files_with(b"once"), [""; 0], "the checksum of a write leaves with its outcome");
+    }
+}
+
+/// The budget for much data has its test beside the code.
+#[test]
+fn many_forgets_share_an_erasure() {
+    let mut host = Host::with_secret(LEVEL, u64::MAX);
+    let mut snapshots = 0;
+    for _ in 0..500 {
+        let before = host.snapshot_index();
+        host.write(attributed(forget("app/db")));
+        host.run_seconds(1);
+        if host.snapshot_index() > before {
+            snapshots += 1;
+        }
+    }
+    assert_eq!(snapshots, 20);
+}
