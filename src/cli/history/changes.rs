@@ -70,8 +70,12 @@ pub(super) fn nothing_found(query: &Query<'_>) -> Failure {
         Scope::Key(_) => "for the keys below a prefix use keva history --prefix, and for a revision --rev; ",
         Scope::Prefix(_) | Scope::All => "",
     };
+    let repeats = match query.revision {
+        Some(_) => ". A write that changed nothing is listed only until the next write of its key",
+        None => "",
+    };
     Failure::no(format!(
-        "the history has no change{keys}{write}; {hint}keva status shows how far back it reaches"
+        "the history has no change{keys}{write}; {hint}keva status shows how far back it reaches{repeats}"
     ))
 }
 

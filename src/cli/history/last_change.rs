@@ -47,7 +47,7 @@ pub(super) fn select(client: &mut Client, key: &str) -> Result<Selection, Failur
 /// The error if the history does not say what `revision` has replaced. `older` is the newest change before it.
 fn gap_before(key: &str, revision: u64, older: Option<Change>) -> Failure {
     let advice = match older {
-        Some(_) => format!("it has older changes: see {}", next_command::history(key)),
+        Some(_) => format!("it has older changes: see {}, and keva get --at", next_command::history(key)),
         None => String::from("only a backup may have it: see keva restore --help"),
     };
     Failure::no(format!(

@@ -36,6 +36,7 @@ fn a_hundred_identical_writes_push_no_value_out() {
     let in_between = revisions[50].to_string();
     assert_eq!(shell.run(&["get", "a", "--at", &in_between]).trim_end(), "new");
     assert_eq!(shell.run(&["history", "a", "--json"]).lines().count(), 3);
+    shell.fail(&["undo", "--rev", &in_between], 1, "A write that changed nothing is listed only until");
 
     shell.run(&["undo", "a"]);
     assert_eq!(read(&cluster, "a").text(), "new");
