@@ -198,6 +198,10 @@ impl History {
             self.drop_oldest();
         }
         self.bytes += bytes;
+        // A ring touches all of its capacity in time, so doubling it would waste up to half.
+        if self.changes.capacity() - self.changes.len() < list.len() {
+            self.changes.reserve_exact(list.len().max(self.changes.len() / 8));
+        }
         self.changes.extend(changes);
     }
 
@@ -227,7 +231,8 @@ impl History {
 
     /// Whether no client may receive this change, which has this sequence number.
     pub(crate) fn is_withheld(&self, number: u64, change: &Change) -> bool {
-        self.erased.contains(&number) || is_forgotten(change, &self.forgotten)
+        // Only `erase_range` leaves an empty key.
+        change.key.is_empty() || self.erased.contains(&number) || is_forgotten(change, &self.forgotten)
     }
 
     /// Frees the values that are withheld.
@@ -256,7 +261,21 @@ impl History {
             }
             self.floor = self.floor.max(oldest);
         }
+        self.erase_range(&range);
         self.gaps.push_back((revision, range));
+    }
+
+    /// Frees the keys and values of the changes in the range of a new gap. A watcher that wants one of them begins
+    /// again because of that gap. After a mass deletion, they would pin many times their size of the heap.
+    fn erase_range(&mut self, range: &KeyRange) {
+        for change in &mut self.changes {
+            if range.contains(&change.key) {
+                self.bytes -= change.bytes();
+                change.key = Arc::default();
+                change.kind = ChangeKind::Delete;
+                self.bytes += change.bytes();
+            }
+        }
     }
 
     /// The revision of the newest gap.
@@ -354,4 +373,31 @@ impl History {
 
 fn is_forgotten(change: &Change, forgotten: &KeyMarks) -> bool {
     matches!(change.kind, ChangeKind::Put(_)) && forgotten.latest(&change.key) > Some(change.revision)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gap_frees_the_older_changes_in_its_range() {
+        let mut history = History::new(Index(0), usize::MAX);
+        for (key, revision) in [("a/1", 1), ("b/1", 2)] {
+            let kind = ChangeKind::Expire;
+            history.push([Change {
+                revision: Index(revision),
+                key: key.into(),
+                kind,
+                attribution: None,
+                is_last: true,
+            }]);
+        }
+        let bytes = history.bytes();
+        history.push_gap(Index(3), KeyRange::prefix("a/"));
+
+        let is_withheld =
+            |number| history.is_withheld(number, history.get(number).expect("it keeps its number"));
+        assert_eq!([1, 2].map(is_withheld), [true, false]);
+        assert_eq!((history.bytes(), history.floor()), (bytes - "a/1".len(), Index(0)));
+    }
 }
