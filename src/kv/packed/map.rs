@@ -185,9 +185,8 @@ impl PackedMap {
 
     /// Splits a page, and its group if that is full then.
     fn split(&mut self, location: Location) {
-        // Keys often come in order, so a page that grows at its end stays fuller.
-        let is_at_end = location.record == PAGE_RECORDS_MAX;
-        let kept = if is_at_end { PAGE_RECORDS_MAX - PAGE_RECORDS_MIN } else { PAGE_RECORDS_MAX / 2 };
+        // Keys often come in order, so the page is split where it grows. The small pages also fill gaps in the heap.
+        let kept = location.record.clamp(PAGE_RECORDS_MIN, PAGE_RECORDS_MAX - PAGE_RECORDS_MIN);
         let next_page = self.page_mut(location).split_off(kept);
         let group = &mut self.groups[location.group];
         group.insert_page(location.page + 1, next_page);

@@ -172,7 +172,8 @@ impl Page {
         };
 
         self.attached &= first_bits(count);
-        self.bytes.shrink_to_fit();
+        // Shrinking in place would leave a gap in the heap that is too small for a page.
+        self.bytes = self.bytes.as_slice().to_vec();
         self.attachments.shrink_to_fit();
         rest
     }
@@ -222,7 +223,7 @@ impl Page {
         if end > old.end {
             let growth = end - old.end;
             let old_total = self.bytes.len();
-            self.bytes.reserve_exact(growth);
+            self.reserve(old_total + growth);
             self.bytes.resize(old_total + growth, 0);
             self.bytes.copy_within(old.end..old_total, end);
         } else {
@@ -235,6 +236,16 @@ impl Page {
             *start = start.wrapping_add(shift);
         }
         &mut self.bytes[old.start..end]
+    }
+
+    /// Makes room for this many bytes in all. Growing in place would cut the next gap in the heap down to a size
+    /// that no page can use.
+    fn reserve(&mut self, total_bytes: usize) {
+        if total_bytes > self.bytes.capacity() {
+            let mut bytes = Vec::with_capacity(total_bytes);
+            bytes.extend_from_slice(&self.bytes);
+            self.bytes = bytes;
+        }
     }
 
     fn attach(&mut self, position: usize, attachment: Option<Arc<[u8]>>) {
