@@ -82,6 +82,7 @@ impl Attribution {
     }
 
     /// Appends the length of the writer, the time, and the writer.
+    #[inline(always)]
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let writer_len = u8::try_from(self.writer.len()).expect("a writer is short");
         out.push(writer_len);

@@ -110,6 +110,7 @@ impl Item {
 }
 
 /// The size of an item in a snapshot, in bytes.
+#[inline(always)]
 pub(super) fn item_bytes(key: &str, item: &Item) -> u64 {
     (ITEM_HEADER_BYTES + key.len() + item.bytes()) as u64 + extra_bytes(item)
 }

@@ -41,11 +41,13 @@ impl Sessions {
 
     /// Records `id` if it is newer, and returns whether it was.
     pub fn advance(&mut self, id: WriteId) -> bool {
-        let is_newer = self.is_newer(id);
-        if is_newer {
-            self.newest.insert(id.origin, (id.incarnation, id.seq));
+        let number = (id.incarnation, id.seq);
+        match self.newest.get_mut(&id.origin) {
+            Some(newest) if *newest >= number => return false,
+            Some(newest) => *newest = number,
+            None => drop(self.newest.insert(id.origin, number)),
         }
-        is_newer
+        true
     }
 
     /// Origin, incarnation and sequence number of each session, sorted by origin.

@@ -15,6 +15,7 @@ pub(crate) fn push_varint(mut number: u64, mut push: impl FnMut(u8)) {
 }
 
 /// Takes a number from the front of `bytes`. `None` if it is incomplete, or does not fit in 64 bits.
+#[inline(always)]
 pub(crate) fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
     let mut shift = 0;

@@ -131,9 +131,12 @@ impl Store {
         Some(Applied::Written)
     }
 
+    #[inline(always)]
     pub(in crate::kv) fn trim_versions(&mut self, revision: Index, max: usize) {
         let budget = self.versions.budget(self.memory_bytes());
-        self.scanned += self.versions.trim(budget, revision, max);
+        if !self.versions.fit_in(budget) {
+            self.scanned += self.versions.trim(budget, revision, max);
+        }
     }
 
     fn on_change(&mut self, change: Change, old: Option<Item>, old_value: OldValue) {

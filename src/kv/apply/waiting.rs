@@ -146,6 +146,10 @@ impl Store {
 
     /// Grants what the command of the entry at `index` has freed.
     pub(in crate::kv) fn advance_lines(&mut self, index: Index) {
+        if self.due_lines.is_empty() {
+            return;
+        }
+
         let mut postponed = BTreeSet::new();
         // A grant is a change, too, and makes its lines due again.
         while self.has_due_lines() {

@@ -56,6 +56,7 @@ impl<T: Ord + Clone> Interner<T> {
         text
     }
 
+    #[inline(always)]
     fn number_of(&self, text: &T) -> Option<usize> {
         if let Some(Some((latest, _))) = self.texts.get(self.latest)
             && latest == text

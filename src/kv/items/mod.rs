@@ -49,6 +49,7 @@ fn text(key: &[u8]) -> &str {
 }
 
 impl Derived {
+    #[inline(always)]
     fn add(&mut self, key: &str, item: &Item) {
         self.bytes += item_bytes(key, item);
         self.extra_bytes += extra_bytes(item);
@@ -61,6 +62,7 @@ impl Derived {
         }
     }
 
+    #[inline(always)]
     fn remove(&mut self, key: &str, item: &Item) {
         self.bytes -= item_bytes(key, item);
         self.extra_bytes -= extra_bytes(item);

@@ -78,6 +78,7 @@ impl ItemPacker {
         Record { key: key.as_bytes(), body, attachment }
     }
 
+    #[inline(always)]
     pub(super) fn unpack(&self, body: &[u8], attachment: Option<Arc<[u8]>>) -> Item {
         let flags = body[0];
         let mut rest = &body[1..];
@@ -109,6 +110,7 @@ impl ItemPacker {
     }
 
     /// Call this when the record of an item has left the map.
+    #[inline(always)]
     pub(super) fn release(&mut self, item: &Item) {
         if let Some(content_type) = &item.content_type {
             self.content_types.release(content_type);
@@ -128,6 +130,7 @@ fn push_number(body: &mut Body, number: u64) {
     push_varint(number, |byte| body.push(byte));
 }
 
+#[inline(always)]
 fn take_number(bytes: &mut &[u8]) -> u64 {
     take_varint(bytes).expect("a record holds whole numbers")
 }

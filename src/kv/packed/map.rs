@@ -128,10 +128,11 @@ impl PackedMap {
     }
 
     /// Whether the key is at a location that may no longer exist.
+    #[inline(always)]
     fn is_at(&self, location: Location, key: &[u8]) -> bool {
         let Some(group) = self.groups.get(location.group) else { return false };
         let Some(page) = group.pages.get(location.page) else { return false };
-        location.record < page.len() && page.key(location.record) == key
+        location.record < page.len() && compare_keys(page.key(location.record), key).is_eq()
     }
 
     /// Adds a key without a body, for a map that is used as a set.
@@ -151,6 +152,7 @@ impl PackedMap {
         Location { group, page, record, is_occupied: found.is_ok() }
     }
 
+    #[inline(always)]
     fn record_at(&self, location: Location) -> Option<Record<'_>> {
         if !location.is_occupied {
             return None;
@@ -270,6 +272,7 @@ impl Slot<'_> {
     }
 
     /// See [`Page::take_attachment`].
+    #[inline(always)]
     pub(in crate::kv) fn take_attachment(&mut self) -> Option<Arc<[u8]>> {
         if !self.location.is_occupied {
             return None;
@@ -278,12 +281,13 @@ impl Slot<'_> {
     }
 
     /// The record must have the key of this slot.
+    #[inline(always)]
     pub(in crate::kv) fn set(self, record: Record<'_>) {
         let Slot { map, location } = self;
         if location.is_occupied {
             // Only a map whose keys are overwritten gains by hints.
             map.hints.grow_for(map.len);
-            map.page_mut(location).replace(location.record, record);
+            map.page_mut(location).replace_content(location.record, record);
         } else {
             map.insert(location, record);
         }

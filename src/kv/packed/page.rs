@@ -105,6 +105,7 @@ impl Page {
         self.starts.binary_search_by(|start| compare_keys(self.key_at(usize::from(*start)), key))
     }
 
+    #[inline(always)]
     pub(in crate::kv) fn get(&self, position: usize) -> Record<'_> {
         let span = self.span(position);
         let key = self.key_at(span.start);
@@ -130,14 +131,25 @@ impl Page {
     }
 
     pub(in crate::kv) fn replace(&mut self, position: usize, record: Record<'_>) {
+        self.replace_content(position, record);
+        let start = self.start(position);
+        let (header, rest) = self.bytes[start..].split_at_mut(HEADER_BYTES);
+        header.copy_from_slice(&offset(record.key.len()).to_le_bytes());
+        rest[..record.key.len()].copy_from_slice(record.key);
+    }
+
+    /// Like [`Page::replace`], if the key stays the same.
+    #[inline(always)]
+    pub(in crate::kv) fn replace_content(&mut self, position: usize, record: Record<'_>) {
         let Record { key, body, attachment } = record;
         assert!(key.len() + body.len() <= RECORD_BYTES_MAX, "records are short enough");
 
-        let space = self.resize(position, HEADER_BYTES + key.len() + body.len());
-        let (header, rest) = space.split_at_mut(HEADER_BYTES);
-        header.copy_from_slice(&offset(key.len()).to_le_bytes());
-        rest[..key.len()].copy_from_slice(key);
-        rest[key.len()..].copy_from_slice(body);
+        let body_start = HEADER_BYTES + key.len();
+        let mut span = self.span(position);
+        if span.len() != body_start + body.len() {
+            span = self.resize(position, body_start + body.len());
+        }
+        self.bytes[span][body_start..].copy_from_slice(body);
         if attachment.is_some() || self.has_attachment(position) {
             self.attach(position, attachment.cloned());
         }
@@ -212,13 +224,9 @@ impl Page {
         (self.attached & first_bits(position)).count_ones() as usize
     }
 
-    /// Gives a record another length, and returns its bytes.
-    fn resize(&mut self, position: usize, len: usize) -> &mut [u8] {
+    /// Gives a record another length, and returns its new span. Its beginning stays as it is.
+    fn resize(&mut self, position: usize, len: usize) -> Range<usize> {
         let old = self.span(position);
-        if len == old.len() {
-            return &mut self.bytes[old];
-        }
-
         let end = old.start + len;
         if end > old.end {
             let growth = end - old.end;
@@ -235,7 +243,7 @@ impl Page {
         for start in &mut self.starts[position + 1..] {
             *start = start.wrapping_add(shift);
         }
-        &mut self.bytes[old.start..end]
+        old.start..end
     }
 
     /// Makes room for this many bytes in all. Growing in place would cut the next gap in the heap down to a size

@@ -80,6 +80,7 @@ fn is_long(version: &Version) -> bool {
 }
 
 /// The part of a version's cost that is left for holes, in bytes.
+#[inline(always)]
 fn hole_bytes_allowed_by(version: StoredVersion<'_>) -> usize {
     let StoredVersion::Packed(packed) = version else { return LONG_HOLE_BYTES };
     VERSION_OVERHEAD_BYTES as usize - size_of::<Span>() - INDEX_BYTES - packed.key_start()
@@ -150,6 +151,7 @@ impl Chunk {
         older + self.spans[older..].partition_point(|span| span.position() < position)
     }
 
+    #[inline(always)]
     pub(super) fn get(&self, row: usize) -> StoredVersion<'_> {
         let span = self.spans[row];
         if span.range().is_empty() {

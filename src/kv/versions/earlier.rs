@@ -25,9 +25,9 @@ impl Earlier {
         let mut earlier = summaries.iter().filter(|summary| summary.kind == VersionKind::Replacement);
         earlier.next_back()?;
 
-        let oldest = earlier.clone().next()?.position;
-        let cost: u32 = earlier.map(|summary| summary.cost).sum();
-        Some(Earlier(u128::from(cost) << RANK_BITS | oldest.rank()))
+        let oldest = earlier.next()?;
+        let others_cost: u32 = earlier.map(|summary| summary.cost).sum();
+        Some(Earlier(u128::from(oldest.cost + others_cost) << RANK_BITS | oldest.position.rank()))
     }
 
     fn cost(self) -> u64 {
@@ -46,6 +46,7 @@ impl EarlierSet {
     }
 
     /// Call this when the versions of a key have changed.
+    #[inline(always)]
     pub(super) fn replace(&mut self, old: Option<Earlier>, new: Option<Earlier>) {
         if let Some(old) = old {
             self.keys.remove(&old);

@@ -34,6 +34,7 @@ pub(super) struct Summary {
 pub(super) struct VersionIndex(PackedMap);
 
 impl Summary {
+    #[inline(always)]
     pub(super) fn of(version: &Version) -> Summary {
         let cost = u32::try_from(version.cost()).expect("values are short enough");
         Summary { position: version.position, cost, kind: version.kind() }

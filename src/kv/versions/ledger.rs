@@ -44,6 +44,7 @@ impl Ledger {
     }
 
     /// `None` if the versions fit in the budget.
+    #[inline(always)]
     pub(super) fn next_to_drop(&mut self, budget: Budget) -> Option<Position> {
         if self.fits(budget) {
             return None;
