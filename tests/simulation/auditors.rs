@@ -378,7 +378,11 @@ impl Auditor {
     fn transaction(&mut self, plan: &Plan, prefix: &str, tag: u64) -> Transaction {
         let mut then = Vec::new();
         for _ in 0..self.rng.usize(2..8) {
-            let key = self.own_key(plan, prefix);
+            let mut key = self.own_key(plan, prefix);
+            // Other writes leave these keys alone, so their values are repeated often.
+            if !then.is_empty() && tag % 2 == 1 {
+                key.push('s');
+            }
             if !then.is_empty() && self.rng.u32(..5) == 0 {
                 then.push(Operation::Delete { key });
             } else {
