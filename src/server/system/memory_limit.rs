@@ -9,6 +9,11 @@ use rustix::process::{Resource, getrlimit};
 /// killed, but slowed down until it is useless.
 const LIMIT_FILES: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_bytes"];
 
+/// The most memory that a process can use, whatever its host has. A 32-bit process often has only 3 GiB of
+/// address space, and maps its log and snapshots there too.
+const ADDRESSABLE_BYTES_MAX: Option<u64> =
+    if cfg!(target_pointer_width = "32") { Some(2 << 30) } else { None };
+
 /// Where the limits are.
 #[derive(Debug)]
 pub(crate) struct SystemMemory {
@@ -51,7 +56,8 @@ impl SystemMemory {
         SystemMemory { root: root.to_owned(), mounts }
     }
 
-    /// The lowest of the host's memory, the limits of the control groups, and `ulimit -d` and `-v`, in bytes.
+    /// The lowest of the host's memory, the address space, the limits of the control groups, and `ulimit -d`
+    /// and `-v`, in bytes.
     pub(crate) fn limit(&self) -> u64 {
         let system = rustix::system::sysinfo();
         #[allow(clippy::useless_conversion, reason = "it has 32 bits on some hosts")]
@@ -61,8 +67,13 @@ impl SystemMemory {
         let meminfo = read(&self.root.join("proc/meminfo"));
         let shown = number_after("MemTotal:", &meminfo).map(|kib| kib.saturating_mul(1024));
 
-        let others =
-            [shown, self.group_limit(), getrlimit(Resource::Data).current, getrlimit(Resource::As).current];
+        let others = [
+            ADDRESSABLE_BYTES_MAX,
+            shown,
+            self.group_limit(),
+            getrlimit(Resource::Data).current,
+            getrlimit(Resource::As).current,
+        ];
         others.into_iter().flatten().fold(host, u64::min)
     }
 

@@ -114,12 +114,12 @@ fn begun_record(salt: Salt, offset: usize, bytes: &[u8]) -> Option<(&[u8], &[u8]
     Some((prefix, rest))
 }
 
-/// The full size of the record that begins at `offset`, if its beginning is intact.
+/// How many of `bytes` belong to the record that begins at `offset`, if its beginning is intact.
 pub(crate) fn begun_record_bytes(salt: Salt, offset: usize, bytes: &[u8]) -> Option<usize> {
     let (_, rest) = begun_record(salt, offset, bytes)?;
-    // The record's checksum covers this length.
-    let payload_bytes = u32_at(rest, 4) as usize;
-    Some(record_bytes(ENTRY_HEADER_BYTES.saturating_add(payload_bytes)))
+    // The record's checksum covers this length. Without the bound, the sums could still overflow 32 bits.
+    let payload_bytes = (u32_at(rest, 4) as usize).min(rest.len());
+    Some(record_bytes(ENTRY_HEADER_BYTES + payload_bytes).min(bytes.len()))
 }
 
 /// Looks for a record at `offset` of its segment. `bytes` is the rest of the segment from there. No length is
@@ -205,6 +205,16 @@ mod tests {
 
         bytes[RECORD_PREFIX_BYTES] ^= 1;
         assert_eq!(begun_record_bytes(Salt(99), 4096, &bytes), None);
+    }
+
+    #[test]
+    fn a_begun_record_ends_with_its_segment() {
+        let mut bytes = sample(b"hello");
+        bytes[RECORD_PREFIX_BYTES + 4..][..4].copy_from_slice(&u32::MAX.to_le_bytes());
+        let crc = record_crc(Salt(99), 4096, 5, 6, &bytes[RECORD_PREFIX_BYTES..]);
+        bytes[..4].copy_from_slice(&crc.to_le_bytes());
+
+        assert_eq!(begun_record_bytes(Salt(99), 4096, &bytes), Some(bytes.len()));
     }
 
     /// No flipped bit and no truncation passes, and none causes a read out of bounds.

@@ -239,8 +239,7 @@ impl<D: Directory> Segment<D> {
 
         let rest = self.file.read(self.end, size - self.end);
         if let Some(bytes) = begun_record_bytes(self.header.salt, self.end, rest) {
-            let bytes_in_file = bytes.min(rest.len());
-            leftover.bytes = leftover.bytes.max(bytes_in_file);
+            leftover.bytes = leftover.bytes.max(bytes);
         }
 
         for offset in (self.end..scan_end).step_by(RECORD_ALIGN_BYTES) {
