@@ -28,6 +28,7 @@ Options:
                        target/package/compiler; the program takes some minutes. armhf is ARMv7: a Raspberry Pi 1, Zero
                        or Zero W cannot run it. Such a program finds hosts by /etc/hosts and DNS, not as pi2.local
   --architecture NAME  the target architecture, by its Debian name [default: this one]
+  --no-package         only build the program, and print where it is
   --out DIRECTORY      where the files go [default: target/package; with --all, a new one in there]
   -h, --help           print this
 TEXT
@@ -38,7 +39,7 @@ usage_error() {
     exit 2
 }
 
-program='' architecture='' out='' is_static=false is_release=false is_strict=false
+program='' architecture='' out='' is_static=false is_release=false is_strict=false is_packaged=true
 while (($# > 0)); do
     case $1 in
     -h | --help)
@@ -48,6 +49,7 @@ while (($# > 0)); do
     --all) is_release=true ;;
     --strict) is_strict=true ;;
     --static) is_static=true ;;
+    --no-package) is_packaged=false ;;
     --program | --architecture | --out)
         (($# > 1)) || usage_error "$1 takes a value"
         case $1 in
@@ -61,6 +63,7 @@ while (($# > 0)); do
     esac
     shift
 done
+if $is_release && ! $is_packaged; then usage_error '--all makes packages, so it does not go with --no-package'; fi
 
 # No distribution or registry has Rust's standard library for musl, so it is built too, with a compiler and source of
 # the same version from Debian testing. Zig provides the linker, the C compiler and musl. From 0.16 on, Zig has its own
@@ -89,7 +92,8 @@ build_static() {
     *) usage_error "--static knows amd64, arm64 and armhf, not $1" ;;
     esac
     [[ -d $compiler ]] || make_compiler "$compiler" >&2
-    # The mounts end with the command.
+    # The mounts end with the command. The two settings for musl 1.2 give armhf 64 bits of time: see src/util/uptime.rs.
+    # The standard library has an older crate libc, which knows only the variable.
     # shellcheck disable=SC2016
     unshare --mount sh -ec '
         mount --bind . "$1/keva"
@@ -97,7 +101,8 @@ build_static() {
         mount -t proc proc "$1/proc"
         exec chroot "$1" env --chdir=/keva HOME=/root PATH=/opt/zig/bin:/usr/bin:/bin CARGO_HOME=/root/.cargo \
             CARGO_TARGET_DIR=/build CARGO_ZIGBUILD_ZIG_PATH=/opt/zig/ziglang/zig RUSTC_BOOTSTRAP=1 KEVA_VERSION="$3" \
-            RUSTFLAGS="-C link-self-contained=no -C target-feature=+crt-static" \
+            RUST_LIBC_UNSTABLE_MUSL_V1_2_3=1 \
+            RUSTFLAGS="-C link-self-contained=no -C target-feature=+crt-static --cfg libc_unstable_musl_v1_2" \
             cargo-zigbuild zigbuild --release --locked --bin keva --target "$2" -Zbuild-std=std,panic_abort
     ' - "$compiler" "$triple" "$version" >&2
     printf '%s\n' "$compiler/build/$triple/release/keva"
@@ -282,6 +287,10 @@ if [[ -z $program ]] && $is_static; then
 elif [[ -z $program ]]; then
     [[ $architecture == "$(dpkg --print-architecture)" ]] || usage_error "--architecture needs --static or --program"
     program=$(build_here)
+fi
+if ! $is_packaged; then
+    printf '%s\n' "$program"
+    exit
 fi
 # A static program needs nothing.
 libraries=
