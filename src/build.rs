@@ -1,22 +1,36 @@
-//! Sets the program's version, and renders the help pages, so that the program needs no Markdown parser.
+//! Sets the program's version, renders the help pages, so that the program needs no Markdown parser,
+//! compresses the long texts, and chooses the linker's options.
 
 use std::ffi::OsStr;
+use std::path::{self, PathBuf};
 use std::process::Command;
-use std::{env, fs};
+use std::{env, fs, io};
 
+use miniz_oxide::deflate::compress_to_vec;
 use pulldown_cmark::{Event, HeadingLevel, Options, Parser, Tag, TagEnd, html};
 
 /// The terminal's codes that start and end bold text.
 const BOLD: &str = "\x1b[1m";
 const PLAIN: &str = "\x1b[0m";
 
-fn main() -> std::io::Result<()> {
-    println!("cargo:rerun-if-changed=src/build.rs\ncargo:rerun-if-changed=src/help");
+/// The best compression that DEFLATE has.
+const COMPRESSION_LEVEL: u8 = 9;
+
+fn main() -> io::Result<()> {
+    for path in ["src/build.rs", "src/help", "src/api/page", "src/api/openapi.json"] {
+        println!("cargo:rerun-if-changed={path}");
+    }
     let version = version();
     let version = version.as_deref().unwrap_or(env!("CARGO_PKG_VERSION"));
     println!("cargo:rustc-env=KEVA_VERSION={version}");
 
-    let out = env::var("OUT_DIR").expect("Cargo sets it");
+    shrink_release_program()?;
+    write_help_pages()?;
+    write_console_modules()?;
+    write_compressed("openapi.json", &fs::read_to_string("src/api/openapi.json")?)
+}
+
+fn write_help_pages() -> io::Result<()> {
     for file in fs::read_dir("src/help")? {
         let path = file?.path();
         let Some(file_name) = path.file_name().and_then(OsStr::to_str) else { continue };
@@ -24,10 +38,73 @@ fn main() -> std::io::Result<()> {
 
         let markdown = fs::read_to_string(&path)?;
         let events: Vec<Event<'_>> = Parser::new_ext(&markdown, Options::ENABLE_TABLES).collect();
-        fs::write(format!("{out}/{name}.html"), to_html(&events))?;
-        fs::write(format!("{out}/{name}.txt"), to_cells(&events))?;
+        write_compressed(file_name, &markdown)?;
+        write_compressed(&format!("{name}.html"), &to_html(&events))?;
+        write_compressed(&format!("{name}.txt"), &to_cells(&events))?;
     }
     Ok(())
+}
+
+fn write_console_modules() -> io::Result<()> {
+    for file in fs::read_dir("src/api/page")? {
+        let path = file?.path();
+        let Some(file_name) = path.file_name().and_then(OsStr::to_str) else { continue };
+        if file_name.ends_with(".js") {
+            write_compressed(file_name, &fs::read_to_string(&path)?)?;
+        }
+    }
+    Ok(())
+}
+
+/// Writes the file that `compressed_text!(name)` includes.
+fn write_compressed(name: &str, text: &str) -> io::Result<()> {
+    let deflated = compress_to_vec(text.as_bytes(), COMPRESSION_LEVEL);
+    fs::write(out_directory().join(format!("{name}.deflate")), deflated)
+}
+
+fn out_directory() -> PathBuf {
+    variable("OUT_DIR").into()
+}
+
+fn variable(name: &str) -> String {
+    env::var(name).unwrap_or_else(|_| panic!("Cargo sets {name}"))
+}
+
+/// Lets the linker merge equal functions, and leave out the tables for unwinding. Builds with debug
+/// information keep both, for profilers, and because the profile `sim` unwinds.
+fn shrink_release_program() -> io::Result<()> {
+    let is_plain_release = variable("PROFILE") == "release" && variable("DEBUG") == "false";
+    if !is_plain_release || variable("TARGET") != "x86_64-unknown-linux-gnu" {
+        return Ok(());
+    }
+
+    let script = path::absolute("src/no_unwind_tables.ld")?;
+    let merge_functions = vec![String::from("-Wl,--icf=all")];
+    let drop_tables = vec![String::from("-Wl,--no-eh-frame-hdr"), format!("-T{}", script.display())];
+    for options in [merge_functions, drop_tables] {
+        if linker_accepts(&options)? {
+            for option in options {
+                println!("cargo:rustc-link-arg-bins={option}");
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Links an empty program with these options. Not every linker knows them, and the user chooses the linker.
+fn linker_accepts(options: &[String]) -> io::Result<bool> {
+    let source = out_directory().join("empty.rs");
+    fs::write(&source, "fn main() {}")?;
+
+    let mut rustc = Command::new(variable("RUSTC"));
+    rustc.arg(source).arg("--out-dir").arg(out_directory());
+    rustc.args(["--target", &variable("TARGET"), "-Cpanic=abort"]);
+    rustc.args(variable("CARGO_ENCODED_RUSTFLAGS").split_terminator('\x1f'));
+    if let Ok(linker) = env::var("RUSTC_LINKER") {
+        rustc.arg(format!("-Clinker={linker}"));
+    }
+    rustc.args(options.iter().map(|option| format!("-Clink-arg={option}")));
+    Ok(output(&mut rustc).is_some())
 }
 
 /// The version that `KEVA_VERSION` names or `version.sh` prints. Debug builds have a fixed one: they would

@@ -7,11 +7,14 @@
 use textwrap::core::display_width;
 use textwrap::{Options, WordSplitter, wrap};
 
+use crate::util::compressed::{CompressedText, compressed_text};
+
 /// Spaces between two columns of a table.
 const GAP: usize = 2;
 
-/// One help page in all its forms.
+/// One help page.
 #[derive(Debug)]
+#[non_exhaustive]
 pub struct Topic {
     /// The word after `keva help` and `/help/`.
     pub name: &'static str,
@@ -19,68 +22,85 @@ pub struct Topic {
     pub about: &'static str,
     /// The source text.
     pub markdown: &'static str,
-    /// An HTML `article`.
-    html: &'static str,
-    /// Plain text: see `to_cells` in `build.rs`.
-    cells: &'static str,
 }
 
-macro_rules! topic {
-    ($name:literal, $about:literal) => {
-        Topic {
+/// One help page in all its forms, as the program has it.
+#[derive(Debug)]
+pub(crate) struct HelpPage {
+    pub(crate) name: &'static str,
+    pub(crate) about: &'static str,
+    markdown: CompressedText,
+    /// An HTML `article`.
+    html: CompressedText,
+    /// Plain text: see `to_cells` in `build.rs`.
+    cells: CompressedText,
+}
+
+const TOPIC_COUNT: usize = 13;
+
+macro_rules! topics {
+    ($($name:literal: $about:literal,)+) => {
+        /// All topics, in reading order. The program does not use this list, whose texts are not compressed.
+        pub static TOPICS: [Topic; TOPIC_COUNT] = [$(Topic {
             name: $name,
             about: $about,
             markdown: include_str!(concat!("help/", $name, ".md")),
-            html: include_str!(concat!(env!("OUT_DIR"), "/", $name, ".html")),
-            cells: include_str!(concat!(env!("OUT_DIR"), "/", $name, ".txt")),
-        }
+        }),+];
+
+        /// All pages, in reading order.
+        pub(crate) static PAGES: [HelpPage; TOPIC_COUNT] = [$(HelpPage {
+            name: $name,
+            about: $about,
+            markdown: compressed_text!($name, ".md"),
+            html: compressed_text!($name, ".html"),
+            cells: compressed_text!($name, ".txt"),
+        }),+];
     };
 }
 
-/// All topics, in reading order.
-pub static TOPICS: [Topic; 13] = [
-    topic!("install", "packages, containers, Kubernetes, starting and stopping, upgrades"),
-    topic!("api", "the HTTP API: requests, status codes and limits"),
-    topic!("recipes", "locks, counters and watches with curl or BusyBox"),
-    topic!("clients", "a client for Python and one for Node.js"),
-    topic!("commands", "using keva in a shell"),
-    topic!("programs", "keys as variables, files and lists of servers for your programs"),
-    topic!("services", "systemd units: a floating address, one active service, a nightly job"),
-    topic!("members", "adding and removing nodes; a router as tiebreaker; a lost majority"),
-    topic!("disks", "slow, full, damaged or lost disks; backups"),
-    topic!("security", "secrets, tokens and certificates"),
-    topic!("tools", "using Keva with Terraform, OpenTofu, Prometheus and Caddy"),
-    topic!("patroni", "PostgreSQL that survives the loss of a host"),
-    topic!("figures", "measured speed, pauses and memory use"),
-];
+topics! {
+    "install": "packages, containers, Kubernetes, starting and stopping, upgrades",
+    "api": "the HTTP API: requests, status codes and limits",
+    "recipes": "locks, counters and watches with curl or BusyBox",
+    "clients": "a client for Python and one for Node.js",
+    "commands": "using keva in a shell",
+    "programs": "keys as variables, files and lists of servers for your programs",
+    "services": "systemd units: a floating address, one active service, a nightly job",
+    "members": "adding and removing nodes; a router as tiebreaker; a lost majority",
+    "disks": "slow, full, damaged or lost disks; backups",
+    "security": "secrets, tokens and certificates",
+    "tools": "using Keva with Terraform, OpenTofu, Prometheus and Caddy",
+    "patroni": "PostgreSQL that survives the loss of a host",
+    "figures": "measured speed, pauses and memory use",
+}
 
-fn find(name: &str) -> Option<&'static Topic> {
-    TOPICS.iter().find(|topic| topic.name == name)
+fn find(name: &str) -> Option<&'static HelpPage> {
+    PAGES.iter().find(|page| page.name == name)
 }
 
 /// A topic as Markdown.
 #[must_use]
 pub fn text(topic: &str) -> Option<&'static str> {
-    Some(find(topic)?.markdown)
+    Some(find(topic)?.markdown.get())
 }
 
 /// A topic as an HTML `article`.
 #[must_use]
 pub fn html(topic: &str) -> Option<&'static str> {
-    Some(find(topic)?.html)
+    Some(find(topic)?.html.get())
 }
 
 /// The topics with their descriptions, one per line.
 #[must_use]
 pub fn list() -> String {
-    TOPICS.iter().map(|Topic { name, about, .. }| format!("  {name:<10}{about}\n")).collect()
+    PAGES.iter().map(|HelpPage { name, about, .. }| format!("  {name:<10}{about}\n")).collect()
 }
 
 /// A topic for a terminal with this many columns (0 if unknown), using 40 to 100 of them. Lines of code are
 /// left for the terminal to wrap, so that a copied command is still one line.
 #[must_use]
 pub fn for_terminal(topic: &str, columns: usize) -> Option<String> {
-    let text = find(topic)?.cells;
+    let text = find(topic)?.cells.get();
     let columns = if columns == 0 { 80 } else { columns.clamp(40, 100) };
     let lines = text.trim_end_matches('\n').lines();
     let rows: Vec<Vec<&str>> = lines.map(|line| line.split('\t').collect()).collect();
@@ -152,6 +172,13 @@ mod tests {
     /// The texts between each `start` and the next `end`.
     fn between<'a>(text: &'a str, start: &'a str, end: char) -> impl Iterator<Item = &'a str> {
         text.split(start).skip(1).map(move |rest| rest.split(end).next().unwrap())
+    }
+
+    #[test]
+    fn compression_keeps_each_page() {
+        for Topic { name, markdown, .. } in &TOPICS {
+            assert_eq!(text(name), Some(*markdown), "{name}");
+        }
     }
 
     #[test]

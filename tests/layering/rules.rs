@@ -65,7 +65,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("secrets", &["util", "limits"]),
     ("config", &["raft::types", "raft::members", "secrets", "util", "limits"]),
     ("logging", &["util", "limits"]),
-    ("help", &[]),
+    ("help", &["util"]),
     ("net", &["secrets", "util", "limits"]),
     ("http", &["net::buffer", "raft::types", "limits"]),
     ("metrics", &["http::status", "replica::io", "util"]),

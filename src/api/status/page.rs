@@ -8,10 +8,11 @@ use std::sync::LazyLock;
 use crate::api::status::summary::Summary;
 use crate::api::status::view::NodeView;
 use crate::api::tools::live_keys::{LIVE_KEYS, ToolKeys};
-use crate::help::{self, TOPICS, Topic};
+use crate::help::{self, HelpPage, PAGES};
 use crate::http::response::{Response, TEXT};
 use crate::http::status::Status;
 use crate::secrets::sha256_base64;
+use crate::util::compressed::{CompressedText, compressed_text};
 
 macro_rules! page_files {
     ($($name:literal),+ $(,)?) => {
@@ -19,41 +20,51 @@ macro_rules! page_files {
     };
 }
 
+macro_rules! joined_modules {
+    ($($name:literal),+ $(,)?) => {
+        [$(compressed_text!($name)),+].iter().map(CompressedText::decompress).collect()
+    };
+}
+
 /// The overview of the API, shown by `GET /` as text and by `GET /help`.
 pub(crate) const ROOT: &str = concat!("Keva ", env!("KEVA_VERSION"), include_str!("../root.txt"));
 const HTML: &str = "text/html; charset=utf-8";
 const STYLE: &str = page_files!("base.css", "table.css", "key.css", "cluster.css", "help.css");
-/// Each comes after those that it imports.
-const MODULES: &str = page_files!(
-    "dom.js",
-    "api.js",
-    "notices.js",
-    "session.js",
-    "format.js",
-    "links.js",
-    "live.js",
-    "health.js",
-    "value.js",
-    "diff.js",
-    "undo.js",
-    "upload.js",
-    "keys.js",
-    "editor.js",
-    "versions.js",
-    "key.js",
-    "locks.js",
-    "changes.js",
-    "picture.js",
-    "next_steps.js",
-    "charts.js",
-    "cluster.js",
-    "access.js",
-    "help.js",
-    "main.js",
-);
+
+/// The files of the script, as one text. Each comes after those that it imports.
+fn modules() -> String {
+    joined_modules!(
+        "dom.js",
+        "api.js",
+        "notices.js",
+        "session.js",
+        "format.js",
+        "links.js",
+        "live.js",
+        "health.js",
+        "value.js",
+        "diff.js",
+        "undo.js",
+        "upload.js",
+        "keys.js",
+        "editor.js",
+        "versions.js",
+        "key.js",
+        "locks.js",
+        "changes.js",
+        "picture.js",
+        "next_steps.js",
+        "charts.js",
+        "cluster.js",
+        "access.js",
+        "help.js",
+        "main.js",
+    )
+}
+
 /// The modules as one, so that a hash can allow it. A policy that allowed scripts from this node would also
 /// allow every value with the type of a script.
-static SCRIPT: LazyLock<String> = LazyLock::new(|| without_imports(MODULES));
+static SCRIPT: LazyLock<String> = LazyLock::new(|| without_imports(&modules()));
 /// Forbids external resources, form submission and framing. Only the style and script above are allowed, by
 /// SHA-256.
 static POLICY: LazyLock<String> = LazyLock::new(|| {
@@ -112,10 +123,10 @@ pub(crate) fn help_index(is_html: bool) -> Response {
 
 /// The help topics as list items.
 fn topics() -> String {
-    let item = |Topic { name, about, .. }: &Topic| {
+    let item = |HelpPage { name, about, .. }: &HelpPage| {
         format!("<li><a href=\"/help/{name}\">{name} <span>{about}</span></a></li>\n")
     };
-    TOPICS.iter().map(item).collect()
+    PAGES.iter().map(item).collect()
 }
 
 /// `GET /help/TOPIC`. `None`: there is no such topic.

@@ -16,6 +16,7 @@ use crate::http::response::{JSON, Response, TEXT};
 use crate::http::status::Status;
 use crate::kv::command::Command;
 use crate::replica::io::{NotApplied, Outcome, Reply, Request, Store};
+use crate::util::compressed::{CompressedText, compressed_text};
 
 /// Default timeout of a readiness check, in milliseconds. Probes give up after one second or more.
 pub const READY_TIMEOUT_MS_DEFAULT: u64 = 900;
@@ -23,7 +24,7 @@ pub const READY_TIMEOUT_MS_DEFAULT: u64 = 900;
 /// The media types of `/` and the help pages. The default comes first.
 const PAGE_TYPES: [&str; 2] = ["text/plain", "text/html"];
 const VERSION: &str = concat!("{\"version\":\"", env!("KEVA_VERSION"), "\"}\n");
-const OPENAPI: &str = include_str!("../openapi.json");
+static OPENAPI: CompressedText = compressed_text!("openapi.json");
 
 /// The ways in which a node describes itself and its cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -105,7 +106,7 @@ pub(crate) fn version(head: &RequestHead<'_, '_>, query: &str) -> Result<Action,
 
 /// `/v1/openapi.json`.
 pub(crate) fn openapi(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
-    constant(head, query, Response::new(Status::OK, JSON, OPENAPI))
+    constant(head, query, Response::new(Status::OK, JSON, OPENAPI.get()))
 }
 
 /// `/livez`.
