@@ -61,9 +61,11 @@ Stages, in the order in which they run. Where a script is named, it has --help a
            patroni        PostgreSQL under Patroni loses no row while hosts are killed; needs root (tests/doors)
            powercut       hundreds of power cuts under the storage, on a real file system (powercut.sh)
            fuzz           millions of broken inputs for every decoder (fuzz.sh)
-  all:     release        the optimized program
+  all:     release        the optimized program, and its size
            compare        its answers differ from those of earlier releases only as recorded (compare.sh)
            demo           a cluster of three nodes with that program
+           arm            an amd64 node and the static arm64 and armhf programs, under qemu-user, keep equal states through
+                          three minutes of kills, and run on each other's directories
            memory         full nodes in control groups of 64 and 256 MiB, ten minutes each beside greedy clients
            package        a clean Debian installs the package and follows the instructions
            drill          three Debians run the units of "keva help services" beside keepalived, under faults (drill.sh)
@@ -79,7 +81,7 @@ EOF
 readonly LINTS=(format references scripts python javascript lints)
 readonly COMMIT=("${LINTS[@]}" night-lints documentation tests api browser alerts doors upgrade)
 readonly NIGHT=("${COMMIT[@]}" simulator semver mutants states oracle chaos hosts manifests patroni powercut fuzz)
-readonly ALL=("${NIGHT[@]}" release compare demo memory package drill container fresh)
+readonly ALL=("${NIGHT[@]}" release compare demo arm memory package drill container fresh)
 # Not in the workspace: see the Cargo.toml of each.
 readonly SEPARATE_PACKAGES=(tests/model tests/oracle tests/powercut)
 readonly CARGO_TEST=(cargo test --locked --no-fail-fast)
@@ -91,6 +93,8 @@ readonly WAITING_TESTS=(--test=chaos --test=peers --test=process)
 readonly NIGHT_SEEDS=10000
 # Cases for each operation and kind of test: see scripts/api.sh.
 readonly API_EXAMPLES=15
+# The size of the optimized program for amd64. Small hosts have little flash memory.
+readonly PROGRAM_BYTES_MAX=$((10 * 1024 * 1024))
 # It must know the JSON format of the installed rustdoc.
 readonly SEMVER_CHECKS_VERSION=0.51.0
 readonly target=$CARGO_TARGET_DIR
@@ -355,7 +359,28 @@ check_patroni() {
 }
 
 check_release() {
+    local bytes
     cargo build --locked --release --bin keva
+
+    bytes=$(wc -c <"$target/release/keva")
+    printf 'the program has %d bytes\n' "$bytes"
+    if [[ $(uname -m) == x86_64 ]] && ((bytes > PROGRAM_BYTES_MAX)); then
+        printf 'check.sh: the program may have at most %d bytes; see "A small program" in src/README.md\n' "$PROGRAM_BYTES_MAX" >&2
+        return 1
+    fi
+}
+
+check_arm() {
+    local arm64 armhf
+    if ! { [[ $(uname -m) == x86_64 ]] && unshare --mount true 2>/dev/null && get debootstrap && get qemu-aarch64 && get qemu-arm; }; then
+        skip "the programs for ARM were NOT tried: that needs root on amd64, mount namespaces, debootstrap and qemu-user"
+        return 0
+    fi
+    cargo build --locked --release --bin keva
+    arm64=$(scripts/package.sh --static --architecture arm64 --no-package)
+    armhf=$(scripts/package.sh --static --architecture armhf --no-package)
+    KEVA_BIN=$target/release/keva KEVA_ARM64_BIN=$arm64 KEVA_ARMHF_BIN=$armhf \
+        follow cargo test --locked --test chaos architectures -- --ignored
 }
 
 check_memory() {

@@ -76,6 +76,7 @@ packages_of() {
     apt-get:redis-server) echo redis-server ;;
     *:redis-server) echo redis ;;
     *:kill) echo procps ;;
+    *:qemu-aarch64 | *:qemu-arm) echo qemu-user ;;
     *:objdump) echo binutils ;;
     pacman:python3) echo python ;;
     *) echo "$1" ;;

@@ -185,6 +185,7 @@ bench --slow-link-keys 1 --steady-seconds 1 --conditions loss --holders 1
 chaos --minutes 1 --nodes 3 --seed 1 --faults kill --wait-time 500 --directory .
 check --quick --commit --night --all --no-install format scripts lints units documentation tests api browser alerts doors
 check upgrade simulator mutants model states oracle chaos hosts patroni powercut fuzz release demo package container fresh
+check arm
 cluster --dir . --address 127.0.0.1 --base-port 9000 --wait-time 1 --keep --no-install
 fuzz --executions 1 --seed 1
 model --short --mutants --seconds 1
@@ -192,6 +193,7 @@ mutants --seeds 1 --start 1 --jobs 1 --quick --copy --seed 1 --trace --shrink --
 mutants --users 1 --keys 1 --operations 1 vote-before-sync a-leader-has-every-committed-entry
 oracle --schedules 1 --seed 1
 package --all --static --program bin/cargo --architecture arm64 --out .
+package --no-package
 powercut --images 1 --seed 1 --mutants --mutant names-not-synced
 sim --seeds 1 --start 1 --jobs 1 --marks --seed 1 --trace --shrink --with Kill --without Loss --nodes 3 --users 1 --keys 1
 sim --operations 1

@@ -10,6 +10,8 @@
 
 #![allow(unreachable_pub, reason = "modules of one program")]
 
+#[cfg(feature = "tls")]
+mod architectures;
 mod fault;
 mod locks;
 mod options;

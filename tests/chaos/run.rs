@@ -65,9 +65,9 @@ pub fn run(options: &Options) -> Tally {
 }
 
 /// Rounds with one cluster.
-struct Series<'a> {
+pub struct Series<'a> {
     options: &'a Options,
-    cluster: Cluster,
+    pub cluster: Cluster,
     earlier: Vec<Writes>,
 }
 
@@ -76,11 +76,15 @@ impl Series<'_> {
         let mut cluster_options = ClusterOptions::new(options.nodes).relayed().settings(SETTINGS);
         cluster_options.wait_time = options.wait_time_ms.map(|ms| format!("'{ms}ms'"));
         cluster_options.parent_directory.clone_from(&options.directory);
-        let cluster = Cluster::start_with(&cluster_options);
+        Series::new(options, Cluster::start_with(&cluster_options))
+    }
+
+    /// For a cluster that runs, and has relays.
+    pub fn new(options: &Options, cluster: Cluster) -> Series<'_> {
         Series { options, cluster, earlier: Vec::new() }
     }
 
-    fn round(&mut self, number: u64, total: &mut Tally) {
+    pub fn round(&mut self, number: u64, total: &mut Tally) {
         let start = Instant::now();
         let mut tally = Tally { rounds: 1, ..Tally::default() };
         let seed = round_seed(self.options.seed, number);
@@ -153,7 +157,7 @@ impl Series<'_> {
     }
 
     /// Kills the whole cluster and reads what all rounds have written.
-    fn read_everything_again(mut self, total: &mut Tally) {
+    pub fn read_everything_again(mut self, total: &mut Tally) {
         let start = Instant::now();
         let all: Vec<usize> = (0..self.cluster.len()).collect();
         self.cluster.kill_at_once(&all);

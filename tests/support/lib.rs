@@ -38,6 +38,7 @@ pub mod relay;
 
 pub mod sim_disk;
 pub mod sim_region;
+pub mod states;
 pub mod storage_driver;
 pub mod storage_fixture;
 pub mod watch_event;

@@ -1,23 +1,16 @@
 //! Today's nodes beside those of a release of format level 3, and the way from there to level 4.
 
-use keva::kv::payload::Payload;
-use keva::kv::store::Store;
-use keva::limits::SNAPSHOT_CHUNK_BYTES;
-use keva::raft::entry::EntryKind;
-use keva::raft::storage::Storage;
-use keva::raft::types::Index;
-use keva::storage::{DataDir, salvage};
 use serde_json::json;
 
 use super::{SETTINGS, older_program, start, start_older_nodes, switch};
 use crate::stored::unpack_sample;
 use support::caller::Caller;
 use support::cluster::{Cluster, ClusterOptions, wait_until};
-use support::disks::{SMALL_FILES, file_names, get, stop, wait_said};
+use support::disks::{SMALL_FILES, get, stop, wait_said};
 use support::failover::make_leader;
 use support::http_client::{HttpClient, Request};
-use support::members::state_bytes;
 use support::node_process::NodeProcess;
+use support::states::{state_hashes, take_snapshots};
 
 /// Sends a request for a path below `/v1/storage/`, and returns the revision of its answer.
 #[track_caller]
@@ -86,42 +79,6 @@ fn pass_lock(cluster: &Cluster, node: usize, lock: &str) -> HttpClient {
     waiters.remove(0)
 }
 
-/// Fills the log with writes that change nothing, until each node has written the present state into a snapshot.
-/// Without that, today's code would compute the state of the older nodes too.
-fn take_snapshots(cluster: &mut Cluster) {
-    let revision = ask(&mut cluster.client(0), "PUT", "key/filler", "v", 200);
-    // The names have numbers of a fixed width.
-    let first_name = format!("snap-{revision:020}");
-    for node in 0..3 {
-        let directory = cluster.node(node).working_directory().to_owned();
-        wait_until("a snapshot", || {
-            ask(&mut cluster.client(node), "PUT", "key/filler?if_absent", &"x".repeat(100_000), 412);
-            file_names(&directory).iter().any(|name| name.ends_with(".snap") && *name > first_name)
-        });
-    }
-}
-
-/// The hash of a stopped node's snapshot and its entries up to `last`.
-fn state_hash(storage: &impl Storage, last: Index) -> u64 {
-    let len = storage.snapshot().expect("it has one").bytes as usize;
-    let mut snapshot = Vec::new();
-    while snapshot.len() < len {
-        let chunk_len = SNAPSHOT_CHUNK_BYTES.min(len - snapshot.len());
-        snapshot.extend(storage.read_snapshot(snapshot.len() as u64, chunk_len).expect("it is sound"));
-    }
-
-    let mut state = Store::restore(state_bytes(&snapshot)).expect("formats stay");
-    while state.applied_index() < last {
-        let entry = storage.entry(state.applied_index().next()).expect("it is sound");
-        if entry.kind() == EntryKind::Command {
-            let _ = state.apply(entry.index(), Payload::decode(entry.payload()).expect("formats stay"));
-        } else {
-            state.apply_empty(entry.index());
-        }
-    }
-    state.state_hash()
-}
-
 #[test]
 #[ignore = "scripts/check.sh upgrade builds the older program"]
 fn both_programs_compute_the_same_state() {
@@ -137,13 +94,7 @@ fn both_programs_compute_the_same_state() {
     assert_eq!(levels(&cluster), [3; 3]);
     cluster.kill_at_once(&[0, 1, 2]);
 
-    let disks = [0, 1, 2].map(|node| {
-        let files =
-            DataDir::open_to_read(cluster.node(node).working_directory()).expect("its node has ended");
-        salvage(files, false).expect("it is sound").storage
-    });
-    let last = disks.iter().map(Storage::last_index).min().expect("three nodes");
-    let hashes = disks.map(|disk| state_hash(&disk, last));
+    let hashes = state_hashes(&mut cluster);
     assert_eq!(hashes, [hashes[0]; 3]);
 }
 
