@@ -231,8 +231,7 @@ impl History {
 
     /// Whether no client may receive this change, which has this sequence number.
     pub(crate) fn is_withheld(&self, number: u64, change: &Change) -> bool {
-        // Only `erase_range` leaves an empty key.
-        change.key.is_empty() || self.erased.contains(&number) || is_forgotten(change, &self.forgotten)
+        self.erased.contains(&number) || is_forgotten(change, &self.forgotten)
     }
 
     /// Frees the values that are withheld.
@@ -395,9 +394,8 @@ mod tests {
         let bytes = history.bytes();
         history.push_gap(Index(3), KeyRange::prefix("a/"));
 
-        let is_withheld =
-            |number| history.is_withheld(number, history.get(number).expect("it keeps its number"));
-        assert_eq!([1, 2].map(is_withheld), [true, false]);
+        let key_of = |number| &*history.get(number).expect("it keeps its number").key;
+        assert_eq!([1, 2].map(key_of), ["", "b/1"]);
         assert_eq!((history.bytes(), history.floor()), (bytes - "a/1".len(), Index(0)));
     }
 }

@@ -185,7 +185,12 @@ impl Watcher {
             Some(Dump::Reset | Dump::Keys(None)) => false,
             Some(Dump::Keys(Some(last))) => *change.key <= **last,
         };
-        is_awaited && is_dumped && self.subscription.range.contains(&change.key)
+        is_awaited && is_dumped && self.follows(change)
+    }
+
+    /// A change that a later gap has erased has an empty key. That gap resets the watchers that it concerns.
+    fn follows(&self, change: &Change) -> bool {
+        !change.key.is_empty() && self.subscription.range.contains(&change.key)
     }
 
     /// Whether the change shows a value or a key that may have been gone before the client could read it.
@@ -206,6 +211,6 @@ impl Watcher {
         }
 
         let Some(next) = history.get(number + 1) else { return Resume::Here };
-        if self.subscription.range.contains(&next.key) { Resume::Later } else { Resume::Here }
+        if self.follows(next) { Resume::Later } else { Resume::Here }
     }
 }

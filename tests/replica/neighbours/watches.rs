@@ -80,6 +80,7 @@ fn a_deletion_of_more_than_the_history_holds_resets_only_its_own_watches() {
     let since = world.applied();
     let own = world.begin("greedy", &format!("GET {KEYS}?prefix=g/&watch"), "");
     let other = world.begin("modest", &format!("GET {KEYS}?prefix=m/&watch"), "");
+    world.must("greedy", TXN, &puts("g/1", 1, ""));
     world.run(50);
     world.must("greedy", &format!("DELETE {KEYS}?prefix=g/"), "");
 
@@ -87,4 +88,8 @@ fn a_deletion_of_more_than_the_history_holds_resets_only_its_own_watches() {
     assert!(
         !other.output().contains("reset") && !replay(&mut world, "modest", "m/", since).contains("reset")
     );
+    // The gap has erased the last write, which leaves it with an empty key.
+    let root = world.root.clone();
+    let before_g = replay(&mut world, &root, "&end=f", since);
+    assert!(!before_g.contains("reset") && !before_g.contains("delete"), "{before_g}");
 }
