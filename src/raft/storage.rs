@@ -61,6 +61,9 @@ pub enum ErasureStage {
     Idle,
     /// It waits for a snapshot that covers this entry.
     NeedsSnapshot(Index),
+    /// The disk has no file for a new segment, except for its reserve. That is enough if a snapshot covers the
+    /// whole log, which ends with this entry.
+    LacksFile(Index),
     /// It needs only further calls of [`NodeStorage::prepare`] and [`NodeStorage::maintain`].
     Working,
 }
@@ -368,6 +371,16 @@ pub trait NodeStorage: Storage {
     /// When no erasure is due.
     #[doc(hidden)]
     fn begin_erasure(&mut self, _last: Index) {}
+
+    /// Allocates the file for a snapshot of `bytes`, and returns whether there was space. Unlike after
+    /// [`Storage::begin_snapshot`], the disk does not count as full if there was none.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    #[doc(hidden)]
+    fn reserve_snapshot(&mut self, _bytes: u64) -> Result<bool> {
+        Ok(true)
+    }
 
     /// How far the erasure is.
     #[doc(hidden)]

@@ -33,6 +33,10 @@ pub(super) struct Erasures {
     /// Stored outcomes before this index were in the state when a value was forgotten. They have checksums of
     /// their writes, and below format level 4 the values that they read. One more erasure follows their end.
     outcomes_before: Option<Index>,
+    /// The last entry of the log in the previous round.
+    log_end: Index,
+    /// The disk had no space for the snapshot of the erasure in progress.
+    lacks_space: bool,
     /// Rounds until the next erasure or its snapshot may begin.
     pause: u32,
     /// Bytes that erasures have written, less those that the rounds since then allow.
@@ -51,12 +55,14 @@ impl Erasures {
 
     fn on_begun(&mut self) {
         self.running = self.waiting.take();
+        self.lacks_space = false;
         self.pause = GRACE_ROUNDS;
         self.spent_bytes += OVERHEAD_BYTES;
     }
 
     fn on_snapshot(&mut self, bytes: u64) {
         self.pause = PAUSE_ROUNDS;
+        self.lacks_space = false;
         // Zeros then replace the previous snapshot. Those for the log are no more than the log has written.
         self.spent_bytes += 2 * bytes;
     }
@@ -104,6 +110,8 @@ impl<S: NodeStorage> Replica<S> {
         if is_late {
             log::warn!("deleted values are still in this node's files after a minute: {}", self.why_late());
         }
+        self.wait_for_idle_log();
+
         // The leader's snapshot is about to replace the state, and has made an erasure due.
         let is_installing = self.raft.is_receiving_snapshot() || self.restoring.is_some();
         if is_installing || self.erasures.running.is_some() {
@@ -124,18 +132,38 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.storage_mut().set_erasure_due(is_due)
     }
 
+    /// Without a file for a new segment, a snapshot is in vain if an entry arrives while it is written.
+    fn wait_for_idle_log(&mut self) {
+        let erasures = &mut self.erasures;
+        let storage = self.raft.storage();
+        let has_grown =
+            std::mem::replace(&mut erasures.log_end, storage.last_index()) != storage.last_index();
+        if has_grown && matches!(storage.erasure_stage(), ErasureStage::LacksFile(_)) {
+            erasures.pause = erasures.pause.max(GRACE_ROUNDS);
+        }
+    }
+
     /// Whether the erasure in progress wants a snapshot now. A peer that receives the newest one would have to
     /// start again, and might never catch up.
     pub(super) fn is_snapshot_due_for_erasure(&self) -> bool {
-        let ErasureStage::NeedsSnapshot(index) = self.raft.storage().erasure_stage() else { return false };
+        let index = match self.raft.storage().erasure_stage() {
+            ErasureStage::NeedsSnapshot(index) | ErasureStage::LacksFile(index) => index,
+            ErasureStage::Idle | ErasureStage::Working => return false,
+        };
         self.store.applied_index() >= index && self.erasures.may_write() && !self.raft.is_sending_snapshot()
     }
 
-    /// A snapshot of this many bytes begins. If an erasure wants it, the next one has to wait.
-    pub(super) fn charge_erasure(&mut self, snapshot_bytes: u64) {
-        if self.is_snapshot_due_for_erasure() {
-            self.erasures.on_snapshot(snapshot_bytes);
+    /// Reserves and charges a snapshot of `bytes` that only the erasure wants. Without space it has to wait, but
+    /// the node refuses no write for that.
+    pub(super) fn admit_erasure_snapshot(&mut self, bytes: u64) -> Result<bool, StorageError> {
+        let has_space = self.raft.storage_mut().reserve_snapshot(bytes)?;
+        if has_space {
+            self.erasures.on_snapshot(bytes);
+        } else {
+            self.erasures.pause = GRACE_ROUNDS;
+            self.erasures.lacks_space = true;
         }
+        Ok(has_space)
     }
 
     fn report_erasure(&self) {
@@ -152,13 +180,14 @@ impl<S: NodeStorage> Replica<S> {
 
     fn why_late(&self) -> String {
         let storage = self.raft.storage();
+        let lacks_file = matches!(storage.erasure_stage(), ErasureStage::LacksFile(_));
         if let Some(excess_bytes) = self.erasures.spent_bytes.checked_sub(BURST_BYTES) {
             let seconds = excess_bytes.div_ceil(BYTES_PER_ROUND) * MAINTENANCE_PAUSE_MS / 1_000;
             format!(
                 "to spare the disk, the next erasure waits {seconds} s. A restart of the node ends that wait"
             )
-        } else if storage.is_full() {
-            String::from("the disk has no space for a snapshot. Free disk space")
+        } else if self.erasures.lacks_space || lacks_file || storage.is_full() {
+            String::from("the disk has no space for a snapshot or a log file. Free disk space")
         } else if self.raft.is_sending_snapshot() || self.raft.is_receiving_snapshot() {
             String::from("the erasure waits until a snapshot has reached another node")
         } else if self.raft.leader().is_none() {

@@ -41,6 +41,14 @@ pub(crate) struct Snapshots {
     damaged: u32,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum SnapshotReason {
+    /// The files are too large for the data, or for the disk.
+    Size,
+    /// Only an erasure wants it.
+    Erasure,
+}
+
 /// The backoff after a failed attempt.
 #[derive(Clone, Copy, Debug)]
 struct SnapshotFailure {
@@ -173,23 +181,19 @@ impl<S: NodeStorage> Replica<S> {
         self.forget_lost_snapshot();
         self.raft.storage_mut().prepare()?;
 
+        let mut reason = None;
         if self.snapshots.pending.is_none() {
-            let must_wait = self.snapshots.must_wait(self.raft.storage().log_bytes());
-            if must_wait {
-                return Ok(());
-            }
-            let is_due = self.is_snapshot_due()?;
-            if !is_due {
+            reason = self.snapshot_reason()?;
+            if reason.is_none() {
                 return Ok(());
             }
         }
 
         let was_disk_busy = self.raft.storage_mut().is_writing_snapshot()?;
         if !was_disk_busy {
-            if self.snapshots.pending.is_some() {
-                self.advance_snapshot(budget)?;
-            } else {
-                self.begin_snapshot()?;
+            match reason {
+                Some(reason) => self.begin_snapshot(reason)?,
+                None => self.advance_snapshot(budget)?,
             }
         }
         self.snapshots.is_disk_busy = self.raft.storage_mut().is_writing_snapshot()?;
@@ -234,25 +238,38 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    fn is_snapshot_due(&mut self) -> Result<bool, StorageError> {
+    /// Why a snapshot should begin now, if one should.
+    fn snapshot_reason(&mut self) -> Result<Option<SnapshotReason>, StorageError> {
         let store = &self.store;
         let newest = self.raft.storage().snapshot().unwrap_or_default();
         let has_new_entries = store.applied_index() > newest.last.index;
         // A snapshot covers durable entries of the log only.
         let is_durable = store.applied_index() <= self.raft.synced_index();
         let is_state_ready = store.is_settled() && has_new_entries && is_durable;
-        if self.raft.is_receiving_snapshot() || !is_state_ready {
-            return Ok(false);
+        let must_wait = self.snapshots.must_wait(self.raft.storage().log_bytes());
+        if must_wait || self.raft.is_receiving_snapshot() || !is_state_ready {
+            return Ok(None);
         }
 
+        if self.is_snapshot_due()? {
+            return Ok(Some(SnapshotReason::Size));
+        }
+        if self.is_snapshot_due_for_erasure() {
+            return Ok(Some(SnapshotReason::Erasure));
+        }
+        Ok(None)
+    }
+
+    fn is_snapshot_due(&mut self) -> Result<bool, StorageError> {
         // A failed snapshot stays due until it succeeds. If it found no space, growth is refused until then.
-        if self.snapshots.failure.is_some() || self.is_snapshot_due_for_erasure() {
+        if self.snapshots.failure.is_some() {
             return Ok(true);
         }
 
         // An oversized snapshot is replaced even while it is being sent: the peer starts again with a much
         // smaller one.
-        let data_bytes = store.snapshot_bytes();
+        let newest = self.raft.storage().snapshot().unwrap_or_default();
+        let data_bytes = self.store.snapshot_bytes();
         let oversized_above = (data_bytes + data_bytes / 2).saturating_add(self.snapshots.log_bytes_min);
         if self.is_log_long(data_bytes) || newest.bytes > oversized_above {
             return Ok(true);
@@ -303,9 +320,9 @@ impl<S: NodeStorage> Replica<S> {
         Ok(!has_reserve)
     }
 
-    fn begin_snapshot(&mut self) -> Result<(), StorageError> {
+    fn begin_snapshot(&mut self, reason: SnapshotReason) -> Result<(), StorageError> {
         let index = self.store.applied_index();
-        let storage = self.raft.storage_mut();
+        let storage = self.raft.storage();
         let term = storage.term(index).expect("the last applied entry is in the log, or directly before it");
         // A snapshot begins with the configuration.
         let members = match configuration_entry(storage, index)? {
@@ -315,6 +332,11 @@ impl<S: NodeStorage> Replica<S> {
         let last = EntryId::new(term, index);
         let bytes = members.len() as u64 + self.store.snapshot_bytes();
 
+        if reason == SnapshotReason::Erasure && !self.admit_erasure_snapshot(bytes)? {
+            return Ok(());
+        }
+
+        let storage = self.raft.storage_mut();
         let has_space = storage.begin_snapshot(last, bytes)?;
         let log_bytes = storage.log_bytes();
         if !has_space {
@@ -328,7 +350,6 @@ impl<S: NodeStorage> Replica<S> {
             return Ok(());
         }
 
-        self.charge_erasure(bytes);
         self.store.begin_snapshot();
         log::debug!("taking a snapshot up to entry {last}, {bytes} bytes");
         self.snapshots.failure = None;

@@ -12,7 +12,7 @@ use crate::cluster::{ELECTION_TIMEOUT_MS, attributed, config_among, node};
 use support::commands::{forget, op_get, put, when};
 use support::members::voters;
 use support::sim_disk::SimDisk;
-use support::storage_fixture::{SimStorage, must_open};
+use support::storage_fixture::{SMALL_SEGMENT_BYTES, SimStorage, must_open};
 
 const SECRET: &str = "leaked-password";
 const TURNS_PER_ROUND: usize = 8;
@@ -146,6 +146,26 @@ fn stored_outcomes_lose_the_value_at_once_or_below_level_4_at_their_end() {
         assert!(!host.has_secret());
         assert_eq!(host.disk.files_with(b"once"), [""; 0], "the checksum of a write leaves with its outcome");
     }
+}
+
+#[test]
+fn without_space_an_erasure_waits_and_writes_go_on() {
+    let mut host = Host::with_secret(LEVEL, u64::MAX);
+    host.disk.update_faults(|faults| faults.free_bytes = Some(0));
+    host.write(attributed(forget("app/db")));
+    host.run_seconds(100);
+    assert!(host.has_secret() && !host.replica.raft().storage().is_full());
+    host.write(attributed(put("other", "1")));
+
+    // There is space for a snapshot, but not for a segment.
+    host.disk.update_faults(|faults| faults.free_bytes = Some(SMALL_SEGMENT_BYTES - 1));
+    for _ in 0..10 {
+        host.write(attributed(put("other", "1")));
+        host.run_seconds(3);
+    }
+    assert_eq!(host.snapshot_index(), 0, "it would be in vain while entries arrive");
+    host.run_seconds(10);
+    assert!(!host.has_secret());
 }
 
 /// The budget for much data has its test beside the code.

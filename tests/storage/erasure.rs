@@ -1,11 +1,13 @@
 //! An erasure leaves nothing of earlier entries and snapshots in any file.
 
+use std::sync::Arc;
+
 use keva::raft::storage::{
     ErasureStage, NodeStorage, Purpose, SnapshotMeta, SnapshotProgress, Storage, StorageError,
 };
 use keva::raft::types::Index;
 
-use crate::helpers::{cut_everywhere, id, leave_space, new_node, sync_fully};
+use crate::helpers::{cut_everywhere, id, leave_space, names_with, new_node, sync_fully};
 use support::sim_disk::SimDisk;
 use support::storage_fixture::{SimStorage, append, contents, must_open, open, take_snapshot};
 
@@ -32,10 +34,17 @@ fn node_with_secret() -> (SimDisk, SimStorage) {
 /// Runs a whole erasure, with `between` after each step. Returns how many snapshots it needed.
 fn erase(
     storage: &mut SimStorage,
-    mut between: impl FnMut(&mut SimStorage) -> Result<(), StorageError>,
+    between: impl FnMut(&mut SimStorage) -> Result<(), StorageError>,
 ) -> Result<u32, StorageError> {
     storage.set_erasure_due(true)?;
     storage.begin_erasure(storage.last_index());
+    finish_erasure(storage, between)
+}
+
+fn finish_erasure(
+    storage: &mut SimStorage,
+    mut between: impl FnMut(&mut SimStorage) -> Result<(), StorageError>,
+) -> Result<u32, StorageError> {
     let mut snapshots = 0;
     for _ in 0..20 {
         storage.maintain(false)?;
@@ -45,8 +54,12 @@ fn erase(
         }
         storage.sync()?;
         match storage.erasure_stage() {
-            ErasureStage::NeedsSnapshot(index) => {
-                take_snapshot(storage, id(1, index.0), b"a short state", false)?;
+            ErasureStage::NeedsSnapshot(index) | ErasureStage::LacksFile(index) => {
+                let mut progress = take_snapshot(storage, id(1, index.0), b"a short state", false)?;
+                while progress == SnapshotProgress::More {
+                    between(storage)?;
+                    progress = storage.finish_snapshot(None)?;
+                }
                 snapshots += 1;
             }
             ErasureStage::Working => {}
@@ -74,31 +87,53 @@ fn one_snapshot_is_enough_while_entries_arrive() {
     assert_eq!(contents(&must_open(&disk, 2)), later);
 }
 
-/// Large entries take the used spare files before the erasure has emptied them.
+/// Large entries need new segments before the erasure has overwritten the spare files.
 #[test]
-fn a_reused_file_does_not_stay_in_the_log() {
-    let (disk, mut storage) = node_with_secret();
-    let mut entries = 0..12;
-    let rush = |storage: &mut SimStorage| match entries.next() {
-        Some(_) => append(storage, 1, &[1; 2_100]).and_then(|()| append(storage, 1, &[2; 2_100])),
-        None => Ok(()),
-    };
-    erase(&mut storage, rush).unwrap();
-    assert_eq!(disk.files_with(SECRET), [""; 0]);
+fn a_used_file_becomes_a_segment_only_on_a_full_disk_and_does_not_stay() {
+    for is_full in [false, true] {
+        let (disk, mut storage) = node_with_secret();
+        storage.set_erasure_due(true).unwrap();
+        storage.begin_erasure(storage.last_index());
+        if is_full {
+            leave_space(&disk, 0);
+        }
+        append(&mut storage, 1, &[1; 2_100]).unwrap();
+        append(&mut storage, 1, &[2; 2_100]).unwrap();
+        storage.sync().unwrap();
+        let newest = names_with(&disk, "seg-").pop().unwrap();
+        assert_eq!(disk.files_with(SECRET).contains(&newest), is_full);
+
+        finish_erasure(&mut storage, |_| Ok(())).unwrap();
+        assert_eq!(disk.files_with(SECRET), [""; 0]);
+    }
 }
 
+/// The background helper works at once, and the log's helper only at a sync.
 #[test]
-fn after_a_power_cut_the_secret_is_gone_or_the_erasure_is_due() {
-    let (disk, mut storage) = node_with_secret();
-    storage.set_erasure_due(true).unwrap();
+fn after_a_power_cut_the_secret_is_gone_or_an_erasure_follows() {
+    let (disk, storage) = node_with_secret();
     let last_index = storage.last_index();
+    let first_snapshot = storage.snapshot();
     drop(storage);
 
-    let action = |disk: &SimDisk| erase(&mut open(disk, 2)?.0, |_| Ok(()));
+    let action = |disk: &SimDisk| {
+        let (mut storage, _) = open(disk, 2)?;
+        storage.start_helper(Arc::new(|| {}))?;
+        let work = |storage: &mut SimStorage| {
+            while storage.is_writing_snapshot()? {
+                let (number, _) = disk.waiting_work().pop().unwrap();
+                disk.work(number);
+            }
+            Ok(())
+        };
+        erase(&mut storage, work)?;
+        work(&mut storage)
+    };
     cut_everywhere(&disk, action, |disk, _, what| {
         let mut storage = must_open(disk, 3);
         assert!(!storage.has_set_aside() && storage.last_index() == last_index, "{what}");
-        if storage.is_erasure_due() {
+        // The node applies the last entry again, unless a snapshot covers it.
+        if storage.is_erasure_due() || storage.snapshot() == first_snapshot {
             erase(&mut storage, |_| Ok(())).unwrap();
         }
         assert_eq!(disk.files_with(SECRET), [""; 0], "{what}");
@@ -144,7 +179,7 @@ fn a_disk_does_not_count_as_full_because_an_erasure_wants_a_file() {
 #[test]
 fn nothing_stays_of_a_snapshot_that_a_new_node_has_received_in_part() {
     let (disk, mut storage) = new_node(1);
-    storage.start_helper(std::sync::Arc::new(|| {})).unwrap();
+    storage.start_helper(Arc::new(|| {})).unwrap();
     assert!(storage.begin_snapshot(id(1, 50), 9_000).unwrap());
     storage.append_snapshot(&SECRET.repeat(500)).unwrap();
     assert!(storage.begin_snapshot(id(1, 100), 5).unwrap());

@@ -65,6 +65,8 @@ pub(crate) struct SpareFiles<D: Directory> {
     next: u64,
     /// The larger file, if there is one.
     large: Option<LargeFile>,
+    /// Set during an erasure, which needs another snapshot if a used file becomes a segment.
+    pub(crate) avoids_used: bool,
     /// Set while the disk is believed to be full.
     no_space: Option<NoSpace>,
 }
@@ -95,6 +97,10 @@ enum SpareStage {
 }
 
 impl SpareFile {
+    fn is_blank(&self) -> bool {
+        matches!(self.stage, SpareStage::Allocated | SpareStage::Filled)
+    }
+
     fn is_filling(&self) -> bool {
         matches!(self.stage, SpareStage::Filling { .. })
     }
@@ -128,6 +134,7 @@ impl<D: Directory> SpareFiles<D> {
             files_max: REUSED_SEGMENTS_MIN,
             next: 1,
             large: None,
+            avoids_used: false,
             no_space: None,
         }
     }
@@ -389,17 +396,22 @@ impl<D: Directory> SpareFiles<D> {
         Ok(false)
     }
 
-    /// The number of files of the usual size.
-    pub(crate) fn count(&self) -> usize {
-        self.files.len()
+    /// Whether there is a file of the usual size.
+    pub(crate) fn has_any(&self) -> bool {
+        !self.files.is_empty()
     }
 
-    /// Creates a file besides the reserve, if there is none and the disk has space. If it has not, the disk does
-    /// not count as full for that: no entry needs the file.
-    pub(crate) fn try_to_exceed_reserve(&mut self) -> Result<(), StorageError> {
+    /// Whether there is one besides the reserve.
+    pub(crate) fn exceeds_reserve(&self) -> bool {
+        self.files.len() >= FILES_WHEN_NOT_FULL
+    }
+
+    /// Creates one more file if the disk has space. If it has not, the disk does not count as full for that: no
+    /// entry needs the file.
+    pub(crate) fn try_to_add(&mut self) -> Result<(), StorageError> {
         let no_space = self.no_space;
-        let has_files = self.ensure_files(FILES_WHEN_NOT_FULL)?;
-        if !has_files {
+        let is_added = self.ensure_files(self.files.len() + 1)?;
+        if !is_added {
             self.no_space = no_space;
         }
         Ok(())
@@ -434,7 +446,12 @@ impl<D: Directory> SpareFiles<D> {
             self.ensure_files(self.files.len() + 1)?;
         }
 
-        let ready = self.files.iter().position(|file| !file.is_filling());
+        if self.avoids_used && !self.files.iter().any(SpareFile::is_blank) {
+            self.try_to_add()?;
+        }
+
+        let preferred = if self.avoids_used { self.files.iter().position(SpareFile::is_blank) } else { None };
+        let ready = preferred.or_else(|| self.files.iter().position(|file| !file.is_filling()));
         let position = ready.unwrap_or(0);
         let spare = self.files.remove(position).expect("there is one");
         if spare.is_filling() {

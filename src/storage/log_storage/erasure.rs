@@ -65,22 +65,27 @@ impl<D: Directory> LogStorage<D> {
 
     /// Creates the files that an erasure needs, and that the disk has not given so far.
     pub(super) fn maintain_erasure(&mut self) -> Result<(), StorageError> {
-        if self.erasure.last.is_some_and(|last| self.log.first_clean(last).is_none()) {
-            self.log.spare.try_to_exceed_reserve()?;
+        let needs_segment = self.erasure.last.is_some_and(|last| self.log.first_clean(last).is_none());
+        if needs_segment && !self.log.spare.exceeds_reserve() {
+            self.log.spare.try_to_add()?;
         }
         self.mark_erasure(self.erasure.is_due)
     }
 
     pub(super) fn current_erasure_stage(&self) -> ErasureStage {
         let Some(last) = self.erasure.last else { return ErasureStage::Idle };
-        let last_to_drop = match self.log.first_clean(last) {
+        let first_clean = self.log.first_clean(last);
+        let last_to_drop = match first_clean {
             Some(position) => self.log.segments[position].header.base_index.prev(),
             None => self.log.last_index(),
         };
-        if self.snapshots.last().index < last_to_drop {
-            return ErasureStage::NeedsSnapshot(last_to_drop);
+        if self.snapshots.last().index >= last_to_drop {
+            ErasureStage::Working
+        } else if first_clean.is_none() && !self.log.spare.exceeds_reserve() {
+            ErasureStage::LacksFile(last_to_drop)
+        } else {
+            ErasureStage::NeedsSnapshot(last_to_drop)
         }
-        ErasureStage::Working
     }
 
     /// The last entry of the erasure in progress, unless it has to wait. A file is overwritten only when its new
@@ -108,12 +113,11 @@ impl<D: Directory> LogStorage<D> {
     /// The last spare file is the reserve of a full disk. It is taken only if the snapshot covers the whole log,
     /// because the old segments then become spare files at once.
     fn start_clean_segment(&mut self, is_covered: bool) -> Result<(), StorageError> {
-        let spare_files = self.log.spare.count();
-        if is_covered && spare_files > 0 {
+        if is_covered && self.log.spare.has_any() {
             self.write_hard_state()?;
             self.log.compact_to(self.snapshots.meta().unwrap_or_default(), false)?;
             self.is_freeing = true;
-        } else if spare_files > 1 {
+        } else if self.log.spare.exceeds_reserve() {
             self.write_hard_state()?;
             self.log.continue_in_new_segment(0)?;
         }
@@ -126,6 +130,7 @@ impl<D: Directory> LogStorage<D> {
         let is_filling = self.snapshots.fill_reserve()?;
         if !is_filling {
             self.erasure.last = None;
+            self.log.spare.avoids_used = false;
         }
         Ok(())
     }

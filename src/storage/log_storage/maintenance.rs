@@ -84,6 +84,14 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
 
     fn begin_erasure(&mut self, last: Index) {
         self.erasure.begin(last);
+        self.log.spare.avoids_used = true;
+    }
+
+    fn reserve_snapshot(&mut self, bytes: u64) -> Result<bool, StorageError> {
+        self.try_write(|storage| {
+            storage.finish_rename()?;
+            storage.snapshots.reserve_for(bytes)
+        })
     }
 
     fn erasure_stage(&self) -> ErasureStage {

@@ -132,16 +132,7 @@ impl<D: Directory> Snapshots<D> {
         );
 
         self.is_corrupt = false;
-        self.release_draft(bytes)?;
-        if bytes > SNAPSHOT_BYTES_MAX {
-            return Ok(false);
-        }
-
-        let mut has_file = self.reserve_file(size_with_slack(bytes))?;
-        if !has_file {
-            // A file without slack may still fit.
-            has_file = self.reserve_file(snapshot_file_bytes(bytes))?;
-        }
+        let has_file = self.reserve_for(bytes)?;
         if !has_file {
             return Ok(false);
         }
@@ -158,6 +149,20 @@ impl<D: Directory> Snapshots<D> {
         self.draft = Some(Draft::new(file, last, bytes, stale_end));
         self.reserve = None;
         Ok(true)
+    }
+
+    /// Drops the current draft, and makes the reserve fit a content of `bytes`. Returns `false` if there is no space.
+    pub(crate) fn reserve_for(&mut self, bytes: u64) -> Result<bool, StorageError> {
+        self.release_draft(bytes)?;
+        if bytes > SNAPSHOT_BYTES_MAX {
+            return Ok(false);
+        }
+
+        let has_slack = self.reserve_file(size_with_slack(bytes))?;
+        if has_slack {
+            return Ok(true);
+        }
+        self.reserve_file(snapshot_file_bytes(bytes))
     }
 
     /// Drops the current draft and makes its file the reserve. Removes the reserve if it is far too large for
