@@ -63,6 +63,7 @@ struct SnapshotFailure {
 
 #[derive(Debug)]
 struct PendingSnapshot {
+    reason: SnapshotReason,
     /// What this node has written. If the storage shows another draft, this one was replaced.
     draft: SnapshotDraft,
     /// The part of [`Snapshots::applied_bytes`] that this snapshot covers.
@@ -354,6 +355,7 @@ impl<S: NodeStorage> Replica<S> {
         log::debug!("taking a snapshot up to entry {last}, {bytes} bytes");
         self.snapshots.failure = None;
         self.snapshots.pending = Some(PendingSnapshot {
+            reason,
             draft: SnapshotDraft { last, bytes, written: 0 },
             applied_bytes: self.snapshots.applied_bytes,
             log_bytes,
@@ -387,7 +389,13 @@ impl<S: NodeStorage> Replica<S> {
             SnapshotProgress::Done(meta) => {
                 snapshots.applied_bytes -= pending.applied_bytes;
                 snapshots.damaged = 0;
-                log::info!(
+                // An erasure logs its own end.
+                let level = match pending.reason {
+                    SnapshotReason::Size => log::Level::Info,
+                    SnapshotReason::Erasure => log::Level::Debug,
+                };
+                log::log!(
+                    level,
                     "took a snapshot up to entry {}, {} bytes; the log now begins after {}",
                     meta.last,
                     meta.bytes,

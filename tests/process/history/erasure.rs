@@ -35,6 +35,8 @@ fn no_file_has_the_value_even_on_a_node_that_was_down_or_is_new() {
     shell.run(&["rm", "app/db", "--forget"]);
     assert_erased(&mut cluster, leader, 0);
     assert_erased(&mut cluster, follower, 0);
+    let log = cluster.node(leader).log_since(0);
+    assert!(!log.contains("took a snapshot"), "an erasure logs one line: {log}");
 
     // It gets a snapshot, and never sees the deletion.
     let log_offset = cluster.node(absent).log_length();
