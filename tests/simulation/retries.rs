@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use fastrand::Rng;
 use keva::kv::command::{Command, Operation, Write};
+use serde_json::Value;
 
 use crate::answer::Answer;
 use crate::checks::Record;
@@ -17,6 +18,9 @@ use crate::plan::{Class, Plan, exponential, stream};
 use crate::requests::{Chooser, RichRequest, Verdict};
 use crate::users::{Load, User, What};
 
+/// The revision, the status and the body of an answer.
+type Told = (u64, u16, Vec<u8>);
+
 /// One request.
 #[derive(Debug)]
 pub(crate) struct TrackedRequest {
@@ -25,8 +29,8 @@ pub(crate) struct TrackedRequest {
     tag: u64,
     /// When it was first sent, in ticks.
     call: u64,
-    /// The first definite answer: the revision, the status and the body.
-    told: Option<(u64, u16, Vec<u8>)>,
+    /// The latest definite answer.
+    told: Option<Told>,
     /// An attempt ended without a definite answer.
     is_outcome_unknown: bool,
     attempts: u32,
@@ -184,7 +188,7 @@ impl User {
             _ if is_stale => {}
             // Every refusal is an entry of its own.
             _ if is_reused => load.spans.push(Span { call, end, revision, is_logged: true }),
-            Some(first) => assert_eq!(*first, told, "two answers to {:?}", tracked.ask),
+            Some(first) => assert_same_answer(first, &told, &tracked.ask),
             None => {
                 let is_logged = tracked.ask.is_write();
                 load.spans.push(Span { call: tracked.call, end, revision, is_logged });
@@ -249,6 +253,29 @@ impl User {
             self.give_up(env, load);
         }
     }
+}
+
+/// A later answer may lack values. [`RichRequest::check`] has seen that a write has forgotten them.
+fn assert_same_answer(earlier: &Told, later: &Told, ask: &RichRequest) {
+    if earlier == later {
+        return;
+    }
+    let parse = |(revision, status, body): &Told| {
+        let Ok(json) = serde_json::from_slice::<Value>(body) else {
+            panic!("two answers to {ask:?}: {earlier:?} and {later:?}");
+        };
+        (*revision, *status, json)
+    };
+    let (mut earlier, later) = (parse(earlier), parse(later));
+
+    for (position, result) in later.2["results"].as_array().into_iter().flatten().enumerate() {
+        if result["forgotten"] == true
+            && let Some(earlier_result) = earlier.2.pointer_mut(&format!("/results/{position}"))
+        {
+            *earlier_result = result.clone();
+        }
+    }
+    assert_eq!(earlier, later, "two answers to {ask:?}");
 }
 
 fn note_answer(env: &mut Env, ask: &RichRequest, answer: &Answer) {
