@@ -18,9 +18,9 @@ usage() {
 Usage: scripts/check.sh [OPTIONS] [STAGE...]
 
 Runs the stage "tests": the quick tests first, then the slow ones. Lists those that fail at the end.
-A tier, or a list of stages, runs those checks instead. "scripts/check.sh units" runs only the quick tests.
+A tier, or a list of stages, runs those checks instead. "scripts/check.sh short" leaves the long tests out.
 If this machine cannot run a check, a tier or the default run skips it with a warning. A stage that you name fails
-instead, except "tests".
+instead, except "tests" and "short".
 
 Tiers. Each includes the ones above it:
   --quick       while editing
@@ -43,8 +43,9 @@ Stages, in the order in which they run. Where a script is named, it has --help a
            units          the quick tests, which need neither a cluster nor a disk; "tests" includes them
   commit:  night-lints    clippy for the separate packages that only the night tier runs
            documentation  links in the documentation of the code
-           tests          all that "cargo test" runs: units, Raft stories, real processes, the examples of README and
-                          help, short runs of the simulator and of chaos
+           short          the quick tests, real nodes, and the examples of README and the manual; "tests" includes them
+           tests          all that "cargo test" runs: also storage, replicas, all tests with real processes, and short runs
+                          of the simulator and of chaos
            api            /v1/openapi.json: generated requests, and a generated client (api.sh)
            browser        the console in Chromium, and axe-core
            alerts         the rules for Prometheus, while nodes are killed
@@ -56,7 +57,7 @@ Stages, in the order in which they run. Where a script is named, it has --help a
            states         every state of small clusters (model.sh); the stage "model" checks only the smallest ones
            oracle         the same schedules through Keva's Raft and through another implementation (oracle.sh)
            chaos          real processes are killed, paused and cut off; the history must be linearizable (chaos.sh)
-           hosts          bare hosts in network namespaces become a cluster, and clients follow it; needs root (tests/hosts)
+           hosts          bare hosts in network namespaces follow README, become a cluster, and move; needs root (tests/hosts)
            manifests      the files for Kubernetes and Compose, without a container engine; needs root (tests/hosts)
            patroni        PostgreSQL under Patroni loses no row while hosts are killed; needs root (tests/doors)
            powercut       hundreds of power cuts under the storage, on a real file system (powercut.sh)
@@ -79,7 +80,7 @@ EOF
 
 # Each stage is a function named check_STAGE.
 readonly LINTS=(format references scripts python javascript lints)
-readonly COMMIT=("${LINTS[@]}" night-lints documentation tests api browser alerts doors upgrade)
+readonly COMMIT=("${LINTS[@]}" night-lints documentation short tests api browser alerts doors upgrade)
 readonly NIGHT=("${COMMIT[@]}" simulator semver mutants states oracle chaos hosts manifests patroni powercut fuzz)
 readonly ALL=("${NIGHT[@]}" release compare demo arm memory package drill container fresh)
 # Not in the workspace: see the Cargo.toml of each.
@@ -110,6 +111,8 @@ readonly RELEASES=(
 declare -rA MAY_LACK=(
     [micromamba]='Debian has neither Terraform nor OpenTofu nor actionlint nor kube-apiserver, nor the micromamba that installs them'
 )
+
+is_chosen() { [[ " ${stages[*]} " == *" $1 "* ]]; }
 
 # skip MESSAGE [LACK]: reports a check that cannot run, at once and again at the end. LACK names what the machine lacks.
 skip() {
@@ -266,6 +269,16 @@ check_units() {
     follow "${CARGO_TEST[@]}" "${QUICK_TESTS[@]}"
 }
 
+check_short() {
+    local -x RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(test_threads)}
+    cargo test --locked --no-run "${QUICK_TESTS[@]}" --test=process
+    # The nodes wait most of the time, while the quick tests compute.
+    follow beside "${QUICK_TESTS[*]}" "${CARGO_TEST[@]}" --test=process -- basic:: readme:: help::
+}
+
+# One more than there are processors: tests of whole clusters wait most of the time.
+test_threads() { echo $(($(getconf _NPROCESSORS_ONLN) + 1)); }
+
 check_tests() {
     local built test_programs name computing_tests=()
     cargo test --locked --no-run
@@ -278,8 +291,7 @@ check_tests() {
         fi
     done
 
-    # One more than there are processors: tests of whole clusters wait most of the time.
-    local -x RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(getconf _NPROCESSORS_ONLN) + 1))}
+    local -x RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(test_threads)}
     # The simulator computes longer than all others, so it gets every idle processor from the start.
     follow beside --test=simulation run_quick_then_slow "${computing_tests[@]}"
 }
@@ -287,7 +299,7 @@ check_tests() {
 # run_quick_then_slow COMPUTING_TEST...: after the quick tests, the computing and the waiting ones run side by side.
 run_quick_then_slow() {
     local code=0
-    "${CARGO_TEST[@]}" "${QUICK_TESTS[@]}" || code=$?
+    is_chosen short || "${CARGO_TEST[@]}" "${QUICK_TESTS[@]}" || code=$?
     beside "$*" "${CARGO_TEST[@]}" "${WAITING_TESTS[@]}" || code=$?
     return "$code"
 }
@@ -324,6 +336,7 @@ check_hosts() {
         return 0
     fi
     cargo test --locked --test process --no-run
+    KEVA_BIN=$target/debug/keva tests/hosts/first_hour.sh
     KEVA_BIN=$target/debug/keva tests/hosts/founding.sh
     KEVA_BIN=$target/debug/keva tests/hosts/following.sh
 }
@@ -521,7 +534,7 @@ check_drill() {
     return "$code"
 }
 
-# Runs the commands for containers in src/help/install.md.
+# Runs the commands for containers in src/help/containers.md.
 check_container() {
     local directory=$target/package/container lines health_check
     if ! { get podman && get runc && get podman-compose && get aardvark-dns && get iptables && has_namespaces; }; then
@@ -733,7 +746,7 @@ while (($# > 0)); do
         fi
         stages+=("$1")
         # Most tests run for any user, so the few that need root are no reason to fail.
-        [[ $1 == tests ]] || strict=1
+        [[ $1 == tests || $1 == short ]] || strict=1
         ;;
     esac
     shift
@@ -743,7 +756,7 @@ done
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
 needed=(curl cc certificates rust)
 # What the tests and the commands in the help run, too.
-if [[ " ${stages[*]} " == *' tests '* ]]; then
+if is_chosen tests || is_chosen short; then
     needed+=(wget python3 node kill busybox strace jq)
     # A few tests skip themselves without these.
     if [[ -n $strict ]]; then needed+=(ip nft openssl); fi

@@ -6,12 +6,10 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::CommandFactory as _;
 #[cfg(feature = "tls")]
 use keva::cli::ClusterFiles;
 use keva::cli::{Arguments, Command, Failure};
 use keva::config::{ConfigFile, IDENTITY_DEFAULT, NodeArguments, Settings};
-use keva::help;
 use keva::limits::{LOG_MARGIN_BYTES, RECOVERY_NOTICE_BYTES_MIN};
 use keva::logging;
 use keva::raft::members::{ADDRESS_UNKNOWN, Member};
@@ -35,7 +33,6 @@ use keva::util::entropy::entropy;
 use keva::util::lookup::socket_addresses;
 use keva::util::loopback::is_loopback;
 use keva::util::rng::Rng;
-use rustix::termios::tcgetwinsize;
 
 /// How long `keva recover` waits for each other node to answer.
 const RECOVER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -66,7 +63,7 @@ fn run_command(command: &Command) -> Result<(), Failure> {
         Command::Check { node, verbose } => check_files(&node.working_directory, *verbose),
         Command::CheckConfig(arguments) => check_configuration(arguments),
         Command::Recover { node, yes } => recover_data(&node.working_directory, *yes),
-        Command::Help { topic } => print_help(topic.as_deref()),
+        Command::Help { topic } => keva::cli::print_help(topic.as_deref()),
         Command::Manual { command } => keva::cli::print_manual(command.as_deref()),
         Command::Completions { shell } => keva::cli::print_completions(*shell),
         Command::Secret { file, rotate } => keva::cli::write_secret(file, *rotate),
@@ -188,39 +185,6 @@ fn print_authority(files: &ClusterFiles) -> Result<(), Failure> {
     }
     let authorities: String = config.secrets.iter().map(authority_pem).collect();
     write!(std::io::stdout(), "{authorities}").map_err(Failure::failed)
-}
-
-/// `keva help`: prints a topic, or the list of topics. A terminal gets formatted text, a pipe gets the
-/// Markdown.
-fn print_help(topic: Option<&str>) -> Result<(), Failure> {
-    let text = match topic {
-        Some(topic) => help_page(topic).ok_or_else(|| unknown_topic(topic))?,
-        None => format!(
-            "keva --help lists commands and options. keva help TOPIC shows a guide:\n{}",
-            help::list()
-        ),
-    };
-
-    // The reader may have closed the pipe.
-    let _ = std::io::stdout().write_all(text.as_bytes());
-    Ok(())
-}
-
-fn help_page(topic: &str) -> Option<String> {
-    match tcgetwinsize(std::io::stdout()) {
-        Ok(size) => help::for_terminal(topic, size.ws_col.into()),
-        Err(_) => help::text(topic).map(String::from),
-    }
-}
-
-fn unknown_topic(topic: &str) -> Failure {
-    let is_command = Arguments::command().find_subcommand(topic).is_some();
-    let advice = if is_command {
-        format!("see keva {topic} --help")
-    } else {
-        format!("the topics are:\n{}", help::list().trim_end())
-    };
-    Failure::usage(format!("there is no help page about {topic}; {advice}"))
 }
 
 /// `keva recover`: reports what the node has, or with `--yes` makes a new cluster from its data.

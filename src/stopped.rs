@@ -22,10 +22,13 @@ use crate::raft::storage::{NodeStorage, Storage, StorageError};
 use crate::raft::types::{ClusterId, Incarnation, Index, NodeId};
 use crate::replica::recover::{cluster_of, found, leap_from, read_state};
 use crate::secrets::TokenHash;
-use crate::storage::{DataDir, LogStorage, Salvage, StorageOptions, salvage};
+use crate::storage::{DataDir, LogStorage, Salvage, StorageOptions, is_unused, salvage};
 use crate::util::entropy::entropy;
 use crate::util::rng::Rng;
 use crate::util::time::LogicalTime;
+
+/// The revision of the configuration with which a cluster begins.
+const FIRST_REVISION: Index = Index(1);
 
 /// Working directories on this host.
 pub struct Files;
@@ -71,16 +74,10 @@ impl StoppedNodes for Files {
             )));
         }
 
-        let base_revision = leap_from(Index(revision));
+        let base_revision = if revision == 0 { FIRST_REVISION } else { leap_from(Index(revision)) };
         let state = state_of(tokens, keys, base_revision)?;
-        if DataDir::has_data(directory) {
-            return Err(Failure::usage(format!(
-                "{} already has the data of a node: use an empty or a new directory",
-                directory.display()
-            )));
-        }
 
-        let mut files = DataDir::open(directory).map_err(Failure::usage)?;
+        let mut files = open_without_data(directory)?;
         match make_node(files.clone(), &identity, state) {
             Ok(revision) => Ok(Founded { identity, revision: revision.0 }),
             Err(error) => {
@@ -90,6 +87,28 @@ impl StoppedNodes for Files {
             }
         }
     }
+}
+
+/// Locks a directory for a new cluster. It may be that of a node which has only waited for a cluster.
+fn open_without_data(directory: &Path) -> Result<DataDir, Failure> {
+    if !DataDir::has_data(directory) {
+        return DataDir::open(directory).map_err(Failure::usage);
+    }
+
+    // This names the process of a node that runs there.
+    DataDir::open_to_read(directory).map_err(Failure::usage)?;
+    if !is_unused(directory) {
+        return Err(Failure::usage(format!(
+            "{} already has the data of a node: start that node, or use an empty or a new directory",
+            directory.display()
+        )));
+    }
+
+    let mut files = DataDir::open(directory).map_err(Failure::usage)?;
+    files
+        .clear()
+        .map_err(|error| Failure::failed(format!("cannot empty {}: {error}", directory.display())))?;
+    Ok(files)
 }
 
 /// Says why the data of a stopped node cannot be saved, and what to do.

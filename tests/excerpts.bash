@@ -8,48 +8,55 @@ readonly EXCERPTS_ROOT
 # The columns: name, page, language, text. Exactly one block of that language must contain the text. With "line" as the
 # language, exactly one line in all blocks must be the text. VERSION stands for the version in Cargo.toml.
 readonly EXCERPTS="\
-demo                  README.md             line     scripts/cluster.sh demo
-all-tests             README.md             line     scripts/check.sh
-cargo-install         README.md             line     cargo install --locked --git URL
-trial-nodes           README.md             console  apt install ./target/package/keva_VERSION_amd64.deb
-production-secret     README.md             sh       keva secret keva.secret
-production-service    README.md             sh       sudo systemctl enable --now keva
-production-tokens     README.md             sh       keva access add root
-container             src/help/install.md   sh       podman load -i target/package/keva_VERSION_amd64.tar
-kubernetes-install    src/help/install.md   sh       kubectl create secret generic keva --from-file
-kubernetes-upgrade    src/help/install.md   sh       kubectl apply -f scripts/package/kubernetes.yml &&
-cluster-settings      src/help/install.md   toml     address='192.0.2.11'
-cluster-secret        src/help/install.md   console  keva token --config-file keva.toml root root.access
-start-service         src/help/install.md   sh       keva.toml keva.secret /etc/keva
-start-node            src/help/install.md   line     keva --config-file ./keva.toml --node-identity host1
-reload-service        src/help/commands.md  sh       /etc/app.conf && systemctl reload app
-check-files           src/help/disks.md     sh       keva check --working-directory /var/lib/keva
-nginx-web-server      src/help/programs.md  sh       keva hold web/host1 192.0.2.11:8080
-nginx-proxy           src/help/programs.md  sh       cat > upstreams.sh
-address-unit          src/help/services.md  ini      /floating-address.service
-address-script        src/help/services.md  sh       # /usr/local/sbin/floating-address
-worker-unit           src/help/services.md  ini      /worker.service
-report-crontab        src/help/services.md  text     # /etc/cron.d/report
-files-unit            src/help/services.md  ini      /nginx-files.service
-blog-unit             src/help/services.md  ini      /blog.service
-service-tokens        src/help/services.md  sh       keva access add address
-address-install       src/help/services.md  sh       enable --now floating-address
-worker-install        src/help/services.md  sh       enable --now worker
-report-install        src/help/services.md  sh       examples/report.cron
-files-publish         src/help/services.md  sh       keva push conf.d
-files-install         src/help/services.md  sh       enable --now nginx-files
-blog-publish          src/help/services.md  sh       keva put blog/title
-blog-install          src/help/services.md  sh       enable --now blog
-terraform-token       src/help/tools.md     console  keva access add terraform
-terraform-backend     src/help/tools.md     hcl      /v1/terraform/home
-prometheus-targets    src/help/tools.md     console  keva access add prometheus
-prometheus-settings   src/help/tools.md     yaml     http_sd_configs
-caddy-configuration   src/help/tools.md     console  keva access add caddy
-caddy-loader          src/help/tools.md     json     /caddy/config
-python-client         src/help/clients.md   python   # keva.py:
-python-example        src/help/clients.md   python   # example.py
-javascript-client     src/help/clients.md   js       // keva.mjs:
-javascript-example    src/help/clients.md   js       // example.mjs"
+demo                 README.md                 line     scripts/cluster.sh demo
+all-tests            README.md                 line     scripts/check.sh short
+first-node           README.md                 sh       keva init
+first-tokens         README.md                 sh       keva access add monitor
+first-client         README.md                 sh       curl -K web.access
+more-nodes           README.md                 sh       --join host1,host2,host3
+mail-crontab         README.md                 sh       status --strict --access-file monitor.access
+first-backup         README.md                 sh       mkdir -m 700 backups
+first-restore        README.md                 sh       keva restore --merge
+cargo-install        src/help/install.md       line     cargo install --locked --git URL
+trial-nodes          src/help/install.md       console  apt install ./target/package/keva_VERSION_amd64.deb
+production-secret    src/help/cluster.md       sh       scp -p keva.secret
+production-service   src/help/cluster.md       sh       sudo systemctl enable --now keva
+production-tokens    src/help/cluster.md       sh       keva access add root
+container            src/help/containers.md    sh       podman load -i target/package/keva_VERSION_amd64.tar
+kubernetes-install   src/help/containers.md    sh       kubectl create secret generic keva --from-file
+kubernetes-upgrade   src/help/containers.md    sh       kubectl apply -f scripts/package/kubernetes.yml &&
+cluster-settings     src/help/members.md       toml     address='192.0.2.11'
+cluster-secret       src/help/members.md       console  keva token --config-file keva.toml root root.access
+start-service        src/help/members.md       sh       keva.toml keva.secret /etc/keva
+start-node           src/help/members.md       line     keva --config-file ./keva.toml --node-identity host1
+reload-service       src/help/scripting.md     sh       /etc/app.conf && systemctl reload app
+check-files          src/help/disks.md         sh       keva check --working-directory /var/lib/keva
+nginx-web-server     src/help/integrations.md  sh       keva hold web/host1 192.0.2.11:8080
+nginx-proxy          src/help/integrations.md  sh       cat > upstreams.sh
+address-unit         src/help/services.md      ini      /floating-address.service
+address-script       src/help/services.md      sh       # /usr/local/sbin/floating-address
+worker-unit          src/help/services.md      ini      /worker.service
+report-crontab       src/help/services.md      text     # /etc/cron.d/report
+files-unit           src/help/services.md      ini      /nginx-files.service
+blog-unit            src/help/services.md      ini      /blog.service
+service-tokens       src/help/services.md      sh       keva access add address
+address-install      src/help/services.md      sh       enable --now floating-address
+worker-install       src/help/services.md      sh       enable --now worker
+report-install       src/help/services.md      sh       examples/report.cron
+files-publish        src/help/services.md      sh       keva push conf.d
+files-install        src/help/services.md      sh       enable --now nginx-files
+blog-publish         src/help/services.md      sh       keva put blog/title
+blog-install         src/help/services.md      sh       enable --now blog
+terraform-token      src/help/integrations.md  console  keva access add terraform
+terraform-backend    src/help/integrations.md  hcl      /v1/terraform/home
+prometheus-targets   src/help/integrations.md  console  keva access add prometheus
+prometheus-settings  src/help/integrations.md  yaml     http_sd_configs
+caddy-configuration  src/help/integrations.md  console  keva access add caddy
+caddy-loader         src/help/integrations.md  json     /caddy/config
+python-client        src/help/clients.md       python   # keva.py:
+python-example       src/help/clients.md       python   # example.py
+javascript-client    src/help/clients.md       js       // keva.mjs:
+javascript-example   src/help/clients.md       js       // example.mjs"
 
 # excerpt NAME: prints the block or line. Bash ignores its failure inside an argument, so assign it to a variable first.
 excerpt() {

@@ -183,7 +183,7 @@ bench --only size --seconds 1 --idle-seconds 1 --connections 1 --value-bytes 1 -
 bench --overwritten-keys 1 --keys 1 --key-value-bytes 1 --watchers 1 --followers 1 --beside etcd,redis --no-install
 bench --slow-link-keys 1 --steady-seconds 1 --conditions loss --holders 1
 chaos --minutes 1 --nodes 3 --seed 1 --faults kill --wait-time 500 --directory .
-check --quick --commit --night --all --no-install format scripts lints units documentation tests api browser alerts doors
+check --quick --commit --night --all --no-install format scripts lints units documentation short tests api browser alerts doors
 check upgrade simulator mutants model states oracle chaos hosts patroni powercut fuzz release demo package container fresh
 check arm
 cluster --dir . --address 127.0.0.1 --base-port 9000 --wait-time 1 --keep --no-install
@@ -313,8 +313,8 @@ case_a_block_of_the_help_must_exist_exactly_once() {
     ends_with 0 .ci/run
 
     change_is_noticed src/help/disks.md 's/keva check/keva verify/' 'check-files: src/help/disks.md has 0 matches'
-    change_is_noticed src/help/tools.md '$a```yaml\nhttp_sd_configs:\n```' 'prometheus-settings: src/help/tools.md has 2 matches'
-    change_is_noticed README.md '/^scripts.check.sh$/d' 'all-tests: README.md has 0 matches'
+    change_is_noticed src/help/integrations.md '$a```yaml\nhttp_sd_configs:\n```' 'prometheus-settings: src/help/integrations.md has 2 matches'
+    change_is_noticed README.md '/^scripts.check.sh short$/d' 'all-tests: README.md has 0 matches'
     change_is_noticed Cargo.toml 's/^version = .*/version = "9.9.9"/' 'keva_9.9.9_amd64.deb'
     change_is_noticed tests/installed.sh '$arun_excerpt typo' 'nothing is called typo'
     change_is_noticed tests/installed.sh '/check-files/d' 'no script uses check-files'
@@ -324,7 +324,7 @@ case_a_block_of_the_help_must_exist_exactly_once() {
 case_the_manifests_and_the_help_name_the_image_of_this_version() {
     local version
     version=$("$ROOT/src/version.sh")
-    [[ $(grep -ohE '\bkeva[:_][0-9]+\.[0-9.]+' scripts/package/*.yml "$ROOT/src/help/install.md" | tr _ : | sort -u) == "keva:${version%%+*}" ]]
+    [[ $(grep -ohE '\bkeva[:_][0-9]+\.[0-9.]+' scripts/package/*.yml "$ROOT"/src/help/{install,containers}.md | tr _ : | sort -u) == "keva:${version%%+*}" ]]
 }
 
 case_a_program_without_a_time_in_its_version_is_packaged() {

@@ -18,7 +18,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer. Start it, or replace the host: keva help members"
+          summary: "{{ $labels.instance }} does not answer. Start it, or replace the host: keva help cluster"
       - alert: KevaNodeRestarts
         expr: changes(process_start_time_seconds{job="keva"}[15m]) > 2
         labels: {severity: warning}

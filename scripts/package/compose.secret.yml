@@ -1,4 +1,4 @@
-# Three nodes on one host that share a secret, and whose clients need tokens: see "Compose with a secret" in keva help install.
+# Three nodes on one host that share a secret, and whose clients need tokens: see "Compose with a secret" in keva help containers.
 # Load the image first. Then, beside this file:
 #
 #   keva secret keva.secret

@@ -1,4 +1,4 @@
-# Three nodes in Kubernetes: see "Kubernetes" in keva help install. Set the image below, and create the secret first:
+# Three nodes in Kubernetes: see "Kubernetes" in keva help containers. Set the image below, and create the secret first:
 #
 #   keva secret keva.secret
 #   kubectl create secret generic keva --from-file=keva.secret
@@ -34,7 +34,7 @@ spec:
   serviceName: keva
   replicas: 3
   # The first pod cannot become ready without the others. With this policy, an update stops a pod even while another one is
-  # down: apply changes as "Upgrade in Kubernetes" in keva help install says.
+  # down: apply changes as "Upgrade in Kubernetes" in keva help containers says.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app.kubernetes.io/name: keva}

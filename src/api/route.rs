@@ -10,6 +10,7 @@ use crate::api::request::headers::method_not_allowed;
 use crate::api::request::hosts::HostNames;
 use crate::api::request::target::{Target, no_such_path};
 use crate::api::responder::ErrorForm;
+use crate::api::status::page;
 use crate::api::status::routes::{self as status, prefers_html};
 use crate::api::tools;
 use crate::http::head::RequestHead;
@@ -99,6 +100,9 @@ pub fn complete(routed: Routed, body: Vec<u8>, access: &Access, grant: &Grant) -
 /// errors arise even before a request is routed.
 #[must_use]
 pub fn error_form(head: &RequestHead<'_, '_>) -> Option<ErrorForm> {
+    if head.target == "/" && prefers_html(head) {
+        return Some(page::console_error);
+    }
     tools::error_form(head)
 }
 

@@ -13,6 +13,7 @@ use clap::{Arg, ArgMatches, Args, CommandFactory as _, FromArgMatches as _, Pars
 use crate::cli::admin::token::ClusterFiles;
 use crate::cli::admin::token::TokenArguments;
 use crate::cli::command::ClientCommand;
+use crate::cli::command_groups::help_template;
 use crate::cli::failure::Failure;
 use crate::cli::slips::names::warn_of_empty_prefix;
 use crate::config::{NodeArguments, ShellSyntax, WORKING_DIRECTORY_DEFAULT};
@@ -24,25 +25,24 @@ Examples:
     curl -d hello http://127.0.0.1:8380/v1/storage/key/greeting
     curl http://127.0.0.1:8380/v1/storage/key/greeting
 
-  Start a node of a cluster (one process for each [[node]] in the file):
-    keva --config-file keva.toml --node-identity host1 --working-directory ./workdir1
+  Run one node for other hosts, here on host1 (the first two commands only once):
+    keva secret keva.secret
+    keva init
+    keva --join host1 --secret-file keva.secret
 
-  Add a node, or replace a lost one (the same command works on every host):
+  Run three nodes, add one, or replace a lost one (the same command on every host):
     keva --join host1,host2,host3 --secret-file keva.secret
 
-  Use the cluster from any host (KEVA_ENDPOINT is the default for --endpoint):
-    export KEVA_ENDPOINT=host1:8380,host2:8380,host3:8380
-    keva put greeting hello && keva get greeting
-    keva status
-
-  Create the secret that nodes on different hosts need (secret_file in keva.toml):
-    keva secret keva.secret
+  Run a node with a configuration file (one process for each [[node]] in the file):
+    keva --config-file keva.toml --node-identity host1 --working-directory ./workdir1
 
   Give an application access to some keys (this writes the file web.access):
     keva access add web --read app/ --write app/visits/ --secret-file keva.secret
 
-  Use the cluster from the application's host (the file also names the nodes):
-    keva get app/colour --access-file web.access
+  Use the cluster from any host (the access file also names the nodes):
+    export KEVA_ACCESS_FILE=web.access
+    keva put app/visits/today 1 && keva get app/visits/today
+    keva status
 
   Check the files of a stopped node for damage:
     keva check --working-directory ./workdir1
@@ -54,7 +54,7 @@ Signals:
   SIGTERM, SIGINT  stop the node cleanly
   SIGHUP           stops a node whose terminal was closed; a service ignores it (restart to reload)
 
-More help: keva help
+More help: keva help tutorial; keva help WORD searches the manual
 
 Exit codes:
   0  success; for a node: it was asked to stop
@@ -62,7 +62,7 @@ Exit codes:
   2  invalid usage, configuration or storage: nothing was started, sent or checked
   3  this node was removed from the cluster: do not start it again
   keva lock, hold, once and env exit with the code of the command that they run
-  --detailed-exit-codes tells a missing key from an outage: see keva help commands";
+  --detailed-exit-codes tells a missing key from an outage: see keva help scripting";
 
 /// A replicated, linearizable key-value store that you can use with curl.
 ///
@@ -107,9 +107,9 @@ pub enum Command {
         yes: bool,
     },
 
-    /// Show a help page: recipes, members, disks and more
+    /// Show a page of the manual, or search it
     Help {
-        /// The topic [default: list all topics]
+        /// A page, a command, or words to search for [default: list all pages]
         topic: Option<String>,
     },
 
@@ -145,6 +145,9 @@ Examples (they take effect in new shells):
     },
 
     /// Create an access file without a running cluster: for root, or for a token in keva.toml
+    ///
+    /// For an application's token, use keva access add NAME --read PREFIX --write PREFIX instead. That needs
+    /// no keva.toml and no restart.
     Token(TokenArguments),
 
     /// Print the cluster's CA certificate, for browsers and other clients that use https://
@@ -206,8 +209,12 @@ impl Arguments {
     /// # Errors
     /// The program should exit now. After help or the version, the exit code is 0.
     pub fn read(words: impl IntoIterator<Item = OsString>) -> Result<Arguments, Failure> {
-        let words = with_command_first(words.into_iter().collect());
-        let parser = without_empty_variables(Arguments::command());
+        let words = with_one_help_topic(with_command_first(words.into_iter().collect()));
+        let mut parser = without_empty_variables(Arguments::command());
+        if asks_for_help(&words) {
+            let template = help_template(&parser);
+            parser = parser.help_template(template);
+        }
         let matches = parser.try_get_matches_from(&words).map_err(|error| parser_exit(&error, &words))?;
 
         if let Some(problem) = access_conflict(&matches) {
@@ -354,6 +361,17 @@ fn with_command_first(mut words: Vec<OsString>) -> Vec<OsString> {
         position += if has_value { 1 } else { 2 };
     }
     words
+}
+
+/// Joins the words after `keva help`. They may be options that the user wants to look up.
+fn with_one_help_topic(words: Vec<OsString>) -> Vec<OsString> {
+    match &words[..] {
+        [program, command, query @ ..] if command == "help" && !query.is_empty() && !asks_for_help(query) => {
+            let query = query.strip_prefix(&["--".into()]).unwrap_or(query);
+            vec![program.clone(), command.clone(), "--".into(), query.join(OsStr::new(" "))]
+        }
+        _ => words,
+    }
 }
 
 /// Formats a usage error and its hints as one line, without the usage summary. `word` is the first argument,

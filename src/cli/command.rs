@@ -4,6 +4,7 @@ use clap::{Args, Subcommand};
 
 use crate::cli::admin::access::Access;
 use crate::cli::admin::bench::Bench;
+use crate::cli::admin::init::Init;
 use crate::cli::admin::remove::Remove;
 use crate::cli::admin::status::Status;
 use crate::cli::admin::upgrade::Upgrade;
@@ -32,7 +33,7 @@ use crate::cli::options::ClientOptions;
 use crate::cli::process::signals::Signals;
 use crate::client::Client;
 
-/// The commands that talk to a cluster.
+/// The commands that talk to a cluster, or create one.
 #[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
 pub enum ClientCommand {
     /// Print the value of a key, or all keys with a prefix and their values
@@ -62,15 +63,17 @@ pub enum ClientCommand {
     Txn(WithOptions<Txn>),
     /// Show who changed keys, when, and what was there before
     History(WithOptions<History>),
-    /// Take back the last change of a key, or all that one write changed
+    /// Take back the last write to a key, all that one write changed, or all since a time
     Undo(WithOptions<Undo>),
     /// Show the state of the cluster
     Status(WithOptions<Status>),
+    /// Create a cluster on one host, once; other hosts can join it later
+    Init(Init),
     /// Remove a node from the cluster
     Remove(WithOptions<Remove>),
-    /// Allow history, renewals and waiting in line in a cluster from an older release; this cannot be undone
+    /// Turn the newest formats on, after all nodes were updated; this cannot be undone
     Upgrade(WithOptions<Upgrade>),
-    /// Add, list and remove the tokens of clients, while the cluster runs
+    /// Add, list, change and remove the tokens of clients
     Access(Access),
     /// Save all keys and values of the cluster, or of a stopped node, to a file
     Backup(WithOptions<Backup>),
@@ -79,6 +82,8 @@ pub enum ClientCommand {
     /// Write the keys of a .env, .properties or JSON file, or of an export from Keva, Consul or etcd
     Import(WithOptions<Import>),
     /// Run a command while holding a lock
+    ///
+    /// Other hosts wait, and then run it too. For a job that only one host should run, see keva once.
     Lock(WithOptions<Lock>),
     /// Run a command, and keep a key alive while it runs
     Hold(WithOptions<Hold>),
@@ -133,6 +138,7 @@ impl ClientCommand {
             ClientCommand::History(arguments) => arguments.run(History::run),
             ClientCommand::Undo(arguments) => arguments.run(Undo::run),
             ClientCommand::Status(arguments) => arguments.run(Status::run),
+            ClientCommand::Init(arguments) => arguments.run(stopped),
             ClientCommand::Remove(arguments) => arguments.run(Remove::run),
             ClientCommand::Upgrade(arguments) => arguments.run(|_, client| Upgrade::run(client)),
             ClientCommand::Access(arguments) => arguments.options.run(|| arguments.run()),

@@ -25,9 +25,11 @@ pub(crate) mod admin;
 mod arguments;
 pub(crate) mod backup;
 mod command;
+mod command_groups;
 mod deliver;
 pub(crate) mod duration;
 mod failure;
+mod help;
 mod history;
 mod import;
 pub(crate) mod keys;
@@ -42,7 +44,11 @@ pub use self::admin::token::{ClusterFiles, write_secret};
 pub use self::arguments::{Arguments, Command};
 pub use self::backup::restore_tokens::warn_of_recovered_tokens;
 pub use self::backup::stopped_node::{Founded, SavedKey, SavedToken, StoppedNodes, StoredKeys};
+#[doc(hidden)]
+pub use self::command_groups::COMMAND_GROUPS;
 pub use self::failure::Failure;
+#[doc(hidden)]
+pub use self::help::print_help;
 pub use self::manual::{print_completions, print_manual};
 pub use self::process::signals::Signals;
 pub use crate::client::transport::reply::RetryClass;

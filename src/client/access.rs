@@ -28,7 +28,7 @@ pub(crate) struct KnownToken {
     pub(crate) name: String,
     pub(crate) read: Vec<String>,
     pub(crate) write: Vec<String>,
-    sha256: String,
+    pub(crate) sha256: String,
     pub(crate) source: String,
 }
 

@@ -54,8 +54,8 @@ pub struct NodeArguments {
     #[arg(long, value_name = "IDENTITY", env = "KEVA_NODE_IDENTITY", hide_env_values = true)]
     pub node_identity: Option<String>,
 
-    /// Join the cluster of these hosts; if all are new and have this list, with themselves in it, they create
-    /// one
+    /// Join the cluster of these hosts; two or more new hosts that all have this list, with themselves in it,
+    /// create one (for a single host, see keva init)
     #[arg(long, value_name = "HOST[:KEVA_PORT],...", value_delimiter = ',')]
     #[arg(env = "KEVA_JOIN", hide_env_values = true)]
     pub join: Vec<String>,
@@ -172,6 +172,12 @@ impl Settings {
         let is_alone = arguments.config_file.is_none() && arguments.join.is_empty();
         if is_alone && Path::new(CONFIG_FILE_USUAL).exists() {
             hints.push("./keva.toml is not used: give --config-file keva.toml to use it".into());
+        }
+        if is_alone && arguments.secret_file.is_some() {
+            hints.push(String::from(
+                "the secret is not used: without --join, this node serves only its own host, over http:// \
+                 and without tokens. For other hosts, restart it with --join and this host's name",
+            ));
         }
         Ok(Settings { node, config, working_directory: arguments.working_directory.clone(), hints })
     }

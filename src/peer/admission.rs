@@ -9,6 +9,7 @@ use crate::peer::peer::{Peer, PeerKind, has_joined};
 use crate::peer::peers::{PeerEvent, Peers};
 use crate::raft::members::{Member, Membership};
 use crate::raft::types::{Incarnation, NodeId};
+use crate::util::loopback::is_loopback;
 use crate::util::time::Millis;
 
 impl Peers {
@@ -182,11 +183,16 @@ impl Peers {
     pub(super) fn claim_position(&mut self, now: Millis, dialled: NodeId) {
         let name = self.peer_mut(dialled).listed_name().to_owned();
         let position = self.configured.iter().position(|other| other.name.eq_ignore_ascii_case(&name));
+        let Some(position) = position else { return };
+
+        let host = &self.configured[position].address;
+        if !is_loopback(host) && !host.eq_ignore_ascii_case("localhost") {
+            self.own_contact.get_or_insert_with(|| host.clone());
+        }
 
         if self.identity.membership.is_some() {
             return;
         }
-        let Some(position) = position else { return };
         let Some(claim) = &mut self.identity.claim else { return };
 
         let bit: u16 = 1 << position;

@@ -104,7 +104,7 @@ pub enum GreetingError {
     /// The other side's protocol has another version.
     #[error(
         "the two nodes run incompatible versions of Keva (protocol {0} and {PROTOCOL_VERSION}): update the \
-         older one; keva help disks explains how to keep its keys"
+         older one; keva help upgrade explains how to keep its keys"
     )]
     Protocol(u16),
     /// The greeting is damaged or too long.

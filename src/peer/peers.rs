@@ -103,6 +103,8 @@ pub struct Peers {
     pub is_about_to_found: bool,
     /// The address at which a peer last reached this node, if it differs from the configured one.
     pub(super) own_address: Option<String>,
+    /// A host of `--join` that leads to this node, and that other hosts can use.
+    pub(super) own_contact: Option<String>,
     /// The other nodes and the addresses to join, from this node's keva.toml or flags. These addresses are
     /// tried first, because a node may have a different address as seen from here.
     pub(super) configured: Vec<Member>,
@@ -155,6 +157,7 @@ impl Peers {
             events: VecDeque::new(),
             is_about_to_found: false,
             own_address: None,
+            own_contact: None,
             configured: configured.to_vec(),
             redial_backoff_ms_max: heartbeat_ms.clamp(PEER_REDIAL_MS_MIN, PEER_REDIAL_MS_MAX),
             silence_ms: silence_ms.clamp(PEER_SILENCE_MS_MIN, PEER_SILENCE_MS_MAX),

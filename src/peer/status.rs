@@ -52,6 +52,11 @@ impl Peers {
         }
     }
 
+    /// The host of `--join` under which this node has found itself.
+    pub(crate) fn own_contact(&self) -> Option<&str> {
+        self.own_contact.as_deref()
+    }
+
     /// The name (or address) of each configured node, with the reason if it refused this node or was refused.
     pub fn named(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
         let refusal = |name: &str| self.refusals.get(name).map(String::as_str);

@@ -44,6 +44,7 @@ use crate::raft::raft::Raft;
 use crate::raft::role::{Leader, Removal, Role};
 use crate::raft::storage::{Purpose, Result, Storage, StorageError};
 use crate::raft::types::{Index, NodeId};
+use crate::util::loopback::is_loopback;
 use crate::util::time::Millis;
 
 /// What this node knows about the members. Only this file changes it, and only [`Raft::reload_members`]
@@ -142,7 +143,11 @@ impl<S: Storage> Raft<S> {
             return Ok(());
         }
 
-        member.see_at(&known.address);
+        // A single node that could be reached only from its own host may now listen on all addresses.
+        let was_local = self.members.latest.members().len() == 1 && is_loopback(&known.address);
+        if !was_local {
+            member.see_at(&known.address);
+        }
         self.members.updates.insert(member.id, member);
         self.write_member_updates(now)
     }

@@ -7,7 +7,7 @@
 //! renaming the file invalidates the log. So a crash leaves either the old cluster's directory or the new
 //! one's, never a mixture.
 //!
-//! `keva restore --working-directory` makes a new cluster from a backup in the same way.
+//! `keva restore --working-directory` and `keva init` make a new cluster in the same way.
 
 use crate::kv::payload::Payload;
 use crate::kv::store::Store;

@@ -39,7 +39,7 @@ const NAME_AUTHORITY: &str = "give --access-file, or save the output of keva ca 
      that file; if the node has a certificate_file, use that certificate or its CA instead";
 /// Advice for a node whose key is not pinned.
 const UPDATE_PINS: &str = "its key differs from the access file or the secret; if the secret was rotated, \
-     update the file with keva access add NAME FILE --secret-file keva.secret. See keva help security";
+     update the file with keva access add NAME FILE --secret-file keva.secret. See keva help rotation";
 /// The system's CA certificates. `SSL_CERT_FILE` overrides this path.
 const AUTHORITIES_FILE: &str = "/etc/ssl/certs/ca-certificates.crt";
 
@@ -154,9 +154,10 @@ fn advice_for(reason: Option<&Error>, pins: &[Pin]) -> Option<&'static str> {
             ExpiredContext { .. } => Some("give the node a new certificate, or correct this host's clock"),
             _ => Some(NAME_AUTHORITY),
         },
-        Error::InvalidMessage(_) => {
-            Some("it may speak http:// only, or this is its keva_port, not user_port")
-        }
+        Error::InvalidMessage(_) => Some(
+            "it may speak http:// only, as a node does that was started with neither --join nor \
+                 --config-file; or this is its keva_port, not user_port",
+        ),
         _ => None,
     }
 }

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use crate::api::{Access, Grant, Member, NodeState, NodeView};
-use crate::raft::members;
+use crate::raft::members::{self, ADDRESS_UNKNOWN};
 use crate::replica::io::{NodeStorage, Ticket, Tokens};
 use crate::server::node::Node;
 use crate::util::time::LogicalTime;
@@ -62,6 +62,11 @@ impl<S: NodeStorage> NodeState for Node<S> {
             let link = links.find(|link| link.id == node.id);
             let mut member = Member::new(self.now, &status, nodes, node, link).with(&troubles);
             member.host_name = self.member_names.of(node.id);
+            // A node without peers has not been told its address.
+            let lacks_own_address = node.id == status.id && member.address == ADDRESS_UNKNOWN;
+            if lacks_own_address && let Some(contact) = self.peers.own_contact() {
+                member.address = contact;
+            }
             members.push(member.with_report(report_of(node.id), leader_report, nodes));
         }
 

@@ -251,7 +251,7 @@ def help_pages(session: Session) -> None:
         for line in notation.expand(f"keva (({command} --help|{command} -h|manual {command}))"):
             session.run(line)
 
-    for topic in re.findall(r"(?m)^  (\w+)  ", session.run("keva help")):
+    for topic in re.findall(r"(?m)^  ([\w-]+)  ", session.run("keva help")):
         session.run(f"keva help {topic}")
         session.ask(f"GET /help/{topic}")
         session.ask(f"GET /help/{topic} | Accept: text/html")

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Caddy loads its configuration from a key, as src/help/tools.md says.
+# Caddy loads its configuration from a key, as src/help/integrations.md says.
 # shellcheck source=tests/doors/lib.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/lib.bash"
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The upstreams of nginx follow three web servers, as src/help/programs.md says.
+# The upstreams of nginx follow three web servers, as src/help/integrations.md says.
 # shellcheck source=tests/doors/lib.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/lib.bash"
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Prometheus takes its targets from a key, as src/help/tools.md says, and follows changes of the key.
+# Prometheus takes its targets from a key, as src/help/integrations.md says, and follows changes of the key.
 # shellcheck source=tests/doors/lib.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/lib.bash"
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Terraform keeps its state and lock in Keva, as src/help/tools.md says.
+# Terraform keeps its state and lock in Keva, as src/help/integrations.md says.
 # Usage: tests/doors/terraform.sh terraform|tofu [CASE...]
 readonly TOOL=${1:?name the program: terraform or tofu}
 shift

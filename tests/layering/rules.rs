@@ -145,6 +145,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
             "api::tools::live_keys",
             "raft::members::LEVEL",
             "storage::names",
+            "help",
             "config",
             "secrets",
             "logging",
@@ -230,10 +231,7 @@ impl Checker {
             Mention::Word(word) if word == "unsafe" && !UNSAFE_FILES.contains(&file) => {
                 Some(format!("unsafe code belongs into {}", UNSAFE_FILES.join(" or ")))
             }
-            // The help pages are rendered by build.rs.
-            Mention::Word(word) if word == "include!" && file != "src/help.rs" => {
-                Some("code must be where its name says".to_owned())
-            }
+            Mention::Word(word) if word == "include!" => Some("code must be where its name says".to_owned()),
             Mention::Other(path) if top != "secrets" && SECRETS_PACKAGES.contains(&path[0].as_str()) => {
                 Some(format!("the package {} belongs into src/secrets", path[0]))
             }

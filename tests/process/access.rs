@@ -428,3 +428,69 @@ fn a_cluster_without_a_secret_is_managed_with_a_token_from_its_file() {
         assert_eq!(value, "1", "{file}: {errors}");
     }
 }
+
+#[test]
+fn root_changes_rights_without_the_clients_file() {
+    let cluster = start(ClusterOptions::new(1));
+    succeed(&cluster, "access add web --write other/");
+    let token = bearer(&cluster, "web.access");
+    fs::remove_file(cluster.directory().join("web.access")).expect("it was written");
+    assert_eq!(status(&cluster, 0, "PUT", KEY, &token), Some(403));
+
+    let change = "access change web --write other/ --write app/";
+    assert_eq!(succeed(&cluster, change), "changed the token web, which may write other/, app/\n");
+    assert_eq!(status(&cluster, 0, "PUT", KEY, &token), Some(200));
+    assert!(succeed(&cluster, change).starts_with("kept the token web"));
+
+    assert_fails(&cluster, "access change wbe --read app/", 1, "there is no token wbe; did you mean web?");
+    assert_fails(&cluster, "access change root --read app/", 2, "root always has all rights");
+    succeed(&cluster, "access change web --no-keys");
+    assert_eq!(status(&cluster, 0, "GET", KEY, &token), Some(403));
+    assert_eq!(status(&cluster, 0, "GET", "/metrics", &token), Some(200));
+}
+
+#[test]
+fn one_url_without_a_token_fails_while_any_node_is_down_or_frozen() {
+    let mut cluster = start(ClusterOptions::new(3).wait_time("0.5"));
+    succeed(&cluster, "access add monitor");
+    let monitor = bearer(&cluster, "monitor.access");
+    let wait_status = |cluster: &Cluster, nodes: &[usize], expected: u16| {
+        for node in nodes {
+            let ask = || cluster.client(*node).ask("GET", "/readyz?strict", &[], b"");
+            let answer = wait_for("the cluster's health", || Some(ask()).filter(|it| it.status == expected));
+            assert!(!answer.text().contains("host"), "{}", answer.text());
+        }
+    };
+    wait_status(&cluster, &[0, 1, 2], 200);
+
+    assert_eq!(cluster.client(0).ask("GET", "/readyz?strict&verbose", &[], b"").status, 401);
+
+    cluster.node(2).pause();
+    for node in [0, 1] {
+        wait_until("the name of the frozen node", || {
+            let headers = [("Authorization", monitor.as_str())];
+            let answer = cluster.client(node).ask("GET", "/readyz?strict&verbose", &headers, b"");
+            answer.text().contains("not-healthy") && answer.text().contains("host3")
+        });
+    }
+    wait_status(&cluster, &[0, 1], 503);
+    cluster.node(2).resume();
+    wait_status(&cluster, &[0, 1, 2], 200);
+
+    cluster.node(0).kill();
+    cluster.wait_ready(1);
+    wait_status(&cluster, &[1, 2], 503);
+}
+
+#[test]
+fn a_browser_without_a_valid_token_learns_how_to_log_in() {
+    let cluster = start(ClusterOptions::new(1));
+    let headers = [("Accept", "text/html"), ("Authorization", "Basic YTpi")];
+    let answer = cluster.client(0).ask("GET", "/", &headers, b"");
+    assert_eq!((answer.status, answer.header("content-type")), (401, Some("text/html; charset=utf-8")));
+    assert!(answer.text().contains("does not know that token") && !answer.text().contains("host1"));
+    assert!(answer.text().contains("keva access show root.access --token"));
+
+    let answer = cluster.client(0).ask("GET", KEY, &headers, b"");
+    assert_eq!((answer.status, answer.header("content-type")), (401, Some("application/problem+json")));
+}

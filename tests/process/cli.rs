@@ -109,20 +109,6 @@ fn manual_and_completions() {
     assert_eq!(stderr, "keva: there is no command 'nothing'; see keva --help\n");
 }
 
-#[test]
-fn unknown_help_topics() {
-    let directory = scratch();
-    let ask = |topic: &str| outcome(keva(directory.path()).args(["help", topic]));
-    let line = "keva: there is no help page about lock; see keva lock --help\n";
-    assert_eq!(ask("lock"), (2, String::new(), line.into()));
-    let (code, _, stderr) = ask("locks");
-    assert!(
-        code == 2 && stderr.starts_with("keva: there is no help page about locks; the topics are:\n"),
-        "{stderr}"
-    );
-    assert!(stderr.contains("\n  recipes   locks, counters"), "{stderr}");
-}
-
 /// The program does not panic if the reader of the help closes the pipe.
 #[test]
 fn help_into_a_closed_pipe() {

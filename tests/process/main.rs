@@ -23,8 +23,12 @@ mod exit_codes;
 mod faults;
 #[cfg(feature = "tls")]
 mod file_systems;
+#[cfg(feature = "tls")]
+mod generated_pages;
+mod help;
 mod history;
 mod import;
+mod init;
 #[cfg(feature = "tls")]
 mod input;
 mod jobs;

@@ -1,4 +1,5 @@
-//! The README is true: its commands are executed against a live cluster and must print what it says.
+//! README and the manual are true: their commands are executed against a live cluster, and must print what they say.
+//! Each page gets a new cluster, because a reader may begin there.
 //!
 //! A block marked `console` is a list of commands, each behind `$ `, with its further lines behind `> `, followed by
 //! the lines that it prints. `...` in an expected line stands for any text. The nodes of the examples listen on ports
@@ -23,7 +24,7 @@ use support::loopback::LoopbackAddress;
 use support::node_process::NodeProcess;
 use support::relay::Relays;
 
-/// What the README begins, and what goes on with it: later examples use what earlier ones have written.
+/// README and all pages of the manual.
 fn texts() -> impl Iterator<Item = &'static str> {
     [include_str!("../../README.md")].into_iter().chain(TOPICS.iter().map(|topic| topic.markdown))
 }
@@ -36,9 +37,13 @@ struct Example {
 
 /// The lines of every fenced block with this info string, block by block.
 pub(crate) fn blocks(info: &str) -> Vec<Vec<&'static str>> {
+    texts().flat_map(|text| blocks_in(text, info)).collect()
+}
+
+fn blocks_in(text: &'static str, info: &str) -> Vec<Vec<&'static str>> {
     let fence = format!("```{info}");
     let mut blocks = Vec::new();
-    let mut lines = texts().flat_map(str::lines);
+    let mut lines = text.lines();
     while let Some(line) = lines.next() {
         if line == fence {
             blocks.push(lines.by_ref().take_while(|line| *line != "```").collect());
@@ -181,9 +186,11 @@ fn strangers_get_nothing_as_the_readme_says() {
     });
     let meant = |number: usize| format!("{}:8380", addresses[number - 1].ip());
     let meant: Vec<_> = (1..=3).map(|number| (format!("host{number}:8380"), meant(number))).collect();
-    let blocks = blocks("console secured");
-    assert!(blocks.len() >= 4, "the README has lost its examples, or this test no longer finds them");
-    for block in blocks {
+    let pages = ["members", "access", "security", "integrations", "rotation"];
+    let texts = pages.map(|page| keva::help::text(page).expect("a page"));
+    let in_order: Vec<_> = texts.iter().flat_map(|text| blocks_in(text, "console secured")).collect();
+    assert_eq!(in_order.len(), blocks("console secured").len(), "another page has such examples");
+    for block in in_order {
         execute(&examples_in(&block), &["bash"], "", scratch.path(), &meant);
         for node in &mut nodes {
             if node.is_running() {
@@ -278,7 +285,27 @@ fn hosts_come_and_go_as_the_readme_says() {
 fn run_for_curl(between: Between) {
     let examples = examples("console");
     assert!(examples.len() >= 60, "the README has lost its examples, or this test no longer finds them");
-    run(&examples, &["bash"], "", between);
+    for text in texts() {
+        let examples = examples_in(&blocks_in(text, "console").concat());
+        if !examples.is_empty() {
+            run(&examples, &["bash"], "", between);
+        }
+    }
+}
+
+/// It starts its own nodes, here on an address of their own.
+#[test]
+fn the_tutorial_works() {
+    let address = LoopbackAddress::take();
+    let ip = address.ip().to_string();
+    let scratch = tempfile::tempdir().expect("a scratch directory");
+    let settings = include_str!("../../keva.toml").replace("'localhost'", &format!("'{ip}'"));
+    std::fs::write(scratch.path().join("keva.toml"), settings).expect("there is space");
+
+    let examples = examples("console tutorial");
+    assert!(examples.len() >= 20, "the tutorial has lost its examples, or this test no longer finds them");
+    let cleanup = "trap 'kill $(jobs -p)' EXIT";
+    execute(&examples, &["bash"], cleanup, scratch.path(), &[("localhost".into(), ip)]);
 }
 
 #[test]
@@ -451,7 +478,7 @@ fn has_busybox() -> bool {
 fn the_demo_runs() {
     let commands = blocks("sh").concat();
     assert!(commands.contains(&"scripts/cluster.sh demo"), "the README shows the demo");
-    assert!(commands.contains(&"scripts/check.sh"), "the README shows the check");
+    assert!(commands.contains(&"scripts/check.sh short"), "the README shows the check");
     let address = LoopbackAddress::take();
     let keva = env!("CARGO_BIN_EXE_keva");
     let script = format!("KEVA_BIN='{keva}' scripts/cluster.sh demo --address {}", address.ip());

@@ -49,7 +49,8 @@ impl Browser {
         Some(browser)
     }
 
-    fn call(&mut self, method: &str, params: Value) -> Value {
+    /// Returns the message, and does not wait for its answer.
+    fn send(&mut self, method: &str, params: Value) -> Value {
         self.calls += 1;
         let mut message = json!({ "id": self.calls, "method": method, "params": params });
         if let Some(session) = &self.session {
@@ -57,17 +58,41 @@ impl Browser {
         }
         let input = self.input.as_mut().expect("it is there until the browser is dropped");
         write!(input, "{message}\0").expect("the browser runs");
+        message
+    }
+
+    fn call(&mut self, method: &str, params: Value) -> Value {
+        let message = self.send(method, params);
         loop {
             let mut bytes = Vec::new();
             self.output.read_until(0, &mut bytes).expect("the browser runs");
             bytes.pop().expect("the browser runs");
             let mut answer: Value = serde_json::from_slice(&bytes).expect("JSON");
-            // Others are events.
-            if answer["id"] == self.calls {
+            if answer["id"] == message["id"] {
                 assert!(answer["error"].is_null(), "{message}: {answer}");
                 return answer["result"].take();
             }
+            self.handle_event(&answer);
         }
+    }
+
+    /// See [`Browser::open_and_cancel_login`].
+    fn handle_event(&mut self, event: &Value) {
+        let request = &event["params"]["requestId"];
+        if event["method"] == "Fetch.requestPaused" {
+            self.send("Fetch.continueRequest", json!({ "requestId": request }));
+        } else if event["method"] == "Fetch.authRequired" {
+            let cancel =
+                json!({ "requestId": request, "authChallengeResponse": { "response": "CancelAuth" } });
+            self.send("Fetch.continueWithAuth", cancel);
+        }
+    }
+
+    /// Opens a page as a user does who cancels the browser's question for a password.
+    pub fn open_and_cancel_login(&mut self, url: &str) {
+        self.call("Fetch.enable", json!({ "handleAuthRequests": true }));
+        self.open(url);
+        self.call("Fetch.disable", json!({}));
     }
 
     /// Opens a page.

@@ -15,7 +15,8 @@ use crate::http::status::Status;
 use crate::replica::io::{AddedToken, StoredToken, Tokens};
 use crate::secrets::TokenHash;
 
-const TOKEN_UNKNOWN: &str = "token-unknown";
+/// The code of the error for a token that this node does not accept.
+pub(crate) const TOKEN_UNKNOWN: &str = "token-unknown";
 
 /// The tokens that a node accepts, and the rights of clients without one.
 #[derive(Clone, Debug)]

@@ -7,7 +7,7 @@ import { keepCurrent } from "./live.js";
 import { act, confirmAction, tell } from "./notices.js";
 import { logIn, viewer } from "./session.js";
 
-/** @typedef {{name: string, read: string[], write: string[], source: string}} Token */
+/** @typedef {{name: string, read: string[], write: string[], sha256: string, source: string}} Token */
 
 const TOKEN_BYTES = 32;
 /** @type {[string, string][]} */
@@ -16,7 +16,7 @@ const TOKEN_COLUMNS = [
   ["May read", "rights"],
   ["May write", "rights"],
   ["Stored in", "verb extra"],
-  ["Action", "action"],
+  ["Actions", "action pair"],
 ];
 
 /** The access files of new tokens. They stay until they are closed, even while another view is shown. */
@@ -42,9 +42,45 @@ function removeToken(name, refresh) {
   });
 }
 
+/** @param {AbortSignal | null} signal @returns {Promise<Token[]>} */
+async function readTokens(signal) {
+  const { tokens } = await (await ask("/v1/access", { timeout: "2s" }, { signal })).json();
+  return tokens;
+}
+
+/** The client keeps its token. @param {Token} token @param {() => void} refresh */
+function changeRights(token, refresh) {
+  const { name, sha256 } = token;
+  return act("changed", async () => {
+    const read = prefixesField("May read", "for example app/", token.read);
+    const write = prefixesField("May write and read", "for example visits/", token.write);
+    const fields = make("div", { class: "stack" }, read.element, write.element);
+    const agrees = await confirmAction(`Change the rights of ${name}`, "Save", fields);
+    if (!agrees) {
+      return;
+    }
+
+    // Saving would add a token again that was removed while the dialog was open.
+    const tokens = await readTokens(null);
+    if (!tokens.some((current) => JSON.stringify(current) === JSON.stringify(token))) {
+      tell(`Not changed: the token ${name} was changed or removed meanwhile.`, "bad");
+      refresh();
+      return;
+    }
+
+    const body = JSON.stringify({ sha256, read: read.prefixes(), write: write.prefixes() });
+    await ask(`/v1/access/${encodeURIComponent(name)}`, {}, { method: "PUT", body }).finally(refresh);
+    return `The token ${name} has its new rights.`;
+  });
+}
+
 /** @param {Token} token @param {() => void} refresh */
-function tokenRow({ name, read, write, source }, refresh) {
-  const isRemovable = source === "cluster" && name !== "root";
+function tokenRow(token, refresh) {
+  const { name, read, write, source } = token;
+  const isChangeable = source === "cluster" && name !== "root";
+  const change = button("Change", () => changeRights(token, refresh), {
+    "aria-label": `Change the rights of ${name}`,
+  });
   const remove = button("Remove", () => removeToken(name, refresh), {
     "aria-label": `Remove the token ${name}`,
   });
@@ -55,7 +91,7 @@ function tokenRow({ name, read, write, source }, refresh) {
     rightsCell(read),
     rightsCell(write),
     make("td", { class: "verb extra" }, source),
-    make("td", { class: "action" }, isRemovable && remove),
+    make("td", { class: "action pair" }, ...(isChangeable ? [change, " ", remove] : [])),
   );
 }
 
@@ -110,8 +146,11 @@ function accessFilePanel(name, text) {
   return panel;
 }
 
-/** A text with one prefix on each line, and a choice of all keys. @param {string} label @param {string} example */
-function prefixesField(label, example) {
+/**
+ * A text with one prefix on each line, and a choice of all keys.
+ * @param {string} label @param {string} example @param {string[]} initial
+ */
+function prefixesField(label, example, initial = []) {
   const text = make("textarea", {
     rows: 2,
     placeholder: example,
@@ -119,11 +158,18 @@ function prefixesField(label, example) {
     spellcheck: "false",
   });
   const all = make("input", { type: "checkbox", "aria-label": `${label}: all keys` });
+  all.checked = initial.includes("");
+  text.disabled = all.checked;
   all.addEventListener("change", () => {
     text.disabled = all.checked;
   });
 
-  const lines = () => text.value.split("\n").map((line) => line.trim());
+  const named = initial.filter((prefix) => prefix !== "");
+  text.value = named.join("\n");
+  const initialText = text.value;
+  // A prefix that had spaces at its end must not become a wider one.
+  const trimmed = (/** @type {string} */ line) => (named.includes(line) ? line : line.trim());
+  const lines = () => (text.value === initialText ? named : text.value.split("\n").map(trimmed));
   return {
     element: make(
       "div",
@@ -183,7 +229,7 @@ function ownRights() {
   const advice = make(
     "p",
     { class: "quiet" },
-    "These are your rights. Only the root token may list, add and remove tokens. ",
+    "These are your rights. Only the root token may manage tokens. ",
   );
   if (viewer.name === null) {
     advice.append(button("Log in", logIn));
@@ -197,7 +243,7 @@ export function showAccess(view, _parameters, viewSignal) {
   if (!viewer.checks_tokens) {
     const advice = [
       "Every client that reaches it may do everything. To change that, see ",
-      helpLink("security", "", "security"),
+      helpLink("security", "when-nodes-check-tokens", "security"),
       ".",
     ];
     view.append(emptyState("This node checks no tokens", ...advice));
@@ -217,10 +263,8 @@ export function showAccess(view, _parameters, viewSignal) {
       return undefined;
     }
 
-    /** @type {{tokens: Token[]}} */
-    const { tokens } = await (await ask("/v1/access", { timeout: "2s" }, { signal })).json();
-    known = tokens;
-    const rows = tokens.map((token) => tokenRow(token, refresh));
+    known = await readTokens(signal);
+    const rows = known.map((token) => tokenRow(token, refresh));
     renew(list, table(TOKEN_COLUMNS, rows));
     return undefined;
   });

@@ -106,7 +106,7 @@ function memberRow(member, cluster) {
     make("td", { class: "role" }, make("span", { class: `badge ${role}` }, role)),
     make("td", { class: "number extra" }, seen.behind === null ? "" : seen.behind.toLocaleString("en")),
     make("td", { class: "verb extra" }, seen.disk_full !== null && disk),
-    make("td", { class: "quiet extra", title: version ?? "" }, version),
+    make("td", { class: "quiet version extra" }, version),
     make(
       "td",
       { class: "action wide" },

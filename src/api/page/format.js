@@ -66,11 +66,3 @@ export function commonFolder(keys) {
   }
   return folder;
 }
-
-/** The cell of a table with the beginning of a value. @param {string | null | undefined} preview */
-export function previewCell(preview) {
-  if (preview) {
-    return make("td", { class: "value" }, preview);
-  }
-  return make("td", { class: "value" }, make("i", {}, preview === "" ? "empty" : "binary"));
-}

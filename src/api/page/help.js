@@ -5,13 +5,13 @@ import { byId, make } from "./dom.js";
 import { addressOf } from "./links.js";
 import { showFailure } from "./live.js";
 
-const FIRST_TOPIC = "commands";
+const FIRST_TOPIC = "console";
 
 /** @param {Element} parent @param {string} shownTopic */
 function keepLinksInConsole(parent, shownTopic) {
   for (const link of parent.querySelectorAll("a")) {
     const [isLocal, topic, section] =
-      /^(?:\/help\/([a-z]+))?(?:#(.*))?$/.exec(link.getAttribute("href") ?? "") ?? [];
+      /^(?:\/help\/([a-z-]+))?(?:#(.*))?$/.exec(link.getAttribute("href") ?? "") ?? [];
     if (isLocal) {
       link.href = addressOf("help", { topic: topic ?? shownTopic, section });
     }

@@ -3,10 +3,11 @@
 /** @import {Folder, Listed} from "./api.js" */
 import { isConflict, KEYS_PATH, keyPages, read } from "./api.js";
 import { button, code, emptyState, make, nameInput, renew, table } from "./dom.js";
-import { age, counted, durationText, folderOf, previewCell, sizeText } from "./format.js";
+import { age, counted, durationText, folderOf, sizeText } from "./format.js";
 import { addressOf, keyLink, pathHeading } from "./links.js";
 import { keepCurrent } from "./live.js";
 import { act, tell } from "./notices.js";
+import { previewCell } from "./previews.js";
 import { mayWrite, readableParts, viewer } from "./session.js";
 import { putFile, uploadButton } from "./upload.js";
 
@@ -60,13 +61,14 @@ function folderRow({ folder, count }, base) {
   return make("tr", { "data-id": `folder ${folder}` }, make("td", { class: "name" }, link), keys, ...others);
 }
 
-/** @param {Listed} listed @param {string} base */
-function keyRow({ key, preview, size, ttl, writer, written }, base) {
+/** @param {Listed} listed @param {string} base @param {() => void} refresh */
+function keyRow(listed, base, refresh) {
+  const { key, size, ttl, writer, written } = listed;
   return make(
     "tr",
     { "data-id": `key ${key}` },
     make("td", { class: "name" }, keyLink(key, key.slice(base.length) || key)),
-    previewCell(preview),
+    previewCell(listed, refresh),
     make("td", { class: "number extra" }, sizeText(size)),
     make("td", { class: "number extra" }, ttl !== undefined && durationText(ttl)),
     make("td", { class: "who extra" }, writer),
@@ -153,7 +155,7 @@ export function showKeys(view, parameters, viewSignal) {
     const { folders, keys, hasMore, revision } = await findKeys(prefix, search.value, rowsMax, signal);
     const rows = [
       ...folders.map((folder) => folderRow(folder, base)),
-      ...keys.map((key) => keyRow(key, base)),
+      ...keys.map((key) => keyRow(key, base, refresh)),
     ];
     const more = hasMore && button("Show more", showMore, { class: "more" });
     renew(list, rows.length > 0 ? table(KEY_COLUMNS, rows) : noKeys(prefix, search.value), more);

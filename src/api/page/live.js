@@ -29,8 +29,17 @@ async function waitForChange(watched, signal) {
   }
 
   const query = { prefix: watched.prefix, since: watched.revision, wait: WAIT, timeout: "2s", limit: 1 };
-  // The next refresh reports a failure.
-  await ask(KEYS_PATH, query, { signal }).catch(() => pause(POLL_MS));
+  // All tabs of a browser share six connections to a node, so a hidden one must give its own back.
+  const wait = new AbortController();
+  document.addEventListener("visibilitychange", () => wait.abort(), { signal: wait.signal });
+  try {
+    await ask(KEYS_PATH, query, { signal: AbortSignal.any([signal, wait.signal]) });
+  } catch {
+    // The next refresh reports a failure.
+    await pause(wait.signal.aborted ? 0 : POLL_MS);
+  } finally {
+    wait.abort();
+  }
 }
 
 /** @param {(signal: AbortSignal) => Promise<Watched | undefined>} refresh @param {AbortSignal} signal */

@@ -1,13 +1,16 @@
-// The view "Locks": the keys with a time to live, such as locks and registered services, and the clients in line.
+// The view "Locks": the keys with a time to live, such as locks and registered services, the locks of Terraform, and
+// the clients in line.
 
 /** @import {Listed} from "./api.js" */
 import { KEYS_PATH, keyPages, pages } from "./api.js";
 import { button, code, emptyState, make, nameInput, renew, table } from "./dom.js";
-import { age, durationText, previewCell } from "./format.js";
+import { age, durationText } from "./format.js";
 import { health } from "./health.js";
 import { addressOf, keyLink } from "./links.js";
 import { keepCurrent } from "./live.js";
+import { looksSecret, previewCell } from "./previews.js";
 import { readableParts } from "./session.js";
+import { terraformLocks } from "./tools.js";
 
 /** @typedef {{place: number, value?: string, writer?: string, node?: string}} Waiter */
 /** @typedef {{line: string, waiters: Waiter[]}} Line A lock, or the prefix of slots. */
@@ -29,6 +32,14 @@ const LOCK_COLUMNS = [
 async function findHeld(search, rowsMax, signal) {
   /** @type {Listed[]} */
   const held = [];
+  for await (const lock of terraformLocks(signal)) {
+    if (lock.key.toLowerCase().includes(search.toLowerCase())) {
+      held.push(lock);
+    }
+    if (held.length >= rowsMax) {
+      return { held, hasMore: true };
+    }
+  }
   for (const prefix of readableParts("")) {
     const query = { prefix, has_ttl: "", preview: "", contains: search || undefined, limit: LOCK_ROWS };
     for await (const page of keyPages(query, signal)) {
@@ -59,23 +70,25 @@ async function findLines(search, rowsMax, signal) {
   return lines;
 }
 
-/** @param {Listed} listed */
-function heldRow({ key, preview, writer, written, ttl }) {
+/** @param {Listed} listed @param {() => void} refresh */
+function heldRow(listed, refresh) {
+  const { key, writer, written, ttl } = listed;
   return make(
     "tr",
     { "data-id": `key ${key}` },
     make("td", { class: "name" }, keyLink(key)),
-    previewCell(preview),
+    previewCell(listed, refresh),
     make("td", { class: "who extra" }, writer),
     make("td", { class: "when extra" }, age(written)),
-    make("td", { class: "when" }, ttl !== undefined && durationText(ttl)),
+    make("td", { class: "when" }, ttl === undefined ? "never" : durationText(ttl)),
   );
 }
 
-/** @param {string | null | undefined} value @param {string} [writer] @param {string} [node] */
-function clientText(value, writer, node) {
+/** @param {string} line @param {string | null | undefined} value @param {string} [writer] @param {string} [node] */
+function clientText(line, value, writer, node) {
   const details = [writer && `client ${writer}`, node && `at ${node}`].filter(Boolean).join(", ");
-  const name = make("span", { class: "value", title: value ?? "" }, value || "a client");
+  const shown = value && !looksSecret(line, value) ? value : "a client";
+  const name = make("span", { class: "value", title: shown }, shown);
   return [name, " ", make("span", { class: "quiet" }, details)];
 }
 
@@ -85,11 +98,11 @@ function lineCard({ line, waiters }, held) {
   const link = isSlots ? make("a", { href: addressOf("keys", { prefix: line }) }, line) : keyLink(line);
   const holders = held.filter(({ key }) => (isSlots ? key.startsWith(line) : key === line));
   const heldBy = holders.map(({ preview, writer }) =>
-    make("p", {}, "Held by ", ...clientText(preview, writer)),
+    make("p", {}, "Held by ", ...clientText(line, preview, writer)),
   );
   const places = waiters
     .slice(0, WAITERS_SHOWN_MAX)
-    .map(({ value, writer, node }) => make("li", {}, ...clientText(value, writer, node)));
+    .map(({ value, writer, node }) => make("li", {}, ...clientText(line, value, writer, node)));
   const rest = waiters.length - places.length;
   return make(
     "section",
@@ -140,11 +153,12 @@ export function showLocks(view, parameters, viewSignal) {
     ]);
     const [{ held, hasMore }, lines] = found;
     const waiting = make("div", { class: "lines" }, ...lines.map((line) => lineCard(line, held)));
+    const rows = held.map((listed) => heldRow(listed, refresh));
     renew(
       list,
       lines.length > 0 && make("div", { "data-id": "lines" }, make("h2", {}, "Waiting in line"), waiting),
       lines.length > 0 && held.length > 0 && make("h2", { "data-id": "title" }, "Held or registered"),
-      held.length > 0 && table(LOCK_COLUMNS, held.map(heldRow)),
+      held.length > 0 && table(LOCK_COLUMNS, rows),
       held.length + lines.length === 0 && noLocks(search.value),
       hasMore && button("Show more", showMore, { class: "more" }),
     );

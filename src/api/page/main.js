@@ -30,6 +30,9 @@ const VIEWS = new Map([
   ["help", [showHelp, "help"]],
 ]);
 
+/** It names the node. */
+const PAGE_TITLE = document.title;
+
 let shownView = new AbortController();
 
 function showView() {
@@ -41,6 +44,10 @@ function showView() {
   for (const link of byId("tabs").querySelectorAll("a")) {
     link.ariaCurrent = link.hash === `#/${tab}` ? "page" : null;
   }
+  const subject = parameters.get("key") || parameters.get("prefix") || parameters.get("topic");
+  const tabName = byId("tabs").querySelector("[aria-current]")?.textContent;
+  document.title = `${subject || tabName} – ${PAGE_TITLE}`;
+
   showFailure("");
   byId("notice").querySelector(".bad")?.remove();
   byId("stale").hidden = true;

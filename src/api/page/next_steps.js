@@ -13,13 +13,13 @@ function nextStep({ code: problem, node }) {
     case "node-down":
       return [
         `Start Keva on ${host}, or repair its network. If the host is permanently lost, `,
-        helpLink("members", "replace-a-host", "replace it"),
+        helpLink("cluster", "replace-a-host", "replace it"),
         ".",
       ];
     case "connection-refused":
       return [
         `Read the log of ${host}, and check that it has `,
-        helpLink("security", "", "the same secret"),
+        helpLink("cluster", "", "the same secret"),
         " as this node.",
       ];
     case "node-silent":
@@ -31,14 +31,14 @@ function nextStep({ code: problem, node }) {
     case "cannot-join":
       return [
         `Read the log of ${host}, and see `,
-        helpLink("members", "add-a-host", "how to add a host"),
+        helpLink("cluster", "add-hosts", "how to add a host"),
         ".",
       ];
     case "disk-full":
     case "leader-disk-full":
       return [
         `Free space on the disk of ${host}, or delete keys. It continues by itself: see `,
-        helpLink("disks", "", "disks"),
+        helpLink("disks", "full-disk", "disks"),
         ".",
       ];
     case "out-of-memory":
@@ -46,13 +46,13 @@ function nextStep({ code: problem, node }) {
         "Find large folders under ",
         make("a", { href: "#/keys" }, "Keys"),
         ", or see ",
-        helpLink("api", "memory", "memory"),
+        helpLink("limits", "memory", "memory"),
         ".",
       ];
     case "certificate-invalid":
       return [
         `Renew the certificate of ${host}, or correct its clock: see `,
-        helpLink("security", "", "security"),
+        helpLink("security", "tls-certificates-for-https", "certificates"),
         ".",
       ];
     default:
@@ -65,7 +65,7 @@ function nextStep({ code: problem, node }) {
 }
 
 /** @param {Cluster} cluster */
-function recoverySteps(cluster) {
+function outageCard(cluster) {
   const voters = cluster.members.filter((member) => member.votes);
   const missing = voters.filter((member) => !isUp(member, cluster)).map((member) => member.identity);
   if (cluster.leader !== null || cluster.cluster === null) {
@@ -91,33 +91,12 @@ function recoverySteps(cluster) {
       {},
       `It needs ${cluster.quorum} of ${voters.length} voters. Start ${missing.join(" or ")}, or repair the network: the cluster then continues by itself. Other nodes may still have a majority, so check them first.`,
     ),
-    make("p", {}, "Only if more than half of the voters are permanently lost:"),
-    make(
-      "ol",
-      {},
-      make("li", {}, "Stop all remaining nodes. Keep hosts that have lost their data switched off."),
-      make("li", {}, "Run ", code("keva recover"), " on each remaining node. It changes nothing."),
-      make(
-        "li",
-        {},
-        "On the node with the highest term, and then the highest entry, run ",
-        code("keva recover --yes"),
-        ", and start it.",
-      ),
-      make(
-        "li",
-        {},
-        "Empty the working directory on all other hosts, and start them with ",
-        code("--join"),
-        " and that host.",
-      ),
-    ),
     make(
       "p",
       {},
-      "The last writes may be missing afterwards. Read ",
-      helpLink("members", "recover-from-a-lost-majority", "the whole procedure"),
-      " first.",
+      "Only if more than half of the voters are permanently lost, ",
+      helpLink("recovery", "", "make a new cluster from the remaining data"),
+      ".",
     ),
   );
 }
@@ -138,5 +117,5 @@ export function problemCards(cluster) {
     const parts = note.split("`").map((part, position) => (position % 2 === 1 ? code(part) : part));
     return make("p", { class: "card note" }, ...parts, ".");
   });
-  return [recoverySteps(cluster), ...cards, ...notes];
+  return [outageCard(cluster), ...cards, ...notes];
 }

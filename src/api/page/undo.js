@@ -2,10 +2,12 @@
 
 /** @import {Change, Previous} from "./api.js" */
 import { ask, conditionOn, historyPages, isConflict, KEYS_PATH, keyPages, keyPath } from "./api.js";
-import { byId, code, make } from "./dom.js";
+import { code, make } from "./dom.js";
 import { commonFolder, counted } from "./format.js";
 import { act, confirmAction, tell } from "./notices.js";
+import { looksSecret } from "./previews.js";
 import { readableParts } from "./session.js";
+import { mayBeUsedByTool } from "./tools.js";
 import { bytesOf } from "./value.js";
 
 const BATCH_KEYS_MAX = 1000;
@@ -13,13 +15,6 @@ const BATCH_KEYS_MAX = 1000;
 const BATCH_CHARACTERS_MAX = 250_000;
 const NAMES_SHOWN_MAX = 8;
 const VALUE_SHOWN_LENGTH_MAX = 80;
-/** `keva undo` checks the locks and members of the tools that keep keys here. */
-const TOOL_PREFIXES = (byId("view").dataset.toolPrefixes ?? "").split(" ");
-
-/** @param {string} key */
-function isOfTool(key) {
-  return TOOL_PREFIXES.some((prefix) => key.startsWith(prefix));
-}
 
 /** @param {Change} change */
 export function canUndo({ latest, previous }) {
@@ -107,13 +102,13 @@ async function writeSteps(steps, progress) {
   }
 }
 
-/** @param {Change["previous"]} previous */
-function outcomeOf(previous) {
+/** @param {string} key @param {Change["previous"]} previous */
+function outcomeOf(key, previous) {
   if (!previous) {
     return [" is deleted"];
   }
   const { value } = previous;
-  if (!value) {
+  if (!value || looksSecret(key, value.slice(0, VALUE_SHOWN_LENGTH_MAX))) {
     return [" gets its earlier value"];
   }
   const shown = value.length > VALUE_SHOWN_LENGTH_MAX ? `${value.slice(0, VALUE_SHOWN_LENGTH_MAX)} …` : value;
@@ -123,7 +118,7 @@ function outcomeOf(previous) {
 /** @param {Change[]} steps @param {number} leftAlone */
 function describePlan(steps, leftAlone) {
   const items = steps.slice(0, NAMES_SHOWN_MAX).map(({ key, previous }) => {
-    return make("li", {}, code(key), ...outcomeOf(previous));
+    return make("li", {}, code(key), ...outcomeOf(key, previous));
   });
   const rest = steps.length - items.length;
   const reasons = "changed again, with a time to live, or without a kept value";
@@ -147,7 +142,7 @@ export function undoWrite(revision, scope, refresh) {
       );
       return;
     }
-    if (steps.some(({ key }) => isOfTool(key))) {
+    if (await mayBeUsedByTool(steps.map(({ key }) => key))) {
       tell(
         `Not undone: Terraform or Patroni may be using these keys. Run keva undo --rev ${revision}, which checks that.`,
         "bad",
@@ -196,7 +191,7 @@ async function isStillKept(key, value) {
  */
 export function restoreVersion({ key, revision }, previous, refresh) {
   return act("restored", async () => {
-    if (isOfTool(key)) {
+    if (await mayBeUsedByTool([key])) {
       const advice = `Run keva undo KEY --to-rev ${previous.revision}, which checks that.`;
       tell(`Not restored: Terraform or Patroni may be using this key. ${advice}`, "bad");
       return;

@@ -1,6 +1,7 @@
 //! `GET /readyz`, and the health of a node as text: its vote, disk space, snapshot and log.
 
 use crate::api::failure::outcome_unknown;
+use crate::api::status::summary::Summary;
 use crate::api::status::view::NodeView;
 use crate::api::status::waiting;
 use crate::http::problem::Problem;
@@ -84,6 +85,24 @@ pub fn render_ready(verbose: bool, reply: &Reply, view: &NodeView<'_>) -> Respon
         String::from("ok\n")
     };
     Response { revision: Some(reply.revision), ..Response::new(Status::OK, TEXT, text) }
+}
+
+/// `GET /readyz?strict`: fails in the same cases as `keva status --strict`. Only `verbose` names nodes, because
+/// the request needs no token without it.
+pub(super) fn check_cluster_health(verbose: bool, view: &NodeView<'_>) -> Result<(), Problem> {
+    let Summary { text, failures_tolerated, problems, .. } = Summary::of(view);
+    if failures_tolerated.is_some() && problems.is_empty() {
+        return Ok(());
+    }
+
+    let mut detail = String::from("the cluster has a problem; keva status says which");
+    if verbose {
+        detail = text;
+        for problem in &problems {
+            detail += &format!("; {}", problem.text);
+        }
+    }
+    Err(Problem::new(Status::SERVICE_UNAVAILABLE, "not-healthy", detail))
 }
 
 /// A rolling restart or replacement must wait until this node votes, so a learner is not ready. The exception

@@ -5,10 +5,12 @@
 
 use std::sync::LazyLock;
 
+use crate::api::auth::access::TOKEN_UNKNOWN;
 use crate::api::status::summary::Summary;
 use crate::api::status::view::NodeView;
-use crate::api::tools::live_keys::{LIVE_KEYS, ToolKeys};
-use crate::help::{self, HelpPage, PAGES};
+use crate::api::tools::live_keys::{PATRONI_PREFIX, TERRAFORM_PREFIX};
+use crate::help::{self, HelpPage};
+use crate::http::problem::Problem;
 use crate::http::response::{Response, TEXT};
 use crate::http::status::Status;
 use crate::secrets::sha256_base64;
@@ -39,6 +41,8 @@ fn modules() -> String {
         "notices.js",
         "session.js",
         "format.js",
+        "previews.js",
+        "tools.js",
         "links.js",
         "live.js",
         "health.js",
@@ -116,17 +120,21 @@ fn manual(title: &str, article: &str) -> Response {
 /// `GET /help`.
 pub(crate) fn help_index(is_html: bool) -> Response {
     if !is_html {
-        return text(&format!("{ROOT}\nHelp pages at /help/TOPIC:\n\n{}", help::list()));
+        return text(&format!("{ROOT}\nHelp pages at /help/TOPIC:\n{}", help::list()));
     }
     manual("help", &format!(include_str!("../page/help.html"), api = escaped(ROOT)))
 }
 
-/// The help topics as list items.
+/// The help topics as list items, below the titles of their groups.
 fn topics() -> String {
-    let item = |HelpPage { name, about, .. }: &HelpPage| {
-        format!("<li><a href=\"/help/{name}\">{name} <span>{about}</span></a></li>\n")
-    };
-    PAGES.iter().map(item).collect()
+    let mut items = String::new();
+    for pages in help::groups() {
+        items += &format!("<li class=\"group\">{}</li>\n", pages[0].group.title());
+        for HelpPage { name, about, .. } in pages {
+            items += &format!("<li><a href=\"/help/{name}\" title=\"{about}\">{name}</a></li>\n");
+        }
+    }
+    items
 }
 
 /// `GET /help/TOPIC`. `None`: there is no such topic.
@@ -155,20 +163,28 @@ pub(crate) fn console(view: &NodeView<'_>) -> Response {
         summary = escaped(&text),
         problems = problems.collect::<String>(),
         node = escaped(view.own_identity()),
-        tool_prefixes = tool_prefixes().join(" "),
+        terraform_prefix = TERRAFORM_PREFIX,
+        patroni_prefix = PATRONI_PREFIX,
         topics = topics(),
         script = *SCRIPT,
     );
     page(view.own_identity(), &body)
 }
 
-/// Where Terraform and Patroni keep their keys. The console leaves an undo of these to `keva undo`.
-fn tool_prefixes() -> Vec<&'static str> {
-    let prefixes = LIVE_KEYS.iter().map(|tool| match &tool.keys {
-        ToolKeys::Locks(locks) => locks.prefix,
-        ToolKeys::Directories(directories) => directories.default_prefix,
-    });
-    prefixes.collect()
+/// An error of `GET /` in a browser. After a `401`, the browser asks for the token, and shows this page if the
+/// user has none.
+pub(crate) fn console_error(problem: &Problem) -> Response {
+    if problem.status != Status::UNAUTHORIZED {
+        return problem.to_response();
+    }
+
+    let reason = if problem.code == TOKEN_UNKNOWN {
+        "This node does not know that token. It may have been removed or replaced."
+    } else {
+        "The console needs a token."
+    };
+    let body = format!(include_str!("../page/login.html"), reason = reason);
+    Response { status: problem.status, ..page("log in", &body) }
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use crate::replica::bootstrap::describe;
 use crate::replica::io::MemberStatus;
 
 /// The kind of a problem. Programs rely on these names, `keva status` among them, so they never change. Add a
-/// new one to `help/api.md` and `api/openapi.json`.
+/// new one to `help/monitoring-details.md` and `api/openapi.json`.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Debug)]
 #[serde(rename_all = "kebab-case")]
 #[cfg_attr(test, derive(serde::Deserialize))]
@@ -277,10 +277,10 @@ mod tests {
         let schema = &openapi["components"]["schemas"]["ClusterProblem"];
         assert_eq!(schema["properties"]["code"]["examples"], codes);
 
-        let help = include_str!("../../help/api.md");
+        let help = include_str!("../../help/monitoring-details.md");
         for code in codes.as_array().unwrap() {
             let row = format!("\n| `{}` | ", code.as_str().unwrap());
-            assert!(help.contains(&row), "help/api.md lacks {code}");
+            assert!(help.contains(&row), "help/monitoring-details.md lacks {code}");
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::api::request::query::{Query, bad_parameter};
 use crate::api::request::target::no_such_path;
 use crate::api::responder::{Answer, NodeState, Page, Responder, failure};
 use crate::api::status::cluster::{no_such_node, render_remove, render_transfer};
-use crate::api::status::health::render_ready;
+use crate::api::status::health::{check_cluster_health, render_ready};
 use crate::api::status::page;
 use crate::api::status::view::NodeView;
 use crate::http::head::RequestHead;
@@ -127,15 +127,16 @@ pub(crate) fn cluster(head: &RequestHead<'_, '_>, query: &str) -> Result<Action,
 /// `/readyz`.
 pub(crate) fn ready(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     check_method(head, ALLOW_READ)?;
-    let query = Query::parse(query, &["timeout", "verbose"])?;
+    let query = Query::parse(query, &["strict", "timeout", "verbose"])?;
     let timeout_ms = query.timeout_ms()?.unwrap_or(READY_TIMEOUT_MS_DEFAULT);
     let is_verbose = query.flag("verbose")?;
+    let is_strict = query.flag("strict")?;
 
     let subject = if is_verbose { Subject::Status } else { Subject::Readiness };
     let submission = Submission::once(
         Request::Barrier,
         Some(timeout_ms),
-        Readiness { is_verbose, is_heartbeat: has_heartbeat(head) },
+        Readiness { is_verbose, is_strict, is_heartbeat: has_heartbeat(head) },
     );
     Ok(Action::Submit(Submission { subject, ..submission }))
 }
@@ -143,12 +144,21 @@ pub(crate) fn ready(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, P
 #[derive(Debug)]
 struct Readiness {
     is_verbose: bool,
+    /// Every node must be healthy.
+    is_strict: bool,
     is_heartbeat: bool,
 }
 
 impl Responder for Readiness {
     fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
-        let mut response = render_ready(self.is_verbose, &reply, &node.view());
+        let view = node.view();
+        let mut response = render_ready(self.is_verbose, &reply, &view);
+        if self.is_strict
+            && response.status == Status::OK
+            && let Err(problem) = check_cluster_health(self.is_verbose, &view)
+        {
+            response = problem.to_response();
+        }
         if self.is_heartbeat {
             confirm_heartbeat(&mut response);
         }

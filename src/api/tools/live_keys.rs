@@ -1,16 +1,21 @@
 //! The keys of tools that describe the present, such as locks. `keva restore` does not write them into a
 //! cluster that is in use. Most tools need no entry: a time to live protects their keys.
 
+/// Where Terraform keeps its states and locks.
+pub(crate) const TERRAFORM_PREFIX: &str = "terraform/";
+/// Where Patroni keeps its directories by default.
+pub(crate) const PATRONI_PREFIX: &str = "service/";
+
 /// The tools whose keys need more care than a look at their time to live.
 pub(crate) static LIVE_KEYS: [Tool; 2] = [
     Tool {
-        keys: ToolKeys::Locks(Locks { prefix: "terraform/", names: &["lock", "lock-id"] }),
+        keys: ToolKeys::Locks(Locks { prefix: TERRAFORM_PREFIX, names: &["lock", "lock-id"] }),
         summary: "the locks of Terraform",
         reason: "it is a lock of Terraform",
     },
     Tool {
         keys: ToolKeys::Directories(Directories {
-            default_prefix: "service/",
+            default_prefix: PATRONI_PREFIX,
             members: "members/",
             member_fields: &["conn_url", "api_url"],
         }),

@@ -1,4 +1,4 @@
-//! `keva access`: adds, lists and removes the tokens that the cluster stores, and shows access files.
+//! `keva access`: adds, lists, changes and removes the tokens that the cluster stores, and shows access files.
 
 use std::path::{Path, PathBuf};
 
@@ -6,6 +6,7 @@ use clap::{Args, Subcommand};
 
 use crate::cli::admin::access_login::{Credentials, Session};
 use crate::cli::admin::access_nodes::{dropped_node_warning, fetch_nodes};
+use crate::cli::admin::access_rights::{Change, NewRights, describe, prefixes};
 use crate::cli::admin::access_show::Show;
 use crate::cli::admin::pending_file::PendingFile;
 use crate::cli::admin::token::{ClusterFiles, RightsOptions, is_derived_root, warn_of_readers};
@@ -21,11 +22,14 @@ use crate::config::check::check_token_name;
 use crate::secrets::{AccessFile, Keyring, Token};
 
 const EXAMPLES: &str = "\
-add, list and remove need the secret (--secret-file or --config-file), or root's access file.
+add, list, change and remove need the secret (--secret-file or --config-file), or root's access file.
 
 Examples:
   Create a token and its access file, web.access:
     keva access add web --read app/ --write app/visits/ --secret-file keva.secret
+
+  Give the token other rights; its client keeps its file:
+    keva access change web --read app/ --read shop/ --access-file root.access
 
   Replace a token that was lost or stolen:
     keva access add web --replace --access-file root.access
@@ -34,7 +38,7 @@ Examples:
     keva access show web.access --token
     keva access show web.access --ca > ca.pem
 
-More help: keva help security";
+More help: keva help access";
 
 /// The arguments of `keva access`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -60,6 +64,8 @@ enum AccessCommand {
         #[arg(long)]
         json: bool,
     },
+    /// Set the rights of a token, without its access file; the client keeps its token
+    Change(Change),
     /// Revoke a token, and end its open watches
     #[command(visible_alias = "rm")]
     Remove {
@@ -86,45 +92,6 @@ struct Add {
     replace: bool,
 }
 
-/// The rights that `keva access add` gives its token.
-#[derive(Clone, Copy)]
-struct NewRights<'a> {
-    read: &'a [String],
-    write: &'a [String],
-}
-
-impl<'a> NewRights<'a> {
-    fn given_to(self, token: &Token) -> NewToken<'a> {
-        NewToken { sha256: token.hash().to_string(), read: self.read, write: self.write, replaces: false }
-    }
-
-    fn differ_from(self, known: &KnownToken) -> bool {
-        known.read != self.read || known.write != self.write
-    }
-
-    /// Names the rights of a token that these do not cover. The right to write includes reading.
-    fn lost_by(self, known: &KnownToken) -> Option<String> {
-        let readable = [self.read, self.write].concat();
-        let lost_read = uncovered(&known.read, &readable);
-        let lost_write = uncovered(&known.write, self.write);
-
-        let mut lost = Vec::new();
-        if !lost_read.is_empty() {
-            lost.push(format!("read {}", prefixes(&lost_read)));
-        }
-        if !lost_write.is_empty() {
-            lost.push(format!("write {}", prefixes(&lost_write)));
-        }
-        if lost.is_empty() { None } else { Some(lost.join(" and ")) }
-    }
-}
-
-/// The prefixes among `old` that no prefix of `new` includes.
-fn uncovered(old: &[String], new: &[String]) -> Vec<String> {
-    let is_covered = |prefix: &str| new.iter().any(|wider| prefix.starts_with(wider.as_str()));
-    old.iter().filter(|prefix| !is_covered(prefix)).cloned().collect()
-}
-
 impl Access {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let credentials = || Credentials::find(&self.cluster, &self.options);
@@ -134,6 +101,7 @@ impl Access {
                 let session = credentials()?.log_in(&self.options)?;
                 if *json { print_json(&session.json) } else { print(table(&session.tokens).as_bytes()) }
             }
+            AccessCommand::Change(change) => change.run(credentials()?, &self.options),
             AccessCommand::Remove { name } => {
                 let credentials = credentials()?;
                 check_token_name(name).map_err(Failure::usage)?;
@@ -268,9 +236,8 @@ impl Add {
         let name = &self.name;
         if !self.is_root()
             && let Some(known) = known
-            && let Some(lost) = rights.lost_by(known)
         {
-            warn(&format!("the token {name} loses its right to {lost}; to keep a right, repeat its option"));
+            rights.warn_of_loss(known);
         }
         warn_of_readers(path, !had_file);
 
@@ -347,7 +314,8 @@ impl Add {
             None if known.is_none() && !self.is_root() => Ok(None),
             None => Err(Failure::failed(format!(
                 "the cluster has a token {name}, but the file {shown} is missing; name the file that has the \
-                 token, or add --replace to revoke the token and create a new one"
+                 token, or add --replace to revoke the token and create a new one; to set only its rights, \
+                 use keva access change"
             ))),
         }
     }
@@ -363,20 +331,6 @@ fn warn_of_copied_pins(path: &Path) {
     ));
 }
 
-/// Says what a token may do.
-fn describe(name: &str, read: &[String], write: &[String]) -> String {
-    if name == ROOT {
-        return "has all rights".into();
-    }
-
-    match (read, write) {
-        ([], []) => "may use only keva status and /metrics".into(),
-        (_, []) => format!("may read {}", prefixes(read)),
-        ([], _) => format!("may write {}", prefixes(write)),
-        _ => format!("may read {} and write {}", prefixes(read), prefixes(write)),
-    }
-}
-
 /// Formats one row for each token.
 fn table(tokens: &[KnownToken]) -> String {
     let mut rows = vec![["NAME", "SOURCE", "READ", "WRITE"].map(String::from)];
@@ -390,24 +344,4 @@ fn table(tokens: &[KnownToken]) -> String {
     }
 
     aligned(&rows)
-}
-
-fn prefixes(list: &[String]) -> String {
-    if list.is_empty() {
-        return String::from("-");
-    }
-
-    let show = |prefix: &String| if prefix.is_empty() { String::from("(all keys)") } else { quoted(prefix) };
-    list.iter().map(show).collect::<Vec<_>>().join(", ")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn prefixes_cannot_be_misread() {
-        let list = ["app/", "", "-", "a, b", "(all keys)", "\x1b[2J\n"].map(String::from);
-        assert_eq!(prefixes(&list), r#"app/, (all keys), "-", "a, b", "(all keys)", "\u{1b}[2J\n""#);
-    }
 }

@@ -1,11 +1,13 @@
-//! The commands for the operator: status, members, upgrades, tokens and a benchmark.
+//! The commands for the operator: a first node, status, members, upgrades, tokens and a benchmark.
 
 pub(crate) mod access;
 mod access_login;
 mod access_nodes;
+mod access_rights;
 mod access_show;
 pub(crate) mod bench;
 pub(crate) mod founding;
+pub(crate) mod init;
 pub(crate) mod pending_file;
 pub(crate) mod remove;
 pub(crate) mod status;

@@ -112,7 +112,6 @@ pub(crate) fn warn_of_readers(path: &Path, is_new: bool) {
 /// The arguments of `keva token`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = "\
-keva access add creates tokens that need no keva.toml and no restart.
 After keva access add root --replace, the nodes refuse the token that keva token root writes.")]
 pub struct TokenArguments {
     /// The token's name; the token root has all rights and exists in every cluster that has a secret

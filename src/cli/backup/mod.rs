@@ -36,11 +36,11 @@ use crate::util::files::{has_name, replace, sync, with_suffix};
 
 const HELP: &str = "\
 Regular backups (--keep), as a line of a crontab:
-  17 3 * * * keva backup --keep 14 /var/backups/keva
+  17 3 * * * /usr/bin/keva backup --access-file /root/root.access --keep 14 /var/backups/keva
 
   The directory must exist. Old backups are removed only after the new one is safely on disk. Without a \
 terminal, only problems are printed. keva restore DIRECTORY takes the newest intact backup. More: keva help \
-disks
+backup
 
 Backup of a stopped node (--working-directory):
   The directory is only read. This works even if the node cannot start: after a lost hard-state file, on a \

@@ -14,11 +14,12 @@ pub trait StoppedNodes {
     /// The data cannot be read, or a node is running in the directory.
     fn read(&self, directory: &Path, may_lack: bool) -> Result<StoredKeys, Failure>;
 
-    /// Creates a single-node cluster with these tokens and keys in an empty directory. Its revisions continue
-    /// after `revision`. The default identity is the host name.
+    /// Creates a single-node cluster with these tokens and keys in a directory without data. Its revisions
+    /// continue after `revision`, which is 0 if there was no earlier cluster. The default identity is the host
+    /// name.
     ///
     /// # Errors
-    /// The directory is not empty, or `keys` yields an error.
+    /// The directory has data, or `keys` yields an error.
     fn found(
         &self,
         directory: &Path,

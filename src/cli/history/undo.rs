@@ -28,7 +28,7 @@ fn after_help() -> String {
 An undo writes the old values again, with their content types, and deletes the keys that the write created. \
 It is a write like any other, so a second keva undo KEY takes back the first. With --rev or --to-rev, a \
 second run only does what is left to do. The undone value stays in the history: for a secret, \
-see keva help security.
+see keva help history.
 
 It leaves alone, and names:
   - keys that were changed again, and keys whose old value is no longer kept
@@ -52,7 +52,7 @@ Exit codes (the same with --dry-run):
 #[command(after_help = after_help())]
 #[command(group = ArgGroup::new("writes").args(["rev", "to", "to_rev"]))]
 pub struct Undo {
-    /// The key whose last change is undone; with --rev, --to or --to-rev: the only key to undo
+    /// The key whose last write is undone; with --rev, --to or --to-rev: the only key to undo
     #[arg(required_unless_present_any = ["rev", "prefix"])]
     key: Option<String>,
 

@@ -51,7 +51,7 @@ Examples:
 The whole file is checked before the first write. Even with --overwrite, these are skipped and named: \
 {tool_keys}, and existing keys that are in use or expire within a day.
 
-More help, and the way back to etcd, Consul and .env: keva help commands"
+More help, and the way back to etcd, Consul and .env: keva help import"
     )
 }
 

@@ -19,7 +19,8 @@ keva txn
 
 Exit codes:
   0  all conditions were true, and \"then\" was run
-  1  a condition was false: \"else\" was run and its results are printed, or nothing was done
+  1  a condition was false: \"else\" was run and its results are printed, or nothing was done;
+     also any failure, such as an outage (--detailed-exit-codes tells them apart)
   2  the transaction is malformed")]
 pub struct Txn {
     /// A file with the transaction as JSON [default: standard input]

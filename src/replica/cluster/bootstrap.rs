@@ -226,7 +226,7 @@ impl Bootstrap {
         }
         let other_version = self.other_versions.first()?;
         Some(format!(
-            "{other_version} runs an incompatible version of Keva and may have a cluster; see keva help disks"
+            "{other_version} runs an incompatible version of Keva and may have a cluster; see keva help upgrade"
         ))
     }
 
@@ -366,7 +366,7 @@ impl<S: NodeStorage> Replica<S> {
             log::warn!(
                 "first start: {name} runs an incompatible version of Keva and may have the keys of your \
                  cluster, so this node founds no new one. To keep the keys, stop this node and follow the \
-                 steps for the first version in keva help disks. To start without them, stop Keva on {name}, \
+                 steps for the first version in keva help upgrade. To start without them, stop Keva on {name}, \
                  then restart this node"
             );
         }
@@ -466,6 +466,13 @@ pub(crate) fn check_cluster(
             "{} belongs to a cluster, which knows it at {}: start it with --join or --config-file, as before",
             member.name, member.address
         )));
+    }
+
+    if is_alone && !is_loopback(&wanted.own.address) && kept.members().len() > 1 {
+        log::warn!(
+            "keva.toml names only this node, so it could create a second cluster after the loss of its disk; \
+             add the other members to that file, or start this node with --join"
+        );
     }
 
     match (&kept.cluster_name, &wanted.cluster_name) {

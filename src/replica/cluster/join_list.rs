@@ -79,13 +79,13 @@ pub(super) fn founders(
 
     let listed = others.iter().chain([&own]).filter(|node| node.is_listed(own));
     let mut members: Vec<Member> = listed.map(|node| node.member.clone()).collect();
-    // One lost disk must never be enough to create a second cluster.
+    // One lost disk must never be enough to create a second cluster. `keva init` creates one of a single host.
     if members.len() == 1 {
-        return Err(
-            "--join names only this host, or its other addresses do not answer; list all hosts, and start \
-             them"
-                .into(),
-        );
+        return Err(String::from(
+            "--join names only this host. If it was a member of a cluster, wait: the other members call it. \
+             For a new cluster with one host, stop this node, run keva init once with the same working \
+             directory, and start it again",
+        ));
     }
 
     members.sort_by(|left, right| left.name.cmp(&right.name));

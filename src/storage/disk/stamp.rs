@@ -120,7 +120,7 @@ pub(crate) fn check_version(version: u16, path: &str) -> Result<(), StorageError
         };
         format!(
             "save its keys with `keva backup --working-directory {directory} saved`, and create a new \
-             directory from them with `keva restore --working-directory NEW saved`; `keva help disks` has \
+             directory from them with `keva restore --working-directory NEW saved`; `keva help upgrade` has \
              the steps for several hosts"
         )
     };

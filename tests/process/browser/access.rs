@@ -39,7 +39,7 @@ fn root_adds_a_token_whose_viewer_is_offered_only_its_rights() {
     console.fill("May read (one prefix on each line)", "app/\n\n<img>\n");
     console.fill("May write and read (one prefix on each line)", "visits/");
     console.enter("Add token");
-    console.sees("app/<img> visits/ cluster Remove");
+    console.sees("app/<img> visits/ cluster Change Remove");
     console.check_view();
     console.click("Keys");
     console.click("Access");
@@ -114,4 +114,35 @@ fn a_viewer_without_a_token_only_reads_what_is_public() {
     }
     assert!(console.offers("Log in"));
     console.check_view();
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn root_changes_rights_and_brings_no_removed_token_back() {
+    let (cluster, root) = start("");
+    let run = |words: &str| outcome(keva(cluster.directory()).args(words.split(' ')));
+    let options = format!("--secret-file keva.secret --endpoint {} --timeout 4m", cluster.client_address(0));
+    let as_root = |words: &str| run(&format!("access {words} {options}"));
+    assert_eq!(as_root("add web --read app/").0, 0);
+    let Some(mut console) = Console::open(&url(&cluster, 0)) else { return };
+    console.browser.use_token(root.as_str());
+    console.click("Log in");
+    console.click("root");
+
+    console.enter("Change the rights of web");
+    console.has_value("May read (one prefix on each line)", "app/");
+    console.fill("May read (one prefix on each line)", "other/");
+    console.check_view();
+    console.answer("Change the rights of web", "Save");
+    console.sees("web other/ cluster");
+    assert_eq!(run("get other/a --access-file web.access --timeout 4m").1, "1");
+    assert_eq!(run("get app/a --access-file web.access --detailed-exit-codes").0, 116);
+    assert!(!console.offers("Change the rights of root"));
+
+    console.click("Change the rights of web");
+    console.has_value("May read (one prefix on each line)", "other/");
+    assert_eq!(as_root("remove web").0, 0);
+    console.answer("Change the rights of web", "Save");
+    console.sees("Not changed: the token web was changed or removed meanwhile.");
+    assert!(!as_root("list").1.contains("web"));
 }

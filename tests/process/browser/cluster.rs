@@ -63,7 +63,8 @@ fn a_node_without_a_majority_shows_its_copy_and_the_way_out() {
     assert!(console.shows("a kept"));
     console.click("Cluster");
     console.sees("Start host2 or host3");
-    assert!(console.shows("keva recover --yes") && !console.offers("Remove: host2"));
+    assert!(console.offers("make a new cluster from the remaining data"));
+    assert!(!console.shows("keva recover") && !console.offers("Remove: host2"));
     console.check_view();
     assert!(console.download("Download this node's copy").starts_with(b"{\"keva_snapshot\""));
 

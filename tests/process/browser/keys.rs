@@ -194,8 +194,8 @@ fn the_keyboard_is_enough() {
     console.browser.wait("document.activeElement.matches('h1')");
 
     console.enter("Help");
-    console.enter("Undo a change");
-    console.browser.wait("document.activeElement.id === 'help-undo-a-change'");
+    console.enter("Hidden values");
+    console.browser.wait("document.activeElement.id === 'help-hidden-values'");
     console.check_view();
 }
 
@@ -252,4 +252,71 @@ fn any_listed_version_is_restored() {
     put(&mut client, "a?ttl=1h", "held");
     console.has_value("Value", "held");
     assert!(!console.offers(&restore));
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_list_hides_secrets_until_the_viewer_asks() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    let secrets = [
+        ("DB_PASSWORD", "s3cr3t-1"),
+        ("apiKey", "s3cr3t-2"),
+        ("server.key", "s3cr3t-3"),
+        ("url", "postgres://app:s3cr3t-4@db/app"),
+        ("settings", r#"{"user": "app", "password": "s3cr3t-5"}"#),
+    ];
+    let plain = [("keyboard", "german"), ("a%20b", "one"), ("a%20%20b", "two"), ("site", "http://db:80/a@b")];
+    for (key, value) in secrets.into_iter().chain(plain) {
+        put(&mut client, key, value);
+    }
+    let Some(mut console) = Console::open(&url(&cluster, 0)) else { return };
+    console.sees("DB_PASSWORD Show hidden");
+    assert!(console.shows("keyboard german") && console.shows("site http://db:80/a@b"));
+    assert_eq!(console.browser.run("document.body.innerHTML.includes('s3cr3t')"), false);
+    assert_eq!(console.browser.run("document.body.innerText.includes('a  b')"), true);
+    console.check_view();
+
+    console.enter("Show the value of DB_PASSWORD");
+    console.sees("DB_PASSWORD Hide s3cr3t-1");
+    assert!(!console.shows("s3cr3t-2"));
+    console.click("Locks");
+    console.browser.wait("document.title === 'Locks – Keva: host1'");
+    console.click("Keys");
+    console.sees("DB_PASSWORD Show hidden");
+
+    let overwrite = client.ask("PUT", "/v1/storage/key/DB_PASSWORD", &[], b"other");
+    console.click("Changes");
+    console.click(&format!("Undo revision {}", overwrite.revision().expect("a write has one")));
+    console.sees("DB_PASSWORD gets its earlier value");
+    assert!(!console.shows("s3cr3t"));
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_hidden_tab_gives_its_connection_back() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    let Some(mut console) = Console::open(&url(&cluster, 0)) else { return };
+    console.browser.run(
+        "window.waits = []; const send = fetch;
+         window.fetch = (url, options) => {
+           if (url.includes('wait=')) waits.push(options.signal);
+           return send(url, options);
+         }; null",
+    );
+    put(&mut client, "a", "1");
+    console.sees("a 1");
+    console.browser.wait("waits.some((signal) => !signal.aborted)");
+
+    let show = |is_shown: bool| {
+        format!(
+            "Object.defineProperty(document, 'hidden', {{ value: !{is_shown}, configurable: true }});
+             document.dispatchEvent(new Event('visibilitychange')); waits.every((signal) => signal.aborted)"
+        )
+    };
+    assert_eq!(console.browser.run(&show(false)), true);
+    put(&mut client, "b", "2");
+    console.browser.run(&show(true));
+    console.sees("b 2");
 }

@@ -24,6 +24,9 @@ fn holders_and_waiters_are_shown_in_their_order() {
     }
     console.sees("in this order: zeta client 127.0.0.1, at host1 <img> client");
     assert!(!console.shows("plain"));
+    assert_eq!(client.ask("LOCK", "/v1/terraform/home", &[], br#"{"ID":"7"}"#).status, 200);
+    console.sees(r#"terraform/home/lock {"ID":"7"}"#);
+    assert!(console.shows("never") && !console.shows("lock-id"));
     console.check_view();
 
     assert_eq!(client.ask("DELETE", "/v1/storage/key/lock/a", &[], b"").status, 200);
@@ -74,12 +77,24 @@ fn an_undo_brings_back_only_what_was_not_written_since() {
 
     // These could take a lock away from its holder, or change a state under Terraform.
     put(&mut client, "held", "old");
-    for (target, reason) in
-        [("held?ttl=1h", "have a time to live"), ("terraform/x/state", "Run keva undo --rev")]
-    {
+    put(&mut client, "service/pg/members/host1?ttl=1h", "{}");
+    for (target, reason) in [
+        ("terraform/x/state", "Run keva undo --rev"),
+        ("held?ttl=1h", "have a time to live"),
+        ("service/pg/config", "Run keva undo --rev"),
+    ] {
         let answer = client.ask("PUT", &format!("/v1/storage/key/{target}"), &[], b"new");
         console.click(&format!("Undo revision {}", answer.revision().expect("a write has one")));
         console.sees(reason);
     }
-    assert_eq!(["held", "terraform/x/state"].map(|key| get(&mut client, key)), ["new", "new"]);
+    assert_eq!(
+        ["held", "terraform/x/state", "service/pg/config"].map(|key| get(&mut client, key)),
+        ["new"; 3]
+    );
+
+    put(&mut client, "service/web/port", "80");
+    let answer = client.ask("PUT", "/v1/storage/key/service/web/port", &[], b"81");
+    console.click(&format!("Undo revision {}", answer.revision().expect("a write has one")));
+    console.answer("service/web/port gets its earlier value: 80", "Undo");
+    console.sees("Undone for 1 key.");
 }

@@ -1,0 +1,124 @@
+//! `keva help`.
+
+use std::io::{Write as _, stdout};
+
+use clap::CommandFactory as _;
+use rustix::termios::tcgetwinsize;
+
+use crate::cli::arguments::Arguments;
+use crate::cli::command_groups::COMMAND_GROUPS;
+use crate::cli::failure::Failure;
+use crate::cli::process::table::quoted;
+use crate::cli::slips::names::suggestion;
+use crate::help::search::{Section, search};
+use crate::help::{self, HelpPage, PAGES};
+
+/// How many further sections a search names.
+const OTHER_SECTIONS_MAX: usize = 8;
+
+/// `keva help`: prints a page, the help of a command, or the sections that have some words. A terminal gets
+/// formatted text, a pipe gets the Markdown.
+///
+/// # Errors
+/// Nothing has these words.
+#[doc(hidden)]
+pub fn print_help(query: Option<&str>) -> Result<(), Failure> {
+    let columns = tcgetwinsize(stdout()).ok().map(|size| usize::from(size.ws_col));
+    let text = match query {
+        Some(query) => look_up(query.trim(), columns)?,
+        None => format!(
+            "keva help PAGE shows a page, and keva help WORD searches all pages. keva --help lists the \
+             commands.\n{}",
+            help::list()
+        ),
+    };
+
+    // The reader may have closed the pipe.
+    let _ = stdout().write_all(text.as_bytes());
+    Ok(())
+}
+
+/// `columns` is `None` for a pipe.
+fn look_up(query: &str, columns: Option<usize>) -> Result<String, Failure> {
+    if let Some(page) = page_text(&query.to_lowercase(), columns) {
+        return Ok(page);
+    }
+    if let Some(help) = command_help(query) {
+        return Ok(help + &name_sections("In the manual:", &search(query, None)));
+    }
+
+    let sections = find_sections(query);
+    let Some((best, others)) = sections.split_first() else { return Err(not_found(query)) };
+    let text = match columns {
+        Some(columns) => best.for_terminal(columns),
+        None => best.markdown.to_owned(),
+    };
+    let others = name_sections("More sections with these words:", others);
+    Ok(format!("{}\n\nThe whole page: keva help {}\n{others}", text.trim_end(), best.page.name))
+}
+
+fn page_text(name: &str, columns: Option<usize>) -> Option<String> {
+    match columns {
+        Some(columns) => help::for_terminal(name, columns),
+        None => help::text(name).map(String::from),
+    }
+}
+
+/// What `keva COMMAND --help` prints.
+fn command_help(name: &str) -> Option<String> {
+    let mut program = Arguments::command();
+    program.build();
+    Some(program.find_subcommand_mut(name)?.render_long_help().to_string())
+}
+
+/// A query that begins with the name of a page asks for a section of that page, if it has one with the other
+/// words.
+fn find_sections(query: &str) -> Vec<Section> {
+    if let Some((name, rest)) = query.split_once(' ')
+        && let Some(page) = help::find(name)
+    {
+        let sections = search(rest, Some(page));
+        if !sections.is_empty() {
+            return sections;
+        }
+    }
+    search(query, None)
+}
+
+/// The commands that show the first sections.
+fn name_sections(title: &str, sections: &[Section]) -> String {
+    if sections.is_empty() {
+        return String::new();
+    }
+
+    let mut text = format!("\n{title}\n");
+    for section in sections.iter().take(OTHER_SECTIONS_MAX) {
+        let heading = section.title().replace('\'', " ");
+        text += &format!("  keva help {} '{heading}'\n", section.page.name);
+    }
+    text
+}
+
+fn not_found(query: &str) -> Failure {
+    let pages = PAGES.iter().map(|HelpPage { name, .. }| *name);
+    let commands = COMMAND_GROUPS.iter().flat_map(|(_, names)| names.iter().copied());
+    let mut advice = suggestion(query, pages.chain(commands));
+    if advice.is_empty() {
+        advice = String::from("; try another word, or fewer words; keva help lists the pages");
+    }
+    Failure::usage(format!("the manual has nothing about {}{advice}", quoted(query)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_command_is_in_one_group() {
+        let program = Arguments::command();
+        for command in program.get_subcommands().map(clap::Command::get_name) {
+            let names = COMMAND_GROUPS.iter().flat_map(|(_, names)| names.iter());
+            assert_eq!(names.filter(|name| **name == command).count(), 1, "{command}");
+        }
+    }
+}

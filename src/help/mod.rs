@@ -1,0 +1,321 @@
+//! The help pages in this folder, shown by `keva help` and at `/help` on every node. The tests execute their
+//! examples.
+//!
+//! `build.rs` renders each page as HTML and as plain text. Only the line breaks for a terminal are computed
+//! at run time. `commands.md` and `settings.md` are generated: see `tests/process/generated_pages.rs`.
+
+pub(crate) mod search;
+mod terminal;
+
+use crate::util::compressed::{CompressedText, compressed_text};
+
+/// One help page.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Topic {
+    /// The word after `keva help` and `/help/`.
+    pub name: &'static str,
+    /// What the page covers, in a few words.
+    pub about: &'static str,
+    /// The source text.
+    pub markdown: &'static str,
+}
+
+/// One help page in all its forms, as the program has it.
+#[derive(Debug)]
+pub(crate) struct HelpPage {
+    pub(crate) name: &'static str,
+    pub(crate) about: &'static str,
+    pub(crate) group: Group,
+    markdown: CompressedText,
+    /// An HTML `article`.
+    html: CompressedText,
+    /// Plain text: see `to_cells` in `build.rs`.
+    cells: CompressedText,
+}
+
+/// A part of the manual.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Group {
+    Start,
+    Use,
+    Operate,
+    Examples,
+    Reference,
+}
+
+impl Group {
+    pub(crate) fn title(self) -> &'static str {
+        match self {
+            Group::Start => "Start",
+            Group::Use => "Use",
+            Group::Operate => "Operate",
+            Group::Examples => "Copy and adapt",
+            Group::Reference => "Look up",
+        }
+    }
+
+    /// A guide is read from start to end.
+    fn has_guides(self) -> bool {
+        matches!(self, Group::Start | Group::Use | Group::Operate)
+    }
+}
+
+const TOPIC_COUNT: usize = 38;
+
+macro_rules! topics {
+    ($($group:ident { $($name:literal: $about:literal,)+ })+) => {
+        /// All topics, in reading order. The program does not use this list, whose texts are not compressed.
+        pub static TOPICS: [Topic; TOPIC_COUNT] = [$($(Topic {
+            name: $name,
+            about: $about,
+            markdown: include_str!(concat!($name, ".md")),
+        }),+),+];
+
+        /// All pages, in reading order.
+        pub(crate) static PAGES: [HelpPage; TOPIC_COUNT] = [$($(HelpPage {
+            name: $name,
+            about: $about,
+            group: Group::$group,
+            markdown: compressed_text!($name, ".md"),
+            html: compressed_text!($name, ".html"),
+            cells: compressed_text!($name, ".txt"),
+        }),+),+];
+    };
+}
+
+topics! {
+    Start {
+        "tutorial": "ten minutes: three nodes, a lock, a pulled plug and an undo",
+        "install": "supported systems, the package, cargo, shell completions",
+        "concepts": "nodes, majorities, keys, revisions and tokens",
+    }
+    Use {
+        "scripting": "read, write and watch keys in shell scripts, Ansible and CI",
+        "apps": "give settings to an application, as variables or files",
+        "locks": "run a command on one host at a time, or only once",
+        "history": "see who changed a key, undo it, or erase a value",
+        "import": "bring keys from .env files, etcd or Consul, and export them",
+        "console": "keys, changes and nodes in a browser",
+    }
+    Operate {
+        "cluster": "run one node or three; add, replace and remove hosts; ports",
+        "containers": "Podman, Docker, Compose and Kubernetes",
+        "access": "give each client a token with its own rights",
+        "backup": "back up every night, and restore",
+        "monitoring": "get mail when a node fails; uptime monitors, Prometheus, logs",
+        "rotation": "change the cluster's secret, even after a theft",
+        "recovery": "continue after the loss of a majority",
+    }
+    Examples {
+        "services": "systemd units: a floating address, one active service, a nightly job",
+        "recipes": "locks, counters and watches with curl or BusyBox",
+        "clients": "a client for Python and one for Node.js",
+        "integrations": "Terraform, OpenTofu, Prometheus targets, Caddy and nginx",
+        "patroni": "PostgreSQL that survives the loss of a host",
+    }
+    Reference {
+        "troubleshooting": "what a message means, and what to do",
+        "upgrade": "move to a new release; what differs beside earlier ones",
+        "commands": "every command and option of keva",
+        "settings": "every setting of keva.toml",
+        "api": "HTTP requests and status codes; proxies",
+        "limits": "sizes, connections and memory",
+        "members": "voters, spares, elections and failures; keva.toml for a cluster",
+        "disks": "slow, full, damaged, lost or rolled-back disks",
+        "security": "access files, certificates, plain HTTP, erased values",
+        "scripting-details": "retries, exit codes, and the rules of the key commands",
+        "apps-details": "the rules of env, push and pull",
+        "locks-details": "the line, lost locks, health checks, signals, periods",
+        "history-details": "what is kept, and the rules of undo",
+        "import-details": "file formats, and what an import leaves out",
+        "backup-details": "the backup file, which backups stay, what is restored",
+        "monitoring-details": "the status, problem codes and metrics",
+        "figures": "measured speed, pauses and memory use",
+    }
+}
+
+/// Names that pages had in an earlier release, each with today's.
+const FORMER_NAMES: [(&str, &str); 2] = [("programs", "apps"), ("tools", "integrations")];
+
+pub(crate) fn find(name: &str) -> Option<&'static HelpPage> {
+    let renamed = FORMER_NAMES.iter().find(|(former, _)| *former == name);
+    let name = renamed.map_or(name, |(_, current)| current);
+    PAGES.iter().find(|page| page.name == name)
+}
+
+/// The pages, group by group.
+pub(crate) fn groups() -> impl Iterator<Item = &'static [HelpPage]> {
+    PAGES.chunk_by(|page, next| page.group == next.group)
+}
+
+/// A topic as Markdown.
+#[must_use]
+pub fn text(topic: &str) -> Option<&'static str> {
+    Some(find(topic)?.markdown.get())
+}
+
+/// A topic as an HTML `article`.
+#[must_use]
+pub fn html(topic: &str) -> Option<&'static str> {
+    Some(find(topic)?.html.get())
+}
+
+/// The topics with their descriptions, one per line, below the titles of their groups.
+#[must_use]
+pub fn list() -> String {
+    let mut text = String::new();
+    for pages in groups() {
+        text += &format!("\n{}:\n", pages[0].group.title());
+        for HelpPage { name, about, .. } in pages {
+            text += &format!("  {name:<20}{about}\n");
+        }
+    }
+    text
+}
+
+/// A topic for a terminal with this many columns (0 if unknown), using 40 to 100 of them. Lines of code are
+/// left for the terminal to wrap, so that a copied command is still one line.
+#[must_use]
+pub fn for_terminal(topic: &str, columns: usize) -> Option<String> {
+    Some(terminal::fit(find(topic)?.cells.get(), columns))
+}
+
+#[cfg(test)]
+mod tests {
+    use textwrap::core::display_width;
+
+    use super::*;
+
+    /// Four minutes, at 200 words a minute.
+    const GUIDE_WORDS_MAX: usize = 800;
+
+    /// Whether a line of the terminal text is a line of code in the Markdown.
+    fn is_code(line: &str, markdown: &str) -> bool {
+        let mut code = markdown.split("```").skip(1).step_by(2).flat_map(|block| block.lines().skip(1));
+        code.any(|code_line| code_line.split_whitespace().eq(line.split_whitespace()))
+    }
+
+    /// The texts between each `start` and the next `end`.
+    fn between<'a>(text: &'a str, start: &'a str, end: char) -> impl Iterator<Item = &'a str> {
+        text.split(start).skip(1).map(move |rest| rest.split(end).next().unwrap())
+    }
+
+    #[test]
+    fn compression_keeps_each_page() {
+        for Topic { name, markdown, .. } in &TOPICS {
+            assert_eq!(text(name), Some(*markdown), "{name}");
+        }
+    }
+
+    #[test]
+    fn terminal_text_fits_and_has_no_markdown_marks() {
+        for Topic { name, markdown, .. } in &TOPICS {
+            for (columns, width) in [(0, 80), (1, 40), (60, 60), (100, 100), (250, 100)] {
+                let text = for_terminal(name, columns).unwrap();
+                assert_eq!(text.matches("\x1b[1m").count(), text.matches("\x1b[0m").count(), "{name}");
+                for line in text.lines().filter(|line| !is_code(line, markdown)) {
+                    assert!(display_width(line) <= width, "{name}, {columns} columns: {line}");
+                    let has_mark =
+                        ["`", "**", "](", "|--", "## ", "\t"].iter().any(|mark| line.contains(mark));
+                    assert!(!has_mark, "{name}: {line}");
+                }
+            }
+        }
+
+        assert_eq!(for_terminal("other", 80), None);
+        assert_eq!(html("other"), None);
+    }
+
+    #[test]
+    fn terminal_text_has_every_word_and_every_line_of_code() {
+        for Topic { name, markdown, .. } in &TOPICS {
+            let text = for_terminal(name, 100).unwrap();
+            let words = markdown.lines().filter(|line| !line.contains("```")).flat_map(str::split_whitespace);
+            for word in words.filter(|word| word.chars().all(char::is_alphabetic)) {
+                assert!(text.contains(word), "{name}: {word}");
+            }
+            for line in markdown.lines().filter(|line| line.starts_with("$ ") && !line.contains('\t')) {
+                assert!(text.contains(&format!("  {line}\n")), "{name}: {line}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_guide_is_short() {
+        for page in PAGES.iter().filter(|page| page.group.has_guides()) {
+            let words = page.cells.get().split_whitespace();
+            let count = words.filter(|word| word.contains(char::is_alphanumeric)).count();
+            assert!(count <= GUIDE_WORDS_MAX, "{} has {count} words", page.name);
+        }
+    }
+
+    #[test]
+    fn the_topics_of_earlier_releases_answer() {
+        let names = "install api recipes clients commands programs services members disks security tools \
+                     patroni figures";
+        for name in names.split(' ') {
+            assert!(text(name).is_some() && html(name).is_some(), "{name}");
+        }
+    }
+
+    #[test]
+    fn only_the_page_about_upgrades_speaks_of_earlier_releases() {
+        for Topic { name, markdown, .. } in TOPICS.iter().filter(|topic| topic.name != "upgrade") {
+            let words: Vec<&str> = markdown.split_whitespace().collect();
+            let text = words.join(" ").to_lowercase();
+            for phrase in ["earlier release", "older release", "older cluster", "level 3", "level 4", "0.1.0"]
+            {
+                assert!(!text.contains(phrase), "{name}: {phrase}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_readme_is_short_and_names_every_page() {
+        let readme = include_str!("../../README.md");
+        assert!(readme.lines().count() <= 150);
+        for Topic { name, .. } in &TOPICS {
+            assert!(readme.contains(&format!("(src/help/{name}.md)")), "{name}");
+        }
+    }
+
+    #[test]
+    fn the_links_of_the_console_have_targets() {
+        let scripts = [include_str!("../api/page/next_steps.js"), include_str!("../api/page/access.js")];
+        for arguments in scripts.iter().flat_map(|script| between(script, "helpLink(\"", ')')) {
+            let parts: Vec<&str> = arguments.split("\", \"").collect();
+            let anchor = if parts[1].is_empty() { "help" } else { parts[1] };
+            assert!(html(parts[0]).unwrap().contains(&format!(" id=\"{anchor}\"")), "{arguments}");
+        }
+    }
+
+    #[test]
+    fn every_link_and_every_entry_of_the_contents_has_a_target() {
+        for Topic { name, .. } in &TOPICS {
+            let page = html(name).unwrap();
+            assert_eq!(page.matches("<li><a href=\"#").count() > 0, page.contains("<h2"), "{name}");
+            for link in between(page, "href=\"", '"').filter(|link| !link.starts_with("https://")) {
+                let (path, anchor) = link.split_once('#').unwrap_or((link, "help"));
+                let target =
+                    if path.is_empty() { Some(page) } else { path.strip_prefix("/help/").and_then(html) };
+                let count = target.map(|page| page.matches(&format!(" id=\"{anchor}\"")).count());
+                assert_eq!(count, Some(1), "{name}: {link}");
+            }
+        }
+    }
+
+    #[test]
+    fn text_does_not_become_markup() {
+        let tags = "article nav h1 h2 h3 h4 p a ul ol li pre code em strong table thead tbody tr th td";
+        for Topic { name, about, markdown, .. } in &TOPICS {
+            assert!(!about.contains(['<', '&', '"']), "{name}: descriptions are put into HTML as they are");
+            let page = html(name).unwrap();
+            for tag in between(page, "<", '>') {
+                let tag = tag.trim_start_matches('/').split(' ').next().unwrap();
+                assert!(tags.split(' ').any(|known| known == tag), "{name}: <{tag}>");
+            }
+            assert_eq!(page.matches("&lt;").count(), markdown.matches('<').count(), "{name}");
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! Finds the sections of the manual that have some words.
+
+use std::cmp::Reverse;
+
+use crate::help::{HelpPage, PAGES, terminal};
+
+/// What a word counts in the heading of a section. In its text, each occurrence counts 1, except in
+/// examples.
+const HEADING_SCORE: usize = 8;
+/// A long section must not win only because it is long.
+const OCCURRENCES_MAX: usize = 3;
+/// A guide answers the usual question, and the reference the rare ones.
+const GUIDE_SCORE: usize = 4;
+/// A search for a whole heading, as the list of results shows it, leads to that section.
+const WHOLE_HEADING_SCORE: usize = 100;
+/// Searched without these, "backups" finds "backup", and "deleting" finds "delete".
+const ENDINGS: [&str; 5] = ["ing", "ed", "es", "s", "e"];
+/// A shorter beginning would match too many words.
+const STEM_BYTES_MIN: usize = 4;
+
+/// A heading, and the text up to the next one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Section {
+    pub(crate) page: &'static HelpPage,
+    pub(crate) markdown: &'static str,
+    cells: &'static str,
+}
+
+impl Section {
+    /// The heading, without Markdown marks.
+    pub(crate) fn title(&self) -> String {
+        let heading = self.markdown.lines().next().unwrap_or_default();
+        heading.trim_start_matches(['#', ' ']).replace('`', "")
+    }
+
+    /// See [`for_terminal`](super::for_terminal).
+    pub(crate) fn for_terminal(&self, columns: usize) -> String {
+        terminal::fit(self.cells, columns)
+    }
+
+    /// `None` if the section lacks one of the words.
+    fn score(&self, query: &[String]) -> Option<usize> {
+        let title = words(&self.title());
+        let text = words(self.markdown);
+        let prose = words(&self.markdown.split("```").step_by(2).collect::<String>());
+        let mut score = if self.page.group.has_guides() { GUIDE_SCORE } else { 0 };
+        for wanted in query {
+            let occurrences = |words: &[String]| words.iter().filter(|word| is_form_of(word, wanted)).count();
+            if occurrences(&text) == 0 {
+                return None;
+            }
+
+            score += occurrences(&prose).min(OCCURRENCES_MAX);
+            if occurrences(&title) > 0 {
+                score += HEADING_SCORE;
+            }
+        }
+
+        if title == query && query.len() > 1 {
+            score += WHOLE_HEADING_SCORE;
+        }
+        Some(score)
+    }
+}
+
+/// The sections of `page`, or of all pages, that have all words of the query. The best one comes first.
+pub(crate) fn search(query: &str, page: Option<&HelpPage>) -> Vec<Section> {
+    // The parts of a name such as --if-changed or wait_time are common words.
+    let is_name = !query.contains(' ') && (query.starts_with("--") || query.contains('_'));
+    let name = if is_name { query.to_lowercase() } else { String::new() };
+    let query = words(query);
+    if query.is_empty() {
+        return Vec::new();
+    }
+
+    let pages = PAGES.iter().filter(|other| page.is_none_or(|page| page.name == other.name));
+    let mut found = Vec::new();
+    for section in pages.flat_map(sections) {
+        if section.markdown.to_lowercase().contains(&name)
+            && let Some(mut score) = section.score(&query)
+        {
+            if page.is_some() && words(&section.title()) == query {
+                score += WHOLE_HEADING_SCORE;
+            }
+            found.push((score, section));
+        }
+    }
+    found.sort_by_key(|(score, _)| Reverse(*score));
+    found.into_iter().map(|(_, section)| section).collect()
+}
+
+fn words(text: &str) -> Vec<String> {
+    let parts = text.split(|character: char| !character.is_alphanumeric());
+    parts.filter(|part| !part.is_empty()).map(str::to_lowercase).collect()
+}
+
+fn is_form_of(word: &str, wanted: &str) -> bool {
+    if wanted.len() < STEM_BYTES_MIN {
+        return word == wanted || word.strip_suffix('s') == Some(wanted);
+    }
+    word.starts_with(stem(wanted))
+}
+
+fn stem(word: &str) -> &str {
+    let mut stems = ENDINGS.iter().filter_map(|ending| word.strip_suffix(ending));
+    stems.find(|stem| stem.len() >= STEM_BYTES_MIN).unwrap_or(word)
+}
+
+/// Both forms of a page have the same headings.
+fn sections(page: &'static HelpPage) -> Vec<Section> {
+    let mut is_code = false;
+    let markdown_parts = split_before(page.markdown.get(), |line| {
+        is_code ^= line.trim_start().starts_with("```");
+        !is_code && line.starts_with('#')
+    });
+    // The head of a table is bold too, but has several cells.
+    let cell_parts =
+        split_before(page.cells.get(), |line| line.starts_with('\x1b') && line.matches('\t').count() == 1);
+
+    let parts = markdown_parts.into_iter().zip(cell_parts);
+    parts.map(|(markdown, cells)| Section { page, markdown, cells }).collect()
+}
+
+/// Splits a text before each heading but the first.
+fn split_before(text: &str, mut is_heading: impl FnMut(&str) -> bool) -> Vec<&str> {
+    let mut parts = Vec::new();
+    let mut start = 0;
+    let mut end = 0;
+    for line in text.split_inclusive('\n') {
+        if is_heading(line) && end > 0 {
+            parts.push(&text[start..end]);
+            start = end;
+        }
+        end += line.len();
+    }
+    parts.push(&text[start..]);
+    parts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_section_is_found_by_its_page_and_title() {
+        for page in &PAGES {
+            let all = sections(page);
+            assert_eq!(all.iter().map(|section| section.markdown).collect::<String>(), page.markdown.get());
+            assert_eq!(all.iter().map(|section| section.cells).collect::<String>(), page.cells.get());
+            for section in all {
+                let title = section.title();
+                assert!(section.cells.lines().next().unwrap().contains(&title), "{}: {title}", page.name);
+                assert_eq!(search(&title, Some(page))[0].markdown, section.markdown, "{title}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_section_needs_every_word_in_some_form() {
+        let best = |query| search(query, None).first().map(Section::title);
+        assert_eq!(best("Replacing hosts").as_deref(), Some("Replace a host"));
+        assert!(best("cas").is_some_and(|title| title.contains("compare and swap")));
+        assert_eq!(best("tls").as_deref(), Some("TLS certificates for HTTPS"));
+        assert_eq!(best("replace host xylophone"), None);
+        assert_eq!(best("--"), None);
+    }
+}

@@ -1,0 +1,81 @@
+//! `keva help` finds pages, commands and sections.
+
+use std::path::Path;
+
+use crate::program::{keva, outcome, read};
+
+fn help(query: &str) -> (i32, String, String) {
+    outcome(keva(&std::env::temp_dir()).arg("help").args(query.split_whitespace()))
+}
+
+#[track_caller]
+fn help_text(query: &str) -> String {
+    let (code, stdout, stderr) = help(query);
+    assert_eq!((code, stderr.as_str()), (0, ""), "{query}");
+    stdout
+}
+
+#[test]
+fn a_page_comes_before_a_command_and_a_command_before_a_section() {
+    assert!(help_text("").contains("\nOperate:\n  cluster  "));
+    assert_eq!(Some(help_text("backup").as_str()), keva::help::text("backup"));
+    assert_eq!(help_text("programs"), help_text("apps"));
+    assert!(help_text("rm").contains("Usage: keva delete"));
+    assert!(help_text("firewall").starts_with("## Ports and the firewall\n"));
+    assert!(help_text("cluster remove").starts_with("## Remove a host\n"));
+    assert!(help_text("--if-changed").contains("`--if-changed`"));
+}
+
+#[test]
+fn each_command_that_a_search_prints_shows_that_section() {
+    let text = help_text("disk");
+    let commands: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("  keva help ")).collect();
+    assert!(commands.len() > 3, "{text}");
+    for command in commands {
+        let (page, title) = command.split_once(' ').expect("a page and a title");
+        let title = title.trim_matches('\'');
+        let section = help_text(&format!("{page} {title}"));
+        assert!(section.lines().next().is_some_and(|heading| heading.ends_with(title)), "{command}");
+    }
+}
+
+#[test]
+fn a_word_that_is_nowhere_is_an_error() {
+    let line = "keva: the manual has nothing about bakup; did you mean backup?\n";
+    assert_eq!(help("bakup"), (2, String::new(), line.into()));
+    assert_eq!(help("xylophone").0, 2);
+}
+
+#[test]
+fn the_list_of_commands_begins_with_the_everyday_ones() {
+    for option in ["-h", "--help"] {
+        let (_, text, _) = outcome(keva(&std::env::temp_dir()).arg(option));
+        assert!(text.contains("\n\nKeys:\n  get "), "{text}");
+        assert!(text.contains("\n  delete, rm ") && text.contains("\nOptions of a node:\n"), "{text}");
+    }
+}
+
+/// The Rust files below a directory, with the lines of each string joined.
+fn source_text(directory: &Path) -> String {
+    let mut text = String::new();
+    for entry in std::fs::read_dir(directory).expect("a directory") {
+        let path = entry.expect("an entry").path();
+        if path.is_dir() {
+            text += &source_text(&path);
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            text.extend(read(&path).split("\\\n").map(str::trim_start));
+        }
+    }
+    text
+}
+
+#[test]
+fn the_program_has_each_message_of_the_troubleshooting_page() {
+    let source = source_text(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
+    let rows = keva::help::text("troubleshooting").expect("a page").lines();
+    let messages: Vec<&str> = rows.filter_map(|row| row.strip_prefix("| `")?.split('`').next()).collect();
+    assert!(messages.len() > 30);
+    for part in messages.iter().flat_map(|message| message.split("...")) {
+        assert!(source.contains(part.trim_matches([' ', ';', ':'])), "{part}");
+    }
+}
