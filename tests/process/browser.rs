@@ -175,9 +175,6 @@ fn a_browser_on_another_host_is_redirected_to_https() {
         browser.open(&format!("http://{address}{path}"));
         browser.wait_address(&format!("https://{address}{path}"));
     }
-    browser.open_and_cancel_login(&format!("https://{address}/"));
-    browser
-        .wait("document.querySelector('.login')?.innerText.includes('The console needs a token.') === true");
     browser.open(&format!("https://keva:{}@{address}/", Token::root(&secret).as_str()));
     browser.wait("document.title === 'Keys – Keva: host1'");
 

@@ -42,5 +42,5 @@ export function previewCell({ key, preview }, refresh) {
   };
   const verb = isRevealed ? "Hide" : "Show";
   const control = button(verb, toggle, { "aria-label": `${verb} the value of ${key}` });
-  return make("td", { class: "value" }, control, " ", isRevealed ? preview : make("i", {}, "hidden"));
+  return make("td", { class: "value" }, control, " ", isRevealed ? preview : make("i", { class: "extra" }, "hidden"));
 }

@@ -4,7 +4,8 @@ use keva::secrets::{Secret, Token};
 
 use super::{Console, url};
 use crate::program::{append_config, keva, outcome, write};
-use support::cluster::{Cluster, ClusterOptions};
+use support::browser::Browser;
+use support::cluster::{Cluster, ClusterOptions, wait_until};
 
 /// A node with a secret, and root's token.
 fn start(anonymous: &str) -> (Cluster, Token) {
@@ -145,4 +146,27 @@ fn root_changes_rights_and_brings_no_removed_token_back() {
     console.answer("Change the rights of web", "Save");
     console.sees("Not changed: the token web was changed or removed meanwhile.");
     assert!(!as_root("list").1.contains("web"));
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_viewer_who_cancels_the_login_learns_how_to_get_in() {
+    let secret = Secret::random();
+    let mut cluster = Cluster::create(&ClusterOptions::new(1).settings("secret_file = 'keva.secret'\n"));
+    write(cluster.directory().join("keva.secret"), secret.to_text());
+    append_config(&cluster, &format!("[[token]]\nname = 'other'\nsha256 = '{:064}'\n", 0));
+    cluster.node(0).start();
+    wait_until("the node", || cluster.is_ready(0));
+
+    let Some(mut browser) = Browser::start() else { return };
+    browser.open_and_cancel_login(&url(&cluster, 0));
+    browser.run(include_str!("helpers.js"));
+    let mut console = Console { browser };
+    console.sees("The console needs a token.");
+    console.sees("keva access show root.access --token");
+    console.check_view();
+
+    console.browser.use_token(Token::root(&secret).as_str());
+    console.click("Log in");
+    console.browser.wait("document.title === 'Keys – Keva: host1'");
 }

@@ -57,7 +57,7 @@
     if (document.documentElement.scrollWidth > innerWidth) {
       found.push("the page is wider than the window");
     }
-    if (document.querySelector("img") || !document.title.includes(" – Keva: ")) {
+    if (document.querySelector("img") || !document.title.includes("Keva: ")) {
       found.push("text has become markup");
     }
     return found;
