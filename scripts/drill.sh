@@ -12,7 +12,7 @@ usage() {
     cat <<'TEXT'
 Usage: scripts/drill.sh [OPTIONS]
 
-Boots three Debians with systemd in namespaces. They get the package, the production set-up of README, the units of
+Boots three Debians with systemd in namespaces. They get the package, the set-up of "keva help cluster", the units of
 "keva help services", and keepalived. A fourth host uses the services. The drill first times takeovers, and then cuts
 power and cables, and freezes, reboots, stops and upgrades hosts. tests/drill/README.md lists the checks.
 

@@ -99,7 +99,8 @@ fn open_without_data(directory: &Path) -> Result<DataDir, Failure> {
     DataDir::open_to_read(directory).map_err(Failure::usage)?;
     if !is_unused(directory) {
         return Err(Failure::usage(format!(
-            "{} already has the data of a node: start that node, or use an empty or a new directory",
+            "{} already has the data of a node: start that node, or use an empty or a new directory. If this \
+             command has failed there before, empty the directory",
             directory.display()
         )));
     }

@@ -88,8 +88,8 @@ pub(crate) fn nodes_too_old(names: &[String]) -> Problem {
 
 /// The request needs format level 3.
 pub(crate) fn upgrade_needed() -> Problem {
-    let detail = "this cluster still uses the format of an older Keva, which has no renewals, lines or \
-                  history, so nothing was changed; when all nodes run this version, run keva upgrade";
+    let detail = "this cluster still uses the format of an older Keva, which lacks this feature, so \
+                  nothing was changed; when all nodes run this version, run keva upgrade";
     Problem::new(Status::CONFLICT, "upgrade-needed", detail)
 }
 

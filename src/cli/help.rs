@@ -24,8 +24,8 @@ const OTHER_SECTIONS_MAX: usize = 8;
 #[doc(hidden)]
 pub fn print_help(query: Option<&str>) -> Result<(), Failure> {
     let columns = tcgetwinsize(stdout()).ok().map(|size| usize::from(size.ws_col));
-    let text = match query {
-        Some(query) => look_up(query.trim(), columns)?,
+    let text = match query.map(str::trim).filter(|query| !query.is_empty()) {
+        Some(query) => look_up(query, columns)?,
         None => format!(
             "keva help PAGE shows a page, and keva help WORD searches all pages. keva --help lists the \
              commands.\n{}",

@@ -1,6 +1,7 @@
 //! The tokens that the cluster stores, and what the nodes allow this client.
 
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use crate::client::call::Call;
 use crate::client::error::Error;
@@ -28,7 +29,7 @@ pub(crate) struct KnownToken {
     pub(crate) name: String,
     pub(crate) read: Vec<String>,
     pub(crate) write: Vec<String>,
-    pub(crate) sha256: String,
+    sha256: String,
     pub(crate) source: String,
 }
 
@@ -69,6 +70,14 @@ impl Call<'_> {
         let body = serde_json::to_vec(token).expect("strings are JSON");
         let request = Request::write("PUT", &format!("{ACCESS_PATH}/{name}"), body);
         self.execute(request.flag_if("replace", token.replaces))?;
+        Ok(())
+    }
+
+    /// Fails if the token was removed. The name must be valid.
+    pub(crate) fn set_rights(&mut self, name: &str, read: &[String], write: &[String]) -> Result<(), Error> {
+        let body = json!({"read": read, "write": write}).to_string().into_bytes();
+        let request = Request::write("PUT", &format!("{ACCESS_PATH}/{name}"), body);
+        self.execute_at_level_3(request.flag("rights"))?;
         Ok(())
     }
 

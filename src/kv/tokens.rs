@@ -12,6 +12,10 @@ use crate::util::pack::{pack, unpack};
 
 /// The format level from which a cluster stores tokens.
 pub const TOKENS_LEVEL: u16 = 2;
+/// The format level from which the rights of a token can be set without its hash.
+const RIGHTS_LEVEL: u16 = 4;
+/// Stands for the hash of the stored token. No token has this hash.
+const STORED_HASH: [u8; 32] = *b"the hash that the cluster stores";
 /// The administrator's token. It has all rights, and can be replaced but not removed.
 const ROOT: &str = crate::limits::ROOT_TOKEN_NAME;
 
@@ -92,6 +96,21 @@ impl StoredToken {
 }
 
 impl TokenChange {
+    /// Sets the rights of a token. Unlike a change with its hash, this never adds a removed token again.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn set_rights(name: String, read: Vec<String>, write: Vec<String>) -> TokenChange {
+        TokenChange::Put { token: StoredToken { name, sha256: STORED_HASH, read, write }, replace: false }
+    }
+
+    /// The format level that a cluster needs for this change.
+    pub(super) fn level(&self) -> u16 {
+        match self {
+            TokenChange::Put { token, .. } if token.sha256 == STORED_HASH => RIGHTS_LEVEL,
+            TokenChange::Put { .. } | TokenChange::Remove { .. } => TOKENS_LEVEL,
+        }
+    }
+
     pub(super) fn is_valid(&self) -> bool {
         match self {
             TokenChange::Put { token, .. } => token.is_valid(),
@@ -133,10 +152,14 @@ impl Tokens {
     /// With the reason why it cannot.
     pub fn check(&self, change: &TokenChange) -> Result<(), Refusal> {
         match change {
+            TokenChange::Put { token, .. } if token.sha256 == STORED_HASH => self.check_exists(&token.name),
             TokenChange::Put { token, replace } => self.check_put(token, *replace),
-            TokenChange::Remove { name } if self.get(name).is_some() => Ok(()),
-            TokenChange::Remove { name } => Err(Refusal::NoSuchToken { name: name.clone() }),
+            TokenChange::Remove { name } => self.check_exists(name),
         }
+    }
+
+    fn check_exists(&self, name: &str) -> Result<(), Refusal> {
+        if self.get(name).is_some() { Ok(()) } else { Err(Refusal::NoSuchToken { name: name.into() }) }
     }
 
     fn check_put(&self, token: &StoredToken, replace: bool) -> Result<(), Refusal> {
@@ -166,11 +189,14 @@ impl Tokens {
 
         let table = Arc::make_mut(&mut self.0);
         match change {
-            TokenChange::Put { token, .. } => {
-                let added_at = match table.by_name.get(&token.name) {
-                    Some(old) => old.0,
-                    None => index,
-                };
+            TokenChange::Put { mut token, .. } => {
+                let mut added_at = index;
+                if let Some((old_index, old)) = table.by_name.get(&token.name).map(Arc::as_ref) {
+                    added_at = *old_index;
+                    if token.sha256 == STORED_HASH {
+                        token.sha256 = old.sha256;
+                    }
+                }
                 table.insert((added_at, token));
             }
             TokenChange::Remove { name } => table.remove(&name),

@@ -7,8 +7,12 @@ METHODS = ("get", "head", "put", "post", "delete", "options", "patch")
 
 
 def subcommands(help_text: str) -> list[str]:
-    section = help_text.partition("Commands:\n")[2].partition("\n\n")[0]
-    return re.findall(r"(?m)^  ([a-z-]+)", section)
+    """The commands stand between the usage and the options, in one list or in groups."""
+    section = re.split(r"(?m)^Options", help_text.partition("Usage:")[2])[0]
+    commands = re.findall(r"(?m)^  ([a-z-]+)", section)
+    if "get" not in commands:
+        raise ValueError(f"keva --help lists no commands:\n{help_text}")
+    return commands
 
 
 def untried(openapi: str, help_text: str, successes: set[str]) -> list[str]:

@@ -140,3 +140,26 @@ fn only_root_upgrades() {
         assert_eq!(client.node.replica.cluster_level(), level, "{token}");
     }
 }
+
+#[test]
+fn a_change_of_rights_brings_no_removed_token_back() {
+    const RIGHTS: &str = r#"{"write":["b"]}"#;
+    let mut older = client(3);
+    assert_eq!(ask(&mut older, "derived", "PUT /v1/access/web", &body("one", &["a"])).status, 200);
+    let refused = ask(&mut older, "derived", "PUT /v1/access/web?rights", RIGHTS);
+    assert_eq!(refused.problem(), (409, "upgrade-needed".into()));
+
+    let mut client = client(4);
+    assert_eq!(ask(&mut client, "derived", "PUT /v1/access/web", &body("one", &["a"])).status, 200);
+    assert_eq!(ask(&mut client, "derived", "PUT /v1/access/web?rights", RIGHTS).status, 200);
+    assert_eq!(ask(&mut client, "one", "PUT /v1/storage/key/b", "v").status, 200);
+    assert_eq!(ask(&mut client, "one", "PUT /v1/storage/key/a", "v").status, 403);
+    for request in ["PUT /v1/access/web", "PUT /v1/access/root?rights"] {
+        assert_eq!(ask(&mut client, "derived", request, RIGHTS).problem(), (400, "bad-token".into()));
+    }
+
+    assert_eq!(ask(&mut client, "derived", "DELETE /v1/access/web", "").status, 200);
+    let refused = ask(&mut client, "derived", "PUT /v1/access/web?rights", RIGHTS);
+    assert_eq!(refused.problem(), (404, "no-such-token".into()));
+    assert_eq!(ask(&mut client, "one", "PUT /v1/storage/key/b", "v").status, 401);
+}

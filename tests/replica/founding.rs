@@ -1,7 +1,7 @@
 //! Bootstrap, joining, and changes of the membership.
 
 use keva::limits::{JOIN_ERRORS_BEFORE_WARNING, JOIN_PAUSE_MS};
-use keva::raft::members::{Configuration, LEVEL, LEVEL_FIRST, Member, Membership};
+use keva::raft::members::{ADDRESS_UNKNOWN, Configuration, LEVEL, LEVEL_FIRST, Member, Membership};
 use keva::raft::message::{Envelope, JoinError, Message};
 use keva::raft::storage::Storage as _;
 use keva::raft::types::{ClusterId, Incarnation, NodeId, ProcessId, Term};
@@ -39,6 +39,29 @@ fn a_member_is_not_started_alone() {
     let refusal =
         Replica::new(new_config(alone), storage.clone(), Millis(0)).map(drop).expect_err("it is a member");
     assert!(refusal.to_string().contains("which knows it at host-n1:"), "{refusal}");
+}
+
+/// Otherwise access files would name 127.0.0.1. Any other address is still true, and stays.
+#[test]
+fn a_single_node_that_opens_to_other_hosts_drops_its_loopback_address() {
+    for (earlier, expected) in [("127.0.0.1", ADDRESS_UNKNOWN), ("192.0.2.1", "192.0.2.1")] {
+        let start = |address: &str, incarnation, storage| {
+            let mut own = Member { address: address.into(), ..member(node(1), ELECTION_TIMEOUT_MS) };
+            own.process_id.incarnation = Incarnation(incarnation);
+            let alone = bootstrap(node(1), &Configuration::new(ClusterId(7), None, vec![own.clone()]));
+            let config = new_config(BootstrapConfig { own, pause_ms: 0, ..alone });
+            let mut replica = Replica::new(config, storage, Millis(0)).expect("a good disk");
+            for now in [0, 10 * ELECTION_TIMEOUT_MS].map(Millis) {
+                replica.handle_deadline(now).expect("a good disk");
+                let _ = replica.sync(now).expect("a good disk");
+            }
+            replica
+        };
+
+        let trial = start(earlier, 1, MemoryStorage::default());
+        let opened = start(ADDRESS_UNKNOWN, 2, trial.raft().storage().clone());
+        assert_eq!(opened.raft().last_met(node(1)).expect("a member").address, expected);
+    }
 }
 
 /// What node 2 announces. It is new, too.

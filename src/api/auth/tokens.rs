@@ -10,7 +10,7 @@ use crate::api::keys::write::WriteResponder;
 use crate::api::request::HttpRequest;
 use crate::api::request::condition::refuse_conditions;
 use crate::api::request::headers::{ALLOW_READ, check_body, check_method, idempotency_key};
-use crate::api::request::query::Query;
+use crate::api::request::query::{Query, bad_parameter};
 use crate::api::responder::{Answer, NodeState, Responder};
 use crate::config::{ROOT, Rights, check_identity};
 use crate::http::problem::Problem;
@@ -29,7 +29,8 @@ pub const TOKEN_BODY_BYTES_MAX: usize = 8 * TOKEN_PREFIX_BYTES_MAX;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct BodyJson {
-    sha256: String,
+    /// `None` with `?rights`.
+    sha256: Option<String>,
     #[serde(default)]
     read: Vec<String>,
     #[serde(default)]
@@ -73,7 +74,7 @@ pub(crate) fn route_change(request: &HttpRequest<'_>, name: &str, query: &str) -
     let HttpRequest { head, length, grant, .. } = *request;
     check_method(head, "PUT, DELETE")?;
     let is_put = head.method == "PUT";
-    let known: &[&str] = if is_put { &["replace", "timeout"] } else { &["timeout"] };
+    let known: &[&str] = if is_put { &["replace", "rights", "timeout"] } else { &["timeout"] };
     let query = Query::parse(query, known)?;
     refuse_conditions(head, "a token has no revision")?;
     check_identity(name)
@@ -83,13 +84,23 @@ pub(crate) fn route_change(request: &HttpRequest<'_>, name: &str, query: &str) -
         check_body(head, length, advice)?;
     }
     let replace = query.flag("replace")?;
+    let is_rights = query.flag("rights")?;
+    if replace && is_rights {
+        return Err(bad_parameter("replace and rights cannot be combined"));
+    }
     let idempotency_key = idempotency_key(head)?;
     let timeout_ms = query.timeout_ms()?;
     grant.check_administrator()?;
 
     let name = name.to_owned();
     Ok(Routed::needs_body(TOKEN_BODY_BYTES_MAX, move |body| {
-        let change = if is_put { parse_put(name, replace, &body)? } else { removal(name)? };
+        let change = if is_rights {
+            parse_rights(name, &body)?
+        } else if is_put {
+            parse_put(name, replace, &body)?
+        } else {
+            removal(name)?
+        };
         let command = Command::Token(Box::new(change));
         command.check().map_err(|error| bad_token(error.to_string()))?;
         let write = Write::new(command, idempotency_key);
@@ -97,11 +108,27 @@ pub(crate) fn route_change(request: &HttpRequest<'_>, name: &str, query: &str) -
     }))
 }
 
-fn parse_put(name: String, replace: bool, body: &[u8]) -> Result<TokenChange, Problem> {
-    let BodyJson { sha256, read, write } = serde_json::from_slice(body).map_err(|error| {
+fn parse_body(body: &[u8]) -> Result<BodyJson, Problem> {
+    serde_json::from_slice(body).map_err(|error| {
         bad_token(format!(r#"the body must be like {{"sha256":"...","read":["app/"],"write":[]}}: {error}"#))
-    })?;
-    let hash = TokenHash::parse(&sha256).ok_or_else(|| bad_token("sha256 must be 64 hexadecimal digits"))?;
+    })
+}
+
+fn parse_rights(name: String, body: &[u8]) -> Result<TokenChange, Problem> {
+    let BodyJson { sha256, read, write } = parse_body(body)?;
+    if sha256.is_some() {
+        return Err(bad_token("with ?rights, the body must have no sha256"));
+    }
+    if name == ROOT {
+        return Err(bad_token("root always has all rights"));
+    }
+    Ok(TokenChange::set_rights(name, read, write))
+}
+
+fn parse_put(name: String, replace: bool, body: &[u8]) -> Result<TokenChange, Problem> {
+    let BodyJson { sha256, read, write } = parse_body(body)?;
+    let hash = sha256.as_deref().and_then(TokenHash::parse);
+    let hash = hash.ok_or_else(|| bad_token("sha256 must be 64 hexadecimal digits"))?;
     if name == ROOT && !replace {
         return Err(exists("the token root always exists; to replace it, add --replace (?replace)".into()));
     }

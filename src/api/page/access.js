@@ -7,7 +7,7 @@ import { keepCurrent } from "./live.js";
 import { act, confirmAction, tell } from "./notices.js";
 import { logIn, viewer } from "./session.js";
 
-/** @typedef {{name: string, read: string[], write: string[], sha256: string, source: string}} Token */
+/** @typedef {{name: string, read: string[], write: string[], source: string}} Token */
 
 const TOKEN_BYTES = 32;
 /** @type {[string, string][]} */
@@ -42,15 +42,9 @@ function removeToken(name, refresh) {
   });
 }
 
-/** @param {AbortSignal | null} signal @returns {Promise<Token[]>} */
-async function readTokens(signal) {
-  const { tokens } = await (await ask("/v1/access", { timeout: "2s" }, { signal })).json();
-  return tokens;
-}
-
 /** The client keeps its token. @param {Token} token @param {() => void} refresh */
 function changeRights(token, refresh) {
-  const { name, sha256 } = token;
+  const { name } = token;
   return act("changed", async () => {
     const read = prefixesField("May read", "for example app/", token.read);
     const write = prefixesField("May write and read", "for example visits/", token.write);
@@ -60,16 +54,9 @@ function changeRights(token, refresh) {
       return;
     }
 
-    // Saving would add a token again that was removed while the dialog was open.
-    const tokens = await readTokens(null);
-    if (!tokens.some((current) => JSON.stringify(current) === JSON.stringify(token))) {
-      tell(`Not changed: the token ${name} was changed or removed meanwhile.`, "bad");
-      refresh();
-      return;
-    }
-
-    const body = JSON.stringify({ sha256, read: read.prefixes(), write: write.prefixes() });
-    await ask(`/v1/access/${encodeURIComponent(name)}`, {}, { method: "PUT", body }).finally(refresh);
+    const body = JSON.stringify({ read: read.prefixes(), write: write.prefixes() });
+    const path = `/v1/access/${encodeURIComponent(name)}`;
+    await ask(path, { rights: "" }, { method: "PUT", body }).finally(refresh);
     return `The token ${name} has its new rights.`;
   });
 }
@@ -263,8 +250,10 @@ export function showAccess(view, _parameters, viewSignal) {
       return undefined;
     }
 
-    known = await readTokens(signal);
-    const rows = known.map((token) => tokenRow(token, refresh));
+    /** @type {{tokens: Token[]}} */
+    const { tokens } = await (await ask("/v1/access", { timeout: "2s" }, { signal })).json();
+    known = tokens;
+    const rows = tokens.map((token) => tokenRow(token, refresh));
     renew(list, table(TOKEN_COLUMNS, rows));
     return undefined;
   });

@@ -3,12 +3,14 @@
 /** @import {Listed} from "./api.js" */
 import { button, make } from "./dom.js";
 
-/** Parts of a name that mark a secret. The short ones must be whole words. */
+/** Parts of a name that mark a secret. The short ones must end a word. */
 const SECRET_WORDS =
-  "passw|passphrase|secret|token|credential|private|apikey|(?<![a-z])(?:pass|pwd?|key|pin|auth)(?![a-z])";
+  "passw|passphrase|secret|token|credential|private|authoriz|(?:pass|pwd?|keys?|auth)(?![a-z])";
 const SECRET_NAME = new RegExp(SECRET_WORDS);
-/** A setting with such a name, a URL with a password, or a private key. */
-const SECRET_CONTENT = new RegExp(`(?:${SECRET_WORDS})\\w*["']?\\s*[:=]|://[^/\\s:]*:[^/\\s]+@|private key`);
+/** A setting with such a name, a URL with a user, or a private key. */
+const SECRET_CONTENT = new RegExp(`(?:${SECRET_WORDS})\\w*["']?\\s*[:=]|://[^/\\s]*@|private key`);
+/** A URL with a password, which may be cut off before its "@". A port is no password. */
+const URL_PASSWORD = /:\/\/[^/\s:[]*:(?!\d+(?:[/,?"'\s]|$))\S/;
 
 /** The keys whose values the viewer has asked for, in this view. @type {Set<string>} */
 const revealed = new Set();
@@ -21,7 +23,8 @@ function inLowerCase(text) {
 
 /** @param {string} key @param {string} value */
 export function looksSecret(key, value) {
-  return SECRET_NAME.test(inLowerCase(key)) || SECRET_CONTENT.test(inLowerCase(value));
+  const hasSecretName = SECRET_NAME.test(inLowerCase(key));
+  return hasSecretName || SECRET_CONTENT.test(inLowerCase(value)) || URL_PASSWORD.test(value);
 }
 
 /** @param {Listed} listed @param {() => void} refresh */
@@ -42,5 +45,6 @@ export function previewCell({ key, preview }, refresh) {
   };
   const verb = isRevealed ? "Hide" : "Show";
   const control = button(verb, toggle, { "aria-label": `${verb} the value of ${key}` });
-  return make("td", { class: "value" }, control, " ", isRevealed ? preview : make("i", { class: "extra" }, "hidden"));
+  const text = isRevealed ? preview : make("i", { class: "extra" }, "hidden");
+  return make("td", { class: "value" }, control, " ", text);
 }

@@ -162,7 +162,7 @@ impl Add {
         if let Some(token) = self.token_to_keep(path, &pending, known, &credentials.secrets)? {
             let changes_rights = known.is_some_and(|known| rights.differ_from(known));
             if changes_rights && !self.is_root() {
-                session.client.call().put_token(&self.name, &rights.given_to(&token))?;
+                rights.set(&mut session.client, &self.name, &token)?;
             }
 
             let has_copied_pins = credentials.secrets.is_empty() && !credentials.pins.is_empty();

@@ -10,6 +10,7 @@ use crate::cli::process::output::{print_line, warn};
 use crate::cli::process::table::quoted;
 use crate::cli::slips::names::suggestion;
 use crate::client::access::{KnownToken, NewToken};
+use crate::client::{Client, Error, ErrorKind};
 use crate::config::ROOT;
 use crate::config::check::check_token_name;
 use crate::secrets::Token;
@@ -48,10 +49,7 @@ impl Change {
             return print_line(format!("kept the token {name}, which {description}"));
         }
 
-        // With this hash, the cluster refuses the change if the token has been replaced meanwhile.
-        let sha256 = known.sha256.clone();
-        let changed = NewToken { sha256, read: rights.read, write: rights.write, replaces: false };
-        session.client.call().put_token(name, &changed)?;
+        session.client.call().set_rights(name, rights.read, rights.write)?;
         if !self.no_keys {
             rights.warn_of_loss(known);
         }
@@ -85,6 +83,16 @@ pub(super) struct NewRights<'a> {
 impl<'a> NewRights<'a> {
     pub(super) fn given_to(self, token: &Token) -> NewToken<'a> {
         NewToken { sha256: token.hash().to_string(), read: self.read, write: self.write, replaces: false }
+    }
+
+    /// Gives a stored token these rights. An older cluster can do that only by storing the token again.
+    pub(super) fn set(self, client: &mut Client, name: &str, token: &Token) -> Result<(), Error> {
+        match client.call().set_rights(name, self.read, self.write) {
+            Err(error) if error.kind == ErrorKind::NeedsUpgrade => {
+                client.call().put_token(name, &self.given_to(token))
+            }
+            result => result,
+        }
     }
 
     pub(super) fn differ_from(self, known: &KnownToken) -> bool {

@@ -151,8 +151,10 @@ impl Restore {
             saved_key(&line).map_err(|reason| self.refusal(reason))
         });
         let identity = self.node_identity.as_deref();
+        // Every backup comes from an earlier cluster, whatever its revision.
+        let last_revision = contents.revision.max(1);
         let Founded { identity, revision } =
-            stopped.found(directory, identity, contents.revision, &saved.tokens, &mut keys)?;
+            stopped.found(directory, identity, last_revision, &saved.tokens, &mut keys)?;
 
         saved.report_restored();
         warn(&format!(

@@ -16,7 +16,7 @@ pub use crate::kv::command::coordination::{
 pub use crate::kv::command::rules::{CommandError, check_key};
 pub(super) use crate::kv::command::rules::{OPERATION_OVERHEAD_BYTES, check_acquisition, ensure};
 use crate::kv::command::rules::{check_condition, check_renewal, check_ttl, check_value, renewal_bytes};
-use crate::kv::tokens::{TOKENS_LEVEL, TokenChange};
+use crate::kv::tokens::TokenChange;
 use crate::kv::version::VersionLimits;
 use crate::limits::{
     EXPIRIES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX,
@@ -346,7 +346,7 @@ impl Command {
             | Command::Transaction(_)
             | Command::Expire { .. }
             | Command::Tick => 1,
-            Command::Token(_) => TOKENS_LEVEL,
+            Command::Token(change) => change.level(),
             Command::Upgrade
             | Command::Renew(_)
             | Command::ExpireLeases { .. }

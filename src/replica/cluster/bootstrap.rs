@@ -468,6 +468,16 @@ pub(crate) fn check_cluster(
         )));
     }
 
+    if is_alone
+        && is_loopback(&wanted.own.address)
+        && let [member] = kept.members()
+        && !is_loopback(&member.address)
+    {
+        log::warn!(
+            "this node now serves only its own host, and by default without tokens; if it should serve other \
+             hosts, stop it, and start it with --join or --config-file"
+        );
+    }
     if is_alone && !is_loopback(&wanted.own.address) && kept.members().len() > 1 {
         log::warn!(
             "keva.toml names only this node, so it could create a second cluster after the loss of its disk; \

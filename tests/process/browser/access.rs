@@ -144,8 +144,9 @@ fn root_changes_rights_and_brings_no_removed_token_back() {
     console.has_value("May read (one prefix on each line)", "other/");
     assert_eq!(as_root("remove web").0, 0);
     console.answer("Change the rights of web", "Save");
-    console.sees("Not changed: the token web was changed or removed meanwhile.");
-    assert!(!as_root("list").1.contains("web"));
+    console.sees("Not changed: there is no token web");
+    let (_, list, _) = as_root("list");
+    assert!(list.contains("root") && !list.contains("web"), "{list}");
 }
 
 #[test]

@@ -259,7 +259,11 @@ fn any_listed_version_is_restored() {
 fn a_list_hides_secrets_until_the_viewer_asks() {
     let cluster = Cluster::start(1);
     let mut client = cluster.client(0);
+    let long_url = format!("postgres://app:s3cr3t/{}@db/app", "0".repeat(200));
     let secrets = [
+        ("long", long_url.as_str()),
+        ("repository", "https://s3cr3t@git/app"),
+        ("MASTERKEY", "s3cr3t"),
         ("DB_PASSWORD", "s3cr3t-1"),
         ("apiKey", "s3cr3t-2"),
         ("server.key", "s3cr3t-3"),
