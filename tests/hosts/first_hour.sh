@@ -75,6 +75,7 @@ case_from_one_node_to_a_restore() {
     start_first_node host1
     serve_application
     grow
+    serve_application
 
     commands=$(excerpt first-backup)
     type_on host1 "$commands"
@@ -89,7 +90,8 @@ case_from_one_node_to_a_restore() {
     [[ -z $(run_crontab app) ]]
     monitor_gets host2 200
 
-    # The access files name only this node.
+    # A client's cache of the members may be gone.
+    rm -r app/.cache
     stop_on host1 KILL
     wait_until monitor_gets host2 503
     monitor_gets host3 503
@@ -129,6 +131,7 @@ case_a_node_that_was_started_before_keva_init() {
     on host1 keva secret keva.secret
     start_on host1 keva --join host1 --secret-file keva.secret
     wait_until grep 'run keva init once' host1/log
+    [[ $(on host1 keva access add root --secret-file keva.secret --timeout 2s 2>&1 || true) == *'run keva init once'* ]]
     [[ $(on host1 keva init 2>&1 || true) == *'stop it first'* ]]
     stop_on host1
     on host1 keva init

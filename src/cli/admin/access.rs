@@ -64,7 +64,7 @@ enum AccessCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Set the rights of a token, without its access file; the client keeps its token
+    /// Replace the rights of a token, without its access file; the client keeps its token
     Change(Change),
     /// Revoke a token, and end its open watches
     #[command(visible_alias = "rm")]

@@ -32,7 +32,10 @@ pub(crate) fn read_after_founding<T>(
         return first_try;
     }
 
-    let has_waited = wait_for_founding(client);
+    let has_waited = match wait_for_founding(client) {
+        Ok(has_waited) => has_waited,
+        Err(reason) => return first_try.map_err(|error| Error { reason, ..error }),
+    };
     let left = if has_waited { timeout } else { deadline.time_left() };
     if left.is_zero() {
         return first_try;
@@ -41,13 +44,19 @@ pub(crate) fn read_after_founding<T>(
 }
 
 /// Waits while a node says that it has no cluster yet. Returns whether one said so.
-fn wait_for_founding(client: &mut Client) -> bool {
+///
+/// # Errors
+/// With what the node still waits for, when the time is up.
+fn wait_for_founding(client: &mut Client) -> Result<bool, String> {
     let timeout = client.timeout();
     let deadline = BootTime::now() + timeout * TIMEOUTS_MAX;
     let mut has_waited = false;
-    while !deadline.has_passed() {
+    loop {
         let view = client.call().within(timeout.min(STATUS_TIMEOUT_MAX)).cluster();
-        let Ok(ClusterView { cluster: None, summary, .. }) = view else { break };
+        let Ok(ClusterView { cluster: None, summary, .. }) = view else { return Ok(has_waited) };
+        if deadline.has_passed() {
+            return Err(summary);
+        }
 
         if !has_waited && stderr().is_terminal() {
             warn(&format!("waiting for the new cluster; the node says: {summary}"));
@@ -55,5 +64,4 @@ fn wait_for_founding(client: &mut Client) -> bool {
         has_waited = true;
         thread::sleep(PAUSE);
     }
-    has_waited
 }

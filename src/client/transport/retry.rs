@@ -416,7 +416,11 @@ impl RetryState {
 
         let is_default_down =
             self.reason.endpoint == ENDPOINT_DEFAULT && self.reason.usefulness == Usefulness::PortClosed;
-        let hint = if is_default_down { "; set the nodes with --endpoint or KEVA_ENDPOINT" } else { "" };
+        let hint = if is_default_down {
+            "; set the nodes with --endpoint or KEVA_ENDPOINT, or give --access-file"
+        } else {
+            ""
+        };
         let kind = if self.is_in_doubt(has_open) { ErrorKind::Unknown } else { ErrorKind::NotApplied };
         Error::new(kind, format!("no node completed the request in time; {details}{hint}"))
     }

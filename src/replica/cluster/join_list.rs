@@ -139,6 +139,13 @@ fn check_complete(list: &[String], own: NewNode<'_>, others: &[NewNode<'_>]) -> 
         return Ok(());
     }
 
+    if let [host] = list {
+        return Err(format!(
+            "waiting for {host}; check the name, and start Keva there. If it is this host, and you want a new \
+             cluster, stop this node, run keva init once, and start it again"
+        ));
+    }
+
     let advice = match others.iter().find(|other| other.positions(own).is_none()) {
         Some(other) => format!("{} has another --join list or an older Keva", other.member.name),
         None => "a new cluster needs all hosts of --join".into(),
