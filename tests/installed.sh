@@ -95,6 +95,20 @@ echo 'an upgrade obeyed policy-rc.d'
 
 systemctl stop keva
 run_excerpt check-files | tail -n 1
+
+mapfile -t other_nodes < <(jobs -p)
+kill "${other_nodes[@]}"
+wait
+unset KEVA_ENDPOINT
+rm -r /var/lib/keva
+keva init --working-directory /var/lib/keva
+run_excerpt production-service 's/host1,host2,host3/host1/'
+keva access add single --write app/ --secret-file keva.secret
+keva put app/greeting hello --access-file single.access
+systemctl stop keva
+rm /etc/default/keva
+echo 'a single node as a service'
+
 apt-get purge -y keva >/dev/null
 [[ ! -e /usr/bin/keva ]]
 echo 'removed'

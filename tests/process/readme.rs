@@ -18,7 +18,6 @@ use keva::help::TOPICS;
 
 use support::cluster::{Cluster, report, wait_for};
 use support::http_client::HttpClient;
-#[cfg(feature = "tls")]
 use support::http_message::Answer;
 use support::loopback::LoopbackAddress;
 use support::node_process::NodeProcess;
@@ -112,6 +111,11 @@ enum Between {
 /// Runs all examples against a cluster.
 fn run(examples: &[Example], interpreter: &[&str], preamble: &str, between: Between) {
     let cluster = Cluster::start(3);
+    for node in 0..3 {
+        let is_healthy = |answer: &Answer| answer.status == 200;
+        let ask = || cluster.client(node).request("GET", "/readyz?strict", &[], b"");
+        wait_for("a healthy cluster", || ask().ok().filter(is_healthy));
+    }
     let (front, mut relays) = (LoopbackAddress::take(), Relays::default());
     let scratch = tempfile::tempdir().expect("a scratch directory");
     let mut addresses = Vec::new();
