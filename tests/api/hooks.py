@@ -85,6 +85,10 @@ def before_load_schema(context: object, raw_schema: JsonObject) -> None:
         left_out = UNCHECKED.get(operation["operationId"])
         if left_out and not is_apart:
             parameters = [parameter for parameter in parameters if name_of(parameter) != left_out]
+        if operation["operationId"] == "putToken":
+            # These two exclude each other, so each half of a run has one.
+            excluded = "replace" if is_apart else "rights"
+            parameters = [parameter for parameter in parameters if parameter.get("name") != excluded]
         operation["parameters"] = parameters
     parameters = raw_schema["components"]["parameters"]
     for name in ("Wait", "WaitForAny", "WaitInLine"):
