@@ -163,3 +163,8 @@ fn a_change_of_rights_brings_no_removed_token_back() {
     assert_eq!(refused.problem(), (404, "no-such-token".into()));
     assert_eq!(ask(&mut client, "one", "PUT /v1/storage/key/b", "v").status, 401);
 }
+
+#[test]
+fn the_names_of_unhealthy_nodes_need_a_token() {
+    assert_eq!(client(4).tell("GET", "/readyz?strict&verbose", "", "").status, 401);
+}

@@ -463,8 +463,6 @@ fn one_url_without_a_token_fails_while_any_node_is_down_or_frozen() {
     };
     wait_status(&cluster, &[0, 1, 2], 200);
 
-    assert_eq!(cluster.client(0).ask("GET", "/readyz?strict&verbose", &[], b"").status, 401);
-
     cluster.node(2).pause();
     for node in [0, 1] {
         wait_until("the name of the frozen node", || {
