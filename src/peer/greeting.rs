@@ -318,17 +318,27 @@ impl Greeting {
         let greeting = match kind {
             KIND_HELLO => Greeting::Hello(decode_hello(body)?),
             KIND_WELCOME => Greeting::Welcome(decode_hello(body)?),
-            // The text is untrusted and may be shown on a terminal.
-            KIND_REFUSAL => {
-                let reason = String::from_utf8_lossy(body).replace(char::is_control, " ");
-                Greeting::Refusal(reason)
-            }
+            KIND_REFUSAL => Greeting::Refusal(printable(body)),
             KIND_OPENING => Greeting::Opening(body.to_vec()),
             KIND_ANSWER => Greeting::Answer(body.to_vec()),
             _ => return Err(GreetingError::Malformed),
         };
         Ok(Some((greeting, PREFIX_BYTES + len)))
     }
+}
+
+/// The text of a refusal is untrusted, and may be shown on a terminal.
+fn printable(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len() * char::REPLACEMENT_CHARACTER.len_utf8());
+    for chunk in bytes.utf8_chunks() {
+        for character in chunk.valid().chars() {
+            text.push(if character.is_control() { ' ' } else { character });
+        }
+        if !chunk.invalid().is_empty() {
+            text.push(char::REPLACEMENT_CHARACTER);
+        }
+    }
+    text
 }
 
 fn greeting_crc(prefix: &[u8], body: &[u8]) -> u32 {

@@ -20,6 +20,7 @@ use crate::limits::{
 use crate::raft::entry::{Entry, EntryKind};
 use crate::raft::storage::{Result, Storage};
 use crate::raft::types::{ClusterId, Incarnation, Index, NodeId, ProcessId};
+use crate::util::pack::short_list;
 
 /// Longest heartbeat interval, in milliseconds, however long the election timeout is.
 pub const HEARTBEAT_INTERVAL_MS_MAX: u64 = 1_000;
@@ -110,10 +111,11 @@ pub struct Configuration {
     /// The format level in use: see [`LEVEL`]. Never decreases.
     pub level: u16,
     /// Sorted by ID, without duplicates.
+    #[serde(deserialize_with = "short_list")]
     members: Vec<Member>,
     /// The nodes that the operator has removed, oldest first. One that was still catching up does not know
     /// that it was a member, and asks to join again. At most [`REMOVED_MAX`].
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "short_list")]
     removed: Vec<NodeId>,
 }
 

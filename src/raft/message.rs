@@ -6,6 +6,7 @@ use crate::raft::entry::Entries;
 use crate::raft::members::Member;
 use crate::raft::storage::SnapshotMeta;
 use crate::raft::types::{EntryId, Index, NodeId, ProcessId, RoleName, Term, counter};
+use crate::util::pack::short_list;
 use crate::util::time::LogicalTime;
 
 /// The number of a heartbeat round. A response to round N confirms the reads of all rounds up to N, because
@@ -48,7 +49,7 @@ pub enum Message {
         last: EntryId,
         /// Members that the sender has seen at another address than the configuration gives. Without a
         /// leader, the configuration cannot be updated.
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "short_list")]
         moved: Vec<Member>,
     },
     /// Answers [`Message::PreVote`].
@@ -101,7 +102,7 @@ pub enum Message {
         time: LogicalTime,
         /// The unhealthy members, so that every node can report the effect of another failure. `Replica` sets
         /// and reads this field; `Raft` leaves it empty.
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "short_list")]
         troubles: Vec<Trouble>,
     },
     /// Answers [`Message::Heartbeat`].
@@ -113,7 +114,7 @@ pub enum Message {
         is_full: bool,
         /// As in [`Message::PreVote`]. A member that has moved may not know the new leader, and the leader
         /// cannot reach it at its old address.
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "short_list")]
         moved: Vec<Member>,
         /// The largest state that fits in the sender's memory, in bytes. `Raft` neither sets nor reads this
         /// field.
@@ -252,6 +253,7 @@ pub enum Message {
     /// The state of the sender and of its peers, for the status. It never leaves the module `peer`.
     Reports {
         /// The sender's own report, and those that it has from their authors.
+        #[serde(deserialize_with = "short_list")]
         reports: Vec<Report>,
     },
 }
@@ -266,6 +268,7 @@ pub struct Report {
     /// Its disk has no space for more data.
     pub is_full: bool,
     /// The members to which its link is up.
+    #[serde(deserialize_with = "short_list")]
     pub reaches: Vec<NodeId>,
 }
 

@@ -1,12 +1,17 @@
 //! MessagePack in byte slices: one object, or a list whose length can be kept up to date cheaply.
 
+use std::fmt;
 use std::io::{self, Write};
+use std::marker::PhantomData;
 
 use rmp_serde::decode::Error;
-use serde::{Deserialize, Serialize};
+use serde::de::{SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 
 /// Each element of a list follows its length, a little-endian `u32`.
 const LENGTH_BYTES: usize = 4;
+/// A [`short_list`] usually has one element for each node at most.
+const RESERVED_ELEMENTS_MAX: usize = 9;
 
 /// Decodes one object. Returns `None` if more bytes follow it. Strings are copied once, whereas a decoder
 /// over a reader would grow them step by step.
@@ -82,6 +87,31 @@ pub fn unpack_elements<'a, T: Deserialize<'a> + Serialize>(mut bytes: &'a [u8]) 
         bytes = rest;
     }
     Some(elements)
+}
+
+/// Decodes a list that has a few elements. `Vec` itself would reserve up to 1 MiB for the length that the
+/// input claims.
+pub(crate) fn short_list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+) -> Result<Vec<T>, D::Error> {
+    struct ShortList<T>(PhantomData<T>);
+    impl<'de, T: Deserialize<'de>> Visitor<'de> for ShortList<T> {
+        type Value = Vec<T>;
+
+        fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+            formatter.write_str("a list")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Vec<T>, A::Error> {
+            let mut list = Vec::with_capacity(elements.size_hint().unwrap_or(0).min(RESERVED_ELEMENTS_MAX));
+            while let Some(element) = elements.next_element()? {
+                list.push(element);
+            }
+            Ok(list)
+        }
+    }
+
+    deserializer.deserialize_seq(ShortList(PhantomData))
 }
 
 /// Like `serde_bytes`, for `Arc<[u8]>`: the bytes are copied from the input straight to where they stay.

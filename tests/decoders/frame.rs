@@ -307,3 +307,13 @@ fn the_reports_of_the_largest_cluster_fit_in_a_frame() {
     encode_frame(&envelope, HeaderForm::Named, &mut bytes);
     assert_eq!(decode_frame(&bytes, id, id), Ok(Some((envelope, bytes.len()))));
 }
+
+#[test]
+fn a_list_reserves_no_memory_for_the_length_that_it_claims() {
+    let mut bytes = rmp_serde::to_vec(&Message::Reports { reports: Vec::new() }).expect("it can be encoded");
+    assert_eq!(bytes.pop(), Some(0x90), "an empty list");
+    bytes.extend([0xdd, 0xff, 0xff, 0xff, 0xff]);
+
+    let decoded = bounded(bytes.len(), 16, HEADER_COST_BYTES, || rmp_serde::from_slice::<Message>(&bytes));
+    assert!(decoded.is_err());
+}

@@ -118,3 +118,14 @@ fn greeting() {
     let corpus = corpus();
     drive("greeting", 16, |rng| one(rng, &corpus));
 }
+
+#[test]
+fn a_refusal_that_is_not_text_needs_bounded_memory() {
+    let mut bytes = Vec::new();
+    Greeting::Refusal(String::new()).encode(&mut bytes);
+    bytes.extend([0xff; 1800]);
+    reseal(&mut bytes);
+
+    let decoded = bounded(bytes.len(), 4, 4096, || Greeting::decode(&bytes));
+    assert_eq!(decoded, Ok(Some((Greeting::Refusal("\u{fffd}".repeat(1800)), bytes.len()))));
+}
