@@ -86,7 +86,7 @@ pub(crate) fn nodes_too_old(names: &[String]) -> Problem {
     Problem::new(Status::CONFLICT, "nodes-too-old", detail)
 }
 
-/// The request needs format level 3.
+/// The request needs a higher format level than the cluster has.
 pub(crate) fn upgrade_needed() -> Problem {
     let detail = "this cluster still uses the format of an older Keva, which lacks this feature, so \
                   nothing was changed; when all nodes run this version, run keva upgrade";

@@ -55,10 +55,6 @@ impl Section {
                 score += HEADING_SCORE;
             }
         }
-
-        if title == query && query.len() > 1 {
-            score += WHOLE_HEADING_SCORE;
-        }
         Some(score)
     }
 }
@@ -73,13 +69,16 @@ pub(crate) fn search(query: &str, page: Option<&HelpPage>) -> Vec<Section> {
         return Vec::new();
     }
 
+    // Across all pages, one word is a subject, and no heading.
+    let may_be_heading = page.is_some() || query.len() > 1;
+
     let pages = PAGES.iter().filter(|other| page.is_none_or(|page| page.name == other.name));
     let mut found = Vec::new();
     for section in pages.flat_map(sections) {
         if section.markdown.to_lowercase().contains(&name)
             && let Some(mut score) = section.score(&query)
         {
-            if page.is_some() && words(&section.title()) == query {
+            if may_be_heading && words(&section.title()) == query {
                 score += WHOLE_HEADING_SCORE;
             }
             found.push((score, section));
