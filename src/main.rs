@@ -1,22 +1,18 @@
 //! The `keva` program: parses the command line, then runs a node or a subcommand.
 
 use std::io::Write as _;
-use std::net::TcpStream;
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::Duration;
 
 #[cfg(feature = "tls")]
 use keva::cli::ClusterFiles;
 use keva::cli::{Arguments, Command, Failure};
 use keva::config::{ConfigFile, IDENTITY_DEFAULT, NodeArguments, Settings};
-use keva::limits::{LOG_MARGIN_BYTES, RECOVERY_NOTICE_BYTES_MIN};
+use keva::limits::RECOVERY_NOTICE_BYTES_MIN;
 use keva::logging;
-use keva::raft::members::{ADDRESS_UNKNOWN, Member};
-use keva::raft::quorum::majority;
-use keva::raft::storage::{NodeStorage, StorageError};
-use keva::raft::types::{ClusterId, NodeId};
-use keva::replica::recover::{Recovered, RemainingData, look, read_state, recover, token_names};
+use keva::raft::members::ADDRESS_UNKNOWN;
+use keva::raft::storage::StorageError;
+use keva::replica::recover::look;
 #[cfg(feature = "tls")]
 use keva::secrets::certificate::authority_pem;
 #[cfg(feature = "tls")]
@@ -24,18 +20,13 @@ use keva::secrets::tls::server_from_files;
 use keva::server::clock::Clock;
 use keva::server::signals::Signals;
 use keva::server::{self, BatchSizes, Listeners, NodeSetup, RunError};
-use keva::stopped::Files;
+use keva::stopped::recover::recover_data;
+use keva::stopped::{Files, open_files};
 use keva::storage::{
-    DataDir, DryRun, LogStorage, StorageOptions, check, is_unused, open_single_node, owner, rename,
-    watch_for_bus_errors,
+    DataDir, LogStorage, check, is_unused, open_single_node, owner, rename, watch_for_bus_errors,
 };
 use keva::util::entropy::entropy;
-use keva::util::lookup::socket_addresses;
 use keva::util::loopback::is_loopback;
-use keva::util::rng::Rng;
-
-/// How long `keva recover` waits for each other node to answer.
-const RECOVER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Prints the reason for a failure to standard error. That must not panic if standard error is closed, or
 /// block if it is full: a supervisor waits for the exit to restart the process.
@@ -187,102 +178,6 @@ fn print_authority(files: &ClusterFiles) -> Result<(), Failure> {
     write!(std::io::stdout(), "{authorities}").map_err(Failure::failed)
 }
 
-/// `keva recover`: reports what the node has, or with `--yes` makes a new cluster from its data.
-fn recover_data(path: &Path, is_confirmed: bool) -> Result<(), Failure> {
-    let directory = DataDir::open_to_read(path).map_err(Failure::usage)?;
-    let (text, tokens) = if is_confirmed {
-        drop(directory);
-        let (text, tokens) = make_new_cluster(path)?;
-        (text, Some(tokens))
-    } else {
-        describe_remaining_data(directory)?
-    };
-
-    let printed = writeln!(std::io::stdout(), "{text}").map_err(Failure::failed);
-    keva::cli::warn_of_recovered_tokens(tokens.as_deref());
-    printed
-}
-
-/// Returns the message for the user, and the names of the stored tokens.
-fn make_new_cluster(path: &Path) -> Result<(String, Vec<String>), Failure> {
-    let directory = DataDir::open(path).map_err(Failure::usage)?;
-    let opened = LogStorage::open_without_repair(directory, Rng::new(random_seed()));
-    let (mut storage, _) = opened.map_err(Failure::usage)?;
-    let own_id = storage.node_id();
-    let members = look(&storage).map_err(Failure::usage)?.members;
-    check_majority_is_lost(own_id, !storage.is_removed(), &members)?;
-
-    let mut rng = Rng::new(random_seed());
-    let cluster = ClusterId(rng.range(1, u64::MAX));
-    let Recovered { revision, tokens } = recover(&mut storage, own_id, cluster).map_err(Failure::usage)?;
-    storage.close().map_err(Failure::failed)?;
-
-    let text = format!(
-        "done: revisions continue after {revision}. Start this node as usual. Empty the working directories \
-         of the other nodes before you start them. Do not run keva recover --yes on another node: that would \
-         make a second cluster"
-    );
-    Ok((text, tokens))
-}
-
-/// Like [`make_new_cluster`], but changes nothing. There are no names if the tokens cannot be read.
-fn describe_remaining_data(directory: DataDir) -> Result<(String, Option<Vec<String>>), Failure> {
-    let dry_run = DryRun::new(directory).map_err(Failure::usage)?;
-    let opened = LogStorage::open_without_repair(dry_run, Rng::new(random_seed()));
-    let (storage, _) = opened.map_err(Failure::usage)?;
-    let RemainingData { last, commit_index, members } = look(&storage).map_err(Failure::usage)?;
-    check_majority_is_lost(storage.node_id(), !storage.is_removed(), &members)?;
-
-    let mut names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
-    names.sort_unstable();
-    names.dedup();
-    let text = format!(
-        "has everything up to entry {} of term {}, committed up to {commit_index}; the members were {}\n\
-         run keva recover on every remaining node, then run keva recover --yes on only one: the node with \
-         the highest term and, among those, the highest entry",
-        last.index,
-        last.term,
-        names.join(", ")
-    );
-
-    // The operator needs the term and the entry even if the keys cannot be read.
-    let tokens = read_state(&storage).map(|state| token_names(&state)).ok();
-    Ok((text, tokens))
-}
-
-/// Refuses to make a new cluster while the old one works, or would work if this node were started.
-/// `can_start` is false if this node was removed or its directory is an outdated copy.
-fn check_majority_is_lost(own_id: NodeId, can_start: bool, members: &[Member]) -> Result<(), Failure> {
-    let voters: Vec<&Member> = members.iter().filter(|member| member.votes).collect();
-    let mut available = Vec::new();
-    for voter in &voters {
-        let is_available = if voter.id == own_id { can_start } else { accepts_connections(voter) };
-        if is_available {
-            available.push(voter.name.as_str());
-        }
-    }
-    if available.len() < majority(voters.len()) {
-        return Ok(());
-    }
-
-    if voters.iter().all(|member| member.id == own_id) {
-        return Err(Failure::usage("this node is the only voter and needs no recovery: start it as usual"));
-    }
-    Err(Failure::usage(format!(
-        "something answers at the addresses of a majority ({}): if those nodes have their data, start this \
-         node as usual; if other nodes run there now, stop them first",
-        available.join(", ")
-    )))
-}
-
-/// Whether anything listens at a member's `keva_port`.
-fn accepts_connections(member: &Member) -> bool {
-    let Ok(addresses) = socket_addresses(&member.address, member.keva_port) else {
-        return false;
-    };
-    addresses.iter().any(|address| TcpStream::connect_timeout(address, RECOVER_CONNECT_TIMEOUT).is_ok())
-}
-
 /// `keva check`: the report goes to standard output, the verdict is the exit code.
 fn check_files(directory: &Path, is_verbose: bool) -> Result<(), Failure> {
     // An error means that nothing was checked, so it must not have the exit code of a damaged directory.
@@ -311,7 +206,7 @@ fn run_node(
         process_id: storage.process_id(),
         has_lost_data: storage.has_set_aside(),
         storage,
-        seed: random_seed(),
+        seed: entropy() as u64,
         batch_sizes: BatchSizes::default(),
     };
 
@@ -322,14 +217,8 @@ fn run_node(
 
 fn open_storage(settings: &Settings, directory: DataDir) -> Result<LogStorage<DataDir>, StorageError> {
     announce_recovery(&settings.working_directory);
-    let options = StorageOptions {
-        identity: settings.node.identity.clone(),
-        segment_bytes: settings.config.storage.segment_bytes,
-        log_margin_bytes: LOG_MARGIN_BYTES,
-        rng: Rng::new(random_seed()),
-    };
-
-    let (storage, report) = LogStorage::open(directory, options)?;
+    let segment_bytes = settings.config.storage.segment_bytes;
+    let (storage, report) = open_files(directory, &settings.node.identity, segment_bytes)?;
     let level = if report.set_aside.is_some() { log::Level::Error } else { log::Level::Info };
     log::log!(level, "{}: {report}", settings.working_directory.display());
     Ok(storage)
@@ -346,10 +235,6 @@ fn announce_recovery(directory: &Path) {
 }
 
 /// A different seed for each start, so that nodes that start together get different election timeouts.
-fn random_seed() -> u64 {
-    entropy() as u64
-}
-
 /// `keva check-config`: prints what would run, and hints at possible mistakes.
 fn check_configuration(arguments: &NodeArguments) -> Result<(), Failure> {
     logging::parse_level(&arguments.log_level).map_err(Failure::usage)?;

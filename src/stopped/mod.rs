@@ -1,6 +1,9 @@
 //! The commands that work on the files of a stopped node. They connect the storage, the state machine and the
 //! command line.
 
+#[doc(hidden)]
+pub mod recover;
+
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -22,7 +25,7 @@ use crate::raft::storage::{NodeStorage, Storage, StorageError};
 use crate::raft::types::{ClusterId, Incarnation, Index, NodeId};
 use crate::replica::recover::{cluster_of, found, leap_from, read_state};
 use crate::secrets::TokenHash;
-use crate::storage::{DataDir, LogStorage, Salvage, StorageOptions, is_unused, salvage};
+use crate::storage::{DataDir, LogStorage, RecoveryReport, Salvage, StorageOptions, is_unused, salvage};
 use crate::util::entropy::entropy;
 use crate::util::rng::Rng;
 use crate::util::time::LogicalTime;
@@ -127,17 +130,31 @@ fn salvage_failure(error: StorageError, allow_loss: bool) -> Failure {
     }
 }
 
+/// Opens the files for a node to start on. The program calls this, and not the generic code, so that it is
+/// compiled only once.
+///
+/// # Errors
+/// As [`LogStorage::open`].
+#[doc(hidden)]
+pub fn open_files(
+    files: DataDir,
+    identity: &str,
+    segment_bytes: usize,
+) -> Result<(LogStorage<DataDir>, RecoveryReport), StorageError> {
+    let identity = identity.to_owned();
+    let options =
+        StorageOptions { identity, segment_bytes, log_margin_bytes: LOG_MARGIN_BYTES, rng: random_rng() };
+    LogStorage::open(files, options)
+}
+
+fn random_rng() -> Rng {
+    Rng::new(entropy() as u64)
+}
+
 /// Creates the only node of a new cluster with this state. Returns its last revision.
 fn make_node(files: DataDir, identity: &str, state: Store) -> Result<Index, StorageError> {
-    let mut rng = Rng::new(entropy() as u64);
-    let cluster = ClusterId(rng.range(1, u64::MAX));
-    let options = StorageOptions {
-        identity: identity.to_owned(),
-        segment_bytes: SEGMENT_BYTES,
-        log_margin_bytes: LOG_MARGIN_BYTES,
-        rng,
-    };
-    let (mut storage, _) = LogStorage::open(files, options)?;
+    let cluster = ClusterId(random_rng().range(1, u64::MAX));
+    let (mut storage, _) = open_files(files, identity, SEGMENT_BYTES)?;
     // The flag keeps a node from starting on a half-written directory. `found` clears it.
     storage.set_removed(true)?;
 

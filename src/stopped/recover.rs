@@ -1,0 +1,118 @@
+//! `keva recover`: a new cluster from the data of one node, after the loss of a majority.
+
+use std::io::Write as _;
+use std::net::TcpStream;
+use std::path::Path;
+use std::time::Duration;
+
+use crate::cli::{Failure, warn_of_recovered_tokens};
+use crate::raft::members::Member;
+use crate::raft::quorum::majority;
+use crate::raft::storage::NodeStorage;
+use crate::raft::types::{ClusterId, NodeId};
+use crate::replica::recover::{Recovered, RemainingData, look, read_state, recover, token_names};
+use crate::stopped::random_rng;
+use crate::storage::{DataDir, DryRun, LogStorage};
+use crate::util::lookup::socket_addresses;
+
+/// How long each other node has to answer.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Reports what the node has, or with `--yes` makes a new cluster from its data.
+///
+/// # Errors
+/// When the files cannot be used, or the old cluster still has a majority.
+pub fn recover_data(path: &Path, is_confirmed: bool) -> Result<(), Failure> {
+    let directory = DataDir::open_to_read(path).map_err(Failure::usage)?;
+    let (text, tokens) = if is_confirmed {
+        drop(directory);
+        let (text, tokens) = make_new_cluster(path)?;
+        (text, Some(tokens))
+    } else {
+        describe_remaining_data(directory)?
+    };
+
+    let printed = writeln!(std::io::stdout(), "{text}").map_err(Failure::failed);
+    warn_of_recovered_tokens(tokens.as_deref());
+    printed
+}
+
+/// Returns the message for the user, and the names of the stored tokens.
+fn make_new_cluster(path: &Path) -> Result<(String, Vec<String>), Failure> {
+    let directory = DataDir::open(path).map_err(Failure::usage)?;
+    let opened = LogStorage::open_without_repair(directory, random_rng());
+    let (mut storage, _) = opened.map_err(Failure::usage)?;
+    let own_id = storage.node_id();
+    let members = look(&storage).map_err(Failure::usage)?.members;
+    check_majority_is_lost(own_id, !storage.is_removed(), &members)?;
+
+    let mut rng = random_rng();
+    let cluster = ClusterId(rng.range(1, u64::MAX));
+    let Recovered { revision, tokens } = recover(&mut storage, own_id, cluster).map_err(Failure::usage)?;
+    storage.close().map_err(Failure::failed)?;
+
+    let text = format!(
+        "done: revisions continue after {revision}. Start this node as usual. Empty the working directories \
+         of the other nodes before you start them. Do not run keva recover --yes on another node: that would \
+         make a second cluster"
+    );
+    Ok((text, tokens))
+}
+
+/// Like [`make_new_cluster`], but changes nothing. There are no names if the tokens cannot be read.
+fn describe_remaining_data(directory: DataDir) -> Result<(String, Option<Vec<String>>), Failure> {
+    let dry_run = DryRun::new(directory).map_err(Failure::usage)?;
+    let opened = LogStorage::open_without_repair(dry_run, random_rng());
+    let (storage, _) = opened.map_err(Failure::usage)?;
+    let RemainingData { last, commit_index, members } = look(&storage).map_err(Failure::usage)?;
+    check_majority_is_lost(storage.node_id(), !storage.is_removed(), &members)?;
+
+    let mut names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
+    names.sort_unstable();
+    names.dedup();
+    let text = format!(
+        "has everything up to entry {} of term {}, committed up to {commit_index}; the members were {}\n\
+         run keva recover on every remaining node, then run keva recover --yes on only one: the node with \
+         the highest term and, among those, the highest entry",
+        last.index,
+        last.term,
+        names.join(", ")
+    );
+
+    // The operator needs the term and the entry even if the keys cannot be read.
+    let tokens = read_state(&storage).map(|state| token_names(&state)).ok();
+    Ok((text, tokens))
+}
+
+/// Refuses to make a new cluster while the old one works, or would work if this node were started.
+/// `can_start` is false if this node was removed or its directory is an outdated copy.
+fn check_majority_is_lost(own_id: NodeId, can_start: bool, members: &[Member]) -> Result<(), Failure> {
+    let voters: Vec<&Member> = members.iter().filter(|member| member.votes).collect();
+    let mut available = Vec::new();
+    for voter in &voters {
+        let is_available = if voter.id == own_id { can_start } else { accepts_connections(voter) };
+        if is_available {
+            available.push(voter.name.as_str());
+        }
+    }
+    if available.len() < majority(voters.len()) {
+        return Ok(());
+    }
+
+    if voters.iter().all(|member| member.id == own_id) {
+        return Err(Failure::usage("this node is the only voter and needs no recovery: start it as usual"));
+    }
+    Err(Failure::usage(format!(
+        "something answers at the addresses of a majority ({}): if those nodes have their data, start this \
+         node as usual; if other nodes run there now, stop them first",
+        available.join(", ")
+    )))
+}
+
+/// Whether anything listens at a member's `keva_port`.
+fn accepts_connections(member: &Member) -> bool {
+    let Ok(addresses) = socket_addresses(&member.address, member.keva_port) else {
+        return false;
+    };
+    addresses.iter().any(|address| TcpStream::connect_timeout(address, CONNECT_TIMEOUT).is_ok())
+}
