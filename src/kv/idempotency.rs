@@ -6,7 +6,6 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::io::Cursor;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -21,7 +20,7 @@ use crate::limits::{
 };
 use crate::raft::types::Index;
 use crate::util::fair_queue::ClientId;
-use crate::util::pack::pack;
+use crate::util::pack::{pack, unpack_compact};
 use crate::util::time::LogicalTime;
 
 const _: () = assert!(
@@ -30,8 +29,6 @@ const _: () = assert!(
 );
 /// An outcome that has read more bytes than this is not copied.
 const SHARED_BYTES_MIN: usize = 4 << 10;
-/// More than the nesting depth of any encoded outcome.
-const OUTCOME_DEPTH_MAX: usize = 32;
 /// The size of a record in a snapshot, without its key and outcome, in bytes.
 pub(super) const RECORD_HEADER_BYTES: usize = 29;
 
@@ -265,17 +262,10 @@ pub(crate) fn encode_outcome(outcome: &Applied) -> Box<[u8]> {
 /// Decodes an outcome. Returns `None` if the bytes are invalid, or if the outcome is of a kind that is never
 /// stored.
 pub(crate) fn decode_outcome(bytes: &[u8]) -> Option<Applied> {
-    let mut decoder = rmp_serde::Deserializer::new(Cursor::new(bytes));
-    decoder.set_max_depth(OUTCOME_DEPTH_MAX);
-    let outcome = Applied::deserialize(&mut decoder).ok()?;
-
+    let outcome: Applied = unpack_compact(bytes).ok()??;
     let is_storable = !matches!(
         outcome,
         Applied::Repeated { .. } | Applied::KeyReused | Applied::Skipped | Applied::Waiting
     );
-    let has_trailing_bytes = decoder.position() != bytes.len() as u64;
-    if !is_storable || has_trailing_bytes {
-        return None;
-    }
-    Some(outcome)
+    if is_storable { Some(outcome) } else { None }
 }

@@ -25,7 +25,7 @@ use crate::kv::session::WriteId;
 use crate::limits::{COUNTER_MAX, IDEMPOTENCY_KEY_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use crate::raft::types::{Incarnation, NodeId};
 use crate::util::bytes::u64_at;
-use crate::util::pack::unpack;
+use crate::util::pack::unpack_compact;
 use crate::util::time::LogicalTime;
 
 /// The size of the fixed header, in bytes.
@@ -136,7 +136,8 @@ impl Payload {
         let key = std::str::from_utf8(key).map_err(|_| PayloadError::Header)?;
         let (attribution, body) = split_attribution(body, version).ok_or(PayloadError::Header)?;
 
-        let command = unpack::<Command>(body).map_err(|error| PayloadError::Command(error.to_string()))?;
+        let command =
+            unpack_compact::<Command>(body).map_err(|error| PayloadError::Command(error.to_string()))?;
         let command = command.ok_or(PayloadError::TrailingBytes)?;
 
         let idempotency_key = if key.is_empty() { None } else { Some(key.to_owned()) };

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::kv::outcome::Refusal;
 use crate::limits::{IDENTITY_BYTES_MAX, TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX, TOKENS_MAX};
 use crate::raft::types::Index;
-use crate::util::pack::{pack, unpack};
+use crate::util::pack::{pack, unpack_compact};
 
 /// The format level from which a cluster stores tokens.
 pub const TOKENS_LEVEL: u16 = 2;
@@ -227,7 +227,7 @@ impl Tokens {
     /// Decodes the tokens of a snapshot up to `applied`. `None` unless applying entries can result in these
     /// bytes.
     pub(super) fn decode(bytes: &[u8], applied: Index) -> Option<Tokens> {
-        let list: Vec<AddedToken> = unpack(bytes).ok()??;
+        let list: Vec<AddedToken> = unpack_compact(bytes).ok()??;
         let mut hashes = BTreeSet::new();
         let mut table = Table::default();
         for (added_at, token) in list {

@@ -4,14 +4,20 @@ use std::fmt;
 use std::io::{self, Write};
 use std::marker::PhantomData;
 
-use rmp_serde::decode::Error;
+use rmp_serde::decode::{Error, ReadRefReader};
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
+use crate::util::one_form::OneForm;
+
+/// More than any message, command or outcome nests. Deeper input would only use up the stack.
+const DEPTH_MAX: usize = 32;
 /// Each element of a list follows its length, a little-endian `u32`.
 const LENGTH_BYTES: usize = 4;
 /// A [`short_list`] usually has one element for each node at most.
 const RESERVED_ELEMENTS_MAX: usize = 9;
+
+type SliceDecoder<'a> = rmp_serde::Deserializer<ReadRefReader<'a, [u8]>>;
 
 /// Decodes one object. Returns `None` if more bytes follow it. Strings are copied once, whereas a decoder
 /// over a reader would grow them step by step.
@@ -21,11 +27,37 @@ const RESERVED_ELEMENTS_MAX: usize = 9;
 pub fn unpack<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<Option<T>, Error> {
     let mut decoder = rmp_serde::Deserializer::from_read_ref(bytes);
     let value = T::deserialize(&mut decoder)?;
+    if is_at_end(decoder) { Ok(Some(value)) } else { Ok(None) }
+}
 
-    // This decoder does not expose its position. Reading `()` fails with this error only at the end of the
-    // input.
-    let is_whole = matches!(<()>::deserialize(&mut decoder), Err(Error::InvalidMarkerRead(_)));
-    if is_whole { Ok(Some(value)) } else { Ok(None) }
+/// Like [`unpack`], but structs must be lists, as [`pack`] writes them. That needs much less code.
+pub(crate) fn unpack_compact<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<Option<T>, Error> {
+    let mut decoder = shallow_decoder(bytes);
+    let value = T::deserialize(OneForm::<_, false>(&mut decoder))?;
+    if is_at_end(decoder) { Ok(Some(value)) } else { Ok(None) }
+}
+
+/// Like [`unpack_compact`], but structs must be maps with the names of their fields.
+pub(crate) fn unpack_named<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<Option<T>, Error> {
+    let mut decoder = shallow_decoder(bytes);
+    let value = T::deserialize(OneForm::<_, true>(&mut decoder))?;
+    if is_at_end(decoder) { Ok(Some(value)) } else { Ok(None) }
+}
+
+/// Like [`unpack_named`], but ignores the bytes after the object.
+pub(crate) fn unpack_first_named<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Error> {
+    T::deserialize(OneForm::<_, true>(&mut shallow_decoder(bytes)))
+}
+
+fn shallow_decoder(bytes: &[u8]) -> SliceDecoder<'_> {
+    let mut decoder = rmp_serde::Deserializer::from_read_ref(bytes);
+    decoder.set_max_depth(DEPTH_MAX);
+    decoder
+}
+
+/// This decoder does not expose its position. Reading `()` fails with this error only at the end of the input.
+fn is_at_end(mut decoder: SliceDecoder<'_>) -> bool {
+    matches!(<()>::deserialize(&mut decoder), Err(Error::InvalidMarkerRead(_)))
 }
 
 /// Encodes one object.
@@ -79,7 +111,7 @@ pub fn unpack_elements<'a, T: Deserialize<'a> + Serialize>(mut bytes: &'a [u8]) 
     while !bytes.is_empty() {
         let (length, rest) = bytes.split_first_chunk::<LENGTH_BYTES>()?;
         let (encoded, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-        let element: T = unpack(encoded).ok()??;
+        let element: T = unpack_compact(encoded).ok()??;
         if pack(&element) != encoded {
             return None;
         }
@@ -133,7 +165,59 @@ pub(crate) mod shared_bytes {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
+
+    #[derive(PartialEq, Debug, Serialize, Deserialize)]
+    struct Pair {
+        number: u64,
+        text: Option<String>,
+    }
+
+    #[derive(PartialEq, Debug, Serialize, Deserialize)]
+    enum Shape {
+        Unit,
+        Newtype(Option<Pair>),
+        Tuple(i64, [u8; 2]),
+        Struct { pairs: Vec<Pair>, by_name: BTreeMap<String, Pair>, inner: Box<Shape> },
+    }
+
+    fn nested(depth: usize) -> Shape {
+        let pair = |number| Pair { number, text: Some("é".into()) };
+        let mut shape = Shape::Tuple(-1, [0, 255]);
+        for _ in 0..depth {
+            let by_name = BTreeMap::from([("a".into(), pair(u64::MAX))]);
+            shape = Shape::Struct { pairs: vec![pair(0)], by_name, inner: Box::new(shape) };
+        }
+        shape
+    }
+
+    #[test]
+    fn each_form_is_read_as_it_is_written() {
+        let pair = Pair { number: 300, text: None };
+        for shape in [Shape::Unit, Shape::Newtype(None), Shape::Newtype(Some(pair)), nested(0), nested(3)] {
+            let named = rmp_serde::to_vec_named(&shape).unwrap();
+            assert_eq!(unpack_compact::<Shape>(&pack(&shape)).unwrap().as_ref(), Some(&shape));
+            assert_eq!(unpack_named::<Shape>(&named).unwrap(), Some(shape));
+        }
+
+        assert!(unpack_named::<Shape>(&pack(&nested(1))).is_err());
+        assert!(unpack_compact::<Shape>(&rmp_serde::to_vec_named(&nested(1)).unwrap()).is_err());
+        assert!(matches!(unpack_compact::<Shape>(&pack(&nested(DEPTH_MAX))), Err(Error::DepthLimitExceeded)));
+    }
+
+    /// Later releases may add fields to a message.
+    #[test]
+    fn unknown_fields_are_skipped() {
+        #[derive(Serialize)]
+        struct Later {
+            shape: Shape,
+            number: u64,
+        }
+        let bytes = rmp_serde::to_vec_named(&Later { shape: nested(2), number: 7 }).unwrap();
+        assert_eq!(unpack_named(&bytes).unwrap(), Some(Pair { number: 7, text: None }));
+    }
 
     /// Even the start of a list whose elements are missing is noticed.
     #[test]
