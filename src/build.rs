@@ -34,13 +34,15 @@ fn write_help_pages() -> io::Result<()> {
     for file in fs::read_dir("src/help")? {
         let path = file?.path();
         let Some(file_name) = path.file_name().and_then(OsStr::to_str) else { continue };
-        let Some(name) = file_name.strip_suffix(".md") else { continue };
+        if !file_name.ends_with(".md") {
+            continue;
+        }
 
         let markdown = fs::read_to_string(&path)?;
         let events: Vec<Event<'_>> = Parser::new_ext(&markdown, Options::ENABLE_TABLES).collect();
-        write_compressed(file_name, &markdown)?;
-        write_compressed(&format!("{name}.html"), &to_html(&events))?;
-        write_compressed(&format!("{name}.txt"), &to_cells(&events))?;
+        // The forms have the same words, so together they take little more than half the space.
+        let forms = [to_cells(&events), markdown.clone(), to_html(&events)];
+        write_compressed(file_name, &forms.join("\0"))?;
     }
     Ok(())
 }

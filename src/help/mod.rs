@@ -27,11 +27,28 @@ pub(crate) struct HelpPage {
     pub(crate) name: &'static str,
     pub(crate) about: &'static str,
     pub(crate) group: Group,
-    markdown: CompressedText,
-    /// An HTML `article`.
-    html: CompressedText,
+    /// Plain text, Markdown and HTML, with NUL between them.
+    forms: CompressedText,
+}
+
+impl HelpPage {
     /// Plain text: see `to_cells` in `build.rs`.
-    cells: CompressedText,
+    fn cells(&self) -> &str {
+        self.form(0)
+    }
+
+    fn markdown(&self) -> &str {
+        self.form(1)
+    }
+
+    /// An HTML `article`.
+    fn html(&self) -> &str {
+        self.form(2)
+    }
+
+    fn form(&self, number: usize) -> &str {
+        self.forms.get().split('\0').nth(number).expect("build.rs writes each form")
+    }
 }
 
 /// A part of the manual.
@@ -77,9 +94,7 @@ macro_rules! topics {
             name: $name,
             about: $about,
             group: Group::$group,
-            markdown: compressed_text!($name, ".md"),
-            html: compressed_text!($name, ".html"),
-            cells: compressed_text!($name, ".txt"),
+            forms: compressed_text!($name, ".md"),
         }),+),+];
     };
 }
@@ -152,13 +167,13 @@ pub(crate) fn groups() -> impl Iterator<Item = &'static [HelpPage]> {
 /// A topic as Markdown.
 #[must_use]
 pub fn text(topic: &str) -> Option<&'static str> {
-    Some(find(topic)?.markdown.get())
+    Some(find(topic)?.markdown())
 }
 
 /// A topic as an HTML `article`.
 #[must_use]
 pub fn html(topic: &str) -> Option<&'static str> {
-    Some(find(topic)?.html.get())
+    Some(find(topic)?.html())
 }
 
 /// The topics with their descriptions, one per line, below the titles of their groups.
@@ -178,7 +193,7 @@ pub fn list() -> String {
 /// left for the terminal to wrap, so that a copied command is still one line.
 #[must_use]
 pub fn for_terminal(topic: &str, columns: usize) -> Option<String> {
-    Some(terminal::fit(find(topic)?.cells.get(), columns))
+    Some(terminal::fit(find(topic)?.cells(), columns))
 }
 
 #[cfg(test)]
@@ -244,7 +259,7 @@ mod tests {
     #[test]
     fn a_guide_is_short() {
         for page in PAGES.iter().filter(|page| page.group.has_guides()) {
-            let words = page.cells.get().split_whitespace();
+            let words = page.cells().split_whitespace();
             let count = words.filter(|word| word.contains(char::is_alphanumeric)).count();
             assert!(count <= GUIDE_WORDS_MAX, "{} has {count} words", page.name);
         }

@@ -108,13 +108,13 @@ fn stem(word: &str) -> &str {
 /// Both forms of a page have the same headings.
 fn sections(page: &'static HelpPage) -> Vec<Section> {
     let mut is_code = false;
-    let markdown_parts = split_before(page.markdown.get(), |line| {
+    let markdown_parts = split_before(page.markdown(), |line| {
         is_code ^= line.trim_start().starts_with("```");
         !is_code && line.starts_with('#')
     });
     // The head of a table is bold too, but has several cells.
     let cell_parts =
-        split_before(page.cells.get(), |line| line.starts_with('\x1b') && line.matches('\t').count() == 1);
+        split_before(page.cells(), |line| line.starts_with('\x1b') && line.matches('\t').count() == 1);
 
     let parts = markdown_parts.into_iter().zip(cell_parts);
     parts.map(|(markdown, cells)| Section { page, markdown, cells }).collect()
@@ -144,8 +144,8 @@ mod tests {
     fn each_section_is_found_by_its_page_and_title() {
         for page in &PAGES {
             let all = sections(page);
-            assert_eq!(all.iter().map(|section| section.markdown).collect::<String>(), page.markdown.get());
-            assert_eq!(all.iter().map(|section| section.cells).collect::<String>(), page.cells.get());
+            assert_eq!(all.iter().map(|section| section.markdown).collect::<String>(), page.markdown());
+            assert_eq!(all.iter().map(|section| section.cells).collect::<String>(), page.cells());
             for section in all {
                 let title = section.title();
                 assert!(section.cells.lines().next().unwrap().contains(&title), "{}: {title}", page.name);
