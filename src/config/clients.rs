@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use super::node::{host_and_port, parse_host_and_port};
 use crate::limits::USER_PORT_DEFAULT;
 use crate::secrets::{Keyring, Pin};
-use crate::util::loopback::is_loopback;
+use crate::util::loopback::is_localhost;
 
 /// How clients verify the nodes.
 #[derive(Clone, Default, Debug)]
@@ -62,5 +62,5 @@ pub fn nodes_for_clients(
 
 fn is_local(address: &str) -> bool {
     let parsed = parse_host_and_port(address, USER_PORT_DEFAULT);
-    parsed.is_some_and(|(host, _)| host == "localhost" || is_loopback(&host))
+    parsed.is_some_and(|(host, _)| is_localhost(&host))
 }

@@ -9,7 +9,7 @@ use crate::peer::peer::{Peer, PeerKind, has_joined};
 use crate::peer::peers::{PeerEvent, Peers};
 use crate::raft::members::{Member, Membership};
 use crate::raft::types::{Incarnation, NodeId};
-use crate::util::loopback::is_loopback;
+use crate::util::loopback::is_localhost;
 use crate::util::time::Millis;
 
 impl Peers {
@@ -186,7 +186,7 @@ impl Peers {
         let Some(position) = position else { return };
 
         let host = &self.configured[position].address;
-        if !is_loopback(host) && !host.eq_ignore_ascii_case("localhost") {
+        if !is_localhost(host) {
             self.own_contact.get_or_insert_with(|| host.clone());
         }
 

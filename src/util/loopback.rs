@@ -7,3 +7,8 @@ use std::net::IpAddr;
 pub fn is_loopback(address: &str) -> bool {
     address.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
+
+/// Whether `host` means a different host on each host that uses it.
+pub(crate) fn is_localhost(host: &str) -> bool {
+    is_loopback(host) || host.eq_ignore_ascii_case("localhost")
+}
