@@ -147,7 +147,7 @@ Examples (they take effect in new shells):
     /// Create an access file without a running cluster: for root, or for a token in keva.toml
     ///
     /// For an application's token, use keva access add NAME --read PREFIX --write PREFIX instead. That needs
-    /// no keva.toml and no restart.
+    /// no keva.toml and no restart. For a read-only token, give only --read.
     Token(TokenArguments),
 
     /// Print the cluster's CA certificate, for browsers and other clients that use https://

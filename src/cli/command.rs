@@ -83,7 +83,8 @@ pub enum ClientCommand {
     Import(WithOptions<Import>),
     /// Run a command while holding a lock
     ///
-    /// Other hosts wait, and then run it too. For a job that only one host should run, see keva once.
+    /// Other hosts wait, and then run it too. For a cron job that only one host should run, use
+    /// keva once KEY --every 1d -- COMMAND on each host instead.
     Lock(WithOptions<Lock>),
     /// Run a command, and keep a key alive while it runs
     Hold(WithOptions<Hold>),
