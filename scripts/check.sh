@@ -95,7 +95,7 @@ readonly NIGHT_SEEDS=10000
 # Cases for each operation and kind of test: see scripts/api.sh.
 readonly API_EXAMPLES=15
 # The size of the optimized program for amd64. Small hosts have little flash memory.
-readonly PROGRAM_BYTES_MAX=$((10 * 1024 * 1024))
+readonly PROGRAM_BYTES_MAX=$((9 * 1024 * 1024))
 # It must know the JSON format of the installed rustdoc.
 readonly SEMVER_CHECKS_VERSION=0.51.0
 readonly target=$CARGO_TARGET_DIR
