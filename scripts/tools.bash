@@ -10,6 +10,10 @@ RUST_VERSION=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' "$ROOT/Cargo.toml")
 # Overrides a target directory in the user's cargo configuration.
 export CARGO_TARGET_DIR
 CARGO_TARGET_DIR=$(cd -- "$ROOT" && realpath -m -- "${CARGO_TARGET_DIR:-target}")
+# Incremental compilation only slows a first build down. Scripts use it after a plain cargo command has begun it.
+if ! compgen -G "$CARGO_TARGET_DIR/debug/incremental/keva-*" >/dev/null; then
+    export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
+fi
 # The system's package manager.
 MANAGER=$(type -P apt-get dnf apk pacman | head -n 1) || true
 MANAGER=${MANAGER##*/}
