@@ -41,7 +41,7 @@ Stages, in the order in which they run. Where a script is named, it has --help a
            javascript     Biome and TypeScript, for the console and the client in "keva help clients"
            lints          clippy
            units          the quick tests, which need neither a cluster nor a disk; "tests" includes them
-  commit:  night-lints    clippy for the separate packages that only the night tier runs
+  commit:  night-lints    clippy for the separate packages that only the night tier runs; the planted bugs compile
            documentation  links in the documentation of the code
            short          the quick tests, real nodes, and the examples of README and the manual; "tests" includes them
            tests          all that "cargo test" runs: also storage, replicas, all tests with real processes, and short runs
@@ -249,7 +249,7 @@ check_lints() {
 }
 
 check_night-lints() {
-    local package setting profile=()
+    local package setting planted profile=()
     # Nothing runs here, so optimize nothing. With the same settings, the packages also share checked dependencies.
     for setting in opt-level 'package."*".opt-level' package.keva.opt-level; do
         profile+=(--config "profile.dev.$setting=0")
@@ -258,6 +258,10 @@ check_night-lints() {
     for package in "${SEPARATE_PACKAGES[@]}"; do
         cargo clippy --locked --manifest-path "$package/Cargo.toml" --all-targets "${profile[@]}" -- --deny warnings
     done
+
+    # A bug can fit the source and still not compile, which would stop three stages of the night tier.
+    planted=$(scripts/mutants.sh --copy)
+    cargo check --locked --manifest-path "$planted/Cargo.toml" --lib
 }
 
 # Shares the checked dependencies with the lints.
@@ -292,8 +296,9 @@ check_tests() {
     done
 
     local -x RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(test_threads)}
-    # The simulator computes longer than all others, so it gets every idle processor from the start.
-    follow beside --test=simulation run_quick_then_slow "${computing_tests[@]}"
+    # The simulator needs the most time, so it gets every idle processor from the start. Optimizing it takes half
+    # as long as running it without.
+    follow beside '--profile=sim --test=simulation' run_quick_then_slow "${computing_tests[@]}"
 }
 
 # run_quick_then_slow COMPUTING_TEST...: after the quick tests, the computing and the waiting ones run side by side.

@@ -53,6 +53,4 @@ KEVA_FUZZ_SEED=$((seed % 1000000 * 1000000000000))
 KEVA_FUZZ_EXECUTIONS=$executions
 export KEVA_FUZZ_SEED KEVA_FUZZ_EXECUTIONS
 printf '%d executions from seed %d\n' "$executions" "$seed"
-# Link-time optimization would take longer than it saves.
-export CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16
-exec cargo test --locked --release --test decoders -- --nocapture --test-threads 1
+exec cargo test --locked --profile sim --test decoders -- --nocapture --test-threads 1
