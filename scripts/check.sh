@@ -261,7 +261,8 @@ check_night-lints() {
 
     # A bug can fit the source and still not compile, which would stop three stages of the night tier.
     planted=$(scripts/mutants.sh --copy)
-    cargo check --locked --manifest-path "$planted/Cargo.toml" --lib
+    # In the usual target directory, cargo would take the copy for Keva itself.
+    cargo check --locked --manifest-path "$planted/Cargo.toml" --target-dir "$target/mutants" --lib
 }
 
 # Shares the checked dependencies with the lints.

@@ -10,7 +10,8 @@ RUST_VERSION=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' "$ROOT/Cargo.toml")
 # Overrides a target directory in the user's cargo configuration.
 export CARGO_TARGET_DIR
 CARGO_TARGET_DIR=$(cd -- "$ROOT" && realpath -m -- "${CARGO_TARGET_DIR:-target}")
-# Incremental compilation only slows a first build down. Scripts use it after a plain cargo command has begun it.
+# Incremental compilation only slows a first build down. A plain cargo command uses it, and so compiles Keva
+# once more. From then on, the scripts share that build.
 if ! compgen -G "$CARGO_TARGET_DIR/debug/incremental/keva-*" >/dev/null; then
     export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
 fi
