@@ -206,6 +206,7 @@ fn run_node(
         process_id: storage.process_id(),
         has_lost_data: storage.has_set_aside(),
         storage,
+        // Nodes that start together must get different election timeouts.
         seed: entropy() as u64,
         batch_sizes: BatchSizes::default(),
     };
@@ -234,7 +235,6 @@ fn announce_recovery(directory: &Path) {
     }
 }
 
-/// A different seed for each start, so that nodes that start together get different election timeouts.
 /// `keva check-config`: prints what would run, and hints at possible mistakes.
 fn check_configuration(arguments: &NodeArguments) -> Result<(), Failure> {
     logging::parse_level(&arguments.log_level).map_err(Failure::usage)?;

@@ -10,7 +10,7 @@ use crate::client::host::{Host, NodeIdentity, Socket};
 use crate::config::{host_and_port, parse_host_and_port};
 use crate::limits::USER_PORT_DEFAULT;
 use crate::secrets::AccessFile;
-use crate::util::loopback::is_loopback;
+use crate::util::loopback::is_localhost;
 
 /// The node to use if neither `--endpoint` nor the access file names any.
 pub(crate) const ENDPOINT_DEFAULT: &str = "127.0.0.1:8380";
@@ -81,7 +81,7 @@ impl Endpoint {
     }
 
     pub(crate) fn is_local(&self) -> bool {
-        self.host == "localhost" || is_loopback(&self.host)
+        is_localhost(&self.host)
     }
 
     /// Whether `http://` was chosen.
