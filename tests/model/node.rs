@@ -1,6 +1,6 @@
 //! One node of a model: Keva's Raft, and the parts of a turn.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::{BuildHasher, Hash, Hasher};
 use std::sync::OnceLock;
 
 use keva::raft::members::{Configuration, Member, configuration_entry};
@@ -11,6 +11,7 @@ use keva::raft::types::{Index, NodeId};
 use keva::util::time::Millis;
 
 use crate::disk::Disk;
+use crate::wire::HASHER;
 
 /// So long that heartbeats never add up to it: time passes only when the model says so.
 const ELECTION_TIMEOUT_MS: u64 = 1 << 32;
@@ -69,7 +70,7 @@ impl Node {
 
     pub(crate) fn hash(&self) -> u64 {
         *self.hash.get_or_init(|| {
-            let mut hasher = DefaultHasher::new();
+            let mut hasher = HASHER.build_hasher();
             self.raft.hash_state(&mut hasher);
             self.raft.storage().hash(&mut hasher);
             hasher.finish()

@@ -1,10 +1,13 @@
 //! A network that may do anything: lose, delay, reorder and repeat. It is the set of all messages ever sent; a message
 //! that is delivered stays there, and one that is lost is one that is never delivered.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
+use ahash::RandomState;
 use keva::raft::message::Envelope;
+
+/// The same in every run, so that the messages have the same order.
+pub(crate) const HASHER: RandomState = RandomState::with_seeds(1, 2, 3, 4);
 
 /// All messages ever sent, without repetitions.
 #[derive(Clone, Default, Debug)]
@@ -50,7 +53,5 @@ impl Wire {
 }
 
 fn key(envelope: &Envelope) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    envelope.hash(&mut hasher);
-    hasher.finish()
+    HASHER.hash_one(envelope)
 }
