@@ -5,7 +5,7 @@ use keva::kv::command::{Acquisition, Command, Write};
 use keva::kv::outcome::{Applied, Refusal, WaitEnd};
 use keva::kv::payload::Payload;
 use keva::kv::store::Store;
-use keva::limits::{LINE_WAITERS_MAX, RECENT_GRANTS_MAX};
+use keva::limits::{LINE_WAITERS_MAX, LINES_BYTES_MAX, RECENT_GRANTS_MAX};
 use keva::raft::types::{Incarnation, Index, NodeId};
 use keva::util::time::LogicalTime;
 
@@ -255,4 +255,19 @@ fn a_waiter_counts_as_more_memory_than_its_key() {
     assert!((1..=waiter_bytes).contains(&state.store.memory_bytes()));
     let _ = state.run(delete("k"));
     assert_eq!(state.store.memory_bytes(), 0);
+}
+
+/// A node refuses a single client earlier. This bound holds for all clients together.
+#[test]
+fn all_lines_together_have_a_bounded_size() {
+    // Each waiter also needs some bytes besides its value.
+    let value = "v".repeat(LINES_BYTES_MAX as usize / 8);
+    let mut state = Machine::after(vec![put("a", "holder"), put("b", "holder")]);
+    for key in ["a", "b"].into_iter().cycle().take(7) {
+        assert_eq!(state.run(acquire(lock(key, &value))), Applied::Waiting);
+    }
+    assert_eq!(state.run(acquire(lock("b", &value))), Applied::Refused(Refusal::LineFull));
+
+    let _ = state.run(delete("a"));
+    assert_eq!(state.run(acquire(lock("b", &value))), Applied::Waiting);
 }
