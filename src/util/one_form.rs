@@ -1,7 +1,7 @@
 //! Decodes each struct only from the form in which it is written: a list of its fields, or a map of them.
 //!
 //! `rmp-serde` also takes a struct from the other form and from a byte string, and a name from a number. It
-//! compiles all of that again for each type, which would be a tenth of the program.
+//! compiles all of that again for each type, which would add 0.4 MiB to the program.
 
 use std::fmt;
 
