@@ -151,9 +151,13 @@ fn random_rng() -> Rng {
     Rng::new(entropy() as u64)
 }
 
+fn random_cluster_id() -> ClusterId {
+    ClusterId(random_rng().range(1, u64::MAX))
+}
+
 /// Creates the only node of a new cluster with this state. Returns its last revision.
 fn make_node(files: DataDir, identity: &str, state: Store) -> Result<Index, StorageError> {
-    let cluster = ClusterId(random_rng().range(1, u64::MAX));
+    let cluster = random_cluster_id();
     let (mut storage, _) = open_files(files, identity, SEGMENT_BYTES)?;
     // The flag keeps a node from starting on a half-written directory. `found` clears it.
     storage.set_removed(true)?;

@@ -9,9 +9,9 @@ use crate::cli::{Failure, warn_of_recovered_tokens};
 use crate::raft::members::Member;
 use crate::raft::quorum::majority;
 use crate::raft::storage::NodeStorage;
-use crate::raft::types::{ClusterId, NodeId};
+use crate::raft::types::NodeId;
 use crate::replica::recover::{Recovered, RemainingData, look, read_state, recover, token_names};
-use crate::stopped::random_rng;
+use crate::stopped::{random_cluster_id, random_rng};
 use crate::storage::{DataDir, DryRun, LogStorage};
 use crate::util::lookup::socket_addresses;
 
@@ -46,8 +46,7 @@ fn make_new_cluster(path: &Path) -> Result<(String, Vec<String>), Failure> {
     let members = look(&storage).map_err(Failure::usage)?.members;
     check_majority_is_lost(own_id, !storage.is_removed(), &members)?;
 
-    let mut rng = random_rng();
-    let cluster = ClusterId(rng.range(1, u64::MAX));
+    let cluster = random_cluster_id();
     let Recovered { revision, tokens } = recover(&mut storage, own_id, cluster).map_err(Failure::usage)?;
     storage.close().map_err(Failure::failed)?;
 

@@ -32,15 +32,17 @@ pub fn unpack<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<Option<T>, Erro
 
 /// Like [`unpack`], but structs must be lists, as [`pack`] writes them. That needs much less code.
 pub(crate) fn unpack_compact<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<Option<T>, Error> {
-    let mut decoder = shallow_decoder(bytes);
-    let value = T::deserialize(OneForm::<_, false>(&mut decoder))?;
-    if is_at_end(decoder) { Ok(Some(value)) } else { Ok(None) }
+    unpack_in_form::<T, false>(bytes)
 }
 
 /// Like [`unpack_compact`], but structs must be maps with the names of their fields.
 pub(crate) fn unpack_named<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<Option<T>, Error> {
+    unpack_in_form::<T, true>(bytes)
+}
+
+fn unpack_in_form<'a, T: Deserialize<'a>, const IS_NAMED: bool>(bytes: &'a [u8]) -> Result<Option<T>, Error> {
     let mut decoder = shallow_decoder(bytes);
-    let value = T::deserialize(OneForm::<_, true>(&mut decoder))?;
+    let value = T::deserialize(OneForm::<_, IS_NAMED>(&mut decoder))?;
     if is_at_end(decoder) { Ok(Some(value)) } else { Ok(None) }
 }
 

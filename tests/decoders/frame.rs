@@ -310,10 +310,18 @@ fn the_reports_of_the_largest_cluster_fit_in_a_frame() {
 
 #[test]
 fn a_list_reserves_no_memory_for_the_length_that_it_claims() {
-    let mut bytes = rmp_serde::to_vec(&Message::Reports { reports: Vec::new() }).expect("it can be encoded");
-    assert_eq!(bytes.pop(), Some(0x90), "an empty list");
-    bytes.extend([0xdd, 0xff, 0xff, 0xff, 0xff]);
+    let id = NodeId(1);
+    let reports = vec![Report { id, role: RoleName::Leader, is_full: false, reaches: vec![id; 4] }];
+    let envelope = Envelope { from: id, to: id, term: Term(1), message: Message::Reports { reports } };
+    let mut bytes = Vec::new();
+    encode_frame(&envelope, HeaderForm::Named, &mut bytes);
 
-    let decoded = bounded(bytes.len(), 16, HEADER_COST_BYTES, || rmp_serde::from_slice::<Message>(&bytes));
-    assert!(decoded.is_err());
+    // The last five bytes become the head of the longest list, so the frame keeps its length.
+    let list_start = bytes.len() - 5;
+    assert_eq!(bytes[list_start..], [0x94, 1, 1, 1, 1]);
+    bytes[list_start..].copy_from_slice(&[0xdd, 0xff, 0xff, 0xff, 0xff]);
+    reseal(&mut bytes);
+
+    let decoded = bounded(bytes.len(), 16, HEADER_COST_BYTES, || decode_frame(&bytes, id, id));
+    assert!(matches!(decoded, Err(FrameError::Header(_))), "{decoded:?}");
 }
