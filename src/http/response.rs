@@ -225,13 +225,13 @@ impl Response {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn write_header(name: &str, value: &str, out: &mut Vec<u8>) {
     write_all([name, ": ", value, "\r\n"], out);
 }
 
 /// Avoids `write!`, which took a twelfth of all instructions of a read.
-#[inline]
+#[inline(always)]
 fn write_all<const COUNT: usize>(parts: [&str; COUNT], out: &mut Vec<u8>) {
     for part in parts {
         out.extend_from_slice(part.as_bytes());

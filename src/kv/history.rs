@@ -14,6 +14,7 @@ use crate::kv::item::Item;
 use crate::kv::key_marks::{KeyMarks, Keys};
 use crate::kv::range::KeyRange;
 use crate::raft::types::Index;
+use crate::util::cache::touch;
 
 /// Most gaps that a history remembers. It then begins after the oldest.
 const GAPS_MAX: usize = 16;
@@ -306,6 +307,16 @@ impl History {
         }
         if self.changes.capacity() > 3 * self.changes.len() {
             self.changes.shrink_to_fit();
+        }
+    }
+
+    /// Prepares for dropping this many changes: see [`cache`](crate::util::cache).
+    pub(crate) fn prefetch_oldest(&self, count: usize) {
+        for change in self.changes.iter().take(count) {
+            touch((change.revision, Arc::strong_count(&change.key)));
+            if let ChangeKind::Put(item) = &change.kind {
+                touch(Arc::strong_count(&item.value));
+            }
         }
     }
 

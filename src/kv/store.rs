@@ -28,6 +28,7 @@ use crate::kv::views::frozen_view::FrozenView;
 use crate::kv::views::{ScanId, Views};
 use crate::limits::{PAGE_KEYS_MAX, WHOLE_RANGE_BYTES_MAX};
 use crate::raft::types::Index;
+use crate::util::cache::Batch;
 use crate::util::time::LogicalTime;
 
 /// Most bytes in one page of a listing: keys, values if requested, and
@@ -295,6 +296,25 @@ impl Store {
         self.items.get(key)
     }
 
+    /// Prepares for reads of these keys: see [`cache`](crate::util::cache).
+    pub(crate) fn prefetch_reads(&mut self, keys: &Batch<&[u8]>) {
+        let found = self.items.prefetch(keys);
+        if found < keys.len() {
+            self.items.add_hints(keys);
+        }
+    }
+
+    /// Whether [`Store::prefetch_writes`] can gain anything. It cannot with very few keys, or very many.
+    pub(crate) fn can_prefetch(&self) -> bool {
+        self.items.has_hints()
+    }
+
+    /// Prepares for writes of these keys.
+    pub(crate) fn prefetch_writes(&self, keys: &Batch<&[u8]>) {
+        self.items.prefetch(keys);
+        self.versions.prefetch(keys);
+    }
+
     /// The number of keys.
     #[must_use]
     pub fn key_count(&self) -> u64 {
@@ -507,5 +527,54 @@ impl Store {
     #[must_use]
     pub fn has_discarded(&self) -> bool {
         !self.views.discarded.is_empty() || !self.views.discarded_versions.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kv::command::{Command, Condition, Write};
+    use crate::kv::version::REPEATS_LEVEL;
+    use crate::raft::types::{Incarnation, NodeId};
+    use crate::util::cache::BATCH_LEN_MAX;
+    use crate::util::rng::Rng;
+
+    /// Leaves versions of every kind: packed and long ones, repeats, deletions, and some without a value.
+    fn random_command(key: String, rng: &mut Rng) -> Command {
+        let condition = Condition::default();
+        let value_len = match rng.range(0, 19) {
+            0 => return Command::Delete { key, condition },
+            1 => return Command::Forget { key, condition },
+            2 => return Command::KeepVersions { bytes: rng.range(0, 1 << 20) },
+            3 => 5_000,
+            kind => kind as usize % 3 * 150,
+        };
+        Command::Put { key, value: vec![b'v'; value_len].into(), content_type: None, condition, ttl_ms: None }
+    }
+
+    #[test]
+    fn a_prefetch_changes_no_result() {
+        let mut rng = Rng::new(1);
+        let mut plain = Store::default();
+        plain.set_level(REPEATS_LEVEL);
+        let mut prefetching = plain.clone();
+        for _ in 0..100 {
+            let keys: Vec<String> =
+                (0..BATCH_LEN_MAX).map(|_| format!("key/{}", rng.range(0, 300))).collect();
+            let batch = keys.iter().map(String::as_bytes).collect();
+            prefetching.prefetch_reads(&batch);
+            prefetching.prefetch_writes(&batch);
+            for key in &keys {
+                assert_eq!(prefetching.get(key), plain.get(key));
+                let index = plain.applied_index().next();
+                let id = WriteId { origin: NodeId(1), incarnation: Incarnation(1), seq: index.0 };
+                let attribution = Some(Attribution { time_s: 1, writer: "web".into() });
+                let write = Write { attribution, ..random_command(key.clone(), &mut rng).into() };
+                let payload = Payload { id, time: LogicalTime(0), write };
+                assert_eq!(prefetching.apply(index, payload.clone()), plain.apply(index, payload));
+            }
+        }
+        assert!(prefetching.can_prefetch());
+        assert!(prefetching == plain);
     }
 }

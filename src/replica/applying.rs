@@ -104,10 +104,14 @@ impl<S: NodeStorage> Replica<S> {
 
         let bytes_max = APPLY_BYTES_PER_TURN_MAX.min(self.shares.bytes(Share::Changes) / 2);
         let mut bytes = 0;
+        let mut prefetched = self.store.applied_index();
         while self.store.applied_index() < self.raft.commit_index()
             && bytes < bytes_max
             && !self.waits_for_snapshot()
         {
+            if prefetched == self.store.applied_index() {
+                prefetched = self.prefetch_writes();
+            }
             let Some(work) = self.apply_next(now)? else { break };
             bytes += work.max(APPLY_BYTES_PER_ENTRY_MIN);
         }

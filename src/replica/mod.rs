@@ -33,6 +33,7 @@ mod lines;
 mod look_ahead;
 mod memory;
 mod needs_space;
+mod prefetch;
 mod proposals;
 pub(crate) mod read_replies;
 mod read_rights;

@@ -9,6 +9,7 @@ use crate::replica::io::{HistoryQuery, Item, KeyRange, Listing, Outcome, Reply, 
 use crate::replica::look_ahead::LookAhead;
 use crate::replica::reads::Read;
 use crate::replica::replica::Replica;
+use crate::util::cache::BATCH_LEN_MAX;
 
 /// Bytes of keys and values in the read replies of one turn. The reply that reaches this limit is the last of
 /// its turn.
@@ -47,9 +48,14 @@ impl<S: NodeStorage> Replica<S> {
         // discarded keys seem to be missing.
         if self.store.is_settled() {
             let applied = self.store.applied_index();
+            let mut count = 0;
             while bytes < READ_BYTES_PER_TURN_MAX {
                 let Some(read) = self.reads.take_ready(applied) else { break };
+                if count % BATCH_LEN_MAX == 0 {
+                    self.prefetch_reads();
+                }
                 bytes += self.answer_read(read, applied);
+                count += 1;
             }
             self.advance_count();
         }

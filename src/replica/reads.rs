@@ -18,6 +18,7 @@ use crate::raft::message::ReadContext;
 use crate::raft::types::Index;
 use crate::replica::io::{KeyRange, Listing, NotApplied, Outcome, Reply, Request, Ticket};
 use crate::replica::submission::Caller;
+use crate::util::cache::Batch;
 use crate::util::fair_queue::FairQueue;
 use crate::util::rng::Rng;
 use crate::util::time::Millis;
@@ -205,6 +206,17 @@ impl Reads {
         }
         let number = self.ready.pop()?;
         Some(self.remove_unqueued(number))
+    }
+
+    /// The keys that the next ready reads ask for. Listings are left out.
+    pub(crate) fn ready_keys(&self) -> Batch<&[u8]> {
+        let mut keys = Batch::new();
+        for number in self.ready.peek(keys.capacity()) {
+            if let Request::Read { key, .. } = &self.waiting[number].request {
+                keys.push(key.as_bytes());
+            }
+        }
+        keys
     }
 
     /// Takes a read that may be answered at `index`, which is not applied yet, if its request is wanted. Each call

@@ -49,6 +49,12 @@ impl<T> FairQueue<T> {
         self.queues[self.order.front()?].front()
     }
 
+    /// Up to `count` of the next elements: an equal share of each client's. They are not in their order.
+    pub(crate) fn peek(&self, count: usize) -> impl Iterator<Item = &T> {
+        let share = count.div_ceil(self.order.len().max(1));
+        self.order.iter().flat_map(move |client| self.queues[client].iter().take(share)).take(count)
+    }
+
     pub(crate) fn pop(&mut self) -> Option<T> {
         let client = self.order.pop_front()?;
         let queue = self.queues.get_mut(&client).expect("a client in the order has a queue");

@@ -1,6 +1,7 @@
 //! Small helpers that do not depend on the rest of Keva.
 
 pub mod bytes;
+pub(crate) mod cache;
 pub(crate) mod compressed;
 pub mod entropy;
 pub(crate) mod fair_queue;

@@ -6,12 +6,14 @@ mod interner;
 mod packer;
 
 use std::ops::Bound;
+use std::sync::Arc;
 
 use crate::kv::item::{Item, extra_bytes, item_bytes, lease_memory_bytes};
 use crate::kv::items::packer::{Body, ItemPacker, has_ttl};
 use crate::kv::packed::map::PackedMap;
 use crate::kv::packed::page::Record;
 use crate::raft::types::Index;
+use crate::util::cache::{Batch, touch, touch_slice};
 use crate::util::time::LogicalTime;
 
 /// All items, sorted by key. Every method keeps `derived` consistent with `map`.
@@ -91,6 +93,28 @@ impl Items {
 
     pub(super) fn contains(&self, key: &str) -> bool {
         self.map.get(key.as_bytes()).is_some()
+    }
+
+    pub(super) fn has_hints(&self) -> bool {
+        self.map.has_hints()
+    }
+
+    /// See [`PackedMap::add_hints`].
+    pub(super) fn add_hints(&mut self, keys: &[&[u8]]) {
+        self.map.add_hints(keys);
+    }
+
+    /// See [`PackedMap::prefetch`]. Returns how many of the keys had a hint.
+    pub(super) fn prefetch(&self, keys: &Batch<&[u8]>) -> usize {
+        let records = self.map.prefetch(keys);
+        let values: Batch<&Arc<[u8]>> = records.iter().filter_map(|record| record.attachment).collect();
+        for value in &values {
+            touch(Arc::strong_count(value));
+        }
+        for value in &values {
+            touch_slice(value);
+        }
+        records.len()
     }
 
     fn unpack(&self, record: Record<'_>) -> Item {

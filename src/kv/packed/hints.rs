@@ -1,8 +1,8 @@
-//! Remembers where keys were in a [`PackedMap`](crate::kv::packed::map::PackedMap), so that most writes to an
+//! Remembers where keys were in a [`PackedMap`](crate::kv::packed::map::PackedMap), so that most lookups of an
 //! existing key need no search.
 //!
 //! A hint is only a guess, which the map checks. Each hash has two hints, and a newer one displaces the older.
-//! So keys that are chosen to collide cost two comparisons and the usual search, and the hash needs no secret.
+//! So keys that are chosen to collide cost a few comparisons and the usual search, and the hash needs no secret.
 
 use crate::kv::packed::page::PAGE_RECORDS_MAX;
 
@@ -41,6 +41,10 @@ impl Hint {
 }
 
 impl Hints {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// The row of a key, if there are hints.
     pub(super) fn row_of(&self, key: &[u8]) -> Option<usize> {
         let mask = self.0.len().checked_sub(1)?;

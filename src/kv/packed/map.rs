@@ -2,13 +2,14 @@
 //!
 //! A tree with a slot and two allocations for each key needs about 190 bytes besides the data. Here, up to 32
 //! neighbours share one allocation, and a key needs about 10. The pages stand in groups of up to 32. A lookup
-//! is three binary searches: for the group, the page and the record. A write tries its hints first.
+//! is three binary searches: for the group, the page and the record. It tries its hints first.
 
 use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::kv::packed::hints::{Hint, Hints};
 use crate::kv::packed::page::{PAGE_RECORDS_MAX, Page, Record, compare_keys, release_spare};
+use crate::util::cache::Batch;
 
 /// A page with fewer records is joined with a neighbour, if both fit in one.
 const PAGE_RECORDS_MIN: usize = PAGE_RECORDS_MAX / 4;
@@ -42,6 +43,12 @@ struct Location {
     is_occupied: bool,
 }
 
+impl From<Hint> for Location {
+    fn from(hint: Hint) -> Location {
+        Location { group: hint.group(), page: hint.page(), record: hint.record(), is_occupied: true }
+    }
+}
+
 /// The place of one key, to read and then change it with a single lookup.
 #[derive(Debug)]
 pub(in crate::kv) struct Slot<'a> {
@@ -55,7 +62,38 @@ impl PackedMap {
     }
 
     pub(in crate::kv) fn get(&self, key: &[u8]) -> Option<Record<'_>> {
-        self.record_at(self.locate(key))
+        self.record_at(self.follow_hints(key).unwrap_or_else(|| self.locate(key)))
+    }
+
+    pub(in crate::kv) fn has_hints(&self) -> bool {
+        !self.hints.is_empty()
+    }
+
+    /// Remembers where those of these keys are that exist, if the map has a size for hints. Writes do that
+    /// by themselves.
+    pub(in crate::kv) fn add_hints(&mut self, keys: &[&[u8]]) {
+        self.hints.grow_for(self.len);
+        for key in keys {
+            if self.has_hints() && self.follow_hints(key).is_none() {
+                let location = self.locate(key);
+                if location.is_occupied {
+                    self.add_hint(key, location);
+                }
+            }
+        }
+    }
+
+    /// Prepares for lookups of the keys that have a hint, and returns their records: see
+    /// [`cache`](crate::util::cache).
+    pub(in crate::kv) fn prefetch(&self, keys: &Batch<&[u8]>) -> Batch<Record<'_>> {
+        let rows: Batch<usize> = keys.iter().filter_map(|key| self.hints.row_of(key)).collect();
+        let hints: Batch<[Hint; 2]> = rows.iter().map(|row| self.hints.get(*row)).collect();
+        for hint in hints.as_flattened() {
+            if let Some(page) = self.page_at(Location::from(*hint)) {
+                page.prefetch(hint.record());
+            }
+        }
+        keys.iter().filter_map(|key| self.record_at(self.follow_hints(key)?)).collect()
     }
 
     pub(in crate::kv) fn first(&self) -> Option<Record<'_>> {
@@ -111,27 +149,39 @@ impl PackedMap {
     }
 
     fn locate_by_hints(&mut self, key: &[u8]) -> Location {
-        let Some(row) = self.hints.row_of(key) else { return self.locate(key) };
-        for hint in self.hints.get(row) {
-            let location =
-                Location { group: hint.group(), page: hint.page(), record: hint.record(), is_occupied: true };
-            if self.is_at(location, key) {
-                return location;
-            }
+        if let Some(location) = self.follow_hints(key) {
+            return location;
         }
 
         let location = self.locate(key);
-        if let Some(hint) = Hint::new(location.group, location.page, location.record) {
+        self.add_hint(key, location);
+        location
+    }
+
+    fn add_hint(&mut self, key: &[u8], location: Location) {
+        if let Some(row) = self.hints.row_of(key)
+            && let Some(hint) = Hint::new(location.group, location.page, location.record)
+        {
             self.hints.add(row, hint);
         }
-        location
+    }
+
+    #[inline(always)]
+    fn follow_hints(&self, key: &[u8]) -> Option<Location> {
+        let hints = self.hints.get(self.hints.row_of(key)?);
+        hints.into_iter().map(Location::from).find(|location| self.is_at(*location, key))
+    }
+
+    /// The page of a location that may no longer exist.
+    #[inline(always)]
+    fn page_at(&self, location: Location) -> Option<&Page> {
+        self.groups.get(location.group)?.pages.get(location.page)
     }
 
     /// Whether the key is at a location that may no longer exist.
     #[inline(always)]
     fn is_at(&self, location: Location, key: &[u8]) -> bool {
-        let Some(group) = self.groups.get(location.group) else { return false };
-        let Some(page) = group.pages.get(location.page) else { return false };
+        let Some(page) = self.page_at(location) else { return false };
         location.record < page.len() && compare_keys(page.key(location.record), key).is_eq()
     }
 
@@ -285,7 +335,7 @@ impl Slot<'_> {
     pub(in crate::kv) fn set(self, record: Record<'_>) {
         let Slot { map, location } = self;
         if location.is_occupied {
-            // Only a map whose keys are overwritten gains by hints.
+            // A map that only grows gains nothing by hints.
             map.hints.grow_for(map.len);
             map.page_mut(location).replace_content(location.record, record);
         } else {
@@ -418,6 +468,13 @@ mod tests {
                     assert_eq!(map.count_between(&first, &end), between.count());
                 }
                 assert_compact(&map);
+
+                let key = key(run.first);
+                map.add_hints(&[&key]);
+                let prefetched = map.prefetch(&Batch::from_iter([key.as_slice()]));
+                if map.has_hints() {
+                    assert_eq!(prefetched.first().copied(), plain.get_key_value(&key).map(record));
+                }
             }
         }
     }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use arrayvec::ArrayVec;
 
 use crate::util::bytes::u64_at;
+use crate::util::cache::touch;
 
 /// Most records in a page. An insertion moves half of them.
 pub(in crate::kv) const PAGE_RECORDS_MAX: usize = 32;
@@ -116,6 +117,15 @@ impl Page {
             attachment = Some(&self.attachments[self.attachments_before(position)]);
         }
         Record { key, body, attachment }
+    }
+
+    /// Loads both ends of a record, which need not exist: see [`cache`](crate::util::cache).
+    #[inline(always)]
+    pub(in crate::kv) fn prefetch(&self, position: usize) {
+        let span = self.span(position);
+        touch(self.bytes.get(span.start).copied());
+        touch(self.bytes[span].last().copied());
+        touch(self.attached);
     }
 
     pub(in crate::kv) fn records_from(&self, first: usize) -> impl Iterator<Item = Record<'_>> {

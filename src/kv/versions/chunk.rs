@@ -11,6 +11,7 @@ use crate::kv::versions::format::{PackedVersion, encode_version};
 use crate::kv::versions::stored::StoredVersion;
 use crate::limits::VERSION_OVERHEAD_BYTES;
 use crate::raft::types::Index;
+use crate::util::cache::{Batch, touch, touch_slice};
 
 /// Most bytes in a chunk. Removing a version copies at most so many.
 pub(super) const CHUNK_BYTES_MAX: usize = 32 << 10;
@@ -24,6 +25,8 @@ const PACKED_WRITERS_BYTES_MAX: usize = 112;
 const INDEX_BYTES: usize = 72;
 /// The holes that a long version allows, in bytes.
 const LONG_HOLE_BYTES: usize = 8;
+/// About this many bytes of a version come before its value.
+const HEAD_BYTES: usize = 128;
 
 /// Versions, oldest first. A clone shares the bytes.
 #[derive(Clone, Debug, Default)]
@@ -158,6 +161,25 @@ impl Chunk {
             return StoredVersion::Long(&self.long[self.count_long_before(span)]);
         }
         StoredVersion::Packed(PackedVersion { bytes: &self.bytes[span.range()] })
+    }
+
+    /// Prepares for the removal of versions, each from its chunk: see [`cache`](crate::util::cache).
+    pub(super) fn prefetch(chunks: &Batch<&Chunk>, positions: &Batch<Position>) {
+        for chunk in chunks {
+            touch((chunk.bytes.len(), chunk.spans.len(), chunk.counts[0]));
+        }
+        for chunk in chunks {
+            touch_slice(&chunk.spans);
+        }
+
+        let mut heads = Batch::new();
+        for (chunk, position) in chunks.iter().zip(positions) {
+            let version = &chunk.bytes[chunk.spans[chunk.count_before(*position)].range()];
+            heads.push(&version[..version.len().min(HEAD_BYTES)]);
+        }
+        for head in heads {
+            touch_slice(head);
+        }
     }
 
     fn count_long_before(&self, span: Span) -> usize {

@@ -11,6 +11,7 @@ use crate::kv::version::{Position, Version, VersionKind};
 use crate::limits::{KEY_BYTES_MAX, KEY_VERSIONS_MAX};
 use crate::raft::types::Index;
 use crate::util::bytes::{u32_at, u64_at};
+use crate::util::cache::Batch;
 
 /// A key may also have a repeat, and for a moment one version too many.
 const SUMMARIES_MAX: usize = KEY_VERSIONS_MAX + 2;
@@ -94,6 +95,19 @@ impl VersionIndex {
 
     pub(super) fn count_with_prefix(&self, prefix: &str) -> usize {
         self.0.count_with_prefix(prefix.as_bytes())
+    }
+
+    /// Prepares for updates of these keys. Returns the position of each one's oldest version, apart from creations.
+    pub(super) fn prefetch(&self, keys: &Batch<&[u8]>) -> Batch<Position> {
+        let mut positions = Batch::new();
+        for record in self.0.prefetch(keys) {
+            let (encoded, _) = record.body.as_chunks();
+            let mut summaries = encoded.iter().map(Summary::decode);
+            if let Some(oldest) = summaries.find(|summary| summary.kind != VersionKind::Creation) {
+                positions.push(oldest.position);
+            }
+        }
+        positions
     }
 
     /// Lets `change` edit the summaries of a key.

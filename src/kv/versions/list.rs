@@ -10,6 +10,7 @@ use crate::kv::versions::chunk::{CHUNK_BYTES_MAX, Chunk};
 use crate::kv::versions::format::version_bytes;
 use crate::kv::versions::stored::StoredVersion;
 use crate::raft::types::Index;
+use crate::util::cache::Batch;
 
 /// The list. Equal versions can be divided into chunks in different ways, and equality ignores that.
 #[derive(Clone, Debug, Default)]
@@ -142,9 +143,20 @@ impl VersionList {
         self.position(place).is_some_and(|position| position.revision == revision)
     }
 
+    /// Prepares for the removal of versions that exist: see [`cache`](crate::util::cache).
+    pub(super) fn prefetch(&self, positions: &Batch<Position>) {
+        let chunks: Batch<&Chunk> =
+            positions.iter().map(|position| &self.chunks[self.chunk_of(*position)]).collect();
+        Chunk::prefetch(&chunks, positions);
+    }
+
+    fn chunk_of(&self, position: Position) -> usize {
+        self.last_ranks.partition_point(|last| *last < position.rank())
+    }
+
     /// The place of the first version that is not older than `position`.
     fn find(&self, position: Position) -> Place {
-        let chunk = self.last_ranks.partition_point(|last| *last < position.rank());
+        let chunk = self.chunk_of(position);
         let row = self.chunks.get(chunk).map_or(0, |chunk| chunk.count_before(position));
         Place { chunk, row }
     }

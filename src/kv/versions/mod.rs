@@ -36,6 +36,7 @@ use crate::kv::versions::list::{FrozenVersions, Place};
 use crate::kv::versions::stored::StoredVersion;
 use crate::limits::{KEY_VERSIONS_MAX, VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_MAX};
 use crate::raft::types::Index;
+use crate::util::cache::Batch;
 
 /// How many numbers the settings have in the section of a snapshot.
 const SETTINGS_NUMBERS: usize = 3;
@@ -184,6 +185,13 @@ impl Versions {
     /// How many keys with this prefix have versions.
     pub(super) fn count_keys_with_prefix(&self, prefix: &str) -> usize {
         self.by_key.count_with_prefix(prefix)
+    }
+
+    /// Prepares for new versions of these keys: see [`cache`](crate::util::cache). Such a key usually loses its
+    /// oldest version.
+    pub(super) fn prefetch(&self, keys: &Batch<&[u8]>) {
+        let positions = self.by_key.prefetch(keys);
+        self.ledger.list.prefetch(&positions);
     }
 
     // ---- changes --------------------------------------------------------------------------------

@@ -1,0 +1,38 @@
+//! Brings memory into the processor's cache before it is needed.
+//!
+//! A lookup follows one pointer after the other, and waits for the memory behind each. The same step of many lookups
+//! can wait at once. So a `prefetch` method goes through a batch of keys several times, one step further each time.
+//! That only pays if each pass is short, because the processor looks only a few hundred instructions ahead.
+//!
+//! No result depends on a prefetch.
+
+use std::hint::black_box;
+
+use arrayvec::ArrayVec;
+
+/// Most lookups that are prefetched together. Their memory must stay in the cache until they are done.
+pub(crate) const BATCH_LEN_MAX: usize = 32;
+/// Fewer lookups gain less than the passes cost.
+pub(crate) const BATCH_LEN_MIN: usize = 4;
+const CACHE_LINE_BYTES: usize = 64;
+/// More lines of one slice would take the time and the cache that the others of its batch need.
+const TOUCHED_LINES_MAX: usize = 24;
+
+/// One element for each lookup.
+pub(crate) type Batch<T> = ArrayVec<T, BATCH_LEN_MAX>;
+
+/// Makes the processor load a value that nothing uses yet.
+#[inline(always)]
+pub(crate) fn touch<T>(value: T) {
+    black_box(value);
+}
+
+/// Loads the beginning and the end of a slice.
+#[inline(always)]
+pub(crate) fn touch_slice<T: Copy>(slice: &[T]) {
+    let step = CACHE_LINE_BYTES.div_ceil(size_of::<T>());
+    for element in slice.iter().step_by(step).take(TOUCHED_LINES_MAX) {
+        touch(*element);
+    }
+    touch(slice.last().copied());
+}
