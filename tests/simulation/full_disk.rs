@@ -25,6 +25,9 @@ const LINES_PER_NODE_MAX: u64 = 5;
 const LINES_PER_UNREACHABLE_MAX: u64 = 2;
 /// Most rounds of writes that may pass before the full node needs a snapshot.
 const ROUNDS_MAX: u32 = 30;
+/// Longest mean pause of the full node's users, in microseconds. With many users and few operations, the plan's pauses
+/// alone would use up the time that the node has for its answers.
+const THINK_US_MAX: u64 = 2_000_000;
 
 thread_local! {
     static LINES: Cell<u64> = const { Cell::new(0) };
@@ -167,7 +170,9 @@ impl World {
     /// The full node must serve or refuse each request promptly, however long the request's timeout is.
     fn ask_the_full_node(&mut self, full: usize) {
         let timeout_ms = self.env.plan.timeout_ms;
+        let think = self.env.plan.think;
         self.env.plan.timeout_ms = self.env.plan.election_ms * 100;
+        self.env.plan.think = think.min(THINK_US_MAX);
         self.load.targets = vec![full];
         self.begin_final_requests();
         self.load.ask_promptly(self.env.plan.unit() * 20, 5 * self.users.len() as u32);
@@ -177,5 +182,6 @@ impl World {
         });
         self.load.ask_promptly(u64::MAX, 0);
         self.env.plan.timeout_ms = timeout_ms;
+        self.env.plan.think = think;
     }
 }
