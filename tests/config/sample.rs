@@ -28,6 +28,12 @@ fn sample_file_shows_the_defaults_and_every_setting() {
     let config = good(&sample);
     let (text, names) = uncommented(&sample);
     assert_eq!(good(&text), config, "a commented default differs from the code's");
+    // On a loopback address, an example can be equal to the default by chance.
+    let on_network = |text: &str| {
+        let text = text.replace("address = 'localhost'", "address = '192.0.2.11'");
+        good(&format!("secret_file = 'keva.secret'\n{text}"))
+    };
+    assert_eq!(on_network(&text), on_network(&sample), "a commented default holds only for localhost");
     assert_eq!(config.limits, LimitSettings::default());
     assert_eq!(config.storage, StorageSettings::default());
     // Every setting that the parser knows is in the sample, and every optional one is commented out.
@@ -46,11 +52,12 @@ fn sample_file_shows_the_defaults_and_every_setting() {
             let is_required = ["identity", "address", "keva_port", "user_port"].contains(&setting);
             let has_no_default =
                 ["cluster", "secret_file", "certificate_file", "key_file", "memory_max"].contains(&setting);
+            let depends_on_address = ["bind_address", "user_bind_address"].contains(&setting);
             let found = if is_table {
                 sample.contains(&format!("[{setting}]"))
             } else if is_in_example {
                 examples.iter().any(|line| line.starts_with(&format!("{setting} = ")))
-            } else if has_no_default {
+            } else if has_no_default || depends_on_address {
                 sample.contains(&format!("# Example: {setting} = "))
             } else {
                 names.iter().any(|name| name == setting) != is_required
