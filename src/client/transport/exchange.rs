@@ -468,8 +468,8 @@ impl Call<'_> {
         // An attempt of an earlier call counts as one that is still open.
         let mut error = exchange.retry.error(has_open || exchange.prepared.is_in_doubt());
         if self.client.nodes.are_from_file() && exchange.retry.reaches_no_node() && exchange.has_missed_node {
-            error.reason += "; if the nodes in the access file are outdated, update it with keva access add, or \
-                             use --endpoint";
+            error.reason += "; check that the nodes run; if the nodes in the access file are outdated, update it \
+                             with keva access add, or use --endpoint";
         }
         Err(error)
     }
