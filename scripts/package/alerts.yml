@@ -5,8 +5,8 @@
 #   scrape_configs:
 #     - job_name: keva
 #       static_configs: [{targets: ['host1:8380', 'host2:8380', 'host3:8380']}]
-#       # If the cluster has a secret: keva ca --config-file keva.toml > keva.pem
-#       # The token: keva access add prometheus --config-file keva.toml; keva access show prometheus.access --token
+#       # If the cluster has a secret: keva ca --secret-file keva.secret > keva.pem
+#       # The token: keva access add prometheus --secret-file keva.secret; keva access show prometheus.access --token
 #       scheme: https
 #       tls_config: {ca_file: keva.pem}
 #       authorization: {credentials: THE-TOKEN}

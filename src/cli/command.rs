@@ -52,8 +52,12 @@ pub enum ClientCommand {
     /// Edit a value with an editor or a command, without overwriting other clients' changes
     Edit(WithOptions<Edit>),
     /// Print changes, or run a command for each change; continues when nodes fail
+    ///
+    /// For example, keva watch app/config -- ./reload.sh runs the script with each new value on standard input.
     Watch(WithOptions<Watch>),
     /// Run a command with the keys of a prefix as environment variables
+    ///
+    /// For example, keva env app/ -- ./server passes the key app/port as the variable PORT.
     Env(WithOptions<Env>),
     /// Write the files of a directory as keys
     Push(WithOptions<Push>),
@@ -63,9 +67,9 @@ pub enum ClientCommand {
     Txn(WithOptions<Txn>),
     /// Show who changed keys, when, and what was there before
     History(WithOptions<History>),
-    /// Take back the last write to a key, all that one write changed, or all since a time
+    /// Take back the last write or deletion of a key, one revision, or all changes since a time
     Undo(WithOptions<Undo>),
-    /// Show the state of the cluster
+    /// Show whether the cluster is healthy, which node leads, and the state of each node
     Status(WithOptions<Status>),
     /// Create a cluster on one host, once; other hosts can join it later
     Init(Init),
@@ -78,6 +82,8 @@ pub enum ClientCommand {
     /// Save all keys and values of the cluster, or of a stopped node, to a file
     Backup(WithOptions<Backup>),
     /// Restore a backup into a running cluster, or create a new cluster from it
+    ///
+    /// After the loss of all hosts, follow the steps in keva help backup 'loss of all hosts'.
     Restore(WithOptions<Restore>),
     /// Write the keys of a .env, .properties or JSON file, or of an export from Keva, Consul or etcd
     Import(WithOptions<Import>),

@@ -11,10 +11,11 @@ use crate::cli::failure::Failure;
 use crate::cli::process::table::quoted;
 use crate::cli::slips::names::suggestion;
 use crate::help::search::{Section, search};
-use crate::help::{self, HelpPage, PAGES};
+use crate::help::{self, HelpPage, PAGES, index};
 
 /// How many further sections a search names.
 const OTHER_SECTIONS_MAX: usize = 8;
+const OTHER_SECTIONS_TITLE: &str = "More sections with these words:";
 
 /// `keva help`: prints a page, the help of a command, or the sections that have some words. A terminal gets
 /// formatted text, a pipe gets the Markdown.
@@ -40,21 +41,40 @@ pub fn print_help(query: Option<&str>) -> Result<(), Failure> {
 
 /// `columns` is `None` for a pipe.
 fn look_up(query: &str, columns: Option<usize>) -> Result<String, Failure> {
+    let query = &without_link_marks(query);
     if let Some(page) = page_text(&query.to_lowercase(), columns) {
         return Ok(page);
     }
+
+    let meanings = index::look_up(query);
+    let mut mentions = find_sections(query);
+    mentions.retain(|section| meanings.iter().all(|meaning| meaning.markdown != section.markdown));
+    let sections = [meanings.as_slice(), &mentions].concat();
     if let Some(help) = command_help(query) {
-        return Ok(help + &name_sections("In the manual:", &search(query, None)));
+        return Ok(help + &name_sections("In the manual:", &sections));
+    }
+    if meanings.len() > 1 {
+        let choice = name_sections("Choose a section:", &meanings);
+        return Ok(choice.trim_start().to_owned() + &name_sections(OTHER_SECTIONS_TITLE, &mentions));
     }
 
-    let sections = find_sections(query);
     let Some((best, others)) = sections.split_first() else { return Err(not_found(query)) };
     let text = match columns {
         Some(columns) => best.for_terminal(columns),
         None => best.markdown.to_owned(),
     };
-    let others = name_sections("More sections with these words:", others);
+    let others = name_sections(OTHER_SECTIONS_TITLE, others);
     Ok(format!("{}\n\nThe whole page: keva help {}\n{others}", text.trim_end(), best.page.name))
+}
+
+/// A pipe shows links as they are written, such as `members.md#stop-a-node`, and readers paste them.
+fn without_link_marks(query: &str) -> String {
+    match query.split_once(".md") {
+        Some((page, anchor)) if help::find(page).is_some() => {
+            format!("{page} {}", anchor.trim_start_matches('#')).trim_end().to_owned()
+        }
+        _ => query.to_owned(),
+    }
 }
 
 fn page_text(name: &str, columns: Option<usize>) -> Option<String> {
@@ -64,11 +84,15 @@ fn page_text(name: &str, columns: Option<usize>) -> Option<String> {
     }
 }
 
-/// What `keva COMMAND --help` prints.
-fn command_help(name: &str) -> Option<String> {
+/// What `keva COMMAND --help` prints. A command can have several words, as in `access add`.
+fn command_help(words: &str) -> Option<String> {
     let mut program = Arguments::command();
     program.build();
-    Some(program.find_subcommand_mut(name)?.render_long_help().to_string())
+    let mut command = &mut program;
+    for word in words.split_whitespace() {
+        command = command.find_subcommand_mut(word)?;
+    }
+    Some(command.render_long_help().to_string())
 }
 
 /// A query that begins with the name of a page asks for a section of that page, if it has one with the other
@@ -93,8 +117,7 @@ fn name_sections(title: &str, sections: &[Section]) -> String {
 
     let mut text = format!("\n{title}\n");
     for section in sections.iter().take(OTHER_SECTIONS_MAX) {
-        let heading = section.title().replace('\'', " ");
-        text += &format!("  keva help {} '{heading}'\n", section.page.name);
+        text += &format!("  keva help {} '{}'\n", section.page.name, section.title());
     }
     text
 }

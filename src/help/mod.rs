@@ -4,6 +4,7 @@
 //! `build.rs` renders each page as HTML and as plain text. Only the line breaks for a terminal are computed
 //! at run time. `commands.md` and `settings.md` are generated: see `tests/process/generated_pages.rs`.
 
+pub(crate) mod index;
 pub(crate) mod search;
 mod terminal;
 

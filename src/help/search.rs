@@ -11,8 +11,6 @@ const HEADING_SCORE: usize = 8;
 const OCCURRENCES_MAX: usize = 3;
 /// A guide answers the usual question, and the reference the rare ones.
 const GUIDE_SCORE: usize = 4;
-/// A search for a whole heading, as the list of results shows it, leads to that section.
-const WHOLE_HEADING_SCORE: usize = 100;
 /// Searched without these, "backups" finds "backup", and "deleting" finds "delete".
 const ENDINGS: [&str; 5] = ["ing", "ed", "es", "s", "e"];
 /// A shorter beginning would match too many words.
@@ -59,7 +57,8 @@ impl Section {
     }
 }
 
-/// The sections of `page`, or of all pages, that have all words of the query. The best one comes first.
+/// The sections of `page`, or of all pages, that have all words of the query. The best one comes first, and
+/// none is better than a section whose whole heading is the query.
 pub(crate) fn search(query: &str, page: Option<&HelpPage>) -> Vec<Section> {
     // The parts of a name such as --if-changed or wait_time are common words.
     let is_name = !query.contains(' ') && (query.starts_with("--") || query.contains('_'));
@@ -75,12 +74,12 @@ pub(crate) fn search(query: &str, page: Option<&HelpPage>) -> Vec<Section> {
     let pages = PAGES.iter().filter(|other| page.is_none_or(|page| page.name == other.name));
     let mut found = Vec::new();
     for section in pages.flat_map(sections) {
-        if section.markdown.to_lowercase().contains(&name)
-            && let Some(mut score) = section.score(&query)
+        // The anchor of a link has lost the heading's punctuation, so it may have other gaps between words.
+        if may_be_heading && words(&section.title()).concat() == query.concat() {
+            found.push((usize::MAX, section));
+        } else if section.markdown.to_lowercase().contains(&name)
+            && let Some(score) = section.score(&query)
         {
-            if may_be_heading && words(&section.title()) == query {
-                score += WHOLE_HEADING_SCORE;
-            }
             found.push((score, section));
         }
     }
@@ -88,7 +87,7 @@ pub(crate) fn search(query: &str, page: Option<&HelpPage>) -> Vec<Section> {
     found.into_iter().map(|(_, section)| section).collect()
 }
 
-fn words(text: &str) -> Vec<String> {
+pub(super) fn words(text: &str) -> Vec<String> {
     let parts = text.split(|character: char| !character.is_alphanumeric());
     parts.filter(|part| !part.is_empty()).map(str::to_lowercase).collect()
 }
@@ -100,13 +99,13 @@ fn is_form_of(word: &str, wanted: &str) -> bool {
     word.starts_with(stem(wanted))
 }
 
-fn stem(word: &str) -> &str {
+pub(super) fn stem(word: &str) -> &str {
     let mut stems = ENDINGS.iter().filter_map(|ending| word.strip_suffix(ending));
     stems.find(|stem| stem.len() >= STEM_BYTES_MIN).unwrap_or(word)
 }
 
 /// Both forms of a page have the same headings.
-fn sections(page: &'static HelpPage) -> Vec<Section> {
+pub(super) fn sections(page: &'static HelpPage) -> Vec<Section> {
     let mut is_code = false;
     let markdown_parts = split_before(page.markdown(), |line| {
         is_code ^= line.trim_start().starts_with("```");
@@ -148,6 +147,7 @@ mod tests {
             assert_eq!(all.iter().map(|section| section.cells).collect::<String>(), page.cells());
             for section in all {
                 let title = section.title();
+                assert!(!title.contains('\''), "a list of sections puts this into quotes: {title}");
                 assert!(section.cells.lines().next().unwrap().contains(&title), "{}: {title}", page.name);
                 assert_eq!(search(&title, Some(page))[0].markdown, section.markdown, "{title}");
             }

@@ -21,9 +21,28 @@ fn a_page_comes_before_a_command_and_a_command_before_a_section() {
     assert_eq!(Some(help_text("backup").as_str()), keva::help::text("backup"));
     assert_eq!(help_text("programs"), help_text("apps"));
     assert!(help_text("rm").contains("Usage: keva delete"));
+    assert!(help_text("access add").contains("Usage: keva access add"));
     assert!(help_text("firewall").starts_with("## Ports and the firewall\n"));
     assert!(help_text("cluster remove").starts_with("## Remove a host\n"));
     assert!(help_text("--if-changed").contains("`--if-changed`"));
+}
+
+#[test]
+fn the_index_comes_before_a_search_of_the_text() {
+    assert!(help_text("undelete").starts_with("## Undo a change\n"));
+    assert!(help_text("size").starts_with("## Maximum sizes and counts\n"));
+    assert!(help_text("get").contains("In the manual:\n  keva help scripting 'Read, write, list and delete"));
+
+    let choice = help_text("lost");
+    assert!(choice.starts_with("Choose a section:\n  keva help access 'If a token is lost"), "{choice}");
+    assert_eq!(choice.matches("'Recover from a lost majority'").count(), 1, "{choice}");
+}
+
+#[test]
+fn a_link_of_a_page_can_be_looked_up() {
+    assert_eq!(help_text("members.md"), help_text("members"));
+    let section = help_text("members.md#run-a-cluster-with-a-kevatoml");
+    assert!(section.starts_with("## Run a cluster with a keva.toml\n"), "{section}");
 }
 
 #[test]

@@ -112,7 +112,8 @@ pub(crate) fn warn_of_readers(path: &Path, is_new: bool) {
 /// The arguments of `keva token`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = "\
-After keva access add root --replace, the nodes refuse the token that keva token root writes.")]
+If root's token was replaced, the nodes refuse the one that this command writes. Then use
+keva access add root --replace --secret-file FILE.")]
 pub struct TokenArguments {
     /// The token's name; the token root has all rights and exists in every cluster that has a secret
     #[arg(value_name = "NAME")]
