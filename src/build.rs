@@ -26,6 +26,7 @@ fn main() -> io::Result<()> {
 
     shrink_release_program()?;
     write_help_pages()?;
+    write_compressed("index.txt", &fs::read_to_string("src/help/index.txt")?)?;
     write_console_modules()?;
     write_compressed("openapi.json", &fs::read_to_string("src/api/openapi.json")?)
 }
