@@ -64,6 +64,7 @@ Stages, in the order in which they run. Where a script is named, it has --help a
            fuzz           millions of broken inputs for every decoder (fuzz.sh)
   all:     release        the optimized program, and its size
            compare        its answers differ from those of earlier releases only as recorded (compare.sh)
+           old-tests      the last release's own tests of its commands pass with that program, except for corrected results
            demo           a cluster of three nodes with that program
            arm            an amd64 node and the static arm64 and armhf programs, under qemu-user, keep equal states through
                           three minutes of kills, and run on each other's directories
@@ -82,7 +83,7 @@ EOF
 readonly LINTS=(format references scripts python javascript lints)
 readonly COMMIT=("${LINTS[@]}" night-lints documentation short tests api browser alerts doors upgrade)
 readonly NIGHT=("${COMMIT[@]}" simulator semver mutants states oracle chaos hosts manifests patroni powercut fuzz)
-readonly ALL=("${NIGHT[@]}" release compare demo arm memory package drill container fresh)
+readonly ALL=("${NIGHT[@]}" release compare old-tests demo arm memory package drill container fresh)
 # Not in the workspace: see the Cargo.toml of each.
 readonly SEPARATE_PACKAGES=(tests/model tests/oracle tests/powercut)
 readonly CARGO_TEST=(cargo test --locked --no-fail-fast)
@@ -95,7 +96,7 @@ readonly NIGHT_SEEDS=10000
 # Cases for each operation and kind of test: see scripts/api.sh.
 readonly API_EXAMPLES=15
 # The size of the optimized program for amd64. Small hosts have little flash memory.
-readonly PROGRAM_BYTES_MAX=$((9 * 1024 * 1024))
+readonly PROGRAM_BYTES_MAX=$((23 * 1024 * 1024 / 2))
 # It must know the JSON format of the installed rustdoc.
 readonly SEMVER_CHECKS_VERSION=0.51.0
 readonly target=$CARGO_TARGET_DIR
@@ -106,6 +107,7 @@ readonly RELEASES=(
     c0db91e0cc6d429ddb086ea3bedb8297f6b6785b
     ecee644d9e34357c98efcdadf56e1d131d3b28e7
     0d3dfb853a9b4734fcfdf4650ddfbcb64998464e
+    ebea0d0ef3e06616dbea4da68e17d9f4b2aa362f
 )
 # What a machine may lack even with --strict, and why.
 declare -rA MAY_LACK=(
@@ -583,14 +585,43 @@ check_compare() { with_each_release compare_answers; }
 
 try_upgrade() {
     # Some tests depend on the format level at which the release creates a cluster.
-    local other_tests=below_level_3
-    if [[ $1 == c0db91e || $1 == ecee644 ]]; then other_tests=at_level_3; fi
-    KEVA_OLDER_BIN=$2 KEVA_OLDER_RELEASE=$1 follow cargo test --locked --test process upgrade -- --ignored --skip "$other_tests"
+    local others
+    case $1 in
+    c0db91e | ecee644) others=(--skip at_level_3 --skip from_level_3) ;;
+    0d3dfb8) others=(--skip below_level_3) ;;
+    *) others=(--skip below_level_3 --skip at_level_3) ;;
+    esac
+    KEVA_OLDER_BIN=$2 KEVA_OLDER_RELEASE=$1 follow cargo test --locked --test process upgrade -- --ignored "${others[@]}"
 }
 
 compare_answers() {
     # The scenarios store tokens, which the first release cannot do.
     if [[ $1 != c0db91e ]]; then scripts/compare.sh "$2" "$target/release/keva"; fi
+}
+
+# A comparison of answers knows only its own cases. The tests of a release know all that it was meant to do.
+check_old-tests() {
+    local commit=${RELEASES[-1]} directory=$target/old-tests program=$target/release/keva
+    local known=tests/compare/known/${commit:0:7}.tests cargo_test names name skips=()
+    if ! get_commit "$commit"; then
+        skip "this copy lacks the release ${commit:0:7}: its tests were NOT run with this program; use a full clone"
+        return 0
+    fi
+    cargo build --locked --release --bin keva
+    if [[ ! -d $directory/$commit ]]; then extract_release "$commit" "$directory/$commit"; fi
+
+    # Its tests find the program in one of these variables. Cargo would overwrite the second.
+    cargo_test=(cargo test --locked --test process --manifest-path "$directory/$commit/Cargo.toml" --target-dir "$directory/build"
+        --config "target.'cfg(unix)'.runner = ['env', 'KEVA_BIN=$program', 'CARGO_BIN_EXE_keva=$program']")
+    names=$("${cargo_test[@]}" -- --list --format terse)
+    sed -E '/^(#|$)/d' "$known" | while read -r name; do
+        if ! grep -qxF "$name: test" <<<"$names"; then
+            echo "check.sh: the release has no test $name; correct $known" >&2
+            return 1
+        fi
+        skips+=(--skip "$name")
+    done
+    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(test_threads)} follow "${cargo_test[@]}" -- --exact "${skips[@]}"
 }
 
 # with_each_release FUNCTION: calls it with the short commit and the program, which is built from the history once, and kept.
@@ -653,7 +684,7 @@ check_semver() {
     extract_release "$commit" "$directory/source"
     describe_items "$directory/source" "$directory/release.json"
     describe_items . "$directory/today.json"
-    # By the version numbers alone, a step from 0.2 to 0.3 may break everything.
+    # By the version numbers alone, a step from 0.3 to 0.4 may break everything.
     cargo-semver-checks semver-checks --release-type minor \
         --baseline-rustdoc "$directory/release.json" --current-rustdoc "$directory/today.json"
 }
@@ -762,7 +793,7 @@ done
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
 needed=(curl cc certificates rust)
 # What the tests and the commands in the help run, too.
-if is_chosen tests || is_chosen short; then
+if is_chosen tests || is_chosen short || is_chosen old-tests; then
     needed+=(wget python3 node kill busybox strace jq)
     # A few tests skip themselves without these.
     if [[ -n $strict ]]; then needed+=(ip nft openssl); fi

@@ -100,9 +100,10 @@ case_upgrade_tries_each_release_and_leaves_the_program_alone() {
             grep -q "^# $KEVA_OLDER_RELEASE" "$KEVA_OLDER_BIN"
         fi'
     ends_with 0 scripts/check.sh upgrade
-    grep -qx 'c0db91e: test --locked --test process upgrade -- --ignored --skip at_level_3' calls
-    grep -qx 'ecee644: test --locked --test process upgrade -- --ignored --skip at_level_3' calls
+    grep -qx 'c0db91e: test --locked --test process upgrade -- --ignored --skip at_level_3 --skip from_level_3' calls
+    grep -qx 'ecee644: test --locked --test process upgrade -- --ignored --skip at_level_3 --skip from_level_3' calls
     grep -qx '0d3dfb8: test --locked --test process upgrade -- --ignored --skip below_level_3' calls
+    grep -qx 'ebea0d0: test --locked --test process upgrade -- --ignored --skip below_level_3 --skip at_level_3' calls
     [[ ! -e target/debug/keva ]]
 }
 

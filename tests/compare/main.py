@@ -58,8 +58,8 @@ def version_of(program: Path) -> str:
     return subprocess.check_output([program, "--version"], text=True).split()[-1]
 
 
-def play(name: str, program: Path, directory: Path, secret: bytes) -> Record:
-    session = Session(name, Cluster(program, directory), version_of(program), secret)
+def play(name: str, program: Path, directory: Path, secret: bytes, old: Path) -> Record:
+    session = Session(name, Cluster(program, directory), version_of(program), secret, old)
     try:
         SCENARIOS[name](session)
     except (OSError, ValueError, LookupError, subprocess.SubprocessError) as error:
@@ -84,7 +84,7 @@ def play_all(names: list[str], old: Path, new: Path) -> tuple[Record, Record]:
         pool = ThreadPoolExecutor(SESSIONS_AT_ONCE)
         try:
             futures = [
-                pool.submit(play, name, program, Path(scratch, side, name), secret)
+                pool.submit(play, name, program, Path(scratch, side, name), secret, old)
                 for name in names
                 for side, program in (("old", old), ("new", new))
             ]
@@ -100,13 +100,13 @@ def merge(records: list[Record]) -> Record:
         merged.answers |= record.answers
         merged.successes |= record.successes
         merged.failures += record.failures
+        merged.usage += record.usage
     return merged
 
 
 def untried_in(new: Record) -> list[str]:
     openapi = new.answers["routes: GET /v1/openapi.json"][1]
-    help_text = new.answers["help: keva --help"][1]
-    return [f"no case succeeds with {name}" for name in untried(openapi, help_text, new.successes)]
+    return [f"no case succeeds with {name}" for name in untried(openapi, new.usage, new.successes)]
 
 
 def known_file_of(program: Path) -> Path | None:

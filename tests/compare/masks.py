@@ -44,9 +44,17 @@ NEW_TOKENS: Masks = [(r"keva_[\w-]{43}", "<token>"), (r"\b[0-9a-f]{64}\b", "<has
 
 BENCH: Masks = [(r"\d+ per second", "<n> per second"), (r"[\d.]+ ms", "<duration>")]
 
+# The cases whose text is help. It changes with each edit, and the tests of the manual check it.
+HELP = re.compile(
+    r"(GET|HEAD) /help\b"
+    r"|keva (help|manual|completions)\b"
+    r"|keva ([a-z-]+ )*(-h|--help)$"
+    r"|keva access$"
+)
+
 # The length of these bodies depends on something that is masked, so HEAD cannot show it.
 VARYING_LENGTH = re.compile(
-    r"HEAD /(|help|v1/access\?file|v1/cluster|v1/version|v1/openapi.json|metrics|.*text/html)(\?|$| )"
+    r"HEAD /(|help[^? ]*|v1/access\?file|v1/cluster|v1/version|v1/openapi.json|metrics|.*text/html)(\?|$| )"
 )
 
 
@@ -54,6 +62,13 @@ def apply(masks: Masks, text: str) -> str:
     for pattern, replacement in masks:
         text = re.sub(pattern, replacement, text, flags=re.MULTILINE)
     return re.sub(r'(?i)(ttl"?: ?"?)(\d{4,})(ms|)\b', round_ttl, text)
+
+
+def without_help(case: str, parts: tuple[str, ...]) -> tuple[str, ...]:
+    """Of help, only the status or the exit code counts, the headers, and whether there is a text."""
+    if not HELP.match(case):
+        return parts
+    return (parts[0], *("<help>" if text else "" for text in parts[1:]))
 
 
 def round_ttl(found: re.Match[str]) -> str:

@@ -3,6 +3,7 @@
 import json
 import re
 import signal
+import subprocess
 
 import masks
 import notation
@@ -245,13 +246,16 @@ def access_commands(session: Session) -> None:
 
 
 def help_pages(session: Session) -> None:
+    """Both programs are asked for the pages of the older one: those must go on answering."""
     setups.single(session)
     session.run_all("usage")
-    for command in subcommands(session.run("keva --help")):
+    session.record.usage = session.run("keva --help")
+    for command in subcommands(subprocess.check_output([session.old, "--help"], text=True)):
         for line in notation.expand(f"keva (({command} --help|{command} -h|manual {command}))"):
             session.run(line)
 
-    for topic in re.findall(r"(?m)^  ([\w-]+)  ", session.run("keva help")):
+    session.run("keva help")
+    for topic in re.findall(r"(?m)^  ([\w-]+)  ", subprocess.check_output([session.old, "help"], text=True)):
         session.run(f"keva help {topic}")
         session.ask(f"GET /help/{topic}")
         session.ask(f"GET /help/{topic} | Accept: text/html")

@@ -7,6 +7,7 @@ import socket
 import ssl
 import subprocess
 from dataclasses import dataclass, field
+from pathlib import Path
 
 import masks
 import notation
@@ -21,6 +22,8 @@ class Record:
     # The requests and commands that have succeeded.
     successes: set[str] = field(default_factory=set)
     failures: list[str] = field(default_factory=list)
+    # The output of keva --help.
+    usage: str = ""
 
 
 @dataclass
@@ -38,10 +41,12 @@ class Pending:
 
 
 class Session:
-    def __init__(self, name: str, cluster: Cluster, version: str, secret: bytes) -> None:
+    def __init__(self, name: str, cluster: Cluster, version: str, secret: bytes, old: Path) -> None:
         self.name = name
         self.cluster = cluster
         self.secret = secret
+        # The older of the two programs.
+        self.old = old
         self.record = Record()
         self.masks: masks.Masks = [
             (re.escape(version), "<version>"),
@@ -62,7 +67,7 @@ class Session:
         while name in self.record.answers:
             count += 1
             name = f"{self.name}: {case} #{count}"
-        self.record.answers[name] = [masks.apply(self.masks, part) for part in parts]
+        self.record.answers[name] = [masks.apply(self.masks, part) for part in masks.without_help(case, parts)]
 
     def connect(self) -> Connection:
         return Connection(self.cluster.address, port(self.node), self.tls)

@@ -3,8 +3,8 @@
 //! ignore. Nothing else may change.
 //!
 //! `links/` has recorded links between nodes: the response to the greeting, the greeting, and all messages. `level-1.*` are
-//! from c0db91e, `level-2.*` from ecee644, in a cluster that stores tokens, and `level-3.*` from 0d3dfb8. Nodes of those
-//! releases must also be able to read what is stored and sent now at their level.
+//! from c0db91e, `level-2.*` from ecee644, in a cluster that stores tokens, `level-3.*` from 0d3dfb8, and `level-4.*`
+//! from ebea0d0. Nodes of those releases must also be able to read what is stored and sent now at their level.
 //!
 //! After an addition, run `cargo test --test decoders -- --ignored keep` and commit the new samples.
 
@@ -352,6 +352,12 @@ fn recorded_links_of_level_3_are_understood() {
     let commands = recorded_commands(3);
     assert!(commands.contains(&Command::Upgrade), "{commands:?}");
     assert!(commands.iter().any(|command| command.wait_ms().is_some()), "{commands:?}");
+}
+
+#[test]
+fn recorded_links_of_level_4_are_understood() {
+    let commands = recorded_commands(4);
+    assert!(commands.iter().any(|command| matches!(command, Command::Forget { .. })), "{commands:?}");
 }
 
 #[test]

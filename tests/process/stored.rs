@@ -157,7 +157,7 @@ fn check_damage(directory: &Path, backup: &str) {
 /// The way of an operator from an old directory to a new cluster of three nodes.
 #[test]
 fn what_earlier_versions_stored_goes_on() {
-    for name in ["4e41987", "c0db91e", "ecee644", "0d3dfb8"] {
+    for name in ["4e41987", "c0db91e", "ecee644", "0d3dfb8", "ebea0d0"] {
         let sample = Sample::read(name);
         let mut cluster = Cluster::create(&ClusterOptions::new(3));
         let (old, saved) = (cluster.directory().join("old"), cluster.directory().join("saved"));
@@ -208,7 +208,7 @@ fn check_tokens(cluster: &Cluster) {
 
 #[test]
 fn the_directory_and_the_backup_of_a_release_with_tokens_go_on() {
-    for (name, level) in [("ecee644", 2), ("0d3dfb8", 3)] {
+    for (name, level) in [("ecee644", 2), ("0d3dfb8", 3), ("ebea0d0", 4)] {
         check_directory_and_backup(&Sample::read(name), level);
     }
 }
@@ -238,16 +238,19 @@ fn check_directory_and_backup(sample: &Sample, level: u16) {
     }
 }
 
-/// Its snapshot and its log each have versions, forgotten values, a lease, a slot and a waiter. The hash is the one
-/// that the code of 0d3dfb8 computes for this directory.
+/// In each directory, the snapshot and the log have versions, forgotten values, a lease, a slot and a waiter. That of
+/// level 4 also has repeats, stored outcomes that expire early or lose a value, a change of rights and a removed node.
+/// The hash is the one that the code of the release computes.
 #[test]
-fn a_directory_of_level_3_gives_the_state_that_its_release_had() {
-    let scratch = tempfile::tempdir().expect("there is space");
-    let directory = scratch.path().join("old");
-    unpack_sample("0d3dfb8", &directory);
-    let found =
-        DataDir::open_to_read(&directory).and_then(|files| salvage(files, false)).expect("it is sound");
-    assert_eq!(read_state(&found.storage).expect("formats stay").state_hash(), 0x5de6_dc67_3201_753d);
+fn a_directory_gives_the_state_that_its_release_had() {
+    for (name, hash) in [("0d3dfb8", 0x5de6_dc67_3201_753d), ("ebea0d0", 0xa11c_2ef7_364e_216e)] {
+        let scratch = tempfile::tempdir().expect("there is space");
+        let directory = scratch.path().join("old");
+        unpack_sample(name, &directory);
+        let found =
+            DataDir::open_to_read(&directory).and_then(|files| salvage(files, false)).expect("it is sound");
+        assert_eq!(read_state(&found.storage).expect("formats stay").state_hash(), hash, "{name}");
+    }
 }
 
 #[test]

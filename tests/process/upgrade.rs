@@ -1,11 +1,13 @@
 //! Nodes and commands of two versions in one cluster: today's, and those of an earlier release. `scripts/check.sh upgrade`
-//! builds each release, and says in `KEVA_OLDER_BIN` where it is. It runs the tests with `at_level_3` or `below_level_3` in
-//! their names only with the releases that create such clusters.
+//! builds each release, and says in `KEVA_OLDER_BIN` where it is. It runs the tests with `below_level_3`, `at_level_3` or
+//! `from_level_3` in their names only with the releases that create such clusters.
 
 #[cfg(feature = "tls")]
 mod at_level_3;
 #[cfg(feature = "tls")]
 mod below_level_3;
+#[cfg(feature = "tls")]
+mod from_level_3;
 
 use std::fs::File;
 use std::os::unix::fs::symlink;
