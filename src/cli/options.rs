@@ -9,6 +9,7 @@ use clap::Args;
 use crate::cli::duration::duration;
 use crate::cli::failure::{DETAILED_CODES_VARIABLE, Failure};
 use crate::cli::process::effects::WRITES;
+use crate::cli::process::output::warn;
 use crate::cli::wait_notice::WaitNotice;
 use crate::client::system::System;
 use crate::client::{Client, ClientSetup};
@@ -80,6 +81,7 @@ impl ClientOptions {
             ClientSetup { endpoints: self.endpoint.clone(), access, access_path, timeout: self.timeout };
         let mut client = Client::new(Arc::new(System::default()), setup)?;
         client.report_to(WaitNotice::default());
+        client.warn = warn;
         client.writes = Arc::clone(&WRITES);
         Ok(client)
     }

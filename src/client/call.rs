@@ -37,6 +37,8 @@ pub struct Client {
     pub(super) was_accepted: bool,
     /// How many streams of a watch in a row have stalled in the middle of an event or a listing.
     pub(super) watch_stalls: u32,
+    /// Tells the user that another cluster answers now. Unlike the observer, all clients of a command have it.
+    pub(crate) warn: fn(&str),
     timeout: Duration,
 }
 
@@ -51,6 +53,7 @@ impl Client {
             was_accepted: false,
             writes: Arc::default(),
             watch_stalls: 0,
+            warn: |_| {},
             timeout: setup.timeout,
         })
     }
@@ -68,6 +71,12 @@ impl Client {
     #[must_use]
     pub fn host(&self) -> &dyn Host {
         &*self.host
+    }
+
+    /// How often it has taken another cluster as a last resort. A revision means nothing after that.
+    #[must_use]
+    pub fn cluster_switches(&self) -> u32 {
+        self.nodes.cluster_switches()
     }
 
     pub(crate) fn report_to(&mut self, observer: impl Observer + 'static) {
@@ -88,6 +97,7 @@ impl Client {
             writes: Arc::clone(&self.writes),
             was_accepted: self.was_accepted,
             watch_stalls: 0,
+            warn: self.warn,
             timeout: self.timeout,
         }
     }
@@ -95,12 +105,12 @@ impl Client {
     /// A client for one other node of the same cluster.
     pub(crate) fn for_node(&self, address: &str) -> Result<Client, Error> {
         let endpoint = self.endpoint().for_node(address)?;
-        Ok(Client { nodes: Nodes::fixed(vec![endpoint]), ..self.sibling() })
+        Ok(Client { nodes: self.nodes.only(endpoint), ..self.sibling() })
     }
 
     /// An independent client for each single node.
     pub(crate) fn for_each_node(&self) -> Vec<Client> {
-        let for_one = |endpoint| Client { nodes: Nodes::fixed(vec![endpoint]), ..self.another() };
+        let for_one = |endpoint| Client { nodes: self.nodes.only(endpoint), ..self.another() };
         self.endpoints().into_iter().map(for_one).collect()
     }
 
@@ -149,6 +159,12 @@ impl<'a> Call<'a> {
     /// Asks each node only once.
     pub fn single_round(mut self) -> Call<'a> {
         self.policy.is_single_round = true;
+        self
+    }
+
+    /// Accepts only the cluster that has served this client's last request, even as a last resort.
+    pub(super) fn in_same_cluster(mut self) -> Call<'a> {
+        self.policy.keeps_cluster = true;
         self
     }
 

@@ -44,6 +44,8 @@ pub enum Refusal {
     LineFull,
     /// A full disk, or the limit of memory.
     Full,
+    /// The node is not in the client's cluster.
+    OtherCluster,
     Other,
 }
 

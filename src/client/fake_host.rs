@@ -59,6 +59,8 @@ pub(super) struct World {
     pub(super) steps: VecDeque<Step>,
     /// What the node at each address replies. All other hosts are switched off.
     pub(super) replies: BTreeMap<String, String>,
+    /// The nodes that refuse a request for another cluster: their ID, and the header lines of that refusal.
+    pub(super) clusters: BTreeMap<&'static str, (u64, String)>,
     /// The times of those nodes that are not prompt.
     pub(super) delays: BTreeMap<&'static str, Step>,
     /// Replaces the nodes' replies to `/readyz`.
@@ -170,6 +172,7 @@ impl Host for FakeHost {
         let power_cut = world.power_cut.filter(|(node, _)| *node == address);
         Ok(Box::new(FakeSocket {
             host: self.clone(),
+            cluster: world.clusters.get(address.as_str()).cloned(),
             step,
             reply,
             input: VecDeque::new(),
@@ -217,6 +220,7 @@ impl Host for FakeHost {
 #[derive(Debug)]
 struct FakeSocket {
     host: FakeHost,
+    cluster: Option<(u64, String)>,
     step: Step,
     reply: String,
     input: VecDeque<u8>,
@@ -228,6 +232,16 @@ struct FakeSocket {
 }
 
 impl FakeSocket {
+    /// The reply to a request that names another cluster.
+    fn refusal(&self, request: &str) -> Option<String> {
+        let (id, headers) = self.cluster.as_ref()?;
+        let expected = request.lines().find_map(|line| line.strip_prefix("Keva-Cluster: "))?;
+        if expected == "?1" || expected == format!("{id:016x}") {
+            return None;
+        }
+        Some(format!("HTTP/1.1 421 x\r\n{headers}\r\n{{\"code\":\"other-cluster\"}}"))
+    }
+
     fn time_to_event(&self) -> Duration {
         if self.silent_from <= self.event_at { HOUR } else { self.event_at.since(self.host.now()) }
     }
@@ -264,11 +278,12 @@ impl Write for FakeSocket {
         const READY: &str =
             "HTTP/1.1 200 OK\r\nKeva-Node: checked\r\nKeva-Heartbeat: ?1\r\nContent-Length: 0\r\n\r\n";
         let request = String::from_utf8_lossy(bytes).into_owned();
-        self.stays_open = request.starts_with("GET /readyz");
+        let refusal = self.refusal(&request);
+        self.stays_open = request.starts_with("GET /readyz") && refusal.is_none();
         self.input.extend(if self.stays_open {
             self.host.world().check_reply.unwrap_or(READY).bytes()
         } else {
-            self.reply.bytes()
+            refusal.as_ref().unwrap_or(&self.reply).bytes()
         });
         let is_check = self.stays_open || request.contains("?waiters");
         self.event_at =

@@ -131,15 +131,11 @@ impl Item {
     }
 }
 
-/// The result of a read of `key`.
-fn found(key: &str, reply: Reply) -> Result<Option<Item>, Error> {
+/// The result of a read of one key.
+fn found(reply: Reply) -> Result<Option<Item>, Error> {
     match reply.head.status {
         200 => Ok(Some(Item::of(reply))),
-        204 if reply.head.header("keva-revision").is_some() => Ok(None),
-        // Other servers send this status too.
-        204 => Err(Error::bad_reply(format!(
-            "the reply says that there is no key \"{key}\", but has no revision; is this Keva?"
-        ))),
+        204 => Ok(None),
         _ => Err(reply.into_error()),
     }
 }
@@ -147,17 +143,17 @@ fn found(key: &str, reply: Reply) -> Result<Option<Item>, Error> {
 impl Call<'_> {
     /// `None` if the key does not exist.
     pub fn get(&mut self, key: &str) -> Result<Option<Item>, Error> {
-        found(key, self.fetch(Request::get(&key_path(key)))?)
+        found(self.fetch(Request::get(&key_path(key)))?)
     }
 
     /// Like [`Call::get`], for a read that is repeated several times a second.
     pub(super) fn get_repeatedly(&mut self, key: &str) -> Result<Option<Item>, Error> {
-        found(key, self.fetch(Request::get(&key_path(key)).heartbeat())?)
+        found(self.fetch(Request::get(&key_path(key)).heartbeat())?)
     }
 
     /// Like [`Call::get`], from one node that does not ask the others.
     pub fn get_stale(&mut self, key: &str) -> Result<Option<Item>, Error> {
-        found(key, self.fetch(Request::get(&key_path(key)).consistency(true))?)
+        found(self.fetch(Request::get(&key_path(key)).consistency(true))?)
     }
 
     /// What the key was at a revision.
@@ -168,7 +164,7 @@ impl Call<'_> {
 
     /// Like [`Call::get`], but waits for the key to exist.
     pub fn wait_for(&mut self, key: &str, wait: Duration) -> Result<Option<Item>, Error> {
-        found(key, self.poll(&Request::get(&key_path(key)), 204, self.now() + wait)?)
+        found(self.poll(&Request::get(&key_path(key)), 204, self.now() + wait)?)
     }
 
     /// Returns whether the key has gone by the time `until`.

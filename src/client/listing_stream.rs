@@ -193,7 +193,7 @@ mod tests {
     }
 
     fn page(keys: &str, next: &str) -> String {
-        format!("HTTP/1.1 200 OK\r\n\r\n{{\"revision\":9,\"keys\":[{keys}],\"next\":{next}}}")
+        format!("HTTP/1.1 200 OK\r\nKeva-Node: a\r\n\r\n{{\"revision\":9,\"keys\":[{keys}],\"next\":{next}}}")
     }
 
     fn refusal(status: u16, code: &str) -> String {

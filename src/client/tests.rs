@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::client::call::Client;
 use crate::client::error::{Error, ErrorKind};
-use crate::client::fake_host::{FakeHost, HOUR, Step};
+use crate::client::fake_host::{A, FakeHost, HOUR, Step};
 use crate::client::host::Host as _;
 use crate::client::keys::Put;
 use crate::client::lock::{HeldKey, LockKey};
@@ -191,10 +191,10 @@ fn a_false_condition_settles_the_doubt_of_a_put_in_line() {
 
 #[test]
 fn only_the_503_of_a_node_says_that_nothing_was_applied() {
-    for (body, kind) in
-        [(r#"{"code":"no-leader"}"#, ErrorKind::NotApplied), ("upstream reset", ErrorKind::Unknown)]
-    {
-        let (_, mut client) = start(&[Step::reply(503, body)]);
+    for (header, kind) in [("Keva-Node: a\r\n", ErrorKind::NotApplied), ("", ErrorKind::Unknown)] {
+        let host = FakeHost::default();
+        host.reply(&[A], &format!("HTTP/1.1 503 x\r\n{header}\r\nupstream reset"));
+        let mut client = host.client(&[A]);
         assert_eq!(kind_of(client.call().put(Put::new("k", "v"))), Some(kind));
         assert_eq!(client.writes.may_have_written(), kind == ErrorKind::Unknown);
     }

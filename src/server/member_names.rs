@@ -1,10 +1,12 @@
 //! Finds the host names of the members, and publishes the members for clients.
 //!
 //! A node that has joined is in the log with the address from which it called. The name that the operator gave
-//! after `--join` outlasts that address, so clients get both.
+//! after `--join` outlasts that address, so clients get both. A member that has joined later is not in this node's
+//! list, but by default it is named after its host.
 
 use std::net::IpAddr;
 
+use crate::api::auth::own_cluster::OwnCluster;
 use crate::api::{HostNames, NodeState as _};
 use crate::config::parse_host_and_port;
 use crate::limits::USER_PORT_DEFAULT;
@@ -21,23 +23,34 @@ const PUBLISH_PAUSE_MS: u64 = 1_000;
 
 #[derive(Debug)]
 pub(super) struct MemberNames {
-    names: Vec<JoinName>,
+    names: Vec<HostName>,
     /// The configuration that was published last, and when it is published again.
     published: Index,
     publish_at: Millis,
 }
 
-/// A host name after `--join`.
+/// A name that a member's host may have.
 #[derive(Debug)]
-struct JoinName {
+struct HostName {
     host: PeerAddress,
+    /// It is not from `--join`, but a member's own name, which counts only if it leads to that member.
+    is_guess: bool,
     keva_port: u16,
     /// The member keeps the name when it moves.
     member: Option<NodeId>,
 }
 
-impl JoinName {
-    /// By default, a node is named after its host. That needs no lookup.
+impl HostName {
+    /// `None` for an address.
+    fn new(name: &str, keva_port: u16, is_guess: bool) -> Option<HostName> {
+        let host = PeerAddress::new(name, keva_port);
+        if !host.is_name() || name.parse::<IpAddr>().is_ok() {
+            return None;
+        }
+        Some(HostName { host, is_guess, keva_port, member: None })
+    }
+
+    /// By default, a node is named after its host.
     fn is_name_of(&self, member: &Member) -> bool {
         HostNames::forms_of(self.host.host()).iter().any(|form| form.eq_ignore_ascii_case(&member.name))
     }
@@ -54,10 +67,7 @@ impl MemberNames {
     pub(super) fn new(contacts: &[(String, u16)]) -> MemberNames {
         let mut names = Vec::new();
         for (name, keva_port) in contacts {
-            let host = PeerAddress::new(name, *keva_port);
-            if host.is_name() && name.parse::<IpAddr>().is_err() {
-                names.push(JoinName { host, keva_port: *keva_port, member: None });
-            }
+            names.extend(HostName::new(name, *keva_port, false));
         }
         MemberNames { names, published: Index(0), publish_at: Millis(0) }
     }
@@ -71,7 +81,8 @@ impl MemberNames {
         for name in &mut self.names {
             name.member.take_if(|id| members.iter().all(|member| member.id != *id));
         }
-        self.assign_where(members, |name, member| name.is_name_of(member));
+        self.assign_where(members, |name, member| !name.is_guess && name.is_name_of(member));
+        self.update_guesses(members);
         self.assign_where(members, |name, member| {
             // The links to the peers report what is wrong with a name.
             name.host.mute_first_lookup();
@@ -81,7 +92,20 @@ impl MemberNames {
         });
     }
 
-    fn assign_where(&mut self, members: &[Member], fits: impl Fn(&mut JoinName, &Member) -> bool) {
+    /// Only where the operator uses host names, so that other nodes never ask a name server.
+    fn update_guesses(&mut self, members: &[Member]) {
+        self.names.retain(|name| !name.is_guess || members.iter().any(|member| name.is_name_of(member)));
+        if self.names.is_empty() {
+            return;
+        }
+        for member in members {
+            if !self.names.iter().any(|name| name.is_name_of(member)) {
+                self.names.extend(HostName::new(&member.name, member.keva_port, true));
+            }
+        }
+    }
+
+    fn assign_where(&mut self, members: &[Member], fits: impl Fn(&mut HostName, &Member) -> bool) {
         for member in members {
             let has_name = self.of(member.id).is_some() || member.address.parse::<IpAddr>().is_err();
             if has_name {
@@ -100,6 +124,8 @@ impl MemberNames {
 impl<S: NodeStorage> Node<S> {
     /// Call it in every turn.
     pub(super) fn publish_members(&mut self) {
+        self.context.access.cluster.set(OwnCluster(self.replica.membership()));
+
         let raft = self.replica.raft();
         let index = raft.configuration_index();
         let names = &mut self.member_names;
@@ -120,8 +146,8 @@ impl<S: NodeStorage> Node<S> {
                 nodes.push(with_name(&address, member.host_name));
             }
         }
-        let has_changed =
-            self.context.access.members.borrow_mut().set(raft.configuration(), raft.commit_index(), nodes);
+        let cluster = raft.configuration().cluster;
+        let has_changed = self.context.access.members.borrow_mut().set(cluster, raft.commit_index(), nodes);
         if has_changed {
             self.clients.announce_members(self.now);
         }

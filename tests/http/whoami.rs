@@ -105,3 +105,19 @@ fn a_client_that_expects_another_cluster_is_refused() {
     assert_eq!(ask(&own.to_string()).status, first.status);
     assert_eq!(ask(&(own ^ 1).to_string()).status, 421);
 }
+
+#[test]
+fn a_request_for_another_cluster_has_no_effect_even_without_tokens() {
+    let mut client = support::http::Client::new();
+    let mut put = |header: &str| {
+        let answer = client.tell("PUT", "/v1/storage/key/a", header, "1");
+        (answer.status, answer.header("keva-cluster").map(String::from), client.revision())
+    };
+
+    let own = Some(String::from("0000000000000007"));
+    assert_eq!(put(""), (200, None, 2));
+    assert_eq!(put("Keva-Cluster: ?1\r\n"), (200, own.clone(), 3));
+    assert_eq!(put("Keva-Cluster: 0000000000000007\r\n"), (200, own.clone(), 4));
+    assert_eq!(put("Keva-Cluster: 0000000000000008\r\n"), (421, own, 4));
+    assert_eq!(put("Keva-Cluster: mine\r\n"), (400, None, 4));
+}

@@ -47,7 +47,7 @@ enum Situation {
     Stranger404,
     /// Reads work, and writes are refused for lack of space.
     Full,
-    /// Reads work, and a proxy gives up on writes.
+    /// Reads work, and writes end with a status that says nothing about their effect.
     Lost,
     /// Reads work, and writes succeed with an unreadable reply.
     Garbled,
@@ -68,17 +68,21 @@ fn table() -> BTreeMap<String, Vec<Row>> {
     toml::from_str(include_str!("exit_codes/table.toml")).expect("the table is valid")
 }
 
-#[test]
-fn every_client_command_has_a_row() {
+/// The commands that ask nodes.
+pub(crate) fn client_commands() -> BTreeSet<String> {
     let mut commands = BTreeSet::new();
     for command in Arguments::command().get_subcommands() {
         if command.get_arguments().any(|option| option.get_id() == "endpoint") {
             commands.insert(command.get_name().to_owned());
         }
     }
+    commands
+}
 
+#[test]
+fn every_client_command_has_a_row() {
     let table = table();
-    assert_eq!(commands, table.keys().cloned().collect());
+    assert_eq!(client_commands(), table.keys().cloned().collect());
     for (command, rows) in table {
         assert!(rows[0].run.starts_with(&format!("keva {command}")), "{command}");
         assert_eq!(rows[0].codes.get(&Situation::Revoked), Some(&116), "{command}");
@@ -149,8 +153,8 @@ fn run(cluster: &Cluster, row: &Row, situation: Situation, variable: &str) -> (i
         Situation::Reader => command.env("KEVA_ACCESS_FILE", "reader.access"),
         Situation::Down => command.env("KEVA_ENDPOINT", "http://127.0.0.1:1").env("TIMEOUT", "1ms"),
         Situation::Silent => command.env("KEVA_ENDPOINT", url(address)).env("TIMEOUT", "1ms"),
-        Situation::Stranger200 => command.env("KEVA_ENDPOINT", play(None, 200)),
-        Situation::Stranger204 => command.env("KEVA_ENDPOINT", play(None, 204)),
+        Situation::Stranger200 => command.env("KEVA_ENDPOINT", play(None, 200)).env("TIMEOUT", "1ms"),
+        Situation::Stranger204 => command.env("KEVA_ENDPOINT", play(None, 204)).env("TIMEOUT", "1ms"),
         Situation::Stranger404 => command.env("KEVA_ENDPOINT", play(None, 404)),
         Situation::Full => command.env("KEVA_ENDPOINT", play(Some(node), 507)),
         Situation::Lost => command.env("KEVA_ENDPOINT", play(Some(node), 524)),
@@ -190,7 +194,10 @@ impl Proxy {
         }
 
         let body = if self.status == 204 { "" } else { "<html>" };
-        let reply = format!("HTTP/1.1 {} x\r\nContent-Length: {}\r\n\r\n{body}", self.status, body.len());
+        // The client would repeat a write until its timeout, if the reply did not seem to be the node's.
+        let header = if node.is_some() { "Keva-Node: host1\r\n" } else { "" };
+        let reply =
+            format!("HTTP/1.1 {} x\r\n{header}Content-Length: {}\r\n\r\n{body}", self.status, body.len());
         let mut requests = BufReader::new(client.try_clone()?);
         while let Some(request) = read_request(&mut requests) {
             let passes =

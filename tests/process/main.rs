@@ -41,6 +41,8 @@ mod members;
 mod memory;
 mod metrics;
 mod once;
+#[cfg(feature = "tls")]
+mod other_servers;
 mod program;
 mod readme;
 mod recipes;

@@ -1,6 +1,6 @@
 //! Authentication: the tokens that a node accepts, and the [`Grant`] of each.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::rc::Rc;
@@ -8,6 +8,7 @@ use std::rc::Rc;
 use crate::api::auth::credentials::LastToken;
 use crate::api::auth::grant::{Grant, KnownToken, NOT_ALLOWED, Source};
 use crate::api::auth::member_list::MemberList;
+use crate::api::auth::own_cluster::OwnCluster;
 use crate::config::{ROOT, Rights, Trust};
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
@@ -36,6 +37,8 @@ pub struct Access {
     pub(super) trust: Trust,
     /// Where clients find the nodes.
     pub(crate) members: RefCell<MemberList>,
+    /// The cluster that clients must mean.
+    pub(crate) cluster: Cell<OwnCluster>,
 }
 
 /// A refusal that rests on the stored tokens. The token may just have been added, or have been given more
@@ -61,6 +64,7 @@ impl Default for Access {
             stored: RefCell::default(),
             trust: Trust::default(),
             members: RefCell::default(),
+            cluster: Cell::default(),
         }
     }
 }

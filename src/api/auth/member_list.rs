@@ -7,16 +7,11 @@ use serde_json::json;
 
 use crate::api::auth::grant::Grant;
 use crate::http::head::RequestHead;
-use crate::http::problem::Problem;
-use crate::http::status::Status;
-use crate::raft::members::Configuration;
 use crate::raft::types::{ClusterId, Index};
 
 /// The members, as this node has last published them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemberList {
-    /// This cluster, and the one that it was recovered from.
-    clusters: Vec<ClusterId>,
     nodes: Vec<String>,
     /// Empty until this node has a cluster.
     text: String,
@@ -30,23 +25,8 @@ impl MemberList {
         grant.has_token() && head.values("keva-members").next().is_some()
     }
 
-    /// Refuses a client that has learned this address from another cluster, which may have the same secret. A
-    /// stored token shows that this cluster was restored from that one.
-    pub(crate) fn check_cluster(&self, head: &RequestHead<'_, '_>, grant: &Grant) -> Result<(), Problem> {
-        let value = head.values("keva-members").next().unwrap_or_default();
-        let Ok(expected) = String::from_utf8_lossy(value).parse().map(ClusterId) else { return Ok(()) };
-        if self.clusters.is_empty() || self.clusters.contains(&expected) || grant.stored_name().is_some() {
-            return Ok(());
-        }
-        let detail = "the client has learned this address from another cluster; update the nodes in the access \
-                      file, or name the node with --endpoint";
-        Err(Problem::new(Status::MISDIRECTED_REQUEST, "other-cluster", detail))
-    }
-
     /// `revision` lets a client ignore a node that is behind. Returns whether the nodes have changed.
-    pub(crate) fn set(&mut self, configuration: &Configuration, revision: Index, nodes: Vec<String>) -> bool {
-        let Configuration { cluster, before, .. } = *configuration;
-        self.clusters = [cluster].into_iter().chain(before).collect();
+    pub(crate) fn set(&mut self, cluster: ClusterId, revision: Index, nodes: Vec<String>) -> bool {
         self.text = format!("{} {revision} {}", cluster.0, nodes.join(","));
         if nodes == self.nodes {
             return false;

@@ -5,6 +5,7 @@ mod access_file;
 pub(crate) mod credentials;
 pub(crate) mod grant;
 pub(crate) mod member_list;
+pub(crate) mod own_cluster;
 mod rights;
 pub(crate) mod tokens;
 pub(crate) mod whoami;

@@ -28,6 +28,8 @@ const DATA_BYTES: usize = 16 << 20;
 const KEYS_LINGER: Duration = Duration::from_secs(60);
 /// Pause after an error, to avoid a busy loop against a node that refuses every request.
 const ERROR_PAUSE: Duration = Duration::from_millis(50);
+/// How long a node may take for its first request.
+const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The arguments of `keva bench`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -117,8 +119,9 @@ impl Bench {
         };
         let get = |name: &str| Request::get(&key_path(&format!("{prefix}{name}")));
 
-        let measured = match self.measure("writes", &client, keys, &put) {
-            Ok(written) => self.measure("reads", &client, written, &get),
+        let endpoints = &greet_nodes(&mut client, &prefix);
+        let measured = match self.measure("writes", &client, endpoints, keys, &put) {
+            Ok(written) => self.measure("reads", &client, endpoints, written, &get),
             Err(failure) => Err(failure),
         };
         if let Err(failure) = &measured
@@ -144,10 +147,10 @@ impl Bench {
         &self,
         title: &str,
         client: &Client,
+        endpoints: &[Endpoint],
         keys: usize,
         request: &(dyn Fn(&str) -> Request + Sync),
     ) -> Result<usize, Failure> {
-        let endpoints = &client.endpoints();
         let host = client.host();
         let timeout = client.timeout();
         let start = Instant::now();
@@ -176,6 +179,21 @@ impl Bench {
         report(title, &sum, start.elapsed())?;
         Ok(keys_reached.max(1))
     }
+}
+
+/// The measured requests have no retries, so ordinary ones first find out the cluster, and whether each address is
+/// Keva. A node that fails here fails in the measurement too, which reports it.
+fn greet_nodes(client: &mut Client, prefix: &str) -> Vec<Endpoint> {
+    let greet =
+        |client: &mut Client| drop(client.call().within(GREETING_TIMEOUT).single_round().get_stale(prefix));
+    greet(client);
+
+    let mut endpoints = Vec::new();
+    for mut node in client.for_each_node() {
+        greet(&mut node);
+        endpoints.push(node.endpoint().clone());
+    }
+    endpoints
 }
 
 /// Sends requests one at a time over one connection, until `end`.
@@ -207,7 +225,7 @@ fn load(
     tally
 }
 
-/// Sends one request. Any status other than 200 is an error.
+/// Sends one request. Any reply other than Keva's 200 is an error.
 fn exchange(
     host: &dyn Host,
     connection: &mut Option<Connection>,
@@ -231,9 +249,10 @@ fn exchange(
     connection.read_to_end(&mut body).map_err(no_reply)?;
     let reply = Reply { head, body };
     WRITES.on_reply(request, &reply);
-    if status != 200 {
-        let kind = reply.into_error().kind;
-        return Err(Error::new(kind, format!("status {status}")));
+    if status != 200 || !reply.is_success() {
+        let error = reply.into_error();
+        let reason = if status == 200 { error.reason } else { format!("status {status}") };
+        return Err(Error::new(error.kind, reason));
     }
     Ok(())
 }

@@ -7,6 +7,9 @@
 //!
 //! The client counts from just before it sends the request, on a clock that keeps running during suspend. The
 //! cluster starts counting later, so the lock lasts at least as long as the client assumes.
+//!
+//! A lock exists only in the cluster that has granted it. If another cluster replaces that one, a waiter may get the
+//! lock there at once, so the holder gives up at once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +17,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::client::call::{Call, Client};
-use crate::client::error::{Error, if_condition_held};
+use crate::client::error::{Error, Refusal, if_condition_held};
 use crate::client::host::{BootTime, Host};
 use crate::client::keys::Written;
 use crate::client::lock::renewal::{Renewal, renew};
@@ -127,6 +130,7 @@ impl LockKey {
                 match self.look(client, due_at) {
                     Ok(true) => {}
                     Ok(false) => return Ok(false),
+                    Err(error) if error.is_refused(Refusal::OtherCluster) => return Err(error),
                     // The renewal deals with the cause.
                     Err(_) => look_at = due_at,
                 }
@@ -134,11 +138,12 @@ impl LockKey {
             }
 
             let give_up_at = self.deadlines().give_up_at;
-            match self.renew(&mut client.call().within(self.ttl).before(give_up_at)) {
+            match self.renew(&mut client.call().in_same_cluster().within(self.ttl).before(give_up_at)) {
                 Ok(true) => {
                     due_at = self.since + self.renewal_interval;
                     holder.on_renewed(self.deadlines());
                 }
+                Err(error) if error.is_refused(Refusal::OtherCluster) => return Err(error),
                 Err(_) if client.host().time_left(give_up_at) > PAUSE => due_at = client.host().now() + PAUSE,
                 end => return end,
             }
@@ -149,12 +154,14 @@ impl LockKey {
     fn look(&self, client: &mut Client, due_at: BootTime) -> Result<bool, Error> {
         let host = Arc::clone(&client.host);
         let is_due = || host.has_passed(due_at);
-        let item = client.call().within(self.ttl).unless(&is_due).get_repeatedly(&self.key)?;
+        let item =
+            client.call().in_same_cluster().within(self.ttl).unless(&is_due).get_repeatedly(&self.key)?;
         Ok(item.is_some_and(|item| item.value == self.value.as_bytes()))
     }
 
     /// Releases the lock. Returns whether it was still held.
     pub fn release(&self, call: &mut Call<'_>) -> Result<bool, Error> {
+        call.policy.keeps_cluster = true;
         let released = call.execute(self.while_held(&json!({"delete": self.key})));
         Ok(if_condition_held(released)?.is_some())
     }
@@ -236,7 +243,7 @@ mod tests {
         let _ = stream.read(&mut [0; 4096]).expect("a request");
         let heard_at = System::default().now();
 
-        let reply = b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
+        let reply = b"HTTP/1.1 200 OK\r\nKeva-Node: a\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
         stream.write_all(reply).expect("the client waits");
         heard_at
     }

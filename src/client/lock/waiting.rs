@@ -67,8 +67,11 @@ impl LockKey {
         loop {
             let mut is_held = self.wait_for_turn(call, deadline, report)?;
             if is_held && call.is_grant_late(self.since, self.renewal_interval) {
+                let switches = call.client.cluster_switches();
                 let renewed = self.renew(call);
-                is_held = self.release_if_failed(call, renewed)?;
+                // In another cluster, the same revision may be another client's.
+                is_held =
+                    self.release_if_failed(call, renewed)? && call.client.cluster_switches() == switches;
             }
             if is_held {
                 return Ok(true);
@@ -218,7 +221,7 @@ impl LockKey {
 
 /// A short call that goes on even if `failed` was cancelled.
 fn cleanup<'a>(failed: &'a mut Call<'_>, timeout: Duration) -> Call<'a> {
-    let call = failed.client.call().within(timeout);
+    let call = failed.client.call().in_same_cluster().within(timeout);
     if failed.policy.is_single_round { call.single_round() } else { call }
 }
 

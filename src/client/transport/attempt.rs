@@ -1,5 +1,4 @@
-//! Attempts that wait for a node's reply. The client cannot tell a slow node from one that hangs, so it keeps
-//! waiting for one node while it asks the next.
+//! A request to one node, and the wait for its reply.
 
 use std::io::{self, ErrorKind, Read as _};
 use std::time::Duration;
@@ -38,22 +37,6 @@ pub(crate) enum AttemptError {
     Unknown(io::Error),
 }
 
-/// An attempt whose request was sent.
-#[derive(Debug)]
-pub(crate) struct OpenAttempt {
-    pub(crate) attempt: Attempt,
-    pub(crate) connection: Connection,
-    /// When the node counts as silent.
-    pub(crate) ends_at: BootTime,
-}
-
-impl OpenAttempt {
-    /// Whether its reply has begun or its time is up.
-    pub(crate) fn has_ended(&mut self, now: BootTime) -> bool {
-        self.connection.has_input() || self.ends_at <= now
-    }
-}
-
 /// What ends the next wait: input on one of the sockets, or the earliest of the times.
 #[derive(Default)]
 pub(super) struct Wakeups<'a> {
@@ -74,12 +57,6 @@ impl<'a> Wakeups<'a> {
         let left = host.time_left(self.until.unwrap_or(BootTime::NEVER));
         host.wait_for_input(&self.sockets, left.min(LOOK_INTERVAL));
     }
-}
-
-/// Takes an attempt that has ended.
-pub(crate) fn take_ended(open: &mut Vec<OpenAttempt>, now: BootTime) -> Option<OpenAttempt> {
-    let position = open.iter_mut().position(|attempt| attempt.has_ended(now))?;
-    Some(open.remove(position))
 }
 
 /// Reads a reply that has begun, and fails otherwise. With `is_stream`, the body of a successful reply is left

@@ -103,7 +103,10 @@ impl Channel {
             if !connection.has_input() && now < *ends_at {
                 return Ok(None);
             }
-            return self.take_reply().map(Some);
+            let mut reply = self.take_reply()?;
+            reply.head.is_trusted =
+                client.nodes.endpoints()[self.node.endpoint].is_trusted(self.node.address);
+            return Ok(Some(reply));
         }
 
         let Some(mut connection) = self.connect(client, times.connect)? else { return Ok(None) };

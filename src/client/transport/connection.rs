@@ -23,12 +23,19 @@ pub(crate) struct ReplyHead {
     pub(crate) status: u16,
     /// Names are in lower case.
     headers: Vec<(String, String)>,
+    /// Its address has shown that Keva is behind it, although a proxy there removes Keva's headers.
+    pub(super) is_trusted: bool,
 }
 
 impl ReplyHead {
     /// The value of a header. `name` must be in lower case.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+    }
+
+    /// Every release sends one with each response but `401`.
+    pub(super) fn has_keva_header(&self) -> bool {
+        self.headers.iter().any(|(name, _)| name.starts_with("keva-"))
     }
 
     /// The value of a header as a number.
@@ -58,7 +65,7 @@ impl ReplyHead {
             (header.name.to_ascii_lowercase(), String::from_utf8_lossy(header.value).into_owned())
         };
         let status = response.code.expect("a complete head has a status");
-        Ok(ReplyHead { status, headers: response.headers.iter().map(to_owned).collect() })
+        Ok(ReplyHead { status, headers: response.headers.iter().map(to_owned).collect(), is_trusted: false })
     }
 }
 
@@ -138,7 +145,8 @@ impl Connection {
         silence: Duration,
     ) -> io::Result<ReplyHead> {
         self.send(endpoint, request, &request.target(timeout), silence)?;
-        self.receive_head()
+        let head = self.receive_head()?;
+        Ok(ReplyHead { is_trusted: endpoint.is_trusted(endpoint.address_index), ..head })
     }
 
     /// The first half of [`Connection::exchange`].
@@ -300,6 +308,10 @@ fn encode(endpoint: &Endpoint, request: &Request, target: &str) -> io::Result<Ve
         && let Some(name) = request.waiter_name()
     {
         write!(bytes, "Keva-Waiter: {name} {}\r\n", in_millis(silence))?;
+    }
+    match endpoint.expected_cluster {
+        Some(cluster) => write!(bytes, "Keva-Cluster: {cluster:016x}\r\n")?,
+        None => bytes.extend_from_slice(b"Keva-Cluster: ?1\r\n"),
     }
     if let EndpointSource::Learned { cluster } = endpoint.source {
         write!(bytes, "Keva-Members: {cluster}\r\n")?;

@@ -24,6 +24,8 @@ pub(super) enum EndpointSource {
     Learned { cluster: u64 },
     /// The access file lists it, but the cluster no longer does.
     Former,
+    /// The access file does not list it, but something listens at the default address: a tunnel, or another cluster.
+    Guessed,
 }
 
 /// A host and its `user_port`. A name may have several addresses, and each may be another node.
@@ -47,6 +49,12 @@ pub(crate) struct Endpoint {
     pub(super) asks_for_members: bool,
     /// This is the name of the endpoint before it. It counts as a node only while it leads elsewhere.
     pub(super) is_alias: bool,
+    /// The cluster that requests name. `None`: any may answer.
+    pub(super) expected_cluster: Option<u64>,
+    /// Its latest refusal as another cluster has listed a host of the access file.
+    pub(super) lists_known_host: bool,
+    /// Those of `addresses` whose replies count without Keva's headers.
+    trusted: Vec<SocketAddr>,
 }
 
 impl Endpoint {
@@ -77,7 +85,32 @@ impl Endpoint {
             source: EndpointSource::Listed,
             asks_for_members: false,
             is_alias: false,
+            expected_cluster: None,
+            lists_known_host: false,
+            trusted: Vec::new(),
         })
+    }
+
+    /// `None` before the first lookup.
+    pub(super) fn address(&self, address_index: usize) -> Option<SocketAddr> {
+        let position = address_index.checked_rem(self.addresses.len())?;
+        Some(self.addresses[position])
+    }
+
+    pub(super) fn is_trusted(&self, address_index: usize) -> bool {
+        self.address(address_index).is_some_and(|address| self.trusted.contains(&address))
+    }
+
+    pub(super) fn trust(&mut self, address_index: usize) {
+        let address = self.address(address_index);
+        self.trusted.retain(|other| self.addresses.contains(other) && Some(*other) != address);
+        self.trusted.extend(address);
+    }
+
+    /// Whether another cluster at this endpoint may have replaced the client's own. A backup that is only tried out
+    /// often runs on the default port.
+    pub(super) fn may_be_successor(&self) -> bool {
+        self.source != EndpointSource::Guessed || self.lists_known_host
     }
 
     pub(crate) fn is_local(&self) -> bool {
@@ -117,10 +150,9 @@ impl Endpoint {
 
     /// Begins to connect to one of the addresses that were looked up.
     pub(super) fn dial(&self, host: &dyn Host, address_index: usize) -> io::Result<Box<dyn Socket>> {
-        if self.addresses.is_empty() {
+        let Some(address) = self.address(address_index) else {
             return Err(io::Error::new(ErrorKind::NotFound, "the host has no address"));
-        }
-        let address = self.addresses[address_index % self.addresses.len()];
+        };
         if !matches!(self.source, EndpointSource::Learned { .. }) {
             return host.dial(address, self.identity());
         }

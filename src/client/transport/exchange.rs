@@ -7,12 +7,13 @@ use crate::client::call::Call;
 use crate::client::error::Error;
 use crate::client::host::BootTime;
 use crate::client::observer::WaitObserver;
-use crate::client::transport::attempt::{Attempt, AttemptError, OpenAttempt, Wakeups, receive, take_ended};
+use crate::client::transport::attempt::{Attempt, AttemptError, Wakeups};
 use crate::client::transport::channel::Channel;
 use crate::client::transport::connection::Connection;
+use crate::client::transport::open_attempt::OpenAttempt;
 use crate::client::transport::reply::{Reply, UNAUTHORIZED};
 use crate::client::transport::request::{Prepared, RETRY_WINDOW};
-use crate::client::transport::retry::{AttemptTimes, OTHER_CLUSTER, RetryState};
+use crate::client::transport::retry::{AttemptTimes, RetryState};
 use crate::client::transport::watchdog::Watchdog;
 
 /// Pause between two rounds over all nodes, and after a broken stream.
@@ -154,7 +155,7 @@ impl Call<'_> {
         prepared: &'a mut Prepared,
         expected: Duration,
     ) -> Exchange<'a> {
-        self.client.nodes.begin_request();
+        self.client.nodes.begin_request(self.policy.keeps_cluster);
         Exchange {
             retry: RetryState::new(&prepared.request, &self.policy, self.now()),
             prepared,
@@ -181,7 +182,7 @@ impl Call<'_> {
             return;
         }
         for open in &exchange.open {
-            wakeups.on_input(open.connection.socket());
+            open.add_wakeups(&mut wakeups);
         }
         if let Some(watchdog) = &exchange.watchdog {
             watchdog.add_wakeups(&mut wakeups);
@@ -196,12 +197,11 @@ impl Call<'_> {
             return Progress::Ended;
         }
 
-        if let Some(mut ended) = take_ended(&mut exchange.open, self.now()) {
-            let result = receive(&mut ended.connection, is_stream).map_err(AttemptError::Unknown);
+        if let Some((ended, result)) = self.take_ended(exchange, is_stream) {
             let is_taken_over = result.as_ref().is_ok_and(Reply::is_taken_over);
             if let Some(reply) = self.end_attempt(exchange, ended.attempt, result) {
                 self.client.nodes.move_to(ended.attempt.node);
-                self.client.nodes.learn_from(&*self.client.host, &reply.head);
+                self.learn_from(&reply);
                 if reply.head.status != UNAUTHORIZED {
                     self.client.was_accepted = true;
                 }
@@ -227,6 +227,26 @@ impl Call<'_> {
         if is_refused { Progress::Ended } else { Progress::GoesOn }
     }
 
+    fn take_ended(
+        &mut self,
+        exchange: &mut Exchange<'_>,
+        is_stream: bool,
+    ) -> Option<(OpenAttempt, Result<Reply, AttemptError>)> {
+        for position in 0..exchange.open.len() {
+            if let Some(result) = exchange.open[position].advance(self.client, is_stream) {
+                return Some((exchange.open.remove(position), result.map_err(AttemptError::Unknown)));
+            }
+        }
+        None
+    }
+
+    /// Takes what a reply of the current node says about its cluster.
+    pub(super) fn learn_from(&mut self, reply: &Reply) {
+        if let Some(warning) = self.client.nodes.learn_from(&*self.client.host, reply) {
+            (self.client.warn)(&warning);
+        }
+    }
+
     /// When the next attempt begins. `None`: there is no time for another one.
     fn next_attempt_at(&self, exchange: &Exchange<'_>) -> Option<BootTime> {
         let Exchange { retry, next_at, .. } = exchange;
@@ -244,7 +264,7 @@ impl Call<'_> {
         if let Some(slow) = exchange.latest {
             let waited = self.now().since(slow.begun).saturating_sub(exchange.retry.poll_left(slow.begun));
             exchange.retry.on_slow(slow.node, waited);
-            self.widen_search(&exchange.retry, slow.node.endpoint, true);
+            self.widen_search(&mut exchange.retry, slow.node.endpoint, true);
             exchange.latest = None;
         }
         if exchange.moves_on {
@@ -352,7 +372,7 @@ impl Call<'_> {
         let sent_at = self.now();
         exchange.next_at = sent_at + times.patience;
         exchange.watchdog = Some(Watchdog::of_request(self.client, attempt.node, request));
-        exchange.open.push(OpenAttempt { attempt, connection, ends_at: sent_at + times.reply });
+        exchange.open.push(OpenAttempt::new(attempt, connection, sent_at + times.reply));
         Ok(())
     }
 
@@ -373,6 +393,20 @@ impl Call<'_> {
         attempt: Attempt,
         result: Result<Reply, AttemptError>,
     ) -> Option<Reply> {
+        if let Ok(reply) = &result
+            && reply.is_other_cluster()
+        {
+            self.client.nodes.on_other_cluster(attempt.node, reply);
+            // Other clients switch after half of the timeout, and may then take the same lock.
+            let patience = self.client.timeout() / 2;
+            if self.policy.keeps_cluster
+                && self.client.nodes.is_replaced_at(attempt.node, self.now(), patience)
+            {
+                self.client.writes.on_reply(&exchange.prepared.request, reply);
+                return result.ok();
+            }
+        }
+
         let endpoint = &self.client.nodes.endpoints()[attempt.node.endpoint];
         let is_denied = match &result {
             Ok(reply) => reply.head.status == UNAUTHORIZED,
@@ -381,7 +415,7 @@ impl Call<'_> {
             Err(AttemptError::Unknown(_)) => false,
         };
         let may_have_moved = match &result {
-            Ok(reply) => OTHER_CLUSTER.contains(&reply.head.status),
+            Ok(reply) => is_denied || reply.is_other_cluster() || reply.is_foreign(),
             Err(_) => true,
         };
         let is_missed = matches!(result, Err(AttemptError::NotSent(_))) && !is_denied;
@@ -400,7 +434,7 @@ impl Call<'_> {
         }
 
         exchange.has_missed_node |= is_missed;
-        self.widen_search(&exchange.retry, attempt.node.endpoint, may_have_moved);
+        self.widen_search(&mut exchange.retry, attempt.node.endpoint, may_have_moved);
         let uses_positions = exchange.has_open() || exchange.connecting.is_some();
         let has_new_access =
             self.client.nodes.read_access_file_again(&*self.client.host, is_denied, uses_positions);
@@ -415,14 +449,18 @@ impl Call<'_> {
     }
 
     /// After a failure at this endpoint: the node may have moved, or the learned members may be wrong.
-    fn widen_search(&mut self, retry: &RetryState, endpoint: usize, may_have_moved: bool) {
+    fn widen_search(&mut self, retry: &mut RetryState, endpoint: usize, may_have_moved: bool) {
         if may_have_moved {
             self.client.nodes.look_up_name_of(&*self.client.host, endpoint);
         }
-        // A short outage must not lead to a former member, which may run a restored copy by now.
+        // A short outage must not lead to a restored copy.
         let is_refused = retry.count >= self.client.nodes.count() && retry.reaches_only_other_clusters();
-        if is_refused || retry.is_half_over(self.now()) {
-            self.client.nodes.tries_former = true;
+        if !is_refused && !retry.is_half_over(self.now()) {
+            return;
+        }
+        let accepts_other_cluster = self.client.nodes.begin_last_resort(self.policy.keeps_cluster);
+        if accepts_other_cluster {
+            retry.forget_other_clusters();
         }
     }
 
@@ -433,7 +471,7 @@ impl Call<'_> {
         exchange.next_at = self.now();
         if repeats_node {
             exchange.moves_on = false;
-            exchange.retry.count -= 1;
+            exchange.retry.count = exchange.retry.count.saturating_sub(1);
         } else if exchange.retry.count.is_multiple_of(self.client.nodes.count()) {
             let pause = if exchange.token_refused_at.is_some() { TOKEN_PAUSE } else { PAUSE };
             exchange.next_at = self.now() + pause;
@@ -459,6 +497,11 @@ impl Call<'_> {
         let has_open = exchange.has_open();
         if let Some(refusal) = exchange.retry.final_refusal(self.client.nodes.count(), has_open) {
             exchange.observer.on_reply();
+            if let Some(node) = exchange.retry.refusing_node {
+                // As a last resort, another cluster may have refused.
+                self.client.nodes.move_to(node);
+                self.learn_from(refusal);
+            }
             return Ok(refusal.clone());
         }
 

@@ -55,6 +55,17 @@ impl FileNodes {
         self.listed.is_empty()
     }
 
+    /// The cluster whose members were learned.
+    pub(super) fn cluster(&self) -> Option<u64> {
+        self.learned.as_ref().map(|learned| learned.cluster)
+    }
+
+    /// Whether this list of members has a host of the file, or one that was learned.
+    pub(super) fn has_host_in(&self, text: &str) -> bool {
+        let Some(sent) = Members::parse(text) else { return false };
+        self.current().iter().any(|node| sent.has_host_of(node))
+    }
+
     /// Reads the file's list and the cache again. Another process may have learned more than this one.
     pub(super) fn reload(&mut self, host: &dyn Host, file: &AccessFile) {
         let Ok(mut new) = FileNodes::new(host, file) else { return };
@@ -110,7 +121,8 @@ impl FileNodes {
         // The default node may be the only one within reach: through a tunnel, or the forwarded port of a
         // container. It comes before other hosts, because it is nearer, and after the other nodes on this host.
         let default = ListedNode::parse(ENDPOINT_DEFAULT).expect("it is an address with a port");
-        if self.is_empty() || (self.adds_default && find(&current, &default).is_none()) {
+        let guesses_default = self.adds_default && find(&current, &default).is_none();
+        if self.is_empty() || guesses_default {
             let has_local = current.iter().any(|node| node.address.is_local());
             current.insert(if has_local { current.len() } else { 0 }, default);
         }
@@ -122,9 +134,16 @@ impl FileNodes {
             for listed in iter::once(&node.address).chain(&node.name) {
                 let mut endpoint = listed.clone();
                 endpoint.access = file.cloned();
-                endpoint.source = if is_former { EndpointSource::Former } else { self.source_of(listed) };
+                let is_guess = guesses_default && listed.is_default();
+                endpoint.source = if is_guess {
+                    EndpointSource::Guessed
+                } else if is_former {
+                    EndpointSource::Former
+                } else {
+                    self.source_of(listed)
+                };
                 endpoint.is_alias = *listed != node.address;
-                endpoint.asks_for_members = !self.keys.is_empty();
+                endpoint.asks_for_members = !self.keys.is_empty() || is_guess;
                 endpoints.push(endpoint);
             }
         }

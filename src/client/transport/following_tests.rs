@@ -66,7 +66,9 @@ fn later_commands_go_straight_to_the_members_and_write_only_changes() {
 
 #[test]
 fn a_former_member_is_asked_only_when_the_members_fail() {
-    for member_status in [None, Some(503), Some(401), Some(421)] {
+    for member_refusal in
+        [None, Some((503, "no-leader")), Some((401, "token-unknown")), Some((421, "other-cluster"))]
+    {
         let host = FakeHost::listing(&[A, B]);
         host.run(&[A], 1, &[A, B]);
         host.get();
@@ -77,8 +79,9 @@ fn a_former_member_is_asked_only_when_the_members_fail() {
         assert_eq!(host.world().asked, [A, A]);
 
         host.run(&[B], 2, &[B]);
-        if let Some(status) = member_status {
-            host.world().replies.insert(A.into(), format!("HTTP/1.1 {status} x\r\n\r\n"));
+        if let Some((status, code)) = member_refusal {
+            let body = format!("{{\"code\":\"{code}\",\"detail\":\"why\"}}");
+            host.world().replies.insert(A.into(), format!("HTTP/1.1 {status} x\r\n\r\n{body}"));
         }
         host.get();
         assert_eq!(host.get(), [B]);

@@ -213,15 +213,20 @@ impl Call<'_> {
         waiter: &Waiter<'_>,
     ) -> Option<usize> {
         let (line, asked_at) = probe.advance(self, waiter, exchange)?;
-        self.client.nodes.learn_from(&*self.client.host, &line.head);
+        self.learn_from(&line);
         let Some(listed) = waiter.find_in(&line, &exchange.prepared.request.body) else {
-            let is_only_refused = line.head.status >= 400 && line.shows_life();
+            let is_only_refused = line.head.status >= 400 && line.shows_life() && !line.is_other_cluster();
             if is_only_refused && !self.is_overdue(waiter.deadline) {
                 probe.due_at = self.prolong(exchange, waiter);
             }
             return None;
         };
 
+        if line.needs_proof() {
+            // Only Keva can list the write.
+            let node = probe.attempt.node;
+            self.client.nodes.endpoint_mut(node).trust(node.address);
+        }
         self.client.was_accepted = true;
         exchange.on_listed(asked_at);
         probe.node_names = Vec::from_iter(line.head.header("keva-node").map(String::from));
@@ -300,7 +305,8 @@ mod tests {
     }
 
     fn answer(mut stream: TcpStream, status: u16, body: &str) {
-        let reply = format!("HTTP/1.1 {status} x\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        let reply =
+            format!("HTTP/1.1 {status} x\r\nKeva-Node: a\r\nContent-Length: {}\r\n\r\n{body}", body.len());
         stream.write_all(reply.as_bytes()).expect("the client waits");
     }
 

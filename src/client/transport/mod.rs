@@ -6,6 +6,8 @@
 //!  connection breaks, or 504       ──> try the next node; the outcome is unknown, but a retry is safe
 //!  the node is silent, others work ──> try one of those too: see `watchdog`
 //!  no reply yet                    ──> try the next node too; the first final reply counts
+//!  the reply is not from Keva      ──> never a success; try the next node: see `reply`
+//!  the node is in another cluster  ──> try the next node; it is the last resort: see `known_cluster`
 //!  any other reply                 ──> final
 //! ```
 //!
@@ -20,9 +22,11 @@ pub(crate) mod endpoint;
 mod exchange;
 pub(super) mod fetch;
 mod file_nodes;
+mod known_cluster;
 pub(super) mod line;
 mod members;
 pub(super) mod nodes;
+mod open_attempt;
 pub(crate) mod reply;
 pub(crate) mod request;
 pub(super) mod retry;
@@ -30,5 +34,7 @@ mod watchdog;
 
 #[cfg(all(test, feature = "tls"))]
 mod following_tests;
+#[cfg(all(test, feature = "tls"))]
+mod stranger_tests;
 #[cfg(test)]
 mod tests;

@@ -1,14 +1,17 @@
 //! The nodes that a client knows, the one to try next, and the connection to it.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::client::error::Error;
 use crate::client::host::{BootTime, Host};
 use crate::client::transport::attempt::NodePosition;
-use crate::client::transport::connection::{Connection, ReplyHead};
+use crate::client::transport::connection::Connection;
 use crate::client::transport::endpoint::{Endpoint, EndpointSource};
 use crate::client::transport::file_nodes::FileNodes;
+use crate::client::transport::known_cluster::{KnownCluster, NamedCluster};
+use crate::client::transport::reply::Reply;
 use crate::secrets::AccessFile;
 
 /// A connection that was idle for longer is not reused: a router may have dropped its state, so no reply
@@ -33,7 +36,10 @@ pub(crate) struct Nodes {
     /// The source of `endpoints`. `None`: the user has named them.
     file_nodes: Option<FileNodes>,
     /// The members have failed in this request. Until then, a host that was removed and switched off costs no time.
-    pub(super) tries_former: bool,
+    tries_former: bool,
+    cluster: KnownCluster,
+    /// The address that has last served this client, and when.
+    last_served: Option<(SocketAddr, BootTime)>,
     /// How long the last connect or reply took.
     pub(super) usual_time: Duration,
 }
@@ -57,7 +63,15 @@ impl Nodes {
             None => FileNodes::default(),
         };
         let endpoints = nodes.endpoints(file);
-        Ok(Nodes { access_path, file_nodes: Some(nodes), ..Nodes::fixed(endpoints) })
+        let cluster = KnownCluster::new(nodes.cluster());
+        let mut nodes = Nodes { access_path, file_nodes: Some(nodes), cluster, ..Nodes::fixed(endpoints) };
+        nodes.expect_cluster();
+        Ok(nodes)
+    }
+
+    /// For a client that asks only this node of the same cluster.
+    pub(crate) fn only(&self, endpoint: Endpoint) -> Nodes {
+        Nodes { cluster: self.cluster.follower(), ..Nodes::fixed(vec![endpoint]) }
     }
 
     pub(crate) fn fixed(endpoints: Vec<Endpoint>) -> Nodes {
@@ -69,6 +83,8 @@ impl Nodes {
             access_path: None,
             file_nodes: None,
             tries_former: false,
+            cluster: KnownCluster::default(),
+            last_served: None,
             usual_time: Duration::ZERO,
         }
     }
@@ -80,6 +96,7 @@ impl Nodes {
             usual_time: self.usual_time,
             access_path: self.access_path.clone(),
             file_nodes: self.file_nodes.clone(),
+            cluster: self.cluster.clone(),
             ..Nodes::fixed(self.endpoints.clone())
         }
     }
@@ -120,9 +137,57 @@ impl Nodes {
     }
 
     /// Puts what was learned to use. The client stays with a former member that has answered.
-    pub(super) fn begin_request(&mut self) {
+    pub(super) fn begin_request(&mut self, keeps_cluster: bool) {
+        if !keeps_cluster {
+            self.cluster.catch_up();
+        }
         self.update_endpoints();
+        self.expect_cluster();
         self.tries_former = self.current().source == EndpointSource::Former;
+    }
+
+    fn expect_cluster(&mut self) {
+        for endpoint in &mut self.endpoints {
+            endpoint.expected_cluster = self.cluster.id();
+        }
+    }
+
+    /// The last resort: former members are asked too, and another cluster may answer. Returns whether a node that
+    /// has refused as another cluster may accept now.
+    pub(super) fn begin_last_resort(&mut self, keeps_cluster: bool) -> bool {
+        self.tries_former = true;
+        if keeps_cluster || !self.cluster.may_switch() {
+            return false;
+        }
+
+        let mut has_changed = false;
+        for endpoint in &mut self.endpoints {
+            if endpoint.may_be_successor() && endpoint.expected_cluster.is_some() {
+                endpoint.expected_cluster = None;
+                has_changed = true;
+            }
+        }
+        has_changed
+    }
+
+    pub(crate) fn cluster_switches(&self) -> u32 {
+        self.cluster.switches()
+    }
+
+    /// Takes the refusal of a node in another cluster.
+    pub(super) fn on_other_cluster(&mut self, node: NodePosition, refusal: &Reply) {
+        let members = refusal.head.header("keva-members").unwrap_or_default();
+        let lists_known_host = self.file_nodes.as_ref().is_some_and(|nodes| nodes.has_host_in(members));
+        self.endpoints[node.endpoint].lists_known_host = lists_known_host;
+    }
+
+    /// Whether the other cluster at `node` has replaced this client's own, as other clients will conclude: it is at
+    /// the address that has served last, or the own one has been silent for `patience`.
+    pub(super) fn is_replaced_at(&self, node: NodePosition, now: BootTime, patience: Duration) -> bool {
+        let Some((address, served_at)) = self.last_served else { return false };
+        let endpoint = &self.endpoints[node.endpoint];
+        let is_same_address = endpoint.address(node.address) == Some(address);
+        is_same_address || (endpoint.may_be_successor() && now.since(served_at) >= patience)
     }
 
     pub(super) fn endpoint_mut(&mut self, node: NodePosition) -> &mut Endpoint {
@@ -134,7 +199,7 @@ impl Nodes {
         let mut rivals = Vec::new();
         for (position, endpoint) in self.endpoints.iter().enumerate() {
             // It is only a guess that this node belongs to the file's cluster.
-            let is_guess = position > 0 && self.are_from_file() && endpoint.is_default();
+            let is_guess = position > 0 && endpoint.source == EndpointSource::Guessed;
             if self.is_in_use(endpoint) && !is_guess {
                 rivals.extend(
                     (0..endpoint.address_count()).map(|address| NodePosition { endpoint: position, address }),
@@ -163,10 +228,29 @@ impl Nodes {
         }
     }
 
-    pub(super) fn learn_from(&mut self, host: &dyn Host, head: &ReplyHead) {
-        if let Some(members) = head.header("keva-members") {
+    /// Takes what a reply of the current node says about its cluster, and so ends the last resort. Returns a warning
+    /// if the client has switched to another cluster.
+    pub(super) fn learn_from(&mut self, host: &dyn Host, reply: &Reply) -> Option<String> {
+        if !reply.shows_life() || reply.is_other_cluster() {
+            return None;
+        }
+        if let Some(members) = reply.head.header("keva-members") {
             self.learn(host, members);
         }
+        if let Some(address) = self.current().address(self.current().address_index) {
+            self.last_served = Some((address, host.now()));
+        }
+
+        let named = NamedCluster::of(&reply.head)?;
+        let left = self.cluster.on_served(named);
+        self.expect_cluster();
+        Some(format!(
+            "the cluster {:016x} does not answer, so keva now uses the cluster {:016x} at {}; that is right after a \
+             restore; if it is only a copy, stop it",
+            left?,
+            named.id,
+            self.current()
+        ))
     }
 
     /// Keeps the connection of a reply for the next request.
@@ -263,6 +347,7 @@ impl Nodes {
             self.next = 0;
         }
         self.endpoints = endpoints;
+        self.expect_cluster();
         true
     }
 }

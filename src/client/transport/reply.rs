@@ -1,6 +1,10 @@
-//! A complete reply from a node, and whether the request should be retried.
+//! A complete reply, whether it is from Keva, and whether the request should be retried.
+//!
+//! Any web server says 200, and a proxy has statuses of its own. So a *foreign* reply, which does not show that Keva
+//! has made it, is never a success, and never ends the search for a node.
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use crate::client::error::{Error, ErrorKind, Refusal};
 use crate::client::transport::connection::ReplyHead;
@@ -39,10 +43,58 @@ struct ProblemJson {
     code: Option<String>,
 }
 
+/// The fields of `/v1/cluster` that every release has.
+#[derive(Deserialize)]
+struct ClusterJson {
+    #[serde(rename = "summary")]
+    _summary: String,
+    #[serde(rename = "members")]
+    _members: Vec<IgnoredAny>,
+}
+
 impl Reply {
     /// Whether the request succeeded.
     pub(crate) fn is_success(&self) -> bool {
-        self.head.status < 300
+        self.head.status < 300 && !self.is_foreign()
+    }
+
+    /// A proxy may remove Keva's headers. An error is then known by its body, and any other reply by its address.
+    pub(super) fn is_foreign(&self) -> bool {
+        if self.head.has_keva_header() {
+            return false;
+        }
+        if self.is_positive() { !self.head.is_trusted } else { !self.is_problem() }
+    }
+
+    /// Whether it would count if its address showed Keva's `/v1/cluster`.
+    pub(super) fn needs_proof(&self) -> bool {
+        self.is_positive() && self.is_foreign()
+    }
+
+    /// Whether this reply to `/v1/cluster` is Keva's. The client may lack the right to it.
+    pub(super) fn proves_keva(&self) -> bool {
+        serde_json::from_slice::<ClusterJson>(&self.body).is_ok() || self.is_problem()
+    }
+
+    fn is_positive(&self) -> bool {
+        matches!(self.head.status, 200..300 | 304)
+    }
+
+    fn is_problem(&self) -> bool {
+        let problem = serde_json::from_slice::<ProblemJson>(&self.body);
+        self.head.status >= 400
+            && problem.is_ok_and(|problem| problem.code.is_some() && problem.detail.is_some())
+    }
+
+    /// Whether the node has refused because it is not in the client's cluster.
+    pub(super) fn is_other_cluster(&self) -> bool {
+        self.head.status == 421 && self.has_code("other-cluster")
+    }
+
+    /// Whether a foreign refusal only shows that no node is there. A proxy's refusal of the token or of the request
+    /// itself is no outage.
+    pub(super) fn finds_no_node(&self) -> bool {
+        self.is_foreign() && self.refusal() == Refusal::Other
     }
 
     /// The reply if it is successful, and otherwise its error.
@@ -58,9 +110,16 @@ impl Reply {
 
     /// The error for a reply that the caller has no use for.
     pub(crate) fn into_error(self) -> Error {
-        let refusal = match self.head.status {
-            // Proxies have statuses of their own for a request that they have passed on, such as 524.
-            ..400 | 506 | 508.. => return Error::bad_reply(self.reason()),
+        let kind = match self.head.status {
+            ..400 | 506 | 508.. => ErrorKind::BadReply,
+            _ if self.finds_no_node() => ErrorKind::NotApplied,
+            _ => ErrorKind::Refused(self.refusal()),
+        };
+        Error::new(kind, self.reason())
+    }
+
+    fn refusal(&self) -> Refusal {
+        match self.head.status {
             // 414: the key is too long even for a URL.
             400 | 414 => Refusal::Invalid,
             UNAUTHORIZED => Refusal::Unauthorized,
@@ -69,12 +128,12 @@ impl Reply {
             413 if self.has_code("value-too-large") => Refusal::ValueTooLarge,
             413 => Refusal::TooLarge,
             FULL => Refusal::Full,
+            _ if self.is_other_cluster() => Refusal::OtherCluster,
             _ if self.has_code("version-gone") => Refusal::VersionGone,
             _ if self.has_code("line-full") => Refusal::LineFull,
             _ if MISSING.iter().any(|code| self.has_code(code)) => Refusal::Missing,
             _ => Refusal::Other,
-        };
-        Error::new(ErrorKind::Refused(refusal), self.reason())
+        }
     }
 
     /// Whether the node does not know the path, the method or a parameter.
@@ -94,7 +153,7 @@ impl Reply {
 
     /// Whether it says nothing against the node's health, even if it refuses the request.
     pub(super) fn shows_life(&self) -> bool {
-        self.head.status < 500 || self.is_out_of_connections()
+        (self.head.status < 500 || self.is_out_of_connections()) && !self.is_foreign()
     }
 
     /// Whether the node cannot stream another listing. It still answers with pages.
@@ -116,6 +175,10 @@ impl Reply {
         let status = self.head.status;
         match self.plain_text() {
             Some(text) => format!("the node answers with status {status}: {text}"),
+            None if status < 500 && self.finds_no_node() => format!(
+                "the server answers with status {status}, but is not Keva; check the address, and the routes of a \
+                 proxy there"
+            ),
             None => format!("the node answers with status {status}"),
         }
     }
@@ -167,14 +230,15 @@ impl Reply {
 
     /// Classifies the reply for the retry loop.
     pub(crate) fn retry_class(&self) -> RetryClass {
-        match self.head.status {
-            400 if self.detail().is_none() => RetryClass::NotHere,
+        let status = self.head.status;
+        if self.is_foreign() {
+            return RetryClass::of_foreign(status);
+        }
+        match status {
             400 | 409 if self.has_passing_code() => RetryClass::NotNow,
             409 if self.is_taken_over() => RetryClass::NotDone,
             503 if self.is_out_of_listings() => RetryClass::NotNow,
-            // A proxy may say this when its connection to the node breaks.
-            503 if self.detail().is_none() && self.code().is_none() => RetryClass::Unknown,
-            status => RetryClass::of(status),
+            _ => RetryClass::of(status),
         }
     }
 }
@@ -204,6 +268,15 @@ impl RetryClass {
             // A full disk, a lower limit, a proxy, or another program or version on that port.
             401 | 403 | 404 | 405 | 413 | 421 | 501 | 505 | 507 => RetryClass::NotHere,
             _ => RetryClass::Final,
+        }
+    }
+
+    fn of_foreign(status: u16) -> RetryClass {
+        match (status, RetryClass::of(status)) {
+            (400..500, RetryClass::Final) => RetryClass::NotHere,
+            // A proxy may have passed the request on. It says 503 or 524 when it loses the node after that.
+            (_, RetryClass::Final) | (503, _) => RetryClass::Unknown,
+            (_, class) => class,
         }
     }
 }

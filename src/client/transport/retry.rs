@@ -24,8 +24,6 @@ const PATIENCE_MAX: Duration = Duration::from_secs(5);
 const BODY_BYTES_PER_SECOND: usize = 1 << 20;
 /// Most time for a reply to arrive after the node's timeout.
 const GRACE_MAX: Duration = Duration::from_secs(2);
-/// The statuses with which a node of another cluster refuses a client.
-pub(super) const OTHER_CLUSTER: [u16; 2] = [UNAUTHORIZED, 421];
 /// The statuses for "no leader" and "no reply from the leader in time".
 const LEADERLESS: [u16; 2] = [503, 504];
 
@@ -40,6 +38,8 @@ pub(crate) struct RetryPolicy {
     pub(crate) at_most_until: BootTime,
     /// Each node is asked only once.
     pub(crate) is_single_round: bool,
+    /// No other cluster may answer, because the call is about a lock in this one.
+    pub(crate) keeps_cluster: bool,
     /// A node ends a wait in line after [`WAIT_MS_MAX`]. A second request takes over the place after this time.
     pub(super) overlap_after: Duration,
 }
@@ -51,6 +51,7 @@ impl RetryPolicy {
             at_least_until: BootTime::default(),
             at_most_until: BootTime::NEVER,
             is_single_round: false,
+            keeps_cluster: false,
             overlap_after: Duration::from_millis(WAIT_MS_MAX / 5 * 4),
         }
     }
@@ -92,6 +93,7 @@ pub(crate) struct AttemptTimes {
 enum Verdict {
     /// The node refuses the request, with this status.
     Refuses(u16),
+    OtherCluster,
     Unreachable,
     /// The node may still do it.
     Undecided,
@@ -140,11 +142,18 @@ pub(crate) struct RetryState {
     verdicts: BTreeMap<NodePosition, Verdict>,
     /// The nodes that were slow, or have taken over as a rival.
     pub(super) spent_rivals: BTreeSet<NodePosition>,
-    /// The refusal with the highest status, so that a full disk is reported rather than a wrong port.
+    /// The refusal that says most: see [`weight_of`].
     refusal: Option<Reply>,
+    pub(super) refusing_node: Option<NodePosition>,
     /// The refusals for lack of space.
     full_count: usize,
     reason: Reason,
+}
+
+/// A node of the client's cluster says more than a proxy, and that more than another cluster. Among equals the higher
+/// status counts, so that a full disk is reported rather than an unknown path.
+fn weight_of(refusal: &Reply) -> impl Ord + use<> {
+    (!refusal.is_other_cluster(), !refusal.is_foreign(), refusal.head.status)
 }
 
 impl RetryState {
@@ -231,7 +240,9 @@ impl RetryState {
 
     /// A node takes over only once, so rivals add at most one repetition for each node.
     pub(super) fn may_take_over(&self, node: NodePosition) -> bool {
-        !self.spent_rivals.contains(&node) && !matches!(self.verdicts.get(&node), Some(Verdict::Refuses(_)))
+        let has_refused =
+            matches!(self.verdicts.get(&node), Some(Verdict::Refuses(_) | Verdict::OtherCluster));
+        !self.spent_rivals.contains(&node) && !has_refused
     }
 
     /// Records that an attempt may have taken effect, or may still do so.
@@ -261,6 +272,7 @@ impl RetryState {
             RetryClass::NotNow if !self.is_in_doubt(has_open) => return Some(reply),
             // Where there are no lines, the caller clears up the doubt with a request that the nodes know.
             RetryClass::NotNow if self.in_line_until.is_some() => return Some(reply),
+            RetryClass::NotHere if reply.is_other_cluster() => Verdict::OtherCluster,
             RetryClass::NotHere => Verdict::Refuses(status),
             RetryClass::NotNow | RetryClass::NotDone => Verdict::Undecided,
             RetryClass::Unknown => {
@@ -279,15 +291,19 @@ impl RetryState {
 
         let text_in_doubt = if LEADERLESS.contains(&status) && !reply.is_out_of_connections() {
             String::from("no majority of the nodes answers")
+        } else if status < 500 && reply.finds_no_node() {
+            reply.reason()
         } else {
             format!("the last attempt got {}", reply.short_reason())
         };
         let endpoint = endpoint.to_string();
         self.reason = Reason { usefulness: Usefulness::Reply, endpoint, text: reply.reason(), text_in_doubt };
 
-        let is_highest = self.refusal.as_ref().is_none_or(|refusal| refusal.head.status <= status);
-        if verdict == Verdict::Refuses(status) && is_highest {
+        let is_weightiest =
+            self.refusal.as_ref().is_none_or(|refusal| weight_of(refusal) <= weight_of(&reply));
+        if verdict != Verdict::Undecided && is_weightiest {
             self.refusal = Some(reply);
+            self.refusing_node = Some(attempt.node);
         }
         None
     }
@@ -318,6 +334,17 @@ impl RetryState {
         self.refusal = None;
     }
 
+    /// The client accepts another cluster now, so those nodes must be asked again, even in a single round.
+    pub(super) fn forget_other_clusters(&mut self) {
+        self.count = self.count.saturating_sub(self.count_of(Verdict::OtherCluster));
+        self.verdicts.retain(|_, verdict| *verdict != Verdict::OtherCluster);
+        self.refusal.take_if(|refusal| refusal.is_other_cluster());
+    }
+
+    fn count_of(&self, wanted: Verdict) -> usize {
+        self.verdicts.values().filter(|verdict| **verdict == wanted).count()
+    }
+
     /// The refusal, if none of the `nodes` can be expected to do better. A refusal says that nothing was
     /// changed, so it settles nothing while a write is in doubt.
     pub(crate) fn final_refusal(&self, nodes: usize, has_open: bool) -> Option<&Reply> {
@@ -326,19 +353,32 @@ impl RetryState {
             return None;
         }
 
-        let count = |wanted: Verdict| self.verdicts.values().filter(|verdict| **verdict == wanted).count();
         // One node may be wrong about a token, or unable to tell. That must not hide what most nodes say.
-        let most_refuse_token = 2 * count(Verdict::Refuses(UNAUTHORIZED)) > nodes;
+        let most_refuse_token = 2 * self.count_of(Verdict::Refuses(UNAUTHORIZED)) > nodes;
         if refusal.head.status == UNAUTHORIZED && most_refuse_token {
             return Some(refusal);
         }
-        // An unreachable node counts as refusing too. The exception is a full disk: that node may return with
-        // free space.
-        let may_get_space = refusal.head.status == FULL && self.has_unreachable_endpoint();
-        if count(Verdict::Undecided) > 0 || may_get_space {
+        // An unreachable node counts as refusing too, unless it may return with free space, or no node has been found.
+        let awaits_node = refusal.head.status == FULL || refusal.finds_no_node();
+        if awaits_node && self.has_unreachable_endpoint() {
+            return None;
+        }
+        if self.count_of(Verdict::Undecided) > 0 || self.awaits_own_cluster() {
             return None;
         }
         Some(refusal)
+    }
+
+    /// Whether a node has refused that is in the client's cluster. One that does not know the token may not be.
+    fn has_own_refusal(&self) -> bool {
+        let Some(refusal) = &self.refusal else { return false };
+        !refusal.is_foreign() && !refusal.is_other_cluster() && refusal.head.status != UNAUTHORIZED
+    }
+
+    /// Whether another cluster has answered, while the client's own may only be out of reach.
+    fn awaits_own_cluster(&self) -> bool {
+        let is_open = self.count_of(Verdict::OtherCluster) > 0 && self.count_of(Verdict::Unreachable) > 0;
+        is_open && !self.has_own_refusal()
     }
 
     /// The refusal for lack of space, once as many attempts have got it as there are `nodes`.
@@ -366,9 +406,9 @@ impl RetryState {
 
     /// Whether nodes have answered, and each of them may belong to another cluster.
     pub(super) fn reaches_only_other_clusters(&self) -> bool {
-        let is_refused =
-            self.refusal.as_ref().is_some_and(|refusal| OTHER_CLUSTER.contains(&refusal.head.status));
-        is_refused && self.verdicts.values().all(|verdict| *verdict != Verdict::Undecided)
+        let others = self.count_of(Verdict::OtherCluster) + self.count_of(Verdict::Refuses(UNAUTHORIZED));
+        let is_decided = self.count_of(Verdict::Undecided) == 0 && !self.awaits_own_cluster();
+        others > 0 && is_decided && !self.has_own_refusal()
     }
 
     pub(super) fn is_half_over(&self, now: BootTime) -> bool {
@@ -455,7 +495,7 @@ mod tests {
     #[test]
     fn a_takeover_is_not_the_reason_for_a_failure() {
         let body = r#"{"code":"taken-over"}"#;
-        let node = FakeNode::start(&[&format!("HTTP/1.1 409 x\r\n\r\n{body}")]);
+        let node = FakeNode::start(&[&format!("HTTP/1.1 409 x\r\nKeva-Node: a\r\n\r\n{body}")]);
         let endpoint = node.endpoint();
         let mut connection =
             Connection::open(&System::default(), &endpoint, ATTEMPT_MAX).expect("it listens");

@@ -14,8 +14,8 @@ use crate::client::transport::endpoint::Endpoint;
 use crate::client::transport::nodes::Nodes;
 use crate::client::transport::request::Request;
 
-const DONE: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
-const BUSY: &str = "HTTP/1.1 503 x\r\nContent-Length: 17\r\n\r\n{\"detail\":\"busy\"}";
+const DONE: &str = "HTTP/1.1 200 OK\r\nKeva-Node: a\r\nContent-Length: 2\r\n\r\nok";
+const BUSY: &str = "HTTP/1.1 503 x\r\nKeva-Node: a\r\nContent-Length: 17\r\n\r\n{\"detail\":\"busy\"}";
 const LOST: &str = "HTTP/1.1 504 x\r\nContent-Length: 0\r\n\r\n";
 
 fn client(nodes: &[&FakeNode], timeout_ms: u64) -> Client {
@@ -25,7 +25,7 @@ fn client(nodes: &[&FakeNode], timeout_ms: u64) -> Client {
 
 fn refusal(status: u16, detail: &str) -> String {
     let body = format!("{{\"detail\":\"{detail}\"}}");
-    format!("HTTP/1.1 {status} x\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+    format!("HTTP/1.1 {status} x\r\nKeva-Node: a\r\nContent-Length: {}\r\n\r\n{body}", body.len())
 }
 
 fn write() -> Request {
@@ -69,8 +69,8 @@ fn permanent_errors_are_not_retried() {
 #[test]
 fn the_timeout_of_a_proxy_is_no_refusal() {
     let node = FakeNode::start(&[&LOST.replace("504", "524")]);
-    let error = client(&[&node], 30_000).call().execute(write()).expect_err("it has failed");
-    assert_eq!(error.kind, ErrorKind::BadReply);
+    let error = client(&[&node], 30_000).call().single_round().execute(write()).expect_err("it has failed");
+    assert_eq!(error.kind, ErrorKind::Unknown);
 }
 
 /// A node of the same version knows every path and parameter that a command uses.

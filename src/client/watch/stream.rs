@@ -98,8 +98,8 @@ impl Call<'_> {
         }
     }
 
-    /// Watches on one node. Returns `Break` if `deliver` does. Otherwise the stream has ended, and the next
-    /// request goes to the next node.
+    /// Watches on one node. Returns `Break` if `deliver` does. Otherwise the stream has ended, and the caller
+    /// must open the next one.
     pub(super) fn read_stream<E: From<Error>>(
         &mut self,
         watched: Watched<'_>,
@@ -116,11 +116,20 @@ impl Call<'_> {
             .flag("watch")
             .header("Accept", "application/x-ndjson")
             .header("Keva-Heartbeat", "?1");
+        let switches = self.client.cluster_switches();
         let (head, mut connection) =
             self.open(request.maybe_parameter("since", progress.since), SILENCE_MAX)?;
-        let Some(revision) = head.number("keva-revision") else {
-            return Err(Error::bad_reply("the reply has no revision; is this Keva?").into());
-        };
+        if self.client.cluster_switches() != switches && progress.since.is_some_and(|since| since > 0) {
+            // That revision is one of the other cluster.
+            *progress = WatchProgress::new(Some(0));
+            return Ok(ControlFlow::Continue(()));
+        }
+        if let Some(revision) = head.number("keva-revision").or(progress.since) {
+            progress.begin(revision);
+        } else {
+            let reason = "a watch cannot resume without the header Keva-Revision; let the proxy pass it on";
+            return Err(Error::bad_reply(reason).into());
+        }
 
         let mut silence = SILENCE_MAX;
         if head.header("keva-heartbeat").is_some() {
@@ -130,7 +139,6 @@ impl Call<'_> {
             connection.set_silence(silence).map_err(Error::bad_reply)?;
         }
 
-        progress.begin(revision);
         let client = &mut *self.client;
         let end =
             follow(connection, progress, |members| client.nodes.learn(&*client.host, members), deliver)?;

@@ -4,6 +4,7 @@ use std::mem::MaybeUninit;
 use std::rc::Rc;
 
 use crate::api::auth::member_list::MemberList;
+use crate::api::auth::own_cluster::ExpectedCluster;
 use crate::api::request::headers::has_heartbeat;
 use crate::api::responder::ErrorForm;
 use crate::api::route::{complete, error_form, route};
@@ -47,6 +48,8 @@ pub(crate) struct ResponseForm {
     pub(crate) head_bytes: usize,
     /// The response lists the members.
     pub(crate) has_members: bool,
+    /// If set, the response names the cluster.
+    pub(crate) cluster: Option<ExpectedCluster>,
 }
 
 impl ResponseForm {
@@ -57,6 +60,7 @@ impl ResponseForm {
         error_form: None,
         head_bytes: 0,
         has_members: false,
+        cluster: None,
     };
 }
 
@@ -302,6 +306,7 @@ impl Inbox {
                 self.waiter = WaiterHeader::of(&head)?;
                 self.is_expendable = has_heartbeat(&head);
                 form.has_members = MemberList::is_asked_for(&head, &grant);
+                form.cluster = ExpectedCluster::of(&head)?;
                 self.route(&head, framing, form, context, grant)
                     .map_err(|problem| context.access.refusal(token_of(&head), problem))
             }
@@ -330,8 +335,12 @@ impl Inbox {
         context: &ClientContext,
         grant: Rc<Grant>,
     ) -> Result<(Accepted, BodyDecoder), Problem> {
+        let own_cluster = context.access.cluster.get();
+        if let Some(ExpectedCluster::Only(expected)) = form.cluster {
+            own_cluster.check(expected)?;
+        }
         if form.has_members {
-            context.access.members.borrow().check_cluster(head, &grant)?;
+            own_cluster.check_learned(head, &grant)?;
         }
         if !head.members("expect").all(is_continue) {
             let detail = "this server supports only Expect: 100-continue";
@@ -349,6 +358,10 @@ impl Inbox {
             value_bytes_max,
         };
         let routed = route(&request, &context.hosts)?;
+        let only_describes = matches!(routed, Routed::Ready(Action::Describe(_)));
+        if matches!(form.cluster, Some(ExpectedCluster::Only(_))) && !only_describes {
+            own_cluster.check_exists()?;
+        }
         let decoder = match &routed {
             Routed::Ready(_) => BodyDecoder::new(length, value_bytes_max, false)?,
             Routed::NeedsBody(reader) => BodyDecoder::new(length, reader.bytes_max, true)?,

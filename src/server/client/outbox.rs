@@ -1,5 +1,6 @@
 //! The writing half of a connection: responses in request order, and their bytes.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::io::Write as _;
 use std::sync::Arc;
@@ -143,7 +144,7 @@ impl Outbox {
         while self.large.is_none() && self.output.len() < OUTPUT_BYTES_MAX {
             let Some(slot) = self.slots.front_mut() else { break };
             let Some(response) = slot.response.take() else { break };
-            let ResponseForm { mut persistence, is_head, has_members, .. } = slot.form;
+            let ResponseForm { mut persistence, is_head, has_members, cluster, .. } = slot.form;
             self.slots.pop_front();
             self.first_id += 1;
             if closes_when_empty && self.slots.is_empty() {
@@ -152,16 +153,18 @@ impl Outbox {
 
             let (_, date) = &*context.date.borrow();
             let names = context.names.borrow();
+            let mut lines = Cow::Borrowed(names.as_slice());
+            if cluster.is_some() {
+                lines.to_mut().extend_from_slice(context.access.cluster.get().header_line().as_bytes());
+            }
             if has_members {
                 let members = context.access.members.borrow();
-                let lines = [names.as_slice(), members.header_line().as_bytes()].concat();
-                response.write_head(persistence, date, &lines, self.output.tail());
+                lines.to_mut().extend_from_slice(members.header_line().as_bytes());
                 if response.content_type == JSON_LINES && matches!(response.body, Body::Stream(_)) {
                     self.announced_members = Some(members.changes);
                 }
-            } else {
-                response.write_head(persistence, date, &names, self.output.tail());
             }
+            response.write_head(persistence, date, &lines, self.output.tail());
             if !is_head && !response.status.is_bodiless() {
                 self.write_body(response.body);
             }

@@ -1,0 +1,182 @@
+//! The client against servers that are not its cluster.
+
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use crate::client::call::Client;
+use crate::client::error::{Error, ErrorKind, Refusal};
+use crate::client::fake_host::{A, B, C, FakeHost};
+use crate::client::host::Host as _;
+use crate::client::keys::Put;
+use crate::client::transport::endpoint::ENDPOINT_DEFAULT;
+use crate::client::watch::Watched;
+use crate::secrets::Pin;
+
+const HALF_TIMEOUT: Duration = Duration::from_millis(7_500);
+
+impl FakeHost {
+    /// These nodes run, each in its cluster and with these members. A reply's body is its address.
+    fn run_clusters(&self, nodes: &[(&'static str, u64, &str)]) {
+        let mut world = self.world();
+        world.replies.clear();
+        world.clusters.clear();
+        for (node, cluster, members) in nodes {
+            let headers = format!("Keva-Cluster: {cluster:016x}\r\nKeva-Members: {cluster} 1 {members}\r\n");
+            world.replies.insert(node.to_string(), format!("HTTP/1.1 200 OK\r\n{headers}\r\n{node}"));
+            world.clusters.insert(node, (*cluster, headers));
+        }
+    }
+
+    /// The cache knows cluster 7, with the members A and B.
+    fn in_cluster_7() -> FakeHost {
+        let host = FakeHost::default();
+        host.world().file = format!("pinnedpubkey = \"{}\"\n# keva-nodes: {A},{B}\n", Pin::of(b"key"));
+        host.run_clusters(&[(A, 7, &format!("{A},{B}"))]);
+        host.client(&[]).call().get("k").expect("A answers");
+        host
+    }
+
+    /// The node that answers a read, and whether half of the timeout has passed by then.
+    fn served_by(&self, client: &mut Client) -> Result<(String, bool), ErrorKind> {
+        let begun = self.now();
+        let item = client.call().get("k").map_err(|error| error.kind)?.expect("it exists");
+        Ok((String::from_utf8_lossy(&item.value).into_owned(), self.now().since(begun) >= HALF_TIMEOUT))
+    }
+}
+
+#[test]
+fn another_cluster_is_only_a_last_resort() {
+    let members = &format!("{A},{B}");
+    let rows: [(&[(&str, u64, &str)], _, u32); 7] = [
+        (&[(A, 8, A), (B, 7, members)], Ok((B, false)), 0),
+        (&[(A, 8, members), (B, 8, members)], Ok((A, false)), 1),
+        // B may be back in a moment.
+        (&[(A, 8, A)], Ok((A, true)), 1),
+        (&[(ENDPOINT_DEFAULT, 8, C), (B, 7, members)], Ok((B, false)), 0),
+        (&[(ENDPOINT_DEFAULT, 8, C)], Err(ErrorKind::NotApplied), 0),
+        // Tunnels.
+        (&[(ENDPOINT_DEFAULT, 7, members)], Ok((ENDPOINT_DEFAULT, false)), 0),
+        (&[(ENDPOINT_DEFAULT, 8, members)], Ok((ENDPOINT_DEFAULT, true)), 1),
+    ];
+    for (nodes, expected, switches) in rows {
+        let host = FakeHost::in_cluster_7();
+        host.run_clusters(nodes);
+        let mut client = host.client(&[]);
+        let served = host.served_by(&mut client);
+        assert_eq!(served, expected.map(|(node, is_late)| (node.to_owned(), is_late)), "{nodes:?}");
+        assert_eq!(client.cluster_switches(), switches, "{nodes:?}");
+
+        if served.is_ok() {
+            let mut later = host.client(&[]);
+            assert_eq!(host.served_by(&mut later).map(|(_, is_late)| is_late), Ok(false), "{nodes:?}");
+            assert_eq!(later.cluster_switches(), 0, "the cache knows the cluster: {nodes:?}");
+        }
+    }
+}
+
+#[test]
+fn a_refusal_by_the_own_cluster_does_not_lead_to_a_copy() {
+    let host = FakeHost::in_cluster_7();
+    host.run_clusters(&[(A, 8, A)]);
+    host.world().replies.insert(B.into(), "HTTP/1.1 403 x\r\nKeva-Node: b\r\n\r\n".into());
+    assert_eq!(host.served_by(&mut host.client(&[])), Err(ErrorKind::Refused(Refusal::Forbidden)));
+}
+
+#[test]
+fn the_clients_of_a_command_share_one_decision() {
+    let host = FakeHost::in_cluster_7();
+    host.run_clusters(&[(A, 8, A), (B, 8, A)]);
+    let mut client = host.client(&[]);
+    let mut single = client.for_each_node().remove(0);
+    assert_eq!(host.served_by(&mut single), Err(ErrorKind::Refused(Refusal::OtherCluster)));
+
+    client.another().call().single_round().get("k").expect("it switches");
+    host.served_by(&mut single).expect("it follows");
+    host.served_by(&mut client).expect("it follows");
+    assert_eq!(client.cluster_switches(), 1);
+}
+
+#[test]
+fn a_holder_never_takes_another_cluster() {
+    let members = &format!("{A},{B}");
+    let rows: [(&[(&str, u64, &str)], _); 4] = [
+        // A has served last.
+        (&[(A, 8, A), (B, 7, members)], (ErrorKind::Refused(Refusal::OtherCluster), false)),
+        (&[(B, 8, B)], (ErrorKind::Refused(Refusal::OtherCluster), true)),
+        (&[(ENDPOINT_DEFAULT, 8, C)], (ErrorKind::NotApplied, true)),
+        (&[], (ErrorKind::NotApplied, true)),
+    ];
+    for (nodes, expected) in rows {
+        let host = FakeHost::in_cluster_7();
+        let mut holder = host.client(&[]);
+        holder.call().get("k").expect("A answers");
+        host.run_clusters(nodes);
+        let begun = host.now();
+        let renewal = holder.call().in_same_cluster().renew("k", Duration::from_secs(60), None);
+        let kind = renewal.expect_err("its cluster does not answer").kind;
+        assert_eq!((kind, host.now().since(begun) >= HALF_TIMEOUT), expected, "{nodes:?}");
+    }
+}
+
+#[test]
+fn a_holder_does_not_follow_the_other_clients_of_its_command() {
+    let host = FakeHost::in_cluster_7();
+    let mut holder = host.client(&[]);
+    host.run_clusters(&[(A, 8, A), (B, 8, A)]);
+    holder.another().call().get("k").expect("it switches");
+    let read = holder.call().in_same_cluster().get("k");
+    assert!(read.is_err_and(|error| error.is_refused(Refusal::OtherCluster)));
+}
+
+#[test]
+fn a_watch_does_not_resume_at_the_revision_of_another_cluster() {
+    let host = FakeHost::in_cluster_7();
+    host.run_clusters(&[(A, 8, A), (B, 8, A)]);
+    for reply in host.world().replies.values_mut() {
+        let (head, _) = reply.split_once("\r\n\r\n").expect("a head");
+        *reply = format!("{head}\r\nKeva-Revision: 9\r\n\r\n{{\"event\":\"reset\",\"revision\":9}}\n");
+    }
+    let watched =
+        host.client(&[]).call().watch::<Error>(Watched::Key("k"), Some(5), |_| Ok(ControlFlow::Break(())));
+    assert_eq!(watched, Ok(()));
+    let last = host.world().requests.pop().expect("it has asked");
+    assert!(last.contains("&since=0&"), "{last}");
+}
+
+#[test]
+fn a_foreign_reply_is_no_success_and_keeps_the_meaning_of_a_refusal() {
+    let rows = [
+        (200, ErrorKind::Unknown),
+        (204, ErrorKind::Unknown),
+        (302, ErrorKind::Unknown),
+        (503, ErrorKind::Unknown),
+        (404, ErrorKind::NotApplied),
+        (409, ErrorKind::NotApplied),
+        (400, ErrorKind::Refused(Refusal::Invalid)),
+        (401, ErrorKind::Refused(Refusal::Unauthorized)),
+        (403, ErrorKind::Refused(Refusal::Forbidden)),
+        (412, ErrorKind::Refused(Refusal::ConditionFailed)),
+    ];
+    for (status, expected) in rows {
+        let host = FakeHost::default();
+        host.reply(&[A], &format!("HTTP/1.1 {status} x\r\n\r\n{{\"detail\":\"any\"}}"));
+        let put =
+            |nodes: &[&str]| host.client(nodes).call().put(Put::new("k", "v")).map_err(|error| error.kind);
+        assert_eq!(put(&[A]).err(), Some(expected), "{status}");
+
+        host.world().replies.insert(B.into(), "HTTP/1.1 200 OK\r\nKeva-Revision: 7\r\n\r\n".into());
+        assert_eq!(put(&[A, B]).map(|written| written.revision), Ok(7), "{status}");
+    }
+}
+
+#[test]
+fn an_address_without_the_headers_is_asked_once_whether_it_is_keva() {
+    let host = FakeHost::default();
+    host.reply(&[A], "HTTP/1.1 200 OK\r\n\r\n{\"summary\":\"healthy\",\"members\":[]}");
+    let mut client = host.client(&[A]);
+    for _ in 0..3 {
+        client.call().put(Put::new("k", "v")).expect("Keva is behind it");
+    }
+    let methods: Vec<String> = host.world().requests.iter().map(|request| request[..3].to_owned()).collect();
+    assert_eq!(methods, ["PUT", "GET", "PUT", "PUT"]);
+}
