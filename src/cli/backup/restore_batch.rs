@@ -33,6 +33,8 @@ fn may_be_lock(line: &Operation) -> bool {
 pub(super) enum Decision {
     Create,
     Overwrite,
+    /// The existing key has a long time to live. It may be a certificate, or another client's claim.
+    OverwriteExpiring,
     Skip(Skip),
 }
 
@@ -102,8 +104,10 @@ impl Restorer<'_> {
             Decision::Skip(Skip::Held(usage))
         } else if may_be_old_lock || !self.may_overwrite {
             Decision::Skip(Skip::Exists)
-        } else {
+        } else if usage == Usage::Permanent {
             Decision::Overwrite
+        } else {
+            Decision::OverwriteExpiring
         }
     }
 

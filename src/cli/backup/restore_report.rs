@@ -10,8 +10,8 @@ use crate::client::transaction::Operation;
 
 /// Most warnings that name skipped keys.
 const WARNINGS_MAX: u64 = 100;
-/// Most keys that are named because they return with a time to live.
-const REVIVED_NAMES_MAX: u64 = 100;
+/// Most keys that are named because they return with a time to live, and most that are named because they had one.
+const EXPIRING_NAMES_MAX: u64 = 100;
 
 /// How the commands that write keys from a file differ.
 #[derive(Clone, Copy, Default)]
@@ -62,6 +62,8 @@ pub(super) struct Report {
     warnings: u64,
     /// The number of keys with a time to live that were created in a cluster that is in use.
     revived: u64,
+    /// The number of keys that had a time to live when they were overwritten.
+    overwritten_expiring: u64,
     /// The live directories that a warning has named.
     named_directories: BTreeSet<String>,
 }
@@ -75,7 +77,7 @@ impl Report {
         if self.is_dry_run {
             let action = match decision {
                 Decision::Create => "create",
-                Decision::Overwrite => "overwrite",
+                Decision::Overwrite | Decision::OverwriteExpiring => "overwrite",
                 Decision::Skip(_) => "skip",
             };
             let key = line.key.replace(char::is_control, "?");
@@ -85,6 +87,7 @@ impl Report {
         match decision {
             Decision::Create => self.count_created(line),
             Decision::Overwrite => self.written += 1,
+            Decision::OverwriteExpiring => self.count_overwritten_expiring(line),
             Decision::Skip(reason) => self.skip(&line.key, reason),
         }
         Ok(())
@@ -95,8 +98,9 @@ impl Report {
         if self.warnings > WARNINGS_MAX {
             warn(&format!("skipped {} keys in total; --dry-run lists them all", self.skipped));
         }
-        if self.revived > REVIVED_NAMES_MAX {
-            let unnamed = self.revived - REVIVED_NAMES_MAX;
+        let unnamed = self.revived.saturating_sub(EXPIRING_NAMES_MAX)
+            + self.overwritten_expiring.saturating_sub(EXPIRING_NAMES_MAX);
+        if unnamed > 0 {
             warn(&format!("{unnamed} more keys with a time to live are not named"));
         }
         self.written
@@ -110,12 +114,27 @@ impl Report {
         }
 
         self.revived += 1;
-        if self.revived <= REVIVED_NAMES_MAX {
+        if self.revived <= EXPIRING_NAMES_MAX {
             let verb = if self.is_dry_run { "would create" } else { "created" };
             let key = line.key.replace(char::is_control, "?");
             warn(&format!(
                 "{verb} {key} again, with a time to live. If it is a released lock, delete it after the \
                  {}",
+                self.task.name
+            ));
+        }
+    }
+
+    /// Counts the key, and names it because its client may still rely on it.
+    fn count_overwritten_expiring(&mut self, line: &Operation) {
+        self.written += 1;
+        self.overwritten_expiring += 1;
+        if self.overwritten_expiring <= EXPIRING_NAMES_MAX {
+            let verb = if self.is_dry_run { "would overwrite" } else { "overwrote" };
+            let key = line.key.replace(char::is_control, "?");
+            warn(&format!(
+                "{verb} {key}, which had a time to live. If a client had claimed it, write that client's \
+                 value again after the {}",
                 self.task.name
             ));
         }

@@ -49,7 +49,8 @@ Examples:
   keva get --prefix app/ | keva import - --strip-prefix app/ --prefix staging/
 
 The whole file is checked before the first write. Even with --overwrite, these are skipped and named: \
-{tool_keys}, and existing keys that are in use or expire within a day.
+{tool_keys}, and existing keys that are in use or expire within a day. Other keys with a time to live are \
+overwritten and named.
 
 More help, and the way back to etcd, Consul and .env: keva help import"
     )
