@@ -2,6 +2,7 @@
 
 pub mod bytes;
 pub(crate) mod cache;
+pub(crate) mod cache_folder;
 pub(crate) mod compressed;
 pub mod entropy;
 pub(crate) mod fair_queue;

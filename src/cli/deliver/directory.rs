@@ -18,6 +18,7 @@ use rustix::io::Errno;
 use crate::cli::failure::Failure;
 use crate::cli::process::output::warn;
 use crate::cli::process::table::quoted;
+use crate::util::cache_folder::cache_folder;
 use crate::util::files::sync;
 
 /// Git's own files, which are neither pushed, written nor deleted.
@@ -147,6 +148,18 @@ impl Directory {
             }
         }
         Ok(tree)
+    }
+
+    /// The path of Keva's own cache, if that is below this directory: a job often has its workspace as its home.
+    /// Call it after a scan, because another `keva` can create the cache at any time.
+    pub(super) fn own_cache(&self) -> Option<PathBuf> {
+        let cache = cache_folder()?.canonicalize().ok()?;
+        let top = self.path.canonicalize().ok()?;
+        // A user who names the cache itself means it.
+        if cache == top {
+            return None;
+        }
+        cache.strip_prefix(top).ok().map(Path::to_owned)
     }
 
     /// Reads a file, but at most one byte more than `bytes_max`.

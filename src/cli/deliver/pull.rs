@@ -14,7 +14,7 @@ use crate::cli::deliver::prefix::Prefix;
 use crate::cli::deliver::pull_command::{PendingRun, PullCommand};
 use crate::cli::deliver::pull_guard::{check_directory, check_plan, warn_unless_writable};
 use crate::cli::deliver::pull_plan::PullPlan;
-use crate::cli::deliver::pull_revision::{pulled_revision, record_revision};
+use crate::cli::deliver::pull_revision::{pulled_revision, record_mirror, record_revision};
 use crate::cli::deliver::pull_writer::execute;
 use crate::cli::deliver::report::{Report, Warnings};
 use crate::cli::duration::{duration, duration_or_zero};
@@ -23,7 +23,7 @@ use crate::cli::keys::mirror::{Mirror, SETTLE_DEFAULT, SETTLE_HELP};
 use crate::cli::process::output::{print_line, warn};
 use crate::cli::process::signals::Signals;
 use crate::cli::process::table::NameList;
-use crate::cli::slips::files::CredentialFinder;
+use crate::cli::slips::files::{CredentialFinder, describe_special_directory};
 use crate::client::Client;
 use crate::client::watch::KeySet;
 
@@ -56,7 +56,7 @@ pub struct Pull {
     #[arg(long)]
     delete: bool,
 
-    /// Allow --delete in /, a home or a system directory, and the loss of a secret or of a node's data
+    /// Let --delete take other files in /, a home or a system directory, and allow the loss of a secret or of a node's data
     #[arg(long)]
     force: bool,
 
@@ -278,8 +278,11 @@ impl Pull {
         }
 
         // Only now does a path such as new/.. lead anywhere.
-        if self.delete && !self.force {
-            check_directory(&self.directory)?;
+        if let Some(directory) = &directory
+            && self.delete
+            && !self.force
+        {
+            check_directory(&self.directory, directory, &self.prefix, &entries)?;
         }
         let plan = PullPlan::new(&entries, directory.as_ref(), deletes, self.mode)?;
         if let Some(directory) = &directory
@@ -300,27 +303,43 @@ impl Pull {
             warn_unless_writable(&plan, &self.directory);
         } else if let Some(directory) = &directory {
             state.has_changed |= !plan.report.actions.is_empty();
-            let pulled = pulled_revision(&self.directory, &self.prefix);
-            // A new attribute would wake the programs that watch the directory.
-            let is_unchanged =
-                plan.report.actions.is_empty() && pulled.is_some_and(|old| old <= set.revision);
-            let record = || {
-                if self.stale || !is_unchanged {
-                    record_revision(directory, &self.prefix, set.revision);
-                }
-            };
-            // After a power cut, no file may be newer than the recorded revision.
-            execute(&plan, directory, state.signals, || {
-                if pulled.is_some() {
-                    record();
-                }
-            })?;
-            // Files that were spared are still of an unknown revision.
-            if deletes == self.delete {
-                record();
-            }
+            self.write(&plan, directory, set.revision, deletes, state.signals)?;
         }
         Ok(plan.report)
+    }
+
+    /// Carries out the plan, and notes what the directory has afterwards.
+    fn write(
+        &self,
+        plan: &PullPlan<'_>,
+        directory: &Directory,
+        revision: u64,
+        deletes: bool,
+        signals: &Signals,
+    ) -> Result<(), Failure> {
+        let pulled = pulled_revision(&self.directory, &self.prefix);
+        // A new attribute would wake the programs that watch the directory.
+        let is_unchanged = plan.report.actions.is_empty() && pulled.is_some_and(|old| old <= revision);
+        let record = || {
+            if self.stale || !is_unchanged {
+                record_revision(directory, &self.prefix, revision);
+            }
+        };
+        // After a power cut, no file may be newer than the recorded revision.
+        execute(plan, directory, signals, || {
+            if pulled.is_some() {
+                record();
+            }
+        })?;
+
+        // Files that were spared are still of an unknown revision.
+        if deletes == self.delete {
+            record();
+        }
+        if deletes && describe_special_directory(&self.directory).is_some() {
+            record_mirror(directory, &self.prefix);
+        }
+        Ok(())
     }
 
     /// `None` if the directory does not exist.

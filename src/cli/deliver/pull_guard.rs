@@ -6,7 +6,9 @@ use std::path::Path;
 use rustix::fs::{Access, access};
 
 use crate::cli::deliver::directory::{Directory, Kind};
+use crate::cli::deliver::prefix::{Entry, Prefix};
 use crate::cli::deliver::pull_plan::PullPlan;
+use crate::cli::deliver::pull_revision::is_mirror;
 use crate::cli::failure::Failure;
 use crate::cli::process::output::warn;
 use crate::cli::process::table::{NameList, quoted};
@@ -19,9 +21,19 @@ use crate::storage::names::is_node_file;
 
 const ADVICE: &str = "name another directory, or add --force";
 
-/// Refuses `--delete` for a directory of the system or a home directory.
-pub(super) fn check_directory(path: &Path) -> Result<(), Failure> {
+/// Refuses to delete in a directory of the system or a home directory, unless it is known to hold only the files
+/// of this prefix.
+pub(super) fn check_directory(
+    path: &Path,
+    directory: &Directory,
+    prefix: &Prefix,
+    entries: &[Entry<'_>],
+) -> Result<(), Failure> {
     let Some(description) = describe_special_directory(path) else { return Ok(()) };
+    if is_mirror(path, prefix) || !PullPlan::may_delete(entries, directory)? {
+        return Ok(());
+    }
+
     let shown = quoted(&path.to_string_lossy());
     Err(Failure::usage(format!("--delete would empty {shown}, which is {description}; {ADVICE}")))
 }

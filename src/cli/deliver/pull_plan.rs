@@ -50,8 +50,7 @@ impl<'a> PullPlan<'a> {
             })?;
             plan.leftovers = tree.extract_if(.., |path, _| is_temporary(path)).collect();
             if deletes {
-                plan.mounts = tree.keys().filter(|path| directory.is_mount(path)).cloned().collect();
-                plan.add_removals(&mut tree, &wanted);
+                plan.add_removals(directory, &mut tree, &wanted);
             }
         }
 
@@ -61,7 +60,7 @@ impl<'a> PullPlan<'a> {
                 None => plan.add_write(Action::Create, entry),
                 Some((directory, found)) if *found != kind => {
                     let advice = if deletes {
-                        "it holds .git, or belongs to another file system: move it"
+                        "it holds .git or the cache of keva, or belongs to another file system: move it"
                     } else {
                         "remove that, or use --delete"
                     };
@@ -79,12 +78,28 @@ impl<'a> PullPlan<'a> {
         Ok(plan)
     }
 
+    /// Whether a plan with deletions may have any. This reads only the folders of the keys and of the
+    /// cache, so it is quick even in the root directory.
+    pub(super) fn may_delete(entries: &[Entry<'_>], directory: &Directory) -> Result<bool, Failure> {
+        let wanted = wanted(entries);
+        let cache = directory.own_cache().unwrap_or_default();
+        let mut tree = directory.scan(|folder| wanted.contains_key(folder) || cache.starts_with(folder))?;
+        tree.retain(|path, _| !is_temporary(path));
+
+        let mut plan = PullPlan::default();
+        plan.add_removals(directory, &mut tree, &wanted);
+        Ok(!plan.obstacles.is_empty() || !plan.surplus.is_empty())
+    }
+
     /// Takes out of `tree` all that is not wanted.
-    fn add_removals(&mut self, tree: &mut Tree, wanted: &Wanted<'_>) {
+    fn add_removals(&mut self, directory: &Directory, tree: &mut Tree, wanted: &Wanted<'_>) {
+        self.mounts = tree.keys().filter(|path| directory.is_mount(path)).cloned().collect();
+        let cache = directory.own_cache();
         let mut kept = BTreeSet::new();
         for path in tree.keys() {
             let is_mounted = path.ancestors().any(|folder| self.mounts.contains(folder));
-            if is_mounted || path.ends_with(GIT_FOLDER) || path.starts_with(LOST_AND_FOUND) {
+            let is_cached = cache.as_ref().is_some_and(|cache| path.starts_with(cache));
+            if is_mounted || is_cached || path.ends_with(GIT_FOLDER) || path.starts_with(LOST_AND_FOUND) {
                 kept.extend(path.ancestors().map(Path::to_owned));
             }
         }

@@ -1,6 +1,7 @@
-//! Remembers the revision of a directory's files, so that `pull --stale` never brings back older ones.
+//! What a pull notes about its directory: the revision of the files, so that `pull --stale` never brings back older
+//! ones, and that all files belong to the prefix.
 //!
-//! It is an extended attribute of the directory. A file would be seen by the programs that read the directory.
+//! Each note is an extended attribute of the directory. A file would be seen by the programs that read the directory.
 
 use std::fs;
 use std::path::Path;
@@ -11,17 +12,20 @@ use crate::cli::deliver::directory::Directory;
 use crate::cli::deliver::prefix::Prefix;
 
 const DIGITS_MAX: usize = 20;
+const REVISION: &str = "user.keva.revision";
+/// It has no value.
+const MIRROR: &str = "user.keva.mirror";
 
 /// Several prefixes may share a directory. A prefix can be too long for a name.
-fn attribute(prefix: &Prefix) -> String {
-    format!("user.keva.revision.{:08x}", crc32c::crc32c(prefix.0.as_bytes()))
+fn attribute(note: &str, prefix: &Prefix) -> String {
+    format!("{note}.{:08x}", crc32c::crc32c(prefix.0.as_bytes()))
 }
 
 /// `None` if it is unknown, or the directory was emptied.
 pub(super) fn pulled_revision(directory: &Path, prefix: &Prefix) -> Option<u64> {
     fs::read_dir(directory).ok()?.next()?.ok()?;
     let mut digits = [0; DIGITS_MAX];
-    let length = getxattr(directory, attribute(prefix), &mut digits).ok()?;
+    let length = getxattr(directory, attribute(REVISION, prefix), &mut digits).ok()?;
     str::from_utf8(&digits[..length]).ok()?.parse().ok()
 }
 
@@ -33,9 +37,24 @@ pub(super) fn record_revision(directory: &Directory, prefix: &Prefix, revision: 
         return;
     }
 
-    let name = attribute(prefix);
+    let name = attribute(REVISION, prefix);
     if setxattr(&path, &name, revision.to_string().as_bytes(), XattrFlags::empty()).is_err() {
         let _ = removexattr(&path, &name);
     }
     let _ = directory.sync_folder(top);
+}
+
+/// Whether a `pull --delete` of this prefix has left only its own files in the directory.
+pub(super) fn is_mirror(directory: &Path, prefix: &Prefix) -> bool {
+    getxattr(directory, attribute(MIRROR, prefix), &mut [0; DIGITS_MAX]).is_ok()
+}
+
+/// A failure is no error: a later deletion then needs `--force`, and says so.
+pub(super) fn record_mirror(directory: &Directory, prefix: &Prefix) {
+    let top = Path::new("");
+    let path = directory.full_path(top);
+    if !is_mirror(&path, prefix) {
+        let _ = setxattr(&path, attribute(MIRROR, prefix), &[], XattrFlags::empty());
+        let _ = directory.sync_folder(top);
+    }
 }

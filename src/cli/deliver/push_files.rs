@@ -111,11 +111,15 @@ impl FileSelection {
     }
 
     fn scan(&self, directory: &Directory) -> Result<Tree, Failure> {
-        directory.scan(|folder| {
+        let mut tree = directory.scan(|folder| {
             let is_of_volume =
                 folder.ends_with(LOST_AND_FOUND) && fs::read_dir(directory.full_path(folder)).is_err();
             !is_of_volume && !self.is_excluded(folder)
-        })
+        })?;
+        if let Some(cache) = directory.own_cache() {
+            tree.retain(|path, _| !path.starts_with(&cache));
+        }
+        Ok(tree)
     }
 
     /// The key and the value of a file.

@@ -30,7 +30,7 @@ node() {
 # delete only copies. Every row that aims at a directory of the system must use this.
 jailed() {
     mkdir -p jail
-    ln "$KEVA" jail/keva 2> /dev/null || cp "$KEVA" jail/keva
+    test -e jail/keva || ln "$KEVA" jail/keva 2> /dev/null || cp "$KEVA" jail/keva
     ldd "$KEVA" 2> /dev/null | grep -o '/[^ ]*' | xargs -r cp -L --parents -t jail
     KEVA_ACCESS_FILE='' unshare -Ur chroot jail /keva "$@"
 }
