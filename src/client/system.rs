@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use std::{env, fs, process, thread};
+use std::{fs, process, thread};
 
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::geteuid;
@@ -19,12 +19,11 @@ use crate::config::host_name;
 use crate::secrets::AccessFile;
 #[cfg(feature = "tls")]
 use crate::secrets::tls::{self, ClientStream};
+use crate::util::cache_folder::cache_folder;
 use crate::util::entropy::entropy;
 use crate::util::files::{create_private, read_small};
 use crate::util::lookup::socket_addresses;
 use crate::util::uptime::uptime;
-
-const CACHE_FOLDER: &str = "keva";
 
 /// The result of a lookup that came too late serves the next call within this time.
 const LOOKUP_FRESH_FOR: Duration = Duration::from_secs(2);
@@ -157,7 +156,7 @@ impl Host for System {
     }
 
     fn read_cache(&self, name: &str) -> Option<String> {
-        let path = cache_home()?.join(CACHE_FOLDER).join(name);
+        let path = cache_folder()?.join(name);
         // Opening a pipe would block.
         if !path.is_file() {
             return None;
@@ -166,19 +165,9 @@ impl Host for System {
     }
 
     fn write_cache(&self, name: &str, text: &str) {
-        if let Some(home) = cache_home() {
+        if let Some(folder) = cache_folder() {
             // A full or read-only disk must not disturb the command.
-            let _ = write_cache_file(&home.join(CACHE_FOLDER), name, text);
-        }
-    }
-}
-
-/// The user's cache directory, by the XDG Base Directory Specification.
-fn cache_home() -> Option<PathBuf> {
-    match env::var_os("XDG_CACHE_HOME").map(PathBuf::from) {
-        Some(path) if path.is_absolute() => Some(path),
-        _ => {
-            env::home_dir().filter(|home| home.is_absolute() && home.is_dir()).map(|home| home.join(".cache"))
+            let _ = write_cache_file(&folder, name, text);
         }
     }
 }
