@@ -44,6 +44,7 @@ impl<S: NodeStorage> Replica<S> {
     /// Records this node's memory limit, and how much its process uses.
     pub fn set_memory_use(&mut self, memory: MemoryUse) {
         self.memory = Some(memory);
+        self.lend_to_backup(memory);
         self.update_shares();
     }
 

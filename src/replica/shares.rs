@@ -4,6 +4,7 @@ use crate::kv::command::OUTCOME_EXPIRY_LEVEL;
 use crate::limits::memory::{Share, Shares, high_water_bytes};
 use crate::limits::{APPEND_ENTRIES_BYTES_MAX, WRITES_IN_FLIGHT_BYTES_MAX};
 use crate::raft::storage::NodeStorage;
+use crate::replica::io::MemoryUse;
 use crate::replica::replica::Replica;
 use crate::util::time::Millis;
 
@@ -49,6 +50,17 @@ impl<S: NodeStorage> Replica<S> {
         let members = self.raft.configuration().members().len().max(1);
         self.raft.in_flight_bytes_max = (for_writes / members).max(APPEND_ENTRIES_BYTES_MAX);
         self.raft.storage_mut().limit_queue(for_writes);
+    }
+
+    /// A backup cannot continue where it was cut off, so it also gets what the process really leaves free. That is
+    /// often much more than the computed sizes show: the backup and the versions hold the same long values.
+    pub(super) fn lend_to_backup(&mut self, memory: MemoryUse) {
+        // A node without /proc cannot measure its process.
+        if memory.process_bytes == 0 {
+            return self.store.allow_backup(0);
+        }
+        let other_bytes = memory.process_bytes.saturating_sub(self.store.scans_bytes());
+        self.store.allow_backup(high_water_bytes(memory.process_bytes_max).saturating_sub(other_bytes));
     }
 
     /// The memory for the connections of clients, in bytes. They also get what other shares do not use now,

@@ -210,8 +210,9 @@ impl Scans {
         outlets.close(ticket);
         if scan.id == ScanId::Backup {
             log::warn!(
-                "aborted a client's backup: the client reads too slowly for the current write rate, or this \
-                 node has installed a snapshot from the leader"
+                "aborted a client's backup: too many values have changed before the client has read them, or \
+                 this node has installed a snapshot from the leader. If this repeats, save the backup to a \
+                 local file or at a quieter time, or give this node more memory (memory_max)"
             );
         } else {
             self.aborted_listings += 1;

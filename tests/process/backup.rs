@@ -12,7 +12,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::program::{outcome, read, write};
-use support::cluster::{Cluster, wait_until};
+use support::cluster::{Cluster, ClusterOptions, wait_until};
 use support::http_client::{Connection, HttpClient};
 use support::node_process::NodeProcess;
 
@@ -151,6 +151,28 @@ fn backup_destinations(directory: &Path, node: SocketAddr, saved: &str) {
     let (code, _, stderr) = keva(directory, node, &["backup", "busy"]);
     assert!(code == 1 && stderr.contains("another keva backup is writing it"), "{code} {stderr}");
     assert!(directory.join("busy.part").exists(), "it belongs to the other one");
+}
+
+/// By their computed sizes, keys and versions leave a backup no room for the replaced values.
+#[test]
+fn a_slow_backup_gets_the_memory_that_a_small_node_has_free() {
+    let cluster = Cluster::start_with(&ClusterOptions::new(1).settings("[limits]\nmemory_max = '64MiB'\n"));
+    let mut client = cluster.client(0);
+    let mut put = |number: u8, round: u8| {
+        let path = format!("/v1/storage/key/file/{number:02}");
+        assert_eq!(client.ask("PUT", &path, &[], &vec![round; 256 << 10]).status, 200);
+    };
+    (0..96).for_each(|number| put(number, 0xf0));
+    (0..40).for_each(|number| put(number, 0xf1));
+
+    let mut command = crate::program::keva(cluster.directory());
+    command.args(["backup", "-", "--timeout", "4m", "--endpoint", &cluster.client_address(0).to_string()]);
+    let mut backup = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
+    backup.stdout.as_mut().expect("it is piped").read_exact(&mut [0; 1000]).expect("it has begun");
+    (64..96).for_each(|number| put(number, 0xf2));
+
+    let output = backup.wait_with_output().expect("it ends");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 #[test]

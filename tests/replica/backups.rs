@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use keva::http::status::Status;
-use keva::replica::io::Ticket;
+use keva::replica::io::{KeyRange, MemoryUse, ScanId, Ticket};
 use keva::server::scans::Scans;
 use keva::util::time::{LogicalTime, Millis};
 use keva::watch::Outlets;
@@ -60,6 +60,33 @@ fn many_new_keys_in_a_row() {
     let file = String::from_utf8(client.pieces.concat()).expect("it is text");
     let keys: Vec<&str> = file.lines().filter(|line| line.starts_with("{\"put\"")).collect();
     assert_eq!(keys, ["{\"put\":\"a\",\"value\":\"old\"}", "{\"put\":\"z\",\"value\":\"old\"}"]);
+}
+
+/// The scans' share is about 1 MiB here, and the process should stay below 64 MiB.
+#[test]
+fn only_a_backup_gets_more_than_its_share_and_only_while_the_process_has_room() {
+    const MIB: u64 = 1 << 20;
+    let memory =
+        |process_bytes| MemoryUse { process_bytes, process_bytes_max: 78 * MIB, data_bytes_max: 4 * MIB };
+    for (id, process_bytes, survives) in [
+        (ScanId::Backup, 50 * MIB, true),
+        (ScanId::Backup, 70 * MIB, false),
+        (ScanId::Backup, 0, false),
+        (ScanId::Listing(1), 50 * MIB, false),
+    ] {
+        let (mut cluster, leader) = Cluster::with_leader(1, 3);
+        cluster.replica_mut(leader).set_memory_use(memory(40 * MIB));
+        for letter in ["a", "b"] {
+            cluster.replica_mut(leader).begin_scan(id, KeyRange::default());
+            for number in 0..7 {
+                cluster.write(leader, &number.to_string(), &letter.repeat(MIB as usize / 2));
+            }
+        }
+
+        cluster.replica_mut(leader).set_memory_use(memory(process_bytes));
+        let advanced = cluster.replica_mut(leader).advance_scan(id, 1, |_, _| 1);
+        assert_eq!(advanced.is_some(), survives, "{id:?} {process_bytes}");
+    }
 }
 
 /// This includes a backup that was requested but has not begun: it must not look complete.

@@ -322,7 +322,11 @@ fn copy<R: BufRead>(
     let mut line = Vec::new();
     loop {
         let kind = snapshot.read_line(&mut line).map_err(|reason| {
-            Failure::not_served(format!("the snapshot from the node is incomplete: {reason}; try again"))
+            Failure::not_served(format!(
+                "the snapshot from the node is incomplete: {reason}; try again. A node ends a backup if too \
+                 many values change meanwhile: then save it to a local file or at a quieter time, or give \
+                 the node more memory (memory_max)"
+            ))
         })?;
         if is_terminal {
             line = escape_json(&line);

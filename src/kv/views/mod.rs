@@ -41,6 +41,8 @@ pub(super) struct Views {
     pub(super) discarded_versions: Vec<Versions>,
     /// The memory for the saved items of scans, if the node has a limit.
     scans_bytes_max: Option<u64>,
+    /// The memory for the saved items of a backup, if that is more, and no other scan has any.
+    backup_bytes_max: u64,
 }
 
 impl Views {
@@ -80,8 +82,17 @@ impl Views {
         if self.scans.values().all(|scan| scan.saved.bytes() == 0) {
             return false;
         }
-        let is_over_share = self.scans_bytes_max.is_some_and(|bytes_max| self.scans_bytes() > bytes_max);
-        is_over_share || self.saved().map(Items::bytes).sum::<u64>() > BACKUP_ASIDE_BYTES_MAX
+        self.is_over_share() || self.saved().map(Items::bytes).sum::<u64>() > BACKUP_ASIDE_BYTES_MAX
+    }
+
+    fn is_over_share(&self) -> bool {
+        let Some(share_bytes) = self.scans_bytes_max else { return false };
+        let bytes = self.scans_bytes();
+        if bytes <= share_bytes {
+            return false;
+        }
+        let backup_bytes = self.scans.get(&ScanId::Backup).map_or(0, |scan| scan.saved.memory_bytes());
+        bytes > backup_bytes || bytes > self.backup_bytes_max
     }
 
     fn scans_bytes(&self) -> u64 {
@@ -128,6 +139,11 @@ impl Store {
     pub(crate) fn limit_scans(&mut self, bytes_max: u64) {
         self.views.scans_bytes_max = Some(bytes_max);
         self.views.limit_saved_bytes();
+    }
+
+    /// Lets a backup exceed the limit of [`Store::limit_scans`], up to this many bytes.
+    pub(crate) fn allow_backup(&mut self, bytes_max: u64) {
+        self.views.backup_bytes_max = bytes_max;
     }
 
     /// The memory of the old items that scans hold, in bytes.
