@@ -144,6 +144,8 @@ const IMPORTS: &[(&str, &[&str])] = &[
             "api::keys::content_type",
             "api::tools::live_keys",
             "raft::members::LEVEL",
+            "raft::types::Index",
+            "replica::recover::leap_from",
             "storage::names",
             "help",
             "config",

@@ -260,8 +260,9 @@ fn a_backup_of_the_previous_version_is_restored() {
     let cluster = Cluster::start(1);
     let directory = cluster.directory();
     write(directory.join("saved"), PREVIOUS_VERSION_BACKUP);
-    let restored = keva(directory, cluster.client_address(0), &["restore", "saved"]);
-    assert_eq!(restored, (0, String::from("4\n"), String::new()));
+    let (code, stdout, stderr) = keva(directory, cluster.client_address(0), &["restore", "saved"]);
+    assert_eq!((code, stdout.as_str(), stderr.lines().count()), (0, "4\n", 1), "{stderr}");
+    assert!(stderr.contains("may repeat revisions"), "{stderr}");
     let get = |key: &str| cluster.client(0).ask("GET", &format!("/v1/storage/key/{key}"), &[], b"");
     assert_eq!(get("bin").body, b"\0\x01\xffbin");
     assert_eq!(get("config/name").body, b"plain");

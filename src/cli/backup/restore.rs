@@ -23,10 +23,11 @@ use crate::cli::slips::names::{
     ends_in_word, is_in_other_folder, is_similar, suggestion, warn_of_missing_slash,
 };
 use crate::client::Client;
-use crate::client::cluster::ClusterView;
 use crate::client::listing::Probe;
 use crate::client::transaction::Operation;
 use crate::config::pattern_hint;
+use crate::raft::types::Index;
+use crate::replica::recover::leap_from;
 
 fn help() -> String {
     let tool_keys = skipped_tool_keys();
@@ -37,15 +38,16 @@ Get some keys back, after a look at what would change:
   keva restore --merge --prefix app/ FILE
 
 A cluster without keys gets all keys of the backup. In any other cluster, these are skipped and named: \
-{tool_keys}, and existing keys that are in use or expire within a day. Missing keys with a time to live, \
-such as released locks, are created again and named.
+{tool_keys}, and existing keys that are in use or expire within a day. Other keys with a time to live are \
+overwritten and named. Missing ones, such as released locks, are created again and named.
 
-New revisions continue after the revision of the backup, so that clients that compare revisions, such as \
-lock holders, keep working. A running cluster can catch up by at most {GAP_MAX} revisions. If the gap is \
-larger, the keys are written with a warning, and clients that remember a revision must read the keys again. \
-To avoid that, create a new cluster:
+After the loss of all hosts, create the new cluster from the backup. Its revisions, and so the fencing \
+numbers of its locks, are higher than all that the lost cluster has used:
   keva restore --working-directory DIRECTORY FILE
-Start this node as usual. Then start the other nodes with empty directories, and they join it."
+Start this node as usual. Then start the other nodes with empty directories, and they join it.
+
+Another cluster that is running already can only catch up with the backup, by at most {GAP_MAX} revisions. \
+It may repeat the revisions that were used after the backup, and keva restore warns of that."
     )
 }
 
@@ -92,6 +94,18 @@ struct Contents {
     selected: u64,
 }
 
+impl Contents {
+    /// Whether the cluster `running`, which is at the revision `reached`, is known to use no revision again that
+    /// the backup's cluster has used, even after the backup.
+    fn is_continued_by(&self, running: Option<&str>, reached: u64) -> bool {
+        if reached < self.revision {
+            return false;
+        }
+        let is_own_cluster = running.is_some() && running == self.cluster.as_deref();
+        is_own_cluster || Index(reached) >= leap_from(Index(self.revision))
+    }
+}
+
 impl Restore {
     /// Writes the keys of a backup to the cluster. The whole file is verified before the first write.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
@@ -103,14 +117,16 @@ impl Restore {
         let saved = self.saved_tokens()?;
 
         let reached = self.check_cluster(&mut client)?;
-        self.continue_revisions(&client, reached, contents.revision)?;
+        // The ID decides only about warnings.
+        let running = client.call().cluster().ok().and_then(|view| view.cluster);
+        self.continue_revisions(&client, running.as_deref(), reached, &contents)?;
 
         // The revisions may have taken seconds, in which programs may have begun to use a new cluster.
         let in_use =
             InUse::find(&mut client, &self.prefix).map_err(|reason| RESTORE.interrupted_by(&reason))?;
         let mut may_lack_tokens = true;
         if in_use.is_some() {
-            may_lack_tokens = warn_of_other_cluster(&mut client, contents.cluster.as_deref());
+            may_lack_tokens = warn_of_other_cluster(running.as_deref(), contents.cluster.as_deref());
         }
 
         let written = write_keys(&mut client, self.key_lines()?, in_use.as_ref(), self.dry_run, RESTORE)?;
@@ -159,7 +175,8 @@ impl Restore {
         saved.report_restored();
         warn(&format!(
             "{} is now the node \"{identity}\", and revisions continue after {revision}. Start this node as \
-             usual. Then start the other nodes with empty directories, and they join it",
+             usual. Then start the other nodes with empty directories, and they join it. Make a new backup \
+             at once, because a second restore of this one would repeat revisions",
             directory.display()
         ));
         print_count(contents.selected)
@@ -313,30 +330,37 @@ impl Restore {
         Ok(revision)
     }
 
-    /// Raises the cluster's revision from `reached` to that of the backup, or warns that the gap is too
-    /// large.
-    fn continue_revisions(&self, client: &Client, reached: u64, saved: u64) -> Result<(), Failure> {
-        let gap = saved.saturating_sub(reached);
-        if gap > GAP_MAX {
-            warn(&format!(
-                "revisions continue after {reached}, lower than the {saved} of the backup: clients that \
-                 remember a revision must read the keys again. keva restore --working-directory avoids that \
-                 (see keva restore --help)"
-            ));
+    /// Warns unless revisions cannot repeat. Raises the cluster's revision from `reached` to that of the backup,
+    /// if the gap is small.
+    fn continue_revisions(
+        &self,
+        client: &Client,
+        running: Option<&str>,
+        reached: u64,
+        contents: &Contents,
+    ) -> Result<(), Failure> {
+        if contents.is_continued_by(running, reached) {
             return Ok(());
         }
-        if self.dry_run {
+        warn(
+            "this cluster may repeat revisions that the backup's cluster has used. If it replaces that \
+             cluster, the fencing numbers of locks can fall, and clients that remember a revision must read \
+             the keys again. keva restore --working-directory avoids that: see keva help backup",
+        );
+
+        let gap = contents.revision.saturating_sub(reached);
+        if self.dry_run || gap > GAP_MAX {
             return Ok(());
         }
-        advance_revision(client, reached, saved)
+        advance_revision(client, reached, contents.revision)
     }
 }
 
 /// Warns if the backup is not from this cluster, and returns whether it did. That may be intended, so it
 /// never stops a restore.
-fn warn_of_other_cluster(client: &mut Client, saved: Option<&str>) -> bool {
+fn warn_of_other_cluster(running: Option<&str>, saved: Option<&str>) -> bool {
     let Some(saved) = saved else { return false };
-    let Ok(ClusterView { cluster: Some(running), .. }) = client.call().cluster() else { return false };
+    let Some(running) = running else { return false };
     if running == saved {
         return false;
     }

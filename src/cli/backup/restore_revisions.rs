@@ -1,5 +1,5 @@
-//! Raises a running cluster's revision to that of a backup, so that clients that compare revisions keep
-//! working.
+//! Raises a running cluster's revision to that of a backup, so that each restored key is newer than its
+//! saved copy.
 //!
 //! A revision is the index of a log entry, so only writes raise it. Thousands of empty transactions are sent
 //! at once, and share one disk sync.

@@ -54,6 +54,38 @@ fn a_large_gap_of_revisions_only_warns() {
     }
 }
 
+fn fencing_number(cluster: &Cluster) -> u64 {
+    let (output, _) = run(cluster, "lock db --timeout 4m -- printenv KEVA_LOCK_REVISION");
+    output.trim_end().parse().expect("a number")
+}
+
+#[test]
+fn a_lock_that_was_taken_after_the_backup_is_outranked_or_the_restore_warns() {
+    let lost = Cluster::start(1);
+    run(&lost, "put a 1");
+    run(&lost, "backup saved");
+    let saved = lost.directory().join("saved");
+    for _ in 0..20 {
+        assert_eq!(put(&mut lost.client(0), "a", "2").status, 200);
+    }
+    let before = fencing_number(&lost);
+    let merge = format!("restore --merge {}", saved.display());
+    let warns = |cluster: &Cluster| run(cluster, &merge).1.contains("fencing numbers of locks can fall");
+    assert!(!warns(&lost));
+
+    let running = Cluster::start(1);
+    assert!(warns(&running));
+    assert!(fencing_number(&running) < before);
+    assert!(warns(&running), "it has passed the backup, but not the lock");
+
+    let mut founded = Cluster::create(&ClusterOptions::new(1));
+    let directory = founded.node(0).working_directory().display().to_string();
+    run(&lost, &format!("restore --working-directory {directory} --node-identity host1 saved"));
+    founded.start_node(0);
+    assert!(fencing_number(&founded) > before);
+    assert!(!warns(&founded));
+}
+
 #[test]
 fn a_small_gap_of_revisions_is_closed_with_few_syncs() {
     const GAP: u64 = 8_000;
