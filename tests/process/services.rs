@@ -130,6 +130,22 @@ fn the_grace_limits_a_stop_and_the_time_after_a_deletion() {
     }
 }
 
+#[test]
+fn the_grace_limits_a_stop_of_hold_and_once() {
+    for wrapper in ["hold seat x", "hold seat x --check true", "hold seat x --delete-on-stop", "once seat"] {
+        for script in ["exec sh slow", "sh slow; true"] {
+            let (_cluster, caller) = start();
+            let mut running = start_logged(&caller, &format!("{wrapper} --grace 10ms"), script);
+            wait_until("the start", || caller.file("pid").is_some() || !running.is_running());
+            assert!(running.is_running(), "{:?}", caller.file("log"));
+
+            running.send(Signal::TERM);
+            assert_ne!(exit_code(running), Some(0));
+            assert!(!runs(&caller.wait_file("pid")), "{wrapper}: {script}");
+        }
+    }
+}
+
 /// As under `su`. The signal wakes keva, which then notices the daemon.
 #[test]
 fn processes_with_new_limits_and_sessions_do_not_outlive_a_killed_lock() {
@@ -301,34 +317,63 @@ fn holders_do_not_use_up_the_connections_of_a_node() {
     }
 }
 
+/// A wrapper that finds no `/proc`, and has no terminal. `None` if this host has no mount namespaces.
+fn without_proc(caller: &Caller, script: &str) -> Option<Command> {
+    let unshare = |script: &str| {
+        let mut command = Command::new("setsid");
+        command.args(["unshare", "--map-root-user", "--mount", "sh", "-c"]);
+        command.arg(format!("mount -t tmpfs none /proc && {script}")).current_dir(&caller.directory);
+        command.env("KEVA", support::built::program()).env("KEVA_ENDPOINT", &caller.endpoints);
+        command.env_remove("KEVA_ACCESS_FILE");
+        command
+    };
+    if !unshare("true").status().is_ok_and(|status| status.success()) {
+        report("\n!!!! SKIPPED a lock without /proc: it needs a mount namespace !!!!\n");
+        return None;
+    }
+    Some(unshare(script))
+}
+
 /// The child outlives its start script, and then looks for the lock.
 #[test]
 fn the_lock_stays_while_a_child_runs_that_keva_cannot_see() {
-    let unshare = || {
-        let mut command = Command::new("unshare");
-        command.args([
-            "--map-root-user",
-            "--mount",
-            "sh",
-            "-c",
-            "mount -t tmpfs none /proc && exec \"$@\"",
-            "-",
-        ]);
-        command
-    };
-    if !unshare().arg("true").status().is_ok_and(|status| status.success()) {
-        return report("\n!!!! SKIPPED a lock without /proc: it needs a mount namespace !!!!\n");
-    }
-
-    let (cluster, caller) = start();
-    let keva = env!("CARGO_BIN_EXE_keva");
-    let script = format!("(sleep 1; '{keva}' get seat > value; echo $? > found) & kill -KILL $$");
-    let mut command = unshare();
-    command
-        .arg(support::built::program())
-        .args(["lock", "seat", "--", "sh", "-c", &script])
-        .current_dir(&caller.directory);
-    command.env("KEVA_ENDPOINT", cluster.client_address(0).to_string()).env_remove("KEVA_ACCESS_FILE");
+    let (_cluster, caller) = start();
+    let script = "trap '' TERM; (sleep 1; \"$KEVA\" get seat > value; echo $? > found) & kill -KILL $$";
+    write(caller.directory.join("service"), script);
+    let line = r#"exec "$KEVA" lock seat --grace 4m -- sh service"#;
+    let Some(mut command) = without_proc(&caller, line) else { return };
     assert_eq!(command.output().expect("it starts").status.code(), Some(137));
     assert_eq!(caller.wait_file("found"), "0\n");
+}
+
+#[test]
+fn without_proc_a_lost_lock_stops_the_process_group() {
+    let (_cluster, caller) = start();
+    write(caller.directory.join("service"), "sh slow & wait");
+    let line = r#"exec "$KEVA" lock seat --ttl 10h -- sh service"#;
+    let Some(mut command) = without_proc(&caller, line) else { return };
+    let lock = Running(command.spawn().expect("it starts"));
+    let pid = caller.wait_file("pid");
+
+    caller.ask("DELETE", "/v1/storage/key/seat", "");
+    caller.wait_file("stopping");
+    write(caller.directory.join("go"), "");
+    assert_eq!(exit_code(lock), Some(125));
+    assert!(!runs(&pid));
+}
+
+#[test]
+fn without_proc_a_lost_lock_kills_all_that_is_left() {
+    for script in ["sh slow & wait", "setsid sh -c 'sh slow; true' & wait"] {
+        let (_cluster, caller) = start();
+        write(caller.directory.join("service"), script);
+        let line = r#"exec "$KEVA" lock seat --ttl 10h --grace 10ms -- sh service"#;
+        let Some(mut command) = without_proc(&caller, line) else { return };
+        let lock = Running(command.spawn().expect("it starts"));
+        let pid = caller.wait_file("pid");
+
+        caller.ask("DELETE", "/v1/storage/key/seat", "");
+        assert_eq!(exit_code(lock), Some(125));
+        assert!(!runs(&pid), "{script}");
+    }
 }

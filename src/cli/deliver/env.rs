@@ -17,8 +17,9 @@ use crate::cli::failure::Failure;
 use crate::cli::keys::mirror::{Mirror, SETTLE_DEFAULT, SETTLE_HELP};
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::output::warn;
-use crate::cli::process::running_command::{IDLE_WAIT, RunningCommand, replace_process};
+use crate::cli::process::running_command::{IDLE_WAIT, RunningCommand};
 use crate::cli::process::signals::Signals;
+use crate::cli::process::start::replace_process;
 use crate::client::Client;
 use crate::client::watch::KeySet;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::cli::duration::lock_ttl;
+use crate::cli::duration::{duration_or_zero, lock_ttl};
 use crate::cli::failure::Failure;
 use crate::cli::lock::check::{Check, CheckOptions};
 use crate::cli::lock::renewer::socket_pair;
@@ -68,6 +68,11 @@ pub struct Hold {
     /// Delete the key as soon as a signal asks the command to stop, not when it has exited
     #[arg(long)]
     delete_on_stop: bool,
+
+    /// How long the command and its child processes may take to exit after SIGTERM, until they are killed
+    /// [default: no limit]
+    #[arg(long, value_name = "TIME", value_parser = duration_or_zero)]
+    grace: Option<Duration>,
 
     /// The command to run, with its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
@@ -150,6 +155,7 @@ impl Hold {
         // The command uses the terminal now.
         client.report_to(Silent);
         if let Ok(command) = &mut command {
+            command.grace = self.grace;
             // A renewal may take long, and signals must not wait for it.
             thread::scope(|scope| {
                 scope.spawn(|| self.keep_alive(&mut client, &mut key, &state));
@@ -198,7 +204,7 @@ impl Hold {
         Ok(())
     }
 
-    /// Tells the other thread whether the key should exist, until the command has exited.
+    /// Tells the other thread whether the key should exist, until the command has exited or must be killed.
     fn report_health(
         &self,
         command: &mut RunningCommand,
@@ -214,12 +220,12 @@ impl Hold {
             if self.delete_on_stop && (has_exited || command.was_asked_to_exit()) {
                 return state.set_healthy(false);
             }
-            if has_exited {
+            if has_exited || command.grace_end().has_passed() {
                 return;
             }
 
             state.set_healthy(check.as_ref().is_none_or(Check::is_passing));
-            signals.pause(check.as_ref().map_or(IDLE_WAIT, Check::time_left));
+            command.pause(signals, check.as_ref().map_or(IDLE_WAIT, Check::time_left));
         }
     }
 

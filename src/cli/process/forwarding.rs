@@ -3,10 +3,10 @@
 use std::fs;
 use std::path::Path;
 
-use rustix::process::{Pid, Signal, getpgid, getpgrp, getpid, kill_process};
+use rustix::process::{Pid, Signal, getpgid, getpgrp, getpid, kill_process, kill_process_group};
 
 use crate::cli::process::helper_shell::is_helper_shell;
-use crate::cli::process::tree::{descendants, parent_of};
+use crate::cli::process::tree::{descendants, has_child_in_group, has_process_list, parent_of};
 use crate::cli::process::witness::{NO_FURTHER_SIGNAL, Reach};
 use crate::util::signals::IgnoredSignals;
 
@@ -25,6 +25,10 @@ impl Forwarded {
         // SIGHUP may mean "reload", and would kill children that do not handle it. A process that has left the
         // terminal's job wants no Ctrl-C.
         let is_for_children = signal == Signal::TERM || (signal != Signal::HUP && reach != Reach::Job);
+        if is_for_children && signal_unlisted_group(command, signal) {
+            return Forwarded { stopping: vec![command], delegated: Vec::new() };
+        }
+
         let below_keva = below_inner_keva(signal, &process_tree);
         let mut receivers = Vec::new();
         let mut forwarded = Forwarded::default();
@@ -78,6 +82,21 @@ impl Forwarded {
             }
         }
     }
+}
+
+/// Without `/proc`, the command's process group stands for its descendants. Returns whether the group has got the
+/// signal. In a terminal, the command has no group of its own.
+pub(super) fn signal_unlisted_group(command: Pid, signal: Signal) -> bool {
+    // While a child is in the group, its ID cannot be reused.
+    if has_process_list() || !has_child_in_group(command) {
+        return false;
+    }
+
+    let is_sent = kill_process_group(command, signal).is_ok();
+    if is_sent && signal == Signal::TERM {
+        let _ = kill_process_group(command, Signal::CONT);
+    }
+    is_sent
 }
 
 /// The processes to which another `keva` passes the signal. Only that one knows whether it has stopped them already,

@@ -11,6 +11,7 @@ pub(crate) mod output;
 pub(crate) mod progress;
 pub(crate) mod running_command;
 pub(crate) mod signals;
+pub(crate) mod start;
 pub(crate) mod system_signals;
 pub(crate) mod table;
 pub(crate) mod tree;

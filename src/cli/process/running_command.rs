@@ -3,9 +3,8 @@
 //! This process is a child subreaper, so orphans become its children instead of children of process 1. All
 //! descendants can therefore be found.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::fs::File;
-use std::io::{self, ErrorKind};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 use std::sync::atomic::Ordering;
@@ -17,15 +16,16 @@ use rustix::process::{
 };
 use rustix::termios::tcgetpgrp;
 
-use crate::cli::failure::{DETAILED_CODES_VARIABLE, EXIT_NOT_FOUND, EXIT_NOT_STARTED, EXIT_SIGNAL, Failure};
+use crate::cli::failure::{DETAILED_CODES_VARIABLE, EXIT_SIGNAL, Failure};
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::effects::HAS_STARTED_COMMAND;
-use crate::cli::process::forwarding::Forwarded;
+use crate::cli::process::forwarding::{Forwarded, signal_unlisted_group};
 use crate::cli::process::guard::{FOLLOW_INTERVAL, Guard, unmark};
 use crate::cli::process::output::warn_unless_blocked;
 use crate::cli::process::signals::{Signals, end_by, signal_text};
+use crate::cli::process::start::start_failure;
 use crate::cli::process::system_signals::{KillSwitch, signal_of};
-use crate::cli::process::tree::{has_children, own_descendants};
+use crate::cli::process::tree::{find_unlisted_child, has_children, has_process_list, own_descendants};
 use crate::cli::process::witness::{Reach, SENDER_DELAY, Witnesses};
 
 /// Interval between rounds of SIGKILL, which catch processes that were forked in the meantime.
@@ -193,7 +193,8 @@ impl RunningCommand {
         signals.pause(time_left.min(interval).min(self.grace_end().time_left()));
     }
 
-    fn grace_end(&self) -> BootTime {
+    /// When the time of [`RunningCommand::grace`] is over.
+    pub(crate) fn grace_end(&self) -> BootTime {
         match (self.terminated_at, self.grace) {
             (Some(terminated_at), Some(grace)) => terminated_at + grace,
             _ => BootTime::NEVER,
@@ -260,8 +261,11 @@ impl RunningCommand {
             }
             let Some(time_left) = watch() else { return false };
 
-            let children = self.process_tree();
-            self.forwarded.stopping.retain(|pid| children.contains(pid));
+            // Without `/proc`, any process that is left may be cleaning up.
+            if has_process_list() {
+                let children = self.process_tree();
+                self.forwarded.stopping.retain(|pid| children.contains(pid));
+            }
             if self.forwarded.stopping.is_empty() {
                 self.terminate();
             }
@@ -340,7 +344,8 @@ impl RunningCommand {
             }
 
             self.was_killed = true;
-            for pid in self.process_tree() {
+            signal_unlisted_group(self.pid, Signal::KILL);
+            for pid in self.process_tree().into_iter().chain(find_unlisted_child(self.pid)) {
                 let killed = kill_process(pid, Signal::KILL);
                 if killed == Err(Errno::PERM) && !is_refused {
                     is_refused = true;
@@ -427,7 +432,7 @@ impl RunningCommand {
     /// Reaps exited children. Returns whether any of the command's processes remain.
     fn has_more(&mut self) -> bool {
         self.reap(|_, _| {});
-        if self.unrelated.is_empty() {
+        if self.unrelated.is_empty() || !has_process_list() {
             return has_children();
         }
         !self.process_tree().is_empty()
@@ -521,21 +526,6 @@ impl RunningCommand {
         // The child has not been reaped, so its process ID is still valid.
         if process_tree.is_empty() && self.status.is_none() { vec![self.pid] } else { process_tree }
     }
-}
-
-/// Becomes the command `words`, with the same process ID. Returns only if that fails.
-pub(crate) fn replace_process(
-    words: &[OsString],
-    prepare: impl FnOnce(&mut Command) -> &mut Command,
-) -> Failure {
-    let (program, arguments) = words.split_first().expect("the command line requires a command");
-    let error = prepare(Command::new(program).args(arguments).env_remove(DETAILED_CODES_VARIABLE)).exec();
-    start_failure(program, &error)
-}
-
-fn start_failure(program: &OsStr, error: &io::Error) -> Failure {
-    let code = if error.kind() == ErrorKind::NotFound { EXIT_NOT_FOUND } else { EXIT_NOT_STARTED };
-    Failure { code, reason: format!("cannot start {}: {error}; nothing was done", program.display()) }
 }
 
 fn exit_code(number: i32) -> u8 {

@@ -6,14 +6,36 @@ use std::path::Path;
 use rustix::io::Errno;
 use rustix::process::{Pid, WaitId, WaitIdOptions, getpid, waitid};
 
+/// The highest process ID that Linux can be set to use: see `pid_max` in proc(5).
+const PID_MAX: i32 = 1 << 22;
+
 pub(super) fn has_process_list() -> bool {
     Path::new("/proc/self").exists()
 }
 
 /// It needs no `/proc`.
 pub(super) fn has_children() -> bool {
+    has_child(WaitId::All)
+}
+
+pub(super) fn has_child_in_group(group: Pid) -> bool {
+    has_child(WaitId::Pgid(Some(group)))
+}
+
+/// Without `/proc`: any child of this process, even one that has left its process group. Linux is asked about each
+/// process ID, from `first` on. That can take a second, so it is only for the last step of a stop.
+pub(super) fn find_unlisted_child(first: Pid) -> Option<Pid> {
+    if has_process_list() || !has_children() {
+        return None;
+    }
+    let first = first.as_raw_nonzero().get();
+    let numbers = (first..=PID_MAX).chain(1..first);
+    numbers.filter_map(Pid::from_raw).find(|pid| has_child(WaitId::Pid(*pid)))
+}
+
+fn has_child(which: WaitId<'_>) -> bool {
     let only_look = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-    !matches!(waitid(WaitId::All, only_look), Err(Errno::CHILD))
+    !matches!(waitid(which, only_look), Err(Errno::CHILD))
 }
 
 /// The children of the main thread, which also adopts the orphans. This reads only one file.

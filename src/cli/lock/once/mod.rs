@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use clap::Args;
 use jiff::Timestamp;
 
-use crate::cli::duration::{rough_text, ttl};
+use crate::cli::duration::{duration_or_zero, rough_text, ttl};
 use crate::cli::failure::Failure;
 use crate::cli::lock::once::clock_check::check_clock;
 use crate::cli::lock::once::period::{Period, local_zone};
@@ -65,6 +65,11 @@ pub struct Once {
     /// Delete the key if the command fails, so that the next host tries again
     #[arg(long)]
     until_success: bool,
+
+    /// How long the command and its child processes may take to exit after SIGTERM, until they are killed
+    /// [default: no limit]
+    #[arg(long, value_name = "TIME", value_parser = duration_or_zero)]
+    grace: Option<Duration>,
 
     /// The command to run, with its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
@@ -146,7 +151,7 @@ impl Once {
             None => process,
         });
         if let Ok(command) = &mut command {
-            // There is no time limit.
+            command.grace = self.grace;
             command.wait(signals, || Some(IDLE_WAIT));
         }
 
@@ -218,6 +223,7 @@ mod tests {
             every: None,
             ttl: Duration::from_secs(60),
             until_success: false,
+            grace: None,
             command: vec![OsString::from("/no/such/job")],
         };
         let signals = Signals::new().expect("a socket pair");

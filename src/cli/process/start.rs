@@ -1,0 +1,23 @@
+//! Starts the user's command in the place of this process, and reports a command that cannot be started.
+
+use std::ffi::{OsStr, OsString};
+use std::io::{self, ErrorKind};
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+
+use crate::cli::failure::{DETAILED_CODES_VARIABLE, EXIT_NOT_FOUND, EXIT_NOT_STARTED, Failure};
+
+/// Becomes the command `words`, with the same process ID. Returns only if that fails.
+pub(crate) fn replace_process(
+    words: &[OsString],
+    prepare: impl FnOnce(&mut Command) -> &mut Command,
+) -> Failure {
+    let (program, arguments) = words.split_first().expect("the command line requires a command");
+    let error = prepare(Command::new(program).args(arguments).env_remove(DETAILED_CODES_VARIABLE)).exec();
+    start_failure(program, &error)
+}
+
+pub(super) fn start_failure(program: &OsStr, error: &io::Error) -> Failure {
+    let code = if error.kind() == ErrorKind::NotFound { EXIT_NOT_FOUND } else { EXIT_NOT_STARTED };
+    Failure { code, reason: format!("cannot start {}: {error}; nothing was done", program.display()) }
+}
