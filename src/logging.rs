@@ -4,7 +4,8 @@
 //! node out of its cluster. A line is therefore written only if it fits at once. Otherwise it is dropped, and
 //! the number of dropped lines is reported when writing works again.
 //!
-//! Each log statement is rate-limited, so that a lasting problem cannot fill the disk.
+//! Each log statement is rate-limited, so that a lasting problem cannot fill the disk. No line quotes a token or a
+//! secret.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::borrow::Cow;
@@ -23,6 +24,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, Mode, OFlags};
 
 use crate::limits::MEMBERS_MAX;
+use crate::util::credentials::hide_credentials;
 use crate::util::text::for_terminal;
 
 /// Longest log line, in bytes with its newline. Linux writes this much to a pipe atomically (`PIPE_BUF`,
@@ -146,7 +148,7 @@ fn write_record(line: &mut Formatter, record: &Record<'_>, end: &str) -> io::Res
 
     let target = record.target().strip_prefix("keva::").unwrap_or(record.target());
     let names = NAMES.read().unwrap_or_else(PoisonError::into_inner);
-    let named = with_names(&names, *record.args());
+    let named = hide_credentials(&with_names(&names, *record.args()));
     let text = one_line(&named);
     writeln!(line, "{:<5} {target}: {text}{end}", record.level())
 }
@@ -193,7 +195,7 @@ fn priority(level: Level) -> &'static str {
 
 /// Text for standard error that is not a log record. It may quote keys, which must not control a terminal.
 fn message(level: Level, text: &str) -> String {
-    let escaped = for_terminal(text);
+    let escaped = for_terminal(&hide_credentials(text));
     let prefix = priority(level);
     escaped.split('\n').flat_map(|line| [prefix, line, "\n"]).collect()
 }

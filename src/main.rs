@@ -25,6 +25,7 @@ use keva::stopped::{Files, open_files};
 use keva::storage::{
     DataDir, LogStorage, check, is_unused, open_single_node, owner, rename, watch_for_bus_errors,
 };
+use keva::util::credentials::hide_credentials;
 use keva::util::entropy::entropy;
 use keva::util::loopback::is_loopback;
 
@@ -244,7 +245,8 @@ fn check_configuration(arguments: &NodeArguments) -> Result<(), Failure> {
     DataDir::check(&settings.working_directory, name).map_err(Failure::usage)?;
 
     let hints = settings.hints.iter().map(|hint| format!("\nhint: {hint}")).collect::<String>();
-    writeln!(std::io::stdout(), "{}{hints}", describe(&settings)).map_err(Failure::failed)
+    let report = hide_credentials(&format!("{}{hints}", describe(&settings)));
+    writeln!(std::io::stdout(), "{report}").map_err(Failure::failed)
 }
 
 fn describe(settings: &Settings) -> String {

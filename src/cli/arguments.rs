@@ -2,7 +2,7 @@
 
 use std::env;
 use std::ffi::{OsStr, OsString};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::builder::Resettable;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -17,6 +17,7 @@ use crate::cli::command_groups::help_template;
 use crate::cli::failure::Failure;
 use crate::cli::slips::names::warn_of_empty_prefix;
 use crate::config::{NodeArguments, ShellSyntax, WORKING_DIRECTORY_DEFAULT};
+use crate::util::credentials::{CONTENT_INSTEAD_OF_PATH, is_content};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -320,6 +321,9 @@ fn shell_error_in(option: &Arg, matches: &ArgMatches) -> Option<String> {
 
 fn describe_shell_syntax(name: &str, value: &OsStr, is_path: bool) -> Option<String> {
     let ShellSyntax { problem, meant } = ShellSyntax::find(value.to_str()?, is_path)?;
+    if is_path && is_content(Path::new(meant.as_deref().unwrap_or_default())) {
+        return Some(format!("{name} {CONTENT_INSTEAD_OF_PATH}"));
+    }
     let meant = meant.as_deref().unwrap_or("the whole path");
     Some(format!("{name} {problem}; write {meant}"))
 }

@@ -4,6 +4,8 @@ pub mod bytes;
 pub(crate) mod cache;
 pub(crate) mod cache_folder;
 pub(crate) mod compressed;
+#[doc(hidden)]
+pub mod credentials;
 pub mod entropy;
 pub(crate) mod fair_queue;
 pub mod files;
