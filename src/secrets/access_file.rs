@@ -11,6 +11,7 @@ use crate::secrets::curl_config::{CurlLine, TokenOption};
 use crate::secrets::keyring::write_private;
 use crate::secrets::pin::Pin;
 use crate::secrets::token::Token;
+use crate::util::credentials::{CONTENT_INSTEAD_OF_PATH, is_content};
 use crate::util::files::read_small;
 use crate::util::text::decode;
 
@@ -134,6 +135,9 @@ impl AccessFile {
     pub fn read(path: &Path) -> Result<AccessFile, String> {
         let shown = path.display();
         let bytes = read_text(path).map_err(|error| {
+            if is_content(path) {
+                return format!("--access-file or KEVA_ACCESS_FILE {CONTENT_INSTEAD_OF_PATH}");
+            }
             let is_missing = error.kind() == std::io::ErrorKind::NotFound;
             let advice = if is_missing {
                 "; check the path, or create the file: keva access add NAME --secret-file FILE"

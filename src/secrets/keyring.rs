@@ -9,6 +9,7 @@ use std::path::Path;
 use crate::secrets::authority::Authority;
 use crate::secrets::pin::Pin;
 use crate::secrets::secret::{Secret, SecretId};
+use crate::util::credentials::{CONTENT_INSTEAD_OF_PATH, is_content};
 use crate::util::files::{
     create_private, inherit_permissions, overwrite, read_small, replace, sync, sync_name, with_suffix,
 };
@@ -34,6 +35,9 @@ impl Keyring {
     pub fn read(path: &Path) -> Result<Keyring, String> {
         let shown = path.display();
         let bytes = read_small(path).map_err(|error| {
+            if is_content(path) {
+                return format!("--secret-file, KEVA_SECRET_FILE or secret_file {CONTENT_INSTEAD_OF_PATH}");
+            }
             let advice = match error.kind() {
                 io::ErrorKind::PermissionDenied => "let the node's user read it".to_owned(),
                 _ => format!("copy the file from another node, or create one with keva secret {shown}"),

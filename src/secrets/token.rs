@@ -7,9 +7,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use sha2::{Digest as _, Sha256};
 
 use crate::secrets::secret::{Secret, digits, hexadecimal};
-
-/// Starts every token, so that people and secret scanners can recognize one.
-const TOKEN_PREFIX: &str = "keva_";
+use crate::util::credentials::TOKEN_PREFIX;
 
 /// 256 random bits for one client, as text. They cannot be guessed, so nodes need no rate limit or slow hash.
 #[derive(Clone, PartialEq, Eq)]

@@ -26,6 +26,7 @@ mod file_systems;
 #[cfg(feature = "tls")]
 mod generated_pages;
 mod help;
+mod hidden_credentials;
 mod history;
 mod import;
 mod init;

@@ -1,0 +1,92 @@
+//! No message quotes a token or a secret, in whichever option, variable or setting the user has put it.
+
+use std::path::Path;
+
+use clap::CommandFactory as _;
+use keva::cli::Arguments;
+use keva::secrets::{Secret, Token};
+
+use crate::program::{keva, outcome, write};
+
+/// What a user may paste, each with the part that must not be shown.
+fn credentials() -> Vec<(String, String)> {
+    let token = Token::random().as_str().to_owned();
+    let secret = Secret::random().to_text();
+    let access_file =
+        |token: &str| format!("# For curl -K\nheader = \"Authorization: Bearer {token}\"\ninsecure");
+    vec![
+        (token.clone(), token.clone()),
+        (access_file(&token) + "\n", token),
+        (access_file("my-own-token"), String::from("my-own-token")),
+        (secret.clone(), secret.clone()),
+        (format!("{}\n{secret}", Secret::random().to_text()), secret),
+    ]
+}
+
+#[track_caller]
+fn check(directory: &Path, words: &[&str], variables: &[(&str, &str)], hidden: &str) -> String {
+    let (_, output, errors) = outcome(keva(directory).args(words).envs(variables.iter().copied()));
+    assert!(
+        !output.contains(hidden) && !errors.contains(hidden),
+        "{words:?} {variables:?}: {output}{errors}"
+    );
+    errors
+}
+
+#[test]
+fn in_any_option_or_variable() {
+    let directory = tempfile::tempdir().expect("a scratch directory");
+    let program = Arguments::command();
+    for name in ["check-config", "check", "get", "token"] {
+        let options = program.find_subcommand(name).expect("a command").get_arguments();
+        for option in options.filter(|option| option.get_action().takes_values()) {
+            let Some(long) = option.get_long() else { continue };
+            // With these, no command connects to a node.
+            let rest: &[&str] = match (name, long) {
+                ("get", "access-file") => &["key"],
+                ("get", _) => &["key", "--access-file", "missing"],
+                ("token", _) => &["root", "root.access"],
+                _ => &[],
+            };
+            let words = [&[name], rest].concat();
+
+            for (text, hidden) in credentials() {
+                let argument = format!("--{long}={text}");
+                check(directory.path(), &[&words[..], &[&argument]].concat(), &[], &hidden);
+                if let Some(variable) = option.get_env().and_then(|variable| variable.to_str()) {
+                    check(directory.path(), &words, &[(variable, &text)], &hidden);
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn as_a_command_or_a_setting() {
+    let directory = tempfile::tempdir().expect("a scratch directory");
+    let config = directory.path().join("keva.toml");
+    let check_config = ["check-config", "--config-file", config.to_str().expect("text")];
+    for (text, hidden) in credentials() {
+        check(directory.path(), &[&text], &[], &hidden);
+        for content in
+            [text.clone(), format!("secret_file = {text:?}"), format!("trusted_network = {text:?}")]
+        {
+            write(&config, content);
+            check(directory.path(), &check_config, &[], &hidden);
+        }
+    }
+}
+
+#[test]
+fn the_content_of_a_file_is_called_that() {
+    let directory = tempfile::tempdir().expect("a scratch directory");
+    for (text, hidden) in credentials() {
+        for (command, variable) in
+            [("status", "KEVA_ACCESS_FILE"), ("token root root.access", "KEVA_SECRET_FILE")]
+        {
+            let words: Vec<&str> = command.split(' ').collect();
+            let errors = check(directory.path(), &words, &[(variable, &text)], &hidden);
+            assert!(errors.contains(variable) && errors.contains("instead of its path"), "{errors}");
+        }
+    }
+}
