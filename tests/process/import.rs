@@ -1,12 +1,14 @@
 //! `keva import`: files of Keva, Consul and etcd, and `.env` files.
 
 use std::fs::File;
+use std::process::Command;
 
 use serde_json::{Value, json};
 
 use crate::program::{outcome, write};
 use support::caller::{Caller, Running, check_end};
 use support::cluster::{Cluster, ClusterOptions};
+use support::node_process::NodeProcess;
 
 const CONSUL: &str = r#"[
 	{"key": "app/", "flags": 0, "value": ""},
@@ -71,6 +73,51 @@ fn consul_and_etcd_arrive_with_a_word_about_what_is_lost() {
     let (code, output, errors) = import(&caller, ETCD, "--skip-leased --strip-prefix /app/ --prefix new/");
     assert!(code == 0 && output == "2\n" && errors.contains("left out"), "{errors}");
     assert_eq!(keys(&caller, "new/"), [empty("empty"), logo]);
+}
+
+#[test]
+fn a_listing_of_version_2_of_etcd_gives_its_keys() {
+    let cluster = Cluster::start(1);
+    let caller = Caller::new(&cluster, "caller");
+    let colour = json!({"key": "/app/colour", "value": "blue", "modifiedIndex": 4});
+    let hosts = json!({"key": "/app/hosts", "dir": true, "ttl": 3600, "nodes": [{"key": "/app/hosts/a", "value": ""}]});
+    let listing = |node: Value| json!({"action": "get", "node": node}).to_string();
+    let expected = [("colour".into(), json!("blue"), false), ("hosts/a".into(), json!(""), true)];
+
+    let whole =
+        listing(json!({"dir": true, "nodes": [{"key": "/app", "dir": true, "nodes": [colour, hosts]}]}));
+    for (prefix, format) in [("a", ""), ("b", "--format etcd")] {
+        let (code, _, errors) = import(&caller, &whole, &format!("--prefix {prefix} {format}"));
+        assert_eq!(code, 0, "{errors}");
+        assert_eq!(keys(&caller, &format!("{prefix}/app/")), expected);
+    }
+
+    let shallow = listing(json!({"dir": true, "nodes": [colour, {"key": "/db", "dir": true}]}));
+    let (code, output, errors) = import(&caller, shallow, "");
+    assert!(code == 0 && output == "1\n" && errors.contains("1 folder (/db) had no keys"), "{errors}");
+    let error = r#"{"errorCode":100,"message":"Key not found","cause":"/ap","index":4}"#;
+    assert_eq!(import(&caller, error, "").0, 2);
+
+    assert_eq!(import(&caller, listing(json!({"name": "a"})), "--prefix c/").1, "2\n", "these are settings");
+}
+
+/// Each batch has a thread, and the allocator of glibc likes to reserve 64 MiB for each thread.
+#[test]
+fn many_batches_fit_into_a_small_address_space() {
+    let cluster = Cluster::start(1);
+    let caller = Caller::new(&cluster, "caller");
+    let lines: Vec<String> =
+        (0..100_000).map(|number| format!("KEY_{number}=value number {number:08}")).collect();
+    write(caller.directory.join("file"), lines.join("\n"));
+
+    let mut command = Command::new("sh");
+    command.args(["-c", "ulimit -c 0; ulimit -v 262144; exec \"$0\" import file --timeout 4m"]);
+    command
+        .arg(NodeProcess::program())
+        .current_dir(&caller.directory)
+        .env("KEVA_ENDPOINT", &caller.endpoints);
+    let output = command.output().expect("there is a shell");
+    assert!(output.status.success() && output.stdout == b"100000\n", "{output:?}");
 }
 
 #[test]

@@ -5,7 +5,7 @@
 //! reads the environment or runs a command. Its errors quote no value, because values are often passwords.
 
 use crate::cli::import::entry::{Doubt, Entry, check_count};
-use crate::cli::import::expand::{Expanded, Expander};
+use crate::cli::import::expand::{Expanded, Expander, Names};
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 /// The quotes that word processors and chat programs put in.
@@ -17,7 +17,7 @@ const BAD_NAME: &str = "a name consists of letters, digits, _, . and -; put # be
 
 /// The variables in the order of the file. An error begins with the line.
 pub(super) fn read(text: &str, expands: bool) -> Result<Vec<Entry>, String> {
-    let mut expander = Expander::new(expands);
+    let mut expander = Expander::new(expands, Names::OfShell);
     let text = text.replace("\r\n", "\n");
     let mut entries = Vec::new();
     let mut rest = text.as_str();
@@ -75,7 +75,10 @@ fn assignment<'a>(text: &'a str, expander: &mut Expander) -> Result<(Entry, &'a 
     };
     let rest = read.map_err(|problem| format!("the value of {name} {problem}"))?;
 
-    let ValueReader { out: Expanded { text, has_substitution }, doubt, .. } = value;
+    let ValueReader { out: Expanded { text, has_substitution, may_have_cut_name }, mut doubt, .. } = value;
+    if may_have_cut_name {
+        doubt = Some(Doubt::DashInReference);
+    }
     expander.define(name, &text);
     let entry =
         Entry { key: name.to_owned(), value: text.into_bytes(), has_substitution, doubt, ..Entry::default() };
@@ -132,7 +135,7 @@ impl ValueReader<'_> {
         let mut quotes = inside.match_indices('\'').map(|(position, _)| position);
         let Some(end) = quotes.find(|position| !inside[..*position].ends_with('\\')) else { return result };
 
-        self.out = Expanded { text: inside[..end].replace("\\'", "'"), has_substitution: false };
+        self.out = Expanded { text: inside[..end].replace("\\'", "'"), ..Expanded::default() };
         skip_comment(text, &inside[end + 1..]).or(result)
     }
 

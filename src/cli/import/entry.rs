@@ -34,6 +34,7 @@ pub(super) enum Doubt {
     NoSeparator,
     KeptQuotes,
     Null,
+    DashInReference,
 }
 
 impl Doubt {
@@ -54,6 +55,10 @@ impl Doubt {
             Doubt::NoSeparator => "had no = after the name: Java takes the first word of the line for it",
             Doubt::KeptQuotes => "had quotes around the value, which Java keeps; --format env removes them",
             Doubt::Null => "had null as the value: it is imported as an empty value",
+            Doubt::DashInReference => {
+                "had ${name-text}, which a shell reads as a name and its default. Write ${name:-text} for \
+                 that, or use --format properties for names with a dash"
+            }
         }
     }
 }

@@ -8,10 +8,19 @@ const INSERTED_BYTES_MAX: usize = 64 << 20;
 /// Longest `${...}`. This also bounds the depth of defaults within defaults.
 const REFERENCE_BYTES_MAX: usize = 1024;
 
+/// Which characters the names in `${...}` have.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Names {
+    /// A dash begins a default.
+    OfShell,
+    /// Dots and dashes are parts of a name.
+    OfJava,
+}
+
 /// The variables of the lines so far.
-#[derive(Default)]
 pub(super) struct Expander {
     is_on: bool,
+    names: Names,
     values: BTreeMap<String, String>,
     inserted_bytes: usize,
 }
@@ -22,14 +31,16 @@ pub(super) struct Expanded {
     pub(super) text: String,
     /// It still has something that a shell would replace.
     pub(super) has_substitution: bool,
+    /// It had something like `${client-id}`, which was read as a name and a default.
+    pub(super) may_have_cut_name: bool,
 }
 
 /// Follows the words "the value of NAME".
 type Problem = &'static str;
 
 impl Expander {
-    pub(super) fn new(is_on: bool) -> Expander {
-        Expander { is_on, ..Expander::default() }
+    pub(super) fn new(is_on: bool, names: Names) -> Expander {
+        Expander { is_on, names, values: BTreeMap::new(), inserted_bytes: 0 }
     }
 
     pub(super) fn define(&mut self, name: &str, value: &str) {
@@ -65,14 +76,16 @@ impl Expander {
         Ok(())
     }
 
-    /// `reference` is `NAME`, `NAME:-default` or `NAME-default`. Returns whether it has a value.
+    /// `reference` is `NAME`, `NAME:-default`, or in a shell `NAME-default`. Returns whether it has a value.
     fn replace(&mut self, reference: &str, out: &mut Expanded) -> Result<bool, Problem> {
-        // A name in a .properties file may have dots and dashes.
-        let (name, operator) =
-            if self.values.contains_key(reference) { (reference, "") } else { split_name(reference) };
+        let (name, operator) = self.split_operator(reference);
         let default = operator.strip_prefix(":-").or(operator.strip_prefix('-'));
         if !operator.is_empty() && default.is_none() {
             return Ok(false);
+        }
+        // The variables of shells have capitals.
+        if operator.starts_with('-') && name.contains(|character: char| character.is_ascii_lowercase()) {
+            out.may_have_cut_name = true;
         }
 
         if let Some(value) = self.values.get(name)
@@ -91,6 +104,17 @@ impl Expander {
         let Some(default) = default else { return Ok(false) };
         self.append(default, out)?;
         Ok(true)
+    }
+
+    /// The name in a reference, and what follows it.
+    fn split_operator<'a>(&self, reference: &'a str) -> (&'a str, &'a str) {
+        if self.values.contains_key(reference) {
+            return (reference, "");
+        }
+        match self.names {
+            Names::OfShell => split_name(reference),
+            Names::OfJava => reference.split_at(reference.find(':').unwrap_or(reference.len())),
+        }
     }
 }
 

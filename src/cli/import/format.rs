@@ -7,7 +7,7 @@ use clap::{Args, ValueEnum};
 
 use crate::cli::import::entry::Entry;
 use crate::cli::import::json::Source;
-use crate::cli::import::{dotenv, json, json_object, properties};
+use crate::cli::import::{dotenv, etcd_v2, json, json_object, properties};
 use crate::cli::process::output::warn;
 use crate::cli::process::table::NameList;
 use crate::util::text::decode;
@@ -46,6 +46,7 @@ impl ReadOptions {
         match self.format {
             Some(Format::Keva) => json::read(&text, Some(Source::Keva)),
             Some(Format::Consul) => json::read(&text, Some(Source::Consul)),
+            Some(Format::Etcd) if etcd_v2::is_listing(&text) => etcd_v2::read(&text),
             Some(Format::Etcd) => json::read(&text, Some(Source::Etcd)),
             Some(Format::Env) => self.read_env(&text, overwrites),
             Some(Format::Properties) => properties::read(&text, self.expand),
@@ -57,7 +58,9 @@ impl ReadOptions {
     }
 
     fn read_any(&self, text: &str, is_properties: bool, overwrites: bool) -> Result<Vec<Entry>, String> {
-        if json_object::is_settings(text) {
+        if etcd_v2::is_listing(text) {
+            etcd_v2::read(text)
+        } else if json_object::is_settings(text) {
             json_object::read(text)
         } else if text.trim_start().starts_with(['{', '[']) {
             json::read(text, None)

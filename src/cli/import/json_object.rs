@@ -27,6 +27,7 @@ const EXPORT_FIELDS: &[&[&str]] = &[
     &["revision", "event"],
     &["status", "detail"],
     &["code", "message"],
+    &["errorCode", "message", "index"],
     &["error"],
     &["errors"],
 ];

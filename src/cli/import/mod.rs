@@ -5,6 +5,7 @@
 
 mod dotenv;
 mod entry;
+mod etcd_v2;
 mod expand;
 mod format;
 mod json;

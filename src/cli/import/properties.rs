@@ -1,7 +1,7 @@
 //! Reads a `.properties` file, as `java.util.Properties` does. Its errors quote no value.
 
 use crate::cli::import::entry::{Doubt, Entry, check_count};
-use crate::cli::import::expand::{Expanded, Expander};
+use crate::cli::import::expand::{Expanded, Expander, Names};
 
 const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
 const SEPARATORS: [char; 2] = ['=', ':'];
@@ -11,7 +11,7 @@ const BAD_ESCAPE: &str =
 /// The properties in the order of the file. An error begins with the line.
 pub(super) fn read(text: &str, expands: bool) -> Result<Vec<Entry>, String> {
     let text = text.replace("\r\n", "\n");
-    let mut expander = Expander::new(expands);
+    let mut expander = Expander::new(expands, Names::OfJava);
     let mut entries = Vec::new();
     let mut lines = (1_u64..).zip(text.split(['\n', '\r']));
     while let Some((number, line)) = lines.next() {
@@ -76,7 +76,7 @@ fn property(line: &str, expander: &mut Expander) -> Result<Entry, String> {
         .map_err(|problem| format!("the value {problem}"))?;
     expander.define(&key, &value.text);
 
-    let Expanded { text, has_substitution } = value;
+    let Expanded { text, has_substitution, .. } = value;
     Ok(Entry { key, value: text.into_bytes(), has_substitution, doubt, ..Entry::default() })
 }
 
