@@ -42,6 +42,7 @@ fn main() -> ExitCode {
 }
 
 fn run() -> Result<(), Failure> {
+    server::fit_allocator_to_address_space();
     let arguments = Arguments::read(std::env::args_os())?;
     match &arguments.command {
         Some(command) => run_command(command),

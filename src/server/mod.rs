@@ -31,6 +31,8 @@ pub use self::setup::{BatchSizes, NodeSetup, RunError};
 pub use self::system::clock;
 pub use self::system::listeners;
 pub use self::system::listeners::Listeners;
+#[doc(hidden)]
+pub use self::system::memory::fit_allocator_to_address_space;
 pub use self::system::signals;
 #[cfg(feature = "tls")]
 pub use self::system::tls_acceptor;

@@ -1,8 +1,10 @@
 //! A node frees the memory of deleted keys, and refuses writes before it runs out of memory.
 
+use std::process::Command;
+
 use crate::program::{change_config, read};
-use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, wait_until};
-use support::disks::{get, put};
+use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, report, wait_until};
+use support::disks::{get, put, stop};
 
 static VALUE: [u8; 100_000] = [7; 100_000];
 
@@ -97,4 +99,34 @@ fn stored_outcomes_take_no_memory_from_the_keys() {
         |number: &usize| client.ask("PUT", &format!("/v1/storage/key/k{number}"), &[], &VALUE).status == 200;
     assert_eq!((0..200).take_while(is_taken).count(), 165, "16 MiB, less the document");
     assert!(mebibytes(&mut cluster, 0, "RssAnon:") < 32);
+}
+
+/// As a service in a system container: no file shows a limit, and systemd says that this is a container.
+#[test]
+fn a_node_warns_if_its_container_may_hide_the_limit() {
+    let unshare = ["unshare", "--map-root-user", "--mount"];
+    if !Command::new(unshare[0]).args(&unshare[1..]).arg("true").status().is_ok_and(|status| status.success())
+    {
+        return report("\n!!!! SKIPPED a node in a container: it needs a mount namespace !!!!\n");
+    }
+
+    for (file, settings, warns) in [
+        ("container", "", true),
+        ("container", "[limits]\nmemory_max = '64MiB'\n", false),
+        ("other", "", false),
+    ] {
+        let mut cluster = Cluster::create(&ClusterOptions::new(1).settings(settings));
+        let script = format!(
+            "mount -t tmpfs none /proc; mount -t tmpfs none /run; mkdir /run/systemd; \
+             echo lxc > /run/systemd/{file}; exec \"$0\" \"$@\""
+        );
+        let launcher = unshare.into_iter().chain(["sh", "-ec", &script]);
+        cluster.node(0).set_launcher(launcher.map(String::from).collect());
+        cluster.start_node(0);
+        assert_eq!(put(&mut cluster.client(0), "a", "1").status, 200);
+        stop(&mut cluster, 0);
+
+        let log = cluster.node(0).log_since(0);
+        assert_eq!(log.contains("sees no memory limit"), warns, "{log}");
+    }
 }

@@ -104,6 +104,13 @@ impl Memory {
                 self.system_limit >> 20
             );
         }
+        if self.settings.memory_bytes_max.is_none() && self.system.may_hide_limit() {
+            log::warn!(
+                "this node runs in a container and sees no memory limit, so it plans with the host's {} \
+                 MiB; set memory_max in keva.toml to the memory that the container has for it",
+                self.system_limit >> 20
+            );
+        }
     }
 
     fn read_system_limit(&mut self, now: Millis) {
@@ -185,19 +192,30 @@ impl Memory {
 
 /// Left alone, glibc adapts both sizes to the last block that was freed. It then puts copies of the largest
 /// values into the heap, where they leave holes, and asks the system for new pages for each smaller value.
-#[allow(unsafe_code, reason = "no safe crate has this function; see the SAFETY comment")]
 #[cfg_attr(not(target_env = "gnu"), allow(unused_variables, reason = "only glibc is tuned"))]
 fn tune_allocator(is_tight: bool) {
     #[cfg(target_env = "gnu")]
     {
-        // SAFETY: this is the signature in mallopt(3). The function checks its arguments and takes the
-        // allocator's lock. These two parameters affect only where later blocks are placed.
-        unsafe extern "C" {
-            safe fn mallopt(parameter: std::ffi::c_int, value: std::ffi::c_int) -> std::ffi::c_int;
-        }
         mallopt(libc::M_MMAP_THRESHOLD, if is_tight { TIGHT_BLOCK_BYTES } else { OWN_PAGES_BYTES_MIN });
         mallopt(libc::M_TRIM_THRESHOLD, if is_tight { TIGHT_BLOCK_BYTES } else { HEAP_KEPT_BYTES_MAX });
     }
+}
+
+/// Under `ulimit -v`, makes all threads share one heap. glibc would reserve 64 MiB of address space for each, and
+/// a few threads would then use the limit up. Call it before the first thread starts.
+pub fn fit_allocator_to_address_space() {
+    #[cfg(target_env = "gnu")]
+    if rustix::process::getrlimit(rustix::process::Resource::As).current.is_some() {
+        mallopt(libc::M_ARENA_MAX, 1);
+    }
+}
+
+// SAFETY: this is the signature in mallopt(3). The function checks its arguments and takes the allocator's lock.
+// The parameters that this file sets affect only where later blocks are placed.
+#[cfg(target_env = "gnu")]
+#[allow(unsafe_code, reason = "no safe crate has this function; see the SAFETY comment")]
+unsafe extern "C" {
+    safe fn mallopt(parameter: std::ffi::c_int, value: std::ffi::c_int) -> std::ffi::c_int;
 }
 
 /// glibc's allocator keeps all freed memory below the highest block in use. musl's allocator returns it

@@ -14,6 +14,9 @@ const LIMIT_FILES: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_by
 const ADDRESSABLE_BYTES_MAX: Option<u64> =
     if cfg!(target_pointer_width = "32") { Some(2 << 30) } else { None };
 
+/// systemd creates this file if it has booted a container.
+const CONTAINER_FILE: &str = "run/systemd/container";
+
 /// Where the limits are.
 #[derive(Debug)]
 pub(crate) struct SystemMemory {
@@ -59,22 +62,19 @@ impl SystemMemory {
     /// The lowest of the host's memory, the address space, the limits of the control groups, and `ulimit -d`
     /// and `-v`, in bytes.
     pub(crate) fn limit(&self) -> u64 {
-        let system = rustix::system::sysinfo();
-        #[allow(clippy::useless_conversion, reason = "it has 32 bits on some hosts")]
-        let host = u64::from(system.totalram) * u64::from(system.mem_unit);
-
         // A system container, such as one of LXC, may show its limit only here.
         let meminfo = read(&self.root.join("proc/meminfo"));
         let shown = number_after("MemTotal:", &meminfo).map(|kib| kib.saturating_mul(1024));
 
-        let others = [
-            ADDRESSABLE_BYTES_MAX,
-            shown,
-            self.group_limit(),
-            getrlimit(Resource::Data).current,
-            getrlimit(Resource::As).current,
-        ];
-        others.into_iter().flatten().fold(host, u64::min)
+        let others =
+            [shown, self.group_limit(), getrlimit(Resource::Data).current, getrlimit(Resource::As).current];
+        others.into_iter().flatten().fold(host_bytes(), u64::min)
+    }
+
+    /// Whether this is a system container that shows no limit. Its control group is out of sight, and the sandbox
+    /// of a service mounts a new `/proc` over the container's `meminfo`.
+    pub(crate) fn may_hide_limit(&self) -> bool {
+        self.root.join(CONTAINER_FILE).exists() && self.limit() == host_bytes()
     }
 
     /// The lowest limit of this process's control groups and their ancestors.
@@ -113,6 +113,14 @@ impl SystemMemory {
             }
         }
     }
+}
+
+/// The host's memory, as far as a process can address it.
+fn host_bytes() -> u64 {
+    let system = rustix::system::sysinfo();
+    #[allow(clippy::useless_conversion, reason = "it has 32 bits on some hosts")]
+    let bytes = u64::from(system.totalram) * u64::from(system.mem_unit);
+    bytes.min(ADDRESSABLE_BYTES_MAX.unwrap_or(u64::MAX))
 }
 
 /// A file that cannot be read sets no limit.
