@@ -102,8 +102,8 @@ fn open_without_data(directory: &Path) -> Result<DataDir, Failure> {
     DataDir::open_to_read(directory).map_err(Failure::usage)?;
     if !is_unused(directory) {
         return Err(Failure::usage(format!(
-            "{} already has the data of a node: start that node, or use an empty or a new directory. If this \
-             command has failed there before, empty the directory",
+            "{} already has the data of a node: start that node, or use an empty or a new directory. To use \
+             this path, move the directory aside, and keep it: it may have the only copy of the keys",
             directory.display()
         )));
     }

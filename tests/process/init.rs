@@ -46,6 +46,7 @@ fn only_keva_init_creates_the_cluster_of_a_lone_host() {
     let files = file_names(cluster.node(0).working_directory());
     let (code, _, errors) = init(&mut cluster);
     assert!(code == 2 && errors.contains("already has the data of a node"), "{errors}");
+    assert!(!errors.contains("empty the directory"), "it has the only copy: {errors}");
     assert_eq!(file_names(cluster.node(0).working_directory()), files);
     cluster.start_node(0);
     assert_eq!(get(&mut cluster.client(0), "/v1/storage/key/k").text(), "v");

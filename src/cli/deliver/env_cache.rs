@@ -29,7 +29,8 @@ use crate::util::files::{create_private, sync, sync_name, with_suffix};
 const MAGIC: &str = "keva-env-cache ";
 /// Far more than the largest environment needs as JSON.
 const FILE_BYTES_MAX: u64 = 256 << 20;
-const WRITTEN_BY_OTHERS: u32 = 0o022;
+const WRITTEN_BY_OTHERS: u32 = 0o002;
+const WRITTEN_BY_GROUP: u32 = 0o020;
 /// The error for a file that is a cache, but may be forged. If it stayed, it could be used after a `chmod`.
 const UNTRUSTED: ErrorKind = ErrorKind::InvalidData;
 /// Pause before a save that has failed is tried again.
@@ -195,6 +196,11 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     }
     if metadata.uid() != geteuid().as_raw() || metadata.mode() & WRITTEN_BY_OTHERS != 0 {
         return Err(io::Error::new(UNTRUSTED, "another user can write it"));
+    }
+    if metadata.mode() & WRITTEN_BY_GROUP != 0 {
+        let problem = "another user can write it, through its group (in a pod with fsGroup, set \
+                       fsGroupChangePolicy: OnRootMismatch)";
+        return Err(io::Error::new(UNTRUSTED, problem));
     }
     Ok(bytes)
 }

@@ -113,7 +113,7 @@ fn only_a_sound_cache_of_the_same_prefix_is_used() {
     write(&path, "\0\0\0");
     check_env(&caller, PATIENT, "good", "it is damaged");
     fs::set_permissions(&path, Permissions::from_mode(0o660)).expect("it is ours");
-    check_env(&caller, PATIENT, "good", "another user can write it");
+    check_env(&caller, PATIENT, "good", "fsGroupChangePolicy");
     assert_eq!(path.metadata().expect("it exists").permissions().mode() & 0o777, 0o600);
     caller.check(&words("env app/ --cache no/folder -- true"), 0, "", "cannot write the cache no/folder");
 
