@@ -113,8 +113,8 @@ pub struct Configuration {
     /// Sorted by ID, without duplicates.
     #[serde(deserialize_with = "short_list")]
     members: Vec<Member>,
-    /// The nodes that the operator has removed, oldest first. One that was still catching up does not know
-    /// that it was a member, and asks to join again. At most [`REMOVED_MAX`].
+    /// The nodes that the operator has removed and the voters that were replaced, oldest first. One that was
+    /// still catching up does not know that it was a member, and asks to join again. At most [`REMOVED_MAX`].
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "short_list")]
     removed: Vec<NodeId>,
 }
@@ -318,7 +318,7 @@ impl Configuration {
         other
     }
 
-    /// Records that the operator has removed the node `id`, if the level allows it.
+    /// Records that the node `id` was removed, if the level allows it.
     pub(super) fn remember_removal(&mut self, id: NodeId) {
         if self.level < REMOVALS_LEVEL {
             return;
@@ -330,8 +330,19 @@ impl Configuration {
     }
 
     /// Whether the removal of the node `id` is on record.
-    pub(super) fn has_removed(&self, id: NodeId) -> bool {
+    pub(crate) fn has_removed(&self, id: NodeId) -> bool {
         self.removed.contains(&id)
+    }
+
+    /// Whether the node `id`, which knows the cluster at `its_level`, may be a former voter. Removals are not
+    /// on record below [`REMOVALS_LEVEL`], and the oldest are forgotten.
+    pub(crate) fn may_have_removed(&self, id: NodeId, its_level: u16) -> bool {
+        if self.get(id).is_some() {
+            return false;
+        }
+        let is_record_complete =
+            self.level.min(its_level) >= REMOVALS_LEVEL && self.removed.len() < REMOVED_MAX;
+        !is_record_complete || self.has_removed(id)
     }
 
     /// This configuration with the members' own updates applied. An update cannot change a vote, and one that

@@ -450,7 +450,7 @@ impl Message {
 
     /// Whether the message is an AppendEntries, a heartbeat or a snapshot chunk. These show that the sender
     /// is the leader.
-    pub(super) fn is_from_leader(&self) -> bool {
+    pub(crate) fn is_from_leader(&self) -> bool {
         matches!(
             self,
             Message::AppendEntries { .. } | Message::Heartbeat { .. } | Message::InstallSnapshot { .. }

@@ -18,8 +18,8 @@
 //!
 //! - The copy is from before the last start, the nodes that wrote entries with the forgotten process are
 //!   down, and the other nodes have seen neither that process nor a configuration that names it.
-//! - The copy is from a time when the node was the sole voter. The node serves clients until a peer reaches
-//!   it, and even after that if the copy is from the run in which the peers joined.
+//! - The copy is from a time when the node was the sole voter, and no peer has reached it yet. For such a
+//!   copy, `replica/cluster/old_copy.rs` has further proofs.
 //! - The copy is from the last run, and either only a vote was lost, or the leader that received the lost
 //!   acknowledgements is no longer the leader.
 

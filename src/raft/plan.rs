@@ -120,7 +120,12 @@ fn replacement_step(
 
         let is_due = is_silent && (silent_ms >= REPLACEMENT_SILENCE_MS || learner.has_address_of(voter));
         if is_due && peer_health(learner.id).keeps_up {
-            return Some(current.without(voter.id));
+            let mut next = current.without(voter.id);
+            if voter.is_met() {
+                // An old copy of its disk must not pass for a member that joined later.
+                next.remember_removal(voter.id);
+            }
+            return Some(next);
         }
     }
     None

@@ -119,7 +119,8 @@ pub trait Storage {
     fn set_hard_state(&mut self, hard_state: HardState) -> Result<()>;
 
     /// Records durably that this node has lost data and must restart as a new node. Returns the error that
-    /// ends this process, with `reason` as its text.
+    /// ends this process, with `reason` as its text. A sole voter keeps its files instead, and is recorded as
+    /// removed.
     fn start_over(&mut self, reason: String) -> StorageError {
         StorageError::StartOver(reason)
     }

@@ -227,8 +227,6 @@ impl<S: NodeStorage> Replica<S> {
                 self.on_renew_response(now, from, seq, revision, &outcome);
             }
             Message::Renewed { key } => self.on_renewed(from, key),
-            // The peer names an earlier process of this node. If the current process cannot be its successor,
-            // this node's disk was replaced by an older copy.
             Message::StartKnown { process_id } => {
                 self.check_process_id(process_id)?;
                 self.on_trusted(from)?;
@@ -247,6 +245,10 @@ impl<S: NodeStorage> Replica<S> {
 
     /// Passes a message to Raft. Heartbeats also carry the leader's time and the health of the members.
     fn step(&mut self, now: Millis, mut envelope: Envelope) -> Result<(), StorageError> {
+        let is_accepted = self.check_leader(&envelope)?;
+        if !is_accepted {
+            return Ok(());
+        }
         let Envelope { from, to, term, .. } = envelope;
         let mut heartbeat = None;
         match &mut envelope.message {
@@ -313,11 +315,12 @@ impl<S: NodeStorage> Replica<S> {
     /// # Errors
     /// When the storage fails. `StorageError::Removed` when the cluster has removed this node.
     pub fn handle_deadline(&mut self, now: Millis) -> Result<(), StorageError> {
+        if self.raft.storage().is_removed() {
+            return Err(StorageError::Removed);
+        }
         // The client that asked for the removal is answered first.
         if self.is_removed && self.replies.is_empty() {
-            if !self.raft.storage().is_removed() {
-                self.raft.storage_mut().set_removed(true)?;
-            }
+            self.raft.storage_mut().set_removed(true)?;
             return Err(StorageError::Removed);
         }
 

@@ -16,6 +16,7 @@ mod links;
 mod lost_leadership;
 mod memory;
 mod neighbours;
+mod old_copies;
 mod reads;
 mod removals;
 mod renewals;

@@ -132,13 +132,15 @@ pub(crate) enum Class {
     RealClients,
     /// Nodes run as without `wait_time`, and so hold early elections. In some runs, only a part of them does.
     Suspicion,
+    /// The cluster begins with one node. At the end, a disk from a time with one voter is put back.
+    OldCopy,
 }
 
 /// What operators do.
 pub(crate) const DUTIES: [Class; 4] = [Class::Backups, Class::HandOvers, Class::Removals, Class::Level3];
 
 /// All kinds, in the order of their bits.
-pub(crate) const CLASSES: [Class; 61] = [
+pub(crate) const CLASSES: [Class; 62] = [
     Class::Delay,
     Class::Loss,
     Class::Reset,
@@ -200,6 +202,7 @@ pub(crate) const CLASSES: [Class; 61] = [
     Class::Level3,
     Class::RealClients,
     Class::Suspicion,
+    Class::OldCopy,
 ];
 
 impl Class {
@@ -213,7 +216,7 @@ impl Class {
         match self {
             Class::Bulk => 8,
             Class::SyncError | Class::Misdirect | Class::RollBack | Class::Foreign | Class::Survivor => 8,
-            Class::DiskFull | Class::Rot | Class::Wipe | Class::OneLine => 14,
+            Class::DiskFull | Class::Rot | Class::Wipe | Class::OneLine | Class::OldCopy => 14,
             class if LONG.contains(&class) => 14,
             Class::Stop | Class::CrashAll | Class::Leap | Class::Freeze | Class::Copy | Class::Memory => 20,
             Class::Leases | Class::Lines | Class::History | Class::Tiebreakers => 25,

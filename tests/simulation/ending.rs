@@ -133,6 +133,7 @@ impl World {
             for _ in 0..32 {
                 self.do_next();
             }
+            self.empty_untold_nodes();
             match self.what_is_missing(core) {
                 None => return,
                 Some(missing) => {

@@ -25,6 +25,7 @@
 //! | `full_disk`, `outages`, `survivor` | final phases of some runs: a full disk, long outages, `keva recover` |
 //! | `quiet_lines`, `long_leases`, `errands` | more final phases: a line without faults, leases of minutes; their requests |
 //! | `all_disks_full` | the last of them: the versions must shrink while no node has space |
+//! | `old_copy`, `unchecked` | instead of `survivor`: a disk from before the growth returns; both run without clients |
 //! | `marks` | counters of rare events, which show what the runs have covered |
 //!
 //! # What is checked
@@ -95,6 +96,7 @@ mod long_leases;
 mod marks;
 mod network;
 mod node;
+mod old_copy;
 mod operators;
 mod outages;
 mod plan;
@@ -110,6 +112,7 @@ mod storms;
 mod survivor;
 mod troubles;
 mod turn;
+mod unchecked;
 mod users;
 mod visits;
 mod watchers;

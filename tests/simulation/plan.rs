@@ -193,6 +193,13 @@ impl Plan {
         if nodes == 1 {
             classes = classes.without(Class::OneLine);
         }
+        // Other kinds that were asked for may need several founders.
+        if !overrides.with.is_empty() && !overrides.with.contains(&Class::OldCopy) {
+            classes = classes.without(Class::OldCopy);
+        }
+        if classes.has(Class::OldCopy) {
+            classes = classes.with(Class::Growth).without(Class::OneLine).without(Class::Survivor);
+        }
         // With a shorter timeout, faults would seldom leave time for the pause before the founding.
         let election_ms =
             if classes.has(Class::OneLine) { LONE_PAUSE_MS / LIST_PAUSE_TIMEOUTS } else { election_ms };
@@ -284,6 +291,9 @@ impl Plan {
         let mut rng = stream(self.seed, 10);
         let (founders, read_only) = (rng.usize(1..self.nodes.max(2)), rng.usize(..self.nodes));
         self.founders = if self.classes.has(Class::Growth) { founders } else { self.nodes };
+        if self.classes.has(Class::OldCopy) {
+            self.founders = 1;
+        }
         // The first node must vote, because it may found the cluster alone.
         self.read_only = Some(read_only).filter(|read_only| *read_only > 0 && self.classes.has(Class::Copy));
 

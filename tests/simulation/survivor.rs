@@ -13,10 +13,8 @@ use keva::raft::storage::StorageError;
 use keva::raft::types::{ClusterId, Index};
 use keva::replica::recover::{RECOVERY_LEAP, look, recover};
 use keva::replica::replica::Replica;
-use keva::server::node::Step;
 use keva::storage::LogStorage;
 
-use crate::env::Event;
 use crate::marks::Mark;
 use crate::plan::{Class, stream};
 use crate::world::World;
@@ -93,23 +91,12 @@ impl World {
         }
     }
 
-    fn replica(&self, node: usize) -> &Replica<SimStorage> {
-        &self.nodes[node].process.as_ref().expect("it runs").node.replica
-    }
-
     /// Its keys, and their versions.
     fn items(&self, node: usize) -> (BTreeMap<String, Item>, Vec<Version>) {
         let range = KeyRange::default();
         let items =
             self.replica(node).store().range(&range).map(|(key, item)| (key.to_owned(), item.clone()));
         (items.collect(), self.replica(node).store().versions().iter().cloned().collect())
-    }
-
-    fn stop_at_once(&mut self, node: usize) {
-        self.env.network.borrow_mut().end_process(node);
-        (self.nodes[node].process, self.nodes[node].wake_at) = (None, None);
-        self.disks[node].end_work(|changes| changes);
-        self.disks[node].end_process();
     }
 
     /// Runs `keva recover`. After a power cut during it, the directory belongs to either the old or the new cluster.
@@ -137,14 +124,6 @@ impl World {
         panic!("node{} cannot be recovered", node + 1);
     }
 
-    fn start_unchecked(&mut self, node: usize) {
-        self.nodes[node].is_outside = false;
-        let started = self.nodes[node].start(&self.env, &self.disks[node]);
-        started.unwrap_or_else(|error| panic!("node{} does not start: {error}", node + 1));
-        self.env.network.borrow_mut().set_listening(node, true);
-        self.nodes[node].wake(&mut self.env, 0);
-    }
-
     fn run_until_all(&mut self, nodes: &[usize], what: &str, is_so: impl Fn(&Replica<SimStorage>) -> bool) {
         let until = self.env.now + self.env.plan.unit() * 100 + 10_000_000;
         while !nodes.iter().all(|node| is_so(self.replica(*node))) {
@@ -156,41 +135,11 @@ impl World {
     fn run_unchecked(&mut self, micros: u64) {
         let until = self.env.now + micros;
         while self.env.now < until {
-            match self.env.next().expect("a timer is always pending") {
-                Event::Deliver { pipe } => self.env.network.borrow_mut().deliver(pipe),
-                Event::Silence { pipe, since } => self.env.network.borrow_mut().handle_silence(pipe, since),
-                Event::Turn { node } => self.turn_unchecked(node),
-                Event::Disk { node, batch } if self.nodes[node].process.is_some() => {
-                    self.disks[node].work(batch);
-                    self.nodes[node].wake(&mut self.env, 0);
-                }
-                _ => {}
-            }
-            self.settle_network();
-        }
-    }
-
-    fn turn_unchecked(&mut self, node: usize) {
-        let host = &mut self.nodes[node];
-        if host.process.is_none() || host.wake_at != Some(self.env.now) {
-            return;
-        }
-        host.wake_at = None;
-        loop {
-            let (clock, now) = (host.clock, self.env.now);
-            let step = host.process.as_ref().expect("it runs").node.step();
-            if step == Step::Read {
-                host.receive(&mut self.env);
-            }
-            match host.process.as_mut().expect("it runs").node.do_step(&|| clock.read(now)) {
-                Ok(()) => {}
+            let Some(node) = self.next_unchecked() else { continue };
+            match self.turn_unchecked(node, |_| {}) {
                 // Nodes of the old cluster tell it that it was removed, or that its disk was rolled back.
-                Err(StorageError::StartOver(_) | StorageError::Removed) => return self.stop_at_once(node),
+                Ok(()) | Err(StorageError::StartOver(_) | StorageError::Removed) => {}
                 Err(error) => panic!("node{}: {error}", node + 1),
-            }
-            host.schedule_disk(&mut self.env, &self.disks[node]);
-            if step == Step::Background {
-                return host.sleep(&mut self.env);
             }
         }
     }

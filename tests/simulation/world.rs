@@ -12,6 +12,7 @@ use crate::faults::{Death, Faults, Order};
 use crate::holders::Holder;
 use crate::marks::{Mark, Marks};
 use crate::node::{Halt, Node};
+use crate::old_copy::OldCopy;
 use crate::operators::Operator;
 use crate::plan::{CLASSES, Class, Plan, stream};
 use crate::real_clients::RealClients;
@@ -47,6 +48,8 @@ pub(crate) struct World {
     pub(crate) set_back_due: Option<usize>,
     /// For each host: an unmounted disk, which returns after a start on an empty one.
     pub(crate) missing: Vec<Option<SimDisk>>,
+    /// A disk from a time when its node was the only voter.
+    pub(crate) old_copy: Option<OldCopy>,
     pub(crate) users: Vec<User>,
     pub(crate) watchers: Vec<Watcher>,
     pub(crate) operators: Vec<Operator>,
@@ -78,6 +81,7 @@ pub(crate) fn run(plan: Plan, is_tracing: bool) -> Report {
     world.end_visit();
     world.end();
     world.recover_from_survivor();
+    world.restore_old_copy();
     let marks = world.env.marks.clone();
     Report {
         events: world.env.events,
@@ -134,6 +138,7 @@ impl World {
             recent: vec![None; plan.nodes],
             set_back_due: None,
             missing: vec![None; plan.nodes],
+            old_copy: None,
             users,
             watchers,
             operators,
@@ -277,6 +282,7 @@ impl World {
         }
         self.maybe_lose_founder(node);
         self.keep_recent_copy(node);
+        self.keep_old_copy(node);
         self.maybe_set_back();
     }
 

@@ -117,7 +117,7 @@ impl<S: NodeStorage> Replica<S> {
     /// Handles the handshake of a new link to or from another node.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// When the storage fails, or the greeting shows that this node runs on an older copy of its directory.
     pub fn handle_peer_info(&mut self, now: Millis, other: PeerInfo) -> Result<(), StorageError> {
         let Member { id, process_id, .. } = other.member;
         self.levels.on_greeting(&other);
@@ -151,6 +151,7 @@ impl<S: NodeStorage> Replica<S> {
         claim.name = other.member.name;
         claim.membership = other.membership;
         claim.is_compared = false;
+        self.check_greeting(id)?;
         self.notify_if_removed(id)
     }
 
@@ -192,23 +193,11 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Checks a process of this node that other nodes have met against the working directory.
-    ///
-    /// # Errors
-    /// When that process is later than this one, or never ran on this directory: the directory is an outdated
-    /// copy.
-    pub(crate) fn check_process_id(&mut self, known: ProcessId) -> Result<(), StorageError> {
-        let is_successor = self.bootstrap.config.own.process_id.can_follow(known);
-        if is_successor && self.raft.storage().may_have_had(known) {
-            return Ok(());
-        }
-
-        let error = self.raft.handle_rolled_back();
-        if matches!(error, StorageError::Refused(_)) {
-            // The directory is certainly outdated, and must not serve again.
-            self.raft.storage_mut().set_removed(true)?;
-        }
-        Err(error)
+    /// What the peer's last greeting has said, if both nodes belong to the same cluster.
+    pub(super) fn membership_in_own_cluster(&self, peer: NodeId) -> Option<Membership> {
+        let ours = self.membership.recorded?;
+        let theirs = self.membership.claims.get(&peer)?.membership?;
+        if ours.cluster == theirs.cluster { Some(theirs) } else { None }
     }
 
     /// A peer has accepted this process as a successor of the one that it knew.
@@ -221,7 +210,8 @@ impl<S: NodeStorage> Replica<S> {
     ///
     /// This node might itself run on an outdated copy of its directory, from a time with other members. So it
     /// speaks only if the peer trusts this process, and if this node's log has the configuration that the
-    /// peer names (or does not reach back that far).
+    /// peer names. Where the log does not reach back that far, other voters vouch for it. An only voter needs
+    /// the removal on record.
     fn notify_if_removed(&mut self, id: NodeId) -> Result<(), StorageError> {
         let Some(PeerClaim { name, membership: Some(theirs), trusts: true, .. }) =
             self.membership.claims.get(&id)
@@ -235,10 +225,11 @@ impl<S: NodeStorage> Replica<S> {
         if !is_removed {
             return Ok(());
         }
-        let own_crc = list_crc(self.raft.storage(), theirs.listed)?;
-        if let Some(own_crc) = own_crc
-            && own_crc != theirs.list_crc
-        {
+        let is_certain = match list_crc(self.raft.storage(), theirs.listed)? {
+            Some(own_crc) => own_crc == theirs.list_crc,
+            None => !self.is_only_voter() || settled.has_removed(id),
+        };
+        if !is_certain {
             return Ok(());
         }
 

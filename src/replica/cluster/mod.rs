@@ -9,11 +9,13 @@
 //! | [`transfer_leader`] | an operator transfers leadership |
 //! | [`requests`] | the one list of client requests that wait for a removal or a transfer |
 //! | [`membership`] | the cluster that this node belongs to, and what its peers say about themselves |
+//! | [`old_copy`] | proofs that this node runs on an older copy of its working directory |
 
 pub mod bootstrap;
 pub mod join_list;
 mod joining;
 pub(super) mod membership;
+mod old_copy;
 mod removal;
 pub(super) mod requests;
 mod transfer_leader;

@@ -280,6 +280,10 @@ impl<D: Directory> Storage for LogStorage<D> {
 
     fn start_over(&mut self, reason: String) -> StorageError {
         if self.is_sole_voter() {
+            // Without the record, the next start would serve clients again.
+            if let Err(error) = self.change_slot(|slot| slot.is_removed = true) {
+                return error;
+            }
             return StorageError::Refused(format!(
                 "{reason}. This directory is from when the node was the only voter. It may hold data that no \
                  other node has, so it is left unchanged. If the other nodes work without it, move it away \
