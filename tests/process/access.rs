@@ -332,7 +332,8 @@ fn interrupt(cluster: &Cluster, words: &str, interruption: Interruption) {
     let mut length = stream.read(&mut request).expect("a request");
     while request.starts_with(b"GET ") {
         let body = Connection::raw(cluster.client_address(0), &request[..length]).answer().text();
-        write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len()).expect("it waits");
+        write!(stream, "HTTP/1.1 200 OK\r\nKeva-Node: host1\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+            .expect("it waits");
         length = stream.read(&mut request).expect("a request");
     }
     if interruption != Interruption::KilledBeforeTheChange {

@@ -123,7 +123,10 @@ fn keva_access_waits_while_a_founding_goes_on() {
                 (false, false) => (200, r#"{"tokens":[]}"#),
             };
             looks += u32::from(is_status);
-            let head = format!("HTTP/1.1 {status} x\r\nConnection: close\r\nContent-Length: {}", body.len());
+            let head = format!(
+                "HTTP/1.1 {status} x\r\nKeva-Node: host1\r\nConnection: close\r\nContent-Length: {}",
+                body.len()
+            );
             let _ = write!(stream.get_mut(), "{head}\r\n\r\n{body}");
         }
     });

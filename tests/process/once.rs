@@ -37,7 +37,7 @@ fn node_in_1994() -> String {
             let mut stream = BufReader::new(stream);
             if read_request(&mut stream).is_some_and(|request| request.starts_with("GET /livez")) {
                 let reply =
-                    b"HTTP/1.1 200 OK\r\nDate: Sun, 06 Nov 1994 08:49:37 GMT\r\nContent-Length: 0\r\n\r\n";
+                    b"HTTP/1.1 200 OK\r\nKeva-Node: host1\r\nDate: Sun, 06 Nov 1994 08:49:37 GMT\r\nContent-Length: 0\r\n\r\n";
                 let _ = stream.get_mut().write_all(reply);
             }
         }

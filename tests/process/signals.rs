@@ -71,7 +71,9 @@ fn a_backup_that_is_ended_leaves_nothing() {
     let child = caller.start(&["backup", "part", "--endpoint", &endpoint]);
     let (mut client, _) = node.accept().expect("it asks");
     client
-        .write_all(b"HTTP/1.1 200 OK\r\n\r\n{\"keva_snapshot\":1,\"revision\":1,\"keys\":9}\n")
+        .write_all(
+            b"HTTP/1.1 200 OK\r\nKeva-Node: host1\r\n\r\n{\"keva_snapshot\":1,\"revision\":1,\"keys\":9}\n",
+        )
         .expect("it reads");
     let draft = caller.directory.join("part.part");
     wait_until("the draft", || draft.exists());

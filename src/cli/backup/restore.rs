@@ -321,9 +321,7 @@ impl Restore {
         if has_keys && !self.merge {
             let advice = "add --merge to keep them and overwrite those that are also in the backup";
             if !self.dry_run {
-                let reason = format!("the cluster has keys already; {advice}");
-                // Any page of another server looks like keys, but has no revision.
-                return Err(if revision > 0 { Failure::no(reason) } else { Failure::not_served(reason) });
+                return Err(Failure::no(format!("the cluster has keys already; {advice}")));
             }
             warn(&format!("dry run: the cluster has keys already; for a real run, {advice}"));
         }

@@ -227,7 +227,8 @@ mod tests {
                 connections.push(node.accept().expect("the batch connects").0);
             }
             for (connection, status) in connections.iter_mut().zip([200, 422, 200]) {
-                write!(connection, "HTTP/1.1 {status} x\r\nContent-Length: 0\r\n\r\n").expect("it waits");
+                write!(connection, "HTTP/1.1 {status} x\r\nKeva-Node: host1\r\nContent-Length: 0\r\n\r\n")
+                    .expect("it waits");
             }
 
             let failure = pipeline.receive_all().expect_err("one batch was refused");

@@ -82,7 +82,8 @@ impl Host {
         let child = start(&line).stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts");
         let (mut node, _) = wait_for("the backup to connect", || listener.accept().ok());
         BufReader::new(&node).lines().find(|line| line.as_ref().expect("a request").is_empty());
-        node.write_all(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n").expect("it reads");
+        node.write_all(b"HTTP/1.1 200 OK\r\nKeva-Node: host1\r\nTransfer-Encoding: chunked\r\n\r\n")
+            .expect("it reads");
         (child, node)
     }
 

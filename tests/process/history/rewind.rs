@@ -172,7 +172,7 @@ fn a_time_selects_the_later_writes_unless_it_is_doubtful() {
     shell.fail(&["undo", "a/key", "--to", "-10m"], 2, "write how long ago");
 
     let words = ["undo", "--prefix", "a/", "--to", &time];
-    let wrong_clock = "HTTP/1.1 200 OK\r\nDate: Sun, 06 Nov 1994 08:49:37 GMT\r\nContent-Length: 0\r\n\r\n";
+    let wrong_clock = "HTTP/1.1 200 OK\r\nKeva-Node: host1\r\nDate: Sun, 06 Nov 1994 08:49:37 GMT\r\nContent-Length: 0\r\n\r\n";
     let (code, _, errors) = run_intercepted(&cluster, &words, |request| {
         if request.starts_with("GET /livez") { Some(wrong_clock.to_owned()) } else { None }
     });
