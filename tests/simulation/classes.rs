@@ -134,13 +134,15 @@ pub(crate) enum Class {
     Suspicion,
     /// The cluster begins with one node. At the end, a disk from a time with one voter is put back.
     OldCopy,
+    /// With `RealClients`: a second cluster and a web server are among their endpoints.
+    Strangers,
 }
 
 /// What operators do.
 pub(crate) const DUTIES: [Class; 4] = [Class::Backups, Class::HandOvers, Class::Removals, Class::Level3];
 
 /// All kinds, in the order of their bits.
-pub(crate) const CLASSES: [Class; 62] = [
+pub(crate) const CLASSES: [Class; 63] = [
     Class::Delay,
     Class::Loss,
     Class::Reset,
@@ -203,6 +205,7 @@ pub(crate) const CLASSES: [Class; 62] = [
     Class::RealClients,
     Class::Suspicion,
     Class::OldCopy,
+    Class::Strangers,
 ];
 
 impl Class {

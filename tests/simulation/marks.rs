@@ -256,6 +256,9 @@ marks! {
     ClientWatchResumedInRevision: "real client's watch resumed inside a revision",
     ClientWatchSynced: "real client's watch in step after a reset",
     ClientSetUpdated: "real client's set updated",
+    ClientMetWebServer: "real client asked a web server",
+    ClientRefusedByOtherCluster: "real client was refused by a second cluster",
+    ClientTriedLastResort: "real client asked a second cluster as its last resort",
 }
 
 /// How often each was seen.

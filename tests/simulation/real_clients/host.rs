@@ -16,6 +16,7 @@ use keva::secrets::AccessFile;
 
 use super::links::{Buffers, Ending};
 use super::report::{KeyClaim, Report, WatchReport};
+use super::strangers::{Stranger, StrangerState, names_cluster};
 use super::time_limit::TimeLimit;
 use crate::answer::Head;
 use crate::marks::Mark;
@@ -86,6 +87,7 @@ pub(super) struct ProcessState {
     /// The latest sleep, failed connection or reply with a status of 500 or more.
     pub(super) trouble_at: u64,
     pub(super) send_buffer_bytes: usize,
+    pub(super) strangers: StrangerState,
     /// These two are taken by the simulator.
     pub(super) dialled: Vec<Shared<Buffers>>,
     pub(super) reports: Vec<Report>,
@@ -114,6 +116,9 @@ impl SimHost {
     }
 
     pub(super) fn claim(&self, key: &str, claim: KeyClaim) {
+        if matches!(claim, KeyClaim::Held { .. }) {
+            self.state.lock().strangers.has_lock = true;
+        }
         self.report(Report::Key(key.to_owned(), claim));
     }
 
@@ -141,6 +146,7 @@ impl SimHost {
     pub(super) fn next_tag(&self) -> u64 {
         let mut state = self.state.lock();
         state.tag += 1;
+        state.strangers.call_begun_at = state.now;
         let tag = state.tag;
         state.reports.push(Report::Begins { tag });
         tag
@@ -246,6 +252,9 @@ impl Host for SimHost {
 
     fn look_up(&self, name: &str, port: u16, _: Duration) -> io::Result<Vec<SocketAddr>> {
         self.begin_call();
+        if let Some(stranger) = Stranger::ALL.iter().find(|stranger| name == stranger.address().to_string()) {
+            return Ok(vec![SocketAddr::from((stranger.address(), port))]);
+        }
         let nodes = self.state.lock().nodes;
         let named = (0..nodes).filter(|node| name == CLUSTER_NAME || name == address_of(*node).to_string());
         Ok(named.map(|node| SocketAddr::from((address_of(node), port))).collect())
@@ -255,12 +264,20 @@ impl Host for SimHost {
         assert!(identity.is_none(), "simulated nodes have no TLS");
         self.begin_call();
         let mut state = self.state.lock();
-        let node = (0..state.nodes).find(|node| address_of(*node) == address.ip());
-        let buffers = Shared::new(Buffers::new(node.expect("it was looked up"), state.send_buffer_bytes));
-        state.dialled.push(buffers.clone());
+        let stranger = Stranger::ALL.into_iter().find(|stranger| stranger.address() == address.ip());
+        let buffers;
+        if let Some(stranger) = stranger {
+            let is_running = stranger == Stranger::WebServer || state.strangers.knows_cluster;
+            buffers = Shared::new(Buffers::of_stranger(is_running));
+            state.trouble_at = state.now;
+        } else {
+            let node = (0..state.nodes).find(|node| address_of(*node) == address.ip());
+            buffers = Shared::new(Buffers::new(node.expect("it was looked up"), state.send_buffer_bytes));
+            state.dialled.push(buffers.clone());
+        }
         drop(state);
 
-        Ok(Box::new(SimSocket { host: self.clone(), buffers, timeout: Duration::MAX, head: None }))
+        Ok(Box::new(SimSocket { host: self.clone(), stranger, buffers, timeout: Duration::MAX, head: None }))
     }
 
     fn wait_for_input(&self, sockets: &[&dyn Socket], timeout: Duration) {
@@ -287,6 +304,7 @@ impl Host for SimHost {
 #[derive(Debug)]
 struct SimSocket {
     host: SimHost,
+    stranger: Option<Stranger>,
     buffers: Shared<Buffers>,
     timeout: Duration,
     /// The start of a reply, until its head is complete.
@@ -365,6 +383,13 @@ impl Write for SimSocket {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.host.begin_call();
         self.head = Some(Vec::new());
+        if names_cluster(bytes) {
+            self.host.state.lock().strangers.knows_cluster = true;
+        }
+        if let Some(stranger) = self.stranger {
+            self.buffers.lock().input.extend(stranger.answer(&self.host, bytes));
+            return Ok(bytes.len());
+        }
         if !self.buffers.lock().is_writable() {
             self.host.wait_in_message(self.timeout, Wakeup::Writable(self.buffers.clone()));
         }

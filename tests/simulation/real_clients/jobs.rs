@@ -9,6 +9,8 @@ use keva::limits::LOCK_TTL_MS_MIN;
 
 use super::host::{CLUSTER_NAME, SimHost, address_of, micros};
 use super::report::{Report, WriteResult};
+use super::strangers::{FOREIGN_STATUSES, Stranger};
+use crate::classes::Class;
 use crate::env::Env;
 use crate::marks::Mark;
 use crate::plan::{Plan, exponential, stream};
@@ -93,6 +95,13 @@ impl Workload {
         if rng.u32(..5) == 0 {
             names = vec![CLUSTER_NAME.to_owned()];
         }
+        if env.plan.classes.has(Class::Strangers) {
+            for stranger in Stranger::ALL {
+                if rng.u32(..3) > 0 {
+                    names.insert(rng.usize(..=names.len()), stranger.address().to_string());
+                }
+            }
+        }
         Job {
             kind,
             endpoints: names.iter().map(|name| format!("{name}:2")).collect(),
@@ -123,6 +132,13 @@ pub(super) struct Job {
 impl Job {
     /// Runs on the thread of the process.
     pub(super) fn run(mut self, host: &SimHost) {
+        let mut state = host.state.lock();
+        state.strangers.status = FOREIGN_STATUSES[self.rng.clone().usize(..FOREIGN_STATUSES.len())];
+        // A held key is renewed within what is left of its TTL, which is at least a third.
+        state.strangers.patience = micros(self.timeout.min(self.ttl / 3) / 2);
+        state.strangers.call_begun_at = state.now;
+        drop(state);
+
         let setup = ClientSetup {
             endpoints: self.endpoints.clone(),
             timeout: self.timeout,
@@ -153,9 +169,9 @@ pub(super) fn effect_of(host: &SimHost, error: &Error) -> WriteResult {
         ErrorKind::Unknown => WriteResult::Unknown,
         ErrorKind::Refused(Refusal::ConditionFailed) => WriteResult::ConditionFailed,
         ErrorKind::NotApplied
-        | ErrorKind::Refused(Refusal::Full | Refusal::LineFull | Refusal::ValueTooLarge) => {
-            WriteResult::NotApplied
-        }
+        | ErrorKind::Refused(
+            Refusal::Full | Refusal::LineFull | Refusal::ValueTooLarge | Refusal::OtherCluster,
+        ) => WriteResult::NotApplied,
         ErrorKind::NeedsUpgrade => {
             host.mark(Mark::ClientNeedsUpgrade);
             WriteResult::NotApplied

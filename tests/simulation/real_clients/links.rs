@@ -38,6 +38,12 @@ impl Buffers {
         Buffers { node, output_bytes_max, ..Buffers::default() }
     }
 
+    /// No link moves its bytes.
+    pub(super) fn of_stranger(is_running: bool) -> Buffers {
+        let ending = if is_running { None } else { Some(Ending::Reset) };
+        Buffers { is_connected: is_running, ending, ..Buffers::default() }
+    }
+
     pub(super) fn space(&self) -> usize {
         self.output_bytes_max - self.output.len()
     }

@@ -7,6 +7,7 @@
 //! | `host` | the thread's side: the client's clock, randomness and sockets |
 //! | `jobs`, `writes`, `locks`, `watches` | use the client as the commands do, and `report` what it says |
 //! | `write_checks`, `lock_checks`, `watch_checks`, `time_limit` | compare that with the log and with true time |
+//! | `strangers` | a second cluster and a web server among the endpoints |
 //! | `long_sleep` | a final phase: hosts sleep until the cluster has forgotten their idempotency keys |
 
 mod host;
@@ -18,6 +19,7 @@ mod long_sleep;
 mod machine;
 mod process;
 mod report;
+mod strangers;
 mod time_limit;
 mod watch_checks;
 mod watches;
