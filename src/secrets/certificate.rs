@@ -25,6 +25,9 @@ const BEFORE_PRIVATE: &[u8] =
     \x3d\x03\x01\x07\x04\x6d\x30\x6b\x02\x01\x01\x04\x20";
 const BEFORE_PUBLIC: &[u8] = b"\xa1\x44\x03\x42\x00";
 
+/// The common name in each certificate that a node makes for itself.
+pub(super) const NODE_NAME: &str = "Keva node";
+
 /// The pin of the public key that all nodes with this secret use.
 #[must_use]
 pub fn pin(secret: &Secret) -> Pin {
@@ -50,7 +53,7 @@ pub fn server_certificate(secret: &Secret, names: Vec<String>) -> (String, Strin
     // A certificate cannot hold empty or non-ASCII names, and clients cannot request them.
     let names: Vec<String> = names.into_iter().filter(|name| !name.is_empty() && name.is_ascii()).collect();
     let named = CertificateParams::new(names).expect("the names are ASCII");
-    let mut certificate = without_expiry(named, "Keva node".into());
+    let mut certificate = without_expiry(named, NODE_NAME.into());
     certificate.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     certificate.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     certificate.use_authority_key_identifier_extension = true;

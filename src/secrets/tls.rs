@@ -21,6 +21,7 @@ use rustls::{
 };
 pub use rustls::{ServerConfig, ServerConnection};
 
+use crate::secrets::certificate::NODE_NAME;
 use crate::secrets::pem_file::{CERTIFICATE, KEY, read_pem};
 use crate::secrets::pin::Pin;
 use crate::secrets::validity::Validity;
@@ -40,6 +41,10 @@ const NAME_AUTHORITY: &str = "give --access-file, or save the output of keva ca 
 /// Advice for a node whose key is not pinned.
 const UPDATE_PINS: &str = "its key differs from the access file or the secret; if the secret was rotated, \
      update the file with keva access add NAME FILE --secret-file keva.secret. See keva help rotation";
+/// The same, if the certificate is not derived from any secret. A rotation cannot be the cause then.
+const NOT_FROM_SECRET: &str = "its certificate was not made by Keva. If a proxy there ends TLS, let it pass TLS \
+     through, or use a copy of the access file without the lines pinnedpubkey and insecure. If the nodes have \
+     got a certificate_file, update the file with keva access add NAME FILE";
 /// The system's CA certificates. `SSL_CERT_FILE` overrides this path.
 const AUTHORITIES_FILE: &str = "/etc/ssl/certs/ca-certificates.crt";
 
@@ -148,6 +153,9 @@ fn explain(error: io::Error, pins: &[Pin]) -> io::Error {
 
 fn advice_for(reason: Option<&Error>, pins: &[Pin]) -> Option<&'static str> {
     match reason? {
+        Error::InvalidCertificate(CertificateError::UnknownIssuer) if !pins.is_empty() => {
+            Some(NOT_FROM_SECRET)
+        }
         Error::InvalidCertificate(_) if !pins.is_empty() => Some(UPDATE_PINS),
         Error::InvalidCertificate(reason) => match reason {
             NotValidForNameContext { .. } => Some("name the node in --endpoint as its certificate does"),
@@ -274,10 +282,16 @@ impl ServerCertVerifier for Verifier {
 
 fn verify_pin(certificate: &CertificateDer<'_>, pins: &[Pin]) -> Result<ServerCertVerified, Error> {
     let key = ParsedCertificate::try_from(certificate)?.subject_public_key_info();
-    if !pins.contains(&Pin::of(&key)) {
-        return Err(CertificateError::ApplicationVerificationFailure.into());
+    if pins.contains(&Pin::of(&key)) {
+        return Ok(ServerCertVerified::assertion());
     }
-    Ok(ServerCertVerified::assertion())
+
+    let name = Certificate::parse(certificate).and_then(|certificate| certificate.common_name());
+    if name == Some(NODE_NAME.as_bytes()) {
+        Err(CertificateError::ApplicationVerificationFailure.into())
+    } else {
+        Err(CertificateError::UnknownIssuer.into())
+    }
 }
 
 /// Checks only the name, for a certificate that the client was given.
@@ -321,6 +335,20 @@ mod tests {
     fn key_exchanges_are_the_cheap_ones() {
         let groups: Vec<_> = provider().kx_groups.iter().map(|group| group.name()).collect();
         assert_eq!(groups, [rustls::NamedGroup::X25519, rustls::NamedGroup::secp256r1]);
+    }
+
+    #[test]
+    fn only_a_key_from_another_secret_leads_to_the_rotation() {
+        let pins = [pin(&Secret::random())];
+        let (of_node, _) = server_certificate(&Secret::random(), vec!["host1".into()]);
+        let of_node = CertificateDer::from_pem_slice(of_node.as_bytes()).unwrap();
+        let key = rcgen::KeyPair::generate().unwrap();
+        let of_proxy =
+            rcgen::CertificateParams::new(vec!["proxy".into()]).unwrap().self_signed(&key).unwrap();
+
+        let advice = |certificate| advice_for(verify_pin(certificate, &pins).err().as_ref(), &pins);
+        assert_eq!(advice(&of_node), Some(UPDATE_PINS));
+        assert_eq!(advice(of_proxy.der()), Some(NOT_FROM_SECRET));
     }
 
     /// As with curl, a client that was given a certificate from `openssl req -x509` accepts it.

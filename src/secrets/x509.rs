@@ -38,14 +38,18 @@ impl<'a> Certificate<'a> {
         Some(Validity { begins: seconds(not_before)?, ends: seconds(not_after)? })
     }
 
-    /// The host name of a certificate from `openssl req -subj /CN=host1`: the subject's last common name.
+    /// The host name of a certificate from `openssl req -subj /CN=host1`: its common name.
     /// `None` if the certificate has alternative names, because then only those count (RFC 6125, section
     /// 6.4.4).
     pub(super) fn legacy_host_name(&self) -> Option<&'a [u8]> {
         if self.extension_ids()?.contains(&ALTERNATIVE_NAMES) {
             return None;
         }
+        self.common_name()
+    }
 
+    /// The last one of the subject.
+    pub(super) fn common_name(&self) -> Option<&'a [u8]> {
         let mut name = None;
         for attributes in children(self.subject)? {
             for attribute in children(attributes)? {
