@@ -1,4 +1,4 @@
-//! Finds the host names of the members, and publishes the members for clients.
+//! Finds the host names of the members, and publishes the cluster and its members for clients.
 //!
 //! A node that has joined is in the log with the address from which it called. The name that the operator gave
 //! after `--join` outlasts that address, so clients get both. A member that has joined later is not in this node's
@@ -23,18 +23,18 @@ const PUBLISH_PAUSE_MS: u64 = 1_000;
 
 #[derive(Debug)]
 pub(super) struct MemberNames {
-    names: Vec<HostName>,
+    /// The names after `--join`.
+    given: Vec<HostName>,
+    /// The members' own names. One counts only if it leads to its member.
+    guessed: Vec<HostName>,
     /// The configuration that was published last, and when it is published again.
     published: Index,
     publish_at: Millis,
 }
 
-/// A name that a member's host may have.
 #[derive(Debug)]
 struct HostName {
     host: PeerAddress,
-    /// It is not from `--join`, but a member's own name, which counts only if it leads to that member.
-    is_guess: bool,
     keva_port: u16,
     /// The member keeps the name when it moves.
     member: Option<NodeId>,
@@ -42,81 +42,90 @@ struct HostName {
 
 impl HostName {
     /// `None` for an address.
-    fn new(name: &str, keva_port: u16, is_guess: bool) -> Option<HostName> {
+    fn new(name: &str, keva_port: u16) -> Option<HostName> {
         let host = PeerAddress::new(name, keva_port);
         if !host.is_name() || name.parse::<IpAddr>().is_ok() {
             return None;
         }
-        Some(HostName { host, is_guess, keva_port, member: None })
+        Some(HostName { host, keva_port, member: None })
     }
 
-    /// By default, a node is named after its host.
+    /// By default, a node is named after its host. That needs no lookup.
     fn is_name_of(&self, member: &Member) -> bool {
         HostNames::forms_of(self.host.host()).iter().any(|form| form.eq_ignore_ascii_case(&member.name))
     }
 
-    fn leads_to(&self, member: &Member, own: NodeId) -> bool {
+    /// Begins a lookup if one is due, and judges by the last result.
+    fn leads_to(&mut self, now: Millis, member: &Member, own: NodeId) -> bool {
+        // The links to the peers report what is wrong with a name.
+        self.host.mute_first_lookup();
+        self.host.refresh();
+        self.host.poll_lookup(now);
+
         // Many hosts resolve their own name to a loopback address.
         let is_this_host = self.host.current().is_some_and(|address| address.ip().is_loopback());
         (is_this_host && member.id == own) || member.address.parse().is_ok_and(|ip| self.host.is_at(ip))
     }
 }
 
+fn name_of(names: &[HostName], id: NodeId) -> Option<&str> {
+    names.iter().find(|name| name.member == Some(id)).map(|name| name.host.host())
+}
+
+fn lacks_name(names: &[HostName], member: &Member) -> bool {
+    name_of(names, member.id).is_none() && member.address.parse::<IpAddr>().is_ok()
+}
+
+fn assign_where(names: &mut [HostName], member: &Member, fits: impl Fn(&mut HostName) -> bool) {
+    if !lacks_name(names, member) {
+        return;
+    }
+    for name in names {
+        if name.member.is_none() && name.keva_port == member.keva_port && fits(name) {
+            name.member = Some(member.id);
+            break;
+        }
+    }
+}
+
 impl MemberNames {
     /// `contacts`: the hosts and ports after `--join`.
     pub(super) fn new(contacts: &[(String, u16)]) -> MemberNames {
-        let mut names = Vec::new();
-        for (name, keva_port) in contacts {
-            names.extend(HostName::new(name, *keva_port, false));
-        }
-        MemberNames { names, published: Index(0), publish_at: Millis(0) }
+        let given = contacts.iter().filter_map(|(name, keva_port)| HostName::new(name, *keva_port)).collect();
+        MemberNames { given, guessed: Vec::new(), published: Index(0), publish_at: Millis(0) }
     }
 
     pub(super) fn of(&self, id: NodeId) -> Option<&str> {
-        self.names.iter().find(|name| name.member == Some(id)).map(|name| name.host.host())
+        name_of(&self.given, id).or_else(|| name_of(&self.guessed, id))
     }
 
     /// Gives each unused name to its member. Names are looked up only while a member lacks one.
     fn assign(&mut self, now: Millis, members: &[Member], own: NodeId) {
-        for name in &mut self.names {
+        for name in self.given.iter_mut().chain(&mut self.guessed) {
             name.member.take_if(|id| members.iter().all(|member| member.id != *id));
         }
-        self.assign_where(members, |name, member| !name.is_guess && name.is_name_of(member));
-        self.update_guesses(members);
-        self.assign_where(members, |name, member| {
-            // The links to the peers report what is wrong with a name.
-            name.host.mute_first_lookup();
-            name.host.refresh();
-            name.host.poll_lookup(now);
-            name.leads_to(member, own)
-        });
-    }
-
-    /// Only where the operator uses host names, so that other nodes never ask a name server.
-    fn update_guesses(&mut self, members: &[Member]) {
-        self.names.retain(|name| !name.is_guess || members.iter().any(|member| name.is_name_of(member)));
-        if self.names.is_empty() {
-            return;
+        for member in members {
+            assign_where(&mut self.given, member, |name| name.is_name_of(member));
         }
         for member in members {
-            if !self.names.iter().any(|name| name.is_name_of(member)) {
-                self.names.extend(HostName::new(&member.name, member.keva_port, true));
-            }
+            assign_where(&mut self.given, member, |name| name.leads_to(now, member, own));
+        }
+        // Where the operator uses no host names, no name server is asked.
+        if !self.given.is_empty() {
+            self.guess(now, members, own);
         }
     }
 
-    fn assign_where(&mut self, members: &[Member], fits: impl Fn(&mut HostName, &Member) -> bool) {
-        for member in members {
-            let has_name = self.of(member.id).is_some() || member.address.parse::<IpAddr>().is_err();
-            if has_name {
-                continue;
+    fn guess(&mut self, now: Millis, members: &[Member], own: NodeId) {
+        self.guessed.retain(|name| members.iter().any(|member| name.host.is(&member.name, member.keva_port)));
+        for member in members.iter().filter(|member| lacks_name(&self.given, member)) {
+            let is_own_name = |name: &HostName| name.host.is(&member.name, member.keva_port);
+            if !self.guessed.iter().any(is_own_name) {
+                self.guessed.extend(HostName::new(&member.name, member.keva_port));
             }
-            for name in &mut self.names {
-                if name.member.is_none() && name.keva_port == member.keva_port && fits(name, member) {
-                    name.member = Some(member.id);
-                    break;
-                }
-            }
+            assign_where(&mut self.guessed, member, |name| {
+                is_own_name(name) && name.leads_to(now, member, own)
+            });
         }
     }
 }
@@ -151,5 +160,37 @@ impl<S: NodeStorage> Node<S> {
         if has_changed {
             self.clients.announce_members(self.now);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::NodeConfig;
+    use crate::raft::types::ProcessId;
+
+    fn member(id: u64, name: &str, address: &str) -> Member {
+        let member = NodeConfig::anywhere(name).member(NodeId(id), ProcessId::default());
+        Member { address: address.into(), ..member }
+    }
+
+    /// The C library resolves the name `127.2` to 127.0.0.2 without a name server.
+    #[test]
+    fn a_member_that_has_joined_later_gets_its_own_name_if_that_leads_to_it() {
+        let members = [
+            member(1, "host1", "127.0.0.1"),
+            member(2, "127.2", "127.0.0.2"),
+            member(3, "127.9", "127.0.0.3"),
+        ];
+        let mut names = MemberNames::new(&[("host1".into(), members[0].keva_port)]);
+        names.assign(Millis(0), &members, NodeId(1));
+        for name in &mut names.guessed {
+            while name.host.poll_lookup(Millis(0)) {
+                std::thread::yield_now();
+            }
+        }
+
+        names.assign(Millis(0), &members, NodeId(1));
+        assert_eq!([1, 2, 3].map(|id| names.of(NodeId(id))), [Some("host1"), Some("127.2"), None]);
     }
 }

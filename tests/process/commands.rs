@@ -202,9 +202,9 @@ fn defaults(shell: &Shell) {
     thread::spawn(move || {
         let (mut client, _) = listener.accept().expect("a client");
         read_head(&mut client);
-        client.write_all(b"HTTP/1.1 204 No Content\r\nKeva-Node: host1\r\n\r\n").expect("it reads");
+        client.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").expect("it reads");
     });
-    for (endpoint, reason) in [("127.0.0.1:1", "Connection refused"), (&stranger, "there is no key")] {
+    for (endpoint, reason) in [("127.0.0.1:1", "Connection refused"), (&stranger, "is not Keva")] {
         let words = ["get", "absent", "--default", "x", "--timeout", "1s", "--endpoint", endpoint];
         assert_eq!(shell.fail(&words, 1, reason), "");
     }

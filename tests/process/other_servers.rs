@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, BufReader, Write as _};
-use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::path::Path;
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::thread;
 
-use crate::access::{GUARDED, start, succeed};
+use crate::access::{GUARDED, bearer, start, succeed};
 use crate::exit_codes::client_commands;
 use crate::program::{outcome, read, read_request, write};
 use support::caller::Running;
@@ -27,6 +27,7 @@ const FILES: &str = r#"
 const RESET: &str = "
     keva rm --prefix new/; keva put app/a 0; keva put app/a 1; keva put new/lease 1 --ttl 1m
     keva access remove new 2> /dev/null || true; rm -rf out new.access";
+const REMOVAL: &str = "keva remove extra";
 const IS_CHANGED: &str = r#"[ "$(keva get app/a)" = 2 ]"#;
 const HAS_READ: &str = r#"[ "$(cat out)" = 1 ]"#;
 
@@ -46,8 +47,7 @@ const ROWS: [(&str, &str); 24] = [
     ("keva history app/a > out", "[ -s out ]"),
     ("keva undo app/a", r#"[ "$(keva get app/a)" = 0 ]"#),
     ("keva status > out", "grep host1 out"),
-    // A node says 115 for a member that it does not have.
-    ("keva --detailed-exit-codes remove missing || [ $? = 115 ]", "true"),
+    (REMOVAL, "! keva status | grep '^extra'"),
     ("keva upgrade > out", "[ -s out ]"),
     ("keva access add new --read app/", "keva get app/a --access-file new.access"),
     ("keva backup out", "grep app/a out"),
@@ -72,7 +72,7 @@ impl Site {
         site
     }
 
-    fn path(&self, name: &str) -> std::path::PathBuf {
+    fn path(&self, name: &str) -> PathBuf {
         self.cluster.directory().join(name)
     }
 
@@ -103,6 +103,7 @@ impl Site {
     #[track_caller]
     fn assert_done(&self, (run, effect): (&str, &str), endpoints: &str) -> String {
         self.directly(RESET);
+        let _member = if run == REMOVAL { Some(self.add_member()) } else { None };
         let mut command = self.shell(run);
         if !endpoints.is_empty() {
             command.env("KEVA_ENDPOINT", endpoints);
@@ -111,6 +112,25 @@ impl Site {
         assert_eq!(code, 0, "{run} at {endpoints}: {errors}");
         self.directly(effect);
         errors
+    }
+
+    /// Starts the read-only node `extra`.
+    fn add_member(&self) -> NodeProcess {
+        let ip = self.cluster.ip();
+        let keva_port = self.cluster.peer_address(0).port() + 1;
+        let user_port = self.cluster.client_address(0).port() + 1;
+        let table = format!(
+            "[[node]]\nidentity = 'extra'\naddress = '{ip}'\nkeva_port = {keva_port}\nuser_port = {user_port}\n\
+             votes = false\n"
+        );
+        write(self.path("extra.toml"), read(self.path("keva.toml")) + &table);
+        self.directly("rm -rf extra");
+
+        let mut node =
+            NodeProcess::new("extra", &self.path("extra.toml"), &self.path("extra"), &self.path("extra.log"));
+        node.start();
+        wait_until("the new member", || self.directly("keva status").contains("\nextra"));
+        node
     }
 
     /// Lets the cache learn the cluster, and keeps a copy of it.
@@ -176,7 +196,7 @@ fn stripping_proxy(node: SocketAddr) -> String {
         let mut requests = client.try_clone()?;
         thread::spawn(move || {
             let _ = io::copy(&mut requests, &mut to_node);
-            to_node.shutdown(std::net::Shutdown::Both)
+            to_node.shutdown(Shutdown::Both)
         });
         // The responses have the same form as requests, because no stream is asked for.
         while let Some(response) = read_request(&mut responses) {
@@ -299,7 +319,7 @@ fn after_a_restore_the_holder_stops_and_all_others_follow() {
 }
 
 fn is_in_line(site: &Site) -> bool {
-    let token = crate::access::bearer(&site.cluster, "root.access");
+    let token = bearer(&site.cluster, "root.access");
     let headers = [("Authorization", token.as_str()), ("Accept", "application/json")];
     let line = site.cluster.client(0).ask("GET", "/v1/storage/key/job?waiters", &headers, b"");
     line.json()["waiters"].as_array().is_some_and(|waiters| !waiters.is_empty())
