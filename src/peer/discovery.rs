@@ -151,6 +151,7 @@ impl Peers {
             self.add_contacts(now);
         }
         self.expire_related_nodes(now);
+        self.expire_foreign_calls(now);
         self.search_for_unmatched(now);
 
         while let Some((key, error)) = self.overdue_link(now) {

@@ -155,6 +155,8 @@ impl Peers {
             if is_related {
                 // A refusal is only text. The welcome shows the other side which cluster this is.
                 self.send_greeting(key, None, Greeting::Welcome);
+            } else {
+                self.record_if_foreign(now, hello, source);
             }
             self.record_refusal(&hello.member.name, &reason);
             self.call_back(now, hello);
@@ -373,6 +375,7 @@ impl Peers {
         self.refusals.retain(|name, _| *name != hello.member.name && !is_contact_name(name));
         self.logged_troubles.retain(|(name, _)| *name != hello.member.name && !is_contact_name(name));
         self.related_nodes.remove(&hello.member.name);
+        self.foreign_calls.remove(&hello.member.name);
 
         self.events.push_back(PeerEvent::Connected { peer: id, process_id });
         self.events.push_back(PeerEvent::Greeted(Box::new(hello.peer_info())));

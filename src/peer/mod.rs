@@ -18,6 +18,7 @@
 //! | how a link starts, and which nodes are refused | [`greeting`] (format, checks), `handshake.rs` (steps) |
 //! | how each node learns the roles and links of the others | `reports.rs` |
 //! | what happens when `keva recover` has split a cluster | `related_clusters.rs` |
+//! | how the status learns of a second cluster that calls | `foreign_callers.rs` |
 //!
 //! Nodes that share a secret encrypt and authenticate their links ([`seal`]). Without a secret, any process
 //! that can reach `keva_port` and knows the configuration can act as a member, so the port must then be
@@ -27,6 +28,7 @@ pub(crate) mod addresses;
 mod admission;
 mod debug_log;
 pub(crate) mod discovery;
+mod foreign_callers;
 pub mod frame;
 pub mod greeting;
 mod handshake;

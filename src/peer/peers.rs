@@ -16,6 +16,7 @@ use crate::net::socket::{Network, Readiness, Socket};
 use crate::net::source::Source;
 use crate::net::throttle::Throttle;
 use crate::peer::debug_log::summary;
+use crate::peer::foreign_callers::ForeignCall;
 use crate::peer::frame::{decode_frame, queue_frame};
 use crate::peer::greeting::{Greeting, Identity};
 use crate::peer::link::{Direction, Link, LinkError, LinkStage};
@@ -125,6 +126,8 @@ pub struct Peers {
     pub(super) logged_troubles: BTreeSet<(String, String)>,
     /// By node name: when a node of a related cluster (one that began with the same data) was last seen.
     pub(super) related_nodes: BTreeMap<String, Millis>,
+    /// By node name: the last call from a cluster that is not related.
+    pub(super) foreign_calls: BTreeMap<String, ForeignCall>,
     /// The role and the full disk with which this node last sent reports. `None`: a link, a member or a report
     /// has changed since.
     pub(super) reported: Option<(RoleName, bool)>,
@@ -168,6 +171,7 @@ impl Peers {
             refusals: BTreeMap::new(),
             logged_troubles: BTreeSet::new(),
             related_nodes: BTreeMap::new(),
+            foreign_calls: BTreeMap::new(),
             reported: None,
             scratch: vec![0; READ_BYTES_MAX],
             traffic: Rc::default(),

@@ -58,8 +58,10 @@ impl Peers {
     }
 
     /// The name (or address) of each configured node, with the reason if it refused this node or was refused.
+    /// The nodes of other clusters that have called recently follow.
     pub fn named(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
         let refusal = |name: &str| self.refusals.get(name).map(String::as_str);
-        self.configured.iter().map(move |other| (other.name.as_str(), refusal(&other.name)))
+        let configured = self.configured.iter().map(move |other| (other.name.as_str(), refusal(&other.name)));
+        configured.chain(self.foreign_callers())
     }
 }

@@ -11,7 +11,7 @@
 //! If this fails, the election timers fire as usual. Nodes that do not suspect, such as those of older releases,
 //! refuse the pre-votes until their election timeout has passed.
 
-use crate::raft::failure_detector::FailureDetector;
+use crate::raft::failure_detector::{FailureDetector, Patience};
 use crate::raft::message::Message;
 use crate::raft::quorum::{VoteResult, vote_result};
 use crate::raft::raft::Raft;
@@ -32,6 +32,12 @@ impl<S: Storage> Raft<S> {
     #[doc(hidden)]
     pub fn set_demand(&mut self, has_demand: bool) {
         self.has_demand = has_demand;
+    }
+
+    /// `None` unless this node follows a leader, and takes part in early elections.
+    pub(crate) fn patience(&self) -> Option<Patience> {
+        let Role::Follower(Follower { leader: Some(_), .. }) = &self.role else { return None };
+        self.detector.as_ref().map(FailureDetector::patience)
     }
 
     pub(super) fn suspicion(&self) -> Option<&Suspicion> {

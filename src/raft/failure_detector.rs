@@ -2,7 +2,8 @@
 //!
 //! While a heartbeat is overdue, a follower counts *ticks*. It skips those that it misses, so a pause of its
 //! own process is not held against the leader. Each silence that turns out to be a delay raises the number of
-//! ticks that a suspicion needs.
+//! ticks that a suspicion needs: the *patience*. A delay teaches at most the patience that it has exceeded, so
+//! stalls raise the wait step by step: from 0.4 s to 0.8 s, 1.9 s and the election timeout.
 //!
 //! | the silence ends | it was a delay |
 //! |---|---|
@@ -28,6 +29,15 @@ const TICKS_MAX: u64 = 2 * HEARTBEATS_PER_ELECTION_TIMEOUT * TICKS_PER_HEARTBEAT
 /// A delay is remembered for one to two periods of this many election timeouts: two to four minutes.
 const PERIOD_TIMEOUTS: u64 = 40;
 
+/// How long a follower waits for a silent leader.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Patience {
+    /// The silence after which it suspects the leader, if a request waits.
+    pub(crate) wait_ms: u64,
+    /// A recent delay would have been unusual on a steady link. Mere jitter does not count.
+    pub(crate) is_raised: bool,
+}
+
 /// See the module documentation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FailureDetector {
@@ -40,6 +50,8 @@ pub(super) struct FailureDetector {
     /// The ticks since `heard_at`.
     ticks: u64,
     next_tick_at: Millis,
+    /// The ticks that a suspicion needs. It is fixed at `heard_at`, so that one silence raises it only once.
+    patience_ticks: u64,
     /// The leader that this node has agreed to replace, and when it was last heard from.
     replaced: Option<(NodeId, Millis)>,
     /// The longest delay of the current period and of the one before, in ticks.
@@ -49,7 +61,12 @@ pub(super) struct FailureDetector {
 
 impl FailureDetector {
     pub(super) fn new(timeout_ms: u64) -> FailureDetector {
-        FailureDetector { timeout_ms, next_tick_at: Millis::NEVER, ..FailureDetector::default() }
+        FailureDetector {
+            timeout_ms,
+            next_tick_at: Millis::NEVER,
+            patience_ticks: UNUSUAL_TICKS_MIN,
+            ..FailureDetector::default()
+        }
     }
 
     /// Records a sign of life from the leader. `is_new`: this node did not follow it before.
@@ -67,6 +84,7 @@ impl FailureDetector {
         self.heartbeat_ms = heartbeat_ms.max(self.timeout_ms / HEARTBEATS_PER_ELECTION_TIMEOUT);
         self.heard_at = now;
         self.ticks = 0;
+        self.patience_ticks = UNUSUAL_TICKS_MIN + DELAY_FACTOR * self.longest_delay();
         self.next_tick_at = now.after(self.heartbeat_ms + self.tick_ms());
     }
 
@@ -84,8 +102,20 @@ impl FailureDetector {
     }
 
     pub(super) fn is_silence_unusual(&self) -> bool {
+        self.ticks >= self.patience_ticks
+    }
+
+    pub(super) fn patience(&self) -> Patience {
+        let wait_ms = self.heartbeat_ms + self.patience_ticks * self.tick_ms();
+        Patience {
+            wait_ms: wait_ms.min(self.timeout_ms),
+            is_raised: self.longest_delay() >= UNUSUAL_TICKS_MIN,
+        }
+    }
+
+    fn longest_delay(&self) -> u64 {
         let [current, previous] = self.longest_delays;
-        self.ticks >= UNUSUAL_TICKS_MIN + DELAY_FACTOR * current.max(previous)
+        current.max(previous)
     }
 
     /// This node has agreed to replace its silent leader.
@@ -112,7 +142,8 @@ impl FailureDetector {
     }
 
     fn remember_delay(&mut self, ticks: u64) {
-        self.longest_delays[0] = self.longest_delays[0].max(ticks);
+        let taught = ticks.min(self.patience_ticks);
+        self.longest_delays[0] = self.longest_delays[0].max(taught);
     }
 
     fn forget_old_delays(&mut self, now: Millis) {

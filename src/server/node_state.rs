@@ -62,6 +62,9 @@ impl<S: NodeStorage> NodeState for Node<S> {
             let link = links.find(|link| link.id == node.id);
             let mut member = Member::new(self.now, &status, nodes, node, link).with(&troubles);
             member.host_name = self.member_names.of(node.id);
+            if node.id == status.id {
+                member.patience = raft.patience();
+            }
             // A node without peers has not been told its address.
             let lacks_own_address = node.id == status.id && member.address == ADDRESS_UNKNOWN;
             if lacks_own_address && let Some(contact) = self.peers.own_contact() {

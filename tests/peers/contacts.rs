@@ -15,6 +15,7 @@ use keva::peer::{PeerEvent, Peers};
 use keva::raft::members::{ADDRESS_UNKNOWN, Member, Membership};
 use keva::raft::types::{Index, NodeId, ProcessId};
 use keva::replica::join_list::ListClaim;
+use keva::secrets::{Keyring, Secret};
 use keva::util::time::Millis;
 
 use crate::links::{LOOPBACK, Node, identity, listen, others, run_for, run_until};
@@ -461,4 +462,34 @@ fn strangers_do_not_displace_a_member_that_has_moved() {
     member.set_nonblocking(true).unwrap();
     let closed = (&member).read(&mut [0; 1]);
     assert!(closed.is_err_and(|error| error.kind() == ErrorKind::WouldBlock), "it was sent away");
+}
+
+/// The node has no address of the caller, so only the calls show the second cluster.
+#[test]
+fn a_caller_from_another_cluster_is_reported_for_a_while() {
+    for (name, has_secret, expected) in
+        [("n2", true, Some("n2")), ("n1", true, Some("127.0.0.1:1")), ("n2", false, None)]
+    {
+        let secrets = Keyring::parse(&Secret::random().to_text()).unwrap();
+        let ([here, there], [own_port, _]) = two_listeners();
+        let own = Identity { secrets: secrets.clone(), ..identity(1, 1) };
+        let mut caller = Identity { membership: membership(8), ..identity(2, 1) };
+        caller.own.name = name.into();
+        if has_secret {
+            caller.secrets = secrets;
+        }
+
+        let mut nodes = vec![Node::start(here, own, &[]), Node::start(there, caller, &[(1, own_port)])];
+        run_until(&mut nodes, "a refusal", |nodes| {
+            nodes[1].peers.named().any(|(_, refusal)| refusal.is_some())
+        });
+        let callers = |node: &Node| Vec::from_iter(node.peers.named().map(|(name, _)| name.to_owned()));
+        assert_eq!(callers(&nodes[0]), Vec::from_iter(expected), "{name}");
+
+        let now = nodes[0].now;
+        nodes[0].peers.handle_deadline(now.after(20_000));
+        assert_eq!(callers(&nodes[0]), Vec::from_iter(expected), "{name}");
+        nodes[0].peers.handle_deadline(now.after(30_000));
+        assert!(callers(&nodes[0]).is_empty(), "{name}");
+    }
 }

@@ -37,6 +37,8 @@ pub(crate) struct Options {
     pub(crate) is_shrinking: bool,
     #[arg(long = "marks")]
     pub(crate) wants_marks: bool,
+    #[arg(long = "cuts")]
+    pub(crate) tries_cuts: bool,
     #[arg(long = "twice")]
     pub(crate) runs_twice: bool,
     #[arg(long, value_name = "KIND", value_parser = parse_class)]

@@ -26,6 +26,7 @@
 //! | `quiet_lines`, `long_leases`, `errands` | more final phases: a line without faults, leases of minutes; their requests |
 //! | `all_disks_full` | the last of them: the versions must shrink while no node has space |
 //! | `old_copy`, `unchecked` | instead of `survivor`: a disk from before the growth returns; both run without clients |
+//! | `cuts` | no seeds: under every pattern of cut links, the cluster survives the losses that its status promises |
 //! | `marks` | counters of rare events, which show what the runs have covered |
 //!
 //! # What is checked
@@ -83,6 +84,7 @@ mod call;
 mod checks;
 mod claims;
 mod classes;
+mod cuts;
 mod damage;
 mod ending;
 mod env;

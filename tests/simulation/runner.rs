@@ -10,6 +10,7 @@ use std::time::Instant;
 use clap::Parser as _;
 
 use crate::arguments::{Arguments, Options, seed_from_clock};
+use crate::cuts::try_all_cuts;
 use crate::marks::{MARKS, Marks};
 use crate::plan::{Class, Overrides, Plan};
 use crate::shrink::shrink;
@@ -79,6 +80,9 @@ pub(crate) fn command(seed: u64, overrides: &Overrides) -> String {
 
 /// Runs what the command line asks for. Returns whether all checks passed.
 pub(crate) fn run_chosen_seeds(options: &Options) -> bool {
+    if options.tries_cuts {
+        return try_all_cuts();
+    }
     let overrides = options.overrides();
     match options.seed {
         Some(seed) if options.is_shrinking => shrink(seed, &overrides),
@@ -151,7 +155,8 @@ pub(crate) fn run_test_seeds() -> bool {
         }
     });
 
-    let is_good = is_good.into_inner();
+    let keeps_promises = try_all_cuts();
+    let is_good = is_good.into_inner() && keeps_promises;
     println!("simulation: {}", if is_good { "ok" } else { "FAILED" });
     is_good
 }

@@ -22,6 +22,8 @@ function nextStep({ code: problem, node }) {
         helpLink("cluster", "", "the same secret"),
         " as this node.",
       ];
+    case "link-down":
+      return ["Check the firewalls and the routes between the two hosts. Each node must reach all others."];
     case "node-silent":
     case "disk-hangs":
       return [`Check the disk, the load and the network of ${host}. If it is frozen, restart it.`];

@@ -62,6 +62,11 @@ fn describe_node(page: &mut Page, view: &NodeView<'_>) {
         page.gauge("keva_failures_tolerated", help, failures);
     }
 
+    if let Some(patience) = view.patience() {
+        let help = "On a follower: the leader's silence after which a waiting request causes an election.";
+        page.gauge("keva_failover_wait_seconds", help, Seconds(Duration::from_millis(patience.wait_ms)));
+    }
+
     let help = "1 if this node is a voter, 0 if it is a learner or has not joined yet.";
     page.gauge("keva_is_voter", help, u8::from(status.member_status == MemberStatus::Voter));
     if let Some(certificate) = view.certificate {

@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster;
 pub(crate) mod health;
+mod links;
 pub(crate) mod metrics;
 pub(crate) mod page;
 pub(crate) mod problems;

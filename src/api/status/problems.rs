@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 
+use crate::api::status::links::missing_links;
 use crate::api::status::view::{Member, NodeView};
 use crate::api::status::waiting;
 use crate::config::host_and_port;
@@ -30,6 +31,7 @@ pub(crate) enum ProblemCode {
     CertificateInvalid,
     ClusterReplaced,
     TwoClusters,
+    LinkDown,
 }
 
 /// One problem, as `/v1/cluster` shows it.
@@ -64,6 +66,7 @@ pub(crate) fn problems<'a>(view: &'a NodeView<'_>) -> Vec<ClusterProblem<'a>> {
     }
 
     problems.extend(troubled_members(view));
+    problems.extend(missing_links(view).into_iter().map(link_down));
     problems.extend(own_problems(view));
     problems.extend(missing_votes(view));
     problems
@@ -98,6 +101,13 @@ fn absence<'a>(member: &Member<'a>) -> ClusterProblem<'a> {
 fn refused<'a>(name: &'a str, refusal: &str) -> ClusterProblem<'a> {
     let text = format!("{name} is not connected: {refusal}");
     ClusterProblem::of_node(ProblemCode::ConnectionRefused, name, text)
+}
+
+fn link_down<'a>([one, other]: [&str; 2]) -> ClusterProblem<'a> {
+    let text = format!(
+        "the link between {one} and {other} is down: check that each can reach the other's keva_port"
+    );
+    ClusterProblem::of_cluster(ProblemCode::LinkDown, text)
 }
 
 /// The clusters that `keva recover` has made from the same data.

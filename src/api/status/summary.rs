@@ -1,5 +1,6 @@
 //! The cluster's status in words: whether it works, and how many failures it would survive.
 
+use crate::api::status::links::failures_tolerated;
 use crate::api::status::problems::{ClusterProblem, problems};
 use crate::api::status::view::NodeView;
 use crate::api::status::waiting;
@@ -29,8 +30,7 @@ impl<'a> Summary<'a> {
             return Summary { text, failures_tolerated: None, is_degraded: false, problems, notes };
         }
 
-        let healthy_voters = view.voters().filter(|voter| voter.counts()).count();
-        let tolerated = healthy_voters.saturating_sub(view.quorum());
+        let tolerated = failures_tolerated(view);
         let is_degraded = tolerated == 0 && view.voters().count() > 1;
         let text = if is_degraded {
             String::from("degraded: reads and writes work, but losing 1 more node stops them")
@@ -128,6 +128,18 @@ fn notes(view: &NodeView<'_>) -> Vec<String> {
     let spares: Vec<&str> = view.spares().map(|spare| spare.identity).collect();
     if !spares.is_empty() {
         notes.push(note_on_spares(view, &spares));
+    }
+
+    if let Some(patience) = view.patience()
+        && patience.is_raised
+    {
+        let tenths = patience.wait_ms / 100;
+        notes.push(format!(
+            "{own_name} waits {}.{} s before it replaces a silent leader, because a leader or a link has \
+             stalled in the last minutes",
+            tenths / 10,
+            tenths % 10
+        ));
     }
 
     if view.status.can_upgrade {

@@ -7,6 +7,7 @@ use serde::{Serialize, Serializer};
 use crate::config::member_address;
 use crate::metrics::{Responses, StorageUse, Traffic, TurnTimes};
 use crate::peer::PeerLinkStatus;
+use crate::raft::failure_detector::Patience;
 use crate::raft::members;
 use crate::raft::message::{Report, Trouble};
 use crate::raft::quorum::majority;
@@ -24,7 +25,7 @@ pub struct NodeView<'a> {
     /// All members, including this node, in display order.
     pub members: Vec<Member<'a>>,
     /// The names or addresses of the nodes that this node is configured to contact, each with the reason if
-    /// the connection was refused by either side.
+    /// the connection was refused by either side. Then the nodes of other clusters that have called recently.
     pub named: Vec<(&'a str, Option<&'a str>)>,
     /// Nodes of other clusters that began with the same data as this one.
     pub relatives: Vec<&'a str>,
@@ -75,6 +76,11 @@ impl<'a> NodeView<'a> {
     #[must_use]
     pub fn own_identity(&self) -> &str {
         self.identity(self.status.id).unwrap_or("this node")
+    }
+
+    /// How long this node waits for a silent leader, if it follows one.
+    pub(crate) fn patience(&self) -> Option<Patience> {
+        self.member(self.status.id)?.patience
     }
 
     /// The members that vote in elections and count toward a commit.
@@ -165,6 +171,9 @@ pub struct Member<'a> {
     /// The problems that the leader reports for the member.
     #[serde(skip)]
     pub(crate) trouble: Trouble,
+    /// Known only for this node.
+    #[serde(skip)]
+    pub(crate) patience: Option<Patience>,
 }
 
 /// What every node knows of a member alike. All is null if it is down, or runs a release without reports.
@@ -227,6 +236,7 @@ impl<'a> Member<'a> {
             refusal: link.and_then(|link| link.refusal),
             silent_ms: answered_at.max(heard_at).map(|time| now - time),
             trouble: Trouble::none(node.id),
+            patience: None,
         }
     }
 
@@ -273,6 +283,15 @@ impl<'a> Member<'a> {
     /// Whether the member is connected and answers the leader.
     pub(crate) fn is_up(&self) -> bool {
         self.connected && self.trouble.silent_ms.is_none()
+    }
+
+    /// Whether neither reports that it lacks its link to the other. Older releases report nothing.
+    pub(crate) fn is_linked_with(&self, other: &Member<'_>) -> bool {
+        self.may_reach(other) && other.may_reach(self)
+    }
+
+    fn may_reach(&self, other: &Member<'_>) -> bool {
+        self.seen.reaches.as_ref().is_none_or(|reached| reached.contains(&other.identity))
     }
 
     /// Whether the member's disk is full.

@@ -2,8 +2,9 @@
 
 use keva::raft::types::NodeId;
 
-use super::{WAIT_TIME_MS, expect_early_election, expect_no_patience, steady};
+use super::{WAIT_TIME_MS, expect_early_election, expect_no_patience, steady, time_write};
 use crate::cluster::Cluster;
+use crate::whole_nodes::{Setup, World, with_token};
 
 /// Pauses the leader while writes wait at all other nodes. Returns the number of elections.
 fn stall_leader(cluster: &mut Cluster, stall_ms: u64) -> u64 {
@@ -28,7 +29,7 @@ fn cut_off_for(cluster: &mut Cluster, id: NodeId, millis: u64) {
 }
 
 #[test]
-fn leaders_that_keep_stalling_cost_one_election() {
+fn leaders_that_keep_stalling_cost_three_elections_at_most() {
     for size in [3, 5] {
         let (mut cluster, ..) = steady(size, 1);
         let mut elections = 0;
@@ -37,14 +38,62 @@ fn leaders_that_keep_stalling_cost_one_election() {
             elections += stall_leader(&mut cluster, 1_000);
             cluster.run(8_000);
         }
-        assert_eq!(elections, 1);
+        assert!(elections <= 3, "{size} nodes: {elections} elections");
+    }
+}
+
+/// `keva lock --ttl 3s` stops its command after an outage of 1.5 seconds.
+#[test]
+fn one_stall_leaves_the_next_failover_quick() {
+    for size in [3, 5] {
+        for has_demand in [true, false] {
+            let (mut cluster, leader, _) = steady(size, 7);
+            if has_demand {
+                stall_leader(&mut cluster, 1_200);
+            } else {
+                cluster.pause(leader);
+                cluster.run(1_200);
+                cluster.unpause();
+                cluster.run(1_000);
+            }
+
+            let leader = cluster.await_leader();
+            let follower = cluster.others(leader)[0];
+            cluster.isolate(leader);
+            let pause_ms = time_write(&mut cluster, follower);
+            assert!(pause_ms <= 1_000, "{size} nodes, {has_demand}: the write took {pause_ms} ms");
+        }
     }
 }
 
 #[test]
-fn delays_that_double_cause_no_election_and_are_forgotten() {
+fn a_follower_shows_its_patience() {
+    let mut world =
+        World::new(Setup { is_open: true, election_timeout_ms: WAIT_TIME_MS, ..Setup::default() });
+    let follower = world.troubled;
+    world.nodes[follower].replica.enable_suspicion();
+    world.run(1_000);
+
+    for (seconds, has_note) in [("0.425", false), ("0.8", true), ("1.925", true), ("3", true)] {
+        let metrics = world.connect(follower, &with_token("", "GET /metrics", "")).output();
+        assert!(
+            metrics.contains(&format!("\nkeva_failover_wait_seconds {seconds}\n")),
+            "{seconds}: {metrics}"
+        );
+        let status = world.connect(follower, &with_token("", "GET /v1/cluster", "")).output();
+        assert_eq!(status.contains("before it replaces a silent leader"), has_note, "{status}");
+
+        world.lose = Box::new(|_| true);
+        world.run(2_200);
+        world.lose = Box::new(|_| false);
+        world.run(1_000);
+    }
+}
+
+#[test]
+fn delays_within_the_patience_cause_no_election_and_are_forgotten() {
     let (mut cluster, ..) = steady(3, 2);
-    for stall_ms in [450, 900, 1_800] {
+    for stall_ms in [450, 800, 1_800] {
         assert_eq!(stall_leader(&mut cluster, stall_ms), 0, "{stall_ms} ms");
     }
     cluster.run(240_000);
