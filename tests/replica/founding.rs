@@ -152,7 +152,7 @@ fn a_complete_list_of_new_hosts_founds_a_cluster_after_a_pause() {
     let twin = PeerInfo { member: Member { name: "n3".into(), ..d.member.clone() }, ..d.clone() };
     let (had_data, caller) = (PeerInfo { has_lost_data: true, ..d.clone() }, host(9, 0));
     let member_calls = PeerInfo { membership: membership(7), ..caller.clone() };
-    let rows: [(u16, &[&PeerInfo], &str); 17] = [
+    let rows: [(u16, &[&PeerInfo], &str); 18] = [
         (1, &[&b, &c, &d], "n1 n2 n3 (n4)"),
         (9, &[&b, &c], "n1 n2 n3"),
         (1, &[&b, &c, &d, &caller], "n1 n2 n3 (n4)"),
@@ -167,6 +167,7 @@ fn a_complete_list_of_new_hosts_founds_a_cluster_after_a_pause() {
         (1, &[&b, &c, &namesake], "the host at host-n4 is called n1 too"),
         (1, &[&b, &c, &had_data], "n4 held data before"),
         (0, &[&b, &c, &host(4, 9)], "this node is not in its --join list"),
+        (0, &[&host(2, 0), &host(3, 0), &host(4, 0)], "this node cannot reach itself"),
         (15, &[], "--join names only this host"),
         (1, &[&b, &c, &has_cluster], "joins"),
         (1, &[&b, &c, &d, &member_calls], "joins"),

@@ -146,6 +146,15 @@ fn check_complete(list: &[String], own: NewNode<'_>, others: &[NewNode<'_>]) -> 
         ));
     }
 
+    let same_list_count = 1 + others.iter().filter(|other| other.positions(own).is_some()).count();
+    if !own.is_listed(own) && same_list_count >= list.len() {
+        return Err(format!(
+            "this node cannot reach itself at any of {}, as behind NAT. For a new cluster, stop the node on \
+             one host only, run keva init there once, and start it again; the others then join",
+            missing.join(", ")
+        ));
+    }
+
     let advice = match others.iter().find(|other| other.positions(own).is_none()) {
         Some(other) => format!("{} has another --join list or an older Keva", other.member.name),
         None => "a new cluster needs all hosts of --join".into(),
