@@ -84,10 +84,20 @@ impl<S: NodeStorage> Replica<S> {
 
         // Each write reaches the voter with the least memory, whose limit is in the log when it matters.
         let lowest = self.store.versions().limits().memory_bytes.unwrap_or(u64::MAX);
-        let share = self.shares_of(lowest).bytes(Share::Writes).min(self.shares.bytes(Share::Writes));
+        self.window_in(self.shares_of(lowest)).min(self.window_in(self.shares))
+    }
+
+    /// Whether nodes with the `highest` limit could send more large writes than one with the `lowest` can hold.
+    pub(super) fn could_overrun(&self, lowest: u64, highest: u64) -> bool {
+        lowest < highest
+            && 2 * self.window_in(self.shares_of(lowest)) <= self.window_in(self.shares_of(highest))
+    }
+
+    /// The window of each member that a voter with these shares can bear.
+    fn window_in(&self, shares: Shares) -> usize {
         let members = self.raft.configuration().members().len().max(1);
         // That voter holds the writes of all members, and each about twice.
-        let window = share / members / 2;
+        let window = shares.bytes(Share::Writes) / members / 2;
         window.min(WRITES_IN_FLIGHT_BYTES_MAX / 2)
     }
 

@@ -2,7 +2,8 @@
 //! of keys. All nodes must drop the same versions, so they drop them only by the log.
 //!
 //! The leader logs the limit of memory well before it matters. From then on, the state machine shrinks the
-//! versions as the keys grow.
+//! versions as the keys grow. It also logs a limit far below that of other nodes, which then hold their large
+//! writes back: see `write_window_bytes`.
 //!
 //! A full disk is known only when it happens. The versions may be its cause, and deleting keys must free space
 //! there, so they shrink. The newest stay, because more often another program has filled the disk.
@@ -48,10 +49,8 @@ impl<S: NodeStorage> Replica<S> {
 
     fn memory_limit_for_versions(&self, now: Millis, logged: Option<u64>) -> Option<u64> {
         // Most turns end here: even the limits that do not count are far away.
-        let needed_soon = self.store.memory_bytes() + 2 * self.store.versions().keep_bytes();
-        let fits_here = self.memory.is_none_or(|memory| needed_soon <= memory.data_bytes_max);
-        let fits_peers = self.leadership.state_bytes_max.values().all(|limit| needed_soon <= *limit);
-        if logged.is_none() && fits_here && fits_peers {
+        let (lowest_known, highest) = self.range_of_limits();
+        if logged.is_none() && !self.must_log_limit(lowest_known, highest) {
             return None;
         }
 
@@ -62,7 +61,19 @@ impl<S: NodeStorage> Replica<S> {
             return logged;
         }
 
-        if needed_soon > lowest { Some(lowest) } else { None }
+        if self.must_log_limit(lowest, highest) { Some(lowest) } else { None }
+    }
+
+    fn must_log_limit(&self, lowest: u64, highest: u64) -> bool {
+        let needed_soon = self.store.memory_bytes() + 2 * self.store.versions().keep_bytes();
+        needed_soon > lowest || self.could_overrun(lowest, highest)
+    }
+
+    /// The lowest and the highest limit of all nodes that this leader has heard of.
+    fn range_of_limits(&self) -> (u64, u64) {
+        let own = self.memory.map_or(u64::MAX, |memory| memory.data_bytes_max);
+        let peers = self.leadership.state_bytes_max.values().copied();
+        (peers.clone().fold(own, u64::min), peers.fold(own, u64::max))
     }
 
     /// Whether each live voter has reported its limit to this leader.

@@ -3,6 +3,7 @@
 
 mod availability;
 mod backups;
+mod busy_nodes;
 mod cluster;
 mod erasure;
 mod expiry;

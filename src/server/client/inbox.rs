@@ -217,7 +217,9 @@ impl Inbox {
     /// Stops reading requests, and discards an incomplete one.
     pub(crate) fn end(&mut self) {
         // Free the buffers: a stream may follow that is idle for hours.
-        *self = Inbox { is_ended: true, token_owner: self.token_owner, ..Inbox::default() };
+        // The last request has yet to start, and needs its owner and its heartbeat.
+        let waiter = self.waiter.take();
+        *self = Inbox { is_ended: true, token_owner: self.token_owner, waiter, ..Inbox::default() };
     }
 
     /// Whether no more requests are read.
