@@ -58,7 +58,8 @@ fn credential_length(before: &str, rest: &str) -> Option<usize> {
     }
 
     // A checksum has the form of a secret, and keys such as blobs/CHECKSUM must stay readable.
-    if before.ends_with(|character: char| character.is_ascii_hexdigit() || "/:".contains(character)) {
+    let is_checksum = before.ends_with('/') || before.ends_with("sha256:");
+    if is_checksum || before.ends_with(|character: char| character.is_ascii_hexdigit()) {
         return None;
     }
     let length = count_leading(rest, |byte| byte.is_ascii_hexdigit());
@@ -79,7 +80,7 @@ mod tests {
     fn credentials_are_hidden_wherever_they_stand() {
         let secret = "0123456789abcdeF".repeat(4);
         for credential in [TOKEN, &secret] {
-            for form in ["X", "\u{e4} 'X' X:8380", r#""X\nX\n""#, "secret=X/"] {
+            for form in ["X", "\u{e4} 'X' X:8380", r#""X\nX\n""#, "secret=X/", "https://root:X@host"] {
                 assert_eq!(hide_credentials(&form.replace('X', credential)), form.replace('X', HIDDEN));
             }
         }

@@ -56,8 +56,8 @@ impl Doubt {
             Doubt::KeptQuotes => "had quotes around the value, which Java keeps; --format env removes them",
             Doubt::Null => "had null as the value: it is imported as an empty value",
             Doubt::DashInReference => {
-                "had ${name-text}, which a shell reads as a name and its default. Write ${name:-text} for \
-                 that, or use --format properties for names with a dash"
+                "had ${name-text}, which was read as a name and its default. Write ${name:-text} for that; \
+                 a name with a dash must be defined in an earlier line"
             }
         }
     }

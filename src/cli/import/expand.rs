@@ -13,7 +13,7 @@ const REFERENCE_BYTES_MAX: usize = 1024;
 pub(super) enum Names {
     /// A dash begins a default.
     OfShell,
-    /// Dots and dashes are parts of a name.
+    /// Dots and dashes are parts of a name, except for a dash after the name of a variable.
     OfJava,
 }
 
@@ -76,15 +76,14 @@ impl Expander {
         Ok(())
     }
 
-    /// `reference` is `NAME`, `NAME:-default`, or in a shell `NAME-default`. Returns whether it has a value.
+    /// `reference` is `NAME`, `NAME:-default`, or `NAME-default`. Returns whether it has a value.
     fn replace(&mut self, reference: &str, out: &mut Expanded) -> Result<bool, Problem> {
         let (name, operator) = self.split_operator(reference);
         let default = operator.strip_prefix(":-").or(operator.strip_prefix('-'));
         if !operator.is_empty() && default.is_none() {
             return Ok(false);
         }
-        // The variables of shells have capitals.
-        if operator.starts_with('-') && name.contains(|character: char| character.is_ascii_lowercase()) {
+        if operator.starts_with('-') && (self.names == Names::OfJava || !is_variable(name)) {
             out.may_have_cut_name = true;
         }
 
@@ -111,10 +110,11 @@ impl Expander {
         if self.values.contains_key(reference) {
             return (reference, "");
         }
-        match self.names {
-            Names::OfShell => split_name(reference),
-            Names::OfJava => reference.split_at(reference.find(':').unwrap_or(reference.len())),
+        let (name, operator) = split_name(reference);
+        if self.names == Names::OfShell || (is_variable(name) && operator.starts_with('-')) {
+            return (name, operator);
         }
+        reference.split_at(reference.find(':').unwrap_or(reference.len()))
     }
 }
 
@@ -131,6 +131,11 @@ fn split_reference(text: &str) -> Option<(&str, &str)> {
         }
     }
     None
+}
+
+/// The variables of shells have capitals.
+fn is_variable(name: &str) -> bool {
+    !name.contains(|character: char| character.is_ascii_lowercase())
 }
 
 fn split_name(text: &str) -> (&str, &str) {

@@ -76,7 +76,10 @@ fn property(line: &str, expander: &mut Expander) -> Result<Entry, String> {
         .map_err(|problem| format!("the value {problem}"))?;
     expander.define(&key, &value.text);
 
-    let Expanded { text, has_substitution, .. } = value;
+    let Expanded { text, has_substitution, may_have_cut_name } = value;
+    if may_have_cut_name {
+        doubt = Some(Doubt::DashInReference);
+    }
     Ok(Entry { key, value: text.into_bytes(), has_substitution, doubt, ..Entry::default() })
 }
 
