@@ -37,7 +37,7 @@ pub struct Client {
     pub(super) was_accepted: bool,
     /// How many streams of a watch in a row have stalled in the middle of an event or a listing.
     pub(super) watch_stalls: u32,
-    /// Tells the user that another cluster answers now. Unlike the observer, all clients of a command have it.
+    /// Tells the user of a second cluster. Unlike the observer, all clients of a command have it.
     pub(crate) warn: fn(&str),
     timeout: Duration,
 }
@@ -77,6 +77,17 @@ impl Client {
     #[must_use]
     pub fn cluster_switches(&self) -> u32 {
         self.nodes.cluster_switches()
+    }
+
+    /// Whether the last call has failed although another cluster answers. A longer one would switch to that.
+    pub(crate) fn may_switch_soon(&self) -> bool {
+        self.nodes.has_successor()
+    }
+
+    /// How long its cluster must fail before it takes another one. A shorter limit of a call does not shorten
+    /// this, or a monitor would lead its host to a copy during an election.
+    pub(super) fn cluster_patience(&self) -> Duration {
+        self.timeout / 2
     }
 
     pub(crate) fn report_to(&mut self, observer: impl Observer + 'static) {

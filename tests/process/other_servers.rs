@@ -238,6 +238,28 @@ fn a_web_server_completes_no_command_and_hides_no_node() {
     }
 }
 
+/// Keva is behind this address, but only for the path that would prove it.
+#[test]
+fn a_proxy_without_a_route_for_keys_grants_nothing() {
+    let site = Site::start();
+    let node = site.cluster.client_address(0);
+    let proxy = listen(move |mut client| {
+        let mut requests = BufReader::new(client.try_clone()?);
+        while let Some(request) = read_request(&mut requests) {
+            if request.starts_with("GET /v1/cluster") {
+                let mut to_node = TcpStream::connect(node)?;
+                to_node.write_all(request.as_bytes())?;
+                client
+                    .write_all(read_request(&mut BufReader::new(to_node)).unwrap_or_default().as_bytes())?;
+            } else {
+                client.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")?;
+            }
+        }
+        Ok(())
+    });
+    site.assert_done(("keva put app/a 2", IS_CHANGED), &format!("{proxy},{}", site.node()));
+}
+
 #[test]
 fn a_proxy_may_remove_the_headers() {
     let site = Site::start();
@@ -271,7 +293,10 @@ fn a_restored_copy_before_the_cluster_gets_no_request() {
     let before = site.directly(&copy_state);
     for row in ROWS {
         let errors = site.assert_done(row, "");
-        assert!(!errors.contains(WARNING), "{row:?}: {errors}");
+        assert!(
+            !errors.contains(WARNING) && errors.contains("is in another cluster than"),
+            "{row:?}: {errors}"
+        );
     }
     assert_eq!(site.directly(&copy_state), before);
 }

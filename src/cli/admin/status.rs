@@ -147,7 +147,11 @@ impl Report {
     ) -> Result<Report, Failure> {
         // Some time must be left for the view, which explains a failure.
         let available = deadline.time_left() / 4 * 3;
-        let ready = client.call().within(ready_timeout.min(available)).check_ready();
+        let mut ready = client.call().within(ready_timeout.min(available)).check_ready();
+        if ready.is_err() && client.may_switch_soon() {
+            // The cluster may have been restored on fewer hosts.
+            ready = client.call().within(deadline.time_left() / 4 * 3).check_ready();
+        }
 
         let asked_at = BootTime::now();
         let cluster =

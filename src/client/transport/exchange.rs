@@ -155,9 +155,15 @@ impl Call<'_> {
         prepared: &'a mut Prepared,
         expected: Duration,
     ) -> Exchange<'a> {
-        self.client.nodes.begin_request(self.policy.keeps_cluster);
+        let now = self.now();
+        let patience = self.client.cluster_patience();
+        self.client.nodes.cluster.forget_old_outage(now, patience);
+        if !self.policy.keeps_cluster {
+            self.client.nodes.cluster.catch_up();
+        }
+        self.client.nodes.begin_request();
         Exchange {
-            retry: RetryState::new(&prepared.request, &self.policy, self.now()),
+            retry: RetryState::new(&prepared.request, &self.policy, now),
             prepared,
             observer: self.client.observer.on_wait(expected, self.policy.outage_after()),
             open: Vec::new(),
@@ -396,12 +402,10 @@ impl Call<'_> {
         if let Ok(reply) = &result
             && reply.is_other_cluster()
         {
-            self.client.nodes.on_other_cluster(attempt.node, reply);
-            // Other clients switch after half of the timeout, and may then take the same lock.
-            let patience = self.client.timeout() / 2;
-            if self.policy.keeps_cluster
-                && self.client.nodes.is_replaced_at(attempt.node, self.now(), patience)
-            {
+            let now = self.now();
+            let patience = self.client.cluster_patience();
+            let is_replaced = self.client.nodes.on_other_cluster(attempt.node, reply, now, patience);
+            if is_replaced && self.policy.keeps_cluster {
                 self.client.writes.on_reply(&exchange.prepared.request, reply);
                 return result.ok();
             }
@@ -455,12 +459,18 @@ impl Call<'_> {
         }
         // A short outage must not lead to a restored copy.
         let is_refused = retry.count >= self.client.nodes.count() && retry.reaches_only_other_clusters();
-        if !is_refused && !retry.is_half_over(self.now()) {
-            return;
+        let now = self.now();
+        if is_refused || retry.is_half_over(now) {
+            self.client.nodes.tries_former = true;
         }
-        let accepts_other_cluster = self.client.nodes.begin_last_resort(self.policy.keeps_cluster);
-        if accepts_other_cluster {
-            retry.forget_other_clusters();
+
+        let outage = self.client.nodes.cluster.on_failure(now);
+        let is_gone = is_refused || outage >= self.client.cluster_patience();
+        if is_gone && !self.policy.keeps_cluster {
+            let has_changed = self.client.nodes.accept_other_cluster();
+            if has_changed {
+                retry.forget_other_clusters();
+            }
         }
     }
 

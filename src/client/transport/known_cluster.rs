@@ -4,20 +4,25 @@
 //! The client knows the ID from the cache of members, or from its first reply. An access file has none, because it
 //! must outlive a restore. As a last resort, a request names no cluster, and the client switches to the one that answers.
 
+use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
+use crate::client::host::BootTime;
 use crate::client::transport::connection::ReplyHead;
+use crate::client::transport::endpoint::Endpoint;
 
 /// The header `Keva-Cluster` of a reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct NamedCluster {
-    pub(super) id: u64,
+struct NamedCluster {
+    id: u64,
     recovered_from: Option<u64>,
 }
 
 impl NamedCluster {
     /// `None` from an older release, and from a node without a cluster.
-    pub(super) fn of(head: &ReplyHead) -> Option<NamedCluster> {
+    fn of(head: &ReplyHead) -> Option<NamedCluster> {
         let words = head.header("keva-cluster")?.split_ascii_whitespace();
         let mut ids = words.map_while(|word| u64::from_str_radix(word, 16).ok());
         Some(NamedCluster { id: ids.next()?, recovered_from: ids.next() })
@@ -29,26 +34,41 @@ struct Choice {
     id: Option<u64>,
     /// How often another cluster was taken. A recovery is no switch, because its revisions go on.
     switches: u32,
+    /// The user has been told that there is a second cluster.
+    has_warned: bool,
 }
 
-/// A clone shares the choice, so that the clients of one command switch together, and warn once.
-#[derive(Clone, Debug, Default)]
+/// See the module documentation.
+#[derive(Debug, Default)]
 pub(super) struct KnownCluster {
+    /// The clients of one command switch together, and warn once.
     shared: Arc<Mutex<Choice>>,
     /// The choice at this client's last request. The holder of a lock stays with it.
     own: Choice,
     /// This client asks only one of the nodes, so it cannot tell whether its cluster is gone.
     is_follower: bool,
+    /// The address that has last served this client, and when.
+    last_served: Option<(SocketAddr, BootTime)>,
+    /// From the first to the latest attempt that has failed since. It spans calls, because many have a short limit.
+    outage: Option<Range<BootTime>>,
+    /// An endpoint that has refused since as another cluster, and that the last resort would take.
+    successor: Option<String>,
 }
 
 impl KnownCluster {
     pub(super) fn new(id: Option<u64>) -> KnownCluster {
-        let choice = Choice { id, switches: 0 };
-        KnownCluster { shared: Arc::new(Mutex::new(choice)), own: choice, is_follower: false }
+        let choice = Choice { id, ..Choice::default() };
+        KnownCluster { shared: Arc::new(Mutex::new(choice)), own: choice, ..KnownCluster::default() }
+    }
+
+    /// For another client of the same command.
+    pub(super) fn sibling(&self) -> KnownCluster {
+        let shared = Arc::clone(&self.shared);
+        KnownCluster { shared, own: self.own, is_follower: self.is_follower, ..KnownCluster::default() }
     }
 
     pub(super) fn follower(&self) -> KnownCluster {
-        KnownCluster { is_follower: true, ..self.clone() }
+        KnownCluster { is_follower: true, ..self.sibling() }
     }
 
     pub(super) fn id(&self) -> Option<u64> {
@@ -63,15 +83,84 @@ impl KnownCluster {
         !self.is_follower
     }
 
+    /// Whether the own cluster fails, and another one could take its place.
+    pub(super) fn has_successor(&self) -> bool {
+        self.successor.is_some()
+    }
+
     /// Takes the choice that another client of the command may have made.
     pub(super) fn catch_up(&mut self) {
         let shared = *self.lock();
         self.own = shared;
     }
 
-    /// A node of this cluster has served a request. Returns the cluster that the command leaves for it.
-    pub(super) fn on_served(&mut self, named: NamedCluster) -> Option<u64> {
-        if self.own.id == Some(named.id) || self.is_follower {
+    /// The cluster may have worked while this client asked nothing for `patience`.
+    pub(super) fn forget_old_outage(&mut self, now: BootTime, patience: Duration) {
+        self.outage.take_if(|outage| now.since(outage.end) > patience);
+    }
+
+    /// An attempt has failed, or is slow. Returns how long the cluster has not served this client.
+    pub(super) fn on_failure(&mut self, now: BootTime) -> Duration {
+        let outage = self.outage.get_or_insert(now..now);
+        outage.end = now;
+        now.since(outage.start)
+    }
+
+    /// This address has refused as another cluster. Returns whether that has replaced the client's own, as other
+    /// clients will conclude: it is where the own one has served last, or that was `patience` ago.
+    pub(super) fn on_other_cluster(
+        &mut self,
+        endpoint: &Endpoint,
+        address_index: usize,
+        now: BootTime,
+        patience: Duration,
+    ) -> bool {
+        if endpoint.may_be_successor() {
+            self.successor = Some(endpoint.to_string());
+        }
+        let Some((address, served_at)) = self.last_served else { return false };
+        let is_same_address = endpoint.address(address_index) == Some(address);
+        is_same_address || (endpoint.may_be_successor() && now.since(served_at) >= patience)
+    }
+
+    /// The current address of this endpoint has served a request. Returns a warning if there are two clusters.
+    pub(super) fn on_served(
+        &mut self,
+        endpoint: &Endpoint,
+        head: &ReplyHead,
+        now: BootTime,
+    ) -> Option<String> {
+        self.last_served = endpoint.address(endpoint.address_index).map(|address| (address, now));
+        self.outage = None;
+        let passed_over = self.successor.take();
+
+        let named = NamedCluster::of(head)?;
+        if self.is_follower {
+            return None;
+        }
+        let id = named.id;
+        if let Some(left) = self.adopt(named) {
+            return Some(format!(
+                "the cluster {left:016x} does not answer, so keva now uses the cluster {id:016x} at {endpoint}; \
+                 that is right after a restore; if it is only a copy, stop it"
+            ));
+        }
+
+        // After a switch to a copy, nothing else would show that the real cluster is back.
+        let passed_over = passed_over?;
+        let had_warned = std::mem::replace(&mut self.lock().has_warned, true);
+        if had_warned {
+            return None;
+        }
+        Some(format!(
+            "{passed_over} is in another cluster than {endpoint}, which keva uses; stop the one that is only a \
+             copy, or update the nodes in the access file"
+        ))
+    }
+
+    /// Returns the cluster that the command leaves for this one.
+    fn adopt(&mut self, named: NamedCluster) -> Option<u64> {
+        if self.own.id == Some(named.id) {
             return None;
         }
 
@@ -80,6 +169,7 @@ impl KnownCluster {
         shared.id = Some(named.id);
         if left.is_some() {
             shared.switches = shared.switches.wrapping_add(1);
+            shared.has_warned = true;
         }
         let choice = *shared;
         drop(shared);

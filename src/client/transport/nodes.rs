@@ -1,6 +1,5 @@
 //! The nodes that a client knows, the one to try next, and the connection to it.
 
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use crate::client::transport::attempt::NodePosition;
 use crate::client::transport::connection::Connection;
 use crate::client::transport::endpoint::{Endpoint, EndpointSource};
 use crate::client::transport::file_nodes::FileNodes;
-use crate::client::transport::known_cluster::{KnownCluster, NamedCluster};
+use crate::client::transport::known_cluster::KnownCluster;
 use crate::client::transport::reply::Reply;
 use crate::secrets::AccessFile;
 
@@ -36,10 +35,8 @@ pub(crate) struct Nodes {
     /// The source of `endpoints`. `None`: the user has named them.
     file_nodes: Option<FileNodes>,
     /// The members have failed in this request. Until then, a host that was removed and switched off costs no time.
-    tries_former: bool,
-    cluster: KnownCluster,
-    /// The address that has last served this client, and when.
-    last_served: Option<(SocketAddr, BootTime)>,
+    pub(super) tries_former: bool,
+    pub(super) cluster: KnownCluster,
     /// How long the last connect or reply took.
     pub(super) usual_time: Duration,
 }
@@ -84,7 +81,6 @@ impl Nodes {
             file_nodes: None,
             tries_former: false,
             cluster: KnownCluster::default(),
-            last_served: None,
             usual_time: Duration::ZERO,
         }
     }
@@ -96,7 +92,7 @@ impl Nodes {
             usual_time: self.usual_time,
             access_path: self.access_path.clone(),
             file_nodes: self.file_nodes.clone(),
-            cluster: self.cluster.clone(),
+            cluster: self.cluster.sibling(),
             ..Nodes::fixed(self.endpoints.clone())
         }
     }
@@ -137,13 +133,18 @@ impl Nodes {
     }
 
     /// Puts what was learned to use. The client stays with a former member that has answered.
-    pub(super) fn begin_request(&mut self, keeps_cluster: bool) {
-        if !keeps_cluster {
-            self.cluster.catch_up();
-        }
+    pub(super) fn begin_request(&mut self) {
         self.update_endpoints();
         self.expect_cluster();
         self.tries_former = self.current().source == EndpointSource::Former;
+    }
+
+    pub(crate) fn cluster_switches(&self) -> u32 {
+        self.cluster.switches()
+    }
+
+    pub(crate) fn has_successor(&self) -> bool {
+        self.cluster.has_successor()
     }
 
     fn expect_cluster(&mut self) {
@@ -152,11 +153,9 @@ impl Nodes {
         }
     }
 
-    /// The last resort: former members are asked too, and another cluster may answer. Returns whether a node that
-    /// has refused as another cluster may accept now.
-    pub(super) fn begin_last_resort(&mut self, keeps_cluster: bool) -> bool {
-        self.tries_former = true;
-        if keeps_cluster || !self.cluster.may_switch() {
+    /// The last resort: another cluster may answer. Returns whether a node that has refused may accept now.
+    pub(super) fn accept_other_cluster(&mut self) -> bool {
+        if !self.cluster.may_switch() {
             return false;
         }
 
@@ -170,24 +169,18 @@ impl Nodes {
         has_changed
     }
 
-    pub(crate) fn cluster_switches(&self) -> u32 {
-        self.cluster.switches()
-    }
-
-    /// Takes the refusal of a node in another cluster.
-    pub(super) fn on_other_cluster(&mut self, node: NodePosition, refusal: &Reply) {
+    /// Takes the refusal of a node in another cluster. Returns whether that has replaced the client's own.
+    pub(super) fn on_other_cluster(
+        &mut self,
+        node: NodePosition,
+        refusal: &Reply,
+        now: BootTime,
+        patience: Duration,
+    ) -> bool {
         let members = refusal.head.header("keva-members").unwrap_or_default();
-        let lists_known_host = self.file_nodes.as_ref().is_some_and(|nodes| nodes.has_host_in(members));
-        self.endpoints[node.endpoint].lists_known_host = lists_known_host;
-    }
-
-    /// Whether the other cluster at `node` has replaced this client's own, as other clients will conclude: it is at
-    /// the address that has served last, or the own one has been silent for `patience`.
-    pub(super) fn is_replaced_at(&self, node: NodePosition, now: BootTime, patience: Duration) -> bool {
-        let Some((address, served_at)) = self.last_served else { return false };
-        let endpoint = &self.endpoints[node.endpoint];
-        let is_same_address = endpoint.address(node.address) == Some(address);
-        is_same_address || (endpoint.may_be_successor() && now.since(served_at) >= patience)
+        let endpoint = &mut self.endpoints[node.endpoint];
+        endpoint.lists_known_host = self.file_nodes.as_ref().is_some_and(|nodes| nodes.has_host_in(members));
+        self.cluster.on_other_cluster(endpoint, node.address, now, patience)
     }
 
     pub(super) fn endpoint_mut(&mut self, node: NodePosition) -> &mut Endpoint {
@@ -229,7 +222,7 @@ impl Nodes {
     }
 
     /// Takes what a reply of the current node says about its cluster, and so ends the last resort. Returns a warning
-    /// if the client has switched to another cluster.
+    /// for the user.
     pub(super) fn learn_from(&mut self, host: &dyn Host, reply: &Reply) -> Option<String> {
         if !reply.shows_life() || reply.is_other_cluster() {
             return None;
@@ -237,20 +230,9 @@ impl Nodes {
         if let Some(members) = reply.head.header("keva-members") {
             self.learn(host, members);
         }
-        if let Some(address) = self.current().address(self.current().address_index) {
-            self.last_served = Some((address, host.now()));
-        }
-
-        let named = NamedCluster::of(&reply.head)?;
-        let left = self.cluster.on_served(named);
+        let warning = self.cluster.on_served(&self.endpoints[self.next], &reply.head, host.now());
         self.expect_cluster();
-        Some(format!(
-            "the cluster {:016x} does not answer, so keva now uses the cluster {:016x} at {}; that is right after a \
-             restore; if it is only a copy, stop it",
-            left?,
-            named.id,
-            self.current()
-        ))
+        warning
     }
 
     /// Keeps the connection of a reply for the next request.

@@ -59,7 +59,7 @@ impl OpenAttempt {
         let (_, channel) = self.unproven.as_mut()?;
         let is_keva = match channel.ask(client, &Request::get("/v1/cluster"), &PROOF_TIMES) {
             Ok(None) if !client.host().has_passed(self.ends_at) => return None,
-            Ok(Some(proof)) => proof.proves_keva(),
+            Ok(Some(proof)) => proof.proves_removed_headers(),
             Ok(None) | Err(_) => false,
         };
         if is_keva {

@@ -71,9 +71,11 @@ impl Reply {
         self.is_positive() && self.is_foreign()
     }
 
-    /// Whether this reply to `/v1/cluster` is Keva's. The client may lack the right to it.
-    pub(super) fn proves_keva(&self) -> bool {
-        serde_json::from_slice::<ClusterJson>(&self.body).is_ok() || self.is_problem()
+    /// Whether this reply to `/v1/cluster` is Keva's, and has lost its headers. If it has kept them, so would any
+    /// other reply of Keva. The client may lack the right to that path.
+    pub(super) fn proves_removed_headers(&self) -> bool {
+        let has_kevas_body = serde_json::from_slice::<ClusterJson>(&self.body).is_ok() || self.is_problem();
+        has_kevas_body && !self.head.has_keva_header()
     }
 
     fn is_positive(&self) -> bool {

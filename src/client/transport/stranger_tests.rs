@@ -1,5 +1,6 @@
 //! The client against servers that are not its cluster.
 
+use std::cell::Cell;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
@@ -71,6 +72,39 @@ fn another_cluster_is_only_a_last_resort() {
             assert_eq!(host.served_by(&mut later).map(|(_, is_late)| is_late), Ok(false), "{nodes:?}");
             assert_eq!(later.cluster_switches(), 0, "the cache knows the cluster: {nodes:?}");
         }
+    }
+}
+
+/// A monitor and `keva hold` make such calls.
+#[test]
+fn short_calls_take_another_cluster_no_sooner_than_long_ones() {
+    let host = FakeHost::in_cluster_7();
+    host.run_clusters(&[(A, 8, A)]);
+    let mut client = host.client(&[]);
+    let mut read = || client.call().within(Duration::from_secs(1)).get("k");
+    for _ in 0..3 {
+        read().expect_err("each outage is too short");
+        host.sleep(2 * HALF_TIMEOUT);
+    }
+
+    let begun = host.now();
+    assert!((0..20).any(|_| read().is_ok()));
+    assert!(host.now().since(begun) >= HALF_TIMEOUT);
+}
+
+#[test]
+fn a_listed_node_of_another_cluster_causes_one_warning() {
+    thread_local!(static WARNINGS: Cell<u32> = const { Cell::new(0) });
+    let members = &format!("{A},{B}");
+    for (copy, expected) in [(A, 1), (ENDPOINT_DEFAULT, 0)] {
+        let host = FakeHost::in_cluster_7();
+        host.run_clusters(&[(copy, 8, C), (B, 7, members)]);
+        let mut client = host.client(&[]);
+        client.warn = |_| WARNINGS.set(WARNINGS.get() + 1);
+        for mut client in [client.another(), client] {
+            client.call().get("k").expect("B answers");
+        }
+        assert_eq!(WARNINGS.take(), expected, "{copy}");
     }
 }
 

@@ -15,7 +15,7 @@ use keva::limits::WATCH_COMMENT_MS;
 use keva::secrets::AccessFile;
 
 use super::links::{Buffers, Ending};
-use super::report::{KeyClaim, Report, WatchReport};
+use super::report::{KeyClaim, Report, WatchReport, WriteResult};
 use super::strangers::{Stranger, StrangerState, names_cluster};
 use super::time_limit::TimeLimit;
 use crate::answer::Head;
@@ -108,7 +108,11 @@ pub(super) fn micros(time: Duration) -> u64 {
 
 impl SimHost {
     pub(super) fn report(&self, report: Report) {
-        self.state.lock().reports.push(report);
+        let mut state = self.state.lock();
+        if matches!(report, Report::Read { .. } | Report::Wrote(WriteResult::Applied)) {
+            state.strangers.served_at = state.now;
+        }
+        state.reports.push(report);
     }
 
     pub(super) fn mark(&self, mark: Mark) {
@@ -146,7 +150,6 @@ impl SimHost {
     pub(super) fn next_tag(&self) -> u64 {
         let mut state = self.state.lock();
         state.tag += 1;
-        state.strangers.call_begun_at = state.now;
         let tag = state.tag;
         state.reports.push(Report::Begins { tag });
         tag

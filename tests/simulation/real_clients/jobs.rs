@@ -134,9 +134,8 @@ impl Job {
     pub(super) fn run(mut self, host: &SimHost) {
         let mut state = host.state.lock();
         state.strangers.status = FOREIGN_STATUSES[self.rng.clone().usize(..FOREIGN_STATUSES.len())];
-        // A held key is renewed within what is left of its TTL, which is at least a third.
-        state.strangers.patience = micros(self.timeout.min(self.ttl / 3) / 2);
-        state.strangers.call_begun_at = state.now;
+        state.strangers.patience = micros(self.timeout / 2);
+        state.strangers.served_at = state.now;
         drop(state);
 
         let setup = ClientSetup {

@@ -27,9 +27,10 @@ pub(super) enum Stranger {
 pub(super) struct StrangerState {
     /// The status of the web server.
     pub(super) status: u16,
-    /// Half of the shortest timeout of this process.
+    /// Half of its timeout.
     pub(super) patience: u64,
-    pub(super) call_begun_at: u64,
+    /// Its start, or the end of its last successful read or write.
+    pub(super) served_at: u64,
     pub(super) has_lock: bool,
     /// Nothing protects a client before it knows its cluster, so the second one starts only then.
     pub(super) knows_cluster: bool,
@@ -78,9 +79,9 @@ fn ask_second_cluster(host: &SimHost, request: &[u8]) -> Vec<u8> {
 
     host.mark(Mark::ClientTriedLastResort);
     let state = host.state.lock();
-    let StrangerState { patience, call_begun_at, has_lock, .. } = state.strangers;
+    let StrangerState { patience, served_at, has_lock, .. } = state.strangers;
     let text = String::from_utf8_lossy(request);
     assert!(!has_lock, "another cluster accepts a request of a lock's holder: {text:?}");
-    assert!(call_begun_at + patience <= state.now, "another cluster is no last resort for {text:?}");
+    assert!(served_at + patience <= state.now, "another cluster is no last resort for {text:?}");
     Vec::new()
 }
