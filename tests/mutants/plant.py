@@ -68,6 +68,7 @@ def problems_of(place: Place) -> list[str]:
     files = [place.file]
     if place.test:
         program, *modules = place.test.split()
+        modules = [module for module in modules if not module.startswith("--")]
         paths = [module.removesuffix("::").replace("::", "/") for module in ("main", *modules)]
         files += [f"tests/{program}/{path}.rs" for path in paths]
     missing = [f"there is no {file}" for file in files if not (ROOT / file).is_file()]

@@ -1,14 +1,15 @@
 //! What shows the only voter that its disk is an old copy, and what does not. The simulator has whole clusters.
 
-use keva::raft::members::{LEVEL, Membership};
+use keva::raft::members::{LEVEL, Member, Membership};
 use keva::raft::message::{Envelope, Message};
+use keva::raft::plan::{PeerHealth, next_configuration};
 use keva::raft::storage::{Storage as _, StorageError};
 use keva::raft::types::{ClusterId, EntryId, Index, NodeId, ProcessId, Term};
 use keva::replica::bootstrap::PeerInfo;
 use keva::replica::io::{Outcome, Request};
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS};
-use support::members::{member, peer_info};
+use support::members::{member, peer_info, voters};
 use support::memory_storage::MemoryStorage;
 
 const VOTER: NodeId = NodeId(1);
@@ -139,5 +140,25 @@ fn after_a_snapshot_the_only_voter_reports_only_removals_on_record() {
         let (now, mut sent) = (cluster.clock(VOTER), Vec::new());
         cluster.replica_mut(VOTER).drain_immediate(now, &mut sent).expect("memory works");
         assert_eq!(sent.iter().any(|envelope| envelope.message == Message::Removed), expected, "{from}");
+    }
+}
+
+/// Otherwise an early image of that voter could pass for a later member, and condemn an only voter.
+#[test]
+fn a_replaced_voter_is_on_record_from_level_4_on() {
+    for (level, is_on_record) in [(3, false), (LEVEL, true)] {
+        let mut current = voters(3, ELECTION_TIMEOUT_MS);
+        current.level = level;
+        let successor = Member { id: STRANGER, votes: false, ..member(REMOVED, ELECTION_TIMEOUT_MS) };
+        let current = current.with_members([current.members(), &[successor]].concat());
+        let health = |id| {
+            let is_lost = id == REMOVED;
+            PeerHealth { silent_ms: 0, is_silent: is_lost, is_heard: !is_lost, keeps_up: !is_lost }
+        };
+
+        let next = next_configuration(&current, health, []).expect("the voter is replaced");
+        assert_eq!(next.get(REMOVED), None);
+        let without_record = current.with_members(next.members().to_vec());
+        assert_eq!(next != without_record, is_on_record, "level {level}");
     }
 }
