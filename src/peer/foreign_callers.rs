@@ -4,18 +4,9 @@ use std::net::SocketAddr;
 
 use crate::limits::REFUSALS_REMEMBERED_MAX;
 use crate::peer::greeting::Hello;
-use crate::peer::peers::Peers;
+use crate::peer::peers::{ForeignCall, Peers};
 use crate::peer::related_clusters::RELATIVES_TIMEOUT_MS;
 use crate::util::time::Millis;
-
-/// The last call of a node of another cluster.
-#[derive(Debug)]
-pub(super) struct ForeignCall {
-    at: Millis,
-    /// Where it came from, with the caller's `keva_port`.
-    address: String,
-    refusal: String,
-}
 
 impl Peers {
     /// Records the sender of a refused hello, if it belongs to another cluster. With a secret, a hello arrives

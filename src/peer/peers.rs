@@ -16,7 +16,6 @@ use crate::net::socket::{Network, Readiness, Socket};
 use crate::net::source::Source;
 use crate::net::throttle::Throttle;
 use crate::peer::debug_log::summary;
-use crate::peer::foreign_callers::ForeignCall;
 use crate::peer::frame::{decode_frame, queue_frame};
 use crate::peer::greeting::{Greeting, Identity};
 use crate::peer::link::{Direction, Link, LinkError, LinkStage};
@@ -83,6 +82,15 @@ pub enum PeerEvent {
     },
     /// A message whose sender and receiver match the link that it arrived on.
     Message(Envelope),
+}
+
+/// The last call of a node of another cluster.
+#[derive(Debug)]
+pub(super) struct ForeignCall {
+    pub(super) at: Millis,
+    /// Where it came from, with the caller's `keva_port`.
+    pub(super) address: String,
+    pub(super) refusal: String,
 }
 
 /// All other nodes and the links to and from them.

@@ -11,14 +11,14 @@
 //! If this fails, the election timers fire as usual. Nodes that do not suspect, such as those of older releases,
 //! refuse the pre-votes until their election timeout has passed.
 
-use crate::raft::failure_detector::{FailureDetector, Patience};
+use crate::raft::failure_detector::FailureDetector;
 use crate::raft::message::Message;
 use crate::raft::quorum::{VoteResult, vote_result};
 use crate::raft::raft::Raft;
 use crate::raft::role::{Follower, Role};
 use crate::raft::storage::{Result, Storage};
 use crate::raft::suspicion::{Rank, Suspicion};
-use crate::raft::types::{EntryId, NodeId, Term};
+use crate::raft::types::{EntryId, NodeId, Patience, Term};
 use crate::util::time::Millis;
 
 impl<S: Storage> Raft<S> {

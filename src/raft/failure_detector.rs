@@ -14,7 +14,7 @@
 //! Times in comments are for the default T of three seconds.
 
 use crate::limits::HEARTBEATS_PER_ELECTION_TIMEOUT;
-use crate::raft::types::NodeId;
+use crate::raft::types::{NodeId, Patience};
 use crate::util::time::Millis;
 
 /// A tick is 25 ms.
@@ -28,15 +28,6 @@ const DELAY_FACTOR: u64 = 3;
 const TICKS_MAX: u64 = 2 * HEARTBEATS_PER_ELECTION_TIMEOUT * TICKS_PER_HEARTBEAT;
 /// A delay is remembered for one to two periods of this many election timeouts: two to four minutes.
 const PERIOD_TIMEOUTS: u64 = 40;
-
-/// How long a follower waits for a silent leader.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Patience {
-    /// The silence after which it suspects the leader, if a request waits.
-    pub(crate) wait_ms: u64,
-    /// A recent delay would have been unusual on a steady link. Mere jitter does not count.
-    pub(crate) is_raised: bool,
-}
 
 /// See the module documentation.
 #[derive(Clone, Debug, Default)]

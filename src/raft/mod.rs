@@ -87,7 +87,7 @@ mod early_election;
 mod election;
 pub(crate) mod election_timer;
 pub mod entry;
-pub(crate) mod failure_detector;
+mod failure_detector;
 mod health;
 pub mod in_flight;
 mod invariants;

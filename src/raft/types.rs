@@ -182,6 +182,15 @@ impl fmt::Display for EntryId {
     }
 }
 
+/// How long a follower waits for a silent leader.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Patience {
+    /// The silence after which it suspects the leader, if a request waits.
+    pub(crate) wait_ms: u64,
+    /// A recent delay would have been unusual on a steady link. Mere jitter does not count.
+    pub(crate) is_raised: bool,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
