@@ -55,9 +55,10 @@ impl<S: NodeStorage> Node<S> {
         let deadline = self.deadline(submission.timeout_ms, standstill_ms);
         let immediate_outcome = self.immediate_outcome(ticket, &submission, deadline);
 
-        let is_plain_read =
-            matches!(submission.delivery, Delivery::Once(_)) && submission.subject == Subject::Request;
-        let caller = self.caller(ticket, is_plain_read);
+        // A probe shows no keys, so it need not wait for a long entry either.
+        let reads_no_other_keys = submission.subject == Subject::Request || submission.subject.is_probe();
+        let needs_only_reply = matches!(submission.delivery, Delivery::Once(_)) && reads_no_other_keys;
+        let caller = self.caller(ticket, needs_only_reply);
         let Submission { mut request, mut delivery, .. } = submission;
         if let Request::Write(write) = &mut request {
             let writer = self.clients.waiting[&ticket].writer().into();
