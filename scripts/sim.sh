@@ -21,6 +21,7 @@ Options:
   --jobs N         how many at a time [default: 2]
   --marks          fail if one of the counted rare events never happened; needs a few thousand seeds
   --twice          run each seed twice, and fail if the runs differ
+  --cuts           instead of seeds: compare the status with the cluster, for every pattern of cut links
   --seed N         run this seed only
   --trace          with --seed: print all that happens
   --shrink         with --seed: look for fewer faults, operations, users, keys and nodes that fail too
@@ -30,7 +31,8 @@ Options:
                    Stop HangUp Large Storm Wipe Echo Falter Freeze Misdirect RollBack Bulk Lag
                    Foreign Growth Removals Copy Contacts Namesake Survivor
                    Movement Suspend LongPause LongCut OneLine Memory Upgrade Level3 Tiebreakers,
-                   Suspicion (early elections, as without wait_time);
+                   Suspicion (early elections, as without wait_time), OldCopy (a disk from before the growth returns),
+                   Strangers (a second cluster and a web server among the endpoints of RealClients);
                    or a kind of load: Rich (counters, appends, transactions, prefixes), Lives (keys that
                    expire), Repeats (idempotency keys), Lists (listings), Follow (watches, long polls),
                    Backups (snapshots for clients, content types), HandOvers (leadership transfers),

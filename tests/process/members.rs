@@ -213,9 +213,9 @@ fn an_old_disk_of_the_first_node_evicts_no_member() {
         write_some(&mut cluster.client(0), &format!("copy{start}"), 10, &mut Vec::new());
         stop(&mut cluster, 0);
     }
-    let offset = cluster.node(1).log_length();
+    let offset = cluster.node(0).log_length();
     (0..3).for_each(|node| cluster.node(node).start());
-    wait_said(&mut cluster, 1, offset, &["host1 is up"]);
+    assert_ends(&mut cluster, 0, offset, 2, "was the only voter");
     cluster.wait_leader(&[1, 2]);
     write_some(&mut cluster.client(1), "on", 50, &mut Vec::new());
     write_some(&mut cluster.client(2), "on", 50, &mut Vec::new());
