@@ -458,7 +458,7 @@ impl Call<'_> {
             self.client.nodes.look_up_name_of(&*self.client.host, endpoint);
         }
         // A short outage must not lead to a restored copy.
-        let is_refused = retry.count >= self.client.nodes.count() && retry.reaches_only_other_clusters();
+        let is_refused = retry.reaches_only_other_clusters(self.client.nodes.count());
         let now = self.now();
         if is_refused || retry.is_half_over(now) {
             self.client.nodes.tries_former = true;

@@ -404,8 +404,12 @@ impl RetryState {
         !self.verdicts.is_empty() && self.verdicts.values().all(|verdict| *verdict == Verdict::Unreachable)
     }
 
-    /// Whether nodes have answered, and each of them may belong to another cluster.
-    pub(super) fn reaches_only_other_clusters(&self) -> bool {
+    /// Whether all `nodes` were tried, and each that has answered may belong to another cluster.
+    pub(super) fn reaches_only_other_clusters(&self, nodes: usize) -> bool {
+        // A node whose connect was abandoned for a rival has no verdict.
+        if self.verdicts.len() < nodes {
+            return false;
+        }
         let others = self.count_of(Verdict::OtherCluster) + self.count_of(Verdict::Refuses(UNAUTHORIZED));
         let is_decided = self.count_of(Verdict::Undecided) == 0 && !self.awaits_own_cluster();
         others > 0 && is_decided && !self.has_own_refusal()
