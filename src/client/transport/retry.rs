@@ -289,7 +289,9 @@ impl RetryState {
             self.full_count += 1;
         }
 
-        let text_in_doubt = if LEADERLESS.contains(&status) && !reply.is_out_of_connections() {
+        let is_leaderless =
+            LEADERLESS.contains(&status) && !reply.is_foreign() && !reply.is_out_of_connections();
+        let text_in_doubt = if is_leaderless {
             String::from("no majority of the nodes answers")
         } else if status < 500 && reply.finds_no_node() {
             reply.reason()
