@@ -68,7 +68,9 @@ def without_help(case: str, parts: tuple[str, ...]) -> tuple[str, ...]:
     """Of help, only the status or the exit code counts, the headers, and whether there is a text."""
     if not HELP.match(case):
         return parts
-    return (parts[0], *("<help>" if text else "" for text in parts[1:]))
+    # The policy has the checksums of the page's script and style.
+    head = re.sub(r"(?m)^(Content-Security-Policy: ).*", r"\1<policy>", parts[0])
+    return (head, *("<help>" if text else "" for text in parts[1:]))
 
 
 def round_ttl(found: re.Match[str]) -> str:

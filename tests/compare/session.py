@@ -67,7 +67,8 @@ class Session:
         while name in self.record.answers:
             count += 1
             name = f"{self.name}: {case} #{count}"
-        self.record.answers[name] = [masks.apply(self.masks, part) for part in masks.without_help(case, parts)]
+        compared = masks.without_help(case, parts)
+        self.record.answers[name] = [masks.apply(self.masks, part) for part in compared]
 
     def connect(self) -> Connection:
         return Connection(self.cluster.address, port(self.node), self.tls)
