@@ -164,7 +164,7 @@ fn advice_for(reason: Option<&Error>, pins: &[Pin]) -> Option<&'static str> {
         },
         Error::InvalidMessage(_) => Some(
             "it may speak http:// only, as a node does that was started with neither --join nor \
-                 --config-file; or this is its keva_port, not user_port",
+                 --config-file; or this is its keva_port, or another program",
         ),
         _ => None,
     }

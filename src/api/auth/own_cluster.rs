@@ -50,8 +50,8 @@ impl OwnCluster {
     pub(crate) fn check(self, expected: ClusterId) -> Result<(), Problem> {
         let Some(own) = self.other_than(expected) else { return Ok(()) };
         let detail = format!(
-            "this node is in another cluster ({own}, not {expected}), such as a restored copy; if that is the \
-             one you want, name the node with --endpoint, or update the access file with keva access add"
+            "this node is in another cluster ({own}, not {expected}), such as a restored copy; to use that \
+             one, name the node with --endpoint"
         );
         Err(Problem::new(Status::MISDIRECTED_REQUEST, OTHER_CLUSTER, detail))
     }

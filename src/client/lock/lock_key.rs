@@ -17,7 +17,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::client::call::{Call, Client};
-use crate::client::error::{Error, Refusal, if_condition_held};
+use crate::client::error::{Error, ErrorKind, Refusal, if_condition_held};
 use crate::client::host::{BootTime, Host};
 use crate::client::keys::Written;
 use crate::client::lock::renewal::{Renewal, renew};
@@ -130,7 +130,7 @@ impl LockKey {
                 match self.look(client, due_at) {
                     Ok(true) => {}
                     Ok(false) => return Ok(false),
-                    Err(error) if error.is_refused(Refusal::OtherCluster) => return Err(error),
+                    Err(error) if error.is_refused(Refusal::OtherCluster) => return Err(replaced()),
                     // The renewal deals with the cause.
                     Err(_) => look_at = due_at,
                 }
@@ -143,7 +143,7 @@ impl LockKey {
                     due_at = self.since + self.renewal_interval;
                     holder.on_renewed(self.deadlines());
                 }
-                Err(error) if error.is_refused(Refusal::OtherCluster) => return Err(error),
+                Err(error) if error.is_refused(Refusal::OtherCluster) => return Err(replaced()),
                 Err(_) if client.host().time_left(give_up_at) > PAUSE => due_at = client.host().now() + PAUSE,
                 end => return end,
             }
@@ -211,6 +211,11 @@ impl LockKey {
         self.revision = Written::of(reply).revision;
         Ok(true)
     }
+}
+
+fn replaced() -> Error {
+    let reason = "another cluster has replaced the one that granted it, as after a restore";
+    Error::new(ErrorKind::Refused(Refusal::OtherCluster), reason)
 }
 
 /// Sends a write for as long as the call lasts. Other writes are not repeated after five minutes, because they

@@ -148,14 +148,18 @@ impl KnownCluster {
 
         // After a switch to a copy, nothing else would show that the real cluster is back.
         let passed_over = passed_over?;
-        let had_warned = std::mem::replace(&mut self.lock().has_warned, true);
-        if had_warned {
+        if !self.may_warn() {
             return None;
         }
         Some(format!(
-            "{passed_over} is in another cluster than {endpoint}, which keva uses; stop the one that is only a \
-             copy, or update the nodes in the access file"
+            "{passed_over} is in another cluster than {endpoint}, which keva uses; stop the one that you \
+             do not need, or update the nodes in the access file"
         ))
+    }
+
+    /// True only once for all clients of a command.
+    pub(super) fn may_warn(&self) -> bool {
+        !std::mem::replace(&mut self.lock().has_warned, true)
     }
 
     /// Returns the cluster that the command leaves for this one.

@@ -178,9 +178,8 @@ impl Nodes {
         patience: Duration,
     ) -> bool {
         let members = refusal.head.header("keva-members").unwrap_or_default();
-        let endpoint = &mut self.endpoints[node.endpoint];
-        endpoint.lists_known_host = self.file_nodes.as_ref().is_some_and(|nodes| nodes.has_host_in(members));
-        self.cluster.on_other_cluster(endpoint, node.address, now, patience)
+        self.endpoints[node.endpoint].lists_known_host = self.has_host_in(members);
+        self.cluster.on_other_cluster(&self.endpoints[node.endpoint], node.address, now, patience)
     }
 
     pub(super) fn endpoint_mut(&mut self, node: NodePosition) -> &mut Endpoint {
@@ -227,12 +226,31 @@ impl Nodes {
         if !reply.shows_life() || reply.is_other_cluster() {
             return None;
         }
+        let mut doubt = None;
         if let Some(members) = reply.head.header("keva-members") {
+            doubt = self.doubt_first_reply(members);
             self.learn(host, members);
         }
         let warning = self.cluster.on_served(&self.endpoints[self.next], &reply.head, host.now());
         self.expect_cluster();
-        warning
+        warning.or(doubt)
+    }
+
+    /// Without a cache, nothing has kept a copy on the default port from answering. It would do so for each command.
+    fn doubt_first_reply(&self, members: &str) -> Option<String> {
+        let is_first_guess = self.cluster.id().is_none() && self.current().source == EndpointSource::Guessed;
+        if !is_first_guess || self.has_host_in(members) || !self.cluster.may_warn() {
+            return None;
+        }
+        Some(format!(
+            "keva uses the cluster at {}, although it has no host of the access file; if it is only a copy, \
+             stop it, or move it to another port",
+            self.current()
+        ))
+    }
+
+    fn has_host_in(&self, members: &str) -> bool {
+        self.file_nodes.as_ref().is_some_and(|nodes| nodes.has_host_in(members))
     }
 
     /// Keeps the connection of a reply for the next request.

@@ -99,6 +99,11 @@ impl Reply {
         self.is_foreign() && self.refusal() == Refusal::Other
     }
 
+    /// Whether no node is there, and a proxy has not just failed to reach one.
+    pub(super) fn is_from_web_server(&self) -> bool {
+        self.finds_no_node() && (self.head.status < 500 || self.head.status == 501)
+    }
+
     /// The reply if it is successful, and otherwise its error.
     pub(crate) fn success(self) -> Result<Reply, Error> {
         if self.is_success() { Ok(self) } else { Err(self.into_error()) }
@@ -177,7 +182,7 @@ impl Reply {
         let status = self.head.status;
         match self.plain_text() {
             Some(text) => format!("the node answers with status {status}: {text}"),
-            None if status < 500 && self.finds_no_node() => format!(
+            None if self.is_from_web_server() => format!(
                 "the server answers with status {status}, but is not Keva; check the address, and the routes of a \
                  proxy there"
             ),

@@ -293,7 +293,7 @@ impl RetryState {
             LEADERLESS.contains(&status) && !reply.is_foreign() && !reply.is_out_of_connections();
         let text_in_doubt = if is_leaderless {
             String::from("no majority of the nodes answers")
-        } else if status < 500 && reply.finds_no_node() {
+        } else if reply.is_from_web_server() {
             reply.reason()
         } else {
             format!("the last attempt got {}", reply.short_reason())
@@ -451,7 +451,10 @@ impl RetryState {
     }
 
     pub(crate) fn error(&self, has_open: bool) -> Error {
-        let reason = self.reason(has_open);
+        let mut reason = self.reason(has_open);
+        if self.awaits_own_cluster() {
+            reason = format!("the nodes of the cluster cannot be reached; {reason}");
+        }
         let details = if self.is_in_doubt(has_open) {
             format!("whether it was done is unknown; {reason}; see keva status")
         } else if self.is_write {

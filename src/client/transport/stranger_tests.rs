@@ -93,18 +93,23 @@ fn short_calls_take_another_cluster_no_sooner_than_long_ones() {
 }
 
 #[test]
-fn a_listed_node_of_another_cluster_causes_one_warning() {
+fn a_copy_that_may_be_in_use_causes_one_warning() {
     thread_local!(static WARNINGS: Cell<u32> = const { Cell::new(0) });
     let members = &format!("{A},{B}");
-    for (copy, expected) in [(A, 1), (ENDPOINT_DEFAULT, 0)] {
+    for (copy, has_cache, expected) in
+        [(A, true, 1), (ENDPOINT_DEFAULT, true, 0), (ENDPOINT_DEFAULT, false, 1)]
+    {
         let host = FakeHost::in_cluster_7();
+        if !has_cache {
+            host.world().cache.clear();
+        }
         host.run_clusters(&[(copy, 8, C), (B, 7, members)]);
         let mut client = host.client(&[]);
         client.warn = |_| WARNINGS.set(WARNINGS.get() + 1);
         for mut client in [client.another(), client] {
-            client.call().get("k").expect("B answers");
+            client.call().get("k").expect("a node answers");
         }
-        assert_eq!(WARNINGS.take(), expected, "{copy}");
+        assert_eq!(WARNINGS.take(), expected, "{copy} {has_cache}");
     }
 }
 
