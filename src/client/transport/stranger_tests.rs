@@ -15,9 +15,12 @@ use crate::secrets::Pin;
 
 const HALF_TIMEOUT: Duration = Duration::from_millis(7_500);
 
+/// The address of a node, its cluster, and the members that it lists.
+type Running<'a> = (&'static str, u64, &'a str);
+
 impl FakeHost {
-    /// These nodes run, each in its cluster and with these members. A reply's body is its address.
-    fn run_clusters(&self, nodes: &[(&'static str, u64, &str)]) {
+    /// Only these nodes run. A reply's body is its address.
+    fn run_clusters(&self, nodes: &[Running<'_>]) {
         let mut world = self.world();
         world.replies.clear();
         world.clusters.clear();
@@ -48,7 +51,7 @@ impl FakeHost {
 #[test]
 fn another_cluster_is_only_a_last_resort() {
     let members = &format!("{A},{B}");
-    let rows: [(&[(&str, u64, &str)], _, u32); 7] = [
+    let rows: [(&[Running<'_>], _, u32); 7] = [
         (&[(A, 8, A), (B, 7, members)], Ok((B, false)), 0),
         (&[(A, 8, members), (B, 8, members)], Ok((A, false)), 1),
         // B may be back in a moment.
@@ -138,7 +141,7 @@ fn the_clients_of_a_command_share_one_decision() {
 #[test]
 fn a_holder_never_takes_another_cluster() {
     let members = &format!("{A},{B}");
-    let rows: [(&[(&str, u64, &str)], _); 4] = [
+    let rows: [(&[Running<'_>], _); 4] = [
         // A has served last.
         (&[(A, 8, A), (B, 7, members)], (ErrorKind::Refused(Refusal::OtherCluster), false)),
         (&[(B, 8, B)], (ErrorKind::Refused(Refusal::OtherCluster), true)),
