@@ -169,7 +169,11 @@ impl World {
             let has_grown = !configuration.voters().eq([copy.id]);
             has_grown && configuration.level >= 4 && self.env.checks.harms.is_sound(*node)
         };
-        if !inside.iter().all(is_settled) {
+        // This phase would never end such a process.
+        let is_stopping = |node: &usize| {
+            self.nodes[*node].process.as_ref().is_some_and(|process| process.node.is_stopping())
+        };
+        if !inside.iter().all(is_settled) || inside.iter().any(is_stopping) {
             return None;
         }
 
