@@ -29,6 +29,7 @@ Options:
                        or Zero W cannot run it. Such a program finds hosts by /etc/hosts and DNS, not as pi2.local
   --architecture NAME  the target architecture, by its Debian name [default: this one]
   --no-package         only build the program, and print where it is
+  --with-names         keep the names of the functions in the program, for scripts/backtrace.sh
   --out DIRECTORY      where the files go [default: target/package; with --all, a new one in there]
   -h, --help           print this
 TEXT
@@ -39,7 +40,7 @@ usage_error() {
     exit 2
 }
 
-program='' architecture='' out='' is_static=false is_release=false is_strict=false is_packaged=true
+program='' architecture='' out='' strip=symbols is_static=false is_release=false is_strict=false is_packaged=true
 while (($# > 0)); do
     case $1 in
     -h | --help)
@@ -49,6 +50,7 @@ while (($# > 0)); do
     --all) is_release=true ;;
     --strict) is_strict=true ;;
     --static) is_static=true ;;
+    --with-names) strip=none ;;
     --no-package) is_packaged=false ;;
     --program | --architecture | --out)
         (($# > 1)) || usage_error "$1 takes a value"
@@ -104,9 +106,9 @@ build_static() {
         exec chroot "$1" env --chdir=/keva HOME=/root PATH=/opt/zig/bin:/usr/bin:/bin CARGO_HOME=/root/.cargo \
             CARGO_TARGET_DIR=/build CARGO_ZIGBUILD_ZIG_PATH=/opt/zig/ziglang/zig RUSTC_BOOTSTRAP=1 KEVA_VERSION="$3" \
             RUST_LIBC_UNSTABLE_MUSL_V1_2_3=1 \
-            RUSTFLAGS="-C link-self-contained=no -C target-feature=+crt-static --cfg libc_unstable_musl_v1_2" \
+            RUSTFLAGS="-C link-self-contained=no -C target-feature=+crt-static -C strip=$4 --cfg libc_unstable_musl_v1_2" \
             cargo-zigbuild zigbuild --release --locked --bin keva --target "$2" -Zbuild-std=std,panic_abort
-    ' - "$compiler" "$triple" "$version" >&2
+    ' - "$compiler" "$triple" "$version" "$strip" >&2
     printf '%s\n' "$compiler/build/$triple/release/keva"
 }
 
@@ -114,7 +116,7 @@ build_static() {
 build_here() {
     local cargo=${CARGO_HOME:-$HOME/.cargo}
     need cc certificates rust >&2
-    CARGO_ENCODED_RUSTFLAGS="--remap-path-prefix=$cargo=/cargo"$'\x1f'"--remap-path-prefix=$PWD=/keva" \
+    CARGO_ENCODED_RUSTFLAGS="--remap-path-prefix=$cargo=/cargo"$'\x1f'"--remap-path-prefix=$PWD=/keva"$'\x1f'"-Cstrip=$strip" \
         KEVA_VERSION=$version cargo build --release --locked --bin keva --target-dir "$target/package/build" >&2
     printf '%s\n' "$target/package/build/release/keva"
 }

@@ -10,11 +10,6 @@ RUST_VERSION=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' "$ROOT/Cargo.toml")
 # Overrides a target directory in the user's cargo configuration.
 export CARGO_TARGET_DIR
 CARGO_TARGET_DIR=$(cd -- "$ROOT" && realpath -m -- "${CARGO_TARGET_DIR:-target}")
-# Incremental compilation and line numbers for backtraces only slow a first build down. A plain cargo command uses
-# both, and so compiles Keva once more. From then on, the scripts share that build.
-if ! compgen -G "$CARGO_TARGET_DIR/debug/incremental/keva-*" >/dev/null; then
-    export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG:-false}
-fi
 # The system's package manager.
 MANAGER=$(type -P apt-get dnf apk pacman | head -n 1) || true
 MANAGER=${MANAGER##*/}
@@ -82,7 +77,7 @@ packages_of() {
     *:redis-server) echo redis ;;
     *:kill) echo procps ;;
     *:qemu-aarch64 | *:qemu-arm) echo qemu-user ;;
-    *:objdump) echo binutils ;;
+    *:addr2line | *:nm | *:objdump) echo binutils ;;
     pacman:python3) echo python ;;
     *) echo "$1" ;;
     esac

@@ -1,8 +1,8 @@
 //! Sets the program's version, renders the help pages, so that the program needs no Markdown parser,
-//! compresses the long texts, and chooses the linker's options.
+//! and compresses the long texts.
 
 use std::ffi::OsStr;
-use std::path::{self, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::{env, fs, io};
 
@@ -24,7 +24,6 @@ fn main() -> io::Result<()> {
     let version = version.as_deref().unwrap_or(env!("CARGO_PKG_VERSION"));
     println!("cargo:rustc-env=KEVA_VERSION={version}");
 
-    shrink_release_program()?;
     write_help_pages()?;
     write_compressed("index.txt", &fs::read_to_string("src/help/index.txt")?)?;
     write_console_modules()?;
@@ -66,48 +65,7 @@ fn write_compressed(name: &str, text: &str) -> io::Result<()> {
 }
 
 fn out_directory() -> PathBuf {
-    variable("OUT_DIR").into()
-}
-
-fn variable(name: &str) -> String {
-    env::var(name).unwrap_or_else(|_| panic!("Cargo sets {name}"))
-}
-
-/// Lets the linker merge equal functions, and leave out the tables for unwinding. Builds with debug
-/// information keep both, for profilers, and because the profile `sim` unwinds.
-fn shrink_release_program() -> io::Result<()> {
-    let is_plain_release = variable("PROFILE") == "release" && variable("DEBUG") == "false";
-    if !is_plain_release || variable("TARGET") != "x86_64-unknown-linux-gnu" {
-        return Ok(());
-    }
-
-    let script = path::absolute("src/no_unwind_tables.ld")?;
-    let merge_functions = vec![String::from("-Wl,--icf=all")];
-    let drop_tables = vec![String::from("-Wl,--no-eh-frame-hdr"), format!("-T{}", script.display())];
-    for options in [merge_functions, drop_tables] {
-        if linker_accepts(&options)? {
-            for option in options {
-                println!("cargo:rustc-link-arg-bins={option}");
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Links an empty program with these options. Not every linker knows them, and the user chooses the linker.
-fn linker_accepts(options: &[String]) -> io::Result<bool> {
-    let source = out_directory().join("empty.rs");
-    fs::write(&source, "fn main() {}")?;
-
-    let mut rustc = Command::new(variable("RUSTC"));
-    rustc.arg(source).arg("--out-dir").arg(out_directory());
-    rustc.args(["--target", &variable("TARGET"), "-Cpanic=abort"]);
-    rustc.args(variable("CARGO_ENCODED_RUSTFLAGS").split_terminator('\x1f'));
-    if let Ok(linker) = env::var("RUSTC_LINKER") {
-        rustc.arg(format!("-Clinker={linker}"));
-    }
-    rustc.args(options.iter().map(|option| format!("-Clink-arg={option}")));
-    Ok(output(&mut rustc).is_some())
+    env::var_os("OUT_DIR").expect("Cargo sets it").into()
 }
 
 /// The version that `KEVA_VERSION` names or `version.sh` prints. Debug builds have a fixed one: they would

@@ -7,7 +7,7 @@
 //! Each log statement is rate-limited, so that a lasting problem cannot fill the disk. No line quotes a token or a
 //! secret.
 
-use std::backtrace::{Backtrace, BacktraceStatus};
+use std::backtrace::Backtrace;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -164,11 +164,19 @@ fn write_panic(panic: &PanicHookInfo<'_>) {
     let mut writer = LineWriter::new(standard_error());
     writer.put(message(Level::Error, &text).as_bytes());
 
-    let backtrace = Backtrace::capture();
-    if backtrace.status() == BacktraceStatus::Captured {
-        for line in backtrace.to_string().lines() {
-            writer.put(message(Level::Error, line).as_bytes());
-        }
+    // The release program has no names, and is loaded at a random address. `scripts/backtrace.sh` finds the names
+    // from the address of one known function.
+    let heading = format!(
+        "backtrace of keva {}, with write_panic at {:p}:",
+        env!("KEVA_VERSION"),
+        write_panic as *const ()
+    );
+    writer.put(message(Level::Error, &heading).as_bytes());
+
+    // A panic may be too rare to wait for another one with RUST_BACKTRACE set.
+    let frames = format!("{:#}", Backtrace::force_capture());
+    for line in frames.lines() {
+        writer.put(message(Level::Error, line).as_bytes());
     }
 }
 

@@ -47,6 +47,7 @@ jobs:
       options: --privileged --init --volume /dev:/dev
     env:
       CARGO_INCREMENTAL: 0
+      CARGO_PROFILE_DEV_DEBUG: "false"
     steps:
       - uses: actions/checkout@v6
         with:

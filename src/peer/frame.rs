@@ -29,7 +29,7 @@ use crate::raft::entry::{Entries, EntryError};
 use crate::raft::message::{Envelope, Message};
 use crate::raft::types::NodeId;
 use crate::util::bytes::u32_at;
-use crate::util::pack::unpack_named;
+use crate::util::pack::unpack_compact;
 
 /// Bytes before a frame's header.
 pub const FRAME_PREFIX_BYTES: usize = 12;
@@ -273,6 +273,6 @@ fn decode_header(header: &[u8], from: NodeId, to: NodeId) -> Result<Envelope, Fr
         return decoded.ok_or_else(|| FrameError::Header("it is no valid short header".into()));
     }
 
-    let decoded = unpack_named(header).map_err(|error| FrameError::Header(error.to_string()))?;
+    let decoded = unpack_compact(header).map_err(|error| FrameError::Header(error.to_string()))?;
     decoded.ok_or_else(|| FrameError::Header("it has trailing bytes".into()))
 }

@@ -24,7 +24,7 @@ use crate::replica::bootstrap::PeerInfo;
 use crate::replica::join_list::ListClaim;
 use crate::secrets::Keyring;
 use crate::util::bytes::{u16_at, u32_at};
-use crate::util::pack::unpack_first_named;
+use crate::util::pack::unpack_first;
 
 /// The version of the link protocol. Nodes with different versions cannot talk to each other, so do not
 /// change it. Add fields, which older nodes ignore, or tie a new feature to a
@@ -351,7 +351,7 @@ fn encode_hello(hello: &Hello) -> Vec<u8> {
 }
 
 fn decode_hello(body: &[u8]) -> Result<Hello, GreetingError> {
-    unpack_first_named(body).map_err(|_| GreetingError::Malformed)
+    unpack_first(body).map_err(|_| GreetingError::Malformed)
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use crate::limits::{
 use crate::raft::entry::{Entry, EntryKind};
 use crate::raft::storage::{Result, Storage};
 use crate::raft::types::{ClusterId, Incarnation, Index, NodeId, ProcessId};
-use crate::util::pack::{short_list, unpack_first_named};
+use crate::util::pack::{short_list, unpack_first};
 
 /// Longest heartbeat interval, in milliseconds, however long the election timeout is.
 pub const HEARTBEAT_INTERVAL_MS_MAX: u64 = 1_000;
@@ -241,7 +241,7 @@ impl Configuration {
         }
 
         let configuration: Configuration =
-            unpack_first_named(body).map_err(|error| format!("the configuration cannot be read: {error}"))?;
+            unpack_first(body).map_err(|error| format!("the configuration cannot be read: {error}"))?;
         if configuration.level > LEVEL {
             return Err(format!("the cluster has format {}, but this Keva has {LEVEL}", configuration.level));
         }

@@ -14,7 +14,6 @@ pub mod histogram;
 #[doc(hidden)]
 pub mod lookup;
 pub mod loopback;
-mod one_form;
 pub mod pack;
 pub mod percent;
 pub mod rng;

@@ -8,8 +8,6 @@ use rmp_serde::decode::{Error, ReadRefReader};
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::util::one_form::OneForm;
-
 /// More than any message, command or outcome nests. Deeper input would only use up the stack.
 const DEPTH_MAX: usize = 32;
 /// Each element of a list follows its length, a little-endian `u32`.
@@ -30,25 +28,19 @@ pub fn unpack<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<Option<T>, Erro
     if is_at_end(decoder) { Ok(Some(value)) } else { Ok(None) }
 }
 
-/// Like [`unpack`], but structs must be lists, as [`pack`] writes them. That needs much less code.
+/// Decodes one object of limited depth. Returns `None` if more bytes follow it.
+///
+/// One value has several encodings: for example, a struct may be a list or a map. A caller that needs the bytes
+/// of [`pack`] must compare them.
 pub(crate) fn unpack_compact<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<Option<T>, Error> {
-    unpack_in_form::<T, false>(bytes)
-}
-
-/// Like [`unpack_compact`], but structs must be maps with the names of their fields.
-pub(crate) fn unpack_named<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<Option<T>, Error> {
-    unpack_in_form::<T, true>(bytes)
-}
-
-fn unpack_in_form<'a, T: Deserialize<'a>, const IS_NAMED: bool>(bytes: &'a [u8]) -> Result<Option<T>, Error> {
     let mut decoder = shallow_decoder(bytes);
-    let value = T::deserialize(OneForm::<_, IS_NAMED>(&mut decoder))?;
+    let value = T::deserialize(&mut decoder)?;
     if is_at_end(decoder) { Ok(Some(value)) } else { Ok(None) }
 }
 
-/// Like [`unpack_named`], but ignores the bytes after the object.
-pub(crate) fn unpack_first_named<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Error> {
-    T::deserialize(OneForm::<_, true>(&mut shallow_decoder(bytes)))
+/// Like [`unpack_compact`], but ignores the bytes after the object.
+pub(crate) fn unpack_first<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Error> {
+    T::deserialize(&mut shallow_decoder(bytes))
 }
 
 fn shallow_decoder(bytes: &[u8]) -> SliceDecoder<'_> {
@@ -201,11 +193,12 @@ mod tests {
         for shape in [Shape::Unit, Shape::Newtype(None), Shape::Newtype(Some(pair)), nested(0), nested(3)] {
             let named = rmp_serde::to_vec_named(&shape).unwrap();
             assert_eq!(unpack_compact::<Shape>(&pack(&shape)).unwrap().as_ref(), Some(&shape));
-            assert_eq!(unpack_named::<Shape>(&named).unwrap(), Some(shape));
+            assert_eq!(unpack_compact::<Shape>(&named).unwrap(), Some(shape));
         }
+    }
 
-        assert!(unpack_named::<Shape>(&pack(&nested(1))).is_err());
-        assert!(unpack_compact::<Shape>(&rmp_serde::to_vec_named(&nested(1)).unwrap()).is_err());
+    #[test]
+    fn deep_input_is_refused() {
         assert!(matches!(unpack_compact::<Shape>(&pack(&nested(DEPTH_MAX))), Err(Error::DepthLimitExceeded)));
     }
 
@@ -218,16 +211,16 @@ mod tests {
             number: u64,
         }
         let bytes = rmp_serde::to_vec_named(&Later { shape: nested(2), number: 7 }).unwrap();
-        assert_eq!(unpack_named(&bytes).unwrap(), Some(Pair { number: 7, text: None }));
+        assert_eq!(unpack_compact(&bytes).unwrap(), Some(Pair { number: 7, text: None }));
     }
 
     /// Even the start of a list whose elements are missing is noticed.
     #[test]
     fn any_byte_after_the_object_is_noticed() {
-        assert_eq!(unpack::<u8>(&[7]).unwrap(), Some(7));
+        assert_eq!(unpack_compact::<u8>(&[7]).unwrap(), Some(7));
         for byte in 0..=u8::MAX {
             for rest in [&[byte][..], &[byte, 0], &[byte, 0, 1], &[byte, 0, 0, 0, 1]] {
-                assert_eq!(unpack::<u8>(&[&[7], rest].concat()).unwrap(), None, "{rest:?}");
+                assert_eq!(unpack_compact::<u8>(&[&[7], rest].concat()).unwrap(), None, "{rest:?}");
             }
         }
     }
