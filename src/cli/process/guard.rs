@@ -29,31 +29,7 @@ const MARK_MIN: u64 = 1 << 30;
 /// Each round of a search finds the processes that were forked during the one before.
 const ROUNDS_MAX: u32 = 100;
 
-/// It suspends what it finds until it finds nothing new. The `/proc` of another namespace would name the wrong
-/// processes.
-///
-/// Its input ends a moment before the children of this process become orphans. If one is suspended by then, Linux
-/// sends SIGHUP to its group, and the descendants lose their parent. So the shell first waits to be an orphan itself.
-const SCRIPT: &str = r#"
-trap '' HUP INT QUIT TERM USR1 USR2
-while read -r line; do
-    [ "$line" = off ] && exit
-    set -- $line
-done
-cd /proc && [ self -ef $$ ] || exit
-tries=$rounds
-while grep -q "^PPid:.$parent\$" $$/status && [ $((tries -= 1)) -ge 0 ]; do sleep 0.01; done
-kill -STOP "$@"
-while [ $# != "$count" ] && [ $((rounds -= 1)) -ge 0 ]; do
-    count=$#
-    for file in $(IFS='|'; grep -lsE "^Max file locks +$mark |^PPid:.($*)\$" [0-9]*/limits [0-9]*/status); do
-        pid=${file%/*}
-        case " $* " in *" $pid "*) continue ;; esac
-        kill -STOP "$pid"
-        set -- "$@" "$pid"
-    done
-done
-kill -KILL "$@""#;
+const SCRIPT: &str = include_str!("guard.sh");
 
 /// Armed until it is dropped. A small container or a sandbox may offer neither a shell nor a kill switch.
 #[derive(Debug)]
@@ -68,7 +44,7 @@ pub(super) struct Guard {
 impl Guard {
     pub(super) fn start() -> Guard {
         let mark = MARK_MIN + (entropy() as u64) % MARK_MIN;
-        let script = format!("parent={} mark={mark} rounds={ROUNDS_MAX}{SCRIPT}", getpid());
+        let script = format!("parent={} mark={mark} rounds={ROUNDS_MAX}\n{SCRIPT}", getpid());
         let kill_switch = KillSwitch::unarmed().ok();
         let mut shell = None;
         if has_process_list() {
@@ -150,7 +126,7 @@ mod tests {
     #[test]
     fn nothing_is_suspended_while_the_parent_is_still_exiting() {
         let stubs = r#"kill() { echo "kill $1"; }; sleep() { echo sleep; parent=gone; }"#;
-        let script = format!("{stubs}; parent={} mark=none rounds={ROUNDS_MAX}{SCRIPT}", getpid());
+        let script = format!("{stubs}; parent={} mark=none rounds={ROUNDS_MAX}\n{SCRIPT}", getpid());
         let output = Command::new("/bin/sh").args(["-c", &script]).output().expect("a shell");
         assert_eq!(String::from_utf8_lossy(&output.stdout), "sleep\nkill -STOP\nkill -KILL\n");
     }

@@ -25,24 +25,7 @@ pub(super) const NO_FURTHER_SIGNAL: Signal = Signal::USR1;
 /// An older report belongs to a signal that this process did not get.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(1);
 
-/// Prints one byte for each event: 0 for a line of input, or the number of a signal. SIGCHLD wakes this process.
-/// Only the subshell counts, because `pkill -P` signals the children of this process, but not theirs.
-const SCRIPT: &str = r#"
-trap : HUP INT QUIT TERM USR1 USR2
-while :; do
-    (trap 'exit 131' QUIT; read -r line)
-    case $? in
-    0) printf '\000'; continue ;;
-    129) printf '\001' ;;
-    130) printf '\002' ;;
-    131) printf '\003' ;;
-    138) printf '\012' ;;
-    143) printf '\017' ;;
-    1??) ;;
-    *) exit ;;
-    esac
-    kill -CHLD "$PPID"
-done"#;
+const SCRIPT: &str = include_str!("witness.sh");
 
 /// The processes that a sender has signalled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
