@@ -6,6 +6,7 @@ pub mod api;
 pub mod cli;
 #[doc(hidden)]
 pub mod client;
+mod compat;
 pub mod config;
 pub mod help;
 pub mod http;
@@ -15,6 +16,7 @@ pub mod logging;
 pub mod metrics;
 pub mod net;
 pub mod peer;
+mod program;
 pub mod raft;
 pub mod replica;
 pub mod secrets;
@@ -23,3 +25,6 @@ pub mod stopped;
 pub mod storage;
 pub mod util;
 pub mod watch;
+
+#[doc(hidden)]
+pub use self::program::run_program;

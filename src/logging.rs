@@ -123,8 +123,11 @@ pub fn start(mut builder: Builder) {
         .target(env_logger::Target::Pipe(Box::new(writer)))
         .try_init()
         .expect("the program starts logging once");
+    set_panic_hook();
+}
 
-    // The default hook would block on a full pipe, and a blocked process looks alive to its peers.
+/// The default hook would block on a full pipe, and a blocked process looks alive to its peers.
+pub(crate) fn set_panic_hook() {
     std::panic::set_hook(Box::new(write_panic));
 }
 

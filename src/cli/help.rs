@@ -23,7 +23,7 @@ const OTHER_SECTIONS_TITLE: &str = "More sections with these words:";
 /// # Errors
 /// Nothing has these words.
 #[doc(hidden)]
-pub fn print_help(query: Option<&str>) -> Result<(), Failure> {
+pub(crate) fn print_help(query: Option<&str>) -> Result<(), Failure> {
     let columns = tcgetwinsize(stdout()).ok().map(|size| usize::from(size.ws_col));
     let text = match query.map(str::trim).filter(|query| !query.is_empty()) {
         Some(query) => look_up(query, columns)?,

@@ -47,8 +47,7 @@ pub use self::backup::stopped_node::{Founded, SavedKey, SavedToken, StoppedNodes
 #[doc(hidden)]
 pub use self::command_groups::COMMAND_GROUPS;
 pub use self::failure::Failure;
-#[doc(hidden)]
-pub use self::help::print_help;
+pub(crate) use self::help::print_help;
 pub use self::manual::{print_completions, print_manual};
 pub use self::process::signals::Signals;
 pub use crate::client::transport::reply::RetryClass;

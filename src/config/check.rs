@@ -80,16 +80,6 @@ impl Rule {
 type UsedPorts = BTreeMap<(String, u16), String>;
 
 impl Config {
-    /// Parses and validates `text`. Error messages name `path` as the file.
-    ///
-    /// # Errors
-    /// The text is not TOML, or a setting is invalid.
-    pub fn parse(text: &str, path: &Path) -> Result<Config, String> {
-        let source = Source { text, path, node: String::new() };
-        let file = toml::from_str(text).map_err(|error| source.parse_error(&error))?;
-        source.config(file).map_err(|mistake| source.describe(&mistake))
-    }
-
     /// Whether the text is a configuration file with a `[[node]]`, even if its values are not valid.
     pub(crate) fn lists_nodes(text: &str) -> bool {
         toml::from_str::<File>(text).is_ok_and(|file| !file.node.is_empty())

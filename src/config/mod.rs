@@ -120,17 +120,7 @@ impl Settings {
     /// Builds the settings from the command line, the environment and the configuration file. `owner` is the
     /// identity stored in the working directory. It takes precedence over the host name, which may have
     /// changed.
-    ///
-    /// # Errors
-    /// The file is unreadable or invalid, or has no node with this identity.
-    pub fn from_arguments(arguments: &NodeArguments, owner: Option<String>) -> Result<Settings, String> {
-        let file = ConfigFile::read(arguments.config_file.as_deref())?;
-        Settings::from_file(arguments, &file, owner)
-    }
-
-    /// Like [`Settings::from_arguments`], if the configuration file has been read.
-    #[doc(hidden)]
-    pub fn from_file(
+    pub(crate) fn from_file(
         arguments: &NodeArguments,
         file: &ConfigFile,
         owner: Option<String>,
@@ -245,7 +235,7 @@ impl Config {
     }
 
     fn with_secret(file: &ConfigFile, secret_file: Option<&Path>) -> Result<Config, String> {
-        let mut config = Config::parse(&file.text, &file.path)?;
+        let mut config = file.config.clone();
 
         if let Some(path) = secret_file {
             if config.trusts_network {

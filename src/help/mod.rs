@@ -8,19 +8,8 @@ pub(crate) mod index;
 pub(crate) mod search;
 mod terminal;
 
+pub use crate::compat::help::{TOPICS, Topic};
 use crate::util::compressed::{CompressedText, compressed_text};
-
-/// One help page.
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct Topic {
-    /// The word after `keva help` and `/help/`.
-    pub name: &'static str,
-    /// What the page covers, in a few words.
-    pub about: &'static str,
-    /// The source text.
-    pub markdown: &'static str,
-}
 
 /// One help page in all its forms, as the program has it.
 #[derive(Debug)]
@@ -79,19 +68,10 @@ impl Group {
     }
 }
 
-const TOPIC_COUNT: usize = 38;
-
-macro_rules! topics {
+macro_rules! pages {
     ($($group:ident { $($name:literal: $about:literal,)+ })+) => {
-        /// All topics, in reading order. The program does not use this list, whose texts are not compressed.
-        pub static TOPICS: [Topic; TOPIC_COUNT] = [$($(Topic {
-            name: $name,
-            about: $about,
-            markdown: include_str!(concat!($name, ".md")),
-        }),+),+];
-
         /// All pages, in reading order.
-        pub(crate) static PAGES: [HelpPage; TOPIC_COUNT] = [$($(HelpPage {
+        pub(crate) static PAGES: [HelpPage; [$($($name),+),+].len()] = [$($(HelpPage {
             name: $name,
             about: $about,
             group: Group::$group,
@@ -100,7 +80,7 @@ macro_rules! topics {
     };
 }
 
-topics! {
+pages! {
     Start {
         "tutorial": "ten minutes: three nodes, a lock, a pulled plug and an undo",
         "install": "supported systems, the package, cargo, shell completions",
@@ -165,6 +145,12 @@ pub(crate) fn groups() -> impl Iterator<Item = &'static [HelpPage]> {
     PAGES.chunk_by(|page, next| page.group == next.group)
 }
 
+/// The name and the Markdown of each page.
+#[doc(hidden)]
+pub fn texts() -> impl Iterator<Item = (&'static str, &'static str)> {
+    PAGES.iter().map(|page| (page.name, page.markdown()))
+}
+
 /// A topic as Markdown.
 #[must_use]
 pub fn text(topic: &str) -> Option<&'static str> {
@@ -219,14 +205,15 @@ mod tests {
 
     #[test]
     fn compression_keeps_each_page() {
-        for Topic { name, markdown, .. } in &TOPICS {
-            assert_eq!(text(name), Some(*markdown), "{name}");
+        for (name, markdown) in texts() {
+            let path = format!("{}/src/help/{name}.md", env!("CARGO_MANIFEST_DIR"));
+            assert_eq!(markdown, std::fs::read_to_string(path).unwrap(), "{name}");
         }
     }
 
     #[test]
     fn terminal_text_fits_and_has_no_markdown_marks() {
-        for Topic { name, markdown, .. } in &TOPICS {
+        for (name, markdown) in texts() {
             for (columns, width) in [(0, 80), (1, 40), (60, 60), (100, 100), (250, 100)] {
                 let text = for_terminal(name, columns).unwrap();
                 assert_eq!(text.matches("\x1b[1m").count(), text.matches("\x1b[0m").count(), "{name}");
@@ -245,7 +232,7 @@ mod tests {
 
     #[test]
     fn terminal_text_has_every_word_and_every_line_of_code() {
-        for Topic { name, markdown, .. } in &TOPICS {
+        for (name, markdown) in texts() {
             let text = for_terminal(name, 100).unwrap();
             let words = markdown.lines().filter(|line| !line.contains("```")).flat_map(str::split_whitespace);
             for word in words.filter(|word| word.chars().all(char::is_alphabetic)) {
@@ -277,7 +264,7 @@ mod tests {
 
     #[test]
     fn only_the_page_about_upgrades_speaks_of_earlier_releases() {
-        for Topic { name, markdown, .. } in TOPICS.iter().filter(|topic| topic.name != "upgrade") {
+        for (name, markdown) in texts().filter(|(name, _)| *name != "upgrade") {
             let words: Vec<&str> = markdown.split_whitespace().collect();
             let text = words.join(" ").to_lowercase();
             for phrase in ["earlier release", "older release", "older cluster", "level 3", "level 4", "0.1.0"]
@@ -291,7 +278,7 @@ mod tests {
     fn the_readme_is_short_and_names_every_page() {
         let readme = include_str!("../../README.md");
         assert!(readme.lines().count() <= 150);
-        for Topic { name, .. } in &TOPICS {
+        for HelpPage { name, .. } in &PAGES {
             assert!(readme.contains(&format!("(src/help/{name}.md)")), "{name}");
         }
     }
@@ -308,7 +295,7 @@ mod tests {
 
     #[test]
     fn every_link_and_every_entry_of_the_contents_has_a_target() {
-        for Topic { name, .. } in &TOPICS {
+        for HelpPage { name, .. } in &PAGES {
             let page = html(name).unwrap();
             assert_eq!(page.matches("<li><a href=\"#").count() > 0, page.contains("<h2"), "{name}");
             for link in between(page, "href=\"", '"').filter(|link| !link.starts_with("https://")) {
@@ -324,7 +311,8 @@ mod tests {
     #[test]
     fn text_does_not_become_markup() {
         let tags = "article nav h1 h2 h3 h4 p a ul ol li pre code em strong table thead tbody tr th td";
-        for Topic { name, about, markdown, .. } in &TOPICS {
+        for HelpPage { name, about, .. } in &PAGES {
+            let markdown = text(name).unwrap();
             assert!(!about.contains(['<', '&', '"']), "{name}: descriptions are put into HTML as they are");
             let page = html(name).unwrap();
             for tag in between(page, "<", '>') {

@@ -47,7 +47,26 @@ pub enum ChangeKind {
     Expire,
 }
 
+/// What a history frees of a change that no client may receive. The change keeps its sequence number.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Erased {
+    /// The value was forgotten. The key still finds the watchers that must begin again.
+    Value,
+    /// A gap covers the key, so its watchers begin again anyway.
+    KeyAndValue,
+}
+
 impl Change {
+    /// Returns the bytes that are freed. [`ChangeKind`] cannot grow, so what remains looks like a deletion.
+    fn erase(&mut self, erased: Erased) -> usize {
+        let bytes_before = self.bytes();
+        self.kind = ChangeKind::Delete;
+        if erased == Erased::KeyAndValue {
+            self.key = Arc::default();
+        }
+        bytes_before - self.bytes()
+    }
+
     /// The length of the new value, in bytes.
     pub(crate) fn value_len(&self) -> usize {
         match &self.kind {
@@ -206,23 +225,7 @@ impl History {
         self.changes.extend(changes);
     }
 
-    /// Drops the changes up to the last one that has a value of a key in the range. Returns how many changes
-    /// it has looked at.
-    pub fn forget(&mut self, range: &KeyRange) -> usize {
-        let count = self.changes.len();
-        let has_value =
-            |change: &&Change| matches!(change.kind, ChangeKind::Put(_)) && range.contains(&change.key);
-        let Some(last) = self.changes.iter().rfind(has_value) else { return count };
-
-        let revision = last.revision;
-        while self.floor < revision {
-            self.drop_oldest();
-        }
-        count
-    }
-
-    /// Withholds the values that these keys had before `revision`. Unlike [`History::forget`], this needs no
-    /// search of its own, and keeps the changes of other keys.
+    /// Withholds the values that these keys had before `revision`. One later search frees them all.
     pub(crate) fn withhold(&mut self, keys: Keys<'_>, revision: Index) {
         self.forgotten.mark(keys, revision);
         if self.forgotten.bytes() > FORGOTTEN_BYTES_MAX {
@@ -243,9 +246,7 @@ impl History {
         }
         for (change, number) in self.changes.iter_mut().zip(self.first..) {
             if is_forgotten(change, &forgotten) {
-                self.bytes -= change.bytes();
-                change.kind = ChangeKind::Delete;
-                self.bytes += change.bytes();
+                self.bytes -= change.erase(Erased::Value);
                 self.erased.insert(number);
             }
         }
@@ -270,10 +271,7 @@ impl History {
     fn erase_range(&mut self, range: &KeyRange) {
         for change in &mut self.changes {
             if range.contains(&change.key) {
-                self.bytes -= change.bytes();
-                change.key = Arc::default();
-                change.kind = ChangeKind::Delete;
-                self.bytes += change.bytes();
+                self.bytes -= change.erase(Erased::KeyAndValue);
             }
         }
     }

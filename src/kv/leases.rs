@@ -159,12 +159,6 @@ impl Store {
         self.items.lease_count()
     }
 
-    /// The keys after `after` that have a lease, in order.
-    pub fn leased_after(&self, after: &str) -> impl Iterator<Item = &str> {
-        let items = self.items.iter_from(Bound::Excluded(after));
-        items.filter(|(_, item)| item.lease.is_some()).map(|(key, _)| key)
-    }
-
     /// The keys that still have the lease of this entry, in order.
     pub(crate) fn leased_by(&self, entry: Index) -> impl Iterator<Item = &str> {
         self.items.leased_from(entry).take_while(move |(other, _)| *other == entry).map(|(_, key)| key)

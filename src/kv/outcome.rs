@@ -201,18 +201,29 @@ impl OperationResult {
         OperationResult::Got { key, found: Some((FORGOTTEN_REVISION, Arc::default())) }
     }
 
-    /// Whether this is a read whose value was forgotten.
-    pub(crate) fn is_forgotten(&self) -> bool {
-        matches!(self, OperationResult::Got { found: Some((FORGOTTEN_REVISION, _)), .. })
-    }
-
     /// The key and the value that were read, unless the key was missing or the value is forgotten.
     pub(crate) fn read_value(&self) -> Option<(&str, &[u8])> {
-        match self {
-            OperationResult::Got { key, found: Some((_, value)) } if !self.is_forgotten() => {
-                Some((key, value))
-            }
-            _ => None,
+        let OperationResult::Got { key, found } = self else { return None };
+        match ReadResult::of(found.as_ref()) {
+            ReadResult::Found { value, .. } => Some((key, value)),
+            ReadResult::Missing | ReadResult::Forgotten => None,
+        }
+    }
+}
+
+/// What the field `found` of [`OperationResult::Got`] means.
+pub(crate) enum ReadResult<'a> {
+    Missing,
+    Forgotten,
+    Found { revision: Index, value: &'a [u8] },
+}
+
+impl ReadResult<'_> {
+    pub(crate) fn of(found: Option<&(Index, Arc<[u8]>)>) -> ReadResult<'_> {
+        match found {
+            None => ReadResult::Missing,
+            Some((FORGOTTEN_REVISION, _)) => ReadResult::Forgotten,
+            Some((revision, value)) => ReadResult::Found { revision: *revision, value },
         }
     }
 }

@@ -50,6 +50,13 @@ pub enum TokenChange {
     },
 }
 
+/// What a [`TokenChange`] means. That type cannot grow, so it has a change of rights as a `Put` with a special hash.
+enum TokenAction<'a> {
+    Put { token: &'a StoredToken, replace: bool },
+    SetRights { name: &'a str, read: &'a [String], write: &'a [String] },
+    Remove { name: &'a str },
+}
+
 /// A token with the index of the entry that added its name, which tells it from an earlier token that had
 /// this name and was removed.
 pub type AddedToken = (Index, StoredToken);
@@ -103,11 +110,21 @@ impl TokenChange {
         TokenChange::Put { token: StoredToken { name, sha256: STORED_HASH, read, write }, replace: false }
     }
 
+    fn action(&self) -> TokenAction<'_> {
+        match self {
+            TokenChange::Put { token: StoredToken { name, sha256: STORED_HASH, read, write }, .. } => {
+                TokenAction::SetRights { name, read, write }
+            }
+            TokenChange::Put { token, replace } => TokenAction::Put { token, replace: *replace },
+            TokenChange::Remove { name } => TokenAction::Remove { name },
+        }
+    }
+
     /// The format level that a cluster needs for this change.
     pub(super) fn level(&self) -> u16 {
-        match self {
-            TokenChange::Put { token, .. } if token.sha256 == STORED_HASH => RIGHTS_LEVEL,
-            TokenChange::Put { .. } | TokenChange::Remove { .. } => TOKENS_LEVEL,
+        match self.action() {
+            TokenAction::SetRights { .. } => RIGHTS_LEVEL,
+            TokenAction::Put { .. } | TokenAction::Remove { .. } => TOKENS_LEVEL,
         }
     }
 
@@ -151,10 +168,9 @@ impl Tokens {
     /// # Errors
     /// With the reason why it cannot.
     pub fn check(&self, change: &TokenChange) -> Result<(), Refusal> {
-        match change {
-            TokenChange::Put { token, .. } if token.sha256 == STORED_HASH => self.check_exists(&token.name),
-            TokenChange::Put { token, replace } => self.check_put(token, *replace),
-            TokenChange::Remove { name } => self.check_exists(name),
+        match change.action() {
+            TokenAction::Put { token, replace } => self.check_put(token, replace),
+            TokenAction::SetRights { name, .. } | TokenAction::Remove { name } => self.check_exists(name),
         }
     }
 
@@ -188,18 +204,25 @@ impl Tokens {
         self.check(&change)?;
 
         let table = Arc::make_mut(&mut self.0);
-        match change {
-            TokenChange::Put { mut token, .. } => {
-                let mut added_at = index;
-                if let Some((old_index, old)) = table.by_name.get(&token.name).map(Arc::as_ref) {
-                    added_at = *old_index;
-                    if token.sha256 == STORED_HASH {
-                        token.sha256 = old.sha256;
-                    }
-                }
-                table.insert((added_at, token));
+        match change.action() {
+            TokenAction::Put { token, .. } => {
+                let added_at = match table.by_name.get(&token.name).map(Arc::as_ref) {
+                    Some((added_at, _)) => *added_at,
+                    None => index,
+                };
+                table.insert((added_at, token.clone()));
             }
-            TokenChange::Remove { name } => table.remove(&name),
+            TokenAction::SetRights { name, read, write } => {
+                let (added_at, old) = table.by_name[name].as_ref();
+                let token = StoredToken {
+                    name: name.into(),
+                    sha256: old.sha256,
+                    read: read.into(),
+                    write: write.into(),
+                };
+                table.insert((*added_at, token));
+            }
+            TokenAction::Remove { name } => table.remove(name),
         }
         Ok(())
     }

@@ -12,7 +12,9 @@ use crate::raft::types::Index;
 /// The format level from which a write that changes nothing leaves a [`VersionKind::Repeat`].
 pub(super) const REPEATS_LEVEL: u16 = 4;
 /// The `size` of a [`VersionKind::Repeat`]. No value is that long.
-pub(super) const REPEAT_SIZE: u32 = u32::MAX - 1;
+const REPEAT_SIZE: u32 = u32::MAX - 1;
+/// The encoded `size` of a deletion.
+const NO_SIZE: u32 = u32::MAX;
 /// How many bits [`Position::rank`] uses.
 pub(super) const RANK_BITS: u32 = u64::BITS + u32::BITS;
 
@@ -64,6 +66,40 @@ pub(super) enum VersionKind {
 
 impl VersionKind {
     pub(super) const COUNT: usize = 3;
+}
+
+/// What the `size` of a version says about the key after the change.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum After {
+    Deleted,
+    /// See [`VersionKind::Repeat`].
+    Unchanged,
+    Value {
+        bytes: u32,
+    },
+}
+
+impl After {
+    pub(super) fn decode(size: u32) -> After {
+        match size {
+            NO_SIZE => After::Deleted,
+            REPEAT_SIZE => After::Unchanged,
+            bytes => After::Value { bytes },
+        }
+    }
+
+    pub(super) fn encode(self) -> u32 {
+        self.size().unwrap_or(NO_SIZE)
+    }
+
+    /// The value of [`Version::size`].
+    pub(super) fn size(self) -> Option<u32> {
+        match self {
+            After::Deleted => None,
+            After::Unchanged => Some(REPEAT_SIZE),
+            After::Value { bytes } => Some(bytes),
+        }
+    }
 }
 
 /// What the leader has logged about the space that the nodes have for versions.
@@ -127,7 +163,11 @@ impl Version {
     #[doc(hidden)]
     #[must_use]
     pub fn is_repeat(&self) -> bool {
-        self.size == Some(REPEAT_SIZE)
+        self.after() == After::Unchanged
+    }
+
+    pub(super) fn after(&self) -> After {
+        self.size.map_or(After::Deleted, After::decode)
     }
 
     pub(super) fn kind(&self) -> VersionKind {
@@ -142,7 +182,7 @@ impl Version {
 
     /// The same write as a [`VersionKind::Repeat`].
     pub(super) fn into_repeat(mut self) -> Version {
-        self.size = Some(REPEAT_SIZE);
+        self.size = After::Unchanged.size();
         if let Before::Kept(item) = &mut self.before {
             item.value = Arc::default();
             item.content_type = None;

@@ -7,10 +7,9 @@
 //! The first section has no limits, but names and formats for modules that must not import each other.
 
 pub(crate) mod memory;
-mod moved;
 mod relations;
 
-pub use moved::*;
+pub use crate::compat::limits::*;
 
 // ---- names and formats that modules share -----------------------------------------------------------------
 

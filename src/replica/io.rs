@@ -6,6 +6,7 @@ pub use crate::kv::history::{Change, ChangeKind, History};
 pub use crate::kv::history_page::{HistoryPage, HistoryQuery, HistoryScope, ListedChange};
 pub use crate::kv::item::Item;
 pub use crate::kv::lines::{LinesPage, ListedWaiter};
+pub(crate) use crate::kv::outcome::ReadResult;
 pub use crate::kv::outcome::{Applied, OperationResult, Refusal, TransactionResult};
 pub use crate::kv::page::{Listed, Page};
 pub use crate::kv::range::KeyRange;

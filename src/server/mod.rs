@@ -31,11 +31,11 @@ pub use self::setup::{BatchSizes, NodeSetup, RunError};
 pub use self::system::clock;
 pub use self::system::listeners;
 pub use self::system::listeners::Listeners;
-#[doc(hidden)]
-pub use self::system::memory::fit_allocator_to_address_space;
+pub(crate) use self::system::memory::fit_allocator_to_address_space;
 pub use self::system::signals;
 #[cfg(feature = "tls")]
 pub use self::system::tls_acceptor;
+pub use crate::compat::server::run;
 use crate::net::socket::Tcp;
 use crate::net::source::Source;
 use crate::replica::io::NodeStorage;
@@ -54,23 +54,12 @@ pub const ACCEPTS_PER_TURN_MAX: usize = 64;
 pub const POLL_EVENTS_MAX: usize = 1024;
 
 /// Runs a node until a signal stops it. Returns the storage, fully synced, for the caller to close. `clock`
-/// must have just been started.
+/// must have just been started. With `may_suspect`, the node takes part in early elections.
 ///
 /// # Errors
 /// If the storage or an essential system call fails, or a second signal forces the stop. The process must
 /// then exit without using the storage again.
-pub fn run<S: NodeStorage>(
-    setup: NodeSetup<'_, S>,
-    listeners: Listeners,
-    signals: Signals,
-    clock: Clock,
-) -> Result<S, RunError> {
-    run_with(setup, listeners, signals, clock, false)
-}
-
-/// Like [`run`]. With `may_suspect`, the node takes part in early elections.
-#[doc(hidden)]
-pub fn run_with<S: NodeStorage>(
+pub(crate) fn run_with<S: NodeStorage>(
     mut setup: NodeSetup<'_, S>,
     mut listeners: Listeners,
     mut signals: Signals,

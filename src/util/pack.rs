@@ -8,6 +8,8 @@ use rmp_serde::decode::{Error, ReadRefReader};
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
+pub use crate::compat::pack::unpack;
+
 /// More than any message, command or outcome nests. Deeper input would only use up the stack.
 const DEPTH_MAX: usize = 32;
 /// Each element of a list follows its length, a little-endian `u32`.
@@ -16,17 +18,6 @@ const LENGTH_BYTES: usize = 4;
 const RESERVED_ELEMENTS_MAX: usize = 9;
 
 type SliceDecoder<'a> = rmp_serde::Deserializer<ReadRefReader<'a, [u8]>>;
-
-/// Decodes one object. Returns `None` if more bytes follow it. Strings are copied once, whereas a decoder
-/// over a reader would grow them step by step.
-///
-/// # Errors
-/// The bytes do not start with an object of this type.
-pub fn unpack<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<Option<T>, Error> {
-    let mut decoder = rmp_serde::Deserializer::from_read_ref(bytes);
-    let value = T::deserialize(&mut decoder)?;
-    if is_at_end(decoder) { Ok(Some(value)) } else { Ok(None) }
-}
 
 /// Decodes one object of limited depth. Returns `None` if more bytes follow it.
 ///
@@ -50,7 +41,7 @@ fn shallow_decoder(bytes: &[u8]) -> SliceDecoder<'_> {
 }
 
 /// This decoder does not expose its position. Reading `()` fails with this error only at the end of the input.
-fn is_at_end(mut decoder: SliceDecoder<'_>) -> bool {
+pub(crate) fn is_at_end(mut decoder: SliceDecoder<'_>) -> bool {
     matches!(<()>::deserialize(&mut decoder), Err(Error::InvalidMarkerRead(_)))
 }
 

@@ -29,13 +29,6 @@ fn rust_files(folder: &str) -> Vec<(String, String)> {
     files
 }
 
-/// The files of `src` that have code. `limits/moved.rs` only re-exports, from every module.
-fn source_files() -> Vec<(String, String)> {
-    let mut files = rust_files("src");
-    files.retain(|(name, _)| name != "src/limits/moved.rs");
-    files
-}
-
 /// The checker with the dependencies of Cargo.toml.
 fn checker() -> Checker {
     let manifest = std::fs::read_to_string(Path::new(ROOT).join("Cargo.toml")).expect("there is a manifest");
@@ -50,7 +43,7 @@ fn show(violations: &[Violation]) -> String {
 
 #[test]
 fn the_source_tree_keeps_the_rules() {
-    let files = source_files();
+    let files = rust_files("src");
     assert!(files.len() > 10, "the source files were not found");
     let checker = checker();
     let mut violations = rules::check_names(files.iter().map(|(name, _)| name.as_str()));
@@ -62,7 +55,9 @@ fn the_source_tree_keeps_the_rules() {
 
 #[test]
 fn files_have_no_import_cycles() {
-    let files = source_files();
+    let mut files = rust_files("src");
+    // Each re-export from there would close a circle.
+    files.retain(|(name, _)| !name.starts_with("src/compat/"));
     let files: Vec<(&str, &str)> = files.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect();
     let circles = circles::check_circles(&files);
     assert!(circles.is_empty(), "{}", show(&circles));
@@ -92,6 +87,10 @@ fn planted_violations_are_reported() {
         ("src/raft/log.rs", "fn f() { super::super::net::run(); }", "raft must not import net::run"),
         ("src/raft/log.rs", "use crate as all;", "raft must not import the whole crate"),
         ("src/kv/store.rs", "use crate::raft::message::Message;", "kv must not import raft::message"),
+        ("src/kv/store.rs", "use crate::compat::pack::unpack;", "only a re-export may point to compat"),
+        ("src/help/mod.rs", "pub(crate) use crate::compat::help::TOPICS;", "only a re-export"),
+        ("src/program.rs", "fn f() { crate::compat::server::run(); }", "only a re-export"),
+        ("src/cli/help.rs", "use crate::program;", "cli must not import program"),
         ("src/extra/new.rs", "fn f() {}", "extra has no import rule"),
         ("src/raft/log.rs", "use std::{fmt, fs};", "the core must not use std::fs"),
         ("src/kv/store.rs", "use std::*;", "the core must not use std as a whole"),

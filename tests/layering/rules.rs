@@ -53,6 +53,9 @@ const SECRETS_PACKAGES: &[&str] = &["hkdf", "sha2", "rustls", "rcgen", "p256", "
 /// Names that fit any file, and so say nothing about one.
 const VAGUE_NAMES: &[&str] = &["util", "utils", "helper", "helpers", "common", "misc", "manager", "stuff"];
 
+/// Modules that may import all others.
+const TOP_MODULES: &[&str] = &["program", "compat"];
+
 /// What each module may import from the crate besides itself.
 const IMPORTS: &[(&str, &[&str])] = &[
     ("build", &[]),
@@ -212,10 +215,16 @@ impl Checker {
         let module = module_path(file);
         let top = module.first().map_or("", String::as_str);
         let allowed = IMPORTS.iter().find(|(name, _)| *name == top).map(|(_, allowed)| *allowed);
-        if !top.is_empty() && allowed.is_none() {
+        if !top.is_empty() && !TOP_MODULES.contains(&top) && allowed.is_none() {
             rules.push((1, format!("{top} has no import rule; add one to this test")));
         }
         for (line, mention) in mentions(source, &module) {
+            if top != "compat" && is_in_compat(&mention) {
+                if !is_re_export(source, line) {
+                    rules.push((line, "only a re-export may point to compat".to_owned()));
+                }
+                continue;
+            }
             let rule = self
                 .everywhere(file, top, &mention)
                 .or_else(|| allowed.and_then(|allowed| import_rule(top, allowed, &mention)))
@@ -267,6 +276,14 @@ impl Checker {
         let banned = CORE_STD_BANNED.iter().find(|banned| rest.starts_with(banned))?;
         Some(format!("{first}::{}", banned.join("::")))
     }
+}
+
+fn is_in_compat(mention: &Mention) -> bool {
+    matches!(mention, Mention::Inside(path) if path.first().is_some_and(|top| top == "compat"))
+}
+
+fn is_re_export(source: &str, line: usize) -> bool {
+    source.lines().nth(line - 1).is_some_and(|text| text.starts_with("pub use crate::compat::"))
 }
 
 /// Whether a module imports what it must not.

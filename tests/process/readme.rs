@@ -14,7 +14,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::process::{Command, Output};
 
-use keva::help::TOPICS;
+use keva::help;
 
 use support::cluster::{Cluster, report, wait_for};
 use support::http_client::HttpClient;
@@ -25,7 +25,7 @@ use support::relay::Relays;
 
 /// README and all pages of the manual.
 fn texts() -> impl Iterator<Item = &'static str> {
-    [include_str!("../../README.md")].into_iter().chain(TOPICS.iter().map(|topic| topic.markdown))
+    [include_str!("../../README.md")].into_iter().chain(help::texts().map(|(_, markdown)| markdown))
 }
 
 /// A command and the lines that it must print.

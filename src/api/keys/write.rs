@@ -10,7 +10,7 @@ use crate::http::response::{JSON, Response, SANDBOX, TEXT};
 use crate::http::status::Status;
 use crate::kv::command::{Condition, Matcher, Requirement};
 use crate::raft::types::Index;
-use crate::replica::io::{Applied, OperationResult, Outcome, Reply, TransactionResult};
+use crate::replica::io::{Applied, OperationResult, Outcome, ReadResult, Reply, TransactionResult};
 
 /// Answers a write. The form depends on the outcome and not on the command, because a retried write gets the
 /// outcome of its first attempt.
@@ -94,13 +94,11 @@ fn write_result(result: &OperationResult, revision: Index, out: &mut Vec<u8>) {
         OperationResult::Put { key } => ("put", key, format!(",\"revision\":{revision}")),
         OperationResult::Added { key, value } => ("add", key, format!(",\"value\":{value}")),
         OperationResult::Deleted { key, existed } => ("delete", key, format!(",\"existed\":{existed}")),
-        OperationResult::Got { key, found: None } => ("get", key, String::from(",\"missing\":true")),
-        OperationResult::Got { key, .. } if result.is_forgotten() => {
-            ("get", key, String::from(",\"forgotten\":true"))
-        }
-        OperationResult::Got { key, found: Some((revision, _)) } => {
-            ("get", key, format!(",\"revision\":{revision}"))
-        }
+        OperationResult::Got { key, found } => match ReadResult::of(found.as_ref()) {
+            ReadResult::Missing => ("get", key, String::from(",\"missing\":true")),
+            ReadResult::Forgotten => ("get", key, String::from(",\"forgotten\":true")),
+            ReadResult::Found { revision, .. } => ("get", key, format!(",\"revision\":{revision}")),
+        },
     };
 
     out.push(b'{');

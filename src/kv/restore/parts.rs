@@ -13,8 +13,8 @@ use crate::kv::snapshot::format::{
     VERSION_WITH_TOKENS, VERSION_WITHOUT_TOKENS,
 };
 use crate::kv::snapshot::item_format::{HAS_ATTRIBUTION, HAS_LEASE, NO_TYPE};
-use crate::kv::version::{Before, Position, REPEAT_SIZE, Version};
-use crate::kv::versions::format::{NO_SIZE, VERSION_HEADER_BYTES};
+use crate::kv::version::{After, Before, Position, Version};
+use crate::kv::versions::format::VERSION_HEADER_BYTES;
 use crate::limits::{
     CONTENT_TYPE_BYTES_MAX, COUNTER_MAX, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_MS_MIN,
     IDEMPOTENT_OUTCOME_BYTES_MAX, KEY_BYTES_MAX, LEASE_HORIZON_MS, TTL_MS_MAX, VALUE_BYTES_MAX,
@@ -201,15 +201,20 @@ impl Restore {
 
         let has_valid_revisions = replaced < position.revision && position.revision <= header.applied_index;
         ensure(has_valid_revisions, broken("has an invalid revision"))?;
-        let is_repeat = size == REPEAT_SIZE && key_len == 0;
-        let has_valid_size = size == NO_SIZE || is_repeat || size as usize <= VALUE_BYTES_MAX;
+        let after = After::decode(size);
+        let has_valid_size = match after {
+            After::Deleted => true,
+            After::Unchanged => key_len == 0,
+            After::Value { bytes } => bytes as usize <= VALUE_BYTES_MAX,
+        };
         ensure(has_valid_size && key_len <= KEY_BYTES_MAX as u64, broken("has an invalid length"))?;
-        let size = if size == NO_SIZE { None } else { Some(size) };
+        let size = after.size();
         let attribution = self.read_attribution(&broken)?;
 
         if key_len == 0 {
             let (key, item) = self.read_item(header, &broken)?;
             ensure(item.revision == replaced && item.expires_at.is_none(), broken("has an invalid item"))?;
+            let is_repeat = after == After::Unchanged;
             ensure(!is_repeat || item.bytes() == 0, broken("repeats a value, and has one of its own"))?;
             return Ok(Version { key: key.into(), position, attribution, size, before: Before::Kept(item) });
         }

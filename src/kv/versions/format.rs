@@ -7,7 +7,7 @@
 //!
 //! `number` and `size` have 32 bits, the other numbers 64. `before` is the revision of the replaced item, or 0
 //! for a creation. An item is encoded as in `item_format.rs`, with the key. A kept item has no time to live,
-//! and so no lease. From format level 4, `size` can be [`REPEAT_SIZE`].
+//! and so no lease. `size` is an encoded [`After`].
 
 use std::sync::Arc;
 
@@ -17,14 +17,12 @@ use crate::kv::snapshot::item_format::{
     HAS_ATTRIBUTION, NO_TYPE, encode_item_head, hash_attribution, hash_item,
 };
 use crate::kv::snapshot::state_hash::StateHash;
-use crate::kv::version::{Before, Position, REPEAT_SIZE, Version, VersionKind};
+use crate::kv::version::{After, Before, Position, Version, VersionKind};
 use crate::raft::types::Index;
 use crate::util::bytes::{u16_at, u32_at, u64_at};
 
 /// The size of the numbers with which a version begins, in bytes.
 pub(in crate::kv) const VERSION_HEADER_BYTES: usize = 32;
-/// The `size` of a deletion.
-pub(in crate::kv) const NO_SIZE: u32 = u32::MAX;
 
 // Where the numbers are in a version, and in its item.
 const NUMBER_AT: usize = 8;
@@ -59,7 +57,7 @@ pub(super) fn version_bytes(version: &Version) -> u64 {
 }
 
 fn numbers(version: &Version) -> [u64; 4] {
-    let size = version.size.unwrap_or(NO_SIZE);
+    let size = version.after().encode();
     let number_and_size = u64::from(version.position.number) | u64::from(size) << 32;
     let (before, key_len) = match &version.before {
         Before::Absent => (0, version.key.len()),
@@ -96,10 +94,14 @@ impl<'a> PackedVersion<'a> {
         Position { revision: Index(u64_at(self.bytes, 0)), number: u32_at(self.bytes, NUMBER_AT) }
     }
 
+    fn after(self) -> After {
+        After::decode(u32_at(self.bytes, SIZE_AT))
+    }
+
     pub(super) fn kind(self) -> VersionKind {
         if u64_at(self.bytes, BEFORE_AT) == 0 {
             VersionKind::Creation
-        } else if u32_at(self.bytes, SIZE_AT) == REPEAT_SIZE {
+        } else if self.after() == After::Unchanged {
             VersionKind::Repeat
         } else {
             VersionKind::Replacement
@@ -169,10 +171,7 @@ impl<'a> PackedVersion<'a> {
     }
 
     pub(super) fn unpack(self) -> Version {
-        let size = match u32_at(self.bytes, SIZE_AT) {
-            NO_SIZE => None,
-            size => Some(size),
-        };
+        let size = self.after().size();
         let before = match self.kept() {
             Some(item) => Before::Kept(item),
             None if self.kind() == VersionKind::Creation => Before::Absent,

@@ -100,13 +100,8 @@ impl Clients {
             );
         }
 
-        let context = Rc::clone(&self.context);
-        let mut connection = if is_too_many {
-            ClientConnection::surplus(now, context)
-        } else {
-            ClientConnection::new(now, context)
-        };
-        connection.may_use_reserve = true;
+        let mut connection = ClientConnection::new(now, Rc::clone(&self.context));
+        connection.is_surplus = is_too_many;
         let key = self.table.insert(ClientSocket::new(socket, connection));
         let client = self.table.get_mut(key).expect("just inserted");
         match client.socket.register(Source::Client(key), self.context.limits.stall_timeout_ms) {

@@ -58,10 +58,11 @@ pub struct ClientConnection {
     input_ended: bool,
     /// The client has closed its side, but some of its data may still be unread.
     end_announced: bool,
-    /// The connection is over the limit: see [`ClientConnection::surplus`].
-    pub(super) is_surplus: bool,
-    /// The node decides whether it serves the request of this surplus connection.
-    pub(super) may_use_reserve: bool,
+    /// The connection is over the limit for their number, and gets only one response. Even a refusal waits for
+    /// the request, because many clients treat an earlier response as a broken connection.
+    pub(crate) is_surplus: bool,
+    /// Only [`ClientConnection::surplus`] sets this. A node decides for each request whether it serves it.
+    pub(crate) serves_only_probes: bool,
     /// The connections have little memory, so a request is read only after the previous response has left.
     pub(super) is_frugal: bool,
     stage: ConnectionStage,
@@ -99,17 +100,9 @@ impl ClientConnection {
             end_announced: false,
             is_surplus: false,
             is_frugal: false,
-            may_use_reserve: false,
+            serves_only_probes: false,
             stage: ConnectionStage::Open,
         }
-    }
-
-    /// A connection over the limit for the number of connections. It gets one response: 503, unless the
-    /// request is a health check. The response waits for the request, because many clients treat an earlier
-    /// response as a broken connection.
-    #[must_use]
-    pub fn surplus(now: Millis, context: Rc<ClientContext>) -> ClientConnection {
-        ClientConnection { is_surplus: true, ..ClientConnection::new(now, context) }
     }
 
     /// Sets whether the client's traffic crosses the network unencrypted.
@@ -192,7 +185,7 @@ impl ClientConnection {
             self.outbox.answer(id, answer, &self.context.responses);
             return None;
         }
-        if self.is_surplus && !self.may_use_reserve && !options.is_probe {
+        if self.serves_only_probes && !options.is_probe {
             self.outbox.answer(id, Err(too_many_connections()), &self.context.responses);
             return None;
         }

@@ -203,7 +203,7 @@ fn tune_allocator(is_tight: bool) {
 
 /// Under `ulimit -v`, makes all threads share one heap. glibc would reserve 64 MiB of address space for each, and
 /// a few threads would then use the limit up. Call it before the first thread starts.
-pub fn fit_allocator_to_address_space() {
+pub(crate) fn fit_allocator_to_address_space() {
     #[cfg(target_env = "gnu")]
     if rustix::process::getrlimit(rustix::process::Resource::As).current.is_some() {
         mallopt(libc::M_ARENA_MAX, 1);
