@@ -40,7 +40,8 @@
 //!    `kv/apply/execute.rs`, and say in `replica/needs_space.rs` whether it needs space. If it carries a setting of
 //!    the node, as `Append` does, leave that out of `fingerprint` in `kv/idempotency.rs`.
 //! 2. Nodes of an older release cannot apply the command. Unless the newest level is still unreleased, raise
-//!    [`LEVEL`](crate::raft::members::LEVEL). Make it the `VERSION` in `kv/payload.rs`, and return it from
+//!    [`LEVEL`](crate::raft::members::LEVEL). Name the feature in `limits/levels.rs`.
+//!    Make its level the `VERSION` in `kv/payload.rs`, and return it from
 //!    [`Command::level`](crate::kv::command::Command::level). `replica/level.rs` then refuses the command
 //!    until the cluster is upgraded. New state is one more section of the snapshot: see `kv/snapshot/sections.rs`.
 //! 3. `api/auth/rights.rs`: name the keys that it changes in `check_command`. If it has a new kind of result,

@@ -2,8 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use crate::limits::levels::{LEVEL, LEVEL_FIRST};
 use crate::limits::{ELECTION_TIMEOUT_MS_DEFAULT, KEVA_PORT_DEFAULT, USER_PORT_DEFAULT};
-use crate::raft::members::{ADDRESS_UNKNOWN, LEVEL, LEVEL_FIRST, Member};
+use crate::raft::members::{ADDRESS_UNKNOWN, Member};
 use crate::raft::types::{NodeId, ProcessId};
 use crate::util::loopback::is_loopback;
 

@@ -7,11 +7,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::IDENTITY_BYTES_MAX;
+pub use crate::limits::levels::HISTORY_LEVEL;
 use crate::util::bytes::u64_at;
 use crate::util::fair_queue::ClientId;
 
-/// The format level from which writes have an attribution, and keys have versions.
-pub const HISTORY_LEVEL: u16 = 3;
 /// The latest time that can be written as a date with four digits for the year, in every time zone.
 pub const TIME_S_MAX: u64 = 253_402_207_200;
 /// The encoded size of an attribution without its writer: the writer's length, and the time.

@@ -534,7 +534,7 @@ impl Store {
 mod tests {
     use super::*;
     use crate::kv::command::{Command, Condition, Write};
-    use crate::kv::version::REPEATS_LEVEL;
+    use crate::limits::levels::REPEATS_LEVEL;
     use crate::raft::types::{Incarnation, NodeId};
     use crate::util::cache::BATCH_LEN_MAX;
     use crate::util::rng::Rng;

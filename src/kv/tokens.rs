@@ -6,14 +6,12 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::kv::outcome::Refusal;
+use crate::limits::levels::RIGHTS_LEVEL;
+pub use crate::limits::levels::TOKENS_LEVEL;
 use crate::limits::{IDENTITY_BYTES_MAX, TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX, TOKENS_MAX};
 use crate::raft::types::Index;
 use crate::util::pack::{pack, unpack_compact};
 
-/// The format level from which a cluster stores tokens.
-pub const TOKENS_LEVEL: u16 = 2;
-/// The format level from which the rights of a token can be set without its hash.
-const RIGHTS_LEVEL: u16 = 4;
 /// Stands for the hash of the stored token. No token has this hash.
 const STORED_HASH: [u8; 32] = *b"the hash that the cluster stores";
 /// The administrator's token. It has all rights, and can be replaced but not removed.

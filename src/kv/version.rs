@@ -9,8 +9,6 @@ use crate::kv::item::Item;
 use crate::limits::VERSION_OVERHEAD_BYTES;
 use crate::raft::types::Index;
 
-/// The format level from which a write that changes nothing leaves a [`VersionKind::Repeat`].
-pub(super) const REPEATS_LEVEL: u16 = 4;
 /// The `size` of a [`VersionKind::Repeat`]. No value is that long.
 const REPEAT_SIZE: u32 = u32::MAX - 1;
 /// The encoded `size` of a deletion.

@@ -18,13 +18,12 @@ use std::sync::Arc;
 use arrayvec::ArrayVec;
 use serde::Serialize;
 
+use crate::limits::levels::SHORT_HEADERS_LEVEL;
 use crate::limits::{
     FRAME_BYTES_MAX, FRAME_HEADER_BYTES_MAX, PAYLOAD_BYTES_MAX, SNAPSHOT_CHUNK_BYTES, WRITES_IN_FLIGHT_MAX,
 };
 use crate::peer::send_queue::{SEND_SLICE_BYTES, SendQueue};
-use crate::peer::short_header::{
-    SHORT_HEADERS_LEVEL, decode_short_header, encode_short_header, is_short_header,
-};
+use crate::peer::short_header::{decode_short_header, encode_short_header, is_short_header};
 use crate::raft::entry::{Entries, EntryError};
 use crate::raft::message::{Envelope, Message};
 use crate::raft::types::NodeId;

@@ -3,13 +3,13 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use crate::limits::levels::REPORTS_LEVEL;
 use crate::net::slab::Key;
 use crate::peer::frame::HeaderForm;
 use crate::peer::greeting::{Greeting, GreetingError, Hello, went_on_without};
 use crate::peer::link::{Direction, Link, LinkError, LinkStage};
 use crate::peer::peer::{Outgoing, Peer, PeerKind, is_contact_name};
 use crate::peer::peers::{PeerEvent, Peers};
-use crate::peer::reports::REPORTS_LEVEL;
 use crate::peer::seal::SealError;
 use crate::raft::members::Member;
 use crate::raft::types::{NodeId, ProcessId};

@@ -13,9 +13,6 @@ use crate::raft::message::{Envelope, Message, Report};
 use crate::raft::types::{NodeId, RoleName, Term};
 use crate::util::time::Millis;
 
-/// A node that supports this format level reads reports, whatever the level of its cluster.
-pub(super) const REPORTS_LEVEL: u16 = 3;
-
 impl Peers {
     /// Queues the reports for each peer that does not have them as they are now. Call it in every turn.
     pub fn send_reports(&mut self, now: Millis, role: RoleName, is_full: bool) {

@@ -14,8 +14,6 @@ use crate::raft::types::{EntryId, Index, NodeId, Term};
 use crate::util::time::LogicalTime;
 use crate::util::varint::{push_varint, take_varint};
 
-/// A node that supports this format level reads short headers, whatever the level of its cluster.
-pub(super) const SHORT_HEADERS_LEVEL: u16 = 3;
 const FIELDS_MAX: usize = 4;
 
 /// Whether the header has the short form. The usual one begins with MessagePack's marker for a map.

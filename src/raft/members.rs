@@ -13,6 +13,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::limits::levels::REMOVALS_LEVEL;
+pub(crate) use crate::limits::levels::UPGRADE_LEVEL_MIN;
+pub use crate::limits::levels::{LEVEL, LEVEL_FIRST};
 use crate::limits::{
     ELECTION_TIMEOUT_MS_MAX, ELECTION_TIMEOUT_MS_MIN, HEARTBEATS_PER_ELECTION_TIMEOUT, IDENTITY_BYTES_MAX,
     MEMBERS_MAX, SNAPSHOT_CHUNK_BYTES,
@@ -28,20 +31,6 @@ pub const HEARTBEAT_INTERVAL_MS_MAX: u64 = 1_000;
 /// The version of the configuration encoding. Fields may be added without changing it: older nodes ignore
 /// them.
 const VERSION: u8 = 1;
-
-/// The newest format level that this program supports. A level covers the kinds of messages, entries and
-/// commands, and the snapshot encoding.
-///
-/// A program that adds a format has a higher level. A cluster's level rises only with the first stored token
-/// or an upgrade, and only if all members support it. So nodes can be upgraded one at a time in any order,
-/// and can be downgraded until then.
-pub const LEVEL: u16 = 4;
-/// The format level that every release supports.
-pub const LEVEL_FIRST: u16 = 1;
-/// The lowest format level that an upgrade reaches.
-pub(crate) const UPGRADE_LEVEL_MIN: u16 = 3;
-/// From this format level on, the configuration lists removed nodes. An older leader would drop the list.
-const REMOVALS_LEVEL: u16 = 4;
 
 /// How many removed nodes a configuration remembers. Each adds nine bytes to every later configuration.
 const REMOVED_MAX: usize = 128;

@@ -12,6 +12,7 @@
 
 use crate::kv::payload::{PAYLOAD_HEAD_BYTES, id_of};
 use crate::limits::FRAME_BYTES_MAX;
+use crate::limits::levels::ABRIDGED_LEVEL;
 use crate::raft::entry::{ENTRY_HEADER_BYTES, Entries, Entry, EntryKind};
 use crate::raft::message::{Envelope, Message};
 use crate::raft::storage::NodeStorage;
@@ -19,8 +20,6 @@ use crate::raft::types::{EntryId, Index};
 use crate::replica::held_payload::LARGE_PAYLOAD_BYTES_MIN;
 use crate::replica::replica::Replica;
 
-/// The format level from which a cluster sends [`Message::AppendAbridged`].
-const ABRIDGED_LEVEL: u16 = 3;
 /// What is left of an abridged entry.
 const ABRIDGED_BYTES: usize = ENTRY_HEADER_BYTES + PAYLOAD_HEAD_BYTES;
 

@@ -146,7 +146,6 @@ const IMPORTS: &[(&str, &[&str])] = &[
             "client",
             "api::keys::content_type",
             "api::tools::live_keys",
-            "raft::members::LEVEL",
             "raft::types::Index",
             "replica::recover::leap_from",
             "storage::names",

@@ -4,7 +4,7 @@ use crate::api::status::links::failures_tolerated;
 use crate::api::status::problems::{ClusterProblem, problems};
 use crate::api::status::view::NodeView;
 use crate::api::status::waiting;
-use crate::kv::command::HISTORY_LEVEL;
+use crate::limits::levels::HISTORY_LEVEL;
 use crate::replica::io::{MemberStatus, RoleName};
 
 /// The status as one node sees it. The leader has the most complete view.

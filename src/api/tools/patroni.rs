@@ -24,9 +24,8 @@ use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, SANDBOX, TEXT};
 use crate::http::status::Status;
-use crate::kv::command::{
-    COORDINATION_LEVEL, Command, Operation, Renewal, RenewalTarget, Requirement, Transaction,
-};
+use crate::kv::command::{Command, Operation, Renewal, RenewalTarget, Requirement, Transaction};
+use crate::limits::levels::COORDINATION_LEVEL;
 use crate::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX, TTL_MS_MAX, WAIT_MS_MAX, WHOLE_RANGE_BYTES_MAX};
 use crate::raft::types::Index;
 use crate::replica::io::{

@@ -5,7 +5,7 @@ use clap::Args;
 use crate::cli::failure::Failure;
 use crate::cli::process::output::{print_line, warn};
 use crate::client::Client;
-use crate::raft::members::LEVEL;
+use crate::limits::levels::LEVEL;
 
 /// The arguments of `keva upgrade`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]

@@ -11,7 +11,8 @@ use crate::kv::item::Item;
 use crate::kv::outcome::Applied;
 use crate::kv::range::KeyRange;
 use crate::kv::store::Store;
-use crate::kv::version::{Before, REPEATS_LEVEL, Version};
+use crate::kv::version::{Before, Version};
+use crate::limits::levels::REPEATS_LEVEL;
 use crate::raft::types::Index;
 
 /// Whether a version may keep the value that a change replaces.

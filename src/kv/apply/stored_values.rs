@@ -7,9 +7,7 @@ use crate::kv::key_marks::Keys;
 use crate::kv::outcome::{Applied, OperationResult, TransactionResult};
 use crate::kv::store::Store;
 use crate::limits::APPLY_BYTES_PER_SCANNED_KEY;
-
-/// The format level from which stored outcomes lose forgotten values.
-const OUTCOMES_FORGET_LEVEL: u16 = 4;
+use crate::limits::levels::OUTCOMES_FORGET_LEVEL;
 
 impl Store {
     /// Removes the values that this command forgets from the stored outcomes, with about as much work as for `max`

@@ -5,9 +5,6 @@ use serde::{Deserialize, Serialize};
 use crate::kv::command::condition::{Condition, Requirement};
 use crate::kv::key_marks::Keys;
 
-/// The format level from which a cluster has leases and lines.
-pub const COORDINATION_LEVEL: u16 = 3;
-
 /// Gives keys a new time to live. They keep their values and revisions, and watches see nothing.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Renewal {

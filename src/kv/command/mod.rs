@@ -10,14 +10,14 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::kv::attribution::{Attribution, HISTORY_LEVEL};
 pub use crate::kv::command::condition::{Condition, Matcher, Requirement};
-pub use crate::kv::command::coordination::{
-    Acquisition, COORDINATION_LEVEL, Renewal, RenewalTarget, slot_prefix,
-};
+pub use crate::kv::command::coordination::{Acquisition, Renewal, RenewalTarget, slot_prefix};
 pub use crate::kv::command::rules::{CommandError, check_key};
 pub(super) use crate::kv::command::rules::{OPERATION_OVERHEAD_BYTES, check_acquisition, ensure};
 use crate::kv::command::rules::{check_condition, check_renewal, check_ttl, check_value, renewal_bytes};
 use crate::kv::tokens::TokenChange;
 use crate::kv::version::VersionLimits;
+pub use crate::limits::levels::COORDINATION_LEVEL;
+pub(crate) use crate::limits::levels::OUTCOME_EXPIRY_LEVEL;
 use crate::limits::{
     EXPIRIES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX,
     VERSIONS_BYTES_MAX,
@@ -25,8 +25,6 @@ use crate::limits::{
 use crate::raft::types::{Incarnation, Index, NodeId};
 use crate::util::pack::shared_bytes;
 
-/// The format level from which stored outcomes can expire early.
-pub(crate) const OUTCOME_EXPIRY_LEVEL: u16 = 4;
 /// Marks the revision of an outcome in a [`Command::Expire`].
 pub(super) const IS_OUTCOME: u64 = 1 << 62;
 
