@@ -90,7 +90,7 @@ impl Error {
 }
 
 /// For a caller that expects false conditions: turns that error into `None`.
-pub fn if_condition_held<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+pub fn if_condition_met<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Ok(value) => Ok(Some(value)),
         Err(error) if error.is_refused(Refusal::ConditionFailed) => Ok(None),

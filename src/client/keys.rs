@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use crate::client::call::Call;
-use crate::client::error::{Error, ErrorKind, Refusal, if_condition_held};
+use crate::client::error::{Error, ErrorKind, Refusal, if_condition_met};
 use crate::client::host::BootTime;
 use crate::client::older::success_at_level_3;
 use crate::client::transport::line::Waiter;
@@ -232,7 +232,7 @@ impl Call<'_> {
     /// Fails if the nodes would refuse this write. Only they know their limits and the token's rights, so they
     /// get it with a condition that is never true.
     pub fn check_write(&mut self, put: Put<'_>) -> Result<(), Error> {
-        if_condition_held(self.put(Put { if_revision: Some(UNREACHED_REVISION), ..put }))?;
+        if_condition_met(self.put(Put { if_revision: Some(UNREACHED_REVISION), ..put }))?;
         Ok(())
     }
 

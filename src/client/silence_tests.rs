@@ -116,7 +116,7 @@ fn a_waiter_leaves_a_silent_node_in_time() {
 fn a_waiter_sends_the_heartbeats_that_it_has_promised() {
     for endpoints in [&[A][..], &[A, B, C]] {
         let host = wait_at_a(endpoints, "checked", |_| {});
-        let [write] = &requests(&host, "PUT")[..] else { panic!("the write was repeated") };
+        let [write] = &requests(&host, "PUT")[..] else { panic!("the write was retried") };
         let header = write.lines().find_map(|line| line.strip_suffix(" 3600000ms")).expect("a promise");
         let heartbeats = requests(&host, "GET /readyz").iter().filter(|check| check.contains(header)).count();
         assert!((45..50).contains(&heartbeats), "{heartbeats}");

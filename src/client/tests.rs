@@ -43,7 +43,7 @@ fn take_lock(client: &mut Client, slots: Option<u32>) -> Result<bool, Error> {
 
 /// The cluster has forgotten the idempotency key, and would apply the write again.
 #[test]
-fn a_write_is_not_repeated_after_a_long_suspend() {
+fn a_write_is_not_retried_after_a_long_suspend() {
     for first in [BROKEN, Step { reply_after: HOUR, ..BROKEN }] {
         let (host, mut client) = start(&[first, Step { sleep_before: HOUR, ..DONE }]);
         assert_eq!(kind_of(client.call().put(Put::new("k", "v"))), Some(ErrorKind::Unknown));
@@ -79,7 +79,7 @@ fn a_suspend_does_not_lengthen_later_attempts() {
 }
 
 #[test]
-fn a_repeated_long_poll_waits_only_for_the_rest() {
+fn a_retried_long_poll_waits_only_for_the_rest() {
     let (host, mut client) = start(&[Step { reply_after: Duration::from_millis(5900), ..BROKEN }, DONE]);
     assert_eq!(kind_of(client.call().wait_for("k", Duration::from_secs(10))), None);
     let requests = &host.world().requests;
@@ -140,7 +140,7 @@ fn a_place_in_line_settles_no_doubt() {
 
 /// With another idempotency key, a late copy of the first attempt could take the lock again after its release.
 #[test]
-fn a_race_repeats_the_write_that_is_in_doubt() {
+fn a_race_retries_the_write_that_is_in_doubt() {
     let (host, mut client) = start(&[BROKEN, FULL, FULL, Step::reply(204, ""), DONE]);
     assert_eq!(take_lock(&mut client, None), Ok(true));
     let requests = &host.world().requests;

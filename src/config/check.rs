@@ -25,7 +25,7 @@ use crate::limits::{
 };
 use crate::secrets::{Keyring, TokenHash};
 
-/// Largest `history_size`, in bytes. The history is held in memory.
+/// Largest `history_size`, in bytes. The history is kept in memory.
 pub const HISTORY_BYTES_MAX: usize = 1 << 30;
 /// Smallest `memory_max`, in bytes.
 pub const MEMORY_BYTES_MIN: u64 = 16 << 20;

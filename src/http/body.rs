@@ -96,7 +96,7 @@ impl BodyDecoder {
         self.state == BodyState::Done
     }
 
-    /// Memory held for the body, in bytes.
+    /// Memory used for the body, in bytes.
     #[must_use]
     pub fn capacity(&self) -> usize {
         self.bytes.capacity()

@@ -239,7 +239,7 @@ fn write_all<const COUNT: usize>(parts: [&str; COUNT], out: &mut Vec<u8>) {
 }
 
 impl Body {
-    /// The memory held by this body, in bytes. A shared value is divided among its holders.
+    /// The memory used by this body, in bytes. A shared value is divided among its holders.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         match self {

@@ -155,7 +155,7 @@ pub enum Refusal {
 /// The result of a transaction.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TransactionResult {
-    /// Whether the conditions held, so that `then` was executed.
+    /// Whether the conditions were true, so that `then` was executed.
     pub succeeded: bool,
     /// One result for each operation of the executed branch, in order.
     pub results: Vec<OperationResult>,

@@ -71,13 +71,13 @@ pub struct Store {
     pub(super) attribution: Option<Attribution>,
     pub(super) shared_writers: SharedWriters,
     /// Set while the state is not settled.
-    pub(super) progress: Option<Progress>,
+    pub(super) progress: Option<PartialEntry>,
     pub(super) views: Views,
 }
 
 /// How far an entry is applied.
 #[derive(Clone, Default, Debug)]
-pub(super) struct Progress {
+pub(super) struct PartialEntry {
     /// The number of keys that it has deleted.
     pub(super) deleted: u64,
     /// The key and position of the last version that it has searched for values to forget.
@@ -110,7 +110,7 @@ impl Store {
     }
 
     /// Like [`Store::apply`], but a command for a whole prefix or budget removes about `removals_max` keys or
-    /// versions at most. Returns `None` if it is not finished; repeat the call to continue.
+    /// versions at most. Returns `None` if it is not finished; call it again to continue.
     ///
     /// # Panics
     /// When `index` does not directly follow the applied index.
@@ -485,7 +485,7 @@ impl Store {
     /// Gives up the keys and versions, to make room for a later state. Any snapshot, scan or count in
     /// progress is cancelled. The state is not settled until [`Store::replace`].
     pub fn discard_keys(&mut self) {
-        self.progress = Some(Progress::default());
+        self.progress = Some(PartialEntry::default());
         self.abandon_snapshot();
         self.stop_counting();
         self.views.end_all_scans();

@@ -1,4 +1,4 @@
-//! Tracks how much of the log and the hard state is durable, and holds back the messages that depend on them
+//! Tracks how much of the log and the hard state is durable, and defers the messages that depend on them
 //! (paper, section 5.1).
 //!
 //! A sync runs in the background while the node keeps writing. It covers only what was written before it
@@ -11,8 +11,8 @@ use crate::util::time::Millis;
 
 /// The durable part of a node's state.
 ///
-/// Invariant: a held message is released only when everything that was written before it is durable. Messages
-/// are released in the order in which they were held.
+/// Invariant: a deferred message is released only when everything that was written before it is durable. Messages
+/// are released in the order in which they were deferred.
 #[derive(Clone, Debug)]
 pub(super) struct Durability {
     /// The log is durable up to this index. Never above the last index; decreases only when the log is
@@ -21,7 +21,7 @@ pub(super) struct Durability {
     /// The hard state's term is durable up to this one. Never above the current term; never decreases.
     term: Term,
     /// The messages that wait for the next sync to begin.
-    held: Vec<Envelope>,
+    deferred: Vec<Envelope>,
     /// The sync in progress. There is at most one.
     running: Option<RunningSync>,
 }
@@ -34,14 +34,14 @@ struct RunningSync {
     /// The current term when the sync began.
     term: Term,
     began: Millis,
-    /// The messages that were held when the sync began.
+    /// The messages that were deferred when the sync began.
     messages: Vec<Envelope>,
 }
 
 impl Durability {
     /// The state after a start, when everything in the storage is durable.
     pub(super) fn new(index: Index, term: Term) -> Durability {
-        Durability { index, term, held: Vec::new(), running: None }
+        Durability { index, term, deferred: Vec::new(), running: None }
     }
 
     pub(super) fn index(&self) -> Index {
@@ -52,8 +52,8 @@ impl Durability {
         self.term
     }
 
-    pub(super) fn held(&self) -> &[Envelope] {
-        &self.held
+    pub(super) fn deferred(&self) -> &[Envelope] {
+        &self.deferred
     }
 
     /// When the sync in progress began, if there is one.
@@ -61,9 +61,9 @@ impl Durability {
         self.running.as_ref().map(|sync| sync.began)
     }
 
-    /// Holds a message until everything written so far is durable.
-    pub(super) fn hold(&mut self, envelope: Envelope) {
-        self.held.push(envelope);
+    /// Defers a message until everything written so far is durable.
+    pub(super) fn defer(&mut self, envelope: Envelope) {
+        self.deferred.push(envelope);
     }
 
     /// Begins a sync unless one is still running, and returns the messages that completed syncs have
@@ -71,7 +71,7 @@ impl Durability {
     pub(super) fn sync(&mut self, disk: &mut impl Storage, term: Term, now: Millis) -> Result<Vec<Envelope>> {
         let mut released = self.poll(disk)?;
         if self.running.is_none() {
-            let messages = std::mem::take(&mut self.held);
+            let messages = std::mem::take(&mut self.deferred);
             self.running = Some(RunningSync { last_index: disk.last_index(), term, began: now, messages });
             if disk.is_dirty() {
                 disk.begin_sync()?;

@@ -1,7 +1,7 @@
 //! Decides when a leader's silence is unusual. Like the election timer, it never affects safety.
 //!
 //! While a heartbeat is overdue, a follower counts *ticks*. It skips those that it misses, so a pause of its
-//! own process is not held against the leader. Each silence that turns out to be a delay raises the number of
+//! own process does not count against the leader. Each silence that turns out to be a delay raises the number of
 //! ticks that a suspicion needs: the *patience*. A delay teaches at most the patience that it has exceeded, so
 //! stalls raise the wait step by step: from 0.4 s to 0.8 s, 1.9 s and the election timeout.
 //!

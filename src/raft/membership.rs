@@ -234,7 +234,7 @@ impl<S: Storage> Raft<S> {
         Ok(self.members.latest.level >= level)
     }
 
-    /// On the leader: registers a new node's request to join. The node may have to repeat it.
+    /// On the leader: registers a new node's request to join. The node may have to retry it.
     ///
     /// # Errors
     /// With the reason why it cannot join.
@@ -253,7 +253,7 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// On the leader: requests the removal of the member called `name`. The caller must repeat the request
+    /// On the leader: requests the removal of the member called `name`. The caller must retry the request
     /// until the member is gone, even across leader changes. A leader that is to be removed transfers
     /// leadership first.
     ///

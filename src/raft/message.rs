@@ -193,7 +193,7 @@ pub enum Message {
         /// Why the request failed.
         error: TransferError,
     },
-    /// Forwards a client's request to remove a member. The sender repeats it until the member is gone.
+    /// Forwards a client's request to remove a member. The sender retries it until the member is gone.
     Remove {
         /// The member's name.
         name: String,

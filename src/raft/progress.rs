@@ -424,7 +424,7 @@ impl Progress {
     pub(super) fn on_reconnected(&mut self) {
         self.backoff.resume();
         match &mut self.mode {
-            // An unanswered probe revealed nothing, so repeat it at the same index.
+            // An unanswered probe revealed nothing, so retry it at the same index.
             ProgressMode::Probe { sent } => *sent = false,
             ProgressMode::Replicate { .. } => self.probe_at(self.match_index.next()),
             ProgressMode::Snapshot(sender) if self.match_index == Index(0) => sender.probe_again(),

@@ -396,7 +396,7 @@ impl<S: Storage> Raft<S> {
     /// caller when it ends.
     #[must_use]
     pub fn next_deadline(&self) -> Millis {
-        let must_sync = !self.durability.held().is_empty() || self.storage.is_dirty();
+        let must_sync = !self.durability.deferred().is_empty() || self.storage.is_dirty();
         let is_sync_due = must_sync && self.durability.syncing_since().is_none();
         let has_output =
             !self.outbox.is_empty() || !self.confirmed_reads.is_empty() || self.restored.is_some();
@@ -431,7 +431,7 @@ impl<S: Storage> Raft<S> {
     }
 
     /// Starts a sync unless one is running, and returns the output that completed syncs have released. If
-    /// nothing is waiting to be written, held messages are released at once.
+    /// nothing is waiting to be written, deferred messages are released at once.
     ///
     /// A candidate counts its own vote only when that is durable, so it can become the leader in this call.
     /// It then appends an entry that needs another sync: see [`next_deadline`](Raft::next_deadline).
@@ -442,7 +442,7 @@ impl<S: Storage> Raft<S> {
         self.advance_installation()?;
         let mut messages = self.durability.sync(&mut self.storage, self.hard_state.term, now)?;
 
-        // Drop held messages of earlier terms: they may refer to entries that have been truncated since.
+        // Drop deferred messages of earlier terms: they may refer to entries that have been truncated since.
         messages.retain(|envelope| envelope.term == self.term());
         // Drop the vote requests of an ended candidacy: a leader of the same term may have replaced the log
         // that they describe.
@@ -489,12 +489,12 @@ impl<S: Storage> Raft<S> {
     // ---- internals ------------------------------------------------------------------------------
 
     /// Queues a message. All outgoing messages pass through here, including those of `Replica`. A message
-    /// that depends on durable state is held until the next sync completes (paper, figure 2).
+    /// that depends on durable state is deferred until the next sync completes (paper, figure 2).
     pub fn send(&mut self, to: NodeId, message: Message) {
         let must_wait = message.requires_sync();
         let envelope = Envelope { from: self.config.id, to, term: self.hard_state.term, message };
         if must_wait {
-            self.durability.hold(envelope);
+            self.durability.defer(envelope);
         } else {
             self.outbox.push(envelope);
         }

@@ -89,7 +89,7 @@ impl SnapshotSender {
         true
     }
 
-    /// Handles a refusal. Returns `false` for a repeated one, since the peer also refuses the chunks that
+    /// Handles a refusal. Returns `false` for a duplicate, since the peer also refuses the chunks that
     /// were in flight.
     pub(super) fn on_refused(&mut self) -> bool {
         let is_first = self.stage != SenderStage::Probe { sent: false };
@@ -99,7 +99,7 @@ impl SnapshotSender {
 
     /// Called when the peer answered heartbeats for a whole interval but reported no snapshot progress.
     ///
-    /// A probe or its response may be lost, so a probe is repeated at once. Chunks may only be slow, and a
+    /// A probe or its response may be lost, so a probe is retried at once. Chunks may only be slow, and a
     /// new probe would make the slow link carry them twice. So a stream falls back to probing only after an
     /// election timeout.
     pub(super) fn on_silence(&mut self) {
@@ -162,7 +162,7 @@ mod tests {
         send_all(&mut sender);
         assert!(sender.on_receiving(2 * CHUNK), "the peer kept the first chunks");
         assert_eq!(send_all(&mut sender)[0].0, 2 * CHUNK);
-        assert!(!sender.on_receiving(2 * CHUNK), "nothing new: nothing is repeated");
+        assert!(!sender.on_receiving(2 * CHUNK), "nothing new: nothing is retried");
         assert_eq!(send_all(&mut sender), []);
 
         for invalid in [1, CHUNK + 1, 6 * CHUNK, u64::MAX] {
@@ -194,7 +194,7 @@ mod tests {
         sender.on_silence();
         assert_eq!(send_all(&mut sender), [(0, 0)], "now it probes again");
         sender.on_silence();
-        assert_eq!(send_all(&mut sender), [(0, 0)], "a probe is cheap to repeat");
+        assert_eq!(send_all(&mut sender), [(0, 0)], "a probe is cheap to retry");
         assert!(sender.on_receiving(CHUNK));
         assert_eq!(send_all(&mut sender)[0].0, CHUNK);
     }

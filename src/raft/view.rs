@@ -139,7 +139,7 @@ impl<S: Storage> Raft<S> {
         (&self.role, self.hard_state, self.commit_index, self.verified_index).hash(hasher);
         (self.durability.index(), self.durability.term(), self.incoming.meta(), self.restored).hash(hasher);
         (self.out_of_space, &self.rolled_back, self.members.index(), self.members.latest()).hash(hasher);
-        (&self.confirmed_reads, &self.outbox, self.durability.held()).hash(hasher);
+        (&self.confirmed_reads, &self.outbox, self.durability.deferred()).hash(hasher);
     }
 
     /// The progress of each peer, sorted by ID. Empty unless this node is the leader.

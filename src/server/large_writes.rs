@@ -21,7 +21,7 @@ pub(super) struct LargeWrites {
     queue: FairQueue<Ticket>,
     by_deadline: BTreeSet<(Millis, Ticket)>,
     /// The work of each write that has had its turn, and waits for a read barrier, in bytes.
-    held: BTreeMap<Ticket, usize>,
+    at_barrier: BTreeMap<Ticket, usize>,
 }
 
 #[derive(Debug)]
@@ -44,7 +44,7 @@ impl LargeWrites {
     /// Forgets a write whose client has gone, or whose read barrier has ended.
     pub(super) fn forget(&mut self, ticket: Ticket) {
         self.remove(ticket);
-        self.held.remove(&ticket);
+        self.at_barrier.remove(&ticket);
     }
 
     fn remove(&mut self, ticket: Ticket) -> Option<WaitingWrite> {
@@ -70,8 +70,8 @@ impl<S: NodeStorage> Node<S> {
 
         let pending = &self.clients.waiting[&ticket];
         let client = pending.client_id;
-        let deadline = self.deadline(submission.timeout_ms, pending.standstill_ms);
-        self.clients.set_held(ticket, true);
+        let deadline = self.deadline(submission.timeout_ms, pending.waited_ms);
+        self.clients.set_paused(ticket, true);
         self.large_writes.queue.push(client, ticket);
         self.large_writes.by_deadline.insert((deadline, ticket));
         self.large_writes
@@ -86,15 +86,15 @@ impl<S: NodeStorage> Node<S> {
 
     fn start_large_write(&mut self, ticket: Ticket, submission: Submission, work: usize) {
         self.admit(ticket, Action::Submit(submission));
-        if self.revocation.held.contains_key(&ticket) {
-            self.large_writes.held.insert(ticket, work);
+        if self.revocation.at_barrier.contains_key(&ticket) {
+            self.large_writes.at_barrier.insert(ticket, work);
         }
     }
 
     fn is_window_open(&self) -> bool {
         let used = self
             .large_writes
-            .held
+            .at_barrier
             .values()
             .copied()
             .fold(self.replica.unapplied_work_bytes(), usize::saturating_add);
@@ -129,9 +129,9 @@ impl<S: NodeStorage> Node<S> {
     /// Takes a write out of the queue. `None` if its connection has closed in this turn.
     fn end_waiting(&mut self, ticket: Ticket) -> Option<Submission> {
         let write = self.large_writes.remove(ticket)?;
-        self.clients.set_held(ticket, false);
+        self.clients.set_paused(ticket, false);
         // The time in the queue counts towards the request's timeout.
-        self.clients.waiting.get_mut(&ticket)?.standstill_ms += self.now - write.since;
+        self.clients.waiting.get_mut(&ticket)?.waited_ms += self.now - write.since;
         Some(write.submission)
     }
 }

@@ -46,7 +46,7 @@ pub const BUSY_REQUESTS_MIN: usize = 5;
 ///   the election timer is checked, so a slow turn does not start an election against a live leader.
 /// - Sending comes before the sync. The followers write the leader's entries while the leader's own disk
 ///   writes them.
-/// - Raft holds votes and acknowledgements back until the sync that covers them has finished, so they cannot
+/// - Raft defers votes and acknowledgements until the sync that covers them has finished, so they cannot
 ///   be sent early.
 /// - A storage error ends the turn at once, and nothing more is sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -369,7 +369,7 @@ impl<S: NodeStorage> Node<S> {
         for ticket in std::mem::take(&mut self.clients.cancelled) {
             self.replica.cancel(ticket);
             self.hub.remove(ticket);
-            self.revocation.held.remove(&ticket);
+            self.revocation.at_barrier.remove(&ticket);
             self.large_writes.forget(ticket);
             self.scans.forget(ticket, &mut self.replica);
         }

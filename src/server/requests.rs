@@ -17,8 +17,8 @@ impl<S: NodeStorage> Node<S> {
     /// Takes a request that has been received completely. It may have to wait for a read barrier first.
     pub(super) fn admit(&mut self, ticket: Ticket, action: Action) {
         self.note_token_use(ticket, &action);
-        match self.hold_until(ticket, &action) {
-            Some(deadline) => self.hold(ticket, action, deadline),
+        match self.barrier_deadline(ticket, &action) {
+            Some(deadline) => self.wait_for_barrier(ticket, action, deadline),
             None => self.start_request(ticket, action),
         }
     }
@@ -51,8 +51,8 @@ impl<S: NodeStorage> Node<S> {
 
     fn submit(&mut self, ticket: Ticket, submission: Submission) {
         let pending = &self.clients.waiting[&ticket];
-        let standstill_ms = if pending.effect == Effect::None { 0 } else { pending.standstill_ms };
-        let deadline = self.deadline(submission.timeout_ms, standstill_ms);
+        let waited_ms = if pending.effect == Effect::None { 0 } else { pending.waited_ms };
+        let deadline = self.deadline(submission.timeout_ms, waited_ms);
         let immediate_outcome = self.immediate_outcome(ticket, &submission, deadline);
 
         // A probe shows no keys, so it need not wait for a long entry either.
@@ -119,9 +119,9 @@ impl<S: NodeStorage> Node<S> {
         Caller { client: self.clients.waiting[&ticket].client_id, needs_only_reply }
     }
 
-    pub(super) fn deadline(&self, timeout_ms: Option<u64>, standstill_ms: u64) -> Millis {
+    pub(super) fn deadline(&self, timeout_ms: Option<u64>, waited_ms: u64) -> Millis {
         let timeout_ms = timeout_ms.unwrap_or(self.context.limits.request_timeout_ms);
-        self.now.after(timeout_ms.saturating_sub(standstill_ms))
+        self.now.after(timeout_ms.saturating_sub(waited_ms))
     }
 
     /// Turns the replica's replies into responses.

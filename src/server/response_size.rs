@@ -43,7 +43,7 @@ impl<S: NodeStorage> Node<S> {
         let values: Vec<&[u8]> = items.iter().map(|item| &*item.value).collect();
         let bytes = values.iter().fold(0, |sum, value| value.len().saturating_add(sum));
         // The state machine refuses a transaction that reads too much, and says why.
-        bytes > TRANSACTION_READ_BYTES_MAX || self.clients.could_hold(ticket, self.bytes_to_find(&values))
+        bytes > TRANSACTION_READ_BYTES_MAX || self.clients.could_fit(ticket, self.bytes_to_find(&values))
     }
 
     /// Frees memory for the response to this outcome, at the cost of clients that hold more.
@@ -52,7 +52,7 @@ impl<S: NodeStorage> Node<S> {
         if bytes == 0 {
             return Ok(());
         }
-        if self.clients.could_hold(ticket, bytes) {
+        if self.clients.could_fit(ticket, bytes) {
             self.clients.make_room(self.now, ticket, bytes);
             return Ok(());
         }

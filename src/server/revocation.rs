@@ -10,7 +10,7 @@
 //! request it lets the trust lapse, so that an idle cluster sends only heartbeats. The next request then
 //! waits for one barrier. An open stream needs no trust: it ends when the node applies the removal.
 //!
-//! | request | is held for a barrier | if the barrier fails |
+//! | request | waits for a barrier | if the barrier fails |
 //! |---|---|---|
 //! | a linearizable read | never: it is a barrier itself | |
 //! | a change | while the trust has lapsed; always if it depends on current tokens, keys or members | 503 |
@@ -19,7 +19,7 @@
 //! | a subscription that begins at once | while the trust has lapsed | 503, unless the node is stuck |
 //! | the status | while the trust has lapsed | it is answered |
 //!
-//! A node is stuck if it cannot catch up, because it hears no leader or has no space. It then holds only
+//! A node is stuck if it cannot catch up, because it hears no leader or has no space. It then delays only
 //! changes. To know that before a client asks, a node also runs barriers while a heartbeat is overdue.
 //!
 //! A cluster that stores no token runs no barriers in the background. There, only the derived root
@@ -52,9 +52,9 @@ const TOKENS_IN_USE_MS: u64 = 5_000;
 
 /// The ticket for the barriers in the background. Clients' tickets never get this high.
 pub(super) const TRUST_TICKET: Ticket = Ticket(u64::MAX);
-/// How long a refusal or a stale read is held while a leader is heard, in milliseconds. A barrier over slow
+/// How long a refusal or a stale read waits while a leader is heard, in milliseconds. A barrier over slow
 /// links fits.
-const HOLD_MS_MAX: u64 = 2_000;
+const BARRIER_WAIT_MS_MAX: u64 = 2_000;
 
 /// How far this node can rely on its copy of the stored tokens, and the requests that wait for that.
 #[derive(Debug, Default)]
@@ -68,12 +68,12 @@ pub(super) struct Revocation {
     in_use_until: Millis,
     /// A barrier has failed, and no leader was heard since.
     is_cut_off: bool,
-    pub(super) held: BTreeMap<Ticket, HeldRequest>,
+    pub(super) at_barrier: BTreeMap<Ticket, RequestAtBarrier>,
 }
 
 /// A request that waits for a barrier.
 #[derive(Debug)]
-pub(super) struct HeldRequest {
+pub(super) struct RequestAtBarrier {
     /// When its barrier started.
     since: Millis,
     action: Action,
@@ -89,7 +89,7 @@ impl<S: NodeStorage> Node<S> {
     }
 
     /// The deadline of the barrier that the request must wait for, if any.
-    pub(super) fn hold_until(&self, ticket: Ticket, action: &Action) -> Option<Millis> {
+    pub(super) fn barrier_deadline(&self, ticket: Ticket, action: &Action) -> Option<Millis> {
         let depends_on_state = self.depends_on_state(action);
         if !self.context.access.asks_for_tokens() && !depends_on_state {
             return None;
@@ -101,7 +101,7 @@ impl<S: NodeStorage> Node<S> {
             && action.effect() != Effect::None
         {
             if is_in_doubt || depends_on_state {
-                return Some(self.deadline(change.timeout_ms, pending.standstill_ms));
+                return Some(self.deadline(change.timeout_ms, pending.waited_ms));
             }
             return None;
         }
@@ -123,8 +123,8 @@ impl<S: NodeStorage> Node<S> {
         // With a long election timeout, heartbeats are too rare to keep the contact.
         let hears_leader = self.has_contact() || self.now < self.heartbeat_overdue_at();
         let is_worth_waiting = hears_leader && !matches!(action, Action::Describe(_));
-        let hold_ms = if is_worth_waiting { HOLD_MS_MAX } else { TOKENS_TRUSTED_MS };
-        Some(self.now.after(hold_ms))
+        let wait_ms = if is_worth_waiting { BARRIER_WAIT_MS_MAX } else { TOKENS_TRUSTED_MS };
+        Some(self.now.after(wait_ms))
     }
 
     /// Whether this node interprets or refuses the change by its own state, which must then be up to date.
@@ -144,10 +144,10 @@ impl<S: NodeStorage> Node<S> {
     }
 
     /// Makes the request wait for a barrier, and with it the later ones of its connection.
-    pub(super) fn hold(&mut self, ticket: Ticket, action: Action, deadline: Millis) {
-        self.clients.set_held(ticket, true);
+    pub(super) fn wait_for_barrier(&mut self, ticket: Ticket, action: Action, deadline: Millis) {
+        self.clients.set_paused(ticket, true);
         let caller = self.caller(ticket, !self.depends_on_state(&action));
-        self.revocation.held.insert(ticket, HeldRequest { since: self.now, action });
+        self.revocation.at_barrier.insert(ticket, RequestAtBarrier { since: self.now, action });
         self.replica.submit_for(caller, self.now, ticket, Request::Barrier, deadline);
     }
 
@@ -193,8 +193,8 @@ impl<S: NodeStorage> Node<S> {
             }
             return None;
         }
-        if let Some(held) = self.revocation.held.remove(&ticket) {
-            self.release(held, reply);
+        if let Some(request) = self.revocation.at_barrier.remove(&ticket) {
+            self.release(request, reply);
             return None;
         }
 
@@ -214,17 +214,17 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    /// Continues a held request, whose barrier has ended with `reply`.
-    fn release(&mut self, held: HeldRequest, reply: Reply) {
-        let HeldRequest { since, action } = held;
+    /// Continues a request whose barrier has ended with `reply`.
+    fn release(&mut self, request: RequestAtBarrier, reply: Reply) {
+        let RequestAtBarrier { since, action } = request;
         let Reply { ticket, outcome, .. } = reply;
         let is_confirmed = self.on_barrier(since, &outcome);
-        self.clients.set_held(ticket, false);
+        self.clients.set_paused(ticket, false);
         self.large_writes.forget(ticket);
         // The connection may have closed in this turn.
         let Some(pending) = self.clients.waiting.get_mut(&ticket) else { return };
-        // The time in the hold counts towards the request's timeout.
-        pending.standstill_ms += self.now - since;
+        // The time at the barrier counts towards the request's timeout.
+        pending.waited_ms += self.now - since;
 
         if let Action::Deny(denial) = &action {
             self.settle(ticket, denial, outcome == Outcome::Reached);
@@ -235,7 +235,7 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    /// Refuses a held change or read whose barrier has failed with `outcome`. A stuck node answers the read.
+    /// Refuses a change or read whose barrier has failed with `outcome`. A stuck node answers the read.
     fn release_unconfirmed(&mut self, ticket: Ticket, action: Action, outcome: &Outcome) {
         if let Outcome::NotApplied(reason) = outcome
             && let Action::Submit(Submission { request: Request::Write(write), delivery, .. }) = action
@@ -388,10 +388,10 @@ impl<S: NodeStorage> Node<S> {
         let mut ended = BTreeMap::new();
         for (ticket, pending) in &self.clients.waiting {
             // A change that was admitted may take effect, so it waits for its outcome. A write that waits in
-            // line can be withdrawn. A held request is checked later.
+            // line can be withdrawn. A request at a barrier is checked later.
             let can_be_ended = matches!(pending.effect, Effect::None | Effect::Wait);
             if !can_be_ended
-                || self.revocation.held.contains_key(ticket)
+                || self.revocation.at_barrier.contains_key(ticket)
                 || self.large_writes.is_waiting(*ticket)
             {
                 continue;

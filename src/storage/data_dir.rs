@@ -32,7 +32,7 @@ pub struct DataDir {
     /// Whether the files may be changed.
     is_writable: bool,
     opened: Instant,
-    /// Only held. `None` when there is no lock file and none may be created.
+    /// Only kept open. `None` when there is no lock file and none may be created.
     _lock: Option<Arc<Lock>>,
 }
 

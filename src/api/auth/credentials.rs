@@ -10,7 +10,7 @@ use crate::secrets::TokenHash;
 /// Longer credentials are hashed each time, so that a connection keeps little memory.
 const KEPT_BYTES_MAX: usize = 256;
 
-/// The last credentials of a connection, with the hash of their token. Clients repeat them in each request, and
+/// The last credentials of a connection, with the hash of their token. Clients send them in each request, and
 /// a processor without instructions for SHA-256 needs a twentieth of a read to hash them.
 #[derive(Default)]
 pub struct LastToken(Option<(Box<[u8]>, TokenHash)>);

@@ -161,7 +161,7 @@ impl Grant {
     ///
     /// The root token shares the namespace of a node without authentication, so a retry is recognized on
     /// either kind of node. A client without write rights can only read in a transaction, which is safe to
-    /// repeat. Its key is dropped, so that it cannot evict the outcomes of other clients.
+    /// retry. Its key is dropped, so that it cannot evict the outcomes of other clients.
     pub(crate) fn scope_idempotency_key(&self, action: &mut Action) {
         let Action::Submit(Submission { request: Request::Write(write), .. }) = action else { return };
         let Some(name) = &self.name else { return };

@@ -66,7 +66,7 @@ pub(crate) fn has_heartbeat(head: &RequestHead<'_, '_>) -> bool {
     head.values("keva-heartbeat").any(|value| value == b"?1")
 }
 
-/// Earlier releases ignore that header, so the response repeats it.
+/// Earlier releases ignore that header, so the response echoes it.
 pub(crate) fn confirm_heartbeat(response: &mut Response) {
     response.other_header = Some(Box::new(("Keva-Heartbeat", String::from("?1"))));
 }

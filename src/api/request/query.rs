@@ -170,7 +170,7 @@ pub fn parse_ttl_ms(text: &str) -> Option<u64> {
     parse_duration_ms(text).filter(|ms| (1..=TTL_MS_MAX).contains(ms))
 }
 
-/// The error message for an invalid time to live. `name` is the parameter or field that held it.
+/// The error message for an invalid time to live. `name` is the parameter or field that had it.
 #[must_use]
 pub fn bad_ttl(name: &str, text: &str) -> String {
     let max = TTL_MS_MAX / (24 * 3600 * 1000);

@@ -267,7 +267,7 @@ fn parse_ttl_ms(form: &Query<'_>) -> Result<Option<u64>, Problem> {
 struct Change {
     /// The key, or the directory without its last slash.
     key: String,
-    /// The new value, which the response repeats. `None`: a deletion.
+    /// The new value, which the response echoes. `None`: a deletion.
     value: Option<String>,
     /// The key must not exist yet.
     is_new: bool,

@@ -3,7 +3,7 @@
 //! A name has three ordinary keys below `terraform/NAME/`: `state`, `lock` (the holder's JSON) and `lock-id`
 //! (the ID in that JSON, for conditions). They differ in their last segment, so two names never share a key.
 //!
-//! The tools repeat a request whose answer was lost, so every request must be safe to repeat. The exception
+//! The tools retry a request whose answer was lost, so every request must be safe to retry. The exception
 //! is Terraform's `force-unlock`, which names no lock: a repetition may release the next holder's lock.
 //!
 //! The user chooses the methods and addresses for locking. So the body tells a lock from a state, not the
@@ -375,7 +375,7 @@ fn done(change: &Change, result: &TransactionResult) -> Response {
         return Problem::new(Status::CONFLICT, "lock-not-held", detail).to_response();
     }
 
-    // A wrong ID is the user's mistake. But a holder that repeats its `UNLOCK` may find the next holder's
+    // A wrong ID is the user's mistake. But a holder that retries its `UNLOCK` may find the next holder's
     // lock.
     if change.verb == Verb::ForceUnlock
         && let Some(json) = json

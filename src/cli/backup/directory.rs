@@ -16,7 +16,7 @@ use jiff::civil::{DateTime, datetime};
 use crate::cli::backup::snapshot_file::{Line, SnapshotFile};
 use crate::cli::failure::Failure;
 use crate::cli::process::output::warn;
-use crate::cli::process::progress::Progress;
+use crate::cli::process::progress::ProgressMeter;
 
 /// The file that becomes the next backup. With one name for all runs, killed runs leave at most one file, and
 /// its lock keeps two runs from choosing the same number.
@@ -155,7 +155,7 @@ pub(crate) fn newest_intact(directory: &Path) -> Result<PathBuf, Failure> {
         |path: &Path, reason| Failure::usage(format!("cannot restore {}: {reason}", path.display()));
     let mut paths = backups(directory).map_err(Failure::usage)?.into_iter();
     while let Some(path) = paths.next() {
-        let newest = match verify(&path, Progress::start("checking keys")) {
+        let newest = match verify(&path, ProgressMeter::start("checking keys")) {
             Ok(summary) => summary,
             // The file is probably intact, so an older one would lose writes needlessly.
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {
@@ -236,11 +236,11 @@ fn remove(path: &Path) -> Result<(), Failure> {
 
 /// Reads all these backups, and warns of those that are not intact.
 fn verify_all(paths: &[PathBuf]) -> Vec<Option<Summary>> {
-    let mut progress = Progress::start("checking backups");
+    let mut progress = ProgressMeter::start("checking backups");
     let mut summaries = Vec::new();
     for (done, path) in (0..).zip(paths) {
         progress.report(done, paths.len() as u64);
-        let result = verify(path, Progress::default());
+        let result = verify(path, ProgressMeter::default());
         if let Err(error) = &result
             && error.kind() != ErrorKind::NotFound
         {
@@ -251,7 +251,7 @@ fn verify_all(paths: &[PathBuf]) -> Vec<Option<Summary>> {
     summaries
 }
 
-fn verify(path: &Path, progress: Progress) -> io::Result<Summary> {
+fn verify(path: &Path, progress: ProgressMeter) -> io::Result<Summary> {
     let (mut snapshot, summary) = open(path)?;
     snapshot.progress = progress;
 

@@ -26,7 +26,7 @@ use crate::cli::backup::stopped_node::{StoppedNodes, StoredKeys};
 use crate::cli::backup::temp::{busy, create_temp};
 use crate::cli::failure::Failure;
 use crate::cli::process::output::{escape_json, print_line, warn, warn_unless_private};
-use crate::cli::process::progress::Progress;
+use crate::cli::process::progress::ProgressMeter;
 use crate::cli::process::signals::Signals;
 use crate::cli::slips::files::describe_needed_file;
 use crate::client::Client;
@@ -118,7 +118,7 @@ impl Backup {
         let open = || {
             let input = BufReader::new(open()?);
             let mut snapshot = SnapshotFile::new(input);
-            snapshot.progress = Progress::start("saving keys");
+            snapshot.progress = ProgressMeter::start("saving keys");
             Ok(snapshot)
         };
         if let Some(directory) = &self.file
@@ -181,7 +181,7 @@ impl Backup {
 fn write_to_output<R: BufRead>(mut snapshot: SnapshotFile<R>) -> Result<(), Failure> {
     let is_terminal = io::stdout().is_terminal();
     if is_terminal {
-        snapshot.progress = Progress::default();
+        snapshot.progress = ProgressMeter::default();
     }
 
     copy(&mut snapshot, io::stdout().lock(), is_terminal, |error| {

@@ -17,7 +17,7 @@ use crate::cli::backup::snapshot_file::{Line, SnapshotFile};
 use crate::cli::backup::stopped_node::{Founded, StoppedNodes};
 use crate::cli::failure::Failure;
 use crate::cli::process::output::{print_line, warn};
-use crate::cli::process::progress::Progress;
+use crate::cli::process::progress::ProgressMeter;
 use crate::cli::slips::dry_run::WriteCheck;
 use crate::cli::slips::names::{
     ends_in_word, is_in_other_folder, is_similar, suggestion, warn_of_missing_slash,
@@ -190,7 +190,7 @@ impl Restore {
     /// Verifies the whole file.
     fn verify(&self) -> Result<Contents, Failure> {
         let mut snapshot = self.open()?;
-        snapshot.progress = Progress::start("checking keys");
+        snapshot.progress = ProgressMeter::start("checking keys");
         let mut line = Vec::new();
         let mut selected = 0;
         loop {
@@ -269,7 +269,7 @@ impl Restore {
     /// The keys of the file that have the prefix.
     fn key_lines(&self) -> Result<impl Iterator<Item = Result<Operation, Failure>>, Failure> {
         let mut snapshot = self.open()?;
-        snapshot.progress = Progress::start("restoring keys");
+        snapshot.progress = ProgressMeter::start("restoring keys");
         let lines = std::iter::from_fn(move || {
             let next = self.next_key_line(&mut snapshot);
             next.map_err(|reason| self.refusal(reason)).transpose()

@@ -132,13 +132,13 @@ impl Pipeline<'_, '_> {
         let highest = keys.max().expect("there is a lowest key");
 
         // Batches may overtake each other. If an unsorted file repeats a key, its last line must win.
-        let may_repeat_key = *lowest <= self.highest_key;
+        let may_have_duplicate = *lowest <= self.highest_key;
         if *highest > self.highest_key {
             self.highest_key.clone_from(highest);
         }
         // Several large values at once would need too much memory, here and on the nodes.
         let is_large = batch[0].json().len() > BATCH_BYTES;
-        if may_repeat_key || is_large {
+        if may_have_duplicate || is_large {
             self.receive_all()?;
         }
         while self.in_flight.len() >= self.window.size || self.idle_clients.is_empty() {

@@ -5,7 +5,7 @@ use std::io::{BufRead, Read as _};
 
 use serde::Deserialize;
 
-use crate::cli::process::progress::Progress;
+use crate::cli::process::progress::ProgressMeter;
 use crate::client::value_json::LINE_BYTES_MAX;
 use crate::limits::{BACKUP_BEGINNING, BACKUP_FORMAT_VERSION};
 
@@ -34,7 +34,7 @@ struct FirstJson {
 pub(crate) struct SnapshotFile<R> {
     input: R,
     /// Reports how many keys were read.
-    pub(crate) progress: Progress,
+    pub(crate) progress: ProgressMeter,
     /// The number of keys. `None` until the first line is read.
     pub(crate) keys: Option<u64>,
     /// The cluster's revision when the snapshot was taken. 0 until the first line is read.
@@ -53,7 +53,7 @@ impl<R: BufRead> SnapshotFile<R> {
     pub(crate) fn new(input: R) -> SnapshotFile<R> {
         SnapshotFile {
             input,
-            progress: Progress::default(),
+            progress: ProgressMeter::default(),
             keys: None,
             revision: 0,
             cluster: None,

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use crate::cli::deliver::directory::{Directory, Kind, Tree, temp_name};
 use crate::cli::deliver::pull_plan::PullPlan;
 use crate::cli::failure::Failure;
-use crate::cli::process::progress::Progress;
+use crate::cli::process::progress::ProgressMeter;
 use crate::cli::process::signals::Signals;
 
 /// What is written aside.
@@ -62,7 +62,7 @@ impl<'a> Staging<'a> {
             directory.create_folder(&self.add(path, Kind::Folder))?;
         }
 
-        let mut progress = Progress::start("writing files");
+        let mut progress = ProgressMeter::start("writing files");
         for (done, file) in (0..).zip(&plan.writes) {
             if signals.is_pending() {
                 return Err(Failure::failed("a signal has stopped the pull"));

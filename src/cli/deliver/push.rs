@@ -14,7 +14,7 @@ use crate::cli::deliver::report::{Action, Report};
 use crate::cli::failure::Failure;
 use crate::cli::lock::usage::find_usage;
 use crate::cli::process::output::{print_line, warn};
-use crate::cli::process::progress::Progress;
+use crate::cli::process::progress::ProgressMeter;
 use crate::cli::process::table::quoted;
 use crate::cli::slips::dry_run::{WriteCheck, too_large};
 use crate::cli::slips::files::CredentialFinder;
@@ -215,7 +215,7 @@ fn into_batches(mut writes: Vec<PlannedWrite<'_>>) -> Vec<Vec<PlannedWrite<'_>>>
 /// Returns the revision of the last batch.
 fn send(client: &mut Client, batches: &[Vec<PlannedWrite<'_>>]) -> Result<u64, Failure> {
     let total: usize = batches.iter().map(Vec::len).sum();
-    let mut progress = Progress::start("writing keys");
+    let mut progress = ProgressMeter::start("writing keys");
     let mut done = 0;
     let mut revision = 0;
     for batch in batches {

@@ -2,7 +2,7 @@
 
 use crate::cli::failure::Failure;
 use crate::cli::history::undo_plan::{Obstacle, Step, StepState};
-use crate::cli::process::progress::Progress;
+use crate::cli::process::progress::ProgressMeter;
 use crate::client::Client;
 use crate::client::batch::{Batcher, Outcome, Write};
 use crate::client::history::Event;
@@ -32,7 +32,7 @@ pub(super) fn write_all(
     steps: &mut [Step],
     revisions: &mut Vec<u64>,
 ) -> Result<(), Failure> {
-    let mut progress = Progress::start("undoing changes");
+    let mut progress = ProgressMeter::start("undoing changes");
     let total = steps.len() as u64;
 
     let mut batcher = Batcher::new();

@@ -28,7 +28,7 @@ use crate::cli::import::entry::Entry;
 use crate::cli::import::format::ReadOptions;
 use crate::cli::import::plan::{Plan, PlanOptions};
 use crate::cli::process::output::{print_line, warn};
-use crate::cli::process::progress::Progress;
+use crate::cli::process::progress::ProgressMeter;
 use crate::cli::process::table::{NameList, counted, quoted};
 use crate::client::keys::Put;
 use crate::client::transaction::Operation;
@@ -108,7 +108,7 @@ impl Import {
             // A dry run shows what --overwrite would do.
             may_overwrite: self.overwrite || self.dry_run,
         };
-        let mut progress = Progress::start("importing keys");
+        let mut progress = ProgressMeter::start("importing keys");
         let lines = (0..).zip(plan.writes).map(|(done, (key, write))| {
             progress.report(done, total);
             Ok(Operation::put(&key, &write.value, None, write.ttl))

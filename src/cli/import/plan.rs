@@ -51,7 +51,7 @@ pub(super) struct Plan {
     leased: NameList,
     with_flags: NameList,
     with_substitution: NameList,
-    repeated: NameList,
+    duplicates: NameList,
     with_surplus_slash: NameList,
     with_cut_name: NameList,
     doubtful: BTreeMap<Doubt, NameList>,
@@ -101,7 +101,7 @@ impl Plan {
             self.with_substitution.add(&key);
         }
         if self.writes.get(&key).is_some_and(|earlier| earlier.value != entry.value) {
-            self.repeated.add(&key);
+            self.duplicates.add(&key);
         }
 
         self.has_exported_ttl |= matches!(entry.expiry, Expiry::After(_));
@@ -147,7 +147,7 @@ impl Plan {
             ),
             (&self.with_surplus_slash, "got one slash too many: use a --strip-prefix that ends with a slash"),
             (&self.with_cut_name, "lost a part of a name, because --strip-prefix has no slash at its end"),
-            (&self.repeated, "had different values in the file: the last one counts"),
+            (&self.duplicates, "had different values in the file: the last one counts"),
         ];
 
         let mut warnings = Vec::new();

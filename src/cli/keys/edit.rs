@@ -17,7 +17,7 @@ use crate::cli::process::input::{memory_file, read_input, read_output, refuse_em
 use crate::cli::process::running_command::RunningCommand;
 use crate::cli::process::signals::Signals;
 use crate::client::Client;
-use crate::client::error::if_condition_held;
+use crate::client::error::if_condition_met;
 use crate::client::keys::Put;
 use crate::util::entropy::random_name;
 use crate::util::files::create_private;
@@ -163,7 +163,7 @@ impl Edit {
                 Put { if_absent: true, ..Put::new(&self.key, value) }
             }
         };
-        Ok(if_condition_held(client.call().put(put))?.is_some())
+        Ok(if_condition_met(client.call().put(put))?.is_some())
     }
 }
 

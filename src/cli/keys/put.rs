@@ -14,7 +14,7 @@ use crate::cli::process::table::quoted;
 use crate::cli::slips::files::CredentialFinder;
 use crate::cli::slips::names::warn_of_unfinished_key;
 use crate::client::Client;
-use crate::client::error::if_condition_held;
+use crate::client::error::if_condition_met;
 use crate::client::keys::{self, Item, NewValue};
 use crate::limits::SLOTS_MAX;
 
@@ -134,7 +134,7 @@ impl Put {
                 result?;
                 return Ok(true);
             }
-            if if_condition_held(result)?.is_some() {
+            if if_condition_met(result)?.is_some() {
                 return Ok(true);
             }
         }

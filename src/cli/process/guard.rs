@@ -7,7 +7,8 @@
 //!   stores but does not enforce.
 //! - The last known children of this process, because `su` resets all limits.
 //!
-//! A kill switch follows when the shell is gone too. An earlier one would cut descendants off from their parents.
+//! The shell may be killed too. So Linux itself kills the command when both this process and the shell have ended:
+//! see [`KillSwitch`]. It must not do that earlier, because the shell finds descendants through their parents.
 
 use std::io;
 use std::process::{Child, Command};

@@ -12,16 +12,16 @@ const INTERVAL: Duration = Duration::from_secs(3);
 
 /// The progress of one task. The default prints nothing.
 #[derive(Debug, Default)]
-pub(crate) struct Progress {
+pub(crate) struct ProgressMeter {
     task: &'static str,
     /// When the next message is due. `None` without a terminal.
     due: Option<Instant>,
 }
 
-impl Progress {
-    pub(crate) fn start(task: &'static str) -> Progress {
+impl ProgressMeter {
+    pub(crate) fn start(task: &'static str) -> ProgressMeter {
         let due = if stderr().is_terminal() { Some(Instant::now() + DELAY) } else { None };
-        Progress { task, due }
+        ProgressMeter { task, due }
     }
 
     /// Prints a message if one is due.

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use crate::client::call::{Call, Client};
-use crate::client::error::{Error, ErrorKind, if_condition_held};
+use crate::client::error::{Error, ErrorKind, if_condition_met};
 use crate::client::host::BootTime;
 use crate::client::keys::{Put, Versions};
 use crate::client::lock::renewal::{Renewal, renew};
@@ -105,7 +105,7 @@ impl HeldKey {
         finished?;
 
         if let Some(revision) = self.revision {
-            if_condition_held(call.delete(&self.key, Some(revision), Versions::Keep))?;
+            if_condition_met(call.delete(&self.key, Some(revision), Versions::Keep))?;
             self.revision = None;
         }
         if self.has_lost_track
@@ -155,7 +155,7 @@ impl HeldKey {
             sent => sent?,
         };
 
-        match if_condition_held(reply.success()) {
+        match if_condition_met(reply.success()) {
             Ok(Some(reply)) => {
                 self.has_written = true;
                 self.has_lost_track = false;

@@ -17,7 +17,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::client::call::{Call, Client};
-use crate::client::error::{Error, ErrorKind, Refusal, if_condition_held};
+use crate::client::error::{Error, ErrorKind, Refusal, if_condition_met};
 use crate::client::host::{BootTime, Host};
 use crate::client::keys::Written;
 use crate::client::lock::renewal::{Renewal, renew};
@@ -47,7 +47,7 @@ pub struct LockKey {
     pub(super) renewal_interval: Duration,
     /// The time just before the last successful write or renewal was first sent.
     pub(super) since: BootTime,
-    /// A write that has found no line, and is in doubt. The next try repeats it, so that a late copy has no effect.
+    /// A write that has found no line, and is in doubt. The next try sends it again, so that a late copy has no effect.
     pub(super) stray_write: Option<Prepared>,
 }
 
@@ -163,7 +163,7 @@ impl LockKey {
     pub fn release(&self, call: &mut Call<'_>) -> Result<bool, Error> {
         call.policy.keeps_cluster = true;
         let released = call.execute(self.while_held(&json!({"delete": self.key})));
-        Ok(if_condition_held(released)?.is_some())
+        Ok(if_condition_met(released)?.is_some())
     }
 
     /// Returns whether the lock was still held.
@@ -206,7 +206,7 @@ impl LockKey {
         write: &Prepared,
         result: Result<Reply, Error>,
     ) -> Result<bool, Error> {
-        let Some(reply) = if_condition_held(result)? else { return Ok(false) };
+        let Some(reply) = if_condition_met(result)? else { return Ok(false) };
         self.since = write.created_at;
         self.revision = Written::of(reply).revision;
         Ok(true)
@@ -218,7 +218,7 @@ fn replaced() -> Error {
     Error::new(ErrorKind::Refused(Refusal::OtherCluster), reason)
 }
 
-/// Sends a write for as long as the call lasts. Other writes are not repeated after five minutes, because they
+/// Sends a write for as long as the call lasts. Other writes are not retried after five minutes, because they
 /// might then be applied twice. A lock's write has a condition that makes this harmless.
 pub(super) fn send_lock_write(call: &mut Call<'_>, write: &mut Prepared) -> Result<Reply, Error> {
     loop {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::client::call::Call;
-use crate::client::error::{Error, ErrorKind, Refusal, if_condition_held};
+use crate::client::error::{Error, ErrorKind, Refusal, if_condition_met};
 use crate::client::host::BootTime;
 use crate::client::keys::Put;
 use crate::client::lock::lock_key::{LockKey, RELEASE_TIMEOUT, may_send_again, send_lock_write};
@@ -194,10 +194,10 @@ impl LockKey {
     fn withdraw(&self, call: &mut Call<'_>, write: &mut Prepared) -> Result<(), Error> {
         // A slow node may still hold the write, and apply it after the release. Once a repetition has a
         // reply, the cluster knows the idempotency key, and the late copy has no effect.
-        let repeated = cleanup(call, RELEASE_TIMEOUT).send(write);
-        let timeout = if repeated.is_ok() { RELEASE_TIMEOUT } else { LAST_RELEASE_TIMEOUT };
+        let retried = cleanup(call, RELEASE_TIMEOUT).send(write);
+        let timeout = if retried.is_ok() { RELEASE_TIMEOUT } else { LAST_RELEASE_TIMEOUT };
         self.release(&mut cleanup(call, timeout))?;
-        if_condition_held(repeated?.success())?;
+        if_condition_met(retried?.success())?;
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use crate::client::host::{BootTime, Host, Socket};
 use crate::client::transport::connection::Connection;
 use crate::client::transport::reply::Reply;
 
-/// Largest reply held in memory, in bytes. The largest transaction result fits, even in base64.
+/// Largest reply kept in memory, in bytes. The largest transaction result fits, even in base64.
 const REPLY_BYTES_MAX: u64 = 64 << 20;
 /// Longest single wait. Then the caller looks for signals, and at a clock that counts suspended time.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);

@@ -118,7 +118,7 @@ impl Exchange<'_> {
 }
 
 /// The state of an [`Exchange`] after one step of the retry loop.
-pub(super) enum Progress {
+pub(super) enum ExchangeState {
     GoesOn,
     /// It goes on, and another attempt of this write has a place in line.
     TakenOver,
@@ -139,9 +139,11 @@ impl Call<'_> {
         let mut exchange = self.begin_exchange(prepared, expected);
         while !self.is_cancelled() {
             match self.step(&mut exchange, is_stream) {
-                Progress::GoesOn | Progress::TakenOver => self.wait_for_step(&exchange, Wakeups::default()),
-                Progress::Replied(reply, connection) => return Ok((reply, Some(connection))),
-                Progress::Ended => break,
+                ExchangeState::GoesOn | ExchangeState::TakenOver => {
+                    self.wait_for_step(&exchange, Wakeups::default())
+                }
+                ExchangeState::Replied(reply, connection) => return Ok((reply, Some(connection))),
+                ExchangeState::Ended => break,
             }
         }
 
@@ -197,10 +199,10 @@ impl Call<'_> {
     }
 
     /// Ends an attempt, or begins one that is due. It does not wait for a reply.
-    pub(super) fn step(&mut self, exchange: &mut Exchange<'_>, is_stream: bool) -> Progress {
+    pub(super) fn step(&mut self, exchange: &mut Exchange<'_>, is_stream: bool) -> ExchangeState {
         let next_at = self.next_attempt_at(exchange);
         if next_at.is_none() && exchange.open.is_empty() && exchange.connecting.is_none() {
-            return Progress::Ended;
+            return ExchangeState::Ended;
         }
 
         if let Some((ended, result)) = self.take_ended(exchange, is_stream) {
@@ -215,10 +217,10 @@ impl Call<'_> {
                     self.client.nodes.usual_time = self.now().since(ended.attempt.begun);
                 }
                 exchange.observer.on_reply();
-                return Progress::Replied(reply, ended.connection);
+                return ExchangeState::Replied(reply, ended.connection);
             }
             if is_taken_over {
-                return Progress::TakenOver;
+                return ExchangeState::TakenOver;
             }
             exchange.report_error();
         } else if exchange.connecting.is_none() && self.is_overdue(next_at) {
@@ -230,7 +232,7 @@ impl Call<'_> {
         }
 
         let is_refused = self.check_refusal(exchange);
-        if is_refused { Progress::Ended } else { Progress::GoesOn }
+        if is_refused { ExchangeState::Ended } else { ExchangeState::GoesOn }
     }
 
     fn take_ended(
@@ -475,11 +477,11 @@ impl Call<'_> {
     }
 
     /// Decides when and where the next attempt goes, after the latest one has failed.
-    fn plan_next_attempt(&self, exchange: &mut Exchange<'_>, repeats_node: bool) {
+    fn plan_next_attempt(&self, exchange: &mut Exchange<'_>, retries_node: bool) {
         exchange.latest = None;
         exchange.watchdog = None;
         exchange.next_at = self.now();
-        if repeats_node {
+        if retries_node {
             exchange.moves_on = false;
             exchange.retry.count = exchange.retry.count.saturating_sub(1);
         } else if exchange.retry.count.is_multiple_of(self.client.nodes.count()) {

@@ -16,7 +16,7 @@ use crate::client::host::BootTime;
 use crate::client::observer::Silent;
 use crate::client::transport::attempt::{Attempt, Wakeups};
 use crate::client::transport::channel::Channel;
-use crate::client::transport::exchange::{Exchange, PAUSE, Progress};
+use crate::client::transport::exchange::{Exchange, ExchangeState, PAUSE};
 use crate::client::transport::reply::{CONDITION_FAILED, Reply};
 use crate::client::transport::request::{Prepared, Request, key_path};
 
@@ -179,15 +179,15 @@ impl Call<'_> {
             }
 
             match self.step(exchange, false) {
-                Progress::TakenOver if !self.is_overdue(waiter.deadline) => {
+                ExchangeState::TakenOver if !self.is_overdue(waiter.deadline) => {
                     self.prolong(exchange, waiter);
                 }
-                Progress::GoesOn | Progress::TakenOver => {}
-                Progress::Replied(reply, connection) => {
+                ExchangeState::GoesOn | ExchangeState::TakenOver => {}
+                ExchangeState::Replied(reply, connection) => {
                     self.client.nodes.keep_connection(connection, self.now());
                     return Ok(reply);
                 }
-                Progress::Ended => break,
+                ExchangeState::Ended => break,
             }
             if let Some(refusal) = exchange.retry.full_refusal(self.client.nodes.count()) {
                 return Ok(refusal.clone());
@@ -327,7 +327,7 @@ mod tests {
         assert_eq!(waiting.join().expect("it ends"), (200, vec![2]));
     }
 
-    /// A sign of life causes an overlapping request here. Without one, the read would be repeated.
+    /// A sign of life causes an overlapping request here. Without one, the read would be retried.
     #[test]
     fn a_node_without_a_spare_connection_counts_as_alive() {
         let (node, waiting) = start(Duration::ZERO);
@@ -349,7 +349,7 @@ mod tests {
         let (read, ..) = next_request(&node, "GET");
         answer(first, 409, r#"{"code":"taken-over"}"#);
 
-        // A sign of the line causes an overlapping request here. Without one, the read would be repeated.
+        // A sign of the line causes an overlapping request here. Without one, the read would be retried.
         drop(read);
         let (third, target, _) = next_request(&node, "");
         assert!(target.starts_with("PUT"), "{target}");

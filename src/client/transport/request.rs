@@ -83,7 +83,7 @@ impl Request {
         Request { needs_idempotency_key: true, ..Request::new(method, path, body) }
     }
 
-    /// Lets a later call repeat the write even if the cluster may have forgotten its idempotency key.
+    /// Lets a later call retry the write even if the cluster may have forgotten its idempotency key.
     pub(crate) fn harmless_twice(self) -> Request {
         Request { is_harmless_twice: true, ..self }
     }
@@ -113,7 +113,7 @@ impl Request {
         request.flag("renew").parameter("ttl", in_millis(ttl)).heartbeat()
     }
 
-    /// Marks a request that is repeated so often that its connection never seems idle. A full node may close
+    /// Marks a request that is sent so often that its connection never seems idle. A full node may close
     /// that connection between two requests.
     pub(crate) fn heartbeat(self) -> Request {
         self.header("Keva-Heartbeat", "?1")

@@ -238,7 +238,7 @@ impl RetryState {
         self.verdicts.contains_key(&node)
     }
 
-    /// A node takes over only once, so rivals add at most one repetition for each node.
+    /// A node takes over only once, so rivals add at most one retry for each node.
     pub(super) fn may_take_over(&self, node: NodePosition) -> bool {
         let has_refused =
             matches!(self.verdicts.get(&node), Some(Verdict::Refuses(_) | Verdict::OtherCluster));
@@ -485,7 +485,7 @@ mod tests {
 
     /// Otherwise the write could be applied twice.
     #[test]
-    fn a_write_is_not_repeated_when_it_may_be_forgotten() {
+    fn a_write_is_not_retried_when_it_may_be_forgotten() {
         let day = Duration::from_secs(86_400);
         let begun = BootTime::default();
         let attempt = Attempt { node: NodePosition { endpoint: 0, address: 0 }, begun, is_reused: false };

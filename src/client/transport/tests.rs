@@ -62,7 +62,7 @@ fn permanent_errors_are_not_retried() {
             _ => Refusal::Other,
         };
         assert_eq!(reply.into_error(), Error::new(ErrorKind::Refused(expected), "why"));
-        assert!(nodes[1].requests().is_empty(), "{status} is repeated");
+        assert!(nodes[1].requests().is_empty(), "{status} is retried");
     }
 }
 

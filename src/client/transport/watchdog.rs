@@ -1,4 +1,4 @@
-//! Finds a better node for an attempt whose node is silent, without repeating the request.
+//! Finds a better node for an attempt whose node is silent, without retrying the request.
 //!
 //! No timeout tells a silent node from a slow cluster, but a comparison does. While a reply is late, the client checks
 //! the attempt's node with `/readyz`, which needs a majority but no disk. If that is late too, it checks the other

@@ -1,4 +1,4 @@
-//! Follows changes, without a gap or a repeat when a node fails.
+//! Follows changes, without a gap or a duplicate when a node fails.
 
 mod key_set;
 mod progress;

@@ -19,7 +19,7 @@ use crate::util::fair_queue::ClientId;
 
 impl Store {
     /// Executes the write of the entry at `index`, unless its idempotency key was used before. Returns `None`
-    /// if it has removed `removals_max` keys or versions in this call; repeat the call to continue.
+    /// if it has removed `removals_max` keys or versions in this call; call it again to continue.
     pub(in crate::kv) fn execute(
         &mut self,
         index: Index,

@@ -11,7 +11,7 @@ use crate::limits::levels::OUTCOMES_FORGET_LEVEL;
 
 impl Store {
     /// Removes the values that this command forgets from the stored outcomes, with about as much work as for `max`
-    /// keys. Returns `None` if there is more to do; repeat the call to continue.
+    /// keys. Returns `None` if there is more to do; call it again to continue.
     pub(in crate::kv) fn forget_stored_values(&mut self, command: &Command, max: usize) -> Option<()> {
         let Some(keys) = self.forgotten_by(command) else { return Some(()) };
         loop {

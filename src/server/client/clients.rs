@@ -210,7 +210,7 @@ impl Clients {
                 call,
                 client_id: client.owner(),
                 address: Rc::clone(&client.address),
-                standstill_ms: self.standstill.standstill_ms(read_at),
+                waited_ms: self.standstill.standstill_ms(read_at),
                 effect: action.effect(),
                 delivery: None,
                 grant,
@@ -222,9 +222,9 @@ impl Clients {
     }
 
     /// Sets whether the later requests of this request's connection must wait.
-    pub(crate) fn set_held(&mut self, ticket: Ticket, is_held: bool) {
+    pub(crate) fn set_paused(&mut self, ticket: Ticket, is_paused: bool) {
         if let Some((_, client)) = self.streaming(ticket) {
-            client.is_held = is_held;
+            client.is_paused = is_paused;
         }
     }
 
@@ -663,8 +663,8 @@ mod tests {
         assert!(world.clients.memory_bytes <= CLIENTS_MEMORY_BYTES_MAX, "{}", world.clients.memory_bytes);
         let left = world.clients.count();
         assert!((count / 2 - 1..count / 2 + 2).contains(&left), "{left} of {count}");
-        let held = world.clients.table.iter().map(|(_, socket)| socket.memory_bytes);
-        assert_eq!(world.clients.memory_bytes, held.sum::<usize>());
+        let sizes = world.clients.table.iter().map(|(_, socket)| socket.memory_bytes);
+        assert_eq!(world.clients.memory_bytes, sizes.sum::<usize>());
         assert!(sockets.pop().unwrap().read(&mut [0; 100]).unwrap() > 0, "a small connection stays open");
     }
 

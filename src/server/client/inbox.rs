@@ -85,7 +85,7 @@ pub(crate) struct Inbox {
     pub(crate) token_owner: Option<ClientId>,
     /// Of the latest request that was admitted.
     pub(crate) waiter: Option<WaiterHeader>,
-    /// That request was a frequent check or renewal. It is cheap to repeat on a new connection.
+    /// That request was a frequent check or renewal. It is cheap to retry on a new connection.
     pub(crate) is_expendable: bool,
     last_token: LastToken,
 }
@@ -263,7 +263,7 @@ impl Inbox {
         }
     }
 
-    /// Memory held, in bytes.
+    /// Memory in use, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         let body_bytes = self.partial.as_ref().map_or(0, |partial| partial.decoder.capacity());
         self.input.capacity() + body_bytes

@@ -71,9 +71,9 @@ impl Clients {
             client.connection.is_frugal = true;
             client.release_buffers();
         }
-        let held = client.measure();
-        self.memory_bytes = self.memory_bytes + held - client.memory_bytes;
-        client.memory_bytes = held;
+        let bytes = client.measure();
+        self.memory_bytes = self.memory_bytes + bytes - client.memory_bytes;
+        client.memory_bytes = bytes;
     }
 
     fn recount(&mut self) {
@@ -143,7 +143,7 @@ impl Clients {
     }
 
     /// Whether a response of this size fits, if the clients that hold more than its own then does give way.
-    pub(crate) fn could_hold(&self, ticket: Ticket, bytes: usize) -> bool {
+    pub(crate) fn could_fit(&self, ticket: Ticket, bytes: usize) -> bool {
         if bytes == 0 || self.memory_bytes + bytes <= self.memory_bytes_max {
             return true;
         }
@@ -153,7 +153,7 @@ impl Clients {
         own_bytes + kept_bytes <= self.memory_bytes_max
     }
 
-    /// Closes connections of other clients for a response that [`Clients::could_hold`].
+    /// Closes connections of other clients for a response that [`Clients::could_fit`].
     pub(crate) fn make_room(&mut self, now: Millis, ticket: Ticket, bytes: usize) {
         let owner = self.table.get(self.waiting[&ticket].client).expect("it has a request").owner();
         let mut holdings = self.holdings();
@@ -161,7 +161,7 @@ impl Clients {
         self.close_down_to(now, self.memory_bytes_max - bytes, holdings);
     }
 
-    /// Closes the largest connection of the client that holds most, until at most `bytes_max` are held.
+    /// Closes the largest connection of the client that uses most, until at most `bytes_max` are in use.
     fn close_down_to(&mut self, now: Millis, bytes_max: usize, mut holdings: BTreeMap<ClientId, Holding>) {
         while self.memory_bytes > bytes_max {
             let Some(most) = holdings.values_mut().max_by_key(|holding| holding.bytes) else { return };

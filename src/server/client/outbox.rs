@@ -367,7 +367,7 @@ impl Outbox {
         }
     }
 
-    /// Memory held, in bytes.
+    /// Memory in use, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         let large = self.large.as_ref().map_or(0, |large| large.body.memory_bytes());
         let queued: usize = self.slots.iter().map(Slot::memory_bytes).sum();

@@ -16,8 +16,9 @@ pub struct PendingRequest {
     pub(crate) client_id: ClientId,
     /// The client's IP address, as text.
     pub(super) address: Rc<str>,
-    /// How long the request may have waited unread during a standstill. The time in a hold is added.
-    pub(crate) standstill_ms: u64,
+    /// How long the request may have waited so far: unread during a standstill, in the queue of large writes,
+    /// or for a read barrier.
+    pub(crate) waited_ms: u64,
     /// What the request changes.
     pub effect: Effect,
     /// What becomes of the replica's reply. `None`: the replica was not asked, or the stream has started.

@@ -34,8 +34,8 @@ pub(crate) struct ClientSocket {
     /// Requests in progress, including an open stream. All of them have the same `order`.
     pub(crate) tickets: Vec<Ticket>,
     order: Order,
-    /// A request waits until its token is confirmed. Later ones must not overtake it.
-    pub(crate) is_held: bool,
+    /// A request waits for a read barrier, or in the queue of large writes. Later ones must not overtake it.
+    pub(crate) is_paused: bool,
     /// Set if the last response is a stream.
     stream: Option<Stream>,
     /// The connection is in the table's `readable` list. It is read once in a turn.
@@ -101,7 +101,7 @@ impl ClientSocket {
             read_at: Millis(0),
             tickets: Vec::new(),
             order: Order::Read,
-            is_held: false,
+            is_paused: false,
             stream: None,
             is_listed: false,
             is_queued: false,
@@ -161,7 +161,7 @@ impl ClientSocket {
 
     /// Whether a request is being read, or has not gone to the replica yet.
     pub(crate) fn holds_upload(&self) -> bool {
-        self.connection.is_uploading() || self.is_held || !self.calls.is_empty()
+        self.connection.is_uploading() || self.is_paused || !self.calls.is_empty()
     }
 
     /// Whether the socket may have data and the connection wants it.
@@ -198,7 +198,7 @@ impl ClientSocket {
         (total + self.socket.take_effort(), is_over)
     }
 
-    /// Sets whether the connection must save memory. Requests that it has held back for that are collected.
+    /// Sets whether the connection must save memory. Requests that it has delayed for that are collected.
     pub(crate) fn set_frugal(&mut self, now: Millis, is_frugal: bool) {
         let was_frugal = std::mem::replace(&mut self.connection.is_frugal, is_frugal);
         if was_frugal && !is_frugal {
@@ -216,7 +216,7 @@ impl ClientSocket {
     /// Whether the next request may start. A read waits for earlier writes, and a write waits for earlier
     /// reads, so that pipelined requests have the same effect as sequential ones (RFC 9112, section 9.3.2).
     pub(crate) fn has_call(&self) -> bool {
-        if self.is_held {
+        if self.is_paused {
             return false;
         }
         let Some((_, call)) = self.calls.front() else { return false };
@@ -233,7 +233,7 @@ impl ClientSocket {
         Some((read_at, call))
     }
 
-    /// Writes up to about `budget` bytes, and collects the requests that were held back by unsent output.
+    /// Writes up to about `budget` bytes, and collects the requests that were delayed by unsent output.
     /// Returns whether the budget ran out before the output did.
     pub(crate) fn write(&mut self, now: Millis, budget: usize) -> io::Result<bool> {
         let mut total = 0;

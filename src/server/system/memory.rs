@@ -63,7 +63,7 @@ pub(crate) struct Memory {
     /// The earliest time at which a large deletion or a high use can cause an extra trim.
     early_trim_at: Millis,
     /// The peak size of keys and values since the last trim, in bytes.
-    held_max: u64,
+    data_bytes_max: u64,
     measure_at: Millis,
     is_tight: bool,
 }
@@ -78,7 +78,7 @@ impl Memory {
             system_due_at: Millis(SYSTEM_PAUSE_MS),
             due_at: Millis(0),
             early_trim_at: Millis(0),
-            held_max: 0,
+            data_bytes_max: 0,
             measure_at: Millis(0),
             is_tight: false,
         };
@@ -136,10 +136,10 @@ impl Memory {
         }
     }
 
-    /// Returns free memory to the system, and reports what is in use, if either is due. `held` is the
+    /// Returns free memory to the system, and reports what is in use, if either is due. `data_bytes` is the
     /// approximate size of all keys and values, in bytes.
-    pub(crate) fn measure(&mut self, clock: Clock, now: Millis, held: u64) -> Option<MemoryUse> {
-        let left_bytes = self.limit().saturating_sub(held);
+    pub(crate) fn measure(&mut self, clock: Clock, now: Millis, data_bytes: u64) -> Option<MemoryUse> {
+        let left_bytes = self.limit().saturating_sub(data_bytes);
         if self.is_tight != (left_bytes < TIGHT_BYTES) {
             self.is_tight = !self.is_tight;
             tune_allocator(self.is_tight);
@@ -150,15 +150,15 @@ impl Memory {
             measured = Some(self.read_use());
         }
 
-        self.held_max = self.held_max.max(held);
-        let has_shrunk = self.held_max - held >= MEMORY_TRIM_STEP_BYTES;
+        self.data_bytes_max = self.data_bytes_max.max(data_bytes);
+        let has_shrunk = self.data_bytes_max - data_bytes >= MEMORY_TRIM_STEP_BYTES;
         let is_high = measured.is_some_and(|memory| memory.process_bytes > high_water_bytes(self.limit()));
         let is_early_trim = (has_shrunk || is_high) && now >= self.early_trim_at;
         if now < self.due_at && !is_early_trim {
             return measured;
         }
 
-        self.held_max = held;
+        self.data_bytes_max = data_bytes;
         Some(self.trim_and_measure(clock, now))
     }
 

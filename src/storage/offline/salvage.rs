@@ -89,7 +89,7 @@ fn is_foreign(name: &str) -> bool {
     matches!(parse_segment_name(name), Some(Err(()))) || matches!(parse_snapshot_name(name), Some(Err(())))
 }
 
-/// Repeats the start, and takes one damaged part out of the dry run after each failure.
+/// Retries the start, and takes one damaged part out of the dry run after each failure.
 struct Salvager<D: Directory> {
     dry_run: DryRun<D>,
     /// The files of `dry_run`.

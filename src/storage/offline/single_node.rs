@@ -29,15 +29,15 @@ pub fn open_single_node(path: &Path) -> Option<LogStorage<DryRun<DataDir>>> {
     Some(storage)
 }
 
-/// Whether the directory belongs to a stopped node that has never voted, followed a leader, or held data.
+/// Whether the directory belongs to a stopped node that has never voted, followed a leader, or stored data.
 #[must_use]
 pub fn is_unused(path: &Path) -> bool {
     let Some(files) = dry_run(path) else { return false };
     let Ok((storage, _)) = LogStorage::open_without_repair(files, Rng::new(0)) else { return false };
 
     let has_seen_a_term = storage.hard_state().term > Term(0);
-    let has_held_data = storage.last_index() > Index(0) || storage.has_set_aside();
-    !has_seen_a_term && !has_held_data
+    let has_stored_data = storage.last_index() > Index(0) || storage.has_set_aside();
+    !has_seen_a_term && !has_stored_data
 }
 
 /// A view of a stopped node's files. `None` when they cannot be read.

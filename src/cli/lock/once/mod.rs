@@ -155,11 +155,11 @@ impl Once {
             command.wait(signals, || Some(IDLE_WAIT));
         }
 
-        let is_to_be_repeated = match &command {
+        let is_to_be_retried = match &command {
             Ok(command) => self.until_success && !command.has_succeeded(),
             Err(_) => true,
         };
-        if is_to_be_repeated {
+        if is_to_be_retried {
             let was_asked_to_stop = command.as_ref().is_ok_and(RunningCommand::was_asked_to_stop);
             let has_signal = signals.is_pending() || was_asked_to_stop;
             // No host retries until the key is gone. A new signal cuts the wait for the deletion short.
