@@ -52,7 +52,7 @@ Stages, in the order in which they run. Where a script is named, it has --help a
            doors          Terraform, OpenTofu, Prometheus, Caddy and nginx, set up as the help says (tests/doors)
            upgrade        nodes and commands of each earlier release, mixed with these
   night:   simulator      whole clusters in virtual time, with faults of disks, links, clocks and processes (sim.sh)
-           semver         no public Rust item of the last release is gone or changed (cargo-semver-checks)
+           semver         no public Rust item of the last release is gone or changed (cargo-semver-checks, tests/signatures)
            mutants        planted bugs, one for each safety rule: the checks must find each (mutants.sh)
            states         every state of small clusters (model.sh); the stage "model" checks only the smallest ones
            oracle         the same schedules through Keva's Raft and through another implementation (oracle.sh)
@@ -85,7 +85,7 @@ readonly COMMIT=("${LINTS[@]}" night-lints documentation short tests api browser
 readonly NIGHT=("${COMMIT[@]}" simulator semver mutants states oracle chaos hosts manifests patroni powercut fuzz)
 readonly ALL=("${NIGHT[@]}" release compare old-tests demo arm memory package drill container fresh)
 # Not in the workspace: see the Cargo.toml of each.
-readonly SEPARATE_PACKAGES=(tests/model tests/oracle tests/powercut)
+readonly SEPARATE_PACKAGES=(tests/model tests/oracle tests/powercut tests/signatures)
 readonly CARGO_TEST=(cargo test --locked --no-fail-fast)
 # The test programs that take seconds, with the tests inside src.
 readonly QUICK_TESTS=(--lib --test=config --test=http --test=kv --test=layering --test=raft --test=watch)
@@ -682,8 +682,13 @@ check_semver() {
     fi
 
     extract_release "$commit" "$directory/source"
-    describe_items "$directory/source" "$directory/release.json"
-    describe_items . "$directory/today.json"
+    describe_items "$directory/source" "$directory/release-public.json"
+    describe_items . "$directory/today-public.json"
+    cargo run --locked --manifest-path tests/signatures/Cargo.toml --example signatures -- \
+        "$directory/release-public.json" "$directory/today-public.json"
+
+    describe_items "$directory/source" "$directory/release.json" --document-private-items --document-hidden-items
+    describe_items . "$directory/today.json" --document-private-items --document-hidden-items
     # By the version numbers alone, a step from 0.3 to 0.4 may break everything.
     cargo-semver-checks semver-checks --release-type minor \
         --baseline-rustdoc "$directory/release.json" --current-rustdoc "$directory/today.json"
@@ -698,12 +703,12 @@ get_semver_checks() {
         rm -rf -- "$FETCHED/semver/build"
 }
 
-# describe_items SOURCE FILE: writes rustdoc's JSON. cargo-semver-checks would do that without the lock file.
+# describe_items SOURCE FILE [OPTION...]: writes rustdoc's JSON. cargo-semver-checks would do that without the lock file.
 describe_items() {
     # In the usual target directory, RUSTC_BOOTSTRAP would make the other stages compile dependencies again.
     local build=$target/semver/build
     RUSTC_BOOTSTRAP=1 cargo rustdoc --locked --lib --manifest-path "$1/Cargo.toml" --target-dir "$build" \
-        -Z unstable-options --output-format json -- --document-private-items --document-hidden-items --cap-lints allow
+        -Z unstable-options --output-format json -- --cap-lints allow "${@:3}"
     mv -- "$build/doc/keva.json" "$2"
 }
 
