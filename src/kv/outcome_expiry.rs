@@ -1,11 +1,7 @@
-//! Stored outcomes that expire early, because a node lacks the memory for them.
-//!
-//! The leader chooses them, and names them in a [`Command::Expire`](crate::kv::command::Command::Expire): each by
-//! its idempotency key, and by its revision plus 2^62. No key has such a revision.
+//! Chooses the stored outcomes that expire early, because a node lacks the memory for them.
 
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
-use crate::kv::command::IS_OUTCOME;
 use crate::kv::idempotency::Record;
 use crate::kv::store::Store;
 use crate::raft::types::Index;
@@ -32,25 +28,25 @@ impl Store {
     /// Up to `max` outcomes that must expire so that `bytes_max` are left. Each is the oldest of the client that
     /// holds most, so a client cannot make the retries of a more modest one take effect twice. The outcomes
     /// that this node has loaded from a snapshot count as those of one client.
-    pub(crate) fn surplus_outcomes(&self, bytes_max: u64, max: usize) -> Vec<(String, Index)> {
+    pub(crate) fn outcomes_to_expire(&self, bytes_max: u64, max: usize) -> Vec<(&str, Index)> {
         let mut by_client: BTreeMap<ClientId, VecDeque<&Record>> = BTreeMap::new();
         for record in &self.idempotency.records {
             by_client.entry(record.client).or_default().push_back(record);
         }
-        let mut holders = BinaryHeap::new();
+        let mut largest_first = BinaryHeap::new();
         for (client, records) in &by_client {
-            holders.push((records.iter().copied().map(memory_bytes).sum::<u64>(), *client));
+            largest_first.push((records.iter().copied().map(memory_bytes).sum::<u64>(), *client));
         }
 
         let mut bytes = self.outcomes_bytes();
-        let mut surplus = Vec::new();
-        while bytes > bytes_max && surplus.len() < max {
-            let (held, client) = holders.pop().expect("some client holds these bytes");
+        let mut chosen = Vec::new();
+        while bytes > bytes_max && chosen.len() < max {
+            let (used, client) = largest_first.pop().expect("some client holds these bytes");
             let oldest = by_client.get_mut(&client).and_then(VecDeque::pop_front).expect("it holds a record");
             bytes -= memory_bytes(oldest);
-            holders.push((held - memory_bytes(oldest), client));
-            surplus.push((oldest.key.to_string(), Index(IS_OUTCOME + oldest.revision.0)));
+            largest_first.push((used - memory_bytes(oldest), client));
+            chosen.push((&*oldest.key, oldest.revision));
         }
-        surplus
+        chosen
     }
 }

@@ -201,15 +201,6 @@ fn wall_clock_field(payload: &[u8]) -> Range<usize> {
     start + 1..start + ATTRIBUTION_HEADER_BYTES
 }
 
-/// Whether a valid payload holds a [`Command::Acquire`]. It is not decoded.
-pub(crate) fn is_acquisition(payload: &[u8]) -> bool {
-    /// MessagePack has a variant as a map with one element, whose key is the name.
-    const BEGINNING: &[u8] = b"\x81\xa7Acquire";
-
-    level_of(payload) >= HISTORY_LEVEL
-        && command_of(payload).is_some_and(|command| command.starts_with(BEGINNING))
-}
-
 /// The key of a [`Command::Put`], if it has at most 255 bytes. The payload is not decoded, and need not be valid.
 pub(crate) fn put_key_of(payload: &[u8]) -> Option<&[u8]> {
     /// The variant, and the head of the list of its five fields.

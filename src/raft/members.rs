@@ -14,7 +14,6 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::levels::REMOVALS_LEVEL;
-pub(crate) use crate::limits::levels::UPGRADE_LEVEL_MIN;
 pub use crate::limits::levels::{LEVEL, LEVEL_FIRST};
 use crate::limits::{
     ELECTION_TIMEOUT_MS_MAX, ELECTION_TIMEOUT_MS_MIN, HEARTBEATS_PER_ELECTION_TIMEOUT, IDENTITY_BYTES_MAX,

@@ -10,14 +10,16 @@
 //!   sends the entries again, at the latest after the next heartbeat. It abridges an entry only the first time.
 //! - **Older nodes** never get the message, because it needs [`ABRIDGED_LEVEL`].
 
+use std::collections::BTreeMap;
+
 use crate::kv::payload::{PAYLOAD_HEAD_BYTES, id_of};
 use crate::limits::FRAME_BYTES_MAX;
 use crate::limits::levels::ABRIDGED_LEVEL;
 use crate::raft::entry::{ENTRY_HEADER_BYTES, Entries, Entry, EntryKind};
 use crate::raft::message::{Envelope, Message};
 use crate::raft::storage::NodeStorage;
-use crate::raft::types::{EntryId, Index};
-use crate::replica::held_payload::LARGE_PAYLOAD_BYTES_MIN;
+use crate::raft::types::{EntryId, Index, NodeId};
+use crate::replica::encoded_write::LARGE_PAYLOAD_BYTES_MIN;
 use crate::replica::replica::Replica;
 
 /// What is left of an abridged entry.
@@ -25,10 +27,17 @@ const ABRIDGED_BYTES: usize = ENTRY_HEADER_BYTES + PAYLOAD_HEAD_BYTES;
 
 const _: () = assert!(PAYLOAD_HEAD_BYTES < LARGE_PAYLOAD_BYTES_MIN);
 
-impl<S: NodeStorage> Replica<S> {
-    /// On the leader: abridges the large entries that go to their origin for the first time.
-    pub(super) fn abridge(&mut self, messages: &mut [Envelope]) {
-        if self.level() < ABRIDGED_LEVEL {
+/// The leader's side.
+#[derive(Default, Debug)]
+pub(super) struct Abridger {
+    /// For each peer, the entries up to this index are sent whole from now on.
+    abridged_up_to: BTreeMap<NodeId, Index>,
+}
+
+impl Abridger {
+    /// Abridges the large entries that go to their origin for the first time.
+    pub(super) fn abridge(&mut self, level: u16, messages: &mut [Envelope]) {
+        if level < ABRIDGED_LEVEL {
             return;
         }
 
@@ -40,8 +49,7 @@ impl<S: NodeStorage> Replica<S> {
                 continue;
             }
 
-            let abridged_up_to =
-                self.leadership.abridged_up_to.get(&envelope.to).copied().unwrap_or_default();
+            let abridged_up_to = self.abridged_up_to.get(&envelope.to).copied().unwrap_or_default();
             let may_abridge = |entry: Entry<'_>| {
                 // The origin of an earlier leader's entry has probably given it up.
                 let is_new = entry.term() == envelope.term && entry.index() > abridged_up_to;
@@ -59,11 +67,13 @@ impl<S: NodeStorage> Replica<S> {
                 parts.push(entry.bytes()[..len].to_vec());
             }
             let last = entries.last();
-            self.leadership.abridged_up_to.insert(envelope.to, last.index);
+            self.abridged_up_to.insert(envelope.to, last.index);
             envelope.message = Message::AppendAbridged { prev, last, parts, commit_index };
         }
     }
+}
 
+impl<S: NodeStorage> Replica<S> {
     /// The `AppendEntries` that the fields of [`Message::AppendAbridged`] stand for, or else a probe.
     pub(super) fn unabridge(
         &mut self,

@@ -85,13 +85,13 @@ impl<S: NodeStorage> Replica<S> {
             self.history.shrink_to(self.shares.bytes(Share::Changes), before);
             if self.store.applied_index() == before {
                 self.look_further_ahead()?;
-                self.delay_expiries(now);
+                self.leader(now).delay_expiries();
             } else {
                 self.look_ahead = None;
             }
         }
         self.note_caught_up();
-        self.forget_applied_keys();
+        self.leadership.advance_to(self.raft.commit_index(), self.store.applied_index());
         Ok(())
     }
 
@@ -134,15 +134,6 @@ impl<S: NodeStorage> Replica<S> {
         written.saturating_add(applied.read_bytes() + self.store.scanned() * APPLY_BYTES_PER_SCANNED_KEY)
     }
 
-    /// Forgets the idempotency keys of the proposed entries that are applied: the state knows them now.
-    fn forget_applied_keys(&mut self) {
-        let applied = self.store.applied_index();
-        let proposed_keys = &mut self.leadership.idempotency_keys;
-        while proposed_keys.front().is_some_and(|(index, _)| *index <= applied) {
-            proposed_keys.pop_front();
-        }
-    }
-
     /// Applies one entry, and returns the bytes written and read for it. `None`: the entry needs another
     /// turn.
     fn apply_next(&mut self, now: Millis) -> Result<Option<usize>, StorageError> {
@@ -163,7 +154,7 @@ impl<S: NodeStorage> Replica<S> {
         let old_tokens = if traits.is_token_change { Some(self.store.tokens().clone()) } else { None };
         self.store.set_changes_max(self.changes_bytes_max(&traits));
         let applied = self.store.apply_some(index, payload, self.keys_per_turn);
-        self.leadership.deadlines.on_applied(&self.store);
+        self.leadership.follow_leases(&self.store);
         let Some(applied) = applied else { return Ok(None) };
 
         self.snapshots.on_applied(bytes);
@@ -213,7 +204,7 @@ impl<S: NodeStorage> Replica<S> {
     fn after_command(&mut self, now: Millis, term: Term) {
         self.clock.on_applied(term, self.store.logical_time(), now);
         if term == self.raft.term() {
-            self.leadership.has_applied_time = true;
+            self.leadership.on_command_of_term_applied();
         }
 
         let index = self.store.applied_index();

@@ -4,7 +4,8 @@
 //!   forwarded to the leader, and is answered when this node applies its entry. So the client's next read on
 //!   this node sees it. Until then the write is offered again to every new leader, and the state machine
 //!   applies it once. A client therefore sees a failover as a pause, not as an error.
-//!   A large value is held sparingly (`held_payload.rs`), and not sent back to its origin (`abridged.rs`).
+//!   A large value is rarely copied (`encoded_write.rs`), and not sent back to its origin (`abridged.rs`).
+//!   `leader/admission.rs` says which writes the leader rejects.
 //! - **Reads** are answered from this node's own state, once it has applied everything that was committed
 //!   when the read arrived. The leader supplies that index, once for all reads of a turn.
 //! - **Snapshots** keep the log short. Every node takes its own, in slices between other work. A node that
@@ -23,15 +24,13 @@ mod abridged;
 pub(crate) mod applying;
 mod clock;
 pub(crate) mod cluster;
+mod encoded_write;
 mod erasure;
-pub(crate) mod expiry;
-mod held_payload;
 pub mod io;
-pub(crate) mod leadership;
+pub(crate) mod leader;
 mod level;
 mod lines;
 mod look_ahead;
-mod memory;
 mod needs_space;
 mod prefetch;
 mod proposals;
@@ -39,6 +38,7 @@ pub(crate) mod read_replies;
 mod read_rights;
 pub(crate) mod reads;
 pub mod recover;
+mod rejection;
 mod renewal;
 #[allow(clippy::module_inception)]
 pub mod replica;
@@ -49,7 +49,6 @@ pub(crate) mod snapshots;
 mod status;
 pub(crate) mod submission;
 mod unapplied_work;
-mod version_limits;
 mod writes;
 
 pub use cluster::{bootstrap, join_list};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::kv::command::{Acquisition, Command, Operation, RenewalTarget, Transaction, Write};
+use crate::kv::command::{Acquisition, Command, Operation, RenewalTarget, Transaction};
 use crate::kv::item::memory_bytes;
 use crate::kv::lines::waiter_memory_bytes;
 use crate::kv::store::Store;
@@ -11,14 +11,8 @@ use crate::kv::store::Store;
 /// Bytes assumed for a new counter: the length of the longest number.
 const NUMBER_BYTES: usize = 20;
 
-/// Whether the write would grow the data, as far as that is known before it is applied. A retry with a known
-/// idempotency key changes nothing: its client gets the outcome or the place of the first attempt.
-pub(super) fn grows(store: &Store, write: &Write) -> bool {
-    let is_repeat = write.idempotency_key.as_ref().is_some_and(|key| store.remembers(key));
-    !is_repeat && command_grows(store, &write.command)
-}
-
-fn command_grows(store: &Store, command: &Command) -> bool {
+/// Whether the command would grow the data, as far as that is known before it is applied.
+pub(super) fn command_grows(store: &Store, command: &Command) -> bool {
     match command {
         Command::Put { key, value, content_type, .. } => {
             put_bytes(key, value, content_type.as_deref()) > present_bytes(store, key)

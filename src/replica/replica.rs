@@ -17,7 +17,7 @@ use crate::replica::cluster::membership::MembershipState;
 use crate::replica::cluster::requests::ClusterRequests;
 use crate::replica::erasure::Erasures;
 use crate::replica::io::{MemoryUse, Outcome, Reply, Ticket, TurnOutput};
-use crate::replica::leadership::Leadership;
+use crate::replica::leader::Leadership;
 use crate::replica::level::Levels;
 use crate::replica::lines::waits::Waits;
 use crate::replica::look_ahead::LookAhead;
@@ -234,7 +234,7 @@ impl<S: NodeStorage> Replica<S> {
             Message::Removed => self.on_removed(),
             Message::Remove { name } => self.on_remove(now, from, name),
             Message::RemoveResponse { name, error } => self.on_remove_response(&name, error),
-            Message::TransferLeader { to } => self.on_transfer_request(from, term, to),
+            Message::TransferLeader { to } => self.leader(now).on_transfer_request(from, term, to),
             Message::TransferLeaderResponse { to, error } => self.on_transfer_response(term, to, error),
             Message::Join { member } => self.on_join(now, from, member)?,
             Message::JoinResponse { id, error } => self.on_join_response(id, error),
@@ -254,9 +254,7 @@ impl<S: NodeStorage> Replica<S> {
         match &mut envelope.message {
             Message::Heartbeat { time, troubles, .. } => heartbeat = Some((*time, std::mem::take(troubles))),
             Message::HeartbeatResponse { state_max, .. } if self.raft.has_peer(from) => {
-                // A process that reports no limit is not bound by that of an earlier one.
-                let limit = state_max.unwrap_or(u64::MAX);
-                self.leadership.state_bytes_max.insert(from, limit);
+                self.leadership.on_memory_report(from, *state_max);
             }
             _ => {}
         }
@@ -340,22 +338,24 @@ impl<S: NodeStorage> Replica<S> {
         let has_work_left = self.restoring.is_some()
             || (self.raft.commit_index() > self.store.applied_index() && !self.waits_for_snapshot())
             || self.reads.has_ready(self.store.applied_index())
-            || self.has_renewal_work()
+            || (self.is_leading() && self.leadership.has_renewal_work(self.store.applied_index()))
             || self.store.has_discarded()
             || !self.replies.is_empty()
             || self.is_removed;
         if has_work_left {
             return Millis(0);
         }
-        self.raft
-            .next_deadline()
+        let mut deadline = self.raft.next_deadline();
+        if self.may_propose() {
+            deadline = deadline.min(self.leadership.next_deadline(&self.store, &self.clock));
+        }
+        deadline
             .min(self.writes.next_deadline())
             .min(self.reads.next_deadline())
             .min(self.renewals.next_deadline())
             .min(self.waits_deadline())
             .min(self.cluster_requests.next_deadline())
             .min(self.bootstrap_deadline())
-            .min(self.leader_commands_deadline())
     }
 
     /// Proposes or forwards the waiting writes, requests a read index for the waiting reads, and appends to
@@ -372,15 +372,10 @@ impl<S: NodeStorage> Replica<S> {
         let raft = &mut self.raft;
         self.reads.maybe_ask(now, |context| raft.read_index(context));
         self.send_renewals(now);
-        self.ask_barrier_for_renewals();
+        self.leadership.ask_barrier_for_renewals(&mut self.raft, &mut self.reads);
 
         match self.raft.leader() {
-            Some(leader) if leader == self.raft.id() => {
-                self.propose_dropping_waiters(now)?;
-                self.propose_version_limits(now)?;
-                self.propose_waiting(now)?;
-                self.propose_leader_commands(now)?;
-            }
+            Some(leader) if leader == self.raft.id() => self.propose_all(now)?,
             Some(leader) => self.forward_waiting(now, leader)?,
             None => {}
         }
@@ -389,7 +384,7 @@ impl<S: NodeStorage> Replica<S> {
         let first = out.len();
         self.raft.drain_immediate(now, out)?;
         self.complete_heartbeats(now, &mut out[first..]);
-        self.abridge(&mut out[first..]);
+        self.leadership.abridge(self.level(), &mut out[first..]);
         Ok(())
     }
 
@@ -408,17 +403,15 @@ impl<S: NodeStorage> Replica<S> {
 
         for (context, index) in synced.reads {
             self.reads.confirm(context, index);
-            self.leadership.renewals.confirm(context, index);
+            self.leadership.on_barrier_passed(context, index);
         }
         self.check_leader_change();
         self.maybe_transfer(now);
 
-        self.leadership.uncommitted.free_to(self.raft.commit_index());
         self.apply_committed(now)?;
         self.record_membership()?;
         self.maybe_start_leading(now);
 
-        self.leadership.deadlines.load(&self.store, self.keys_per_turn);
         self.decide_renewals(now);
         self.answer_ready_reads();
         self.give_up_when_behind();

@@ -1,35 +1,76 @@
 //! Keeps what the replica holds besides keys within its shares of memory. `limits/memory.rs` has the table.
 
-use crate::kv::command::OUTCOME_EXPIRY_LEVEL;
+use crate::kv::command::HISTORY_LEVEL;
+use crate::kv::item::ITEM_MEMORY_OVERHEAD_BYTES_MAX;
+use crate::kv::store::Store;
 use crate::limits::memory::{Share, Shares, high_water_bytes};
 use crate::limits::{APPEND_ENTRIES_BYTES_MAX, WRITES_IN_FLIGHT_BYTES_MAX};
+use crate::raft::members::Configuration;
 use crate::raft::storage::NodeStorage;
 use crate::replica::io::MemoryUse;
 use crate::replica::replica::Replica;
-use crate::util::time::Millis;
+
+/// Below format level 3, a voter may run a release that does not pack its keys, and needs this much more for
+/// each.
+const UNPACKED_KEY_EXTRA_BYTES: u64 = 96;
 
 /// The size of a share on a full node, in bytes.
 fn reserved_for(share: Share, data_bytes_max: u64) -> u64 {
     Shares::new(data_bytes_max, data_bytes_max).bytes(share) as u64
 }
 
+/// The memory that counts towards the limits, in bytes.
+pub(super) fn counted_bytes(store: &Store, level: u16) -> u64 {
+    let mut bytes = store.memory_bytes();
+    if level < HISTORY_LEVEL {
+        bytes += UNPACKED_KEY_EXTRA_BYTES * store.key_count();
+    }
+    bytes
+}
+
+/// The memory that keys, waiters and versions use on this node, in bytes.
+fn data_bytes(store: &Store) -> u64 {
+    store.total_memory_bytes() - store.lease_bytes()
+}
+
+/// The shares of a node that has this much memory for data.
+pub(super) fn shares_of(store: &Store, data_bytes_max: u64) -> Shares {
+    Shares::new(data_bytes_max, taken_before_scans(store, data_bytes_max) + store.scans_bytes())
+}
+
+/// Free memory goes first to stored outcomes, then to the snapshot, and then to scans, because retries,
+/// writes and backups depend on them. The other shares divide the rest.
+fn taken_before_scans(store: &Store, data_bytes_max: u64) -> u64 {
+    let borrowed = store.outcomes_bytes().saturating_sub(reserved_for(Share::Outcomes, data_bytes_max));
+    data_bytes(store) + borrowed + store.snapshot_saved_bytes()
+}
+
+/// The bytes for stored outcomes on a node that has this much memory for data.
+pub(super) fn outcomes_bytes_max(store: &Store, data_bytes_max: u64) -> u64 {
+    let free_bytes = data_bytes_max.saturating_sub(data_bytes(store));
+    reserved_for(Share::Outcomes, data_bytes_max).saturating_add(free_bytes)
+}
+
+/// The bytes of large writes in progress that a voter with these shares can bear from each member.
+pub(super) fn write_window(shares: Shares, configuration: &Configuration) -> usize {
+    let members = configuration.members().len().max(1);
+    // That voter has the writes of all members in memory, and each about twice.
+    let window = shares.bytes(Share::Writes) / members / 2;
+    window.min(WRITES_IN_FLIGHT_BYTES_MAX / 2)
+}
+
 impl<S: NodeStorage> Replica<S> {
-    /// The memory that keys, waiters and versions use on this node, in bytes.
-    fn data_bytes(&self) -> u64 {
-        self.store.total_memory_bytes() - self.store.lease_bytes()
+    /// Records this node's memory limit, and how much its process uses.
+    pub fn set_memory_use(&mut self, memory: MemoryUse) {
+        self.memory = Some(memory);
+        self.lend_to_backup(memory);
+        self.update_shares();
     }
 
-    /// The shares of a node that has this much memory for data.
-    pub(super) fn shares_of(&self, data_bytes_max: u64) -> Shares {
-        Shares::new(data_bytes_max, self.taken_before_scans(data_bytes_max) + self.store.scans_bytes())
-    }
-
-    /// Free memory goes first to stored outcomes, then to the snapshot, and then to scans, because retries,
-    /// writes and backups depend on them. The other shares divide the rest.
-    fn taken_before_scans(&self, data_bytes_max: u64) -> u64 {
-        let borrowed =
-            self.store.outcomes_bytes().saturating_sub(reserved_for(Share::Outcomes, data_bytes_max));
-        self.data_bytes() + borrowed + self.store.snapshot_saved_bytes()
+    /// The approximate memory of keys and versions in bytes, including old keys that are still being freed.
+    #[must_use]
+    pub fn held_bytes(&self) -> u64 {
+        self.store.total_memory_bytes() + ITEM_MEMORY_OVERHEAD_BYTES_MAX * self.store.discarded_count()
     }
 
     fn data_bytes_max(&self) -> u64 {
@@ -39,12 +80,12 @@ impl<S: NodeStorage> Replica<S> {
     /// Computes this node's shares again, and passes them on. Call it when the limit or the state has changed.
     pub(super) fn update_shares(&mut self) {
         let data_bytes_max = self.data_bytes_max();
-        let free_bytes = data_bytes_max.saturating_sub(self.taken_before_scans(data_bytes_max));
+        let free_bytes = data_bytes_max.saturating_sub(taken_before_scans(&self.store, data_bytes_max));
         self.store.limit_scans(reserved_for(Share::Scans, data_bytes_max).saturating_add(free_bytes));
         let excess_bytes = self.memory.map_or(0, |memory| {
             memory.process_bytes.saturating_sub(high_water_bytes(memory.process_bytes_max))
         });
-        self.shares = self.shares_of(data_bytes_max).reduced_by(excess_bytes);
+        self.shares = shares_of(&self.store, data_bytes_max).reduced_by(excess_bytes);
 
         let for_writes = self.shares.bytes(Share::Writes);
         let members = self.raft.configuration().members().len().max(1);
@@ -54,7 +95,7 @@ impl<S: NodeStorage> Replica<S> {
 
     /// A backup cannot continue where it was cut off, so it also gets what the process really leaves free. That is
     /// often much more than the computed sizes show: the backup and the versions hold the same long values.
-    pub(super) fn lend_to_backup(&mut self, memory: MemoryUse) {
+    fn lend_to_backup(&mut self, memory: MemoryUse) {
         // A node without /proc cannot measure its process.
         if memory.process_bytes == 0 {
             return self.store.allow_backup(0);
@@ -84,21 +125,9 @@ impl<S: NodeStorage> Replica<S> {
 
         // Each write reaches the voter with the least memory, whose limit is in the log when it matters.
         let lowest = self.store.versions().limits().memory_bytes.unwrap_or(u64::MAX);
-        self.window_in(self.shares_of(lowest)).min(self.window_in(self.shares))
-    }
-
-    /// Whether nodes with the `highest` limit could send more large writes than one with the `lowest` can hold.
-    pub(super) fn could_overrun(&self, lowest: u64, highest: u64) -> bool {
-        lowest < highest
-            && 2 * self.window_in(self.shares_of(lowest)) <= self.window_in(self.shares_of(highest))
-    }
-
-    /// The window of each member that a voter with these shares can bear.
-    fn window_in(&self, shares: Shares) -> usize {
-        let members = self.raft.configuration().members().len().max(1);
-        // That voter holds the writes of all members, and each about twice.
-        let window = shares.bytes(Share::Writes) / members / 2;
-        window.min(WRITES_IN_FLIGHT_BYTES_MAX / 2)
+        let configuration = self.raft.configuration();
+        write_window(shares_of(&self.store, lowest), configuration)
+            .min(write_window(self.shares, configuration))
     }
 
     /// The work of the large writes of this node that are not applied yet, in bytes.
@@ -113,20 +142,7 @@ impl<S: NodeStorage> Replica<S> {
 
     /// The bytes of the snapshot's old values that do not fit into free memory. Those of deleted keys do.
     fn snapshot_share_used(&self) -> u64 {
-        let free_bytes = self.data_bytes_max().saturating_sub(self.data_bytes());
+        let free_bytes = self.data_bytes_max().saturating_sub(data_bytes(&self.store));
         self.store.snapshot_saved_bytes().saturating_sub(free_bytes)
-    }
-
-    /// On the leader: the memory that the live voters have for stored outcomes, if these need more.
-    pub(super) fn exceeded_outcomes_limit(&self, now: Millis) -> Option<u64> {
-        let used = self.store.outcomes_bytes();
-        // Most turns end here: any node has room for that.
-        if used <= reserved_for(Share::Outcomes, 0) || self.level() < OUTCOME_EXPIRY_LEVEL {
-            return None;
-        }
-        let lowest = self.data_limits(now).map(|(_, limit)| limit).min()?;
-        let limit =
-            reserved_for(Share::Outcomes, lowest).saturating_add(lowest.saturating_sub(self.data_bytes()));
-        if used > limit { Some(limit) } else { None }
     }
 }

@@ -1,7 +1,7 @@
-//! The status that a replica reports.
+//! The status that a replica reports to clients and peers.
 
 use crate::kv::command::HISTORY_LEVEL;
-use crate::raft::message::Trouble;
+use crate::raft::message::{Envelope, Message, Trouble};
 use crate::raft::progress::Progress;
 use crate::raft::storage::NodeStorage;
 use crate::raft::types::NodeId;
@@ -9,7 +9,8 @@ use crate::replica::io::{
     CoordinationStatus, HistoryStatus, InFlight, MemberStatus, PeerStatus, ReplicaStatus,
 };
 use crate::replica::replica::Replica;
-use crate::util::time::Millis;
+use crate::replica::shares::counted_bytes;
+use crate::util::time::{LogicalTime, Millis};
 
 fn peer_status(id: NodeId, progress: &Progress) -> PeerStatus {
     PeerStatus { id, match_index: progress.match_index(), last_contact: Some(progress.last_contact) }
@@ -43,7 +44,7 @@ impl<S: NodeStorage> Replica<S> {
             leader_is_full: self.raft.leader_is_full(),
             keys: self.store.key_count(),
             data_bytes: self.store.data_bytes(),
-            data_memory_bytes: self.counted_bytes(),
+            data_memory_bytes: counted_bytes(&self.store, self.level()),
             memory: self.memory,
             level: self.level(),
             can_upgrade: self.can_upgrade(),
@@ -84,7 +85,7 @@ impl<S: NodeStorage> Replica<S> {
         }
 
         let mut troubles = self.raft.troubles(now);
-        for id in self.out_of_memory(now) {
+        for id in self.leadership.out_of_memory(&self.raft, &self.store, self.memory, now) {
             let mut trouble = match troubles.iter().position(|trouble| trouble.id == id) {
                 Some(position) => troubles.remove(position),
                 None => Trouble::none(id),
@@ -93,6 +94,30 @@ impl<S: NodeStorage> Replica<S> {
             troubles.push(trouble);
         }
         troubles
+    }
+
+    /// The logical time on this node, for computing the remaining TTL of a key. On the leader it is the time
+    /// that goes into the log; on other nodes it is a little less. It may go back a little, because each
+    /// heartbeat sets it.
+    #[must_use]
+    pub fn logical_now(&self, now: Millis) -> LogicalTime {
+        self.clock.read(now).max(self.store.logical_time())
+    }
+
+    /// Fills in the fields of heartbeats and their responses that Raft does not know: time, member health,
+    /// memory limit.
+    pub(super) fn complete_heartbeats(&self, now: Millis, messages: &mut [Envelope]) {
+        for envelope in messages {
+            if let Message::HeartbeatResponse { state_max, .. } = &mut envelope.message {
+                *state_max = self.memory.map(|memory| memory.data_bytes_max);
+            }
+            if let Message::Heartbeat { time, troubles, .. } = &mut envelope.message {
+                *troubles = self.troubles(now);
+                if self.is_leading() {
+                    *time = self.clock.read(now);
+                }
+            }
+        }
     }
 
     /// When this node last heard from a leader. On the leader: from a majority.

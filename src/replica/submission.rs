@@ -45,10 +45,11 @@ impl<S: NodeStorage> Replica<S> {
                 _ => self.answer(ticket, Outcome::NotApplied(reason)),
             };
         }
-        if let Request::Write(write) = &request
-            && let Some(outcome) = self.level_refusal(write)
-        {
-            return self.answer(ticket, outcome);
+        if let Request::Write(write) = &request {
+            let is_retry = || self.leadership.is_retry(&self.store, write);
+            if let Some(outcome) = self.levels.refusal(&self.raft, &self.store, &write.command, is_retry) {
+                return self.answer(ticket, outcome);
+            }
         }
 
         // A node that is behind knows from its peers that the cluster was upgraded.

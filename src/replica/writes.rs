@@ -9,8 +9,7 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::kv::command::{Command, Operation, Requirement, Transaction, Write};
-use crate::kv::outcome::{Applied, Refusal};
+use crate::kv::command::Write;
 use crate::kv::payload::{Payload, id_of, idempotency_key_of, is_same_write, stamp_deadline};
 use crate::kv::session::WriteId;
 use crate::limits::{
@@ -19,8 +18,9 @@ use crate::limits::{
 };
 use crate::raft::entry::Entries;
 use crate::raft::types::{Incarnation, Index, NodeId};
-use crate::replica::held_payload::{HeldPayload, LARGE_PAYLOAD_BYTES_MIN};
+use crate::replica::encoded_write::{EncodedWrite, LARGE_PAYLOAD_BYTES_MIN, PayloadBytes};
 use crate::replica::io::{NotApplied, Outcome, Reply, Ticket};
+use crate::replica::rejection::overtaken_outcome;
 use crate::replica::unapplied_work::UnappliedWork;
 use crate::util::time::{LogicalTime, Millis};
 
@@ -38,6 +38,8 @@ pub(crate) struct Writes {
     last_seq: u64,
     /// Every waiting write up to this number was offered to the current leader, over the current link.
     offered_seq: u64,
+    /// On the leader: the next write had to wait, so it comes before the next forwarded one.
+    pub(super) is_next_delayed: bool,
     /// The writes by sequence number. At most [`WRITES_IN_FLIGHT_MAX`].
     waiting: BTreeMap<u64, PendingWrite>,
     /// Exactly one element for each write in `waiting`.
@@ -61,7 +63,7 @@ struct PendingWrite {
     submitted_at: Millis,
     /// When the write ends without a result.
     deadline: Millis,
-    payload: HeldPayload,
+    encoded: EncodedWrite,
     /// The write was proposed or forwarded, so it may be in some log. Otherwise only this node has seen it.
     may_be_in_log: bool,
 }
@@ -74,61 +76,6 @@ pub(crate) struct WriteClient {
     pub(crate) deadline: Millis,
 }
 
-/// The command that a leader appends under the ID of a write that it refuses: an empty transaction. Nodes of
-/// every version can apply it. The transaction's else branch (the field `otherwise`) tells the origin the
-/// reason: an empty branch means out of memory, and no branch means a full disk.
-pub(crate) fn placeholder(reason: NotApplied) -> Command {
-    let otherwise = if reason == NotApplied::OutOfMemory { Some(Vec::new()) } else { None };
-    Command::Transaction(Transaction { otherwise, ..Transaction::default() })
-}
-
-/// The placeholder for a write whose format level the cluster cannot use. Its conditions name the members
-/// that are too old, if that is the reason.
-pub(crate) fn level_placeholder(old_nodes: Vec<String>) -> Command {
-    let conditions = old_nodes.into_iter().map(|name| (name, Requirement::Absent)).collect();
-    let otherwise = Some(vec![Operation::Get { key: "level".into() }]);
-    Command::Transaction(Transaction { conditions, then: Vec::new(), otherwise })
-}
-
-/// The placeholder for a write whose client has too much in the lines.
-pub(crate) fn line_full_placeholder() -> Command {
-    let otherwise = Some(vec![Operation::Get { key: "line".into() }]);
-    Command::Transaction(Transaction { otherwise, ..Transaction::default() })
-}
-
-/// The members that a [`level_placeholder`] names, if it is one and names any.
-fn old_nodes_in(command: &Command) -> Option<Vec<String>> {
-    let Command::Transaction(Transaction { conditions, .. }) = command else { return None };
-    let names: Vec<String> = conditions.iter().map(|(name, _)| name.clone()).collect();
-    if names.is_empty() {
-        return None;
-    }
-
-    let is_placeholder = *command == level_placeholder(names.clone());
-    if is_placeholder { Some(names) } else { None }
-}
-
-/// The outcome of a waiting write that can never take effect, because the entry with `payload` was applied.
-/// If that entry is a placeholder, it gives the reason. `has_same_id`: the entry has the ID of the write.
-fn overtaken_outcome(payload: &[u8], has_same_id: bool) -> Outcome {
-    let Ok(Payload { write, .. }) = Payload::decode(payload) else {
-        return Outcome::NotApplied(NotApplied::TooLate);
-    };
-    if has_same_id && let Some(names) = old_nodes_in(&write.command) {
-        return Outcome::NodesTooOld(names);
-    }
-
-    if has_same_id && write.command == line_full_placeholder() {
-        return Outcome::Applied(Applied::Refused(Refusal::LineFull));
-    }
-    for reason in [NotApplied::DiskFull, NotApplied::OutOfMemory] {
-        if write.command == placeholder(reason) {
-            return Outcome::NotApplied(reason);
-        }
-    }
-    Outcome::NotApplied(NotApplied::TooLate)
-}
-
 impl Writes {
     /// The first write gets the sequence number `first_seq + 1`.
     pub(crate) fn new(origin: NodeId, incarnation: Incarnation, first_seq: u64) -> Writes {
@@ -137,6 +84,7 @@ impl Writes {
             incarnation,
             last_seq: first_seq,
             offered_seq: first_seq,
+            is_next_delayed: false,
             waiting: BTreeMap::new(),
             by_deadline: BTreeSet::new(),
             by_ticket: BTreeMap::new(),
@@ -168,7 +116,8 @@ impl Writes {
 
         let seq = self.last_seq + 1;
         let id = self.id_of(seq);
-        let payload = Payload { id, time: LogicalTime::default(), write }.encode();
+        let decoded = Payload { id, time: LogicalTime::default(), write };
+        let payload = decoded.encode();
         if self.bytes + payload.len() > WRITES_IN_FLIGHT_BYTES_MAX {
             self.note_refusal(ticket, idempotency_key_of(&payload));
             return Err(NotApplied::Overloaded);
@@ -180,8 +129,8 @@ impl Writes {
         self.last_seq = seq;
         self.bytes += payload.len();
         self.by_deadline.insert((deadline, seq));
-        let payload = HeldPayload::Own(payload);
-        let write = PendingWrite { ticket, submitted_at: now, deadline, payload, may_be_in_log: false };
+        let encoded = EncodedWrite::new(payload, &decoded.write);
+        let write = PendingWrite { ticket, submitted_at: now, deadline, encoded, may_be_in_log: false };
         self.waiting.insert(seq, write);
         Ok(())
     }
@@ -201,6 +150,7 @@ impl Writes {
     /// it changes.
     pub(crate) fn offer_again(&mut self) {
         self.offered_seq = 0;
+        self.is_next_delayed = false;
         self.unapplied.remove_while(|seq, _| !self.waiting.contains_key(&seq));
     }
 
@@ -213,27 +163,27 @@ impl Writes {
         }
 
         let mut rest = self.waiting.range(self.offered_seq + 1..);
-        let is_open = |write: &PendingWrite| !matches!(write.payload, HeldPayload::Committed(_));
+        let is_open = |write: &PendingWrite| !matches!(write.encoded.payload, PayloadBytes::Committed(_));
         rest.find(|(_, write)| write.deadline > now && is_open(write)).map(|(seq, _)| *seq)
     }
 
     /// The payload of the write, if it still waits.
     pub(crate) fn payload(&self, seq: u64) -> Option<&[u8]> {
-        self.waiting.get(&seq).map(|write| &*write.payload)
+        self.waiting.get(&seq).map(|write| &*write.encoded.payload)
     }
 
     /// Makes a waiting write use the memory of its entry, if this is its entry.
     pub(crate) fn share_entry(&mut self, seq: u64, entry: &Entries) {
-        let shared = HeldPayload::InEntry(entry.clone());
-        let payload = self.payload_mut(seq);
-        if matches!(payload, HeldPayload::Own(_)) && is_same_write(payload, &shared) {
+        let shared = PayloadBytes::InEntry(entry.clone());
+        let payload = &mut self.get_mut(seq).payload;
+        if matches!(payload, PayloadBytes::Own(_)) && is_same_write(payload, &shared) {
             *payload = shared;
         }
     }
 
-    /// The payload of a waiting write.
-    pub(crate) fn payload_mut(&mut self, seq: u64) -> &mut HeldPayload {
-        &mut self.waiting.get_mut(&seq).expect("only waiting writes are offered").payload
+    /// A waiting write.
+    pub(crate) fn get_mut(&mut self, seq: u64) -> &mut EncodedWrite {
+        &mut self.waiting.get_mut(&seq).expect("only waiting writes are offered").encoded
     }
 
     /// Skips the next write because this node's disk has no space for it. If no other node has seen the
@@ -245,7 +195,7 @@ impl Writes {
         }
 
         let write = self.remove(seq);
-        self.note_refusal(write.ticket, idempotency_key_of(&write.payload));
+        self.note_refusal(write.ticket, idempotency_key_of(&write.encoded.payload));
         write.ticket
     }
 
@@ -261,7 +211,7 @@ impl Writes {
     /// The idempotency keys of the writes that have left this node, and whose outcome it has not seen.
     pub(crate) fn offered_keys(&self) -> impl Iterator<Item = &[u8]> {
         let offered = self.waiting.values().filter(|write| write.may_be_in_log);
-        let waiting = offered.map(|write| idempotency_key_of(&write.payload));
+        let waiting = offered.map(|write| idempotency_key_of(&write.encoded.payload));
         waiting.chain(self.unknown_keys.iter().map(|key| &**key))
     }
 
@@ -283,7 +233,8 @@ impl Writes {
         let mut payloads = Vec::new();
         let mut bytes = 0;
         while let Some(seq) = self.next_to_offer(now) {
-            let PendingWrite { payload, deadline, .. } = &self.waiting[&seq];
+            let PendingWrite { encoded, deadline, .. } = &self.waiting[&seq];
+            let payload = &encoded.payload;
             if !payloads.is_empty() && bytes + payload.len() > FORWARD_BYTES_MAX {
                 break;
             }
@@ -304,18 +255,18 @@ impl Writes {
         if payload.len() >= LARGE_PAYLOAD_BYTES_MIN
             && let Some(seq) = self.own_seq(id_of(payload))
             && let Some(write) = self.waiting.get_mut(&seq)
-            && write.payload.is_applied_as(payload)
+            && write.encoded.payload.is_applied_as(payload)
         {
-            self.bytes -= write.payload.len();
-            write.payload.set_committed();
-            self.bytes += write.payload.len();
+            self.bytes -= write.encoded.payload.len();
+            write.encoded.payload.set_committed();
+            self.bytes += write.encoded.payload.len();
         }
     }
 
     /// Takes the client of the write whose entry has this payload, so that the write ends without a reply.
     pub(crate) fn take_client(&mut self, seq: u64, payload: &[u8]) -> Option<WriteClient> {
         let write = self.waiting.get_mut(&seq)?;
-        if !write.payload.is_applied_as(payload) {
+        if !write.encoded.payload.is_applied_as(payload) {
             return None;
         }
         let ticket = write.ticket.take()?;
@@ -340,7 +291,7 @@ impl Writes {
         self.unapplied.remove_while(|other, _| other <= seq);
         while let Some((&oldest, write)) = self.waiting.range(..=seq).next() {
             let has_same_id = oldest == seq;
-            let is_applied = has_same_id && write.payload.is_applied_as(payload);
+            let is_applied = has_same_id && write.encoded.payload.is_applied_as(payload);
             // The outcome may hold megabytes, so it is moved, not cloned.
             let applied_outcome = if is_applied { outcome.take() } else { None };
             let outcome = match applied_outcome {
@@ -350,7 +301,7 @@ impl Writes {
 
             let write = self.remove(oldest);
             if matches!(outcome, Outcome::NotApplied(_)) {
-                self.note_refusal(write.ticket, idempotency_key_of(&write.payload));
+                self.note_refusal(write.ticket, idempotency_key_of(&write.encoded.payload));
             }
             if let Some(ticket) = write.ticket {
                 replies.push(Reply { ticket, revision, outcome });
@@ -400,8 +351,8 @@ impl Writes {
 
     /// Ends a write without its result. `reason` is reported only if the write is certainly in no log.
     fn end(&mut self, seq: u64, reason: NotApplied, revision: Index, replies: &mut Vec<Reply>) {
-        let PendingWrite { ticket, may_be_in_log, payload, .. } = self.remove(seq);
-        let key = idempotency_key_of(&payload);
+        let PendingWrite { ticket, may_be_in_log, encoded, .. } = self.remove(seq);
+        let key = idempotency_key_of(&encoded.payload);
         if !may_be_in_log {
             self.note_refusal(ticket, key);
         } else if !key.is_empty() {
@@ -436,7 +387,7 @@ impl Writes {
         if !write.may_be_in_log {
             self.unapplied.remove(seq);
         }
-        self.bytes -= write.payload.len();
+        self.bytes -= write.encoded.payload.len();
         if let Some(ticket) = write.ticket {
             self.by_ticket.remove(&ticket);
         }

@@ -3,6 +3,7 @@
 
 mod circles;
 mod client;
+mod leader;
 mod paths;
 mod rules;
 mod tokens;
@@ -51,6 +52,22 @@ fn the_source_tree_keeps_the_rules() {
         violations.extend(checker.check_source(name, text));
     }
     assert!(violations.is_empty(), "{} violations:{}", violations.len(), show(&violations));
+}
+
+#[test]
+fn the_leader_is_closed() {
+    let files = rust_files("src/replica");
+    for declaration in ["struct Leader<", "struct Leadership {"] {
+        assert!(files.iter().any(|(name, text)| name == leader::LEADER_FILE && text.contains(declaration)));
+    }
+    let violations: Vec<_> = files.iter().flat_map(|(name, text)| leader::check(name, text)).collect();
+    assert!(violations.is_empty(), "{}", show(&violations));
+
+    for planted in
+        ["struct L { pub a: u8 }", "struct L { pub(super) a: u8 }", "fn f() { self.raft.propose(p) }"]
+    {
+        assert_eq!(leader::check(leader::LEADER_FILE, planted).len(), 1, "{planted}");
+    }
 }
 
 #[test]

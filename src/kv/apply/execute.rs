@@ -6,7 +6,8 @@ use crate::kv::apply::item_builder::ItemBuilder;
 use crate::kv::apply::key_changes::OldValue;
 use crate::kv::apply::transaction::{Overlay, Writes};
 use crate::kv::attribution::client_of;
-use crate::kv::command::{Command, Condition, Write, ensure, outcome_revision};
+use crate::kv::command::expiry::Expiry;
+use crate::kv::command::{Command, Condition, Write, ensure};
 use crate::kv::history::ChangeKind;
 use crate::kv::idempotency::{Record, RetryId, StoredOutcome, fingerprint};
 use crate::kv::item::Item;
@@ -180,19 +181,21 @@ impl Store {
         }
     }
 
-    /// Deletes those of `keys` that have expired and still have the revision that the leader saw.
     fn expire(&mut self, index: Index, keys: Vec<(String, Index)>) {
-        for (key, revision) in keys {
-            if let Some(revision) = outcome_revision(revision) {
-                self.idempotency.forget(&key, revision);
-                continue;
+        for (key, logged) in keys {
+            match Expiry::decode(logged) {
+                Expiry::Key(revision) => self.expire_key(index, &key, revision),
+                Expiry::Outcome(revision) => self.idempotency.forget(&key, revision),
             }
+        }
+    }
 
-            let Some(item) = self.items.get(&key) else { continue };
-            let has_expired = item.expires_at.is_some_and(|end| end <= self.logical_time);
-            if item.revision == revision && has_expired {
-                self.remove(index, &key, ChangeKind::Expire);
-            }
+    /// Deletes a key if it has expired, and still has the revision that the leader saw.
+    fn expire_key(&mut self, index: Index, key: &str, revision: Index) {
+        let Some(item) = self.items.get(key) else { return };
+        let has_expired = item.expires_at.is_some_and(|end| end <= self.logical_time);
+        if item.revision == revision && has_expired {
+            self.remove(index, key, ChangeKind::Expire);
         }
     }
 }

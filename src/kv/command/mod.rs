@@ -2,6 +2,7 @@
 
 mod condition;
 mod coordination;
+pub(super) mod expiry;
 mod rules;
 
 use std::sync::Arc;
@@ -17,21 +18,13 @@ use crate::kv::command::rules::{check_condition, check_renewal, check_ttl, check
 use crate::kv::tokens::TokenChange;
 use crate::kv::version::VersionLimits;
 pub use crate::limits::levels::COORDINATION_LEVEL;
-pub(crate) use crate::limits::levels::OUTCOME_EXPIRY_LEVEL;
+use crate::limits::levels::OUTCOME_EXPIRY_LEVEL;
 use crate::limits::{
     EXPIRIES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX,
     VERSIONS_BYTES_MAX,
 };
 use crate::raft::types::{Incarnation, Index, NodeId};
 use crate::util::pack::shared_bytes;
-
-/// Marks the revision of an outcome in a [`Command::Expire`].
-pub(super) const IS_OUTCOME: u64 = 1 << 62;
-
-/// The revision of the outcome that an expiry names. `None` if it names a key.
-pub(super) fn outcome_revision(named: Index) -> Option<Index> {
-    named.0.checked_sub(IS_OUTCOME).map(Index)
-}
 
 /// A command with its optional idempotency key and attribution.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -113,7 +106,7 @@ pub enum Command {
     },
     /// Run several writes and reads atomically, depending on conditions.
     Transaction(Transaction),
-    /// Delete expired keys, or stored outcomes (see `outcome_expiry.rs`). Only the leader proposes this.
+    /// Delete expired keys, or stored outcomes (see `expiry.rs`). Only the leader proposes this.
     Expire {
         /// At most `EXPIRIES_MAX` keys, each with the revision that the leader saw expire. A key that was
         /// written again since then is kept.
@@ -333,9 +326,7 @@ impl Command {
     #[must_use]
     pub fn level(&self) -> u16 {
         match self {
-            Command::Expire { keys } if keys.iter().any(|(_, named)| outcome_revision(*named).is_some()) => {
-                OUTCOME_EXPIRY_LEVEL
-            }
+            Command::Expire { keys } if expiry::names_outcome(keys) => OUTCOME_EXPIRY_LEVEL,
             Command::Put { .. }
             | Command::Delete { .. }
             | Command::Append { .. }

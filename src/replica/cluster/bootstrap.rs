@@ -19,8 +19,9 @@
 
 use std::collections::BTreeSet;
 
+use crate::limits::levels::UPGRADE_LEVEL_MIN;
 use crate::limits::{JOIN_PAUSE_MS, MEMBERS_MAX};
-use crate::raft::members::{Configuration, LEVEL, Member, Membership, UPGRADE_LEVEL_MIN};
+use crate::raft::members::{Configuration, LEVEL, Member, Membership};
 use crate::raft::message::JoinError;
 use crate::raft::quorum::majority;
 use crate::raft::storage::{NodeStorage, StorageError};

@@ -17,7 +17,6 @@ use crate::raft::storage::NodeStorage;
 use crate::raft::types::{NodeId, Term};
 use crate::replica::cluster::requests::{ClusterChange, ClusterRequest};
 use crate::replica::io::{NotApplied, Outcome, Ticket};
-use crate::replica::leadership::TransferRequest;
 use crate::replica::replica::Replica;
 use crate::util::time::Millis;
 
@@ -53,17 +52,6 @@ impl<S: NodeStorage> Replica<S> {
         self.cluster_requests.add(ticket, deadline, change);
     }
 
-    /// Handles a transfer that a client of node `from` has requested. Only the leader of `term` acts on it,
-    /// so a late or duplicate message cannot depose a later leader.
-    pub(crate) fn on_transfer_request(&mut self, from: NodeId, term: Term, to: Option<NodeId>) {
-        let is_addressed = self.raft.is_leader() && term == self.raft.term();
-        let is_from_member = from == self.raft.id() || self.raft.has_peer(from);
-        let is_known = self.leadership.transfers.iter().any(|known| known.from == from && known.to == to);
-        if is_addressed && is_from_member && !is_known {
-            self.leadership.transfers.push(TransferRequest { from, to, is_begun: false });
-        }
-    }
-
     /// Handles the failure of a transfer: the leader of `term` keeps its leadership.
     pub(crate) fn on_transfer_response(&mut self, term: Term, to: Option<NodeId>, error: TransferError) {
         self.end_requests(|request| {
@@ -82,40 +70,15 @@ impl<S: NodeStorage> Replica<S> {
 
         for (leader, to) in self.cluster_requests.take_unsent_transfers(term) {
             if leader == id {
-                self.on_transfer_request(id, term, to);
+                self.leader(now).on_transfer_request(id, term, to);
             } else {
                 self.raft.send(leader, Message::TransferLeader { to });
             }
         }
 
-        let transfers = std::mem::take(&mut self.leadership.transfers);
-        for TransferRequest { from, to, is_begun } in transfers {
-            let result = if !is_begun {
-                self.begin_transfer(now, to)
-            } else if self.raft.is_transferring() {
-                Ok(())
-            } else {
-                Err(TransferError::GivenUp)
-            };
-            match result {
-                Ok(()) => self.leadership.transfers.push(TransferRequest { from, to, is_begun: true }),
-                Err(error) if from == id => self.on_transfer_response(term, to, error),
-                Err(error) => self.raft.send(from, Message::TransferLeaderResponse { to, error }),
-            }
+        for (to, error) in self.leader(now).advance_transfers() {
+            self.on_transfer_response(term, to, error);
         }
-    }
-
-    /// Starts a transfer. Writes wait until the successor leads or an election timeout has passed.
-    fn begin_transfer(&mut self, now: Millis, to: Option<NodeId>) -> Result<(), TransferError> {
-        self.raft.transfer_leadership(now, to);
-
-        let Some(successor) = self.raft.successor() else { return Err(TransferError::NoSuccessor) };
-        if let Some(wanted) = to
-            && wanted != successor
-        {
-            return Err(TransferError::Busy);
-        }
-        Ok(())
     }
 
     /// Answers the transfers that have ended or are past their deadline.

@@ -4,8 +4,8 @@
 //! deadline `d`, in memory.
 //!
 //! 1. The node that receives a renewal asks the leader (`outbox`).
-//! 2. The leader decides after a read barrier (`inbox`). At the time `t`, with the same `T` and `t + T <= H`,
-//!    it sets `d = t + T` and answers (`deadlines`).
+//! 2. The leader decides after a read barrier (`leader/renewals.rs`). At the time `t`, with the same `T` and `t + T <= H`,
+//!    it sets `d = t + T` and answers.
 //! 3. Otherwise the node submits the renewal as a write. Its entry sets `T`, and `H = t + T + 10 minutes`.
 //! 4. A node that starts leading at the time `s` sets `d = min(H, s + T)`.
 //!
@@ -26,22 +26,17 @@
 //! Each change of leader can add `T`, because the new leader cannot know of the last renewal. `H` bounds the
 //! sum.
 
-pub(super) mod deadlines;
-pub(super) mod inbox;
 pub(super) mod outbox;
 
-use crate::kv::attribution::client_of;
-use crate::kv::command::{COORDINATION_LEVEL, Command, Renewal, Write, check_key};
+use crate::kv::command::{COORDINATION_LEVEL, check_key};
 use crate::kv::idempotency::{decode_outcome, encode_outcome};
-use crate::kv::leases::RenewalPlan;
 use crate::kv::outcome::Applied;
 use crate::kv::payload::Payload;
-use crate::limits::memory::Share;
 use crate::raft::message::Message;
 use crate::raft::storage::NodeStorage;
 use crate::raft::types::{Index, NodeId, Term};
 use crate::replica::io::{Outcome, Reply};
-use crate::replica::renewal::inbox::AskedRenewal;
+use crate::replica::leader::renewal_inbox::AskedRenewal;
 use crate::replica::replica::Replica;
 use crate::util::time::Millis;
 
@@ -108,113 +103,30 @@ impl<S: NodeStorage> Replica<S> {
         if !self.raft.is_leader() || !is_member || self.is_cluster_given_up() {
             return;
         }
-        let decoded = Payload::decode(payload).map(|Payload { id, write, .. }| (id.seq, write));
-        let Ok((seq, Write { command: Command::Renew(renewal), attribution, .. })) = decoded else {
-            return log::warn!("dropping an invalid renewal from {from}");
-        };
-
-        self.raft.handle_forwarded_request(now, from);
-        let client = client_of(attribution.as_ref());
-        if !self.leadership.renewals.has_room_for(client, self.shares.bytes(Share::Writes)) {
-            // Its node sends it again.
-
-            return;
-        }
-        let read_index = self.raft.read_index_with(from, term);
-        let keys = self.store.keys_scanned_by(&renewal.target);
-        let asked = AskedRenewal {
-            from,
-            seq,
-            client,
-            arrived_at: self.clock.read(now),
-            renewal,
-            keys,
-            bytes: payload.len(),
-        };
-        self.leadership.renewals.add(asked, read_index);
+        self.leader(now).accept_renewal(from, term, payload);
     }
 
-    /// Starts one read barrier for the renewals that have none.
-    pub(super) fn ask_barrier_for_renewals(&mut self) {
-        if !self.leadership.renewals.needs_barrier() {
-            return;
-        }
-        let context = self.reads.next_context();
-        let is_asked = self.raft.read_index(context);
-        if is_asked {
-            self.leadership.renewals.on_asked(context);
-        }
-    }
-
-    /// Decides the renewals whose barrier has passed, until the turn's budget is used up.
+    /// Decides the renewals that are ready, and tells their nodes.
     pub(super) fn decide_renewals(&mut self, now: Millis) {
-        if !self.may_decide_renewals() {
+        if !self.is_leading() {
             return;
         }
 
-        let applied = self.store.applied_index();
-        let mut keys_left = self.keys_per_turn;
-        while keys_left > 0 && self.store.is_settled() {
-            let Some(asked) = self.leadership.renewals.take_ready(applied) else { break };
-            keys_left = keys_left.saturating_sub(asked.keys);
-            self.decide_renewal(now, asked, applied);
-        }
-
-        let Some(ahead) = &self.look_ahead else { return };
-        let revision = ahead.index;
-        let unaffected = self.leadership.renewals.take_ahead(revision, |asked| {
-            if keys_left == 0 || !ahead.is_unchanged(asked.renewal.keys()) {
-                return false;
+        let ready =
+            self.leadership.take_ready_renewals(&self.store, self.look_ahead.as_ref(), self.keys_per_turn);
+        for (AskedRenewal { from, seq, renewal, .. }, revision) in ready {
+            let outcome = self.leader(now).renew_in_memory(&renewal);
+            if renewal.is_rewrite() && outcome.as_ref().is_some_and(Applied::has_renewed) {
+                self.announce_renewal(renewal.name());
             }
-            keys_left = keys_left.saturating_sub(asked.keys);
-            true
-        });
-        for asked in unaffected {
-            self.decide_renewal(now, asked, revision);
+
+            if from == self.raft.id() {
+                self.on_decision(now, seq, revision, outcome);
+            } else {
+                let outcome = outcome.map(|outcome| encode_outcome(&outcome).into()).unwrap_or_default();
+                self.raft.send(from, Message::RenewResponse { seq, revision, outcome });
+            }
         }
-    }
-
-    /// Decides a renewal whose keys are as they are at `revision`, and tells its node.
-    fn decide_renewal(&mut self, now: Millis, asked: AskedRenewal, revision: Index) {
-        let AskedRenewal { from, seq, renewal, .. } = asked;
-        let outcome = self.renew_in_memory(now, &renewal);
-        if renewal.is_rewrite() && outcome.as_ref().is_some_and(Applied::has_renewed) {
-            self.announce_renewal(renewal.name());
-        }
-
-        if from == self.raft.id() {
-            self.on_decision(now, seq, revision, outcome);
-        } else {
-            let outcome = outcome.map(|outcome| encode_outcome(&outcome).into()).unwrap_or_default();
-            self.raft.send(from, Message::RenewResponse { seq, revision, outcome });
-        }
-    }
-
-    fn may_decide_renewals(&self) -> bool {
-        self.is_leading() && self.leadership.deadlines.is_loaded()
-    }
-
-    /// Whether the next turn has something to do for renewals, even without input.
-    pub(super) fn has_renewal_work(&self) -> bool {
-        let is_loading = self.is_leading() && !self.leadership.deadlines.is_loaded();
-        let has_ready = self.leadership.renewals.has_ready(self.store.applied_index());
-        is_loading || (has_ready && self.may_decide_renewals())
-    }
-
-    /// The outcome of a renewal. `None` if it needs an entry.
-    fn renew_in_memory(&mut self, now: Millis, renewal: &Renewal) -> Option<Applied> {
-        let (keys, outcome) = match self.store.plan_renewal(renewal) {
-            RenewalPlan::Renew(keys, outcome) => (keys, outcome),
-            RenewalPlan::Nothing(outcome) => return Some(outcome),
-            RenewalPlan::Write => return None,
-        };
-        if !self.leadership.has_applied_time {
-            return None;
-        }
-
-        let is_extended =
-            self.leadership.deadlines.extend(&self.store, &keys, renewal.ttl_ms?, self.clock.read(now));
-        if is_extended { Some(outcome) } else { None }
     }
 
     fn announce_renewal(&mut self, key: &str) {

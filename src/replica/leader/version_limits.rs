@@ -2,8 +2,8 @@
 //! of keys. All nodes must drop the same versions, so they drop them only by the log.
 //!
 //! The leader logs the limit of memory well before it matters. From then on, the state machine shrinks the
-//! versions as the keys grow. It also logs a limit far below that of other nodes, which then hold their large
-//! writes back: see `write_window_bytes`.
+//! versions as the keys grow. It also logs a limit far below that of other nodes, which then delay their large
+//! writes: see `write_window_bytes`.
 //!
 //! A full disk is known only when it happens. The versions may be its cause, and deleting keys must free space
 //! there, so they shrink. The newest stay, because more often another program has filled the disk.
@@ -12,31 +12,28 @@ use crate::kv::command::{Command, HISTORY_LEVEL};
 use crate::kv::version::VersionLimits;
 use crate::limits::{VERSIONS_BYTES_ON_FULL_DISK, VERSIONS_BYTES_ON_ONE_FULL_DISK};
 use crate::raft::storage::{NodeStorage, StorageError};
-use crate::replica::replica::Replica;
-use crate::util::time::Millis;
+use crate::replica::leader::Leader;
+use crate::replica::leader::own_entries::OwnEntry;
+use crate::replica::shares::{shares_of, write_window};
 
-impl<S: NodeStorage> Replica<S> {
+impl<S: NodeStorage> Leader<'_, S> {
     /// Logs the limits if they have changed. Called before the turn's client writes.
-    pub(super) fn propose_version_limits(&mut self, now: Millis) -> Result<(), StorageError> {
-        let is_pending = self.leadership.limiting > self.store.applied_index();
-        let may_propose = self.may_propose_commands() && self.leadership.retry_at <= now;
-        if is_pending || !may_propose || self.level() < HISTORY_LEVEL {
+    pub(in crate::replica) fn propose_version_limits(&mut self) -> Result<(), StorageError> {
+        if self.is_pending(OwnEntry::LimitVersions) || self.is_paused() || self.level() < HISTORY_LEVEL {
             return Ok(());
         }
 
         let logged = self.store.versions().limits();
         let limits = VersionLimits {
-            memory_bytes: self.memory_limit_for_versions(now, logged.memory_bytes),
-            disk_bytes: self.disk_limit_for_versions(now, logged.disk_bytes),
+            memory_bytes: self.memory_limit_for_versions(logged.memory_bytes),
+            disk_bytes: self.disk_limit_for_versions(logged.disk_bytes),
         };
         if limits == logged {
             return Ok(());
         }
 
-        let proposed = self.propose_command(now, self.clock.read(now), Command::LimitVersions(limits))?;
-        let Some(index) = proposed else { return Ok(()) };
-        self.leadership.limiting = index;
-        if limits.disk_bytes != logged.disk_bytes {
+        let is_appended = self.append_or_pause(OwnEntry::LimitVersions, Command::LimitVersions(limits))?;
+        if is_appended && limits.disk_bytes != logged.disk_bytes {
             match limits.disk_bytes {
                 Some(bytes) => {
                     log::warn!("disk space is short, so the history is limited to {bytes} bytes");
@@ -47,16 +44,16 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    fn memory_limit_for_versions(&self, now: Millis, logged: Option<u64>) -> Option<u64> {
+    fn memory_limit_for_versions(&self, logged: Option<u64>) -> Option<u64> {
         // Most turns end here: even the limits that do not count are far away.
         let (lowest_known, highest) = self.range_of_limits();
         if logged.is_none() && !self.must_log_limit(lowest_known, highest) {
             return None;
         }
 
-        let lowest = self.data_limits(now).map(|(_, limit)| limit).min().unwrap_or(u64::MAX);
+        let lowest = self.lowest_limit().unwrap_or(u64::MAX);
         if let Some(limit) = logged
-            && (lowest == limit || (lowest > limit && !self.knows_all_limits(now)))
+            && (lowest == limit || (lowest > limit && !self.knows_all_limits()))
         {
             return logged;
         }
@@ -69,28 +66,34 @@ impl<S: NodeStorage> Replica<S> {
         needed_soon > lowest || self.could_overrun(lowest, highest)
     }
 
+    /// Whether nodes with the `highest` limit could send more large writes than one with the `lowest` can bear.
+    fn could_overrun(&self, lowest: u64, highest: u64) -> bool {
+        let window = |limit| write_window(shares_of(self.store, limit), self.raft.configuration());
+        lowest < highest && 2 * window(lowest) <= window(highest)
+    }
+
     /// The lowest and the highest limit of all nodes that this leader has heard of.
     fn range_of_limits(&self) -> (u64, u64) {
         let own = self.memory.map_or(u64::MAX, |memory| memory.data_bytes_max);
-        let peers = self.leadership.state_bytes_max.values().copied();
+        let peers = self.leadership.peer_limits.values().copied();
         (peers.clone().fold(own, u64::min), peers.fold(own, u64::max))
     }
 
     /// Whether each live voter has reported its limit to this leader.
-    fn knows_all_limits(&self, now: Millis) -> bool {
+    fn knows_all_limits(&self) -> bool {
         let mut peers = self.raft.configuration().voters().filter(|id| *id != self.raft.id());
-        peers.all(|id| self.leadership.state_bytes_max.contains_key(&id) || self.raft.is_silent(now, id))
+        peers.all(|id| self.leadership.peer_limits.contains_key(&id) || self.raft.is_silent(self.now, id))
     }
 
-    fn disk_limit_for_versions(&self, now: Millis, logged: Option<u64>) -> Option<u64> {
+    fn disk_limit_for_versions(&self, logged: Option<u64>) -> Option<u64> {
         let storage = self.raft.storage();
-        if storage.is_full() && !self.raft.may_transfer_for_space(now) {
+        if storage.is_full() && !self.raft.may_transfer_for_space(self.now) {
             return Some(VERSIONS_BYTES_ON_FULL_DISK);
         }
 
         let live_peer_reports = |is_full: Option<bool>| {
             let mut peers = self.raft.peers();
-            peers.any(|(id, progress)| progress.is_full() == is_full && !self.raft.is_silent(now, id))
+            peers.any(|(id, progress)| progress.is_full() == is_full && !self.raft.is_silent(self.now, id))
         };
         if storage.is_full() || live_peer_reports(Some(true)) {
             let limit = logged.unwrap_or(u64::MAX);

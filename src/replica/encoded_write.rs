@@ -1,0 +1,109 @@
+//! A write on its way into the log. A large one shares its memory with its entry, and gives it
+//! up when the entry is committed, so that a node has two copies of a value on its way, not five.
+
+use std::ops::Deref;
+
+use crate::kv::command::{Command, Write};
+use crate::kv::lines::waiter_memory_bytes;
+use crate::kv::payload::{PAYLOAD_HEAD_BYTES, Payload, id_of, is_same_write};
+use crate::kv::session::WriteId;
+use crate::raft::entry::Entries;
+
+/// A payload of at least this many bytes is worth the steps that avoid a copy.
+pub(super) const LARGE_PAYLOAD_BYTES_MIN: usize = 8 << 10;
+
+/// A valid write, with what the leader must know of it. So most writes are judged without decoding them again.
+#[derive(Default, Debug)]
+pub(crate) struct EncodedWrite {
+    pub(super) payload: PayloadBytes,
+    pub(super) kind: WriteKind,
+}
+
+/// The commands for which the leader has rules of their own.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(super) enum WriteKind {
+    Upgrade,
+    Acquisition {
+        /// The memory that it needs in a line. `None` if it does not wait.
+        waiter_bytes: Option<u64>,
+    },
+    #[default]
+    Other,
+}
+
+impl EncodedWrite {
+    /// `payload` is the encoding of `write`.
+    pub(super) fn new(payload: Vec<u8>, write: &Write) -> EncodedWrite {
+        let kind = match &write.command {
+            Command::Upgrade => WriteKind::Upgrade,
+            Command::Acquire(acquisition) if acquisition.wait_ms.is_some() => {
+                WriteKind::Acquisition { waiter_bytes: Some(waiter_memory_bytes(acquisition)) }
+            }
+            Command::Acquire(_) => WriteKind::Acquisition { waiter_bytes: None },
+            _ => WriteKind::Other,
+        };
+        EncodedWrite { payload: PayloadBytes::Own(payload), kind }
+    }
+
+    pub(super) fn id(&self) -> WriteId {
+        id_of(&self.payload)
+    }
+
+    /// Copies the value, which may have megabytes.
+    pub(super) fn decode(&self) -> Write {
+        Payload::decode(&self.payload).expect("it was checked on arrival").write
+    }
+}
+
+/// An encoded [`Payload`].
+#[derive(Debug)]
+pub(crate) enum PayloadBytes {
+    /// In memory of its own.
+    Own(Vec<u8>),
+    /// The payload of this single entry.
+    InEntry(Entries),
+    /// Its entry is being applied, so it is never offered again. Only its head is left.
+    Committed(Vec<u8>),
+}
+
+impl PayloadBytes {
+    /// The bytes, for stamping them. Copies them out of their entry.
+    pub(crate) fn to_mut(&mut self) -> &mut Vec<u8> {
+        match self {
+            PayloadBytes::Own(bytes) => bytes,
+            PayloadBytes::InEntry(_) => {
+                *self = PayloadBytes::Own(self.to_vec());
+                self.to_mut()
+            }
+            PayloadBytes::Committed(_) => unreachable!("a committed write is not offered"),
+        }
+    }
+
+    /// Whether this is the write of the entry that has its ID, is being applied, and has `applied` as its
+    /// payload.
+    pub(crate) fn is_applied_as(&self, applied: &[u8]) -> bool {
+        matches!(self, PayloadBytes::Committed(_)) || is_same_write(self, applied)
+    }
+
+    /// Frees all but the head.
+    pub(crate) fn set_committed(&mut self) {
+        *self = PayloadBytes::Committed(self[..PAYLOAD_HEAD_BYTES].to_vec());
+    }
+}
+
+impl Default for PayloadBytes {
+    fn default() -> PayloadBytes {
+        PayloadBytes::Own(Vec::new())
+    }
+}
+
+impl Deref for PayloadBytes {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            PayloadBytes::Own(bytes) | PayloadBytes::Committed(bytes) => bytes,
+            PayloadBytes::InEntry(entries) => entries.iter().next().expect("there is one entry").payload(),
+        }
+    }
+}

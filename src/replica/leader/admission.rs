@@ -1,0 +1,218 @@
+//! When the leader rejects a write, and why. Each write of a client passes [`Leader::admit`] before it enters the
+//! log. The first rule that objects decides:
+//!
+//! | rule | it objects if | because | the client gets |
+//! |---|---|---|---|
+//! | deadline | the write was on its way for too long | it could replace newer values | 504, at its timeout |
+//! | level | the write needs a format that the cluster cannot use | an older node would stop at the entry | 409, or 503 |
+//! | memory | the write needs memory that a live voter lacks | the kernel would kill that node | 507 |
+//! | line | the client would take the last room in the lines | other clients must be able to wait | 409 |
+//!
+//! The rules read the applied state. If entries that are not applied yet could change the verdict, the write
+//! waits for them. So do all writes after it, and therefore a rule waits only close to its limit.
+//!
+//! A full disk is no verdict, because only the append shows it. A write that [grows](Leadership::grows) the data
+//! is then rejected with 507, unless a voter with space can take over.
+//!
+//! A [`Rejection`] reaches the client's node through the log. That node refuses some writes before it sends them
+//! (`submission.rs`). Conditions are the business of the state machine.
+
+use crate::kv::attribution::client_of;
+use crate::kv::command::{Command, Write};
+use crate::kv::payload::{deadline_of, level_of};
+use crate::kv::store::Store;
+use crate::limits::levels::UPGRADE_LEVEL_MIN;
+use crate::limits::{LINES_BYTES_MAX, STANDSTILL_MS};
+use crate::raft::storage::NodeStorage;
+use crate::replica::encoded_write::{EncodedWrite, WriteKind};
+use crate::replica::io::Outcome;
+use crate::replica::leader::memory::{ROOM_BYTES_MIN, growth_max};
+use crate::replica::leader::{Leader, Leadership};
+use crate::replica::needs_space::{command_grows, memory_growth, net_memory_growth};
+use crate::replica::rejection::Rejection;
+
+/// When the lines have less room than this, a client must leave as many bytes free as its own waiters take.
+const LINES_RESERVE_BYTES: u64 = LINES_BYTES_MAX / 8;
+
+/// What the leader does with a write.
+#[derive(PartialEq, Eq, Debug)]
+pub(super) enum Verdict {
+    Append,
+    /// Raise the cluster's format level, and then append. Such a write needs neither memory nor a line.
+    RaiseLevel(u16),
+    /// Append a placeholder instead.
+    Reject(Rejection),
+    /// Ask again in a later turn.
+    Wait,
+    /// Append nothing, because no client waits any more.
+    Discard,
+}
+
+impl Leadership {
+    /// Whether an earlier attempt of this write is applied, or proposed by this leader.
+    pub(in crate::replica) fn is_retry(&self, store: &Store, write: &Write) -> bool {
+        write.idempotency_key.as_ref().is_some_and(|key| store.remembers(key) || self.has_proposed(key))
+    }
+
+    /// Whether the write would grow the data. A retry changes nothing. If it were refused for a lack of space,
+    /// its client would wrongly conclude that nothing was written.
+    pub(in crate::replica) fn grows(&self, store: &Store, write: &Write) -> bool {
+        !self.is_retry(store, write) && command_grows(store, &write.command)
+    }
+}
+
+impl<S: NodeStorage> Leader<'_, S> {
+    /// The verdict on a write. The rule for memory remembers its verdicts, so the order matters.
+    pub(super) fn admit(&mut self, write: &EncodedWrite) -> Verdict {
+        let rules = [Self::judge_deadline, Self::judge_level, Self::judge_memory, Self::judge_line];
+        for rule in rules {
+            let verdict = rule(self, write);
+            if verdict != Verdict::Append {
+                return verdict;
+            }
+        }
+        Verdict::Append
+    }
+
+    /// The verdict on a write that passes now, but might not after the entries before it.
+    fn append_if_all_applied(&self) -> Verdict {
+        if self.raft.last_index() > self.store.applied_index() { Verdict::Wait } else { Verdict::Append }
+    }
+
+    // ---- deadline -------------------------------------------------------------------------------
+
+    /// Only a forwarded write carries a deadline.
+    fn judge_deadline(&mut self, write: &EncodedWrite) -> Verdict {
+        match deadline_of(&write.payload) {
+            Some(deadline) if self.time() - deadline > STANDSTILL_MS => Verdict::Discard,
+            _ => Verdict::Append,
+        }
+    }
+
+    // ---- level ----------------------------------------------------------------------------------
+
+    /// No node can be downgraded after the level has risen. So it rises only for a write that will take effect.
+    fn judge_level(&mut self, encoded: &EncodedWrite) -> Verdict {
+        let level = self.level_for(encoded);
+        if level <= self.level() {
+            return Verdict::Append;
+        }
+
+        let write = encoded.decode();
+        let is_retry = || self.leadership.is_retry(self.store, &write);
+        let refusal = self.levels.refusal(self.raft, self.store, &write.command, is_retry);
+        if let Some(Outcome::NodesTooOld(old_nodes)) = refusal {
+            return Verdict::Reject(Rejection::Level { old_nodes });
+        }
+        // The origin of an attribution may have seen an upgrade that was not committed.
+        let is_for_attribution = write.level() != write.command.level();
+        let is_overtaken = !self.store.sessions().is_newer(encoded.id());
+        if refusal.is_some() || is_for_attribution || is_overtaken {
+            return Verdict::Reject(Rejection::Level { old_nodes: Vec::new() });
+        }
+
+        // A write that has to wait may never be appended.
+        if self.may_append(encoded) { Verdict::RaiseLevel(level) } else { Verdict::Wait }
+    }
+
+    /// The level that the cluster must have before this write is appended.
+    fn level_for(&self, write: &EncodedWrite) -> u16 {
+        if write.kind == WriteKind::Upgrade {
+            // A process that has ended may have run a release whose upgrade meant level 3.
+            let id = write.id();
+            let origin = self.raft.last_met(id.origin);
+            if origin.is_some_and(|origin| origin.process_id.incarnation == id.incarnation) {
+                return self.levels.common(self.raft).max(UPGRADE_LEVEL_MIN);
+            }
+        }
+        level_of(&write.payload)
+    }
+
+    // ---- memory ---------------------------------------------------------------------------------
+
+    /// A write is judged by what the keys need, never by what a process happens to use.
+    fn judge_memory(&mut self, encoded: &EncodedWrite) -> Verdict {
+        let room = self.room();
+        self.leadership.rejected_at_room.take_if(|earlier_room| room > *earlier_room);
+        let needed_max = self.pending_growth_max() + growth_max(1, encoded.payload.len() as u64);
+        if self.leadership.rejected_at_room.is_none() && room >= needed_max {
+            return Verdict::Append;
+        }
+
+        let write = encoded.decode();
+        if self.leadership.is_retry(self.store, &write) {
+            Verdict::Append
+        } else if command_grows(self.store, &write.command) {
+            self.judge_growth(&write.command, room)
+        } else {
+            self.judge_replacement(&write.command)
+        }
+    }
+
+    /// Only the result counts, not the order of the writes, so the backup of a full cluster fits into a new one.
+    fn judge_growth(&mut self, command: &Command, room: u64) -> Verdict {
+        let growth = memory_growth(self.store, command);
+        if self.leadership.rejected_at_room.is_some() || growth > room {
+            if room < ROOM_BYTES_MIN {
+                self.leadership.rejected_at_room = Some(room);
+            }
+            return Verdict::Reject(Rejection::OutOfMemory);
+        }
+
+        if growth + self.pending_growth_max() > room { Verdict::Wait } else { Verdict::Append }
+    }
+
+    /// A command that makes no value longer may need memory all the same: for a time to live, for more keys of
+    /// the same total size, or because an entry before it deletes what it seems to replace. The overdraft covers
+    /// that for a while.
+    fn judge_replacement(&mut self, command: &Command) -> Verdict {
+        if self.is_within_overdraft() {
+            return Verdict::Append;
+        }
+
+        let applied = self.store.applied_index();
+        if self.leadership.last_reallocation > applied {
+            return Verdict::Wait;
+        }
+        if memory_growth(self.store, command) == 0 {
+            return Verdict::Append;
+        }
+        if net_memory_growth(self.store, command) > 0 {
+            return Verdict::Reject(Rejection::OutOfMemory);
+        }
+
+        // It adds to one key what it takes from another. No other entry may count on that memory.
+        let verdict = self.append_if_all_applied();
+        if verdict == Verdict::Append {
+            self.leadership.last_reallocation = applied.next();
+        }
+        verdict
+    }
+
+    // ---- line -----------------------------------------------------------------------------------
+
+    fn judge_line(&mut self, encoded: &EncodedWrite) -> Verdict {
+        let WriteKind::Acquisition { waiter_bytes: Some(bytes) } = encoded.kind else {
+            return Verdict::Append;
+        };
+        let write = encoded.decode();
+
+        let lines = self.store.lines();
+        let own_bytes = lines.memory_bytes_of(client_of(write.attribution.as_ref()));
+        let leaves_room = |added: u64| {
+            let left = LINES_BYTES_MAX.saturating_sub(lines.memory_bytes() + added);
+            left >= LINES_RESERVE_BYTES.min(own_bytes + added)
+        };
+        let joining_bytes = self.leadership.joining.bytes() as u64;
+        if leaves_room(bytes + joining_bytes) || self.leadership.is_retry(self.store, &write) {
+            return Verdict::Append;
+        }
+
+        let is_free =
+            matches!(&write.command, Command::Acquire(acquisition) if self.store.passes(acquisition));
+        if !leaves_room(bytes) && !is_free {
+            return Verdict::Reject(Rejection::LineFull);
+        }
+        self.append_if_all_applied()
+    }
+}

@@ -1,0 +1,171 @@
+//! Appends commands to the log: the writes that are admitted, placeholders, and the leader's own entries.
+
+use crate::kv::command::Command;
+use crate::kv::payload::{Payload, idempotency_key_of, stamp, stamp_wall_clock};
+use crate::kv::session::WriteId;
+use crate::limits::memory::Share;
+use crate::raft::raft::ProposeError;
+use crate::raft::storage::{NodeStorage, Purpose, StorageError};
+use crate::raft::types::{EntryId, Index};
+use crate::replica::encoded_write::{EncodedWrite, LARGE_PAYLOAD_BYTES_MIN, PayloadBytes, WriteKind};
+use crate::replica::leader::admission::Verdict;
+use crate::replica::leader::{Leader, Leadership};
+use crate::replica::rejection::Rejection;
+use crate::util::time::LogicalTime;
+
+/// Most payload bytes that a leader has proposed but not committed. Above this, proposals wait, so that a
+/// leader without a quorum does not fill its log. One proposal is always allowed.
+pub const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
+
+/// The result of an attempt to append a write.
+pub(in crate::replica) enum Proposal {
+    /// The write or its placeholder has this index.
+    Appended(Index),
+    Discarded,
+    /// The write must be proposed again in a later turn.
+    NotNow,
+    DiskFull,
+}
+
+impl Leadership {
+    /// Records that the disk had no space for this write: see [`Leader::reject_writes_without_space`].
+    pub(in crate::replica) fn on_disk_full(&mut self, id: WriteId) {
+        self.without_space.insert(id.origin, id);
+    }
+
+    /// Whether another payload of this size may be proposed. Always true when everything is committed.
+    pub(super) fn has_capacity(&self, bytes: usize) -> bool {
+        self.uncommitted.count() == 0 || self.uncommitted.bytes() + bytes <= UNCOMMITTED_BYTES_MAX
+    }
+
+    /// Records what later verdicts must know of an entry until it is applied.
+    fn on_appended(&mut self, index: Index, write: &EncodedWrite, time: LogicalTime) {
+        self.logged_time = self.logged_time.max(time);
+        self.uncommitted.add(index, write.payload.len());
+        let key = idempotency_key_of(&write.payload);
+        if !key.is_empty() {
+            self.idempotency_keys.push_back((index, key.into()));
+        }
+        if let WriteKind::Acquisition { waiter_bytes: Some(bytes) } = write.kind {
+            self.joining.add(index, bytes as usize);
+        }
+    }
+}
+
+impl<S: NodeStorage> Leader<'_, S> {
+    /// Judges a client's write, and acts on the verdict.
+    pub(in crate::replica) fn propose(&mut self, write: &mut EncodedWrite) -> Result<Proposal, StorageError> {
+        match self.admit(write) {
+            Verdict::Append => self.append(write),
+            Verdict::RaiseLevel(level) => self.raise_level_and_append(level, write),
+            Verdict::Reject(rejection) => self.append_command(write.id(), rejection.placeholder()),
+            Verdict::Wait => Ok(Proposal::NotNow),
+            Verdict::Discard => Ok(Proposal::Discarded),
+        }
+    }
+
+    /// Appends one placeholder per origin, for its newest write that did not fit on the disk. That also ends the
+    /// earlier ones. Does nothing while another voter with space can take over as leader.
+    pub(in crate::replica) fn reject_writes_without_space(&mut self) -> Result<(), StorageError> {
+        if self.leadership.without_space.is_empty() || self.raft.may_transfer_for_space(self.now) {
+            return Ok(());
+        }
+
+        for id in std::mem::take(&mut self.leadership.without_space).into_values() {
+            self.append_command(id, Rejection::DiskFull.placeholder())?;
+        }
+        Ok(())
+    }
+
+    /// Appends a command that the leader has made.
+    pub(super) fn append_command(&mut self, id: WriteId, command: Command) -> Result<Proposal, StorageError> {
+        let payload = Payload { id, time: self.time(), write: command.into() };
+        self.append(&mut EncodedWrite::new(payload.encode(), &payload.write))
+    }
+
+    /// Whether the uncommitted entries leave memory for this write.
+    pub(super) fn may_append(&self, write: &EncodedWrite) -> bool {
+        let is_share_used = self.leadership.uncommitted.bytes() > self.shares.bytes(Share::Writes) / 2;
+        !is_share_used && self.leadership.has_capacity(write.payload.len())
+    }
+
+    fn raise_level_and_append(
+        &mut self,
+        level: u16,
+        write: &mut EncodedWrite,
+    ) -> Result<Proposal, StorageError> {
+        let is_raised = self.raft.raise_level(self.now, level, write.payload.len())?;
+        if !is_raised {
+            return Ok(Proposal::DiskFull);
+        }
+
+        log::info!("the cluster now uses format {level}: older nodes cannot take part");
+        self.append(write)
+    }
+
+    /// Stamps a write with the times, and appends it. A full disk accepts only writes that do not grow the data.
+    fn append(&mut self, write: &mut EncodedWrite) -> Result<Proposal, StorageError> {
+        self.drop_waiters_before(write)?;
+        if !self.may_append(write) {
+            return Ok(Proposal::NotNow);
+        }
+
+        let time = self.time();
+        stamp(write.payload.to_mut(), time);
+        stamp_wall_clock(write.payload.to_mut(), self.wall_clock_s);
+        let mut result = self.pass_to_raft(&mut write.payload, Purpose::Growth);
+        if matches!(result, Err(ProposeError::DiskFull))
+            && !self.leadership.grows(self.store, &write.decode())
+        {
+            result = self.pass_to_raft(&mut write.payload, Purpose::Essential);
+        }
+
+        match result {
+            Ok(EntryId { index, .. }) => {
+                self.leadership.on_appended(index, write, time);
+                Ok(Proposal::Appended(index))
+            }
+            Err(ProposeError::NotLeader | ProposeError::Transferring) => Ok(Proposal::NotNow),
+            Err(ProposeError::DiskFull) => Ok(Proposal::DiskFull),
+            Err(ProposeError::Storage(error)) => Err(error),
+        }
+    }
+
+    fn pass_to_raft(
+        &mut self,
+        payload: &mut PayloadBytes,
+        purpose: Purpose,
+    ) -> Result<EntryId, ProposeError> {
+        if payload.len() < LARGE_PAYLOAD_BYTES_MIN {
+            return self.raft.propose(payload, purpose);
+        }
+
+        let entry = self.raft.propose_large(payload.to_mut(), purpose)?;
+        let id = entry.last();
+        *payload = PayloadBytes::InEntry(entry);
+        Ok(id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn uncommitted_bytes_are_bounded() {
+        let mut leadership = Leadership::default();
+        assert!(leadership.has_capacity(2 * UNCOMMITTED_BYTES_MAX), "a single payload always fits");
+
+        leadership.uncommitted.add(Index(5), UNCOMMITTED_BYTES_MAX - 10);
+        assert!(leadership.has_capacity(10) && !leadership.has_capacity(11));
+        leadership.uncommitted.add(Index(6), 10);
+        assert!(leadership.has_capacity(0) && !leadership.has_capacity(1), "an empty one costs nothing");
+
+        leadership.uncommitted.free_to(Index(4));
+        assert!(!leadership.has_capacity(1));
+        leadership.uncommitted.free_to(Index(5));
+        assert!(leadership.has_capacity(11));
+        leadership.uncommitted.free_to(Index(9));
+        assert_eq!(leadership.in_flight(), (0, 0));
+    }
+}

@@ -1,0 +1,183 @@
+//! The leader removes expired keys and stored outcomes, and records the time periodically.
+//!
+//! An entry names the revisions or leases that it removes. So an entry of a deposed leader that still gets
+//! committed removes no key that was written or renewed since.
+
+use crate::kv::command::Command;
+use crate::kv::store::Store;
+use crate::limits::levels::OUTCOME_EXPIRY_LEVEL;
+use crate::limits::{EXPIRIES_MAX, LEASE_HORIZON_MS};
+use crate::raft::storage::{NodeStorage, StorageError};
+use crate::raft::types::Index;
+use crate::replica::clock::Clock;
+use crate::replica::leader::own_entries::OwnEntry;
+use crate::replica::leader::{Leader, Leadership};
+use crate::replica::shares::outcomes_bytes_max;
+use crate::util::time::{LogicalTime, Millis};
+
+/// Most expiry entries that are proposed but not yet applied, so that mass expiry does not crowd out client
+/// writes.
+pub const EXPIRIES_IN_FLIGHT_MAX: usize = 16;
+/// The same for stored outcomes. These must go as fast as all nodes together can write.
+const OUTCOME_EXPIRIES_IN_FLIGHT_MAX: usize = 64;
+/// While keys have a TTL and no lease, the leader logs the time at least this often, in milliseconds. After
+/// all nodes were stopped, keys expire later by the downtime, plus at most this much.
+pub const TIME_CHECKPOINT_MS: u64 = 60_000;
+/// The same while all such keys have a lease. The renewals of a live holder reach the log before that.
+const LEASE_CHECKPOINT_MS: u64 = LEASE_HORIZON_MS + TIME_CHECKPOINT_MS;
+
+/// Times are rounded down to milliseconds, so a TTL may really start and end almost one millisecond later.
+const ROUNDING_MS: u64 = 1;
+
+/// A time in which the leader applied no entry, although some were committed. The other nodes probably stall too,
+/// and renewals may wait there. So no key expires meanwhile, nor for as long again, up to an election timeout.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Stall {
+    /// The last entry that was applied before.
+    applied: Index,
+    began_at: Millis,
+    /// The logical time at the beginning.
+    time: LogicalTime,
+    /// When keys expire again.
+    until: Millis,
+}
+
+impl<S: NodeStorage> Leader<'_, S> {
+    /// Proposes the expiries that are due, or else the time.
+    pub(in crate::replica) fn propose_expiries(&mut self) -> Result<(), StorageError> {
+        if self.is_paused() {
+            return Ok(());
+        }
+
+        self.propose_outcome_expiries()?;
+        if self.leadership.expiry_deadline(self.store, self.clock) <= self.now {
+            self.propose_key_expiries()?;
+        } else if self.leadership.tick_deadline(self.store, self.clock) <= self.now {
+            self.append_or_pause(OwnEntry::Tick, Command::Tick)?;
+        }
+        Ok(())
+    }
+
+    /// Proposes several entries at once: even on a slow disk, keys must be removed as fast as they expire.
+    fn propose_key_expiries(&mut self) -> Result<(), StorageError> {
+        let mut decided_to = self.time().min(self.leadership.renewals.undecided_since());
+        if let Some(stall) = self.current_stall() {
+            decided_to = decided_to.min(stall.time);
+        }
+        let expired_by = LogicalTime(decided_to.0.saturating_sub(ROUNDING_MS));
+        // Each kind of key gets half of the entries, if both need them.
+        let has_expired_leases = self.leadership.deadlines.next().is_some_and(|at| at <= expired_by);
+        let entries_max =
+            if has_expired_leases { EXPIRIES_IN_FLIGHT_MAX / 2 } else { EXPIRIES_IN_FLIGHT_MAX };
+        let expired = self.store.expired(expired_by, EXPIRIES_MAX * entries_max);
+        for keys in expired.chunks(EXPIRIES_MAX) {
+            let command = Command::Expire { keys: keys.to_vec() };
+            let is_appended = self.append_or_pause(OwnEntry::ExpireKeys, command)?;
+            if !is_appended {
+                return Ok(());
+            }
+        }
+
+        for _ in expired.len().div_ceil(EXPIRIES_MAX)..EXPIRIES_IN_FLIGHT_MAX {
+            let keys = self.leadership.deadlines.expired(self.store, expired_by);
+            if keys.is_empty() {
+                break;
+            }
+            let command = Command::ExpireLeases { keys: keys.clone() };
+            let is_appended = self.append_or_pause(OwnEntry::ExpireKeys, command)?;
+            if !is_appended {
+                break;
+            }
+            self.leadership.deadlines.mark_expiring(&keys);
+        }
+        Ok(())
+    }
+
+    /// Lets stored outcomes expire if a voter lacks the memory for them.
+    fn propose_outcome_expiries(&mut self) -> Result<(), StorageError> {
+        if self.is_pending(OwnEntry::ExpireOutcomes) || self.level() < OUTCOME_EXPIRY_LEVEL {
+            return Ok(());
+        }
+        let limit = outcomes_bytes_max(self.store, self.lowest_limit().unwrap_or(u64::MAX));
+        if self.store.outcomes_bytes() <= limit {
+            return Ok(());
+        }
+
+        // An eighth more, so that not every write needs such an entry.
+        let outcomes =
+            self.store.outcomes_to_expire(limit - limit / 8, EXPIRIES_MAX * OUTCOME_EXPIRIES_IN_FLIGHT_MAX);
+        for chunk in outcomes.chunks(EXPIRIES_MAX) {
+            let is_appended =
+                self.append_or_pause(OwnEntry::ExpireOutcomes, Command::expire_outcomes(chunk))?;
+            if !is_appended {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Records that this turn has completed no entry. A series of stalls must not keep all keys forever, so each
+    /// entry begins a new one.
+    pub(in crate::replica) fn delay_expiries(&mut self) {
+        let applied = self.store.applied_index();
+        let mut stall = match self.leadership.stall {
+            Some(stall) if stall.applied == applied => stall,
+            Some(stall) if self.now < stall.until => return,
+            _ => Stall { applied, began_at: self.now, time: self.time(), until: self.now },
+        };
+        stall.until = self.now.after((self.now - stall.began_at).min(self.raft.election_timeout_ms()));
+        self.leadership.stall = Some(stall);
+    }
+
+    fn current_stall(&self) -> Option<Stall> {
+        self.leadership
+            .stall
+            .filter(|stall| stall.applied == self.store.applied_index() || self.now < stall.until)
+    }
+}
+
+impl Leadership {
+    /// When [`Leader::propose_expiries`] is next due.
+    pub(in crate::replica) fn next_deadline(&self, store: &Store, clock: &Clock) -> Millis {
+        let due_at = self.expiry_deadline(store, clock).min(self.tick_deadline(store, clock));
+        due_at.max(self.own_entries.paused_until())
+    }
+
+    /// When the next key has certainly expired.
+    fn expiry_deadline(&self, store: &Store, clock: &Clock) -> Millis {
+        if self.own_entries.is_pending(OwnEntry::ExpireKeys, store.applied_index()) {
+            return Millis::NEVER;
+        }
+
+        let expiries = [store.next_expiry(), self.deadlines.next()];
+        let Some(expiry) = expiries.into_iter().flatten().min() else { return Millis::NEVER };
+        let expired_at = expiry.after(ROUNDING_MS);
+        // A renewal that has come in time may be for this key.
+        if expired_at > self.renewals.undecided_since() {
+            return Millis::NEVER;
+        }
+        match self.stall {
+            Some(stall) if expired_at <= stall.time => clock.when(expired_at),
+            Some(stall) if stall.applied == store.applied_index() => Millis::NEVER,
+            Some(stall) => clock.when(expired_at).max(stall.until),
+            None => clock.when(expired_at),
+        }
+    }
+
+    /// When an entry without any other effect is due. A waiter may need one to pass. And the time must be in
+    /// the log, so that a cluster knows the age of its keys after a full stop.
+    fn tick_deadline(&self, store: &Store, clock: &Clock) -> Millis {
+        if store.has_due_lines() && !self.own_entries.is_pending(OwnEntry::Tick, store.applied_index()) {
+            return Millis(0);
+        }
+
+        let interval_ms = if store.next_expiry().is_some() {
+            TIME_CHECKPOINT_MS
+        } else if store.lease_count() > 0 {
+            LEASE_CHECKPOINT_MS
+        } else {
+            return Millis::NEVER;
+        };
+        clock.when(self.logged_time.after(interval_ms))
+    }
+}

@@ -1,0 +1,90 @@
+//! How much memory the live voters have left for keys.
+//!
+//! The memory of keys and values is computed, so it is the same on all nodes, and deleting keys always frees it.
+//! Each node derives from its memory limit how much the keys may have, and reports that in its heartbeat
+//! responses. The rest of its limit is a reserve: see `shares.rs`. Versions use what the keys leave: see
+//! `version_limits.rs`.
+
+use crate::kv::item::ITEM_MEMORY_OVERHEAD_BYTES_MAX;
+use crate::kv::store::Store;
+use crate::limits::TRANSACTION_OPERATIONS_MAX;
+use crate::limits::memory::Share;
+use crate::raft::raft::Raft;
+use crate::raft::storage::NodeStorage;
+use crate::raft::types::NodeId;
+use crate::replica::io::MemoryUse;
+use crate::replica::leader::{Leader, Leadership};
+use crate::replica::shares::{counted_bytes, shares_of};
+use crate::util::time::Millis;
+
+/// A voter with less room than this has reached its limit, in bytes.
+pub(super) const ROOM_BYTES_MIN: u64 = 1 << 20;
+/// Most bytes of memory that one byte of a payload can need, as a part of the shortest operation.
+const MEMORY_BYTES_PER_PAYLOAD_BYTE: u64 = 32;
+
+/// The most memory that this many entries with this many payload bytes can add. A key with a TTL is held
+/// twice.
+pub(super) fn growth_max(entries: u64, bytes: u64) -> u64 {
+    let overhead = entries * TRANSACTION_OPERATIONS_MAX as u64 * ITEM_MEMORY_OVERHEAD_BYTES_MAX;
+    (2 * bytes + overhead).min(bytes * MEMORY_BYTES_PER_PAYLOAD_BYTE)
+}
+
+impl Leadership {
+    /// Records how many bytes a peer has for keys.
+    pub(in crate::replica) fn on_memory_report(&mut self, peer: NodeId, limit: Option<u64>) {
+        // A process that reports no limit is not bound by that of an earlier one.
+        self.peer_limits.insert(peer, limit.unwrap_or(u64::MAX));
+    }
+
+    /// For each live voter that has said so, how much memory the keys may have.
+    fn data_limits(
+        &self,
+        raft: &Raft<impl NodeStorage>,
+        own: Option<MemoryUse>,
+        now: Millis,
+    ) -> impl Iterator<Item = (NodeId, u64)> {
+        let reported = self.peer_limits.iter().map(|(id, limit)| (*id, *limit));
+        let live_peers = reported.filter(move |(id, _)| !raft.is_silent(now, *id));
+        let own = own.map(|memory| (raft.id(), memory.data_bytes_max));
+        live_peers.chain(own).filter(|(id, _)| raft.configuration().is_voter(*id))
+    }
+
+    /// The live voters that have reached their limit.
+    pub(in crate::replica) fn out_of_memory(
+        &self,
+        raft: &Raft<impl NodeStorage>,
+        store: &Store,
+        own: Option<MemoryUse>,
+        now: Millis,
+    ) -> impl Iterator<Item = NodeId> {
+        let needed_bytes = counted_bytes(store, raft.configuration().level) + ROOM_BYTES_MIN;
+        self.data_limits(raft, own, now).filter(move |(_, limit)| *limit < needed_bytes).map(|(id, _)| id)
+    }
+}
+
+impl<S: NodeStorage> Leader<'_, S> {
+    /// The memory for keys on the live voter that has least.
+    pub(super) fn lowest_limit(&self) -> Option<u64> {
+        self.leadership.data_limits(self.raft, self.memory, self.now).map(|(_, limit)| limit).min()
+    }
+
+    /// By how many bytes the keys may still grow.
+    pub(super) fn room(&self) -> u64 {
+        let Some(lowest) = self.lowest_limit() else { return u64::MAX };
+        lowest.saturating_sub(counted_bytes(self.store, self.level()))
+    }
+
+    /// The most memory that the entries which are not applied yet can add.
+    pub(super) fn pending_growth_max(&self) -> u64 {
+        let entries = self.raft.last_index().0 - self.store.applied_index().0;
+        growth_max(entries, self.leadership.uncommitted.bytes() as u64)
+    }
+
+    /// Whether the keys exceed no limit by more than [`Share::Overdraft`].
+    pub(super) fn is_within_overdraft(&self) -> bool {
+        let Some(lowest) = self.lowest_limit() else { return true };
+        let overdraft = shares_of(self.store, lowest).bytes(Share::Overdraft) as u64;
+        let used_bytes = counted_bytes(self.store, self.level()) - self.store.lease_bytes();
+        used_bytes <= lowest.saturating_add(overdraft)
+    }
+}

@@ -1,0 +1,194 @@
+//! What only the leader does: it decides which writes enter the log, adds entries of its own, and renews keys.
+//!
+//! | file | subject |
+//! |---|---|
+//! | `admission` | when a write is rejected, and why; **start reading here** |
+//! | `appending` | acts on that verdict; no other file appends a command |
+//! | `forwarded` | the writes of other nodes, while they wait for their verdict |
+//! | `memory` | how much memory the voters have left |
+//! | `own_entries` | entries that no client has asked for; `expiry`, `version_limits` and `waiters` propose them |
+//! | `renewals` | renewals in memory, with their `renewal_inbox` and the `deadlines` of leases |
+//! | `transfers` | requests to make another node the leader |
+
+mod admission;
+pub(crate) mod appending;
+mod deadlines;
+pub(crate) mod expiry;
+mod forwarded;
+mod memory;
+pub(crate) mod own_entries;
+pub(super) mod renewal_inbox;
+mod renewals;
+mod transfers;
+mod version_limits;
+mod waiters;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::kv::session::WriteId;
+use crate::kv::store::Store;
+use crate::limits::memory::Shares;
+use crate::raft::in_flight::InFlight;
+use crate::raft::message::Envelope;
+use crate::raft::raft::Raft;
+use crate::raft::storage::NodeStorage;
+use crate::raft::types::{Index, NodeId};
+use crate::replica::abridged::Abridger;
+use crate::replica::clock::Clock;
+use crate::replica::io::MemoryUse;
+use crate::replica::leader::deadlines::Deadlines;
+use crate::replica::leader::expiry::Stall;
+use crate::replica::leader::forwarded::ForwardedWrites;
+use crate::replica::leader::own_entries::OwnEntries;
+use crate::replica::leader::renewal_inbox::RenewalInbox;
+use crate::replica::leader::transfers::TransferRequest;
+use crate::replica::level::Levels;
+use crate::replica::replica::Replica;
+use crate::util::time::{LogicalTime, Millis};
+
+/// What a leader remembers between turns. It is reset whenever the term or the leader changes. Every node has
+/// one, because requests and reports arrive before a leader starts leading.
+#[derive(Default, Debug)]
+pub(super) struct Leadership {
+    forwarded: ForwardedWrites,
+    /// The newest write of each node that found no disk space, until it is rejected.
+    without_space: BTreeMap<NodeId, WriteId>,
+    /// The entries that are not committed yet, with their payload bytes.
+    uncommitted: InFlight,
+    /// The index and idempotency key of each entry that has one and is not applied yet, oldest first.
+    idempotency_keys: VecDeque<(Index, Box<[u8]>)>,
+    /// The acquisitions that are not applied yet, with the memory that each needs as a waiter.
+    joining: InFlight,
+    own_entries: OwnEntries,
+    abridger: Abridger,
+
+    /// The bytes that each peer has for keys, from its last heartbeat response.
+    peer_limits: BTreeMap<NodeId, u64>,
+    /// The bytes of memory that were left when a write was rejected close to the limit. Smaller writes are
+    /// rejected too, until there is more room than that.
+    rejected_at_room: Option<u64>,
+    /// Above the overdraft: the last entry that gives one key the memory of another.
+    last_reallocation: Index,
+
+    /// The newest time in the log.
+    logged_time: LogicalTime,
+    /// An entry with a time of this term is applied. Only then may the leader renew keys in memory: later
+    /// leaders continue from that time, or lag behind it.
+    has_applied_time: bool,
+    stall: Option<Stall>,
+    /// When the keys with a lease expire.
+    deadlines: Deadlines,
+    renewals: RenewalInbox,
+
+    /// Since when each peer has not kept up, as far as that was observed for its waiters.
+    behind_since: BTreeMap<NodeId, Millis>,
+    /// The former leader, if it was replaced for its silence and has not kept up since.
+    silent_predecessor: Option<NodeId>,
+    /// The requested transfers, without duplicates. After a turn, only those remain that agree with the
+    /// transfer in progress.
+    transfers: Vec<TransferRequest>,
+}
+
+/// The leader at one moment: its [`Leadership`], and the parts of the replica that it may use.
+pub(super) struct Leader<'a, S: NodeStorage> {
+    leadership: &'a mut Leadership,
+    raft: &'a mut Raft<S>,
+    store: &'a Store,
+    clock: &'a Clock,
+    levels: &'a Levels,
+    memory: Option<MemoryUse>,
+    shares: Shares,
+    /// The ID of the leader's own entries.
+    own_id: WriteId,
+    now: Millis,
+    wall_clock_s: u64,
+}
+
+impl<S: NodeStorage> Replica<S> {
+    pub(super) fn leader(&mut self, now: Millis) -> Leader<'_, S> {
+        Leader {
+            leadership: &mut self.leadership,
+            raft: &mut self.raft,
+            store: &self.store,
+            clock: &self.clock,
+            levels: &self.levels,
+            memory: self.memory,
+            shares: self.shares,
+            own_id: self.writes.id_of(0),
+            now,
+            wall_clock_s: self.wall_clock_s,
+        }
+    }
+
+    /// Whether this node is the leader and has applied the first entry of its term. Only then may it log and
+    /// send the time.
+    pub(super) fn is_leading(&self) -> bool {
+        self.raft.is_leader() && self.clock.term() == self.raft.term()
+    }
+
+    /// Whether the leader may append commands.
+    ///
+    /// A new leader first waits until all entries of earlier terms are committed and applied. So the
+    /// uncommitted log stays bounded over any number of elections, and the leader's time is not earlier than
+    /// any time in the log.
+    pub(super) fn may_propose(&self) -> bool {
+        self.is_leading() && !self.raft.is_transferring()
+    }
+
+    /// Starts leading once the first entry of this leader's term is applied.
+    pub(super) fn maybe_start_leading(&mut self, now: Millis) {
+        let term = self.raft.term();
+        let applied_term = self.raft.storage().term(self.store.applied_index());
+        let has_started = self.clock.term() >= term;
+        if !self.raft.is_leader() || applied_term != Some(term) || has_started {
+            return;
+        }
+
+        let written = self.store.logical_time();
+        self.clock.start_leading(term, written, now);
+        self.leadership.logged_time = written;
+        self.leadership.deadlines.start(self.clock.read(now));
+        if let Some(former) = self.last_leader.take()
+            && let Some(heard_at) = self.leader_heard_at
+        {
+            self.leader(now).suspect_former_leader(former, heard_at);
+        }
+        // Followers forward no write until they have this time.
+        self.raft.broadcast_heartbeat();
+    }
+}
+
+impl Leadership {
+    /// Forgets the entries that Raft and the state machine have finished.
+    pub(super) fn advance_to(&mut self, committed: Index, applied: Index) {
+        self.uncommitted.free_to(committed);
+        self.joining.free_to(applied);
+        while self.idempotency_keys.pop_front_if(|(index, _)| *index <= applied).is_some() {}
+    }
+
+    /// Whether this leader has proposed a write with this idempotency key that is not applied yet.
+    fn has_proposed(&self, key: &str) -> bool {
+        self.idempotency_keys.iter().any(|(_, proposed)| **proposed == *key.as_bytes())
+    }
+
+    /// See [`Abridger::abridge`].
+    pub(super) fn abridge(&mut self, level: u16, messages: &mut [Envelope]) {
+        self.abridger.abridge(level, messages);
+    }
+
+    /// The payload bytes of the forwarded writes that wait, and those that are proposed but not committed.
+    pub(super) fn in_flight(&self) -> (usize, usize) {
+        (self.forwarded.bytes(), self.uncommitted.bytes())
+    }
+}
+
+impl<S: NodeStorage> Leader<'_, S> {
+    /// The time that goes into the log.
+    fn time(&self) -> LogicalTime {
+        self.clock.read(self.now)
+    }
+
+    fn level(&self) -> u16 {
+        self.raft.configuration().level
+    }
+}

@@ -1,0 +1,72 @@
+//! The entries that the leader adds by itself.
+//!
+//! No client waits for them, and a lost one is not proposed again: the next leader finds its cause in the state.
+//! That cause stays until the entry is applied, so the leader proposes no further entry of the kind until then.
+
+use std::collections::BTreeMap;
+
+use crate::kv::command::Command;
+use crate::raft::storage::{NodeStorage, StorageError};
+use crate::raft::types::Index;
+use crate::replica::leader::Leader;
+use crate::replica::leader::appending::Proposal;
+use crate::util::time::Millis;
+
+/// Milliseconds until a leader retries an internal entry for which it had no space.
+pub const UPKEEP_PAUSE_MS: u64 = 100;
+
+/// The kinds of the leader's own entries.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum OwnEntry {
+    /// With or without leases.
+    ExpireKeys,
+    ExpireOutcomes,
+    DropWaiters,
+    LimitVersions,
+    Tick,
+}
+
+#[derive(Default, Debug)]
+pub(super) struct OwnEntries {
+    /// The last entry of each kind.
+    last: BTreeMap<OwnEntry, Index>,
+    /// Set when the disk is full, or too much is uncommitted.
+    paused_until: Millis,
+}
+
+impl OwnEntries {
+    pub(super) fn is_pending(&self, kind: OwnEntry, applied: Index) -> bool {
+        self.last.get(&kind).is_some_and(|index| *index > applied)
+    }
+
+    pub(super) fn paused_until(&self) -> Millis {
+        self.paused_until
+    }
+}
+
+impl<S: NodeStorage> Leader<'_, S> {
+    /// Whether an entry of this kind is proposed, and not applied yet.
+    pub(super) fn is_pending(&self, kind: OwnEntry) -> bool {
+        self.leadership.own_entries.is_pending(kind, self.store.applied_index())
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.leadership.own_entries.paused_until > self.now
+    }
+
+    /// Returns whether the entry was appended.
+    pub(super) fn append_own(&mut self, kind: OwnEntry, command: Command) -> Result<bool, StorageError> {
+        let Proposal::Appended(index) = self.append_command(self.own_id, command)? else { return Ok(false) };
+        self.leadership.own_entries.last.insert(kind, index);
+        Ok(true)
+    }
+
+    /// Like [`Leader::append_own`], for an entry that would otherwise be tried again in every turn.
+    pub(super) fn append_or_pause(&mut self, kind: OwnEntry, command: Command) -> Result<bool, StorageError> {
+        let is_appended = self.append_own(kind, command)?;
+        if !is_appended {
+            self.leadership.own_entries.paused_until = self.now.after(UPKEEP_PAUSE_MS);
+        }
+        Ok(is_appended)
+    }
+}

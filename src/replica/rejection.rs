@@ -1,0 +1,99 @@
+//! How the leader tells the origin of a write that it has rejected the write. `leader/admission.rs` says when.
+//!
+//! A message would not do, because the write may also be in an earlier leader's log. So the leader appends a
+//! *placeholder* with the ID of the write. Once that is applied, the write can never take effect.
+//!
+//! A placeholder is a transaction that does nothing, which every release can apply. Its unused parts give the
+//! reason. Older nodes compare them, so they must not change. For a reason that it does not know, an origin
+//! answers that the write came too late.
+
+use crate::kv::command::{Command, Operation, Requirement, Transaction};
+use crate::kv::outcome::{Applied, Refusal};
+use crate::kv::payload::Payload;
+use crate::replica::io::{NotApplied, Outcome};
+
+/// Why the leader has kept a write out of the log.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Rejection {
+    /// The cluster cannot use the write's format level.
+    Level {
+        /// The members that are too old, if that is the reason.
+        old_nodes: Vec<String>,
+    },
+    /// A voter has no memory for the write.
+    OutOfMemory,
+    /// The client has used up its part of the lines.
+    LineFull,
+    /// The leader's disk has no space for the write.
+    DiskFull,
+}
+
+impl Rejection {
+    pub(super) fn placeholder(&self) -> Command {
+        let reading = |key: &str| Some(vec![Operation::Get { key: key.to_owned() }]);
+        let mut conditions = Vec::new();
+        let otherwise = match self {
+            Rejection::Level { old_nodes } => {
+                conditions.extend(old_nodes.iter().map(|name| (name.clone(), Requirement::Absent)));
+                reading("level")
+            }
+            Rejection::OutOfMemory => Some(Vec::new()),
+            Rejection::LineFull => reading("line"),
+            Rejection::DiskFull => None,
+        };
+        Command::Transaction(Transaction { conditions, then: Vec::new(), otherwise })
+    }
+
+    /// A client may send the same transaction, so the result has a meaning only for an overtaken write.
+    fn from_placeholder(command: &Command) -> Option<Rejection> {
+        let Command::Transaction(transaction) = command else { return None };
+        let old_nodes = transaction.conditions.iter().map(|(name, _)| name.clone()).collect();
+        let all = [
+            Rejection::Level { old_nodes },
+            Rejection::OutOfMemory,
+            Rejection::LineFull,
+            Rejection::DiskFull,
+        ];
+        all.into_iter().find(|rejection| rejection.placeholder() == *command)
+    }
+}
+
+/// The outcome of a waiting write that can never take effect, because the entry with `payload` was applied.
+/// `has_same_id`: the entry has the ID of the write, and not that of a later one.
+pub(super) fn overtaken_outcome(payload: &[u8], has_same_id: bool) -> Outcome {
+    let Ok(Payload { write, .. }) = Payload::decode(payload) else {
+        return Outcome::NotApplied(NotApplied::TooLate);
+    };
+    match Rejection::from_placeholder(&write.command) {
+        // A lack of space also answers the earlier writes of the origin.
+        Some(Rejection::DiskFull) => Outcome::NotApplied(NotApplied::DiskFull),
+        Some(Rejection::OutOfMemory) => Outcome::NotApplied(NotApplied::OutOfMemory),
+        Some(Rejection::LineFull) if has_same_id => Outcome::Applied(Applied::Refused(Refusal::LineFull)),
+        Some(Rejection::Level { old_nodes }) if has_same_id && !old_nodes.is_empty() => {
+            Outcome::NodesTooOld(old_nodes)
+        }
+        _ => Outcome::NotApplied(NotApplied::TooLate),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::util::pack::pack;
+
+    #[test]
+    fn placeholders_keep_their_bytes() {
+        let level = Rejection::Level { old_nodes: vec!["host2".into()] };
+        let samples: &[(Rejection, &[u8])] = &[
+            (level, b"\x91\x92\xa5host2\xa6Absent\x90\x91\x81\xa3Get\x91\xa5level"),
+            (Rejection::OutOfMemory, b"\x90\x90\x90"),
+            (Rejection::LineFull, b"\x90\x90\x91\x81\xa3Get\x91\xa4line"),
+            (Rejection::DiskFull, b"\x90\x90\xc0"),
+        ];
+        for (rejection, fields) in samples {
+            let placeholder = rejection.placeholder();
+            assert_eq!(pack(&placeholder), [b"\x81\xabTransaction\x93", *fields].concat(), "{rejection:?}");
+            assert_eq!(Rejection::from_placeholder(&placeholder).as_ref(), Some(rejection));
+        }
+    }
+}
