@@ -1,6 +1,6 @@
 //! Who has made a change, and when.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -90,9 +90,9 @@ impl Attribution {
     }
 
     /// Decodes what [`Attribution::encode`] has written after the length. `None` if it is invalid.
-    pub(super) fn decode(time_and_writer: &[u8]) -> Option<Attribution> {
+    pub(super) fn decode(time_and_writer: &[u8], writers: &SharedWriters) -> Option<Attribution> {
         let (time, writer) = time_and_writer.split_at_checked(size_of::<u64>())?;
-        let writer = std::str::from_utf8(writer).ok()?.into();
+        let writer = writers.named(std::str::from_utf8(writer).ok()?);
         let attribution = Attribution { time_s: u64_at(time, 0), writer };
         if attribution.is_valid() { Some(attribution) } else { None }
     }
@@ -100,18 +100,23 @@ impl Attribution {
 
 /// Recent writers. All versions and changes of one writer share its name.
 #[derive(Clone, Default, Debug)]
-pub(super) struct SharedWriters(BTreeSet<Writer>);
+pub(crate) struct SharedWriters(BTreeMap<Box<str>, Writer>);
 
 impl SharedWriters {
+    /// The writer with this name. A recent one needs no allocation.
+    pub(crate) fn named(&self, name: &str) -> Writer {
+        self.0.get(name).cloned().unwrap_or_else(|| name.into())
+    }
+
     pub(super) fn share(&mut self, attribution: Attribution) -> Attribution {
-        if let Some(writer) = self.0.get(&attribution.writer) {
+        if let Some(writer) = self.0.get(&*attribution.writer) {
             return Attribution { writer: writer.clone(), ..attribution };
         }
 
         if self.0.len() == SHARED_WRITERS_MAX {
             self.0.clear();
         }
-        self.0.insert(attribution.writer.clone());
+        self.0.insert(Box::from(&*attribution.writer), attribution.writer.clone());
         attribution
     }
 }

@@ -19,7 +19,9 @@ use std::ops::Range;
 
 use thiserror::Error;
 
-use crate::kv::attribution::{ATTRIBUTION_HEADER_BYTES, Attribution, HISTORY_LEVEL, TIME_S_MAX};
+use crate::kv::attribution::{
+    ATTRIBUTION_HEADER_BYTES, Attribution, HISTORY_LEVEL, SharedWriters, TIME_S_MAX,
+};
 use crate::kv::command::{Command, CommandError, Write, ensure};
 use crate::kv::session::WriteId;
 use crate::limits::{COUNTER_MAX, IDEMPOTENCY_KEY_BYTES_MAX, PAYLOAD_BYTES_MAX};
@@ -29,7 +31,7 @@ use crate::util::pack::unpack_compact;
 use crate::util::time::LogicalTime;
 
 /// The size of the fixed header, in bytes.
-const HEADER_BYTES: usize = 34;
+pub(crate) const HEADER_BYTES: usize = 34;
 /// The first bytes of a payload that hold its ID, its idempotency key, and all that is stamped on it.
 pub const PAYLOAD_HEAD_BYTES: usize = HEADER_BYTES + IDEMPOTENCY_KEY_BYTES_MAX + ATTRIBUTION_HEADER_BYTES;
 const TIME: Range<usize> = 24..32;
@@ -86,13 +88,19 @@ impl Payload {
     /// be decoded would stop the whole cluster.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
+        self.encode_reusing(Vec::new())
+    }
+
+    /// Like [`Payload::encode`], in the memory of a buffer that is no longer needed.
+    pub(crate) fn encode_reusing(&self, mut out: Vec<u8>) -> Vec<u8> {
         let Payload { id, time, write } = self;
         if let Err(error) = write.check() {
             panic!("a command must be checked before it is encoded: {error}");
         }
         assert!(has_valid_id(*id, write), "only client writes have a sequence number");
 
-        let mut out = Vec::with_capacity(HEADER_BYTES + write.command.value_len() + 256);
+        out.clear();
+        out.reserve_exact(HEADER_BYTES + write.command.value_len() + 256);
         for number in [id.origin.0, id.incarnation.0, id.seq, time.0] {
             out.extend_from_slice(&number.to_le_bytes());
         }
@@ -118,6 +126,16 @@ impl Payload {
     /// # Errors
     /// When the payload is invalid. Never panics, whatever the input.
     pub fn decode(payload: &[u8]) -> Result<Payload, PayloadError> {
+        Payload::decode_with(payload, &SharedWriters::default(), None)
+    }
+
+    /// Like [`Payload::decode`], but it copies nothing that the caller has already: a recent writer, and the `command`
+    /// from which the payload was encoded.
+    pub(crate) fn decode_with(
+        payload: &[u8],
+        writers: &SharedWriters,
+        command: Option<Command>,
+    ) -> Result<Payload, PayloadError> {
         let length_error = || PayloadError::Length(payload.len());
         ensure((HEADER_BYTES..=PAYLOAD_BYTES_MAX).contains(&payload.len()), length_error())?;
 
@@ -134,11 +152,12 @@ impl Payload {
         ensure((1..=VERSION).contains(&version), PayloadError::Version(version))?;
         let (key, body) = rest.split_at_checked(key_len).ok_or_else(length_error)?;
         let key = std::str::from_utf8(key).map_err(|_| PayloadError::Header)?;
-        let (attribution, body) = split_attribution(body, version).ok_or(PayloadError::Header)?;
+        let (attribution, body) = split_attribution(body, version, writers).ok_or(PayloadError::Header)?;
 
-        let command =
-            unpack_compact::<Command>(body).map_err(|error| PayloadError::Command(error.to_string()))?;
-        let command = command.ok_or(PayloadError::TrailingBytes)?;
+        let command = match command {
+            Some(command) => command,
+            None => decode_command(body)?,
+        };
 
         let idempotency_key = if key.is_empty() { None } else { Some(key.to_owned()) };
         let write = Write { command, idempotency_key, attribution };
@@ -149,8 +168,18 @@ impl Payload {
     }
 }
 
+fn decode_command(body: &[u8]) -> Result<Command, PayloadError> {
+    let command =
+        unpack_compact::<Command>(body).map_err(|error| PayloadError::Command(error.to_string()))?;
+    command.ok_or(PayloadError::TrailingBytes)
+}
+
 /// The attribution with which `bytes` begin, and the rest. `None` if it is invalid.
-fn split_attribution(bytes: &[u8], version: u8) -> Option<(Option<Attribution>, &[u8])> {
+fn split_attribution<'a>(
+    bytes: &'a [u8],
+    version: u8,
+    writers: &SharedWriters,
+) -> Option<(Option<Attribution>, &'a [u8])> {
     if u16::from(version) < HISTORY_LEVEL {
         return Some((None, bytes));
     }
@@ -160,7 +189,7 @@ fn split_attribution(bytes: &[u8], version: u8) -> Option<(Option<Attribution>, 
     }
 
     let (encoded, rest) = rest.split_at_checked(ATTRIBUTION_HEADER_BYTES - 1 + usize::from(writer_len))?;
-    Some((Some(Attribution::decode(encoded)?), rest))
+    Some((Some(Attribution::decode(encoded, writers)?), rest))
 }
 
 /// A client's write has a sequence number. An internal command has no sequence number, idempotency key or

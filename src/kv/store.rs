@@ -358,6 +358,10 @@ impl Store {
         &self.sessions
     }
 
+    pub(crate) fn writers(&self) -> &SharedWriters {
+        &self.shared_writers
+    }
+
     /// The stored tokens.
     #[must_use]
     pub fn tokens(&self) -> &Tokens {

@@ -112,6 +112,8 @@ pub struct Raft<S: Storage> {
     pub(super) detector: Option<FailureDetector>,
     /// Whether a request waits for the leader on this node.
     pub(super) has_demand: bool,
+    /// New entries are encoded here, except those of [`Raft::propose_large`].
+    entry_buffer: Vec<u8>,
     pub(super) members: MemberTracker,
     pub(super) durability: Durability,
     pub(super) incoming: IncomingSnapshot,
@@ -162,6 +164,7 @@ impl<S: Storage> Raft<S> {
             timer: ElectionTimer::new(config.election_timeout_ms, config.seed, now),
             detector: None,
             has_demand: false,
+            entry_buffer: Vec::new(),
             config,
             storage,
             hard_state,
@@ -516,8 +519,8 @@ impl<S: Storage> Raft<S> {
 
     pub(super) fn append_own(&mut self, kind: EntryKind, payload: &[u8]) -> Result<EntryId> {
         let id = EntryId::new(self.term(), self.storage.last_index().next());
-        let mut bytes = Vec::with_capacity(payload.len() + ENTRY_HEADER_BYTES);
-        let entry = encode_entry(id, kind, payload, &mut bytes);
+        self.entry_buffer.clear();
+        let entry = encode_entry(id, kind, payload, &mut self.entry_buffer);
         self.storage.append(entry)?;
         Ok(id)
     }

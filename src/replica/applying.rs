@@ -4,7 +4,7 @@
 use crate::kv::command::{Command, Write};
 use crate::kv::key_marks::Keys;
 use crate::kv::outcome::Applied;
-use crate::kv::payload::Payload;
+use crate::kv::payload::{Payload, PayloadError};
 use crate::kv::store::Store;
 use crate::limits::memory::Share;
 use crate::limits::{APPLY_BYTES_PER_CHANGED_KEY, APPLY_BYTES_PER_SCANNED_KEY, APPLY_BYTES_PER_TURN_MAX};
@@ -23,14 +23,16 @@ pub const APPLY_BYTES_PER_ENTRY_MIN: usize = 4 << 10;
 
 /// The payload of a committed command. An error stops the node.
 pub(super) fn decode_committed(entry: Entry<'_>) -> Result<Payload, StorageError> {
-    Payload::decode(entry.payload()).map_err(|error| {
-        StorageError::Refused(format!(
-            "entry {} is committed, but this version of Keva cannot apply it: {error}. Skipping it would \
-             make this node's data differ from that of the other nodes. Upgrade this node to the version \
-             that the other nodes run, and start it again on the same working directory",
-            entry.id()
-        ))
-    })
+    Payload::decode(entry.payload()).map_err(|error| cannot_apply(entry, &error))
+}
+
+fn cannot_apply(entry: Entry<'_>, error: &PayloadError) -> StorageError {
+    StorageError::Refused(format!(
+        "entry {} is committed, but this version of Keva cannot apply it: {error}. Skipping it would \
+         make this node's data differ from that of the other nodes. Upgrade this node to the version \
+         that the other nodes run, and start it again on the same working directory",
+        entry.id()
+    ))
 }
 
 /// What a node must remember of a write while the state machine consumes it.
@@ -146,8 +148,9 @@ impl<S: NodeStorage> Replica<S> {
             return Ok(Some(bytes));
         }
 
-        self.writes.on_committed(entry.payload());
-        let payload = decode_committed(entry)?;
+        let own_command = self.writes.on_committed(entry.payload());
+        let decoded = Payload::decode_with(entry.payload(), self.store.writers(), own_command);
+        let payload = decoded.map_err(|error| cannot_apply(entry, &error))?;
         self.raft.storage().release(entry);
         let id = payload.id;
         let traits = CommandTraits::of(&payload.write);

@@ -49,6 +49,7 @@ pub(crate) mod snapshots;
 mod status;
 pub(crate) mod submission;
 mod unapplied_work;
+mod write_cache;
 mod writes;
 
 pub use cluster::{bootstrap, join_list};

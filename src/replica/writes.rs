@@ -9,8 +9,8 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::kv::command::Write;
-use crate::kv::payload::{Payload, id_of, idempotency_key_of, is_same_write, stamp_deadline};
+use crate::kv::command::{Command, Write};
+use crate::kv::payload::{HEADER_BYTES, Payload, id_of, idempotency_key_of, is_same_write, stamp_deadline};
 use crate::kv::session::WriteId;
 use crate::limits::{
     FORWARD_BYTES_MAX, REQUEST_TIMEOUT_MS_DEFAULT, SMALL_WRITE_BYTES_MAX, WRITES_IN_FLIGHT_BYTES_MAX,
@@ -22,6 +22,7 @@ use crate::replica::encoded_write::{EncodedWrite, LARGE_PAYLOAD_BYTES_MIN, Paylo
 use crate::replica::io::{NotApplied, Outcome, Reply, Ticket};
 use crate::replica::rejection::overtaken_outcome;
 use crate::replica::unapplied_work::UnappliedWork;
+use crate::replica::write_cache::WriteCache;
 use crate::util::time::{LogicalTime, Millis};
 
 /// How many writes with an unknown outcome a node remembers, to recognize their retries.
@@ -51,6 +52,7 @@ pub(crate) struct Writes {
     /// The idempotency keys of the latest writes that ended with an unknown outcome. At most
     /// [`UNKNOWN_KEYS_MAX`].
     unknown_keys: VecDeque<Box<[u8]>>,
+    cache: WriteCache,
     pub(super) unapplied: UnappliedWork,
     /// The idempotency keys of the writes that were refused in this turn: see `retries.rs`.
     pub(super) refused_keys: BTreeMap<Ticket, Box<[u8]>>,
@@ -90,6 +92,7 @@ impl Writes {
             by_ticket: BTreeMap::new(),
             bytes: 0,
             unknown_keys: VecDeque::new(),
+            cache: WriteCache::default(),
             unapplied: UnappliedWork::default(),
             refused_keys: BTreeMap::new(),
         }
@@ -117,7 +120,7 @@ impl Writes {
         let seq = self.last_seq + 1;
         let id = self.id_of(seq);
         let decoded = Payload { id, time: LogicalTime::default(), write };
-        let payload = decoded.encode();
+        let payload = decoded.encode_reusing(self.cache.take_buffer());
         if self.bytes + payload.len() > WRITES_IN_FLIGHT_BYTES_MAX {
             self.note_refusal(ticket, idempotency_key_of(&payload));
             return Err(NotApplied::Overloaded);
@@ -132,6 +135,7 @@ impl Writes {
         let encoded = EncodedWrite::new(payload, &decoded.write);
         let write = PendingWrite { ticket, submitted_at: now, deadline, encoded, may_be_in_log: false };
         self.waiting.insert(seq, write);
+        self.cache.keep_command(seq, decoded.write.command);
         Ok(())
     }
 
@@ -249,18 +253,25 @@ impl Writes {
         payloads
     }
 
-    /// The entry with this payload is about to be applied. If it is a large write of this process, frees the
-    /// value before the state machine makes its own copy.
-    pub(crate) fn on_committed(&mut self, payload: &[u8]) {
-        if payload.len() >= LARGE_PAYLOAD_BYTES_MIN
-            && let Some(seq) = self.own_seq(id_of(payload))
-            && let Some(write) = self.waiting.get_mut(&seq)
-            && write.encoded.payload.is_applied_as(payload)
-        {
-            self.bytes -= write.encoded.payload.len();
-            write.encoded.payload.set_committed();
-            self.bytes += write.encoded.payload.len();
+    /// The entry with this payload is about to be applied. If it is a write of this process, returns its command
+    /// if that was kept. A large value is freed instead, before the state machine makes its own copy.
+    pub(crate) fn on_committed(&mut self, payload: &[u8]) -> Option<Command> {
+        // The payload is not validated yet.
+        if payload.len() < HEADER_BYTES {
+            return None;
         }
+        let seq = self.own_seq(id_of(payload))?;
+        let own = &mut self.waiting.get_mut(&seq)?.encoded.payload;
+        if !own.is_applied_as(payload) {
+            return None;
+        }
+
+        if payload.len() >= LARGE_PAYLOAD_BYTES_MIN {
+            self.bytes -= own.len();
+            own.set_committed();
+            self.bytes += own.len();
+        }
+        self.cache.take_command(seq)
     }
 
     /// Takes the client of the write whose entry has this payload, so that the write ends without a reply.
@@ -305,6 +316,9 @@ impl Writes {
             }
             if let Some(ticket) = write.ticket {
                 replies.push(Reply { ticket, revision, outcome });
+            }
+            if let PayloadBytes::Own(buffer) = write.encoded.payload {
+                self.cache.keep_buffer(buffer);
             }
         }
     }
@@ -383,6 +397,7 @@ impl Writes {
 
     fn remove(&mut self, seq: u64) -> PendingWrite {
         let write = self.waiting.remove(&seq).expect("only waiting writes end");
+        self.cache.take_command(seq);
         self.by_deadline.remove(&(write.deadline, seq));
         if !write.may_be_in_log {
             self.unapplied.remove(seq);

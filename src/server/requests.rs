@@ -61,7 +61,7 @@ impl<S: NodeStorage> Node<S> {
         let caller = self.caller(ticket, needs_only_reply);
         let Submission { mut request, mut delivery, .. } = submission;
         if let Request::Write(write) = &mut request {
-            let writer = self.clients.waiting[&ticket].writer().into();
+            let writer = self.replica.store().writers().named(self.clients.waiting[&ticket].writer());
             // The leader sets the time.
             write.attribution = Some(Attribution { writer, time_s: 0 });
         }

@@ -5,7 +5,7 @@ use crate::api::keys::coordination::{acquire, list_waiters, renew_key};
 use crate::api::keys::follow::watch;
 use crate::api::keys::history::{key_history, read_at};
 use crate::api::keys::value::ValueResponder;
-use crate::api::keys::write::{Precondition, WriteResponder};
+use crate::api::keys::write::{Precondition, PutResponder, WriteResponder};
 use crate::api::request::HttpRequest;
 use crate::api::request::condition::{condition, read_condition};
 use crate::api::request::headers::{
@@ -124,7 +124,7 @@ fn read(head: &RequestHead<'_, '_>, key: String, query: &str) -> Result<Action, 
 
 /// What a write does to its key.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum WriteKind {
+enum KeyOperation {
     Put,
     Append,
     Add(i64),
@@ -132,7 +132,7 @@ enum WriteKind {
 }
 
 /// Only `POST` can have the parameters that select a kind.
-fn write_kind(head: &RequestHead<'_, '_>, query: &Query<'_>) -> Result<WriteKind, Problem> {
+fn key_operation(head: &RequestHead<'_, '_>, query: &Query<'_>) -> Result<KeyOperation, Problem> {
     let deletes = head.method == "DELETE" || query.flag("delete")?;
     let appends = query.flag("append")?;
     let increment = query.get("add");
@@ -152,13 +152,13 @@ fn write_kind(head: &RequestHead<'_, '_>, query: &Query<'_>) -> Result<WriteKind
     }
 
     if let Some(increment) = increment {
-        Ok(WriteKind::Add(parse_increment(increment)?))
+        Ok(KeyOperation::Add(parse_increment(increment)?))
     } else if deletes {
-        Ok(WriteKind::Delete)
+        Ok(KeyOperation::Delete)
     } else if appends {
-        Ok(WriteKind::Append)
+        Ok(KeyOperation::Append)
     } else {
-        Ok(WriteKind::Put)
+        Ok(KeyOperation::Put)
     }
 }
 
@@ -177,30 +177,35 @@ fn parse_increment(text: &str) -> Result<i64, Problem> {
 
 fn write(request: &HttpRequest<'_>, key: &str, query: &Query<'_>) -> Result<Routed, Problem> {
     let HttpRequest { head, length, grant, value_bytes_max, .. } = *request;
-    let kind = write_kind(head, query)?;
+    let kind = key_operation(head, query)?;
     let key = parse_key(key)?;
     let timeout_ms = query.timeout_ms()?;
     let ttl_ms = query.ttl_ms()?;
     let idempotency_key = idempotency_key(head)?;
-    if matches!(kind, WriteKind::Put | WriteKind::Append) {
+    if matches!(kind, KeyOperation::Put | KeyOperation::Append) {
         check_body(head, length, "to store an empty value send Content-Length: 0 (with curl: -d '')")?;
     }
     let condition = condition(head, query)?;
 
-    let mut responder = WriteResponder { is_put: kind != WriteKind::Delete, precondition: None };
+    let mut responder = WriteResponder { is_put: kind != KeyOperation::Delete, precondition: None };
     if condition != Condition::default() {
         let precondition = Precondition::Condition(key.clone(), condition.clone());
         responder.precondition = Some(Box::new(precondition));
     }
     let submit = move |command| {
-        let write = Write::new(command, idempotency_key);
-        Action::once(Request::Write(write), timeout_ms, responder)
+        let request = Request::Write(Write::new(command, idempotency_key));
+        match responder {
+            WriteResponder { is_put: true, precondition: None } => {
+                Action::once(request, timeout_ms, PutResponder)
+            }
+            _ => Action::once(request, timeout_ms, responder),
+        }
     };
 
-    if let WriteKind::Add(by) = kind {
+    if let KeyOperation::Add(by) = kind {
         return Ok(submit(Command::Add { key, by, condition, ttl_ms }).into());
     }
-    if kind == WriteKind::Delete {
+    if kind == KeyOperation::Delete {
         if query.flag("forget")? {
             return Ok(submit(Command::Forget { key, condition }).into());
         }
@@ -211,7 +216,7 @@ fn write(request: &HttpRequest<'_>, key: &str, query: &Query<'_>) -> Result<Rout
     grant.may_write(&key)?;
     Ok(Routed::needs_body(value_bytes_max, move |value| {
         refuse_form(content_type.as_deref(), &value)?;
-        if kind == WriteKind::Append {
+        if kind == KeyOperation::Append {
             let bytes_max = value_bytes_max as u64;
             return Ok(submit(Command::Append { key, value, content_type, condition, ttl_ms, bytes_max }));
         }

@@ -1,12 +1,14 @@
 //! The response to a write.
 
+use std::sync::Arc;
+
 use crate::api::action::DONE;
 use crate::api::failure::{key_reused, refused};
 use crate::api::request::condition::WEAK_TAG_HINT;
 use crate::api::responder::{Answer, NodeState, Responder};
 use crate::http::json::{write_string, write_value};
 use crate::http::problem::Problem;
-use crate::http::response::{JSON, Response, SANDBOX, TEXT};
+use crate::http::response::{Body, JSON, Response, SANDBOX, TEXT};
 use crate::http::status::Status;
 use crate::kv::command::{Condition, Matcher, Requirement};
 use crate::raft::types::Index;
@@ -39,16 +41,14 @@ impl Responder for WriteResponder {
         let precondition = self.precondition.as_deref();
 
         let answer = match outcome {
-            Applied::Written => Ok(Response { etag, ..Response::new(Status::OK, JSON, DONE) }),
+            Applied::Written => Ok(Response { etag, ..done() }),
             Applied::Counted(value) => {
                 Ok(Response { etag, ..Response::new(Status::OK, TEXT, value.to_string()) })
             }
             Applied::Deleted(count) => {
                 Ok(Response::new(Status::OK, JSON, format!("{{\"deleted\":{count}}}")))
             }
-            Applied::Renewed(kept) => {
-                Ok(Response { etag: Some(kept), ..Response::new(Status::OK, JSON, DONE) })
-            }
+            Applied::Renewed(kept) => Ok(Response { etag: Some(kept), ..done() }),
             Applied::RenewedPrefix(count) => {
                 Ok(Response::new(Status::OK, JSON, format!("{{\"renewed\":{count}}}")))
             }
@@ -73,6 +73,23 @@ impl Responder for WriteResponder {
             Err(problem) => Err(problem.at(revision)),
         }
     }
+}
+
+/// Answers a put without a condition. It has no fields, so the most common write needs no allocation for it.
+#[derive(Debug)]
+pub(crate) struct PutResponder;
+
+impl Responder for PutResponder {
+    fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
+        WriteResponder { is_put: true, precondition: None }.respond(reply, node)
+    }
+}
+
+fn done() -> Response {
+    thread_local! {
+        static BODY: Arc<[u8]> = DONE.as_bytes().into();
+    }
+    Response { body: Body::Value(BODY.with(Arc::clone)), ..Response::new(Status::OK, JSON, "") }
 }
 
 fn transaction_done(result: &TransactionResult, revision: Index) -> Response {

@@ -18,6 +18,8 @@ pub(in crate::kv) const PAGE_RECORDS_MAX: usize = 32;
 /// Most bytes in the key and the body of a record together, so that 16 bits can name each byte of a page.
 pub(in crate::kv) const RECORD_BYTES_MAX: usize = u16::MAX as usize / PAGE_RECORDS_MAX - HEADER_BYTES;
 const HEADER_BYTES: usize = 2;
+/// A page that is copied for a longer record gets room for this many more such changes.
+const SPARE_GROWTHS: usize = 8;
 
 /// A key, and what the map holds for it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -241,7 +243,9 @@ impl Page {
         if end > old.end {
             let growth = end - old.end;
             let old_total = self.bytes.len();
-            self.reserve(old_total + growth);
+            // A record that grows, such as the list of a key's versions, is likely to grow again.
+            let spare = if old.is_empty() { 0 } else { (growth * SPARE_GROWTHS).min(old_total / 8) };
+            self.reserve(old_total + growth, spare);
             self.bytes.resize(old_total + growth, 0);
             self.bytes.copy_within(old.end..old_total, end);
         } else {
@@ -258,9 +262,9 @@ impl Page {
 
     /// Makes room for this many bytes in all. Growing in place would cut the next gap in the heap down to a size
     /// that no page can use.
-    fn reserve(&mut self, total_bytes: usize) {
+    fn reserve(&mut self, total_bytes: usize, spare_bytes: usize) {
         if total_bytes > self.bytes.capacity() {
-            let mut bytes = Vec::with_capacity(total_bytes);
+            let mut bytes = Vec::with_capacity(total_bytes + spare_bytes);
             bytes.extend_from_slice(&self.bytes);
             self.bytes = bytes;
         }

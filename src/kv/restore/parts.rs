@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::kv::attribution::{ATTRIBUTION_HEADER_BYTES, Attribution};
+use crate::kv::attribution::{ATTRIBUTION_HEADER_BYTES, Attribution, SharedWriters};
 use crate::kv::command::ensure;
 use crate::kv::idempotency::{RECORD_HEADER_BYTES, Record, StoredOutcome, decode_outcome};
 use crate::kv::item::{ITEM_HEADER_BYTES, Item, LEASE_BYTES, Lease};
@@ -184,7 +184,8 @@ impl Restore {
     ) -> Result<Attribution, RestoreError> {
         let writer_len = usize::from(self.take(1)?[0]);
         let rest = self.take(ATTRIBUTION_HEADER_BYTES - 1 + writer_len)?;
-        let attribution = Attribution::decode(rest).ok_or(broken("has an invalid writer or time"))?;
+        let attribution = Attribution::decode(rest, &SharedWriters::default())
+            .ok_or(broken("has an invalid writer or time"))?;
         Ok(self.store.shared_writers.share(attribution))
     }
 

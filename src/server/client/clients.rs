@@ -56,7 +56,7 @@ pub struct Clients {
     pub(super) connections_max: usize,
     pub(super) table: Slab<ClientSocket>,
     /// Connections that want input and whose sockets may have some.
-    readable: Vec<Key>,
+    readable: VecDeque<Key>,
     /// Connections that were active in this turn. [`Clients::write`] sends their output and updates their
     /// state.
     touched: Vec<Key>,
@@ -100,7 +100,7 @@ impl Clients {
             context,
             connections_max,
             table: Slab::default(),
-            readable: Vec::new(),
+            readable: VecDeque::new(),
             touched: Vec::new(),
             streams: VecDeque::new(),
             with_calls: VecDeque::new(),
@@ -152,14 +152,14 @@ impl Clients {
 
         self.descriptions_left = DESCRIPTIONS_PER_TURN_MAX;
         let mut budget = CLIENTS_READ_BYTES_PER_TURN_MAX;
-        let listed = take_list(&mut self.readable);
-        let share = (budget / listed.len().max(1)).clamp(TRANSFER_BYTES_MIN, CLIENT_READ_BYTES_PER_TURN_MAX);
-        for (position, key) in listed.iter().copied().enumerate() {
+        let listed = self.readable.len();
+        let share = (budget / listed.max(1)).clamp(TRANSFER_BYTES_MIN, CLIENT_READ_BYTES_PER_TURN_MAX);
+        for _ in 0..listed {
             if budget == 0 {
                 // The remaining connections come first in the next turn.
-                self.readable.splice(0..0, listed[position..].iter().copied());
                 break;
             }
+            let Some(key) = self.readable.pop_front() else { break };
 
             let client_budget = self.read_allowance(key).min(share).min(budget);
             let Some(client) = self.table.get_mut(key) else { continue };
@@ -308,9 +308,14 @@ impl Clients {
         let active = self.touched.len() + self.streams.len().min(WATCHERS_PER_TURN_MAX);
         let share = (CLIENTS_WRITE_BYTES_PER_TURN / active.max(1))
             .clamp(TRANSFER_BYTES_MIN, CLIENT_WRITE_BYTES_PER_TURN_MAX);
-        for key in take_list(&mut self.touched) {
+        let mut touched = std::mem::take(&mut self.touched);
+        for key in touched.drain(..) {
             self.service(now, key, share);
         }
+        // The list keeps its memory for the next turn.
+        touched.append(&mut self.touched);
+        self.touched = touched;
+
         for _ in 0..WATCHERS_PER_TURN_MAX {
             let Some(key) = self.streams.pop_front() else { break };
             if let Some(client) = self.table.get_mut(key) {
@@ -427,7 +432,7 @@ impl Clients {
             && !client.is_listed
         {
             client.is_listed = true;
-            self.readable.push(key);
+            self.readable.push_back(key);
         }
     }
 
@@ -435,12 +440,6 @@ impl Clients {
         let key = self.waiting.get(&ticket)?.client;
         self.table.get_mut(key).map(|client| (key, client))
     }
-}
-
-/// Takes this turn's list. The replacement is preallocated, because the next turn's list is probably about as
-/// long.
-fn take_list(list: &mut Vec<Key>) -> Vec<Key> {
-    std::mem::replace(list, Vec::with_capacity(2 * list.len()))
 }
 
 /// Delivers watch events, listings and backups to clients.

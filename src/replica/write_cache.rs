@@ -1,0 +1,41 @@
+//! What the origin of small writes keeps to save allocations: their commands until they are applied, and their
+//! buffers afterwards. No result depends on it.
+
+use std::collections::VecDeque;
+
+use crate::kv::command::Command;
+
+/// Most commands, and most buffers. Together they stay below 512 KiB, as a part of the program's share.
+const WRITES_MAX: usize = 128;
+/// Most bytes in the value of such a command, and in such a buffer.
+const BYTES_MAX: usize = 1 << 10;
+
+#[derive(Default, Debug)]
+pub(super) struct WriteCache {
+    /// With their sequence numbers, in rising order.
+    commands: VecDeque<(u64, Command)>,
+    buffers: Vec<Vec<u8>>,
+}
+
+impl WriteCache {
+    pub(super) fn keep_command(&mut self, seq: u64, command: Command) {
+        if self.commands.len() < WRITES_MAX && command.key().is_some() && command.value_len() <= BYTES_MAX {
+            self.commands.push_back((seq, command));
+        }
+    }
+
+    pub(super) fn take_command(&mut self, seq: u64) -> Option<Command> {
+        let position = self.commands.binary_search_by_key(&seq, |(kept, _)| *kept).ok()?;
+        self.commands.remove(position).map(|(_, command)| command)
+    }
+
+    pub(super) fn keep_buffer(&mut self, buffer: Vec<u8>) {
+        if self.buffers.len() < WRITES_MAX && buffer.capacity() <= BYTES_MAX {
+            self.buffers.push(buffer);
+        }
+    }
+
+    pub(super) fn take_buffer(&mut self) -> Vec<u8> {
+        self.buffers.pop().unwrap_or_default()
+    }
+}
