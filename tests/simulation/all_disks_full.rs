@@ -87,7 +87,7 @@ impl World {
         }
     }
 
-    fn put_many(&mut self, key_of: impl Fn(u64) -> String) -> Option<u16> {
+    pub(crate) fn put_many(&mut self, key_of: impl Fn(u64) -> String) -> Option<u16> {
         let puts: Vec<Value> = (0..PUTS).map(|number| json!({"put": key_of(number), "value": "v"})).collect();
         self.post("/v1/storage/txn", "", &json!({"then": puts}).to_string())
     }

@@ -136,13 +136,21 @@ pub(crate) enum Class {
     OldCopy,
     /// With `RealClients`: a second cluster and a web server are among their endpoints.
     Strangers,
+    /// With `RealClients`: at the end, they lose every reply for minutes.
+    LostReplies,
+    /// With `History`: at the end, secrets are forgotten, and the disks are searched for them.
+    Secrets,
+    /// With `Leases`: at the end, renewals wait at the leader while their deadlines pass.
+    CloseRenewals,
+    /// With `Leases`: at the end, requests arrive while the deletion of a prefix takes many turns.
+    LongDeletion,
 }
 
 /// What operators do.
 pub(crate) const DUTIES: [Class; 4] = [Class::Backups, Class::HandOvers, Class::Removals, Class::Level3];
 
 /// All kinds, in the order of their bits.
-pub(crate) const CLASSES: [Class; 63] = [
+pub(crate) const CLASSES: [Class; 67] = [
     Class::Delay,
     Class::Loss,
     Class::Reset,
@@ -206,6 +214,10 @@ pub(crate) const CLASSES: [Class; 63] = [
     Class::Suspicion,
     Class::OldCopy,
     Class::Strangers,
+    Class::LostReplies,
+    Class::Secrets,
+    Class::CloseRenewals,
+    Class::LongDeletion,
 ];
 
 impl Class {
@@ -224,6 +236,7 @@ impl Class {
             Class::Stop | Class::CrashAll | Class::Leap | Class::Freeze | Class::Copy | Class::Memory => 20,
             Class::Leases | Class::Lines | Class::History | Class::Tiebreakers => 25,
             Class::RealClients => 20,
+            Class::LostReplies | Class::Secrets | Class::CloseRenewals | Class::LongDeletion => 20,
             Class::Torn => 70,
             Class::Rich | Class::Lives | Class::Repeats | Class::Lists | Class::Follow => 50,
             Class::Backups | Class::HandOvers | Class::Scripts | Class::Suspicion => 50,
@@ -240,7 +253,7 @@ impl fmt::Display for Class {
 
 /// The kinds of faults of a run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Classes(u64);
+pub(crate) struct Classes(u128);
 
 impl Classes {
     pub(crate) fn has(self, class: Class) -> bool {

@@ -31,6 +31,10 @@ impl World {
         self.trouble_one_node(&core);
         self.run_errands(&core);
         self.try_long_sleep(&core);
+        self.try_lost_replies(&core);
+        self.try_close_renewals(&core);
+        self.try_long_deletion(&core);
+        self.try_secrets(&core);
         self.fill_all_disks(&core);
         self.check_history();
     }

@@ -34,6 +34,8 @@ pub(crate) enum Event {
     Heal { number: u64 },
     /// A host wakes from sleep.
     Awake,
+    /// Nothing happens, but a final phase gets control at this time.
+    Timer,
 }
 
 /// See the module documentation.

@@ -1,4 +1,4 @@
-//! Requests of the final phases, which are sent one at a time from the host of the first holder or auditor.
+//! Requests of the final phases, which are sent from the host of the first holder or auditor.
 
 use keva::kv::command::{Acquisition, COORDINATION_LEVEL};
 use keva::limits::STANDSTILL_ECHO_MS;
@@ -46,6 +46,17 @@ impl World {
         token: &str,
         body: &str,
     ) -> Call {
+        self.begin_request_at(self.any_node(), method, target, token, body)
+    }
+
+    pub(crate) fn begin_request_at(
+        &mut self,
+        node: usize,
+        method: &'static str,
+        target: &str,
+        token: &str,
+        body: &str,
+    ) -> Call {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let mut request = Request::new(method, path);
         request.query.extend(query.split_terminator('&').map(str::to_owned));
@@ -59,11 +70,14 @@ impl World {
 
         let mut bytes = Vec::new();
         request.encode(&mut bytes);
-        self.begin_call(bytes)
+        self.begin_call(node, bytes)
     }
 
-    fn begin_call(&mut self, request: Vec<u8>) -> Call {
-        let node = stream(self.env.plan.seed, self.env.events).usize(..self.nodes.len());
+    fn any_node(&self) -> usize {
+        stream(self.env.plan.seed, self.env.events).usize(..self.nodes.len())
+    }
+
+    fn begin_call(&mut self, node: usize, request: Vec<u8>) -> Call {
         let host = self.env.plan.nodes + self.env.plan.first_holder();
         let call = Call::begin(&self.env, host, node, request, CALL_TIMEOUTS * self.env.plan.unit());
         self.settle_network();
@@ -71,16 +85,32 @@ impl World {
     }
 
     pub(crate) fn begin_claim(&mut self, claim: Claim) -> (Call, Attempt) {
+        self.begin_claim_at(self.any_node(), claim)
+    }
+
+    pub(crate) fn begin_claim_at(&mut self, node: usize, claim: Claim) -> (Call, Attempt) {
         self.env.trace(|| format!("a client asks: {claim:?}"));
         let mut rng = stream(self.env.plan.seed, self.env.events);
         let request = claim.encode(&mut rng, self.env.plan.timeout_ms);
-        (self.begin_call(request), Attempt::begin(&mut self.env, claim))
+        (self.begin_call(node, request), Attempt::begin(&mut self.env, claim))
     }
 
     /// Runs until a request that must wait is on its way.
     pub(crate) fn send_all(&mut self, call: &mut Call) {
         while !call.is_sent() {
             self.keep_waiting(call);
+        }
+    }
+
+    /// Sends a request as early as its connection allows. If the call ends before that, it counts as lost.
+    pub(crate) fn send_now(&mut self, call: &mut Call) {
+        loop {
+            let progress = call.advance(&self.env);
+            self.settle_network();
+            if call.is_sent() || !matches!(progress, Progress::Pending) {
+                return;
+            }
+            self.do_next();
         }
     }
 
@@ -105,17 +135,23 @@ impl World {
         }
     }
 
+    /// Waits for the response, and checks it.
+    pub(crate) fn finish_claim(&mut self, call: Call, attempt: &Attempt) -> Told {
+        let answer = self.await_answer(call);
+        attempt.on_awaited(&mut self.env);
+        match answer {
+            Some(answer) => attempt.check(&mut self.env, &mut self.load, &answer),
+            None => Told::Nothing,
+        }
+    }
+
     /// Repeats a request until it has an outcome.
     pub(crate) fn claim(&mut self, claim: &Claim) -> Told {
         for _ in 0..ATTEMPTS_MAX {
             let (call, attempt) = self.begin_claim(claim.clone());
-            let answer = self.await_answer(call);
-            attempt.on_awaited(&mut self.env);
-
-            let told = answer.map(|answer| attempt.check(&mut self.env, &mut self.load, &answer));
-            match told {
-                None | Some(Told::Nothing) => self.run_for(self.env.plan.unit()),
-                Some(told) => return told,
+            match self.finish_claim(call, &attempt) {
+                Told::Nothing => self.run_for(self.env.plan.unit()),
+                told => return told,
             }
         }
         panic!("a healthy cluster does not answer {claim:?}");

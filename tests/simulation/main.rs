@@ -24,6 +24,9 @@
 //! | `script`, `troubles` | a client that tries the nodes in turn; it must get through while one node is in trouble |
 //! | `full_disk`, `outages`, `survivor` | final phases of some runs: a full disk, long outages, `keva recover` |
 //! | `quiet_lines`, `long_leases`, `errands` | more final phases: a line without faults, leases of minutes; their requests |
+//! | `close_renewals` | a final phase: a key stays if its renewal has reached the leader in time |
+//! | `long_deletion` | a final phase: responses that pass a long deletion are true at their revisions |
+//! | `secrets` | a final phase: forgotten values leave all files of all disks |
 //! | `all_disks_full` | the last of them: the versions must shrink while no node has space |
 //! | `old_copy`, `unchecked` | instead of `survivor`: a disk from before the growth returns; both run without clients |
 //! | `cuts` | no seeds: under every pattern of cut links, the cluster survives the losses that its status promises |
@@ -40,6 +43,7 @@
 //! | `record`, `model`, `stream`, `backup` | responses, watches and backups match a second state machine |
 //! | `leases`, `lines` | the part of that state machine that renews keys and hands them over |
 //! | `versions` | the part that keeps versions; those of the nodes are true, the same everywhere, and within the budget |
+//! | `record` | the revision of a reply is committed when the node sends it |
 //! | `writers` | a write names its client and its leader's time; a client sees only writers of keys that it may write |
 //! | `renewals`, `locks` | no renewed key expires early; slots are not exceeded, and no waiter is overtaken |
 //! | `order` | at the end: the order of the log agrees with real time |
@@ -84,6 +88,7 @@ mod call;
 mod checks;
 mod claims;
 mod classes;
+mod close_renewals;
 mod cuts;
 mod damage;
 mod ending;
@@ -94,6 +99,7 @@ mod full_disk;
 mod holders;
 mod hosts;
 mod listings;
+mod long_deletion;
 mod long_leases;
 mod marks;
 mod network;
@@ -108,6 +114,7 @@ mod requests;
 mod retries;
 mod runner;
 mod script;
+mod secrets;
 mod shrink;
 mod sockets;
 mod storms;

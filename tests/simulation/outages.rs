@@ -58,9 +58,12 @@ impl World {
     /// The leader's logical time.
     fn time(&mut self) -> LogicalTime {
         let leader = self.leader();
-        let leader = &self.nodes[leader];
-        let replica = &leader.process.as_ref().expect("it leads").node.replica;
-        replica.logical_now(leader.clock.read(self.env.now))
+        self.time_of(leader)
+    }
+
+    /// The logical time of a running node.
+    pub(crate) fn time_of(&self, node: usize) -> LogicalTime {
+        self.replica(node).logical_now(self.nodes[node].clock.read(self.env.now))
     }
 
     /// A node sets its logical clock from the first message of a new leader, however long that was in transit. A
@@ -134,6 +137,12 @@ impl World {
         while self.env.now < until {
             self.do_next();
         }
+    }
+
+    /// Unlike [`World::run_for`], it does not go on to the next event after that time.
+    pub(crate) fn run_exactly(&mut self, micros: u64) {
+        self.env.schedule(self.env.now + micros, Event::Timer);
+        self.run_for(micros);
     }
 
     fn await_writes(&mut self, after: &str, micros: u64) {

@@ -308,6 +308,12 @@ impl Node {
             env.trace(|| format!("node{} answers {:?}: {:?}", index + 1, reply.ticket, reply.outcome));
             let is_later_term = process.asked.get(&reply.ticket).is_some_and(|(term, _)| *term < raft.term());
             note_reply(env, &reply.outcome, is_later_term, raft.is_leader());
+            env.checks.record.check_reported(index, reply);
+            if matches!(reply.outcome, Outcome::Value(_))
+                && reply.revision > process.node.replica.store().applied_index()
+            {
+                env.mark(Mark::ReadAhead);
+            }
             // The leader may decide a renewal while this node installs a snapshot from before it joined.
             let mut requests = process.node.clients.waiting();
             let is_renewal =

@@ -219,6 +219,7 @@ impl World {
             }
             Event::Heal { number } => self.faults.heal(env, number),
             Event::Awake => env.network.borrow_mut().send_again(),
+            Event::Timer => {}
         }
         for order in std::mem::take(&mut self.orders) {
             self.obey(order);

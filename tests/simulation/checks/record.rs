@@ -7,6 +7,7 @@ use keva::kv::payload::Payload;
 use keva::raft::entry::{Entry, EntryKind};
 use keva::raft::members::Configuration;
 use keva::raft::types::{Index, NodeId, Term};
+use keva::replica::io::Reply;
 
 use super::late_writes::LateWrites;
 use super::locks;
@@ -206,6 +207,17 @@ impl Record {
             assert_eq!(earlier, None, "the write of {tag} took effect twice, the second time at {index}");
         }
         self.late.on_executed(tag, self.ttls.leapt);
+    }
+
+    /// A reply reports only a committed revision. Another leader may put another change at any later index, and a watch
+    /// from there would miss it. The client cannot check this: the entry is mostly committed before the reply arrives.
+    pub(crate) fn check_reported(&self, node: usize, reply: &Reply) {
+        let committed = self.len();
+        assert!(
+            reply.revision.0 <= committed,
+            "node{} reports a revision after the last committed one, {committed}: {reply:?}",
+            node + 1
+        );
     }
 
     /// By `until`, a client was told that `spent_ms` of the TTL of this content have passed.

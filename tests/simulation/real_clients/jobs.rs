@@ -52,6 +52,8 @@ pub(super) struct Workload {
     pub(super) link_fault_percent: u32,
     /// A host that falls asleep waits for the final phase to wake it.
     pub(super) sleeps_long: bool,
+    /// Every new link loses its reply.
+    pub(super) loses_replies: bool,
 }
 
 impl Workload {
@@ -65,6 +67,7 @@ impl Workload {
             outage_percent: [0, 10, 30][rng.usize(..3)],
             link_fault_percent: [0, 15, 40, 80][rng.usize(..4)],
             sleeps_long: false,
+            loses_replies: false,
         }
     }
 
@@ -73,6 +76,15 @@ impl Workload {
         self.sleep_percent = 100;
         self.outage_percent = 0;
         self.link_fault_percent = 70;
+    }
+
+    /// A write is retried within one call, and that of a held key also by later calls.
+    pub(super) fn prepare_lost_replies(&mut self) {
+        self.kinds = &[Kind::Writes, Kind::Hold];
+        self.loses_replies = true;
+        self.sleeps_long = true;
+        self.sleep_percent = 0;
+        self.outage_percent = 0;
     }
 
     pub(super) fn draw_job(&self, rng: &mut Rng, env: &Env) -> Job {
@@ -110,6 +122,7 @@ impl Workload {
             slots: self.slots,
             revision: env.checks.record.len(),
             signal_after_us,
+            stays_healthy: self.loses_replies,
             rng: rng.fork(),
         }
     }
@@ -126,6 +139,8 @@ pub(super) struct Job {
     /// The last entry when it starts.
     pub(super) revision: u64,
     pub(super) signal_after_us: u64,
+    /// The command of a held key is healthy until the signal.
+    pub(super) stays_healthy: bool,
     pub(super) rng: Rng,
 }
 

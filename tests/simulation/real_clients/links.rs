@@ -131,6 +131,19 @@ impl Link {
         });
     }
 
+    /// The request gets through, and no byte of its reply does.
+    pub(super) fn plan_lost_reply(&mut self, rng: &mut Rng) {
+        let ending = [None, Some(Ending::Closed), Some(Ending::Reset)][rng.usize(..3)];
+        let stall_us = if ending.is_none() { SILENCE_US } else { 0 };
+        self.fault = Some(LinkFault {
+            direction: Direction::ToClient,
+            after_bytes: 0,
+            stall_us,
+            ending,
+            linger_us: 0,
+        });
+    }
+
     pub(super) fn heal(&mut self) {
         self.fault = None;
         self.stalled_until = 0;

@@ -120,7 +120,7 @@ impl Job {
     }
 
     fn keep_while_healthy(&mut self, host: &SimHost, client: &mut Client, key: &mut HeldKey) {
-        let until = host.now() + self.draw_time(self.ttl);
+        let until = if self.stays_healthy { BootTime::NEVER } else { host.now() + self.draw_time(self.ttl) };
         let is_over = || host.has_signal() || until <= host.now();
         while !is_over() {
             // A renewal, a rewrite, a read and a write.

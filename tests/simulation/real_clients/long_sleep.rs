@@ -19,18 +19,18 @@ impl World {
             return;
         }
 
+        self.start_jobs_before_sleep();
         self.put_clients_to_sleep();
-        // No connection survives minutes of silence.
-        for machine in &mut self.real_clients.machines {
-            machine.reset_links(&self.env);
-        }
-        self.settle_network();
         self.await_recovery(core);
         self.skip(core, IDEMPOTENCY_MS_MIN * 11 / 10);
+        self.wake_clients(core, Mark::ClientSleptForMinutes);
+    }
 
+    /// Ends the faults of all hosts, and soon their processes. Each process counts for `mark`.
+    pub(super) fn wake_clients(&mut self, core: &[usize], mark: Mark) {
         for machine in &mut self.real_clients.machines {
             if machine.process.is_some() {
-                self.env.mark(Mark::ClientSleptForMinutes);
+                self.env.mark(mark);
             }
             machine.calm_down(&mut self.env);
             machine.signal(&mut self.env, AWAKE_US);
@@ -38,7 +38,7 @@ impl World {
         self.await_recovery(core);
     }
 
-    fn put_clients_to_sleep(&mut self) {
+    fn start_jobs_before_sleep(&mut self) {
         let now = self.env.now;
         for machine in &mut self.real_clients.machines {
             machine.workload.prepare_long_sleep();
@@ -46,7 +46,9 @@ impl World {
             machine.alarm.set(&mut self.env, now);
         }
         self.run_for(AWAKE_US);
+    }
 
+    pub(super) fn put_clients_to_sleep(&mut self) {
         for machine in &mut self.real_clients.machines {
             machine.jobs_left = 0;
             if let Some(process) = &machine.process {
@@ -56,5 +58,11 @@ impl World {
         while self.real_clients.machines.iter().any(Machine::is_running) {
             self.do_next();
         }
+
+        // No connection survives minutes of silence.
+        for machine in &mut self.real_clients.machines {
+            machine.reset_links(&self.env);
+        }
+        self.settle_network();
     }
 }

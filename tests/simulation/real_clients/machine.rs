@@ -164,7 +164,9 @@ impl Machine {
         }
         for buffers in take(&mut state.dialled) {
             let mut link = Link::dial(env, self.host, buffers);
-            if self.is_drawn(self.workload.link_fault_percent) {
+            if self.workload.loses_replies {
+                link.plan_lost_reply(&mut self.rng);
+            } else if self.is_drawn(self.workload.link_fault_percent) {
                 link.plan_fault(&mut self.rng);
             } else if self.watch.is_some() && !env.checks.is_calm && self.is_drawn(70) {
                 link.plan_stream_cut(&mut self.rng);
@@ -239,10 +241,16 @@ impl Machine {
         }
     }
 
+    pub(super) fn end_sleep(&mut self, env: &mut Env) {
+        self.sleeps_until = 0;
+        self.alarm.set(env, env.now);
+    }
+
     /// Ends the faults of this host. It starts no further job.
     pub(super) fn calm_down(&mut self, env: &mut Env) {
         self.jobs_left = 0;
         self.workload.link_fault_percent = 0;
+        self.workload.loses_replies = false;
         self.outage = 0..0;
         self.sleeps_until = 0;
         self.links.iter_mut().for_each(Link::heal);

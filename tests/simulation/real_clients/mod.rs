@@ -9,6 +9,7 @@
 //! | `write_checks`, `lock_checks`, `watch_checks`, `time_limit` | compare that with the log and with true time |
 //! | `strangers` | a second cluster and a web server among the endpoints |
 //! | `long_sleep` | a final phase: hosts sleep until the cluster has forgotten their idempotency keys |
+//! | `lost_replies` | a final phase: clients keep trying for as long, and lose every reply |
 
 mod host;
 mod jobs;
@@ -16,6 +17,7 @@ mod links;
 mod lock_checks;
 mod locks;
 mod long_sleep;
+mod lost_replies;
 mod machine;
 mod process;
 mod report;
