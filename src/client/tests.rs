@@ -9,8 +9,11 @@ use crate::client::fake_host::{A, FakeHost, HOUR, Step};
 use crate::client::host::Host as _;
 use crate::client::keys::Put;
 use crate::client::lock::{HeldKey, LockKey};
+use crate::limits::IDEMPOTENCY_MS_MIN;
 
 const TTL: Duration = Duration::from_secs(3);
+/// How long the cluster remembers an idempotency key.
+const REMEMBERED: Duration = Duration::from_millis(IDEMPOTENCY_MS_MIN);
 
 const DONE: Step = Step::reply(200, "");
 const BROKEN: Step = Step::reply(0, "");
@@ -211,4 +214,33 @@ fn a_held_key_that_was_lost_is_written_again_only_if_absent() {
     }
     let requests = &host.world().requests;
     assert!(!requests[0].contains("if_absent") && requests[2].contains("if_absent"), "{requests:?}");
+}
+
+/// The cluster may have applied the first attempt, and remembers its idempotency key only from then.
+#[test]
+fn further_lost_replies_do_not_extend_the_retries_of_a_write() {
+    let (host, mut client) = start(&vec![Step { reply_after: TTL, ..BROKEN }; 2_000]);
+    assert_eq!(kind_of(client.call().within(HOUR).put(Put::new("k", "v"))), Some(ErrorKind::Unknown));
+    assert!(host.world().requests.len() > 2, "the write is retried");
+    assert!(host.now().0 < REMEMBERED, "the write was retried for {:?}", host.now().0);
+}
+
+#[test]
+fn further_calls_do_not_extend_the_retries_of_a_held_key() {
+    let (host, mut client) = start(&[]);
+    let mut key = HeldKey::new("k", "v", TTL);
+    let count_puts = || host.world().requests.iter().filter(|request| request.starts_with("PUT")).count();
+    let mut lose_replies_until = |end: Duration| {
+        while host.now().0 < end {
+            host.world().steps.push_back(BROKEN);
+            assert!(key.keep(&mut client, &|| false).is_err());
+            host.sleep(TTL);
+        }
+    };
+
+    lose_replies_until(REMEMBERED * 9 / 10);
+    let puts = count_puts();
+    assert!(puts > 2, "later calls repeat the write");
+    lose_replies_until(2 * REMEMBERED);
+    assert_eq!(count_puts(), puts, "the cluster may have forgotten the write");
 }

@@ -183,3 +183,28 @@ fn many_forgets_share_an_erasure() {
     }
     assert_eq!(snapshots, 20);
 }
+
+/// An erasure keeps the log files that begin after its last entry.
+#[test]
+fn a_shared_erasure_reaches_a_forget_in_a_later_log_file() {
+    let mut host = Host::start(SimDisk::default(), LEVEL, u64::MAX);
+    // The next two forgets come during the pause after this erasure.
+    host.write(attributed(forget("other")));
+    host.run_seconds(8);
+    let erased = host.snapshot_index();
+    assert!(erased > 0);
+
+    host.write(attributed(forget("other")));
+    let filler = "x".repeat(SMALL_SEGMENT_BYTES / 2);
+    for _ in 0..10 {
+        host.write(attributed(put("filler", &filler)));
+        host.run_seconds(1);
+    }
+    host.write(attributed(put("app/db", SECRET)));
+    host.write(attributed(forget("app/db")));
+    assert!(host.has_secret());
+    assert_eq!(host.snapshot_index(), erased, "both forgets still wait");
+
+    host.run_seconds(60);
+    assert!(!host.has_secret());
+}

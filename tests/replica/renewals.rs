@@ -278,3 +278,23 @@ fn expiries_with_and_without_leases_share_their_limit() {
     let entries = (replica.status().last_index.0 - before.0) as usize;
     assert!((2..=EXPIRIES_IN_FLIGHT_MAX).contains(&entries), "{entries} entries");
 }
+
+#[test]
+fn a_timely_renewal_keeps_its_key_while_a_late_one_waits_too() {
+    let ttl_ms = 300;
+    let (mut cluster, [leader, ..]) = with_lease(5, ttl_ms);
+    let earliest_deadline = renew_at(&mut cluster, leader, ttl_ms).after(ttl_ms);
+    let latest_deadline = cluster.now.after(ttl_ms);
+    cluster.run(earliest_deadline - cluster.now - 10);
+
+    // No read barrier passes while the leader hears nothing.
+    cluster.lose(move |envelope| envelope.to == leader);
+    let timely = cluster.submit(leader, write_of(renew("k", ttl_ms)), TIMEOUT_MS);
+    cluster.run(latest_deadline.after(10) - cluster.now);
+    cluster.submit(leader, write_of(renew("k", ttl_ms)), TIMEOUT_MS);
+    cluster.run(5);
+
+    cluster.heal();
+    let outcome = cluster.await_reply(timely).outcome;
+    assert!(matches!(outcome, Outcome::Applied(Applied::Renewed(_))), "{outcome:?}");
+}

@@ -6,7 +6,7 @@ use support::http_message::take_answer;
 
 use super::table::limit;
 use super::{KEY, KEYS, MIB, TXN, puts, transaction, world};
-use crate::whole_nodes::{Pipe, TURN_MS, World, with_token};
+use crate::whole_nodes::{Pipe, TURN_MS, World, is_entries, with_token};
 
 /// A world whose nodes have the smallest shares, and this much memory for keys.
 fn small_world(data_bytes_max: usize) -> World {
@@ -79,6 +79,30 @@ fn only_unaffected_reads_pass_a_long_deletion() {
     world.run(500);
     assert!(written.output().ends_with("new") && granted.output().ends_with("granted"));
     assert_eq!(deleted.statuses(), [204]);
+}
+
+/// Another leader may put another change at an uncommitted index, and a watch from that revision would miss it.
+#[test]
+fn a_read_that_passes_a_long_deletion_reports_a_committed_revision() {
+    let mut world = world();
+    world.must("greedy", TXN, &puts("g/k/", 1_000, "v"));
+    world.must("modest", TXN, &puts("m/", 2, "old"));
+    world.begin("greedy", &format!("DELETE {KEYS}?prefix=g/k/"), "");
+    world.run(50);
+
+    let leader = world.leader();
+    world.troubled = leader;
+    world.lose = Box::new(is_entries);
+    world.open(leader, &with_token("modest", &format!("PUT {KEY}m/1"), "new"));
+    world.run(15);
+    let read = world.open(leader, &with_token("modest", &format!("GET {KEY}m/0"), ""));
+    world.run(30);
+
+    let status = world.nodes[leader].replica.status();
+    assert!(status.applied_index < status.commit_index, "the deletion is in progress");
+    assert!(status.commit_index < status.last_index, "the put is not committed");
+    let header = format!("Keva-Revision: {}\r\n", status.commit_index);
+    assert!(read.output().contains(&header), "{header}{}", read.output());
 }
 
 #[test]
