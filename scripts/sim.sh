@@ -32,6 +32,7 @@ Options:
                    Foreign Growth Removals Copy Contacts Namesake Survivor
                    Movement Suspend LongPause LongCut OneLine Memory Upgrade Level3 Tiebreakers,
                    Suspicion (early elections, as without wait_time), OldCopy (a disk from before the growth returns),
+                   FewAnswers (tiny limits for the answers to idempotency keys),
                    Strangers (a second cluster and a web server among the endpoints of RealClients);
                    or a kind of load: Rich (counters, appends, transactions, prefixes), Lives (keys that
                    expire), Repeats (idempotency keys), Lists (listings), Follow (watches, long polls),

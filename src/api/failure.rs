@@ -104,7 +104,8 @@ pub(crate) fn tokens_unconfirmed() -> Problem {
 pub(crate) fn outcome_unknown() -> Problem {
     let detail = "the write, or an earlier attempt of it, was not confirmed in time: it may have taken \
                   effect or may still do so; repeat it with the same Idempotency-Key, or, if it had none, \
-                  read the key before you repeat it";
+                  read the key before you repeat it; if a healthy cluster keeps answering so, it has dropped \
+                  the first answer: read the key";
     Problem::new(Status::GATEWAY_TIMEOUT, "outcome-unknown", detail)
 }
 

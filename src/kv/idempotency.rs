@@ -2,7 +2,8 @@
 //! was executed sends it again, and receives the stored outcome instead of a second execution.
 //!
 //! Records are kept in log order. The oldest are evicted when they exceed the limit on age (in logical time),
-//! count or total size. So all nodes evict the same records at the same entry.
+//! count or total size. So all nodes evict the same records at the same entry. A write whose record goes before
+//! its time leaves its key in [`DroppedKeys`].
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::kv::command::Command;
+use crate::kv::dropped_keys::DroppedKeys;
 use crate::kv::outcome::Applied;
 use crate::kv::snapshot::state_hash::StateHash;
 use crate::limits::{
@@ -58,6 +60,10 @@ pub(super) struct Record {
     pub(super) outcome: StoredOutcome,
     /// The client of the write. It is not part of the state, and a snapshot does not have it.
     pub(super) client: ClientId,
+    /// See [`Applied::has_written`].
+    pub(super) has_written: bool,
+    /// The bytes of all records that this process has added before it. [`Idempotency::push`] sets it.
+    pub(super) offset: u64,
 }
 
 impl PartialEq for Record {
@@ -132,8 +138,22 @@ impl Record {
     }
 }
 
+/// Tests lower these limits.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OutcomeLimits {
+    pub(crate) records_max: usize,
+    /// Above this, the leader lets outcomes expire even if all nodes have the memory.
+    pub(crate) memory_bytes_max: u64,
+}
+
+impl Default for OutcomeLimits {
+    fn default() -> OutcomeLimits {
+        OutcomeLimits { records_max: IDEMPOTENCY_RECORDS_MAX, memory_bytes_max: u64::MAX }
+    }
+}
+
 /// The idempotency records, indexed by key.
-#[derive(Clone, PartialEq, Default, Debug)]
+#[derive(Clone, Default, Debug)]
 pub(super) struct Idempotency {
     /// In log order. The records are shared with a snapshot in progress.
     pub(super) records: VecDeque<Arc<Record>>,
@@ -142,6 +162,19 @@ pub(super) struct Idempotency {
     with_values: BTreeSet<RecordId>,
     /// The size of all records in a snapshot, in bytes.
     pub(super) bytes: u64,
+    /// The [`Record::offset`] of the next record.
+    next_offset: u64,
+    pub(super) dropped: DroppedKeys,
+    pub(super) limits: OutcomeLimits,
+}
+
+impl PartialEq for Idempotency {
+    fn eq(&self, other: &Idempotency) -> bool {
+        self.records == other.records
+            && self.by_key == other.by_key
+            && self.with_values == other.with_values
+            && self.bytes == other.bytes
+    }
 }
 
 impl Idempotency {
@@ -156,17 +189,44 @@ impl Idempotency {
         if has_values {
             self.with_values.insert(record.id());
         }
-        let record = Arc::new(record);
+        let record = Arc::new(Record { offset: self.next_offset, ..record });
+        self.next_offset += record.bytes();
         self.bytes += record.bytes();
         self.records.push_back(Arc::clone(&record));
         let replaced = self.by_key.insert(Arc::clone(&record.key), record);
         replaced.is_none()
     }
 
-    /// Removes the record of a write that was undone or has expired early. A retry is executed.
+    /// Removes the record of a write that was undone. A retry is executed.
     pub(super) fn forget(&mut self, key: &str, revision: Index) {
         if let Some(position) = self.position(key, revision) {
             self.remove(position);
+        }
+    }
+
+    /// Removes a record for which a node lacks the memory.
+    pub(super) fn expire(&mut self, key: &str, revision: Index) {
+        if let Some(position) = self.position(key, revision) {
+            let record = self.remove(position);
+            self.note_dropped(&record);
+        }
+    }
+
+    /// A command that has changed nothing may be executed again.
+    fn note_dropped(&mut self, record: &Record) {
+        if record.has_written {
+            self.dropped.insert(&record.key, record.time);
+        }
+    }
+
+    /// Keeps what this process knew before a snapshot replaced the `earlier` records.
+    pub(super) fn inherit(&mut self, earlier: Idempotency) {
+        self.limits = earlier.limits;
+        self.dropped = earlier.dropped;
+        for record in earlier.records {
+            if self.position(&record.key, record.revision).is_none() {
+                self.note_dropped(&record);
+            }
         }
     }
 
@@ -177,11 +237,12 @@ impl Idempotency {
         Some(first + offset)
     }
 
-    fn remove(&mut self, position: usize) {
+    fn remove(&mut self, position: usize) -> Arc<Record> {
         let record = self.records.remove(position).expect("the position is that of a record");
         self.bytes -= record.bytes();
         self.by_key.remove(&record.key);
         self.with_values.remove(&record.id());
+        record
     }
 
     /// Whether any outcome has a value of a key.
@@ -214,18 +275,34 @@ impl Idempotency {
 
     /// Evicts the oldest records until all limits are met at `now`.
     pub(super) fn evict(&mut self, now: LogicalTime) {
-        while let Some(oldest) = self.records.front() {
-            let must_go = self.is_over_limit() || now - oldest.time > IDEMPOTENCY_MS_MIN;
-            if !must_go {
-                break;
-            }
+        self.dropped.expire(now);
+        while self.records.front().is_some_and(|oldest| now - oldest.time > IDEMPOTENCY_MS_MIN) {
             self.remove(0);
+        }
+        while self.is_over_limit() {
+            let oldest = self.remove(0);
+            self.note_dropped(&oldest);
         }
     }
 
     /// Whether the records exceed the limit on count or size.
     pub(super) fn is_over_limit(&self) -> bool {
-        self.records.len() > IDEMPOTENCY_RECORDS_MAX || self.bytes > IDEMPOTENCY_BYTES_MAX as u64
+        self.exceeds_limit(self.records.len(), self.bytes)
+    }
+
+    /// Whether `count` further records with `bytes` in all may evict that of `key`, which may be one of them. The
+    /// older records go first, so they do not count.
+    pub(super) fn may_evict(&self, key: &str, mut count: usize, mut bytes: u64) -> bool {
+        if let Some(record) = self.get(key) {
+            count += self.records.len() - self.records.partition_point(|other| other.offset < record.offset);
+            // Some of the later records may be gone, or have become shorter.
+            bytes += self.bytes.min(self.next_offset - record.offset);
+        }
+        self.exceeds_limit(count, bytes)
+    }
+
+    fn exceeds_limit(&self, count: usize, bytes: u64) -> bool {
+        count > self.limits.records_max || bytes > IDEMPOTENCY_BYTES_MAX as u64
     }
 }
 

@@ -21,6 +21,7 @@
 mod apply;
 pub mod attribution;
 pub mod command;
+mod dropped_keys;
 pub mod history;
 pub mod history_page;
 pub(crate) mod idempotency;

@@ -71,6 +71,28 @@ impl Applied {
         self.read_values().map(<[u8]>::len).sum()
     }
 
+    /// Whether the command has written or deleted. Otherwise it was refused, or has only read.
+    pub(super) fn has_written(&self) -> bool {
+        match self {
+            Applied::Written
+            | Applied::Counted(_)
+            | Applied::Deleted(_)
+            | Applied::Renewed(_)
+            | Applied::RenewedPrefix(_) => true,
+            Applied::Transaction(transaction) => {
+                transaction.results.iter().any(|result| !matches!(result, OperationResult::Got { .. }))
+            }
+            Applied::ConditionFailed { .. }
+            | Applied::RequirementFailed { .. }
+            | Applied::Refused(_)
+            | Applied::Repeated { .. }
+            | Applied::KeyReused
+            | Applied::Skipped
+            | Applied::Waiting
+            | Applied::NoFreeSlot => false,
+        }
+    }
+
     /// Whether a transaction has read a value that is not forgotten.
     pub(super) fn has_values(&self) -> bool {
         self.read_values().next().is_some()

@@ -1,23 +1,70 @@
-//! Chooses the stored outcomes that expire early, because a node lacks the memory for them.
+//! Stored outcomes that go before their time: which must, which may, and which have.
 
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
-use crate::kv::idempotency::Record;
+use crate::kv::apply::transaction::RESULT_OVERHEAD_BYTES;
+use crate::kv::command::{Command, Operation};
+use crate::kv::idempotency::{OutcomeLimits, RECORD_HEADER_BYTES, Record};
 use crate::kv::store::Store;
+use crate::limits::{IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENT_OUTCOME_BYTES_MAX, IDENTITY_BYTES_MAX};
 use crate::raft::types::Index;
 use crate::util::fair_queue::ClientId;
+use crate::util::time::LogicalTime;
 
 /// Bytes of memory that a record needs besides those that it has in a snapshot.
 const RECORD_OVERHEAD_BYTES: u64 = 192;
+/// Most bytes of a record in a snapshot, without the keys, names and results in its outcome.
+const SHORT_RECORD_BYTES_MAX: usize = RECORD_HEADER_BYTES + IDEMPOTENCY_KEY_BYTES_MAX + 64;
+
+/// Most bytes that the record of this command can have in a snapshot, in any state.
+pub(crate) fn record_bytes_max(command: &Command) -> u64 {
+    let result_bytes_max = |operation: &Operation| match operation {
+        Operation::Get { .. } => IDEMPOTENT_OUTCOME_BYTES_MAX,
+        _ => RESULT_OVERHEAD_BYTES + operation.key().len(),
+    };
+    let content_bytes = match command {
+        Command::Transaction(transaction) => transaction.operations().map(result_bytes_max).sum(),
+        // A refusal may name the key, or a token.
+        _ => command.key().map_or(IDENTITY_BYTES_MAX, str::len),
+    };
+    (SHORT_RECORD_BYTES_MAX + content_bytes.min(IDEMPOTENT_OUTCOME_BYTES_MAX)) as u64
+}
 
 fn memory_bytes(record: &Record) -> u64 {
     RECORD_OVERHEAD_BYTES + record.bytes()
 }
 
 impl Store {
-    /// The approximate memory of the stored outcomes, in bytes.
+    /// The approximate memory of the stored outcomes, and of the keys of dropped ones, in bytes.
     pub(crate) fn outcomes_bytes(&self) -> u64 {
-        self.idempotency.bytes + RECORD_OVERHEAD_BYTES * self.idempotency.records.len() as u64
+        let overhead = RECORD_OVERHEAD_BYTES * self.idempotency.records.len() as u64;
+        self.idempotency.bytes + overhead + self.idempotency.dropped.memory_bytes()
+    }
+
+    pub(crate) fn outcome_limits(&self) -> OutcomeLimits {
+        self.idempotency.limits
+    }
+
+    pub(crate) fn set_outcome_limits(&mut self, limits: OutcomeLimits) {
+        self.idempotency.limits = limits;
+    }
+
+    /// The entry that has stored the outcome for this idempotency key.
+    pub(crate) fn outcome_revision(&self, key: &str) -> Option<Index> {
+        self.idempotency.get(key).map(|record| record.revision)
+    }
+
+    /// Whether this process knows that a write with this idempotency key took effect, and that its outcome is gone
+    /// before its time.
+    pub(crate) fn has_dropped_outcome(&self, key: &str, now: LogicalTime) -> bool {
+        self.idempotency.dropped.contains(key, now) && !self.remembers(key)
+    }
+
+    /// Whether the outcome for `key` may be evicted by `count` writes, whose [`record_bytes_max`] add up to `bytes`.
+    pub(crate) fn may_evict_outcome(&self, key: &str, count: usize, bytes: u64) -> bool {
+        // Any entry may also end waits, and each of these leaves an outcome.
+        let waiters = self.lines.waiter_count();
+        self.idempotency.may_evict(key, count + waiters, bytes + (waiters * SHORT_RECORD_BYTES_MAX) as u64)
     }
 
     /// Whether an outcome of an entry before `index` is stored.
@@ -26,7 +73,7 @@ impl Store {
     }
 
     /// Up to `max` outcomes that must expire so that `bytes_max` are left. Each is the oldest of the client that
-    /// holds most, so a client cannot make the retries of a more modest one take effect twice. The outcomes
+    /// has most, so a client cannot take the outcomes of a more modest one away. The outcomes
     /// that this node has loaded from a snapshot count as those of one client.
     pub(crate) fn outcomes_to_expire(&self, bytes_max: u64, max: usize) -> Vec<(&str, Index)> {
         let mut by_client: BTreeMap<ClientId, VecDeque<&Record>> = BTreeMap::new();
@@ -40,9 +87,10 @@ impl Store {
 
         let mut bytes = self.outcomes_bytes();
         let mut chosen = Vec::new();
+        let max = max.min(self.idempotency.records.len());
         while bytes > bytes_max && chosen.len() < max {
-            let (used, client) = largest_first.pop().expect("some client holds these bytes");
-            let oldest = by_client.get_mut(&client).and_then(VecDeque::pop_front).expect("it holds a record");
+            let (used, client) = largest_first.pop().expect("a record is left");
+            let oldest = by_client.get_mut(&client).and_then(VecDeque::pop_front).expect("it has a record");
             bytes -= memory_bytes(oldest);
             largest_first.push((used - memory_bytes(oldest), client));
             chosen.push((&*oldest.key, oldest.revision));

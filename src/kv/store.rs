@@ -503,6 +503,7 @@ impl Store {
         let earlier = std::mem::replace(self, later);
         self.changes.bytes_max = earlier.changes.bytes_max;
         self.views = earlier.views;
+        self.idempotency.inherit(earlier.idempotency);
     }
 
     /// Frees at most `keys_max` keys, and as many versions, of replaced states and ended scans.

@@ -3,9 +3,10 @@
 
 use std::ops::Deref;
 
-use crate::kv::command::{Command, Write};
+use crate::kv::command::{Command, Condition, Write};
 use crate::kv::lines::waiter_memory_bytes;
-use crate::kv::payload::{PAYLOAD_HEAD_BYTES, Payload, id_of, is_same_write};
+use crate::kv::outcome_expiry::record_bytes_max;
+use crate::kv::payload::{PAYLOAD_HEAD_BYTES, Payload, id_of, idempotency_key_of, is_same_write};
 use crate::kv::session::WriteId;
 use crate::raft::entry::Entries;
 
@@ -17,12 +18,15 @@ pub(super) const LARGE_PAYLOAD_BYTES_MIN: usize = 8 << 10;
 pub(crate) struct EncodedWrite {
     pub(super) payload: PayloadBytes,
     pub(super) kind: WriteKind,
+    /// See [`record_bytes_max`].
+    pub(super) record_bytes_max: u64,
 }
 
 /// The commands for which the leader has rules of their own.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) enum WriteKind {
     Upgrade,
+    /// It takes a lock or a slot.
     Acquisition {
         /// The memory that it needs in a line. `None` if it does not wait.
         waiter_bytes: Option<u64>,
@@ -40,13 +44,25 @@ impl EncodedWrite {
                 WriteKind::Acquisition { waiter_bytes: Some(waiter_memory_bytes(acquisition)) }
             }
             Command::Acquire(_) => WriteKind::Acquisition { waiter_bytes: None },
+            Command::Put { condition, ttl_ms: Some(_), .. } if *condition == Condition::if_absent() => {
+                WriteKind::Acquisition { waiter_bytes: None }
+            }
             _ => WriteKind::Other,
         };
-        EncodedWrite { payload: PayloadBytes::Own(payload), kind }
+        EncodedWrite {
+            payload: PayloadBytes::Own(payload),
+            kind,
+            record_bytes_max: record_bytes_max(&write.command),
+        }
     }
 
     pub(super) fn id(&self) -> WriteId {
         id_of(&self.payload)
+    }
+
+    pub(super) fn idempotency_key(&self) -> Option<&str> {
+        let key = std::str::from_utf8(idempotency_key_of(&self.payload)).expect("it was checked on arrival");
+        if key.is_empty() { None } else { Some(key) }
     }
 
     /// Copies the value, which may have megabytes.

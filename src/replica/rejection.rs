@@ -15,6 +15,8 @@ use crate::replica::io::{NotApplied, Outcome};
 /// Why the leader has kept a write out of the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Rejection {
+    /// An earlier attempt has taken effect, and its outcome is no longer stored.
+    OutcomeDropped,
     /// The cluster cannot use the write's format level.
     Level {
         /// The members that are too old, if that is the reason.
@@ -33,6 +35,7 @@ impl Rejection {
         let reading = |key: &str| Some(vec![Operation::Get { key: key.to_owned() }]);
         let mut conditions = Vec::new();
         let otherwise = match self {
+            Rejection::OutcomeDropped => reading("retry"),
             Rejection::Level { old_nodes } => {
                 conditions.extend(old_nodes.iter().map(|name| (name.clone(), Requirement::Absent)));
                 reading("level")
@@ -49,6 +52,7 @@ impl Rejection {
         let Command::Transaction(transaction) = command else { return None };
         let old_nodes = transaction.conditions.iter().map(|(name, _)| name.clone()).collect();
         let all = [
+            Rejection::OutcomeDropped,
             Rejection::Level { old_nodes },
             Rejection::OutOfMemory,
             Rejection::LineFull,
@@ -68,6 +72,7 @@ pub(super) fn overtaken_outcome(payload: &[u8], has_same_id: bool) -> Outcome {
         // A lack of space also answers the earlier writes of the origin.
         Some(Rejection::DiskFull) => Outcome::NotApplied(NotApplied::DiskFull),
         Some(Rejection::OutOfMemory) => Outcome::NotApplied(NotApplied::OutOfMemory),
+        Some(Rejection::OutcomeDropped) if has_same_id => Outcome::OutcomeUnknown,
         Some(Rejection::LineFull) if has_same_id => Outcome::Applied(Applied::Refused(Refusal::LineFull)),
         Some(Rejection::Level { old_nodes }) if has_same_id && !old_nodes.is_empty() => {
             Outcome::NodesTooOld(old_nodes)
@@ -85,6 +90,7 @@ mod tests {
     fn placeholders_keep_their_bytes() {
         let level = Rejection::Level { old_nodes: vec!["host2".into()] };
         let samples: &[(Rejection, &[u8])] = &[
+            (Rejection::OutcomeDropped, b"\x90\x90\x91\x81\xa3Get\x91\xa5retry"),
             (level, b"\x91\x92\xa5host2\xa6Absent\x90\x91\x81\xa3Get\x91\xa5level"),
             (Rejection::OutOfMemory, b"\x90\x90\x90"),
             (Rejection::LineFull, b"\x90\x90\x91\x81\xa3Get\x91\xa4line"),

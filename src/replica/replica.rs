@@ -425,7 +425,7 @@ impl<S: NodeStorage> Replica<S> {
         self.writes.expire(now, revision, &mut self.replies);
         self.reads.expire(now, revision, &mut self.replies);
         self.renewals.expire(now, revision, &mut self.replies);
-        self.doubt_refusals()?;
+        self.doubt_refusals(now)?;
 
         let replies = std::mem::take(&mut self.replies);
         let renewed = std::mem::take(&mut self.renewed);

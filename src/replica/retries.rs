@@ -8,17 +8,25 @@
 use std::collections::BTreeSet;
 
 use crate::kv::command::Write;
+use crate::kv::idempotency::OutcomeLimits;
 use crate::kv::payload::idempotency_key_of;
 use crate::limits::APPLY_BYTES_PER_TURN_MAX;
 use crate::raft::entry::EntryKind;
 use crate::raft::storage::{NodeStorage, StorageError};
 use crate::replica::io::{NotApplied, Outcome, Ticket};
 use crate::replica::replica::Replica;
+use crate::util::time::Millis;
 
 /// Most bytes of the unapplied log that one turn searches, from its end.
 const SEARCH_BYTES_MAX: usize = APPLY_BYTES_PER_TURN_MAX;
 
 impl<S: NodeStorage> Replica<S> {
+    /// For tests: lowers the limits on stored outcomes. All nodes need the same `records_max`, from their start.
+    #[doc(hidden)]
+    pub fn limit_outcomes(&mut self, records_max: usize, memory_bytes_max: u64) {
+        self.store.set_outcome_limits(OutcomeLimits { records_max, memory_bytes_max });
+    }
+
     /// Answers a write without attempting it.
     pub fn refuse_write(&mut self, ticket: Ticket, write: &Write, reason: NotApplied) {
         if let Some(key) = &write.idempotency_key {
@@ -28,17 +36,19 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// Turns this turn's refusals into unknown outcomes where there is a sign of an earlier attempt.
-    pub(super) fn doubt_refusals(&mut self) -> Result<(), StorageError> {
+    pub(super) fn doubt_refusals(&mut self, now: Millis) -> Result<(), StorageError> {
         let refused = std::mem::take(&mut self.writes.refused_keys);
         if refused.is_empty() {
             return Ok(());
         }
 
+        let time = self.logical_now(now);
         let mut replies = std::mem::take(&mut self.replies);
         let unsettled = self.unsettled_among(&refused.values().map(|key| &**key).collect())?;
         for reply in &mut replies {
             let Some(key) = refused.get(&reply.ticket) else { continue };
-            let is_applied = std::str::from_utf8(key).is_ok_and(|key| self.store.remembers(key));
+            let is_applied = std::str::from_utf8(key)
+                .is_ok_and(|key| self.store.remembers(key) || self.store.has_dropped_outcome(key, time));
             if is_applied || unsettled.contains(&**key) {
                 reply.outcome = Outcome::OutcomeUnknown;
             }

@@ -5,6 +5,7 @@ mod availability;
 mod backups;
 mod busy_nodes;
 mod cluster;
+mod dropped_outcomes;
 mod erasure;
 mod expiry;
 mod founding;

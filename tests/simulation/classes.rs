@@ -144,13 +144,15 @@ pub(crate) enum Class {
     CloseRenewals,
     /// With `Leases`: at the end, requests arrive while the deletion of a prefix takes many turns.
     LongDeletion,
+    /// The cluster stores only a few outcomes. Users retry; the clients that need every outcome stay away.
+    FewAnswers,
 }
 
 /// What operators do.
 pub(crate) const DUTIES: [Class; 4] = [Class::Backups, Class::HandOvers, Class::Removals, Class::Level3];
 
 /// All kinds, in the order of their bits.
-pub(crate) const CLASSES: [Class; 67] = [
+pub(crate) const CLASSES: [Class; 68] = [
     Class::Delay,
     Class::Loss,
     Class::Reset,
@@ -218,6 +220,7 @@ pub(crate) const CLASSES: [Class; 67] = [
     Class::Secrets,
     Class::CloseRenewals,
     Class::LongDeletion,
+    Class::FewAnswers,
 ];
 
 impl Class {
@@ -229,7 +232,7 @@ impl Class {
     /// The percentage of seeds that have it.
     pub(crate) fn percent(self) -> u32 {
         match self {
-            Class::Bulk => 8,
+            Class::Bulk | Class::FewAnswers => 8,
             Class::SyncError | Class::Misdirect | Class::RollBack | Class::Foreign | Class::Survivor => 8,
             Class::DiskFull | Class::Rot | Class::Wipe | Class::OneLine | Class::OldCopy => 14,
             class if LONG.contains(&class) => 14,

@@ -46,6 +46,7 @@
 //! | `record` | the revision of a reply is committed when the node sends it |
 //! | `writers` | a write names its client and its leader's time; a client sees only writers of keys that it may write |
 //! | `renewals`, `locks` | no renewed key expires early; slots are not exceeded, and no waiter is overtaken |
+//! | `dropped_outcomes` | a write whose outcome was dropped early is not executed again |
 //! | `order` | at the end: the order of the log agrees with real time |
 //! | `ttl`, `late_writes` | no key expires early, and no abandoned write overwrites a much newer one |
 //! | `snapshots` | snapshots are the same on all nodes, and disk usage is bounded |

@@ -247,6 +247,9 @@ impl Node {
         let now = self.clock.read(env.now);
         let connections_max = setup.config.limits.client_connections_max;
         let mut node = keva::server::node::Node::new(now, setup, Box::new(network), connections_max)?;
+        if let Some((records_max, memory_bytes_max)) = plan.outcome_limits() {
+            node.replica.limit_outcomes(records_max, memory_bytes_max);
+        }
         if plan.may_suspect(self.index) {
             node.replica.enable_suspicion();
         }

@@ -193,9 +193,16 @@ impl Plan {
         if nodes == 1 {
             classes = classes.without(Class::OneLine);
         }
-        // Other kinds that were asked for may need several founders.
-        if !overrides.with.is_empty() && !overrides.with.contains(&Class::OldCopy) {
-            classes = classes.without(Class::OldCopy);
+        // These two exclude other kinds, which may have been asked for.
+        for class in [Class::OldCopy, Class::FewAnswers] {
+            if !overrides.with.is_empty() && !overrides.with.contains(&class) {
+                classes = classes.without(class);
+            }
+        }
+        if classes.has(Class::FewAnswers) {
+            let excluded = [Class::Scripts, Class::Leases, Class::Lines, Class::RealClients];
+            classes =
+                excluded.into_iter().fold(classes, Classes::without).with(Class::Rich).with(Class::Repeats);
         }
         if classes.has(Class::OldCopy) {
             classes = classes.with(Class::Growth).without(Class::OneLine).without(Class::Survivor);
@@ -323,6 +330,15 @@ impl Plan {
         let is_mixed = rng.u32(..4) == 0;
         let has_wait_time = is_mixed && node < rng.usize(..self.nodes);
         self.classes.has(Class::Suspicion) && !has_wait_time
+    }
+
+    /// How many outcomes the nodes store, and in how many bytes of memory. `None`: the real limits.
+    pub(crate) fn outcome_limits(&self) -> Option<(usize, u64)> {
+        if !self.classes.has(Class::FewAnswers) {
+            return None;
+        }
+        let limits = [(1, u64::MAX), (2, u64::MAX), (5, u64::MAX), (3, 1_000), (50, 0), (50, 1_500)];
+        stream(self.seed, 61).choice(limits)
     }
 
     /// More than half of the nodes that are to vote.

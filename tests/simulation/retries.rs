@@ -70,6 +70,9 @@ impl TrackedRequest {
     /// What the log says must agree with everything that the user was told.
     pub(crate) fn settle(&self, record: &Record) {
         let RichRequest::Write(write) = &self.ask else { return };
+        if record.model.dropped.was_executed_again(write) {
+            return;
+        }
         let executed = record.executed(self.tag);
         let is_known_by_number =
             !matches!(write.command, Command::Delete { .. } | Command::DeletePrefix { .. });
@@ -184,10 +187,14 @@ impl User {
             RichRequest::List(list) => list.is_stale,
         };
         let is_reused = answer.head.status == 422;
+        let dropped = &env.checks.record.model.dropped;
+        let may_differ =
+            matches!(&tracked.ask, RichRequest::Write(write) if dropped.was_executed_again(write));
         match &tracked.told {
             _ if is_stale => {}
             // Every refusal is an entry of its own.
             _ if is_reused => load.spans.push(Span { call, end, revision, is_logged: true }),
+            Some(_) if may_differ => {}
             Some(first) => assert_same_answer(first, &told, &tracked.ask),
             None => {
                 let is_logged = tracked.ask.is_write();

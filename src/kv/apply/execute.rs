@@ -94,7 +94,17 @@ impl Store {
         let Some(RetryId { key, fingerprint }) = retry_id else { return };
         let time = self.logical_time;
         let stored = StoredOutcome::of(outcome);
-        let record = Record { key: key.into(), fingerprint, time, revision, outcome: stored, client };
+        let has_written = outcome.has_written();
+        let record = Record {
+            key: key.into(),
+            fingerprint,
+            time,
+            revision,
+            outcome: stored,
+            client,
+            has_written,
+            offset: 0,
+        };
         let is_new = self.idempotency.push(record, outcome.has_values());
         assert!(is_new, "a key that is remembered is not executed again");
         self.idempotency.evict(time);
@@ -185,7 +195,7 @@ impl Store {
         for (key, logged) in keys {
             match Expiry::decode(logged) {
                 Expiry::Key(revision) => self.expire_key(index, &key, revision),
-                Expiry::Outcome(revision) => self.idempotency.forget(&key, revision),
+                Expiry::Outcome(revision) => self.idempotency.expire(&key, revision),
             }
         }
     }

@@ -6,5 +6,5 @@ mod footprint;
 mod item_builder;
 mod key_changes;
 mod stored_values;
-mod transaction;
+pub(super) mod transaction;
 mod waiting;

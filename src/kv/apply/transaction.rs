@@ -15,7 +15,7 @@ use crate::limits::{
 
 /// An upper bound on the encoded size of a result without its key and value, and of an outcome without its
 /// results.
-const RESULT_OVERHEAD_BYTES: usize = 40;
+pub(in crate::kv) const RESULT_OVERHEAD_BYTES: usize = 40;
 
 // Only values that were read can make an outcome too long to store. Keys alone never do.
 const _: () = assert!(

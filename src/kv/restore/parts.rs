@@ -124,6 +124,8 @@ impl Restore {
 
         let record = Record {
             client: ClientId::default(),
+            has_written: decoded.has_written(),
+            offset: 0,
             key: key.into(),
             fingerprint,
             time,

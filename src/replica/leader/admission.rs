@@ -4,6 +4,7 @@
 //! | rule | it objects if | because | the client gets |
 //! |---|---|---|---|
 //! | deadline | the write was on its way for too long | it could replace newer values | 504, at its timeout |
+//! | retry | an earlier attempt took effect, and its outcome was dropped | it would be applied twice | 504 |
 //! | level | the write needs a format that the cluster cannot use | an older node would stop at the entry | 409, or 503 |
 //! | memory | the write needs memory that a live voter lacks | the kernel would kill that node | 507 |
 //! | line | the client would take the last room in the lines | other clients must be able to wait | 409 |
@@ -51,7 +52,10 @@ pub(super) enum Verdict {
 impl Leadership {
     /// Whether an earlier attempt of this write is applied, or proposed by this leader.
     pub(in crate::replica) fn is_retry(&self, store: &Store, write: &Write) -> bool {
-        write.idempotency_key.as_ref().is_some_and(|key| store.remembers(key) || self.has_proposed(key))
+        write
+            .idempotency_key
+            .as_ref()
+            .is_some_and(|key| store.remembers(key) || self.pending_outcomes.contains(key))
     }
 
     /// Whether the write would grow the data. A retry changes nothing. If it were refused for a lack of space,
@@ -64,7 +68,13 @@ impl Leadership {
 impl<S: NodeStorage> Leader<'_, S> {
     /// The verdict on a write. The rule for memory remembers its verdicts, so the order matters.
     pub(super) fn admit(&mut self, write: &EncodedWrite) -> Verdict {
-        let rules = [Self::judge_deadline, Self::judge_level, Self::judge_memory, Self::judge_line];
+        let rules = [
+            Self::judge_deadline,
+            Self::judge_retry,
+            Self::judge_level,
+            Self::judge_memory,
+            Self::judge_line,
+        ];
         for rule in rules {
             let verdict = rule(self, write);
             if verdict != Verdict::Append {
@@ -87,6 +97,28 @@ impl<S: NodeStorage> Leader<'_, S> {
             Some(deadline) if self.time() - deadline > STANDSTILL_MS => Verdict::Discard,
             _ => Verdict::Append,
         }
+    }
+
+    // ---- retry ----------------------------------------------------------------------------------
+
+    /// The state machine answers a retry with its stored outcome, and executes it if there is none. So a retry may
+    /// enter the log only if that outcome will still be there.
+    fn judge_retry(&mut self, write: &EncodedWrite) -> Verdict {
+        let Some(key) = write.idempotency_key() else { return Verdict::Append };
+        // It takes only what is free, and its client may need it again after the key has expired.
+        if matches!(write.kind, WriteKind::Acquisition { .. }) {
+            return Verdict::Append;
+        }
+        if self.store.has_dropped_outcome(key, self.time()) {
+            return Verdict::Reject(Rejection::OutcomeDropped);
+        }
+
+        let pending = &self.leadership.pending_outcomes;
+        let is_retry = self.store.remembers(key) || pending.contains(key);
+        if is_retry && pending.may_drop(self.store, key) {
+            return self.append_if_all_applied();
+        }
+        Verdict::Append
     }
 
     // ---- level ----------------------------------------------------------------------------------

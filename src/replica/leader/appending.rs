@@ -1,7 +1,7 @@
 //! Appends commands to the log: the writes that are admitted, placeholders, and the leader's own entries.
 
 use crate::kv::command::Command;
-use crate::kv::payload::{Payload, idempotency_key_of, stamp, stamp_wall_clock};
+use crate::kv::payload::{Payload, stamp, stamp_wall_clock};
 use crate::kv::session::WriteId;
 use crate::limits::memory::Share;
 use crate::raft::raft::ProposeError;
@@ -42,9 +42,8 @@ impl Leadership {
     fn on_appended(&mut self, index: Index, write: &EncodedWrite, time: LogicalTime) {
         self.logged_time = self.logged_time.max(time);
         self.uncommitted.add(index, write.payload.len());
-        let key = idempotency_key_of(&write.payload);
-        if !key.is_empty() {
-            self.idempotency_keys.push_back((index, key.into()));
+        if let Some(key) = write.idempotency_key() {
+            self.pending_outcomes.add(index, key, write.record_bytes_max);
         }
         if let WriteKind::Acquisition { waiter_bytes: Some(bytes) } = write.kind {
             self.joining.add(index, bytes as usize);

@@ -98,7 +98,8 @@ impl<S: NodeStorage> Leader<'_, S> {
         if self.is_pending(OwnEntry::ExpireOutcomes) || self.level() < OUTCOME_EXPIRY_LEVEL {
             return Ok(());
         }
-        let limit = outcomes_bytes_max(self.store, self.lowest_limit().unwrap_or(u64::MAX));
+        let affordable = outcomes_bytes_max(self.store, self.lowest_limit().unwrap_or(u64::MAX));
+        let limit = affordable.min(self.store.outcome_limits().memory_bytes_max);
         if self.store.outcomes_bytes() <= limit {
             return Ok(());
         }
@@ -112,6 +113,7 @@ impl<S: NodeStorage> Leader<'_, S> {
             if !is_appended {
                 break;
             }
+            self.leadership.pending_outcomes.add_expiry(self.raft.last_index(), chunk);
         }
         Ok(())
     }

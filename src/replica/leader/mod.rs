@@ -6,6 +6,7 @@
 //! | `appending` | acts on that verdict; no other file appends a command |
 //! | `forwarded` | the writes of other nodes, while they wait for their verdict |
 //! | `memory` | how much memory the voters have left |
+//! | `pending_outcomes` | whether a retry will still find its stored outcome |
 //! | `own_entries` | entries that no client has asked for; `expiry`, `version_limits` and `waiters` propose them |
 //! | `renewals` | renewals in memory, with their `renewal_inbox` and the `deadlines` of leases |
 //! | `transfers` | requests to make another node the leader |
@@ -17,13 +18,14 @@ pub(crate) mod expiry;
 mod forwarded;
 mod memory;
 pub(crate) mod own_entries;
+mod pending_outcomes;
 pub(super) mod renewal_inbox;
 mod renewals;
 mod transfers;
 mod version_limits;
 mod waiters;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use crate::kv::session::WriteId;
 use crate::kv::store::Store;
@@ -40,6 +42,7 @@ use crate::replica::leader::deadlines::Deadlines;
 use crate::replica::leader::expiry::Stall;
 use crate::replica::leader::forwarded::ForwardedWrites;
 use crate::replica::leader::own_entries::OwnEntries;
+use crate::replica::leader::pending_outcomes::PendingOutcomes;
 use crate::replica::leader::renewal_inbox::RenewalInbox;
 use crate::replica::leader::transfers::TransferRequest;
 use crate::replica::level::Levels;
@@ -55,8 +58,7 @@ pub(super) struct Leadership {
     without_space: BTreeMap<NodeId, WriteId>,
     /// The entries that are not committed yet, with their payload bytes.
     uncommitted: InFlight,
-    /// The index and idempotency key of each entry that has one and is not applied yet, oldest first.
-    idempotency_keys: VecDeque<(Index, Box<[u8]>)>,
+    pending_outcomes: PendingOutcomes,
     /// The acquisitions that are not applied yet, with the memory that each needs as a waiter.
     joining: InFlight,
     own_entries: OwnEntries,
@@ -163,12 +165,7 @@ impl Leadership {
     pub(super) fn advance_to(&mut self, committed: Index, applied: Index) {
         self.uncommitted.free_to(committed);
         self.joining.free_to(applied);
-        while self.idempotency_keys.pop_front_if(|(index, _)| *index <= applied).is_some() {}
-    }
-
-    /// Whether this leader has proposed a write with this idempotency key that is not applied yet.
-    fn has_proposed(&self, key: &str) -> bool {
-        self.idempotency_keys.iter().any(|(_, proposed)| **proposed == *key.as_bytes())
+        self.pending_outcomes.free_to(applied);
     }
 
     /// See [`Abridger::abridge`].

@@ -159,21 +159,22 @@ fn writes_that_make_no_value_longer_cannot_pass_the_limit() {
 #[test]
 fn the_outcomes_of_the_client_that_holds_most_expire_first() {
     let mut world = small_world(MIB / 4);
-    // A repeat that is recognized gets the revision of the first attempt.
+    // A retry that is recognized gets the revision of the first attempt.
     let mut revision_of = |token: &str, name: usize, keys: usize| {
         let deletions = (0..keys).map(|number| json!({"delete": format!("{}/{number:01000}", &token[..1])}));
         let header = format!("\r\nIdempotency-Key: {name}\r\n");
         let request = with_token(token, TXN, &transaction(deletions)).replacen("\r\n", &header, 1);
         let pipe = world.connect(world.troubled, &request);
         let answer = take_answer(&mut pipe.state().output, false).expect("it is HTTP").expect("it is whole");
-        answer.json()["revision"].as_u64().expect("it has succeeded")
+        answer.json()["revision"].as_u64().ok_or(answer.head.status)
     };
 
-    let modest = revision_of("modest", 0, 1);
-    let greedy: Vec<u64> = (0..20).map(|name| revision_of("greedy", name, 100)).collect();
-    assert_eq!(revision_of("modest", 0, 1), modest);
-    assert_eq!(revision_of("greedy", 19, 100), greedy[19]);
-    assert_ne!(revision_of("greedy", 0, 100), greedy[0]);
+    let modest = revision_of("modest", 0, 1).expect("it succeeds");
+    let greedy: Vec<u64> =
+        (0..20).map(|name| revision_of("greedy", name, 100).expect("it succeeds")).collect();
+    assert_eq!(revision_of("modest", 0, 1), Ok(modest));
+    assert_eq!(revision_of("greedy", 19, 100), Ok(greedy[19]));
+    assert_eq!(revision_of("greedy", 0, 100), Err(504));
     assert!(world.nodes.iter().all(|node| node.replica.store().snapshot_bytes() < MIB as u64));
 }
 

@@ -1,6 +1,7 @@
 //! Invariants that must hold despite all faults. They are checked after every step that can affect them.
 
 pub(crate) mod backup;
+mod dropped_outcomes;
 pub(crate) mod durable;
 mod harm;
 mod late_writes;

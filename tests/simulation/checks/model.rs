@@ -13,6 +13,7 @@ use keva::kv::session::WriteId;
 use keva::limits::IDEMPOTENCY_MS_MIN;
 use serde_json::{Value, json};
 
+use super::dropped_outcomes::{DroppedOutcomes, OUTCOME_OFFSET};
 use super::lines::{Lines, fingerprint};
 use super::versions::Versions;
 use crate::marks::Mark;
@@ -110,6 +111,7 @@ pub(crate) struct Model {
     expiring: BTreeMap<Rc<str>, u64>,
     /// By idempotency key: the command's fingerprint, the index of its outcome, and the time of that entry.
     pub(super) remembered: BTreeMap<String, (Command, u64, u64)>,
+    pub(crate) dropped: DroppedOutcomes,
     pub(crate) lines: Lines,
     pub(crate) versions: Versions,
     /// That of the entry that is being applied.
@@ -251,6 +253,7 @@ impl Model {
     pub(super) fn remember(&mut self, revision: u64, idempotency_key: Option<&String>, command: &Command) {
         if let Some(key) = idempotency_key {
             self.remembered.insert(key.clone(), (fingerprint(command), revision, self.time));
+            self.evict_outcome(revision);
         }
     }
 
@@ -316,6 +319,10 @@ impl Model {
             },
             Command::Expire { keys } => {
                 for (key, named) in keys {
+                    if let Some(first) = named.0.checked_sub(OUTCOME_OFFSET) {
+                        self.drop_outcome(revision, key, first, Mark::OutcomeExpired);
+                        continue;
+                    }
                     let current = self.current(staged, key).filter(|content| content.revision == named.0);
                     if current.is_some_and(|content| content.ends_at.is_some_and(|end| end <= self.time)) {
                         self.expire(staged, revision, key);

@@ -1,6 +1,6 @@
 //! Counts the rare outcomes of committed entries, for `--marks`.
 
-use keva::kv::command::Command;
+use keva::kv::command::{Command, Operation};
 
 use super::model::Decision;
 use super::record::Record;
@@ -12,6 +12,12 @@ pub(crate) fn note(marks: &mut Marks, record: &mut Record) {
     note_decision(marks, &entry.decision);
     if entry.write.as_ref().is_some_and(|write| write.command == Command::Tick) {
         marks.hit(Mark::Ticked);
+    }
+    if let Some(write) = &entry.write
+        && let Command::Transaction(placeholder) = &write.command
+        && placeholder.operations().map(Operation::key).eq(["retry"])
+    {
+        marks.hit(Mark::RetryRejected);
     }
     if std::mem::take(&mut record.model.overtaken) > 0 {
         marks.hit(Mark::ExpiryOvertaken);

@@ -108,7 +108,10 @@ fn may_repeat(command: &Command) -> bool {
 
 impl Record {
     pub(crate) fn new(plan: &Plan) -> Record {
+        let mut model = Model::default();
+        model.dropped.records_max = plan.outcome_limits().map(|(records_max, _)| records_max);
         Record {
+            model,
             ttls: Ttls::new(plan),
             late: LateWrites::new(plan),
             writers: Writers::new(plan),
@@ -138,7 +141,7 @@ impl Record {
         self.model.expired.clear();
         if entry.kind() == EntryKind::Command {
             let payload = Payload::decode(entry.payload()).expect("only valid commands are committed");
-            decision = self.carry_out(entry.index().0, &payload);
+            decision = self.carry_out(entry.index().0, entry.term(), &payload);
             write = Some(payload.write);
         } else if entry.kind() == EntryKind::Configuration {
             let configuration = Configuration::decode(entry.payload()).expect("it is committed");
@@ -151,7 +154,7 @@ impl Record {
         self.log.push(Committed { term, crc, seen_in, tick, at, leapt, time, decision, write });
     }
 
-    fn carry_out(&mut self, index: u64, payload: &Payload) -> Decision {
+    fn carry_out(&mut self, index: u64, term: Term, payload: &Payload) -> Decision {
         let id = payload.id;
         assert!(payload.time.0 > 0, "entry {index} has no time");
         self.model.time = self.model.time.max(payload.time.0);
@@ -178,10 +181,11 @@ impl Record {
         if payload.write.command == Command::Upgrade {
             self.writers.upgrade.get_or_insert(Index(index));
         }
+        self.check_retry(term, &payload.write);
         let decision = self.model.apply(index, id, &payload.write);
         if let Some(tag) = tag_of(&payload.write.command) {
             self.writers.check_writer(index, tag, payload);
-            self.note_tag(index, tag, &payload.write.command, &decision);
+            self.note_tag(index, tag, &payload.write, &decision);
         }
         // Leases are checked against what their clients were told.
         for gone in self.model.expired.iter().filter(|gone| gone.lease.is_none()) {
@@ -192,7 +196,7 @@ impl Record {
         decision
     }
 
-    fn note_tag(&mut self, index: u64, tag: u64, command: &Command, decision: &Decision) {
+    fn note_tag(&mut self, index: u64, tag: u64, write: &Write, decision: &Decision) {
         self.arrivals.entry(tag).or_insert(index);
         if !matches!(decision, Decision::Written | Decision::Counted(_) | Decision::Transaction(..)) {
             return;
@@ -202,7 +206,7 @@ impl Record {
         if tag >= FIRST_CLIENT_TAG {
             return;
         }
-        if !may_repeat(command) {
+        if !may_repeat(&write.command) && !self.model.dropped.was_executed_again(write) {
             let earlier = self.executed.insert(tag, index);
             assert_eq!(earlier, None, "the write of {tag} took effect twice, the second time at {index}");
         }

@@ -10,6 +10,7 @@ use keva::raft::storage::{Storage, snapshot_id};
 use keva::raft::types::{EntryId, Index, NodeId, ProcessId, RoleName, Term};
 use keva::replica::replica::Replica;
 
+use super::dropped_outcomes::Skips;
 use super::durable::DurableView;
 use super::harm::{Harm, HarmTracker};
 use super::leadership::Leadership;
@@ -36,7 +37,8 @@ pub(super) struct Seen {
     pub(super) is_leader: bool,
     role: Option<RoleName>,
     commit: Index,
-    applied: Index,
+    pub(super) applied: Index,
+    pub(super) skips: Skips,
     /// On a leader: the match index of each peer.
     matched: BTreeMap<NodeId, Index>,
     /// Its configuration, and the index of that entry.
@@ -114,6 +116,7 @@ impl Checks {
         disks: &[SimDisk],
     ) {
         self.observe_log(marks, node, replica);
+        self.observe_skips(node, replica.raft());
         self.observe_commit(marks, node, replica, disks);
         self.observe_role(marks, node, replica, disks);
         self.observe_applied(marks, node, replica);
@@ -456,6 +459,7 @@ impl Checks {
         let before = &mut self.seen[node];
         (before.is_leader, before.role, before.applied) = (false, None, Index(0));
         before.owner = Some(raft.id());
+        before.skips.clear();
         // A term that was not synced is no promise; see below for those that were.
         (before.commit, before.term) = (Index(0), raft.term());
         // What was not synced may be gone.
