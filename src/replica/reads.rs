@@ -59,7 +59,7 @@ pub(crate) struct Reads {
     answered_to: Index,
     /// The last read that [`Reads::take_ahead`] has looked at.
     ahead_cursor: u64,
-    /// A query is repeated after this many milliseconds without a response.
+    /// A query is sent again after this many milliseconds without a response.
     retry_after: u64,
 }
 

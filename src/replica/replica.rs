@@ -165,7 +165,7 @@ impl<S: NodeStorage> Replica<S> {
             renewals: RenewalOutbox::new(writes.id_of(first_seq), election_timeout_ms),
             writes,
             waits: Waits::default(),
-            // A `ReadIndex` request is repeated after one election timeout without a response. After that
+            // A `ReadIndex` request is sent again after one election timeout without a response. After that
             // much silence, this node would give up on the leader anyway.
             reads: Reads::new(before_first, election_timeout_ms),
             leadership: Leadership::default(),
@@ -505,7 +505,7 @@ impl<S: NodeStorage> Replica<S> {
         self.leadership = Leadership::default();
     }
 
-    /// Repeats the requests whose response may be lost with a leader or a link.
+    /// Retries the requests whose response may be lost with a leader or a link.
     pub(super) fn ask_leader_again(&mut self) {
         self.reads.ask_again();
         self.renewals.send_again();

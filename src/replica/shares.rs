@@ -1,4 +1,4 @@
-//! Keeps what the replica holds besides keys within its shares of memory. `limits/memory.rs` has the table.
+//! Keeps what the replica needs besides keys within its shares of memory. `limits/memory.rs` has the table.
 
 use crate::kv::command::HISTORY_LEVEL;
 use crate::kv::item::ITEM_MEMORY_OVERHEAD_BYTES_MAX;
@@ -94,7 +94,7 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// A backup cannot continue where it was cut off, so it also gets what the process really leaves free. That is
-    /// often much more than the computed sizes show: the backup and the versions hold the same long values.
+    /// often much more than the computed sizes show: the backup and the versions share the same long values.
     fn lend_to_backup(&mut self, memory: MemoryUse) {
         // A node without /proc cannot measure its process.
         if memory.process_bytes == 0 {

@@ -107,7 +107,7 @@ impl<S: NodeStorage> Replica<S> {
         }
 
         let Request::Write(write) = request else { return None };
-        // A node that is behind cannot tell what a write would add, or whether it repeats an earlier one.
+        // A node that is behind cannot tell what a write would add, or whether it is a retry.
         if self.raft.falls_behind() {
             return Some(NotApplied::Behind);
         }

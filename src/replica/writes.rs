@@ -289,7 +289,7 @@ impl Writes {
     /// effect. `outcome` is `None` when the state machine skipped the entry.
     ///
     /// A node whose disk was lost or rolled back may reuse incarnations and sequence numbers. The log can
-    /// then hold another write with the ID of a waiting one. The payloads tell them apart, and the waiting
+    /// then have another write with the ID of a waiting one. The payloads tell them apart, and the waiting
     /// write fails.
     pub(crate) fn on_applied(
         &mut self,
@@ -303,7 +303,7 @@ impl Writes {
         while let Some((&oldest, write)) = self.waiting.range(..=seq).next() {
             let has_same_id = oldest == seq;
             let is_applied = has_same_id && write.encoded.payload.is_applied_as(payload);
-            // The outcome may hold megabytes, so it is moved, not cloned.
+            // The outcome may have megabytes, so it is moved, not cloned.
             let applied_outcome = if is_applied { outcome.take() } else { None };
             let outcome = match applied_outcome {
                 Some(outcome) => outcome,

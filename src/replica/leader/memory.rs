@@ -22,7 +22,7 @@ pub(super) const ROOM_BYTES_MIN: u64 = 1 << 20;
 /// Most bytes of memory that one byte of a payload can need, as a part of the shortest operation.
 const MEMORY_BYTES_PER_PAYLOAD_BYTE: u64 = 32;
 
-/// The most memory that this many entries with this many payload bytes can add. A key with a TTL is held
+/// The most memory that this many entries with this many payload bytes can add. A key with a TTL is stored
 /// twice.
 pub(super) fn growth_max(entries: u64, bytes: u64) -> u64 {
     let overhead = entries * TRANSACTION_OPERATIONS_MAX as u64 * ITEM_MEMORY_OVERHEAD_BYTES_MAX;

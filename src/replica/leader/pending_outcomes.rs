@@ -10,7 +10,7 @@ use crate::raft::types::Index;
 pub(super) struct PendingOutcomes {
     /// The entries that have an idempotency key, oldest first.
     entries: VecDeque<(Index, Arc<str>)>,
-    /// All attempts of a write leave one outcome, so a client that repeats its key counts once.
+    /// All attempts of a write leave one outcome, so a client that keeps retrying counts once.
     by_key: BTreeMap<Arc<str>, Attempts>,
     /// The sum of all [`Attempts::bytes_max`].
     bytes_max: u64,

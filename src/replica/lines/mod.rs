@@ -3,7 +3,7 @@
 //! Joining is a write. Once that is applied, its client moves from `Writes` to `Waits`, and is answered by
 //! the entry that grants the key or ends the wait. A waiter must not stay in a line without a client:
 //!
-//! - Its node logs `Leave` when the time is up or the client is gone, and repeats that until it is applied.
+//! - Its node logs `Leave` when the time is up or the client is gone, and retries that until it is applied.
 //! - The leader logs `DropWaiters` for a node that cannot do so: see `leader/waiters.rs`.
 
 pub(super) mod waits;
@@ -60,7 +60,7 @@ impl<S: NodeStorage> Replica<S> {
 
         let retry_at = now.after(self.raft.election_timeout_ms());
         while let Some(leave) = self.waits.take_leave(now, retry_at) {
-            // A write that is refused or lost is repeated at `retry_at`.
+            // A write that is refused or lost is retried at `retry_at`.
             let _ = self.writes.add(now, None, leave.into(), retry_at);
         }
     }
