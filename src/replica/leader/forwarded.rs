@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::kv::payload::Payload;
+use crate::kv::payload::{Payload, is_canonical};
 use crate::kv::session::{Sessions, WriteId};
 use crate::limits::memory::Share;
 use crate::limits::{FORWARDS_HELD_BYTES_MAX, SMALL_WRITE_BYTES_MAX};
@@ -91,6 +91,9 @@ impl<S: NodeStorage> Leader<'_, S> {
             }
             Ok(Payload { id, .. }) if id.origin != from => {
                 log::warn!("dropping a write that {from} sent in the name of {}", id.origin);
+            }
+            Ok(Payload { write, .. }) if !is_canonical(&payload, &write) => {
+                log::warn!("dropping a write from {from} that older nodes could not read");
             }
             Ok(Payload { id, write, .. }) if self.store.sessions().is_newer(id) => {
                 forwarded.accept(id, EncodedWrite::new(payload, &write));
