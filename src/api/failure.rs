@@ -104,9 +104,15 @@ pub(crate) fn tokens_unconfirmed() -> Problem {
 pub(crate) fn outcome_unknown() -> Problem {
     let detail = "the write, or an earlier attempt of it, was not confirmed in time: it may have taken \
                   effect or may still do so; repeat it with the same Idempotency-Key, or, if it had none, \
-                  read the key before you repeat it; if a healthy cluster keeps answering so, it has dropped \
-                  the first answer: read the key";
+                  read the key before you repeat it";
     Problem::new(Status::GATEWAY_TIMEOUT, "outcome-unknown", detail)
+}
+
+/// The leader has rejected a retry, because its stored outcome was dropped.
+pub(crate) fn answer_gone() -> Problem {
+    let detail = "a write with this Idempotency-Key has taken effect, but the cluster no longer has its answer; this \
+                  request was not executed, and a retry will not help: read the key";
+    Problem::new(Status::GATEWAY_TIMEOUT, "answer-gone", detail)
 }
 
 /// A write that waits in line may still have its place, or its key.

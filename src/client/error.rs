@@ -62,6 +62,12 @@ impl Error {
         Error::new(ErrorKind::BadReply, reason)
     }
 
+    pub(super) fn answer_gone() -> Error {
+        let reason = "the write has taken effect, but its reply was lost, and the cluster no longer has its answer; \
+                      read the key instead of writing again";
+        Error::new(ErrorKind::Unknown, reason)
+    }
+
     /// This error knows only the last request of a call. An earlier one may have written the key.
     pub(super) fn after_possible_write(self) -> Error {
         if self.kind == ErrorKind::Unknown {

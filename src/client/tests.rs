@@ -19,6 +19,7 @@ const DONE: Step = Step::reply(200, "");
 const BROKEN: Step = Step::reply(0, "");
 const FULL: Step = Step::reply(507, "");
 const TOO_OLD: Step = Step::reply(409, r#"{"code":"upgrade-needed"}"#);
+const ANSWER_GONE: Step = Step::reply(504, r#"{"code":"answer-gone"}"#);
 const LISTED: Step = Step::reply(200, r#"{"waiters":[{"place":1,"key":"k","value":"v"}]}"#);
 
 fn start(steps: &[Step]) -> (FakeHost, Client) {
@@ -243,4 +244,32 @@ fn further_calls_do_not_extend_the_retries_of_a_held_key() {
     assert!(puts > 2, "later calls repeat the write");
     lose_replies_until(2 * REMEMBERED);
     assert_eq!(count_puts(), puts, "the cluster may have forgotten the write");
+}
+
+#[test]
+fn a_write_whose_answer_is_gone_ends_at_once() {
+    let (host, mut client) = start(&[BROKEN, ANSWER_GONE, DONE]);
+    let error = client.call().put(Put::new("k", "v")).expect_err("no attempt follows");
+    assert_eq!(error.kind, ErrorKind::Unknown);
+    assert!(error.reason.contains("no longer has its answer"), "{error}");
+    assert!(host.now().0 < Duration::from_secs(1), "{:?}", host.now());
+}
+
+#[test]
+fn a_lock_whose_answer_is_gone_is_written_under_a_new_name() {
+    let (host, mut client) = start(&[BROKEN, Step::reply(412, ""), BROKEN, ANSWER_GONE, DONE]);
+    assert_eq!(LockKey::new(client.host(), "k", TTL).try_take(&mut client.call()), Ok(true));
+    let requests = &host.world().requests;
+    let name = |at: usize| requests[at].lines().find(|line| line.starts_with("Idempotency-Key"));
+    assert!(name(2) == name(3) && name(3) != name(4), "{requests:?}");
+}
+
+#[test]
+fn a_held_key_whose_answer_is_gone_is_written_again_when_it_has_expired() {
+    let (host, mut client) = start(&[BROKEN, ANSWER_GONE, Step::reply(204, ""), DONE]);
+    let mut key = HeldKey::new("k", "v", TTL);
+    for _ in 0..2 {
+        assert_eq!(key.keep(&mut client, &|| false), Ok(()));
+    }
+    assert!(host.world().requests[3].contains("if_absent"));
 }

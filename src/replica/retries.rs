@@ -27,6 +27,12 @@ impl<S: NodeStorage> Replica<S> {
         self.store.set_outcome_limits(OutcomeLimits { records_max, memory_bytes_max });
     }
 
+    /// Whether the last [`Replica::sync`] has ended this write because its outcome was dropped. [`Outcome`] is
+    /// released, and can only call that unknown.
+    pub(crate) fn is_rejected_retry(&self, ticket: Ticket) -> bool {
+        self.writes.rejected_retries.contains(&ticket)
+    }
+
     /// Answers a write without attempting it.
     pub fn refuse_write(&mut self, ticket: Ticket, write: &Write, reason: NotApplied) {
         if let Some(key) = &write.idempotency_key {

@@ -56,6 +56,8 @@ pub(crate) struct Writes {
     pub(super) unapplied: UnappliedWork,
     /// The idempotency keys of the writes that were refused in this turn: see `retries.rs`.
     pub(super) refused_keys: BTreeMap<Ticket, Box<[u8]>>,
+    /// The retries that have ended in this turn, because their outcomes were dropped.
+    pub(super) rejected_retries: BTreeSet<Ticket>,
 }
 
 #[derive(Debug)]
@@ -95,6 +97,7 @@ impl Writes {
             cache: WriteCache::default(),
             unapplied: UnappliedWork::default(),
             refused_keys: BTreeMap::new(),
+            rejected_retries: BTreeSet::new(),
         }
     }
 
@@ -311,8 +314,13 @@ impl Writes {
             };
 
             let write = self.remove(oldest);
-            if matches!(outcome, Outcome::NotApplied(_)) {
-                self.note_refusal(write.ticket, idempotency_key_of(&write.encoded.payload));
+            match outcome {
+                Outcome::NotApplied(_) => {
+                    self.note_refusal(write.ticket, idempotency_key_of(&write.encoded.payload))
+                }
+                // No other entry leaves an outcome unknown.
+                Outcome::OutcomeUnknown => self.rejected_retries.extend(write.ticket),
+                _ => {}
             }
             if let Some(ticket) = write.ticket {
                 replies.push(Reply { ticket, revision, outcome });

@@ -1,6 +1,6 @@
 //! A retry is answered or doubted, but never executed again, whichever limit has dropped its outcome.
 
-use keva::kv::command::{Command, Condition, Operation, Transaction, Write};
+use keva::kv::command::{Command, Condition, Write};
 use keva::kv::outcome::Applied;
 use keva::limits::IDEMPOTENCY_RECORDS_MAX;
 use keva::raft::types::NodeId;
@@ -8,6 +8,7 @@ use keva::replica::io::{Outcome, Request};
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, is_append_response, put, write_of};
 use crate::snapshots::{LOG_BYTES, snapshot_index, write_many};
+use support::commands::{acquire, add, delete, lock, op_get, when};
 
 const FIRST_COUNT: Outcome = Outcome::Applied(Applied::Counted(1));
 
@@ -16,14 +17,11 @@ fn named(key: &str, command: Command) -> Request {
 }
 
 fn count() -> Request {
-    named("count", Command::Add { key: "n".into(), by: 1, condition: Condition::default(), ttl_ms: None })
+    named("count", add("n", 1))
 }
 
 fn read(key: &str) -> Command {
-    Command::Transaction(Transaction {
-        then: vec![Operation::Get { key: key.into() }],
-        ..Transaction::default()
-    })
+    when(Vec::new(), vec![op_get(key)])
 }
 
 fn limit_outcomes(cluster: &mut Cluster, records_max: usize, memory_bytes_max: u64) {
@@ -71,6 +69,17 @@ fn a_retry_does_not_pass_the_writes_that_evict_its_outcome() {
     assert_doubted(&mut cluster);
 }
 
+#[test]
+fn a_retry_does_not_pass_the_grant_that_evicts_its_outcome() {
+    let (mut cluster, [leader, ..]) = Cluster::upgraded(1, |_| {});
+    limit_outcomes(&mut cluster, 1, u64::MAX);
+    cluster.write(leader, "lock", "holder");
+    cluster.submit(leader, named("waiter", acquire(lock("lock", "next"))), TIMEOUT_MS);
+    assert_eq!(cluster.ask(leader, count()), FIRST_COUNT);
+    cluster.submit(leader, write_of(delete("lock")), TIMEOUT_MS);
+    assert_eq!(cluster.ask(leader, count()), Outcome::OutcomeUnknown);
+}
+
 /// Eight of these outcomes fit, so only the last one evicts.
 #[test]
 fn a_retry_does_not_pass_the_large_read_that_evicts_its_outcome() {
@@ -115,7 +124,7 @@ fn reads_refusals_and_locks_are_executed_again() {
 
     let [lock, refused, read] = requests;
     for request in [lock, refused] {
-        cluster.ask(leader, write_of(Command::DeletePrefix { prefix: "k".into() }));
+        cluster.ask(leader, write_of(delete("k")));
         assert_eq!(cluster.ask(leader, request), WRITTEN);
         assert_eq!(cluster.read(leader, "k"), Some("v".into()));
     }

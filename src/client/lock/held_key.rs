@@ -147,10 +147,11 @@ impl HeldKey {
         let reply = match call.send(write) {
             Err(error) if call.host().has_passed(write.expires_at()) => {
                 // It has no condition, so a repetition could replace a newer holder. Its own key expires.
+                let result = if write.is_answer_gone { Ok(()) } else { Err(error) };
                 self.unanswered = None;
                 self.has_written = true;
                 self.has_lost_track = true;
-                return Err(error);
+                return result;
             }
             sent => sent?,
         };

@@ -431,6 +431,9 @@ impl Call<'_> {
         match result {
             Ok(reply) => {
                 self.client.writes.on_reply(&exchange.prepared.request, &reply);
+                if reply.is_answer_gone() {
+                    exchange.prepared.on_answer_gone(self.host());
+                }
                 let has_open = exchange.has_open();
                 if let Some(reply) = exchange.retry.on_reply(attempt, endpoint, reply, has_open) {
                     return Some(reply);
@@ -519,6 +522,9 @@ impl Call<'_> {
 
         self.client.nodes.move_on();
         exchange.record_doubt();
+        if exchange.prepared.is_answer_gone {
+            return Err(Error::answer_gone());
+        }
 
         // An attempt of an earlier call counts as one that is still open.
         let mut error = exchange.retry.error(has_open || exchange.prepared.is_in_doubt());

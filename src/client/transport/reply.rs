@@ -153,6 +153,11 @@ impl Reply {
         self.has_code("taken-over")
     }
 
+    /// Whether an earlier attempt has taken effect, and the cluster has dropped its answer.
+    pub(super) fn is_answer_gone(&self) -> bool {
+        self.head.status == 504 && self.has_code("answer-gone")
+    }
+
     /// Whether the node has no connection to spare. Its other connections work.
     pub(super) fn is_out_of_connections(&self) -> bool {
         self.has_code("too-many-connections")

@@ -46,6 +46,8 @@ pub(crate) struct Prepared {
     /// `Some` once a call has not learned whether it was applied: the end of the [`RETRY_WINDOW`]. A later refusal
     /// does not change that.
     pub(super) window_end: Option<BootTime>,
+    /// It has taken effect, but no retry can get its answer.
+    pub(crate) is_answer_gone: bool,
 }
 
 impl Prepared {
@@ -56,6 +58,18 @@ impl Prepared {
     /// Whether the cluster may have applied it, and forgotten that before a repetition arrives.
     pub(crate) fn may_be_forgotten(&self, now: BootTime) -> bool {
         self.window_end.is_some_and(|end| end <= now)
+    }
+
+    /// The cluster rejects every further attempt with this idempotency key. So the write ends, or goes on as a new
+    /// one if that is harmless.
+    pub(super) fn on_answer_gone(&mut self, host: &dyn Host) {
+        if self.request.is_harmless_twice {
+            self.request.headers.retain(|(name, _)| *name != IDEMPOTENCY_KEY);
+            self.request.headers.push((IDEMPOTENCY_KEY, host.random_name()));
+        } else {
+            self.is_answer_gone = true;
+            self.window_end = Some(host.now());
+        }
     }
 
     /// No call sends it from this time on.
@@ -104,7 +118,7 @@ impl Request {
         if self.needs_idempotency_key {
             self.headers.push((IDEMPOTENCY_KEY, host.random_name()));
         }
-        Prepared { request: self, created_at: host.now(), window_end: None }
+        Prepared { request: self, created_at: host.now(), window_end: None, is_answer_gone: false }
     }
 
     /// Renews a key, or the keys with a prefix, for `ttl`.

@@ -3,14 +3,15 @@
 //!
 //! | rule | it objects if | because | the client gets |
 //! |---|---|---|---|
-//! | deadline | the write was on its way for too long | it could replace newer values | 504, at its timeout |
-//! | retry | an earlier attempt took effect, and its outcome was dropped | it would be applied twice | 504 |
-//! | level | the write needs a format that the cluster cannot use | an older node would stop at the entry | 409, or 503 |
-//! | memory | the write needs memory that a live voter lacks | the kernel would kill that node | 507 |
+//! | deadline | a forwarded write comes long after its client's timeout | it could replace newer values | 504, at that timeout |
+//! | retry | the leader knows that the write took effect, and its outcome was dropped; locks pass | it would be applied twice | 504 |
+//! | level | the write needs a higher format level, and may not raise it: see `level.rs` | an older node would stop at the entry | 409 if members are too old, else 503 |
+//! | memory | a live voter lacks the memory; at its limit, all growth is rejected until some is freed | the kernel would kill that node | 507 |
 //! | line | the client would take the last room in the lines | other clients must be able to wait | 409 |
 //!
 //! The rules read the applied state. If entries that are not applied yet could change the verdict, the write
-//! waits for them. So do all writes after it, and therefore a rule waits only close to its limit.
+//! waits for them. So do all writes after it, and therefore a rule waits only if those entries, at their worst,
+//! reach its limit.
 //!
 //! A full disk is no verdict, because only the append shows it. A write that [grows](Leadership::grows) the data
 //! is then rejected with 507, unless a voter with space can take over.
@@ -91,7 +92,7 @@ impl<S: NodeStorage> Leader<'_, S> {
 
     // ---- deadline -------------------------------------------------------------------------------
 
-    /// Only a forwarded write carries a deadline.
+    /// Only a forwarded write carries a deadline. Its origin's clock lags, so a short delay is allowed.
     fn judge_deadline(&mut self, write: &EncodedWrite) -> Verdict {
         match deadline_of(&write.payload) {
             Some(deadline) if self.time() - deadline > STANDSTILL_MS => Verdict::Discard,
@@ -105,7 +106,7 @@ impl<S: NodeStorage> Leader<'_, S> {
     /// enter the log only if that outcome will still be there.
     fn judge_retry(&mut self, write: &EncodedWrite) -> Verdict {
         let Some(key) = write.idempotency_key() else { return Verdict::Append };
-        // It takes only what is free, and its client may need it again after the key has expired.
+        // A standby sends the same request through any outage, and needs the lock again if its key has expired.
         if matches!(write.kind, WriteKind::Acquisition { .. }) {
             return Verdict::Append;
         }
@@ -136,8 +137,9 @@ impl<S: NodeStorage> Leader<'_, S> {
         if let Some(Outcome::NodesTooOld(old_nodes)) = refusal {
             return Verdict::Reject(Rejection::Level { old_nodes });
         }
-        // The origin of an attribution may have seen an upgrade that was not committed.
+        // An origin adds the writer once it has seen an upgrade. That upgrade may have been lost with its leader.
         let is_for_attribution = write.level() != write.command.level();
+        // The state machine would skip it.
         let is_overtaken = !self.store.sessions().is_newer(encoded.id());
         if refusal.is_some() || is_for_attribution || is_overtaken {
             return Verdict::Reject(Rejection::Level { old_nodes: Vec::new() });
