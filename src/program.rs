@@ -106,7 +106,7 @@ fn start_node(arguments: &NodeArguments) -> Result<(), Failure> {
         match run_node(&settings, may_suspect, signals)? {
             Ok(()) => return Ok(()),
             Err(RunError::Storage(StorageError::StartOver(reason))) => {
-                log::error!(target: LOG_TARGET, "{reason}")
+                log::error!(target: LOG_TARGET, "{reason}");
             }
             Err(error @ RunError::Storage(StorageError::Refused(_))) => return Err(Failure::usage(error)),
             Err(error @ RunError::Storage(StorageError::Removed)) => return Err(Failure::removed(error)),

@@ -316,7 +316,7 @@ impl Writes {
             let write = self.remove(oldest);
             match outcome {
                 Outcome::NotApplied(_) => {
-                    self.note_refusal(write.ticket, idempotency_key_of(&write.encoded.payload))
+                    self.note_refusal(write.ticket, idempotency_key_of(&write.encoded.payload));
                 }
                 // No other entry leaves an outcome unknown.
                 Outcome::OutcomeUnknown => self.rejected_retries.extend(write.ticket),

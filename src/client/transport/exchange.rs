@@ -140,7 +140,7 @@ impl Call<'_> {
         while !self.is_cancelled() {
             match self.step(&mut exchange, is_stream) {
                 ExchangeState::GoesOn | ExchangeState::TakenOver => {
-                    self.wait_for_step(&exchange, Wakeups::default())
+                    self.wait_for_step(&exchange, Wakeups::default());
                 }
                 ExchangeState::Replied(reply, connection) => return Ok((reply, Some(connection))),
                 ExchangeState::Ended => break,

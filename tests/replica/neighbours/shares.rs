@@ -166,7 +166,7 @@ fn the_outcomes_of_the_client_that_holds_most_expire_first() {
         let request = with_token(token, TXN, &transaction(deletions)).replacen("\r\n", &header, 1);
         let pipe = world.connect(world.troubled, &request);
         let answer = take_answer(&mut pipe.state().output, false).expect("it is HTTP").expect("it is whole");
-        answer.json()["revision"].as_u64().ok_or((answer.head.status, answer.json()["code"].clone()))
+        answer.json()["revision"].as_u64().ok_or((answer.status, answer.json()["code"].clone()))
     };
 
     let modest = revision_of("modest", 0, 1).expect("it succeeds");
