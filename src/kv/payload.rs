@@ -242,33 +242,6 @@ fn wall_clock_field(payload: &[u8]) -> Range<usize> {
     start + 1..start + ATTRIBUTION_HEADER_BYTES
 }
 
-/// The key of a [`Command::Put`], if it has at most 255 bytes. The payload is not decoded, and need not be valid.
-pub(crate) fn put_key_of(payload: &[u8]) -> Option<&[u8]> {
-    /// The variant, and the head of the list of its five fields.
-    const BEGINNING: &[u8] = b"\x81\xa3Put\x95";
-
-    // MessagePack's `fixstr` and `str 8`.
-    match command_of(payload)?.strip_prefix(BEGINNING)? {
-        [marker @ 0xa0..=0xbf, rest @ ..] => rest.get(..usize::from(marker - 0xa0)),
-        [0xd9, len, rest @ ..] => rest.get(..usize::from(*len)),
-        _ => None,
-    }
-}
-
-/// The encoded command of a payload. `None` if the bytes are too short for one.
-fn command_of(payload: &[u8]) -> Option<&[u8]> {
-    let key_len = usize::from(*payload.get(HEADER_BYTES - 1)?);
-    let body = payload.get(HEADER_BYTES + key_len..)?;
-    if level_of(payload) < HISTORY_LEVEL {
-        return Some(body);
-    }
-    let attribution_len = match usize::from(*body.first()?) {
-        0 => 1,
-        writer_len => ATTRIBUTION_HEADER_BYTES + writer_len,
-    };
-    body.get(attribution_len..)
-}
-
 /// Writes the client's deadline, if known, into an encoded payload. The leader replaces it with the proposal
 /// time.
 ///
@@ -339,7 +312,7 @@ pub fn is_same_write(payload: &[u8], other: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kv::command::{Condition, OPERATION_OVERHEAD_BYTES};
+    use crate::kv::command::OPERATION_OVERHEAD_BYTES;
     use crate::kv::snapshot::format;
     use crate::limits::{
         COMMAND_OVERHEAD_BYTES_MAX, CONDITION_REVISIONS_MAX, CONTENT_TYPE_BYTES_MAX, EXPIRIES_MAX,
@@ -359,34 +332,6 @@ mod tests {
             stamp_deadline(&mut payload, deadline);
             assert_eq!(deadline_of(&payload), deadline);
             assert!(u64_at(&payload, TIME.start) <= COUNTER_MAX);
-        }
-    }
-
-    #[test]
-    fn the_key_of_a_put_is_found_without_decoding() {
-        let attribution = Attribution { time_s: 1, writer: "web".into() };
-        for key_len in [1, 31, 32, 255, 256] {
-            for (idempotency_key, attribution) in
-                [(None, None), (Some("once".into()), Some(attribution.clone()))]
-            {
-                let key = "k".repeat(key_len);
-                let command = Command::Put {
-                    key: key.clone(),
-                    value: b"v".as_slice().into(),
-                    content_type: None,
-                    condition: Condition::default(),
-                    ttl_ms: None,
-                };
-                let id = WriteId { origin: NodeId(1), incarnation: Incarnation(1), seq: 1 };
-                let write = Write { command, idempotency_key, attribution };
-                let payload = Payload { id, time: LogicalTime(0), write }.encode();
-
-                let expected = if key_len <= 255 { Some(key.as_bytes()) } else { None };
-                assert_eq!(put_key_of(&payload), expected);
-                for len in 0..payload.len() {
-                    assert!([None, expected].contains(&put_key_of(&payload[..len])), "{len} bytes");
-                }
-            }
         }
     }
 

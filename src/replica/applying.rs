@@ -15,6 +15,7 @@ use crate::replica::io::Outcome;
 use crate::replica::lines::waits::LineStep;
 use crate::replica::replica::Replica;
 use crate::replica::restore::apply_without_command;
+use crate::util::cache::Batch;
 use crate::util::time::Millis;
 
 /// Each entry counts as at least this many bytes of [`APPLY_BYTES_PER_TURN_MAX`]. Applying a small entry
@@ -100,21 +101,21 @@ impl<S: NodeStorage> Replica<S> {
     fn apply_within_budget(&mut self, now: Millis) -> Result<(), StorageError> {
         // All that has waited for a long entry is served before the next one begins.
         if !self.store.is_settled() {
-            self.apply_next(now)?;
+            self.apply_next(now, None)?;
             return Ok(());
         }
 
         let bytes_max = APPLY_BYTES_PER_TURN_MAX.min(self.shares.bytes(Share::Changes) / 2);
         let mut bytes = 0;
-        let mut prefetched = self.store.applied_index();
+        let mut decoded = Batch::new();
         while self.store.applied_index() < self.raft.commit_index()
             && bytes < bytes_max
             && !self.waits_for_snapshot()
         {
-            if prefetched == self.store.applied_index() {
-                prefetched = self.prefetch_writes();
+            if decoded.is_empty() {
+                self.prefetch_writes(&mut decoded);
             }
-            let Some(work) = self.apply_next(now)? else { break };
+            let Some(work) = self.apply_next(now, decoded.pop())? else { break };
             bytes += work.max(APPLY_BYTES_PER_ENTRY_MIN);
         }
         Ok(())
@@ -137,8 +138,8 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// Applies one entry, and returns the bytes written and read for it. `None`: the entry needs another
-    /// turn.
-    fn apply_next(&mut self, now: Millis) -> Result<Option<usize>, StorageError> {
+    /// turn. `decoded` is its payload, if that is known.
+    fn apply_next(&mut self, now: Millis, decoded: Option<Payload>) -> Result<Option<usize>, StorageError> {
         let index = self.store.applied_index().next();
         let entry = self.raft.storage().entry(index)?;
         let bytes = entry.bytes().len();
@@ -148,9 +149,15 @@ impl<S: NodeStorage> Replica<S> {
             return Ok(Some(bytes));
         }
 
-        let own_command = self.writes.on_committed(entry.payload());
-        let decoded = Payload::decode_with(entry.payload(), self.store.writers(), own_command);
-        let payload = decoded.map_err(|error| cannot_apply(entry, &error))?;
+        self.writes.on_committed(entry.payload());
+        let payload = match decoded {
+            Some(payload) => payload,
+            None => {
+                let own_command = self.writes.take_command(entry.payload());
+                Payload::decode_with(entry.payload(), self.store.writers(), own_command)
+                    .map_err(|error| cannot_apply(entry, &error))?
+            }
+        };
         self.raft.storage().release(entry);
         let id = payload.id;
         let traits = CommandTraits::of(&payload.write);

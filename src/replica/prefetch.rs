@@ -1,17 +1,19 @@
 //! Tells the state machine which keys the next writes and reads have: see [`cache`](crate::util::cache).
 
-use crate::kv::payload::put_key_of;
+use crate::kv::payload::Payload;
+use crate::raft::entry::EntryKind;
 use crate::raft::storage::NodeStorage;
 use crate::raft::types::Index;
 use crate::replica::replica::Replica;
 use crate::util::cache::{BATCH_LEN_MAX, BATCH_LEN_MIN, Batch};
 
-/// Most bytes in a batch of entries. Larger ones take longer to read twice than their lookups take.
+/// Most bytes in a batch of entries. Their values are all in memory at once.
 const BATCH_BYTES_MAX: u64 = 64 << 10;
 
 impl<S: NodeStorage> Replica<S> {
-    /// Prepares for the next committed entries, and returns the last of them.
-    pub(super) fn prefetch_writes(&self) -> Index {
+    /// Decodes the next committed entries into the empty `decoded`, the last one first, and prepares for their keys.
+    /// Does nothing if that would not pay.
+    pub(super) fn prefetch_writes(&mut self, decoded: &mut Batch<Payload>) {
         let storage = self.raft.storage();
         let applied = self.store.applied_index();
         let last = self.raft.commit_index().min(Index(applied.0 + BATCH_LEN_MAX as u64));
@@ -19,20 +21,27 @@ impl<S: NodeStorage> Replica<S> {
             || !self.store.can_prefetch()
             || storage.log_bytes_after(applied) > storage.log_bytes_after(last) + BATCH_BYTES_MAX
         {
-            return last;
+            return;
         }
 
-        let mut keys = Batch::new();
         for index in applied.next().0..=last.0 {
             // A damaged entry stops the node when it is applied.
             let Ok(entry) = storage.entry(Index(index)) else { break };
-            if let Some(key) = put_key_of(entry.payload()) {
-                keys.push(key);
+            if entry.kind() != EntryKind::Command {
+                break;
             }
+            let own_command = self.writes.take_command(entry.payload());
+            let Ok(payload) = Payload::decode_with(entry.payload(), self.store.writers(), own_command) else {
+                break;
+            };
+            decoded.push(payload);
         }
+        decoded.reverse();
+
+        let keys = decoded.iter().filter_map(|payload| payload.write.command.key());
+        let keys: Batch<&[u8]> = keys.map(str::as_bytes).collect();
         self.store.prefetch_writes(&keys);
         self.history.prefetch_oldest(keys.len());
-        last
     }
 
     /// Prepares for the reads that are answered next.

@@ -10,7 +10,9 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::kv::command::{Command, Write};
-use crate::kv::payload::{HEADER_BYTES, Payload, id_of, idempotency_key_of, is_same_write, stamp_deadline};
+use crate::kv::payload::{
+    HEADER_BYTES, PAYLOAD_HEAD_BYTES, Payload, id_of, idempotency_key_of, is_same_write, stamp_deadline,
+};
 use crate::kv::session::WriteId;
 use crate::limits::{
     FORWARD_BYTES_MAX, REQUEST_TIMEOUT_MS_DEFAULT, SMALL_WRITE_BYTES_MAX, WRITES_IN_FLIGHT_BYTES_MAX,
@@ -256,25 +258,26 @@ impl Writes {
         payloads
     }
 
-    /// The entry with this payload is about to be applied. If it is a write of this process, returns its command
-    /// if that was kept. A large value is freed instead, before the state machine makes its own copy.
-    pub(crate) fn on_committed(&mut self, payload: &[u8]) -> Option<Command> {
-        // The payload is not validated yet.
-        if payload.len() < HEADER_BYTES {
-            return None;
+    /// The entry with this payload is about to be applied. If it is a large write of this process, frees the
+    /// value before the state machine makes its own copy.
+    pub(crate) fn on_committed(&mut self, payload: &[u8]) {
+        if payload.len() >= LARGE_PAYLOAD_BYTES_MIN
+            && let Some(seq) = self.seq_of_entry(payload)
+        {
+            self.get_mut(seq).payload.set_committed();
+            self.bytes -= payload.len() - PAYLOAD_HEAD_BYTES;
         }
-        let seq = self.own_seq(id_of(payload))?;
-        let own = &mut self.waiting.get_mut(&seq)?.encoded.payload;
-        if !own.is_applied_as(payload) {
-            return None;
-        }
+    }
 
-        if payload.len() >= LARGE_PAYLOAD_BYTES_MIN {
-            self.bytes -= own.len();
-            own.set_committed();
-            self.bytes += own.len();
-        }
-        self.cache.take_command(seq)
+    /// The command of an entry, if it is a write of this process that was kept decoded.
+    pub(crate) fn take_command(&mut self, payload: &[u8]) -> Option<Command> {
+        self.cache.take_command(self.seq_of_entry(payload)?)
+    }
+
+    /// The waiting write that has this whole payload, which need not be valid.
+    fn seq_of_entry(&self, payload: &[u8]) -> Option<u64> {
+        let seq = self.own_seq(id_of(payload.get(..HEADER_BYTES)?))?;
+        if is_same_write(self.payload(seq)?, payload) { Some(seq) } else { None }
     }
 
     /// Takes the client of the write whose entry has this payload, so that the write ends without a reply.
