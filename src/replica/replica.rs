@@ -32,6 +32,8 @@ use crate::util::time::{LogicalTime, Millis};
 /// A process's write sequence numbers start at a random value with this many bits, so that they are not
 /// reused after a disk is rolled back.
 pub const WRITE_SEQ_START_BITS: u32 = 40;
+/// The list of replies keeps the memory for this many between turns.
+const REPLIES_KEPT_MAX: usize = 128;
 
 /// The settings of a replica.
 #[derive(Clone, Debug)]
@@ -428,7 +430,8 @@ impl<S: NodeStorage> Replica<S> {
         self.renewals.expire(now, revision, &mut self.replies);
         self.doubt_refusals(now)?;
 
-        let replies = std::mem::take(&mut self.replies);
+        let replies = self.replies.split_off(0);
+        self.replies.shrink_to(REPLIES_KEPT_MAX);
         let renewed = std::mem::take(&mut self.renewed);
         Ok(TurnOutput { messages: synced.messages, replies, renewed })
     }

@@ -200,6 +200,7 @@ impl Chunk {
             let bytes = Arc::make_mut(&mut self.bytes);
             // Growing in steps would leave small pieces all over the heap.
             bytes.reserve_exact(CHUNK_BYTES_MAX - start);
+            self.spans.reserve_exact(CHUNK_VERSIONS_MAX - self.spans.len());
             encode_version(version, bytes);
         }
 

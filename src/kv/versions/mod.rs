@@ -29,12 +29,14 @@ pub(super) mod stored;
 
 use std::ops::{Bound, RangeBounds as _};
 
+use arrayvec::ArrayVec;
+
 use crate::kv::version::{Position, Version, VersionKind, VersionLimits};
 use crate::kv::versions::index::{Summary, VersionIndex, repeat_in};
 use crate::kv::versions::ledger::{Budget, Ledger};
 use crate::kv::versions::list::{FrozenVersions, Place};
 use crate::kv::versions::stored::StoredVersion;
-use crate::limits::{KEY_VERSIONS_MAX, VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_MAX};
+use crate::limits::{KEY_BYTES_MAX, KEY_VERSIONS_MAX, VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_MAX};
 use crate::raft::types::Index;
 use crate::util::cache::Batch;
 
@@ -322,7 +324,8 @@ impl Versions {
     }
 
     fn remove(&mut self, place: Place, position: Position) {
-        let key = self.ledger.list.get(place).key().to_vec();
+        let mut key = ArrayVec::<u8, KEY_BYTES_MAX>::new();
+        key.try_extend_from_slice(self.ledger.list.get(place).key()).expect("keys are checked");
         self.by_key.update(&key, |summaries| self.ledger.remove(place, position, summaries));
     }
 
