@@ -200,7 +200,8 @@ impl Plan {
             }
         }
         if classes.has(Class::FewAnswers) {
-            let excluded = [Class::Scripts, Class::Leases, Class::Lines, Class::RealClients];
+            // `keva recover` would apply the log with the real limits.
+            let excluded = [Class::Survivor, Class::Scripts, Class::Leases, Class::Lines, Class::RealClients];
             classes =
                 excluded.into_iter().fold(classes, Classes::without).with(Class::Rich).with(Class::Repeats);
         }
