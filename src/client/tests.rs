@@ -256,12 +256,12 @@ fn a_write_whose_answer_is_gone_ends_at_once() {
 }
 
 #[test]
-fn a_lock_whose_answer_is_gone_is_written_under_a_new_name() {
-    let (host, mut client) = start(&[BROKEN, Step::reply(412, ""), BROKEN, ANSWER_GONE, DONE]);
-    assert_eq!(LockKey::new(client.host(), "k", TTL).try_take(&mut client.call()), Ok(true));
+fn a_harmless_write_whose_answer_is_gone_gets_a_new_idempotency_key() {
+    let (host, mut client) = start(&[BROKEN, ANSWER_GONE, DONE]);
+    assert_eq!(kind_of(client.call().execute(Put::new("k", "v").into_request().harmless_twice())), None);
     let requests = &host.world().requests;
     let name = |at: usize| requests[at].lines().find(|line| line.starts_with("Idempotency-Key"));
-    assert!(name(2) == name(3) && name(3) != name(4), "{requests:?}");
+    assert!(name(0) == name(1) && name(1) != name(2), "{requests:?}");
 }
 
 #[test]
