@@ -127,6 +127,7 @@ impl Faults {
         if env.network.borrow_mut().closed_to_users == Some(node) && class != Class::Foreign {
             return;
         }
+        let has_visitor = env.network.borrow().closed_to_users.is_some();
         env.trace(|| format!("fault: {class} on node{}", node + 1));
         match class {
             Class::Partition => {
@@ -216,7 +217,8 @@ impl Faults {
                 let free = nodes[node].is_disk_full.then(|| rng.usize(..env.plan.segment_bytes * 3));
                 disks[node].update_faults(|faults| faults.free_bytes = free);
             }
-            Class::Rot if rng.bool() && env.checks.may_harm(node, disks) => {
+            // Without its data, the node would join the visitor's cluster.
+            Class::Rot if rng.bool() && !has_visitor && env.checks.may_harm(node, disks) => {
                 // Observe the node first: what it wrote in a paused turn may be unreadable afterwards.
                 if let Some(process) = &nodes[node].process {
                     env.checks.observe(&mut env.marks, node, &process.node.replica, disks);
