@@ -63,8 +63,8 @@ impl Error {
     }
 
     pub(super) fn answer_gone() -> Error {
-        let reason = "the write has taken effect, but its reply was lost, and the cluster no longer has its answer; \
-                      read the key instead of writing again";
+        let reason = "the request was executed, but the cluster no longer has its answer; read the key to see \
+                      the result, and do not write again";
         Error::new(ErrorKind::Unknown, reason)
     }
 

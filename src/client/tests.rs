@@ -265,11 +265,11 @@ fn a_harmless_write_whose_answer_is_gone_gets_a_new_idempotency_key() {
 }
 
 #[test]
-fn a_held_key_whose_answer_is_gone_is_written_again_when_it_has_expired() {
-    let (host, mut client) = start(&[BROKEN, ANSWER_GONE, Step::reply(204, ""), DONE]);
-    let mut key = HeldKey::new("k", "v", TTL);
-    for _ in 0..2 {
+fn a_held_key_whose_answer_is_gone_is_known_by_its_value() {
+    for (value, is_own) in [("v", true), ("other", false)] {
+        let (_, mut client) = start(&[BROKEN, ANSWER_GONE, Step::reply(200, value)]);
+        let mut key = HeldKey::new("k", "v", TTL);
         assert_eq!(key.keep(&mut client, &|| false), Ok(()));
+        assert_eq!(key.is_held(), is_own);
     }
-    assert!(host.world().requests[3].contains("if_absent"));
 }

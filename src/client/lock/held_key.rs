@@ -145,13 +145,22 @@ impl HeldKey {
     fn finish_write(&mut self, call: &mut Call<'_>) -> Result<(), Error> {
         let Some(write) = &mut self.unanswered else { return Ok(()) };
         let reply = match call.send(write) {
+            Err(_) if write.is_answer_gone => {
+                // The write has taken effect. Only the value can tell whether the key is still its own.
+                let found = call.get(&self.key).map_err(Error::after_possible_write)?;
+                self.revision =
+                    found.filter(|item| item.value == self.value.as_bytes()).map(|item| item.revision);
+                self.since = Some(write.created_at);
+                self.has_written = true;
+                self.unanswered = None;
+                return Ok(());
+            }
             Err(error) if call.host().has_passed(write.expires_at()) => {
                 // It has no condition, so a repetition could replace a newer holder. Its own key expires.
-                let result = if write.is_answer_gone { Ok(()) } else { Err(error) };
                 self.unanswered = None;
                 self.has_written = true;
                 self.has_lost_track = true;
-                return result;
+                return Err(error);
             }
             sent => sent?,
         };
