@@ -185,7 +185,7 @@ fn write_panic(panic: &PanicHookInfo<'_>) {
 
 /// Whether standard error is the systemd journal, which adds its own timestamps. `JOURNAL_STREAM` then holds
 /// its device and inode.
-static IS_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
+pub(crate) static IS_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
     let Ok(journal) = std::env::var("JOURNAL_STREAM") else { return false };
     let Ok(stat) = rustix::fs::fstat(io::stderr()) else { return false };
     journal == format!("{}:{}", stat.st_dev, stat.st_ino)

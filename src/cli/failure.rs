@@ -35,7 +35,7 @@ const EXIT_NOT_APPLIED: u8 = 117;
 /// All, some or none of the writes were applied.
 const EXIT_UNKNOWN: u8 = 118;
 /// Another client holds the lock. `timeout` uses this code when its time is up.
-pub(super) const EXIT_BUSY: u8 = 124;
+const EXIT_BUSY: u8 = 124;
 /// Keva itself failed, not the user's command. `env` and `timeout` use the same code.
 const EXIT_RUNNER_FAILED: u8 = 125;
 /// The user's command exists, but cannot be started.
@@ -68,6 +68,11 @@ impl Failure {
     /// The cluster has answered: what was asked for does not exist, or a condition is false.
     pub(super) fn no(reason: impl ToString) -> Failure {
         Failure { code: EXIT_NO, reason: reason.to_string() }
+    }
+
+    /// The wait for a lock has run out.
+    pub(super) fn busy(reason: impl ToString) -> Failure {
+        Failure { code: EXIT_BUSY, reason: reason.to_string() }
     }
 
     /// The cluster has not served a request.

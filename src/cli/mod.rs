@@ -11,6 +11,7 @@
 //! | `admin` | `status`, `remove`, `upgrade`, `access`, `token`, `secret` and `bench` |
 //! | `slips` | notices a mistyped name, an empty variable, and the wrong file or directory |
 //! | `process` | what they need from the operating system: input, output, signals, child processes, time |
+//! | `network` | the same for floating addresses: netlink, and announcements |
 //!
 //! `arguments` parses the command line, and `command` passes it to one of these commands.
 //!
@@ -35,6 +36,7 @@ mod import;
 pub(crate) mod keys;
 pub(crate) mod lock;
 mod manual;
+mod network;
 mod options;
 pub(crate) mod process;
 mod slips;

@@ -8,9 +8,14 @@ use crate::paths::{Mention, mentions};
 
 /// The maximum number of lines in a source file, without the tests at its end.
 const LINES_MAX: usize = 550;
-/// The only files with unsafe code: one maps files, one gives free memory back, and one handles rare signals.
-const UNSAFE_FILES: [&str; 3] =
-    ["src/storage/disk/region.rs", "src/server/system/memory.rs", "src/cli/process/system_signals.rs"];
+/// The only files with unsafe code: one maps files, one gives free memory back, one handles rare signals, and one
+/// sends Ethernet frames.
+const UNSAFE_FILES: [&str; 4] = [
+    "src/storage/disk/region.rs",
+    "src/server/system/memory.rs",
+    "src/cli/process/system_signals.rs",
+    "src/cli/network/packet_socket.rs",
+];
 /// Modules that must give the same results for the same calls.
 const CORE: &[&str] = &["raft", "kv", "replica"];
 /// Packages that the core may use: they compute, and do nothing else.

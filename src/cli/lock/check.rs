@@ -1,27 +1,33 @@
 //! The health check of `keva lock` and `keva hold`: a shell command that is repeated, one run at a time.
 
-use std::os::unix::process::CommandExt as _;
-use std::process::{Command, Stdio};
+use std::io::Write as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 use std::time::Duration;
 
 use clap::{Args, value_parser};
-use rustix::process::{Pid, Signal, WaitStatus, kill_process, kill_process_group};
+use rustix::process::{Pid, WaitStatus};
 
 use crate::cli::duration::duration;
+use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::output::warn_unless_blocked;
 use crate::cli::process::running_command::RunningCommand;
+use crate::cli::process::shell_run::{ShellRun, reap_children, shell_script};
 use crate::cli::process::signals::Signals;
-use crate::cli::process::system_signals::KillSwitch;
-use crate::cli::process::tree::descendants;
 
 /// Longest pause after a failure, so that a service is announced soon after it has started.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The least default interval and timeout beside a floating address, whose TTL is short.
+const BACKGROUND_TIME_MIN: Duration = Duration::from_secs(1);
+/// How often a thread looks whether a run has exited. SIGCHLD wakes only the main thread.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub(super) struct CheckOptions {
     /// Keep the key only while this shell command succeeds
-    #[arg(id = "check", long, value_name = "COMMAND", value_parser = check_script)]
+    #[arg(id = "check", long, value_name = "COMMAND", value_parser = shell_script)]
     script: Option<String>,
 
     /// Time between two checks; at most 1s while the command starts or is sick [default: a third of --ttl]
@@ -40,14 +46,6 @@ pub(super) struct CheckOptions {
     failures_max: u32,
 }
 
-/// An empty script would always succeed. It usually comes from a variable that is not set.
-fn check_script(text: &str) -> Result<String, String> {
-    if text.trim().is_empty() {
-        return Err(String::from("it must not be empty"));
-    }
-    Ok(text.to_owned())
-}
-
 impl CheckOptions {
     pub(super) fn is_given(&self) -> bool {
         self.script.is_some()
@@ -60,11 +58,33 @@ impl CheckOptions {
         ttl: Duration,
         start_time: Duration,
         consequence: &'static str,
-    ) -> Option<Check<'_>> {
+    ) -> Option<Check> {
+        self.with_default_time(ttl / 3, start_time, consequence)
+    }
+
+    /// The check for floating addresses without a command. It runs until this process exits.
+    pub(super) fn start_in_background(
+        &self,
+        ttl: Duration,
+        signals: &Signals,
+    ) -> Result<Option<BackgroundCheck>, Failure> {
+        let consequence =
+            "this host takes no address until it succeeds, so it must succeed without the address";
+        let default_time = BACKGROUND_TIME_MIN.max(ttl / 3);
+        let check = self.with_default_time(default_time, Duration::ZERO, consequence);
+        check.map(|check| BackgroundCheck::start(check, signals)).transpose()
+    }
+
+    fn with_default_time(
+        &self,
+        time: Duration,
+        start_time: Duration,
+        consequence: &'static str,
+    ) -> Option<Check> {
         Some(Check {
-            script: self.script.as_deref()?,
-            interval: self.interval.unwrap_or(ttl / 3),
-            timeout: self.timeout.unwrap_or(ttl / 3),
+            script: self.script.clone()?,
+            interval: self.interval.unwrap_or(time),
+            timeout: self.timeout.unwrap_or(time),
             failures_max: self.failures_max,
             consequence,
             run: None,
@@ -72,6 +92,39 @@ impl CheckOptions {
             health: Health::Starting { until: BootTime::now() + start_time },
             failures: 0,
         })
+    }
+}
+
+/// A check with a thread of its own, for a process that has no other children.
+#[derive(Debug)]
+pub(super) struct BackgroundCheck {
+    is_passing: Arc<AtomicBool>,
+}
+
+impl BackgroundCheck {
+    fn start(mut check: Check, signals: &Signals) -> Result<BackgroundCheck, Failure> {
+        // Otherwise the signal thread would reap the runs.
+        signals.end_at_once(false);
+        let mut waker = signals.waker()?;
+        let is_passing = Arc::new(AtomicBool::new(false));
+        let shared = Arc::clone(&is_passing);
+        let spawned = thread::Builder::new().spawn(move || {
+            loop {
+                reap_children(|pid, status| check.on_exit(pid, status));
+                check.act_if_due();
+                if shared.swap(check.is_passing(), Ordering::SeqCst) != check.is_passing() {
+                    // A full socket wakes the main thread too.
+                    let _ = waker.write(&[0]);
+                }
+                thread::sleep(if check.run.is_some() { EXIT_POLL_INTERVAL } else { check.time_left() });
+            }
+        });
+        spawned.map_err(|error| Failure::no_thread(&error))?;
+        Ok(BackgroundCheck { is_passing })
+    }
+
+    pub(super) fn is_passing(&self) -> bool {
+        self.is_passing.load(Ordering::SeqCst)
     }
 }
 
@@ -84,13 +137,13 @@ enum Health {
 
 /// The check and its last results.
 #[derive(Debug)]
-pub(super) struct Check<'a> {
-    script: &'a str,
+pub(super) struct Check {
+    script: String,
     interval: Duration,
     timeout: Duration,
     failures_max: u32,
     consequence: &'static str,
-    run: Option<CheckRun>,
+    run: Option<ShellRun>,
     /// When the run is killed, or when the next one begins.
     due_at: BootTime,
     health: Health,
@@ -98,30 +151,7 @@ pub(super) struct Check<'a> {
     failures: u32,
 }
 
-/// One run, in a process group of its own. Dropping it kills what is left of it.
-#[derive(Debug)]
-struct CheckRun {
-    pid: Pid,
-    has_exited: bool,
-    _kill_switch: Option<KillSwitch>,
-}
-
-impl Drop for CheckRun {
-    fn drop(&mut self) {
-        // Programs such as `timeout` leave the process group. Any of these may have just exited.
-        if !self.has_exited {
-            let children = descendants(self.pid, &[]);
-            // The shell goes first, or it would report the end of its children.
-            let _ = kill_process(self.pid, Signal::KILL);
-            for pid in children {
-                let _ = kill_process(pid, Signal::KILL);
-            }
-        }
-        let _ = kill_process_group(self.pid, Signal::KILL);
-    }
-}
-
-impl Check<'_> {
+impl Check {
     /// Whether a run has succeeded, and only tolerated failures have followed.
     pub(super) fn is_passing(&self) -> bool {
         self.health == Health::Passing
@@ -159,43 +189,37 @@ impl Check<'_> {
             return has_exited;
         }
 
-        if self.run.is_some() {
-            self.fail(&format!("did not end within {:.1?}", self.timeout));
-        } else {
-            self.start();
-        }
+        self.act_if_due();
         if let Some(run) = &self.run {
             command.exclude(run.pid);
         }
         false
     }
 
-    /// Takes note of a child process that has exited. It need not be the check.
-    fn on_exit(&mut self, pid: Pid, status: WaitStatus) {
-        let Some(run) = &mut self.run else { return };
-        if run.pid != pid {
+    fn act_if_due(&mut self) {
+        if !self.due_at.has_passed() {
             return;
         }
+        if self.run.is_some() {
+            return self.fail(&format!("did not end within {:.1?}", self.timeout));
+        }
 
-        run.has_exited = true;
-        match status.exit_status() {
-            Some(0) => self.pass(),
-            Some(code) => self.fail(&format!("failed with exit code {code}")),
-            None => self.fail("was ended by a signal"),
+        match ShellRun::start(&self.script) {
+            Ok(run) => {
+                self.run = Some(run);
+                self.due_at = BootTime::now() + self.timeout;
+            }
+            Err(error) => self.fail(&format!("cannot be started: {error}")),
         }
     }
 
-    fn start(&mut self) {
-        let mut command = Command::new("sh");
-        command.args(["-c", self.script]).stdin(Stdio::null()).stdout(Stdio::null()).process_group(0);
-        let pid = match command.spawn() {
-            Ok(child) => Pid::from_child(&child),
-            Err(error) => return self.fail(&format!("cannot be started: {error}")),
-        };
-
-        let kill_switch = KillSwitch::new(-pid.as_raw_nonzero().get()).ok();
-        self.run = Some(CheckRun { pid, has_exited: false, _kill_switch: kill_switch });
-        self.due_at = BootTime::now() + self.timeout;
+    /// Takes note of a child process that has exited. It need not be the check.
+    fn on_exit(&mut self, pid: Pid, status: WaitStatus) {
+        match self.run.as_mut().and_then(|run| run.on_exit(pid, status)) {
+            Some(Ok(())) => self.pass(),
+            Some(Err(failure)) => self.fail(&failure),
+            None => {}
+        }
     }
 
     fn pass(&mut self) {

@@ -208,7 +208,7 @@ impl Hold {
     fn report_health(
         &self,
         command: &mut RunningCommand,
-        mut check: Option<Check<'_>>,
+        mut check: Option<Check>,
         state: &CommandState,
         signals: &Signals,
     ) {

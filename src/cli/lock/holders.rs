@@ -3,6 +3,7 @@
 use std::io::{IsTerminal as _, stderr};
 use std::time::Duration;
 
+use crate::cli::failure::Failure;
 use crate::cli::process::output::warn;
 use crate::client::Client;
 use crate::client::listing::Listing;
@@ -35,6 +36,21 @@ impl Holders {
         Holders { client, name, has_slots, announced: None }
     }
 
+    /// For a lock without slots.
+    pub(super) fn of_key(client: Client, key: &str) -> Holders {
+        Holders { client, name: key.to_owned(), has_slots: false, announced: None }
+    }
+
+    /// A new wait begins.
+    pub(super) fn forget_position(&mut self) {
+        self.announced = None;
+    }
+
+    /// The failure when `--wait` has run out.
+    pub(super) fn busy(mut self, timeout: Duration) -> Failure {
+        Failure::busy(format!("{}; try again later, or with a longer --wait", self.describe(timeout)))
+    }
+
     /// Says why the command waits: at a terminal whenever its place has changed, and once for a standby.
     pub(super) fn announce(&mut self, position: Position, is_standby: bool) {
         let is_due = if stderr().is_terminal() {
@@ -56,7 +72,7 @@ impl Holders {
     }
 
     /// A sentence such as `"host1" has the lock "printer"`.
-    pub(super) fn describe(&mut self, timeout: Duration) -> String {
+    fn describe(&mut self, timeout: Duration) -> String {
         if !self.has_slots {
             let holder =
                 self.lock_holder(timeout).map_or(String::from("another client"), |name| quoted(&name));

@@ -1,11 +1,13 @@
 //! `keva lock`. The modules `hold` and `once` are the other commands that tie a key to a running command.
 
+mod address;
 mod check;
 pub(crate) mod hold;
 mod holders;
 mod mixed_slots;
 pub(crate) mod once;
 pub(crate) mod renewer;
+mod tenure;
 pub(crate) mod usage;
 
 use std::ffi::OsString;
@@ -14,22 +16,29 @@ use std::time::Duration;
 use clap::{Args, value_parser};
 
 use crate::cli::duration::{duration_or_zero, lock_ttl};
-use crate::cli::failure::{EXIT_BUSY, Failure};
+use crate::cli::failure::Failure;
+use crate::cli::lock::address::floating::FloatingHost;
+use crate::cli::lock::address::keeper::AddressKeeper;
+use crate::cli::lock::address::options::AddressOptions;
 use crate::cli::lock::check::CheckOptions;
 use crate::cli::lock::holders::Holders;
 use crate::cli::lock::renewer::Renewer;
-use crate::cli::process::output::is_logging;
+use crate::cli::lock::tenure::Tenure;
+use crate::cli::process::output::{is_logging, warn, warn_unless_blocked};
 use crate::cli::process::running_command::RunningCommand;
+use crate::cli::process::shell_run::shell_script;
 use crate::cli::process::signals::Signals;
+use crate::cli::process::stop_command::StopCommand;
+use crate::cli::slips::delegated::warn_of_delegated_service;
 use crate::cli::slips::names::warn_of_unfinished_key;
 use crate::client::Client;
-use crate::client::lock::{LockKey, RELEASE_TIMEOUT, WaitPhase};
+use crate::client::lock::{ADDRESS_TTL_MIN, LockKey, Preference, RELEASE_TIMEOUT, Standby, WaitPhase};
 use crate::limits::SLOTS_MAX;
 
-/// The default of `--grace` for a sick command.
-const SICK_GRACE: Duration = Duration::from_secs(10);
-/// Without `--grace`, checks pause this long after SIGINT or SIGQUIT. It is the time that systemd gives a stop.
-const CHECK_PAUSE: Duration = Duration::from_secs(90);
+/// The default of `--ttl` with a command.
+const COMMAND_TTL: Duration = Duration::from_secs(30);
+/// The default of `--release-timeout` if keva itself cleans up, so that no script waits for its exit to do that.
+const CLEAN_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 const HELP: &str = "\
 The lock is a key. keva waits in line until it can create the key, renews it while the command runs, and \
@@ -48,6 +57,13 @@ deleted, they get SIGTERM within a second.
 With --check, keva stops a command that is sick, releases the lock, and exits with 125. For systemd units, see \
 keva help services.
 
+With --address, the holder has that IP address. It needs root, or the capabilities CAP_NET_ADMIN and CAP_NET_RAW. \
+A host without a carrier gives way. The command is optional: without one, keva runs until a signal stops it, and \
+a host waits in line only while its --check succeeds.
+
+A container or a systemd unit is not a child process. Give --stop a command that stops it, and that also succeeds \
+if it is not running. keva runs that at its start, and before each release. It keeps the lock until that succeeds.
+
 A signal that asks keva to stop reaches the command and its child processes once, and keva holds the lock until \
 all have exited. Children that ignore it are killed 5 seconds after the others have exited. Other signals that \
 would end keva, such as SIGHUP, go only to the command. If the command exits by itself, its children continue \
@@ -55,7 +71,7 @@ without the lock.
 
 If keva is killed with SIGKILL, the command and its child processes are killed too.
 
-Only root can stop processes of other users, such as those under sudo. Otherwise keva waits until they exit.
+Only root, or a keva with CAP_KILL, can stop processes of other users, such as those under sudo. Otherwise keva waits until they exit.
 
 In a terminal, Ctrl-C and Ctrl-Z reach the command directly. A job that is suspended for longer than --ttl \
 loses the lock, and is stopped when it resumes. If only keva is suspended, as with kill -STOP or kill -TSTP, \
@@ -74,8 +90,9 @@ pub struct Lock {
     key: String,
 
     /// Time to live of the lock: it expires after this time unless it is renewed; at least 1s
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = lock_ttl)]
-    ttl: Duration,
+    /// [default: 30s; for --address without a command, 2500ms]
+    #[arg(long, value_name = "TIME", value_parser = lock_ttl)]
+    ttl: Option<Duration>,
 
     /// How long to wait for the lock (0s: do not wait); up to --timeout longer if no majority answers
     /// [default: no limit]
@@ -87,7 +104,7 @@ pub struct Lock {
     slots: Option<u32>,
 
     /// After an outage has stopped the command: how long to try to release the lock, so that the next holder
-    /// need not wait for --ttl [default: until shortly before it could expire]
+    /// need not wait for --ttl [default: until shortly before it could expire; with --address or --stop, 10s]
     #[arg(long, value_name = "TIME", value_parser = duration_or_zero)]
     release_timeout: Option<Duration>,
 
@@ -103,137 +120,155 @@ pub struct Lock {
     #[arg(long, value_name = "TIME", value_parser = duration_or_zero)]
     grace: Option<Duration>,
 
+    /// Release the lock only after this shell command has stopped the service; it has a third of --ttl
+    #[arg(long, value_name = "COMMAND", value_parser = shell_script, requires = "command")]
+    stop: Option<String>,
+
+    #[command(flatten)]
+    floating: AddressOptions,
+
     /// The command to run, with its arguments
-    #[arg(last = true, required = true, value_name = "COMMAND")]
+    #[arg(last = true, required_unless_present = "address", value_name = "COMMAND")]
     command: Vec<OsString>,
 }
 
 impl Lock {
-    /// Runs a command while holding a lock.
+    /// Runs a command, or has addresses, while holding a lock.
     pub(crate) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
-        let timeout = client.timeout();
-        let (renewer, mut command) = match self.start(client, signals) {
-            Ok(started) => started,
-            Err(failure) => {
-                // If a signal prevented the start, exit with that signal.
-                signals.end_at_once(true);
-                return Err(failure);
-            }
-        };
-
-        command.grace = self.grace;
-        if self.wait_until_sick(&mut command, &renewer, signals) {
-            return Err(self.give_way(command, renewer, signals));
-        }
-        let has_exited = command.wait(signals, || renewer.time_left());
-        if !has_exited {
-            // The lock cannot be kept.
-            let is_ended = command.end(signals, renewer.kill_at());
-            let loss = renewer.loss(is_ended);
-            // A killed command has not cleaned up. Its service manager has time for that until the lock expires.
-            if !command.was_killed() {
-                renewer.release_after_loss(self.release_timeout, signals);
-            }
-            return Err(loss);
-        }
-
-        let timeout = if command.was_asked_to_stop() { RELEASE_TIMEOUT } else { timeout };
-        renewer.release(timeout, signals)?;
-        command.exit_result()
-    }
-
-    /// Repeats the check. Returns `false` if there is none, or if the command ends for another reason.
-    fn wait_until_sick(&self, command: &mut RunningCommand, renewer: &Renewer, signals: &Signals) -> bool {
-        let Some(mut check) = self.health.start(self.ttl, self.check_start, "stopping the command") else {
-            return false;
-        };
-        while let Some(time_left) = renewer.time_left() {
-            let is_stopping = command.was_asked_to_exit_within(self.grace.unwrap_or(CHECK_PAUSE));
-            if is_stopping {
-                check.postpone();
-            }
-            if check.is_sick() {
-                return true;
-            }
-            command.pause(signals, check.time_left().min(time_left));
-
-            let has_exited = check.advance(command, signals, renewer.time_left().unwrap_or_default());
-            if has_exited || command.is_terminated() {
-                break;
-            }
-        }
-        false
-    }
-
-    /// Stops a sick command. The lock is renewed meanwhile.
-    fn give_way(&self, mut command: RunningCommand, renewer: Renewer, signals: &Signals) -> Failure {
-        command.grace.get_or_insert(SICK_GRACE);
-        command.terminate();
-        let has_exited = command.wait(signals, || renewer.time_left());
-        if !has_exited {
-            command.end(signals, renewer.kill_at());
-        }
-
-        let key = &self.key;
-        if command.was_killed() {
-            return Failure::failed(format!(
-                "killed the command, whose check has failed; the lock \"{key}\" will expire"
-            ));
-        }
-        match renewer.release(RELEASE_TIMEOUT, signals) {
-            Ok(()) => Failure::failed(format!(
-                "stopped the command, whose check has failed, and gave up the lock \"{key}\""
-            )),
-            Err(loss) => loss,
-        }
-    }
-
-    /// Takes the lock and starts the command.
-    fn start(&self, mut client: Client, signals: &Signals) -> Result<(Renewer, RunningCommand), Failure> {
-        let mut lock = LockKey::new(client.host(), &self.key, self.ttl);
-        if let Some(slots) = self.slots {
-            lock.use_slots(slots)?;
-        } else {
+        if self.slots.is_none() {
             warn_of_unfinished_key(&self.key);
         }
-        self.take(&mut client, &mut lock, signals)?;
-        let lookup_client = client.another();
+        let addresses = self.floating.start(self.ttl(), signals)?;
+        let started = match &addresses {
+            Some(addresses) if self.command.is_empty() => Err(self.float(client, addresses, signals)),
+            addresses => self.start(client, addresses.as_ref(), signals),
+        };
 
+        match started {
+            Ok(tenure) => tenure.run(self.health.start(self.ttl(), self.check_start, "stopping the command")),
+            Err(failure) => {
+                // If a signal is the cause, exit with that signal.
+                signals.end_at_once(true);
+                Err(failure)
+            }
+        }
+    }
+
+    fn ttl(&self) -> Duration {
+        self.ttl.unwrap_or(if self.command.is_empty() { ADDRESS_TTL_MIN } else { COMMAND_TTL })
+    }
+
+    fn standby<'a>(&'a self, preference: Option<&'a Preference>) -> Standby<'a> {
+        Standby { key: &self.key, ttl: self.ttl(), wait: self.wait, preference }
+    }
+
+    fn stop_command(&self) -> Option<StopCommand> {
+        Some(StopCommand::new(self.stop.as_deref()?, self.ttl()))
+    }
+
+    /// Addresses without a command.
+    fn float(&self, client: Client, addresses: &AddressKeeper, signals: &Signals) -> Failure {
+        let preference = self.floating.preference(&client);
+        if let Some(preference) = &preference {
+            // A mistyped name shows only as a "not" on every host.
+            let negation = if preference.is_this_host() { "" } else { " not" };
+            warn(&format!("this host, {}, is{negation} the preferred one", client.host().name()));
+        }
+
+        let check = match self.health.start_in_background(self.ttl(), signals) {
+            Ok(check) => check,
+            Err(failure) => return failure,
+        };
+        let host = FloatingHost { standby: self.standby(preference.as_ref()), addresses, check, signals };
+        host.serve(client, self.release_timeout.unwrap_or(CLEAN_RELEASE_TIMEOUT))
+    }
+
+    /// Takes the lock, adds the addresses and starts the command.
+    fn start<'a>(
+        &'a self,
+        mut client: Client,
+        addresses: Option<&'a AddressKeeper>,
+        signals: &'a Signals,
+    ) -> Result<Tenure<'a>, Failure> {
+        match self.stop_command() {
+            Some(stop_command) => stop_command.run_first(signals)?,
+            None => warn_of_delegated_service(&self.command),
+        }
+        let lock = match addresses {
+            Some(addresses) => FloatingHost { standby: self.standby(None), addresses, check: None, signals }
+                .take(&mut client)?,
+            None => self.take(&mut client, signals)?,
+        };
+
+        let timeout = client.timeout();
+        let lookup_client = client.another();
         let environment = [
             ("KEVA_LOCK_KEY", lock.key.clone()),
             ("KEVA_LOCK_VALUE", lock.value.clone()),
             ("KEVA_LOCK_REVISION", lock.revision.to_string()),
         ];
         let renewer = Renewer::start(client, lock, signals)?;
-
-        let command = if signals.is_pending() || renewer.time_left().is_none() {
-            let key = &self.key;
-            Err(Failure::failed(format!("the lock \"{key}\" came too late, so the command was not started")))
-        } else {
-            RunningCommand::start_guarded(&self.command, |process| process.envs(environment))
+        let started = self
+            .prepare_start(&renewer, addresses, signals)
+            .and_then(|()| RunningCommand::start_guarded(&self.command, |process| process.envs(environment)));
+        let mut command = match started {
+            Ok(command) => command,
+            Err(failure) => {
+                if let Some(addresses) = addresses {
+                    addresses.remove(signals)?;
+                }
+                // Nothing else has relied on the lock.
+                let _ = renewer.release(RELEASE_TIMEOUT, signals);
+                return Err(failure);
+            }
         };
 
-        match command {
-            Ok(command) => {
-                mixed_slots::warn_later(lookup_client, &self.key, self.slots.is_some(), self.ttl);
-                Ok((renewer, command))
-            }
-            Err(failure) => {
-                // Nothing has relied on the lock.
-                let _ = renewer.release(RELEASE_TIMEOUT, signals);
-                Err(failure)
-            }
+        command.grace = self.grace;
+        command.stop_command = self.stop_command();
+        mixed_slots::warn_later(lookup_client, &self.key, self.slots.is_some(), self.ttl());
+        let mut release_timeout = self.release_timeout;
+        if addresses.is_some() || self.stop.is_some() {
+            release_timeout.get_or_insert(CLEAN_RELEASE_TIMEOUT);
         }
+        Ok(Tenure { key: &self.key, renewer, command, addresses, signals, timeout, release_timeout })
     }
 
-    fn take(&self, client: &mut Client, lock: &mut LockKey, signals: &Signals) -> Result<(), Failure> {
-        let mut holders = Holders::new(client.another(), lock);
+    /// Adds the addresses. Fails if the command must not start.
+    fn prepare_start(
+        &self,
+        renewer: &Renewer,
+        addresses: Option<&AddressKeeper>,
+        signals: &Signals,
+    ) -> Result<(), Failure> {
+        let key = &self.key;
+        if let Some(addresses) = addresses {
+            warn_unless_blocked(&format!("got the lock \"{key}\""));
+            if let Err(obstacle) = addresses.add(renewer, signals) {
+                return Err(Failure::failed(format!("{obstacle}; the command was not started")));
+            }
+        }
+        if signals.is_pending() || renewer.time_left().is_none() {
+            return Err(Failure::failed(format!(
+                "the lock \"{key}\" came too late, so the command was not started"
+            )));
+        }
+        Ok(())
+    }
+
+    /// The wait without addresses.
+    fn take(&self, client: &mut Client, signals: &Signals) -> Result<LockKey, Failure> {
+        let mut lock = LockKey::new(client.host(), &self.key, self.ttl());
+        if let Some(slots) = self.slots {
+            lock.use_slots(slots)?;
+        }
+
+        let mut holders = Holders::new(client.another(), &lock);
         let mut report = |phase| match phase {
             WaitPhase::Writing => signals.end_at_once(false),
             WaitPhase::Idle => signals.end_at_once(true),
             WaitPhase::Withdrawing => signals.end_at_second(),
             WaitPhase::Blocked(position) => {
-                holders.announce(position, self.health.is_given() || is_logging());
+                holders.announce(position, self.health.is_given() || is_logging())
             }
         };
 
@@ -241,10 +276,8 @@ impl Lock {
             lock.take(&mut client.call().unless(&|| signals.is_pending()), self.wait, &mut report)?;
         if !is_held {
             // The wait may have found a better node.
-            let holders = Holders::new(client.another(), lock).describe(client.timeout());
-            let reason = format!("{holders}; try again later, or with a longer --wait");
-            return Err(Failure { code: EXIT_BUSY, reason });
+            return Err(Holders::new(client.another(), &lock).busy(client.timeout()));
         }
-        Ok(())
+        Ok(lock)
     }
 }

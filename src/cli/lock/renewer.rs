@@ -20,7 +20,6 @@ const ABORT_AFTER: Duration = Duration::from_secs(1);
 const OVERWRITTEN: &str = "another client deleted or overwrote the key";
 
 /// The main thread's handle to the renewal thread.
-#[derive(Debug)]
 pub(crate) struct Renewer {
     key: String,
     state: Arc<Mutex<SharedState>>,
@@ -29,9 +28,10 @@ pub(crate) struct Renewer {
 }
 
 /// The state that both threads share.
-#[derive(Debug)]
 struct SharedState {
     deadlines: Deadlines,
+    /// Learns of each change of the deadlines.
+    subscriber: Box<dyn Fn(Deadlines) + Send>,
     /// Set when the main thread wants the lock released: the timeout for that.
     release_within: Option<Duration>,
     /// Why the renewals have ended, if no node has replied in time.
@@ -41,6 +41,13 @@ struct SharedState {
     /// The thread's result. `Ok(true)`: the lock was released. `Ok(false)`: another client deleted or
     /// overwrote the key. An error: the release has failed.
     end: Option<Result<bool, Error>>,
+}
+
+impl SharedState {
+    fn set_deadlines(&mut self, deadlines: Deadlines) {
+        self.deadlines = deadlines;
+        (self.subscriber)(deadlines);
+    }
 }
 
 impl Renewer {
@@ -58,6 +65,7 @@ impl Renewer {
         let key = lock.key.clone();
         let state = Arc::new(Mutex::new(SharedState {
             deadlines: lock.deadlines(),
+            subscriber: Box::new(|_| {}),
             release_within: None,
             renewal_error: None,
             was_overdue: false,
@@ -66,7 +74,7 @@ impl Renewer {
         let mut holder = MainThread { state: Arc::clone(&state), paused, is_releasing: false };
         thread::spawn(move || {
             let mut end = lock.keep(&mut client, &mut holder);
-            lock_state(&holder.state).was_overdue = lock.deadlines().kill_at.has_passed();
+            holder.on_renewals_ended(lock.deadlines());
             if end.is_err() && !holder.is_releasing {
                 lock_state(&holder.state).renewal_error = end.err();
                 let _ = waker.write_all(&[0]);
@@ -78,6 +86,13 @@ impl Renewer {
             let _ = waker.write_all(&[0]);
         });
         Ok(Renewer { key, state, pause })
+    }
+
+    /// Tells `subscriber` the deadlines, now and after each change. It must not block.
+    pub(crate) fn subscribe(&self, subscriber: impl Fn(Deadlines) + Send + 'static) {
+        let mut state = lock_state(&self.state);
+        subscriber(state.deadlines);
+        state.subscriber = Box::new(subscriber);
     }
 
     /// How long the lock is safe to use without another renewal. `None`: it is no longer safe.
@@ -95,20 +110,18 @@ impl Renewer {
         lock_state(&self.state).deadlines.kill_at
     }
 
-    /// The error for a lost lock. `is_ended`: the command and all its children were stopped in time.
-    pub(crate) fn loss(&self, is_ended: bool) -> Failure {
+    pub(crate) fn expires_at(&self) -> BootTime {
+        lock_state(&self.state).deadlines.expires_at
+    }
+
+    /// Why the lock is no longer safe.
+    pub(crate) fn cause_of_loss(&self) -> String {
         let state = lock_state(&self.state);
-        let reason = match (&state.end, &state.renewal_error) {
-            (Some(Ok(false)), None) if !state.was_overdue => OVERWRITTEN,
-            (_, Some(error)) => &error.reason,
-            _ => "no node renewed it in time",
-        };
-        let effect = if is_ended {
-            "stopped the command and its child processes"
-        } else {
-            "could not stop all child processes: they continued without the lock"
-        };
-        Failure::failed(format!("lost the lock \"{}\", and {effect}; {reason}", self.key))
+        match (&state.end, &state.renewal_error) {
+            (Some(Ok(false)), None) if !state.was_overdue => String::from(OVERWRITTEN),
+            (_, Some(error)) => error.reason.clone(),
+            _ => String::from("no node renewed it in time"),
+        }
     }
 
     /// Releases the lock. Fails if the lock was already lost.
@@ -185,6 +198,13 @@ struct MainThread {
 }
 
 impl MainThread {
+    fn on_renewals_ended(&self, mut deadlines: Deadlines) {
+        deadlines.give_up_at = deadlines.give_up_at.min(BootTime::now());
+        let mut state = lock_state(&self.state);
+        state.was_overdue = deadlines.kill_at.has_passed();
+        state.set_deadlines(deadlines);
+    }
+
     /// Waits until the main thread is done. Returns the timeout for the release, if it wants one.
     fn await_release(&mut self) -> Option<Duration> {
         self.paused.read_to_end(&mut Vec::new()).ok()?;
@@ -201,6 +221,6 @@ impl Holder for MainThread {
     }
 
     fn on_renewed(&mut self, deadlines: Deadlines) {
-        lock_state(&self.state).deadlines = deadlines;
+        lock_state(&self.state).set_deadlines(deadlines);
     }
 }

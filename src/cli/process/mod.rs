@@ -2,6 +2,7 @@
 
 pub(crate) mod boot_time;
 pub(crate) mod effects;
+mod exit_status;
 mod forwarding;
 mod guard;
 mod helper_shell;
@@ -10,8 +11,10 @@ pub(crate) mod leftover;
 pub(crate) mod output;
 pub(crate) mod progress;
 pub(crate) mod running_command;
+pub(crate) mod shell_run;
 pub(crate) mod signals;
 pub(crate) mod start;
+pub(crate) mod stop_command;
 pub(crate) mod system_signals;
 pub(crate) mod table;
 pub(crate) mod tree;

@@ -11,7 +11,7 @@ use rustix::fs::{FileType, fstat};
 use rustix::io::retry_on_intr;
 
 use crate::cli::failure::Failure;
-use crate::logging::write_warning;
+use crate::logging::{IS_JOURNAL, write_warning};
 
 /// Writes bytes to standard output and flushes them.
 ///
@@ -101,6 +101,11 @@ pub(crate) fn is_logging() -> bool {
         return stat.st_nlink > 0;
     }
     file_type.is_socket() || process::id() == 1
+}
+
+/// Whether standard error is a terminal or the journal. No script reads those, and cron does not mail them.
+pub(crate) fn is_attended() -> bool {
+    io::stderr().is_terminal() || *IS_JOURNAL
 }
 
 /// Warns if other users can read a file that was just created for its owner alone.

@@ -11,19 +11,20 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rustix::io::Errno;
-use rustix::process::{
-    Pid, Signal, WaitOptions, WaitStatus, getpgrp, getpid, kill_process, set_child_subreaper, wait,
-};
+use rustix::process::{Pid, Signal, WaitStatus, getpgrp, getpid, kill_process, set_child_subreaper};
 use rustix::termios::tcgetpgrp;
 
-use crate::cli::failure::{DETAILED_CODES_VARIABLE, EXIT_SIGNAL, Failure};
+use crate::cli::failure::{DETAILED_CODES_VARIABLE, Failure};
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::effects::HAS_STARTED_COMMAND;
+use crate::cli::process::exit_status::exit_result;
 use crate::cli::process::forwarding::{Forwarded, signal_unlisted_group};
 use crate::cli::process::guard::{FOLLOW_INTERVAL, Guard, unmark};
 use crate::cli::process::output::warn_unless_blocked;
-use crate::cli::process::signals::{Signals, end_by, signal_text};
+use crate::cli::process::shell_run::reap_children;
+use crate::cli::process::signals::{Signals, end_by};
 use crate::cli::process::start::start_failure;
+use crate::cli::process::stop_command::StopCommand;
 use crate::cli::process::system_signals::{KillSwitch, signal_of};
 use crate::cli::process::tree::{find_unlisted_child, has_children, has_process_list, own_descendants};
 use crate::cli::process::witness::{Reach, SENDER_DELAY, Witnesses};
@@ -69,6 +70,12 @@ pub(crate) struct RunningCommand {
     forwarded: Forwarded,
     /// SIGKILL has ended a process before it could clean up.
     was_killed: bool,
+    /// A process of another user could not be killed, and had to be waited for.
+    pub(crate) was_kill_refused: bool,
+    /// It has exited by itself, and other processes of it were still running.
+    pub(crate) has_left_children: bool,
+    /// It runs beside the stop of the processes. With one, no process outlives the command.
+    pub(crate) stop_command: Option<StopCommand>,
     /// Descendants that are not the command's: helpers, a health check, or a daemon of an earlier command.
     unrelated: Vec<Pid>,
     witnesses: Witnesses,
@@ -135,6 +142,9 @@ impl RunningCommand {
             grace: None,
             forwarded: Forwarded::default(),
             was_killed: false,
+            was_kill_refused: false,
+            has_left_children: false,
+            stop_command: None,
             unrelated,
             witnesses,
             guard,
@@ -190,7 +200,8 @@ impl RunningCommand {
     /// Pauses until a signal arrives or this command needs attention, at most for `time_left`.
     pub(crate) fn pause(&self, signals: &Signals, time_left: Duration) {
         let interval = if self.guard.is_some() { FOLLOW_INTERVAL } else { IDLE_WAIT };
-        signals.pause(time_left.min(interval).min(self.grace_end().time_left()));
+        let until_stop_step = self.stop_command.as_ref().map_or(IDLE_WAIT, StopCommand::time_left);
+        signals.pause(time_left.min(interval).min(until_stop_step).min(self.grace_end().time_left()));
     }
 
     /// When the time of [`RunningCommand::grace`] is over.
@@ -224,7 +235,8 @@ impl RunningCommand {
         // A command that was ended by a signal could not clean up its children.
         let has_exited_by_itself =
             self.stop_signal.is_none() && !self.is_terminated() && ending_signal.is_none();
-        if !has_exited_by_itself {
+        self.has_left_children = has_exited_by_itself && !children.is_empty();
+        if !has_exited_by_itself || self.stop_command.is_some() {
             return self.wait_for_children(signals, watch);
         }
         if self.guard.is_some() && !children.is_empty() {
@@ -310,13 +322,11 @@ impl RunningCommand {
     }
 
     /// Stops the command and its descendants: SIGTERM now, SIGKILL at `kill_at`. Processes that start in
-    /// between, perhaps to clean up, get no SIGTERM. Returns `false` if a process of another user could not
-    /// be killed and had to be waited for.
-    pub(crate) fn end(&mut self, signals: &Signals, kill_at: BootTime) -> bool {
-        let is_ended = self.stop(signals, kill_at);
+    /// between, perhaps to clean up, get no SIGTERM.
+    pub(crate) fn end(&mut self, signals: &Signals, kill_at: BootTime) {
+        self.stop(signals, kill_at);
         // Further signals change nothing.
         while signals.take().is_some() {}
-        is_ended
     }
 
     /// Like [`RunningCommand::end`], before the command starts again. A signal that asks for an exit
@@ -331,11 +341,10 @@ impl RunningCommand {
     }
 
     /// Leaves the signals that arrive meanwhile pending.
-    fn stop(&mut self, signals: &Signals, kill_at: BootTime) -> bool {
+    fn stop(&mut self, signals: &Signals, kill_at: BootTime) {
         self.terminate();
 
         let kill_at = kill_at.min(self.grace_end());
-        let mut is_refused = false;
         while self.has_more() {
             let left = kill_at.time_left();
             if !left.is_zero() {
@@ -347,17 +356,17 @@ impl RunningCommand {
             signal_unlisted_group(self.pid, Signal::KILL);
             for pid in self.process_tree().into_iter().chain(find_unlisted_child(self.pid)) {
                 let killed = kill_process(pid, Signal::KILL);
-                if killed == Err(Errno::PERM) && !is_refused {
-                    is_refused = true;
+                if killed == Err(Errno::PERM) && !self.was_kill_refused {
+                    self.was_kill_refused = true;
                     warn_unless_blocked(&format!(
-                        "process {pid} belongs to another user and cannot be stopped; waiting"
+                        "process {pid} belongs to another user and cannot be stopped; waiting (keva can kill it as \
+                         root, or with AmbientCapabilities=CAP_KILL in its unit)"
                     ));
                 }
             }
             signals.pause(POLL_INTERVAL);
         }
         self.end_helpers();
-        !is_refused
     }
 
     /// This process may die from a signal next, and then nothing is dropped.
@@ -399,34 +408,18 @@ impl RunningCommand {
         self.status.is_some_and(|status| status.exit_status() == Some(0))
     }
 
-    /// Turns the command's exit status into this process's result.
+    /// Turns the command's exit status into this process's result, or ends this process.
     pub(crate) fn exit_result(&self) -> Result<(), Failure> {
         let Some(status) = self.status else { return Ok(()) };
-        match status.exit_status() {
-            Some(0) => Ok(()),
-            Some(number) => Err(Failure { code: exit_code(number), reason: String::new() }),
-            None => {
-                let signal_number = status.terminating_signal().unwrap_or_default();
-                Err(self.signal_failure(signal_number))
-            }
-        }
-    }
-
-    /// The result for a command that a signal has ended. Does not return if the user has sent that signal.
-    fn signal_failure(&self, number: i32) -> Failure {
-        let mut signal_name = number.to_string();
-        if let Some(signal) = signal_of(number) {
-            // Die from the same signal. Then a shell stops its script after Ctrl-C, and a service manager
-            // sees a clean stop.
+        // Die from the signal that the user has sent. Then a shell stops its script after Ctrl-C, and a service
+        // manager sees a clean stop.
+        if let Some(signal) = self.ending_signal() {
             let is_ctrl_c = signal == Signal::INT && self.is_in_foreground();
             if is_ctrl_c || self.stop_signal == Some(signal) {
                 end_by(signal);
             }
-            signal_name = signal_text(signal);
         }
-
-        let reason = format!("{} was ended by {signal_name}", self.name);
-        Failure { code: EXIT_SIGNAL + exit_code(number), reason }
+        exit_result(&self.name, status)
     }
 
     /// Reaps exited children. Returns whether any of the command's processes remain.
@@ -438,19 +431,25 @@ impl RunningCommand {
         !self.process_tree().is_empty()
     }
 
-    /// Reaps exited children.
+    /// Reaps exited children, and runs the stop command when that is due.
     fn reap(&mut self, mut on_exit: impl FnMut(Pid, WaitStatus)) {
-        loop {
-            match wait(WaitOptions::NOHANG) {
-                Ok(Some((pid, status))) if pid == self.pid => self.status = Some(status),
-                Ok(Some((pid, status))) => {
-                    // Its process ID may be reused.
-                    self.unrelated.retain(|other| *other != pid);
-                    on_exit(pid, status);
-                }
-                Err(Errno::INTR) => {}
-                Ok(None) | Err(_) => break,
+        reap_children(|pid, status| {
+            if pid == self.pid {
+                self.status = Some(status);
+                return;
             }
+            // Its process ID may be reused.
+            self.unrelated.retain(|other| *other != pid);
+            if let Some(stop_command) = &mut self.stop_command {
+                stop_command.on_exit(pid, status);
+            }
+            on_exit(pid, status);
+        });
+        if (self.is_terminated() || self.was_asked_to_exit())
+            && let Some(pid) = self.stop_command.as_mut().and_then(StopCommand::advance_early)
+            && !self.unrelated.contains(&pid)
+        {
+            self.exclude(pid);
         }
         self.forwarded.terminate_adopted();
         if let Some(guard) = &mut self.guard {
@@ -526,8 +525,4 @@ impl RunningCommand {
         // The child has not been reaped, so its process ID is still valid.
         if process_tree.is_empty() && self.status.is_none() { vec![self.pid] } else { process_tree }
     }
-}
-
-fn exit_code(number: i32) -> u8 {
-    u8::try_from(number).unwrap_or(u8::MAX)
 }

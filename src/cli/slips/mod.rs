@@ -3,6 +3,7 @@
 //! A command refuses only what no working script can have meant. Otherwise it warns, names the likely
 //! meaning, and keeps its exit code. `tests/process/slips` has rows for every command.
 
+pub(super) mod delegated;
 pub(super) mod dry_run;
 pub(super) mod files;
 pub(super) mod lookup;

@@ -44,6 +44,8 @@ pub struct LockKey {
     /// The number of holders, if the key is one of several slots.
     pub(crate) slots: Option<u32>,
     pub(super) ttl: Duration,
+    /// Its user needs no time to stop, so renewals are tried until `kill_at`.
+    pub stops_at_once: bool,
     pub(super) renewal_interval: Duration,
     /// The time just before the last successful write or renewal was first sent.
     pub(super) since: BootTime,
@@ -58,6 +60,8 @@ pub struct Deadlines {
     pub give_up_at: BootTime,
     /// When the command must be killed, so that it is gone before the lock expires.
     pub kill_at: BootTime,
+    /// From when on another client may have the lock.
+    pub expires_at: BootTime,
 }
 
 /// The user of a lock, as [`LockKey::keep`] sees it.
@@ -69,14 +73,18 @@ pub trait Holder {
     fn on_renewed(&mut self, deadlines: Deadlines);
 }
 
-/// A unique lock value that identifies this process: host, process ID and a random part.
-fn holder_name(host: &dyn Host) -> String {
-    let is_plain = |character: char| character.is_ascii_alphanumeric() || "-._".contains(character);
-    let name = host.name().replace(|character| !is_plain(character), "-");
+/// A unique lock value that identifies this process: `name`, the process ID and a random part.
+pub(super) fn unique_value(host: &dyn Host, name: &str) -> String {
     format!("{name}:{}:{}", host.process_id(), host.random_name())
 }
 
-/// Whether [`holder_name`] can have made this value.
+/// A host's name, as it stands in a lock value.
+pub(super) fn plain_name(name: &str) -> String {
+    let is_plain = |character: char| character.is_ascii_alphanumeric() || "-._".contains(character);
+    name.replace(|character| !is_plain(character), "-")
+}
+
+/// Whether [`unique_value`] can have made this value.
 pub(crate) fn is_holder_name(value: &str) -> bool {
     let parts: Vec<&str> = value.splitn(3, ':').collect();
     let [host, process, random] = parts[..] else { return false };
@@ -88,10 +96,11 @@ impl LockKey {
     pub fn new(host: &dyn Host, key: &str, ttl: Duration) -> LockKey {
         LockKey {
             key: key.to_owned(),
-            value: holder_name(host),
+            value: unique_value(host, &plain_name(&host.name())),
             revision: 0,
             slots: None,
             ttl,
+            stops_at_once: false,
             renewal_interval: ttl / 6,
             since: host.now(),
             stray_write: None,
@@ -112,7 +121,9 @@ impl LockKey {
 
     #[must_use]
     pub fn deadlines(&self) -> Deadlines {
-        Deadlines { give_up_at: self.since + self.ttl / 3 * 2, kill_at: self.since + self.ttl / 6 * 5 }
+        let kill_at = self.since + self.ttl / 6 * 5;
+        let give_up_at = if self.stops_at_once { kill_at } else { self.since + self.ttl / 3 * 2 };
+        Deadlines { give_up_at, kill_at, expires_at: self.since + self.ttl }
     }
 
     /// Renews the lock until it is lost or no longer needed. `Ok(true)`: it was released. `Ok(false)`: another
@@ -268,7 +279,7 @@ mod tests {
 
         let heard_at = node.join().expect("it was asked twice");
         assert!(taken <= heard_at[0] && lock.since <= heard_at[1], "{taken:?} {lock:?} {heard_at:?}");
-        let Deadlines { give_up_at, kill_at } = lock.deadlines();
+        let Deadlines { give_up_at, kill_at, .. } = lock.deadlines();
         assert!(give_up_at < kill_at && kill_at < lock.since + lock.ttl);
     }
 }

@@ -124,6 +124,12 @@ impl Probe {
 }
 
 impl Call<'_> {
+    /// The values that wait in line for a key, as far as they are text.
+    pub(in crate::client) fn waiting_values(&mut self, key: &str) -> Result<Vec<String>, Error> {
+        let line: LineJson = self.execute(Waiter { key, deadline: None }.read_line())?.parse()?;
+        Ok(line.waiters.into_iter().filter_map(|waiter| waiter.value).collect())
+    }
+
     /// Sends a write with its condition, and keeps its place in line until the deadline. `on_place` learns the
     /// place from time to time. A `412` can also come before the deadline; then the caller needs a new
     /// idempotency key. After a sign of the line, this call outlasts outages, even with its later requests.

@@ -1,0 +1,101 @@
+//! The options for floating addresses.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::cli::duration::duration;
+use crate::cli::failure::Failure;
+use crate::cli::lock::address::keeper::AddressKeeper;
+use crate::cli::process::signals::Signals;
+use crate::client::Client;
+use crate::client::lock::{ADDRESS_TTL_MIN, FloatingAddresses, Preference};
+
+/// Linux's limit.
+const INTERFACE_NAME_BYTES_MAX: usize = 15;
+
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+pub(in crate::cli::lock) struct AddressOptions {
+    /// Give this host an IPv4 or IPv6 address while it holds the lock; may be repeated
+    #[arg(id = "address", long, value_name = "ADDRESS", value_parser = floating_address)]
+    #[arg(conflicts_with = "slots")]
+    addresses: Vec<IpAddr>,
+
+    /// The interface for the addresses [default: the one whose subnet contains each]
+    #[arg(long, value_name = "NAME", value_parser = interface_name, requires = "address")]
+    interface: Option<String>,
+
+    /// Move the addresses back to the host with this name; give it on all hosts, and no command
+    #[arg(long, value_name = "HOST", value_parser = host_name, requires = "address")]
+    #[arg(conflicts_with = "command")]
+    prefer: Option<String>,
+
+    /// How long the preferred host must be well before the addresses move back
+    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = duration, requires = "prefer")]
+    prefer_after: Duration,
+}
+
+impl AddressOptions {
+    /// `None` without addresses.
+    pub(in crate::cli::lock) fn start(
+        &self,
+        ttl: Duration,
+        signals: &Signals,
+    ) -> Result<Option<AddressKeeper>, Failure> {
+        if self.addresses.is_empty() {
+            return Ok(None);
+        }
+        if ttl < ADDRESS_TTL_MIN {
+            return Err(Failure::usage(format!(
+                "with --address, --ttl must be at least {}ms, so that the kernel has time to remove an address",
+                ADDRESS_TTL_MIN.as_millis()
+            )));
+        }
+
+        let addresses = FloatingAddresses::new(&self.addresses, self.interface.clone(), ttl);
+        AddressKeeper::start(addresses, ttl, signals).map(Some)
+    }
+
+    pub(in crate::cli::lock) fn preference(&self, client: &Client) -> Option<Preference> {
+        Some(Preference::new(&client.host().name(), self.prefer.as_deref()?, self.prefer_after))
+    }
+}
+
+fn floating_address(text: &str) -> Result<IpAddr, String> {
+    if let Some((address, _)) = text.split_once('/')
+        && address.parse::<IpAddr>().is_ok()
+    {
+        return Err(format!(
+            "write {address} without a prefix length: the host's own address gives the subnet"
+        ));
+    }
+    let Ok(address) = text.parse::<IpAddr>() else {
+        return Err(String::from("write one IP address, such as 192.0.2.100 or 2001:db8::100"));
+    };
+
+    let address = address.to_canonical();
+    let is_special = address.is_unspecified()
+        || address.is_loopback()
+        || address.is_multicast()
+        || address == Ipv4Addr::BROADCAST;
+    if is_special {
+        return Err(String::from("such an address cannot move; choose an unused one of your subnet"));
+    }
+    Ok(address)
+}
+
+fn interface_name(text: &str) -> Result<String, String> {
+    // The kernel would take the label `eth0:1` for `eth0`.
+    if text.is_empty() || text.len() > INTERFACE_NAME_BYTES_MAX || text.contains([':', '/', ' ']) {
+        return Err(String::from("write a name that ip link shows, such as eth0"));
+    }
+    Ok(text.to_owned())
+}
+
+fn host_name(text: &str) -> Result<String, String> {
+    if text.is_empty() || text.contains([',', ' ']) || text.parse::<IpAddr>().is_ok() {
+        return Err(String::from("write the name that the command hostname prints on one host"));
+    }
+    Ok(text.to_owned())
+}

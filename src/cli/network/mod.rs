@@ -1,0 +1,93 @@
+//! Linux's side of floating addresses. It makes no decisions: see `client::lock::FloatingAddresses`.
+
+mod announcement;
+mod netlink;
+mod packet_socket;
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use rustix::io::Errno;
+use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
+
+use crate::cli::failure::Failure;
+use crate::cli::network::announcement::Announcement;
+use crate::cli::network::netlink::Netlink;
+use crate::cli::network::packet_socket::PacketSocket;
+use crate::client::lock::{AssignedAddress, Interface, Network};
+
+/// No interface has this index.
+const NO_INTERFACE: u32 = 0;
+
+/// The network of this host.
+#[derive(Debug)]
+pub(crate) struct HostNetwork {
+    netlink: Netlink,
+    packets: PacketSocket,
+}
+
+impl HostNetwork {
+    /// Fails without the rights, so that a standby does not learn of that when it is needed. Processes that this
+    /// thread starts later do not inherit them.
+    pub(crate) fn open() -> Result<HostNetwork, Failure> {
+        HostNetwork::open_sockets().map_err(|error| match Errno::from_io_error(&error) {
+            Some(Errno::PERM) => Failure::failed(
+                "--address needs the capabilities CAP_NET_ADMIN and CAP_NET_RAW; run keva as root, or give its \
+                 unit AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW",
+            ),
+            _ => Failure::failed(format!(
+                "--address needs sockets of the families AF_NETLINK and AF_PACKET, which cannot be used: {error}"
+            )),
+        })
+    }
+
+    fn open_sockets() -> io::Result<HostNetwork> {
+        let packets = PacketSocket::open()?;
+        let mut netlink = Netlink::open()?;
+        // The kernel checks the right first. Unlike the list of capabilities, that is true in a container too.
+        netlink.remove(NO_INTERFACE, IpAddr::V4(Ipv4Addr::UNSPECIFIED))?;
+
+        let mut sets = capabilities(None)?;
+        let own = CapabilitySet::NET_ADMIN | CapabilitySet::NET_RAW;
+        if sets.inheritable.intersects(own) {
+            // This also removes them from the ambient set.
+            sets.inheritable -= own;
+            set_capabilities(None, sets)?;
+        }
+        Ok(HostNetwork { netlink, packets })
+    }
+}
+
+impl Network for HostNetwork {
+    fn addresses(&mut self) -> io::Result<Vec<AssignedAddress>> {
+        self.netlink.addresses()
+    }
+
+    fn interface(&mut self, index: u32) -> io::Result<Option<Interface>> {
+        self.netlink.interface(index)
+    }
+
+    fn interface_index(&mut self, name: &str) -> io::Result<Option<u32>> {
+        self.netlink.interface_index(name)
+    }
+
+    fn add(&mut self, interface_index: u32, address: IpAddr, lifetime: Duration) -> io::Result<()> {
+        self.netlink.assign(interface_index, address, lifetime, libc::NLM_F_EXCL)
+    }
+
+    fn refresh(&mut self, interface_index: u32, address: IpAddr, lifetime: Duration) -> io::Result<()> {
+        self.netlink.assign(interface_index, address, lifetime, libc::NLM_F_REPLACE)
+    }
+
+    fn remove(&mut self, interface_index: u32, address: IpAddr) -> io::Result<()> {
+        self.netlink.remove(interface_index, address)
+    }
+
+    fn announce(&mut self, interface: &Interface, address: IpAddr) {
+        let Some(mac_address) = interface.mac_address else { return };
+        let announcement = Announcement::new(address, mac_address, interface.is_router);
+        // The queue may be full, or the interface just gone. The next announcement follows soon.
+        let _ = self.packets.send(interface.index, &announcement);
+    }
+}

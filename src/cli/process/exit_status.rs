@@ -1,0 +1,24 @@
+//! Turns the exit status of the user's command into the result of this process.
+
+use rustix::process::WaitStatus;
+
+use crate::cli::failure::{EXIT_SIGNAL, Failure};
+use crate::cli::process::signals::signal_text;
+use crate::cli::process::system_signals::signal_of;
+
+pub(super) fn exit_result(name: &str, status: WaitStatus) -> Result<(), Failure> {
+    match status.exit_status() {
+        Some(0) => Ok(()),
+        Some(number) => Err(Failure { code: exit_code(number), reason: String::new() }),
+        None => {
+            let number = status.terminating_signal().unwrap_or_default();
+            let signal_name = signal_of(number).map_or_else(|| number.to_string(), signal_text);
+            let reason = format!("{name} was ended by {signal_name}");
+            Err(Failure { code: EXIT_SIGNAL + exit_code(number), reason })
+        }
+    }
+}
+
+fn exit_code(number: i32) -> u8 {
+    u8::try_from(number).unwrap_or(u8::MAX)
+}

@@ -1,0 +1,25 @@
+//! Commands that only ask a daemon to run a service. `keva lock` cannot stop that service without `--stop`.
+
+use std::ffi::OsString;
+use std::path::Path;
+
+use crate::cli::process::output::{is_attended, warn};
+
+/// Each program, with the words that make it start something.
+const DELEGATING: [(&str, &[&str]); 3] = [
+    ("docker", &["run", "start", "up"]),
+    ("podman", &["run", "start", "up"]),
+    ("systemctl", &["start", "restart"]),
+];
+
+pub(crate) fn warn_of_delegated_service(command: &[OsString]) {
+    let Some((program, arguments)) = command.split_first() else { return };
+    let Some(name) = Path::new(program).file_name() else { return };
+    let Some((name, verbs)) = DELEGATING.iter().find(|(known, _)| name == *known) else { return };
+    if is_attended() && arguments.iter().any(|word| verbs.iter().any(|verb| word == verb)) {
+        warn(&format!(
+            "keva can stop {name}, but not what {name} starts, which may then run on two hosts; add --stop: see \
+             keva help 'stop command'"
+        ));
+    }
+}

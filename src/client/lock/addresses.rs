@@ -1,0 +1,340 @@
+//! Addresses that follow a lock: when they are added, refreshed, announced and removed.
+//!
+//! Each address has a lifetime that ends by the lock's `kill_at`, so the kernel removes it if this process is killed
+//! or suspended. The kernel can be seconds late. So a running process removes the addresses itself, and so does the
+//! next one after a kill.
+//!
+//! Each step begins with the kernel's list. An address there is Keva's if it has the form in which Keva adds it. Any
+//! other is never touched: a refresh would make the host's own address expire.
+
+use std::io;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use crate::client::host::{BootTime, Host};
+use crate::client::lock::lock_key::Deadlines;
+use crate::client::lock::network::{AssignedAddress, Interface, Network, full_length};
+
+/// The shortest TTL. The shortest lifetime is a second, and the kernel often takes another one to notice its end.
+pub const ADDRESS_TTL_MIN: Duration = Duration::from_millis(2_500);
+/// How often the carrier and the addresses are read.
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+/// Announcements never end, because a host that was frozen may have misled the neighbours when it woke.
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
+/// While a renewal is overdue, the last refresh comes this long before `kill_at`. It just earns a whole second.
+const LAST_REFRESH_AHEAD: Duration = Duration::from_millis(1_050);
+
+/// Why this host cannot have the addresses, in words for the user.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Obstacle {
+    /// It may go away by itself, as a missing carrier does.
+    #[error("{0}")]
+    Temporary(String),
+    /// The operator must act.
+    #[error("{0}")]
+    Permanent(String),
+}
+
+/// What a step has done to an address.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum AddressEvent {
+    Added {
+        interface: String,
+    },
+    /// It had expired, or another program had removed it.
+    Restored {
+        interface: String,
+    },
+    Removed,
+    /// It was due for removal, and was gone already.
+    Vanished,
+    /// An earlier process had left it.
+    RemovedLeftover,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Presence {
+    /// An earlier process may have left it.
+    Unknown,
+    Absent,
+    /// `kill_at` is that of the last refresh.
+    Added {
+        interface_index: u32,
+        refresh_at: BootTime,
+        announce_at: BootTime,
+        kill_at: BootTime,
+    },
+}
+
+#[derive(Debug)]
+struct FloatingAddress {
+    address: IpAddr,
+    presence: Presence,
+}
+
+/// See the module documentation.
+#[derive(Debug)]
+pub struct FloatingAddresses {
+    addresses: Vec<FloatingAddress>,
+    /// `None`: the interface whose subnet contains the address.
+    interface_name: Option<String>,
+    ttl: Duration,
+    look_at: BootTime,
+}
+
+/// What one step works with.
+struct Step<'a> {
+    host: &'a dyn Host,
+    network: &'a mut dyn Network,
+    report: &'a mut dyn FnMut(IpAddr, AddressEvent),
+    assigned: Vec<AssignedAddress>,
+    ttl: Duration,
+}
+
+impl FloatingAddresses {
+    #[must_use]
+    pub fn new(addresses: &[IpAddr], interface_name: Option<String>, ttl: Duration) -> FloatingAddresses {
+        let mut distinct: Vec<FloatingAddress> = Vec::new();
+        for &address in addresses {
+            if distinct.iter().all(|other| other.address != address) {
+                distinct.push(FloatingAddress { address, presence: Presence::Unknown });
+            }
+        }
+        FloatingAddresses { addresses: distinct, interface_name, ttl, look_at: BootTime::default() }
+    }
+
+    /// Whether all addresses were added.
+    #[must_use]
+    pub fn are_present(&self) -> bool {
+        self.addresses.iter().all(|floating| matches!(floating.presence, Presence::Added { .. }))
+    }
+
+    /// Whether none is left, so that the lock may be released.
+    #[must_use]
+    pub fn are_absent(&self) -> bool {
+        self.addresses.iter().all(|floating| floating.presence == Presence::Absent)
+    }
+
+    /// When the next step is due. One is also due whenever the deadlines change.
+    #[must_use]
+    pub fn due_at(&self) -> BootTime {
+        self.look_at
+    }
+
+    /// One step. `deadlines` is `None` unless this host holds the lock, and wants the addresses.
+    pub fn advance(
+        &mut self,
+        host: &dyn Host,
+        network: &mut dyn Network,
+        deadlines: Option<Deadlines>,
+        report: &mut dyn FnMut(IpAddr, AddressEvent),
+    ) -> Result<(), Obstacle> {
+        let begun = host.now();
+        self.look_at = begun + LOOK_INTERVAL;
+        let assigned = network.addresses().map_err(|error| failed("list the addresses", &error))?;
+        let mut step = Step { host, network, report, assigned, ttl: self.ttl };
+
+        // One address with an obstacle must not keep the others from their removal or their refresh.
+        let mut result = Ok(());
+        let deadlines = deadlines.filter(|deadlines| !host.has_passed(deadlines.kill_at));
+        if let Some(deadlines) = deadlines {
+            self.look_at = self.look_at.min(deadlines.kill_at);
+        } else {
+            for floating in &mut self.addresses {
+                result = worse(result, step.remove(floating));
+            }
+        }
+        for floating in &mut self.addresses {
+            let kept = match (step.find_interface(floating, self.interface_name.as_deref()), deadlines) {
+                (Ok(interface), Some(deadlines)) => step.keep(floating, &interface, deadlines),
+                (found, _) => found.map(drop),
+            };
+            result = worse(result, kept);
+
+            if let Presence::Added { refresh_at, announce_at, .. } = floating.presence {
+                let times = [refresh_at, announce_at].into_iter().filter(|time| begun < *time);
+                self.look_at = times.fold(self.look_at, BootTime::min);
+            }
+        }
+        result
+    }
+}
+
+impl Step<'_> {
+    /// Whether it has the form in which Keva adds an address.
+    fn is_floating(&self, assigned: &AssignedAddress) -> bool {
+        assigned.prefix_length == full_length(assigned.address)
+            && assigned.is_deprecated
+            && assigned.lifetime.is_some_and(|lifetime| lifetime < self.ttl)
+    }
+
+    /// The interfaces on which Keva has added the address.
+    fn floats_on(&self, address: IpAddr) -> Vec<u32> {
+        let own = self.assigned.iter().filter(|other| other.address == address && self.is_floating(other));
+        own.map(|own| own.interface_index).collect()
+    }
+
+    fn remove(&mut self, floating: &mut FloatingAddress) -> Result<(), Obstacle> {
+        let address = floating.address;
+        let indexes = self.floats_on(address);
+        let event = match floating.presence {
+            Presence::Absent => return Ok(()),
+            Presence::Unknown if indexes.is_empty() => None,
+            Presence::Unknown => Some(AddressEvent::RemovedLeftover),
+            Presence::Added { .. } if indexes.is_empty() => Some(AddressEvent::Vanished),
+            Presence::Added { .. } => Some(AddressEvent::Removed),
+        };
+        for index in indexes {
+            self.network
+                .remove(index, address)
+                .map_err(|error| failed(&format!("remove {address}"), &error))?;
+        }
+
+        floating.presence = Presence::Absent;
+        if let Some(event) = event {
+            (self.report)(address, event);
+        }
+        Ok(())
+    }
+
+    /// The interface for the address, if that can have it now.
+    fn find_interface(
+        &mut self,
+        floating: &FloatingAddress,
+        name: Option<&str>,
+    ) -> Result<Interface, Obstacle> {
+        let address = floating.address;
+        if self.assigned.iter().any(|other| other.address == address && !self.is_floating(other)) {
+            return Err(Obstacle::Permanent(format!(
+                "this host has the address {address} already, and keva has not added it; choose an unused address, \
+                 or stop the program that has added it"
+            )));
+        }
+
+        let mut candidates =
+            self.candidates(address, name).map_err(|error| failed("read the interfaces", &error))?;
+        if let Presence::Added { interface_index, .. } = floating.presence {
+            candidates.retain(|interface| interface.index == interface_index);
+        }
+        match (&candidates[..], name) {
+            ([interface], _) if interface.has_carrier => Ok(interface.clone()),
+            ([interface], _) => Err(Obstacle::Temporary(format!("{} has no carrier", interface.name))),
+            ([], Some(name)) => Err(Obstacle::Temporary(format!("there is no interface {name:?}"))),
+            ([], None) => Err(Obstacle::Temporary(format!(
+                "no Ethernet interface has a subnet with {address} (for another subnet, give --interface)"
+            ))),
+            ([first, second, ..], _) => Err(Obstacle::Permanent(format!(
+                "both {} and {} have a subnet with {address}; choose one with --interface",
+                first.name, second.name
+            ))),
+        }
+    }
+
+    /// The named interface, or else those whose subnet contains the address.
+    fn candidates(&mut self, address: IpAddr, name: Option<&str>) -> io::Result<Vec<Interface>> {
+        if let Some(name) = name {
+            let Some(index) = self.network.interface_index(name)? else { return Ok(Vec::new()) };
+            return Ok(Vec::from_iter(self.network.interface(index)?));
+        }
+
+        let mut candidates: Vec<Interface> = Vec::new();
+        for other in &self.assigned {
+            let is_known = candidates.iter().any(|interface| interface.index == other.interface_index);
+            if other.address != address
+                && other.has_in_subnet(address)
+                && !is_known
+                && let Some(interface) = self.network.interface(other.interface_index)?
+                && interface.mac_address.is_some()
+            {
+                candidates.push(interface);
+            }
+        }
+        Ok(candidates)
+    }
+
+    /// Adds, repairs or refreshes the address, and announces it.
+    fn keep(
+        &mut self,
+        floating: &mut FloatingAddress,
+        interface: &Interface,
+        deadlines: Deadlines,
+    ) -> Result<(), Obstacle> {
+        let is_there = self.floats_on(floating.address).contains(&interface.index);
+        let is_due = match floating.presence {
+            Presence::Added { refresh_at, kill_at, .. } if is_there => {
+                kill_at != deadlines.kill_at || self.host.has_passed(refresh_at)
+            }
+            _ => !self.host.has_passed(deadlines.give_up_at),
+        };
+        let is_assigned = is_due && self.assign(floating, interface, deadlines.kill_at, is_there)?;
+
+        // After `give_up_at` another host may be the holder already, if the key was deleted.
+        if (is_there || is_assigned)
+            && let Presence::Added { announce_at, .. } = &mut floating.presence
+            && self.host.has_passed(*announce_at)
+            && !self.host.has_passed(deadlines.give_up_at)
+        {
+            self.network.announce(interface, floating.address);
+            *announce_at = self.host.now() + ANNOUNCE_INTERVAL;
+        }
+        Ok(())
+    }
+
+    /// Gives the address a new lifetime. Returns `false` if the lock leaves no time for one.
+    fn assign(
+        &mut self,
+        floating: &mut FloatingAddress,
+        interface: &Interface,
+        kill_at: BootTime,
+        is_there: bool,
+    ) -> Result<bool, Obstacle> {
+        let address = floating.address;
+        let now = self.host.now();
+        let lifetime = Duration::from_secs(kill_at.since(now).min(self.ttl / 2).as_secs());
+        if lifetime.is_zero() {
+            return Ok(false);
+        }
+
+        let assigned = if is_there {
+            self.network.refresh(interface.index, address, lifetime)
+        } else {
+            self.network.add(interface.index, address, lifetime)
+        };
+        assigned.map_err(|error| failed(&format!("add {address} to {}", interface.name), &error))?;
+
+        let mut next_announcement = now;
+        match floating.presence {
+            Presence::Added { announce_at, .. } if is_there => next_announcement = announce_at,
+            Presence::Added { .. } => {
+                (self.report)(address, AddressEvent::Restored { interface: interface.name.clone() });
+            }
+            _ => (self.report)(address, AddressEvent::Added { interface: interface.name.clone() }),
+        }
+        floating.presence = Presence::Added {
+            interface_index: interface.index,
+            refresh_at: next_refresh(now, lifetime, kill_at),
+            announce_at: next_announcement,
+            kill_at,
+        };
+        Ok(true)
+    }
+}
+
+/// When an address is refreshed if no renewal comes first.
+fn next_refresh(now: BootTime, lifetime: Duration, kill_at: BootTime) -> BootTime {
+    let until_last = kill_at.since(now).saturating_sub(LAST_REFRESH_AHEAD);
+    if until_last.is_zero() { BootTime::NEVER } else { now + until_last.min(lifetime / 2) }
+}
+
+/// A standby cannot know that the kernel would refuse. If it joined the line again, it would take the lock in vain.
+fn failed(action: &str, error: &io::Error) -> Obstacle {
+    Obstacle::Permanent(format!("cannot {action}: {error}"))
+}
+
+/// The first permanent obstacle, or else the first temporary one.
+fn worse(first: Result<(), Obstacle>, second: Result<(), Obstacle>) -> Result<(), Obstacle> {
+    match (&first, &second) {
+        (Ok(()), _) | (Err(Obstacle::Temporary(_)), Err(Obstacle::Permanent(_))) => second,
+        _ => first,
+    }
+}

@@ -1,0 +1,69 @@
+//! All that floating addresses need from the kernel. The simulator supplies its own.
+
+use std::io;
+use std::net::IpAddr;
+use std::time::Duration;
+
+/// A network interface of this host.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Interface {
+    pub index: u32,
+    pub name: String,
+    /// `None` if it is not an Ethernet interface.
+    pub mac_address: Option<[u8; 6]>,
+    /// It is up, and connected.
+    pub has_carrier: bool,
+    /// It forwards IPv6 packets.
+    pub is_router: bool,
+}
+
+/// An address that an interface has.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct AssignedAddress {
+    pub address: IpAddr,
+    pub prefix_length: u8,
+    pub interface_index: u32,
+    /// The host does not choose it as the source of new connections.
+    pub is_deprecated: bool,
+    /// The time until the kernel removes it. `None` if it is permanent.
+    pub lifetime: Option<Duration>,
+}
+
+/// The interfaces and addresses of this host. Each call may block.
+pub trait Network {
+    /// The addresses of all interfaces.
+    fn addresses(&mut self) -> io::Result<Vec<AssignedAddress>>;
+
+    fn interface(&mut self, index: u32) -> io::Result<Option<Interface>>;
+
+    fn interface_index(&mut self, name: &str) -> io::Result<Option<u32>>;
+
+    /// Adds a deprecated address of full length, for a lifetime of whole seconds. Fails if it is there already.
+    fn add(&mut self, interface_index: u32, address: IpAddr, lifetime: Duration) -> io::Result<()>;
+
+    /// Like [`Network::add`], but replaces the lifetime of an address that is there.
+    fn refresh(&mut self, interface_index: u32, address: IpAddr, lifetime: Duration) -> io::Result<()>;
+
+    /// Removes the address of full length. It need not be there.
+    fn remove(&mut self, interface_index: u32, address: IpAddr) -> io::Result<()>;
+
+    /// Tells the neighbours that the address is here. The packet may be lost.
+    fn announce(&mut self, interface: &Interface, address: IpAddr);
+}
+
+/// The prefix length of a single address.
+#[must_use]
+pub fn full_length(address: IpAddr) -> u8 {
+    if address.is_ipv4() { 32 } else { 128 }
+}
+
+impl AssignedAddress {
+    pub(super) fn has_in_subnet(&self, other: IpAddr) -> bool {
+        let common_bits = match (self.address, other) {
+            (IpAddr::V4(own), IpAddr::V4(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
+            (IpAddr::V6(own), IpAddr::V6(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
+            _ => return false,
+        };
+        common_bits >= u32::from(self.prefix_length)
+    }
+}

@@ -1,0 +1,79 @@
+//! A preferred host gets its lock back. It waits in line with a *claim*, a value such as `host1+preferred:PID:RANDOM`,
+//! and the other hosts release the lock when they see that.
+//!
+//! A claim only causes releases, so it cannot give two holders. A host either claims or yields, so hosts that
+//! prefer different ones cannot pass the lock around.
+
+use std::time::Duration;
+
+use crate::client::call::Call;
+use crate::client::error::Error;
+use crate::client::host::Host;
+use crate::client::lock::lock_key::{plain_name, unique_value};
+
+/// How often a holder reads the line. That read cannot wait for a change.
+pub const CLAIM_LOOK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Which host is preferred, and whether it is this one.
+#[derive(Clone, Debug)]
+pub struct Preference {
+    /// How the value of a claim begins.
+    claimant: String,
+    is_this_host: bool,
+    delay: Duration,
+}
+
+impl Preference {
+    /// The preferred host claims the lock after it has been in line for `delay`. Otherwise one that keeps crashing
+    /// would take the lock from the others at each start.
+    #[must_use]
+    pub fn new(own_name: &str, preferred: &str, delay: Duration) -> Preference {
+        let own_name = own_name.to_lowercase();
+        let preferred = preferred.to_lowercase();
+        let has_domain = own_name.strip_prefix(&preferred).is_some_and(|rest| rest.starts_with('.'));
+        Preference {
+            claimant: format!("{}+preferred", plain_name(&preferred)),
+            is_this_host: own_name == preferred || has_domain,
+            delay,
+        }
+    }
+
+    #[must_use]
+    pub fn is_this_host(&self) -> bool {
+        self.is_this_host
+    }
+
+    /// How long this host waits in line before it claims the lock. `None` if it never does.
+    pub(super) fn claim_delay(&self) -> Option<Duration> {
+        if self.is_this_host { Some(self.delay) } else { None }
+    }
+
+    pub(super) fn new_claim(&self, host: &dyn Host) -> String {
+        unique_value(host, &self.claimant)
+    }
+
+    /// Whether a holder must release the lock. It asks right after the grant, and then every [`CLAIM_LOOK_INTERVAL`].
+    pub fn must_yield(&self, call: &mut Call<'_>, key: &str) -> Result<bool, Error> {
+        if self.is_this_host {
+            return Ok(false);
+        }
+
+        call.policy.keeps_cluster = true;
+        let is_claim = |value: &String| value.split(':').next() == Some(&self.claimant);
+        Ok(call.waiting_values(key)?.iter().any(is_claim))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_has_its_name_with_and_without_its_domain() {
+        let is_preferred = |own, preferred| Preference::new(own, preferred, Duration::ZERO).is_this_host();
+        assert!(is_preferred("host1", "Host1"));
+        assert!(is_preferred("host1.example.org", "host1"));
+        assert!(!is_preferred("host10", "host1"));
+        assert!(!is_preferred("host1.example.org", "host1.example.com"));
+    }
+}

@@ -1,0 +1,137 @@
+//! A host that waits for the lock of floating addresses. It is in line only while it could serve.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::client::call::Client;
+use crate::client::error::Error;
+use crate::client::host::BootTime;
+use crate::client::lock::lock_key::LockKey;
+use crate::client::lock::preference::Preference;
+use crate::client::lock::waiting::{Position, WaitPhase};
+
+/// How often a host that is not well is asked again.
+const SICK_PAUSE: Duration = Duration::from_millis(500);
+
+/// The process that waits, as [`Standby::take`] sees it.
+pub trait Candidate {
+    /// Whether its interfaces and its check let it serve.
+    fn is_well(&self) -> bool;
+
+    fn must_exit(&self) -> bool;
+
+    /// It may return early.
+    fn pause(&self, time: Duration);
+
+    fn on_event(&self, event: StandbyEvent);
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum StandbyEvent {
+    /// It joins the line with a new value.
+    Joins {
+        has_claim: bool,
+    },
+    Phase(WaitPhase),
+    /// It has left the line, because it is not well.
+    Left,
+}
+
+/// How a wait has ended.
+#[derive(Debug)]
+pub enum Turn {
+    /// The host may have become sick a moment ago.
+    Granted(Box<LockKey>),
+    TimedOut,
+    Exiting,
+}
+
+/// See the module documentation.
+#[derive(Clone, Copy, Debug)]
+pub struct Standby<'a> {
+    pub key: &'a str,
+    pub ttl: Duration,
+    /// `None`: it waits without a limit.
+    pub wait: Option<Duration>,
+    pub preference: Option<&'a Preference>,
+}
+
+/// How one stay in the line has ended.
+enum Stay {
+    Ended(Turn),
+    FellSick,
+    MayClaim,
+}
+
+impl Standby<'_> {
+    /// Waits for the lock, even if no node has answered yet: hosts boot in any order.
+    pub fn take(&self, client: &mut Client, candidate: &dyn Candidate) -> Result<Turn, Error> {
+        let deadline = self.wait.map(|wait| client.host().now() + wait);
+        let mut has_claim = false;
+        while !candidate.must_exit() {
+            if !candidate.is_well() {
+                if deadline.is_some_and(|deadline| client.host().has_passed(deadline)) {
+                    return Ok(Turn::TimedOut);
+                }
+                has_claim = false;
+                candidate.pause(SICK_PAUSE);
+                continue;
+            }
+
+            match self.stay_in_line(client, candidate, deadline, has_claim)? {
+                Stay::Ended(turn) => return Ok(turn),
+                Stay::MayClaim => has_claim = true,
+                Stay::FellSick => {
+                    has_claim = false;
+                    candidate.on_event(StandbyEvent::Left);
+                }
+            }
+        }
+        Ok(Turn::Exiting)
+    }
+
+    fn stay_in_line(
+        &self,
+        client: &mut Client,
+        candidate: &dyn Candidate,
+        deadline: Option<BootTime>,
+        has_claim: bool,
+    ) -> Result<Stay, Error> {
+        candidate.on_event(StandbyEvent::Joins { has_claim });
+        let host = Arc::clone(&client.host);
+        let mut lock = LockKey::new(&*host, self.key, self.ttl);
+        let mut claim_delay = self.preference.and_then(Preference::claim_delay);
+        if has_claim && let Some(preference) = self.preference {
+            lock.value = preference.new_claim(&*host);
+            claim_delay = None;
+        }
+
+        let claim_at = Cell::new(BootTime::NEVER);
+        let mut report = |phase| {
+            if let (WaitPhase::Blocked(Position::InLine(_)), Some(delay)) = (phase, claim_delay) {
+                claim_at.set(claim_at.get().min(host.now() + delay));
+            }
+            candidate.on_event(StandbyEvent::Phase(phase));
+        };
+        // A call that was cancelled must stay so, even if the host recovers meanwhile.
+        let was_sick = Cell::new(false);
+        let must_leave = || {
+            was_sick.set(was_sick.get() || !candidate.is_well());
+            was_sick.get() || candidate.must_exit() || host.has_passed(claim_at.get())
+        };
+
+        let wait = deadline.map(|deadline| host.time_left(deadline));
+        let mut call = client.call().unless(&must_leave);
+        call.policy.outlast_outages(deadline);
+        match lock.take(&mut call, wait, &mut report) {
+            Ok(true) => Ok(Stay::Ended(Turn::Granted(Box::new(lock)))),
+            Ok(false) => Ok(Stay::Ended(Turn::TimedOut)),
+            Err(error) if !must_leave() => Err(error),
+            // If the withdrawal has failed, the key expires.
+            Err(_) if candidate.must_exit() => Ok(Stay::Ended(Turn::Exiting)),
+            Err(_) if was_sick.get() => Ok(Stay::FellSick),
+            Err(_) => Ok(Stay::MayClaim),
+        }
+    }
+}
