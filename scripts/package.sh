@@ -154,9 +154,9 @@ TEXT
 # The help page is the only source of these files.
 write_service_examples() {
     excerpt address-unit >"$1/floating-address.service"
-    excerpt address-script >"$1/floating-address"
-    chmod 0755 "$1/floating-address"
     excerpt worker-unit >"$1/worker.service"
+    excerpt container-unit >"$1/container.service"
+    excerpt packaged-unit >"$1/packaged.service"
     excerpt report-crontab >"$1/report.cron"
     excerpt files-unit >"$1/nginx-files.service"
     excerpt blog-unit >"$1/blog.service"
@@ -167,8 +167,8 @@ make_package() {
     install -D -m 0755 "$program" "$root/usr/bin/keva"
     install -D -m 0644 scripts/package/keva.service "$root/usr/lib/systemd/system/keva.service"
     install -D -m 0644 LICENSE "$documents/copyright"
-    install -D -m 0644 -t "$documents/examples" keva.toml scripts/package/alerts.yml scripts/package/dashboard.json
-    install -m 0755 -t "$documents/examples" scripts/patroni.sh
+    install -D -m 0644 -t "$documents/examples" keva.toml scripts/package/{alerts.yml,dashboard.json,floating-address-script.service}
+    install -m 0755 -t "$documents/examples" scripts/patroni.sh scripts/package/floating-address
     write_service_examples "$documents/examples"
     install -m 0644 README.md "$documents"
     install -d "$root/etc/keva" "$root/DEBIAN" "$root/usr/share/man/man1" "$root/usr/share/zsh/vendor-completions" \

@@ -34,14 +34,17 @@ check-files          src/help/disks.md         sh       keva check --working-dir
 nginx-web-server     src/help/integrations.md  sh       keva hold web/host1 192.0.2.11:8080
 nginx-proxy          src/help/integrations.md  sh       cat > upstreams.sh
 address-unit         src/help/services.md      ini      /floating-address.service
-address-script       src/help/services.md      sh       # /usr/local/sbin/floating-address
 worker-unit          src/help/services.md      ini      /worker.service
+container-unit       src/help/services.md      ini      /container.service
+packaged-unit        src/help/services.md      ini      /packaged.service
 report-crontab       src/help/services.md      text     # /etc/cron.d/report
 files-unit           src/help/services.md      ini      /nginx-files.service
 blog-unit            src/help/services.md      ini      /blog.service
 service-tokens       src/help/services.md      sh       keva access add address
 address-install      src/help/services.md      sh       enable --now floating-address
 worker-install       src/help/services.md      sh       enable --now worker
+container-install    src/help/services.md      sh       enable --now container
+packaged-install     src/help/services.md      sh       enable --now packaged
 report-install       src/help/services.md      sh       examples/report.cron
 files-publish        src/help/services.md      sh       keva push conf.d
 files-install        src/help/services.md      sh       enable --now nginx-files

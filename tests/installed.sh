@@ -56,12 +56,12 @@ echo 'a service got its configuration'
 # The drill runs all examples for services. Here, they must be those of the help, and systemd must know each line.
 examples=/usr/share/doc/keva/examples
 excerpt address-unit | cmp - $examples/floating-address.service
-excerpt address-script | cmp - $examples/floating-address
 excerpt worker-unit | cmp - $examples/worker.service
+excerpt container-unit | cmp - $examples/container.service
+excerpt packaged-unit | cmp - $examples/packaged.service
 excerpt report-crontab | cmp - $examples/report.cron
 excerpt files-unit | cmp - $examples/nginx-files.service
 excerpt blog-unit | cmp - $examples/blog.service
-[[ -x $examples/floating-address && $(wc -l <$examples/floating-address) -le 10 ]]
 systemd-analyze verify $examples/*.service 2>&1 | diff /dev/null -
 run_excerpt service-tokens '/scp/d; /export/d' 2>&1 >/dev/null | diff /dev/null -
 # The drill shortens the period of the crontab line.
@@ -70,6 +70,18 @@ printf '#!/bin/sh\necho written\n' | install /dev/stdin /usr/local/bin/report
 line=$(sed -n 's/^0 3 \* \* \* root //p' $examples/report.cron)
 [[ $(env -i sh -c "$line; $line") == written ]]
 echo 'the examples for services are those of the help'
+
+# The script is for IPv4. For IPv6, its /32 would include the host's own address.
+ip address add 2001:db8::11/64 dev lan nodad
+install -m 600 address.access /etc
+cp $examples/floating-address /usr/local/sbin
+sed 's/^Environment=.*/Environment=ADDRESS=2001:db8::100 DEVICE=lan/' $examples/floating-address-script.service \
+    >/etc/systemd/system/floating-address.service
+systemctl start floating-address
+timeout 30 sh -c 'until journalctl --unit floating-address | grep -q "use keva lock --address"; do sleep 0.1; done'
+systemctl stop floating-address
+[[ $(ip -6 -brief address show dev lan scope global | awk '{ print $3, NF }') == '2001:db8::11/64 3' ]]
+echo 'the script for a floating address refused IPv6, and the host kept its own address'
 
 systemctl stop keva
 chown -R root: /var/lib/keva

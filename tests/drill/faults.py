@@ -1,4 +1,4 @@
-"""The faults. Each one repairs the hardware that it has broken, and starts only units that it has stopped."""
+"""Faults of hosts and units. Each repairs what it has broken, and starts only units that it has stopped."""
 
 import random
 import time
@@ -6,9 +6,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from hosts import Failure, Host, ip, wait_for
-from observer import ADDRESSES
-from services import ADDRESS, BLOG_PORT, KEEPALIVED, NGINX_PORT, WORKER, Services
-from verdict import Holders
+from services import BLOG_PORT, NGINX_PORT, Services
+from subjects import ADDRESS, ADDRESSES, FAMILIES, KEEPALIVED, KEYS, WORKER
 
 # The lengths of faults: around an election, around the address's time to live, and beyond the worker's.
 LENGTHS = [(0.1, 1.5), (1.5, 4.5), (4.5, 12.0)]
@@ -18,28 +17,33 @@ SETTLE_SECONDS = (2.0, 3.0)
 PROCESS_NAME_BYTES_MAX = 15
 
 
+def unit_time(host: Host, unit: str, transition: str) -> float:
+    """When systemd saw it last, on the clock of `time.monotonic`."""
+    return int(host.run(f"systemctl show --value --property {transition}TimestampMonotonic {unit}")) / 1e6
+
+
 @dataclass
 class Fault:
     services: Services
     dice: random.Random
     # The seconds that were measured, by subject.
     times: dict[str, float] = field(default_factory=dict)
+    # Broken promises after which the drill can go on.
+    problems: list[str] = field(default_factory=list)
 
     def victim(self) -> Host:
         services = self.services
         any_host = self.dice.choice(services.hosts)
-        return self.dice.choice(
-            [services.active(ADDRESS), services.active(WORKER), services.leader(), any_host]
-        )
+        any_holder = services.active(self.dice.choice(list(KEYS)))
+        return self.dice.choice([services.active(ADDRESS), any_holder, services.leader(), any_host])
 
     def pause(self) -> None:
         time.sleep(self.dice.uniform(*self.dice.choice(LENGTHS)))
 
     def outage(self, begin: Callable[[Host], None], end: Callable[[Host], None], count: int = 1) -> None:
         victim = self.victim()
-        others = [host for host in self.services.hosts if host is not victim]
-        victims = [victim, *self.dice.sample(others, count - 1)]
-        units = [unit for unit in (ADDRESS, WORKER) if self.services.active(unit) is victim]
+        victims = [victim, *self.dice.sample(self.services.others(victim), count - 1)]
+        units = [unit for unit in KEYS if self.services.active(unit) is victim]
         since = time.time()
         for host in victims:
             self.services.observer.record(host.name, "fault", begin.__name__)
@@ -66,8 +70,11 @@ class Fault:
     def kill_keva(self, unit: str) -> None:
         self.strike(unit, f"systemctl kill --kill-who=main --signal=KILL {unit}")
 
+    def kill_unit(self, unit: str) -> None:
+        self.strike(unit, f"systemctl kill --signal=KILL {unit}")
+
     def signal(self, unit: str, signal: str) -> None:
-        """Only for the program under the lock, which has the name of its unit."""
+        """Only for the program under the lock, whose name begins like that of its unit."""
         find = f"pgrep --cgroup /system.slice/{unit}.service --exact {unit[:PROCESS_NAME_BYTES_MAX]}"
         self.strike(unit, f"kill -{signal} $({find})")
 
@@ -80,18 +87,12 @@ class Fault:
         self.pause()
         host.run(f"systemctl start {unit}")
 
-    def is_keepalived_master(self, host: Host) -> bool:
-        holders = Holders(KEEPALIVED)
-        for event in self.services.observer.events:
-            holders.apply(event)
-        return holders.hosts == [host.name]
-
     def gather(self) -> Host:
         """Brings Keva's address and leader to keepalived's preferred host, so that one fault hits all."""
         services = self.services
         host = services.hosts[0]
         settle_seconds = self.dice.uniform(*SETTLE_SECONDS)
-        wait_for(f"{host.name} is keepalived's only master", lambda: self.is_keepalived_master(host))
+        wait_for("keepalived has one master", lambda: services.holders(KEEPALIVED) == [host.name])
         # After two masters, the fourth host can be left with the wrong one in its ARP cache.
         ip(f"neighbour flush to {ADDRESSES[KEEPALIVED]}")
 
@@ -99,9 +100,10 @@ class Fault:
             services.move(ADDRESS, host)
             services.make_leader(host)
             time.sleep(settle_seconds)
-            return {services.active(KEEPALIVED), services.active(ADDRESS), services.leader()} == {host}
+            answering = {services.active(subject) for subject in (*FAMILIES, KEEPALIVED)}
+            return answering == {host} and services.leader() is host
 
-        wait_for(f"{host.name} has both addresses and the leader", attempt)
+        wait_for(f"{host.name} has the addresses and the leader", attempt)
         return host
 
     def time_takeover(self, begin: Callable[[Host], object], end: Callable[[Host], object]) -> None:
@@ -109,16 +111,22 @@ class Fault:
         self.services.observer.record(host.name, "fault", "the time runs")
         since = time.time()
         begin(host)
-        for unit in ADDRESSES:
-            self.times[unit] = self.services.await_takeover(unit, host, since)
+        for subject in (*FAMILIES, KEEPALIVED):
+            self.times[subject] = self.services.await_takeover(subject, host, since)
         end(host)
         host.await_boot()
 
     def time_stop(self) -> None:
-        self.time_takeover(
-            lambda host: host.run(f"systemctl stop {ADDRESS} {KEEPALIVED}"),
-            lambda host: host.run(f"systemctl start {ADDRESS} {KEEPALIVED}"),
-        )
+        """The time runs from when systemd begins the stop: the start of systemctl does not count."""
+        host = self.gather()
+        since, monotonic_since = time.time(), time.monotonic()
+        host.run(f"systemctl stop {ADDRESS} {KEEPALIVED}")
+        for subject in (*FAMILIES, KEEPALIVED):
+            self.times[subject] = self.services.await_takeover(subject, host, since)
+        for subject in self.times:
+            unit = ADDRESS if subject in FAMILIES else subject
+            self.times[subject] -= unit_time(host, unit, "ActiveExit") - monotonic_since
+        host.run(f"systemctl start {ADDRESS} {KEEPALIVED}")
 
     def blackout(self) -> None:
         """All hosts lose power, and one returns alone."""
@@ -132,37 +140,9 @@ class Fault:
             served_at = time.monotonic()
             if first.run(f"systemctl show --value --property NRestarts {unit}") != "0":
                 raise Failure(f"{unit} did not survive its first start on {first.name}")
-            started = first.run(f"systemctl show --value --property InactiveExitTimestampMonotonic {unit}")
-            self.times[unit] = served_at - int(started) / 1e6
+            self.times[unit] = served_at - unit_time(first, unit, "InactiveExit")
 
         self.pause()
         for host in hosts[1:]:
             host.power_on()
             host.await_boot()
-
-
-TIMED: dict[str, Callable[[Fault], None]] = {
-    "active-power": lambda fault: fault.time_takeover(Host.power_off, Host.power_on),
-    "active-stop": Fault.time_stop,
-    "active-reboot": lambda fault: fault.time_takeover(Host.shut_down, Host.power_on),
-    "active-partition": lambda fault: fault.time_takeover(Host.isolate, Host.connect),
-    "blackout": Fault.blackout,
-}
-FAULTS: dict[str, Callable[[Fault], None]] = {
-    **TIMED,
-    "power": lambda fault: fault.outage(Host.power_off, Host.power_on),
-    "power-two": lambda fault: fault.outage(Host.power_off, Host.power_on, 2),
-    "cable": lambda fault: fault.outage(Host.pull_cable, Host.connect),
-    "partition": lambda fault: fault.outage(Host.isolate, Host.connect),
-    "partition-all": lambda fault: fault.outage(Host.isolate, Host.connect, 3),
-    "freeze": lambda fault: fault.outage(Host.freeze, Host.wake),
-    "freeze-two": lambda fault: fault.outage(Host.freeze, Host.wake, 2),
-    "reboot": lambda fault: fault.outage(Host.shut_down, Host.power_on),
-    "stop": Fault.stop,
-    "upgrade": lambda fault: fault.victim().set_up("package"),
-    "kill-address-keva": lambda fault: fault.kill_keva(ADDRESS),
-    "kill-worker-keva": lambda fault: fault.kill_keva(WORKER),
-    "kill-script": lambda fault: fault.signal(ADDRESS, "KILL"),
-    "sick-worker": lambda fault: fault.signal(WORKER, "STOP"),
-    "delete-address": lambda fault: fault.strike(ADDRESS, f"ip address flush to {ADDRESSES[ADDRESS]}/32"),
-}

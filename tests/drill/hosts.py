@@ -1,6 +1,7 @@
-"""Booted Debians, with their power and their cables. The switch is a bridge in this process's namespace."""
+"""Booted Debians, with their power and their cables. Each switch is a bridge in this namespace."""
 
 import itertools
+import json
 import subprocess
 import time
 from collections.abc import Callable
@@ -8,13 +9,18 @@ from pathlib import Path
 from typing import TypeVar
 
 from observer import Observer
+from subjects import ADDRESSES
 
 SETUP = "/srv/tests/drill/setup.sh"
 COMMAND_SECONDS_MAX = 120
 WAIT_SECONDS_MAX = 60
 POLL_SECONDS = 0.1
-# Each boot gets a new interface, with an index that no other namespace has.
+# Each boot gets new interfaces, with indexes that no other namespace has.
 INTERFACE_INDEXES = itertools.count(100_000)
+# The switches, and the interface of a host at each.
+USERS = "users"
+NODES = "nodes"
+INTERFACES = {USERS: "eth0", NODES: "eth1"}
 
 T = TypeVar("T")
 
@@ -23,16 +29,16 @@ class Failure(Exception):
     """The drill cannot go on."""
 
 
-def run(*words: str | Path, check: bool = True) -> str:
-    done = subprocess.run(words, input="", capture_output=True, text=True, timeout=COMMAND_SECONDS_MAX)
+def run(*words: str | Path, check: bool = True, lines: str = "") -> str:
+    done = subprocess.run(words, input=lines, capture_output=True, text=True, timeout=COMMAND_SECONDS_MAX)
     if check and done.returncode != 0:
         command = " ".join(map(str, words))
         raise Failure(f"exit code {done.returncode} from {command}\n{done.stdout}{done.stderr}")
     return done.stdout.strip()
 
 
-def ip(arguments: str) -> None:
-    run("ip", *arguments.split())
+def ip(arguments: str) -> str:
+    return run("ip", *arguments.split())
 
 
 def wait_for(what: str, look: Callable[[], T | None], pause: float = POLL_SECONDS) -> T:
@@ -45,33 +51,52 @@ def wait_for(what: str, look: Callable[[], T | None], pause: float = POLL_SECOND
     raise Failure(f"not true within {WAIT_SECONDS_MAX} seconds: {what}")
 
 
-def make_switch() -> None:
+def make_switches() -> None:
     # For the names of the network namespaces.
     run("mount", "-t", "tmpfs", "tmpfs", "/run")
     ip("link set lo up")
-    ip("link add switch address 02:00:00:00:00:04 up type bridge mcast_snooping 0")
-    ip("address add 192.0.2.14/24 dev switch")
+    for number, switch in enumerate(INTERFACES):
+        ip(f"link add {switch} address 02:00:00:00:0{number}:04 up type bridge mcast_snooping 0")
+    ip(f"address add 192.0.2.14/24 dev {USERS}")
+    ip(f"address add 2001:db8::14/64 dev {USERS} nodad")
+    ip(f"address add 198.51.100.14/24 dev {NODES}")
+
+
+def mount_copy(original: Path, copy: Path) -> None:
+    """An overlay is ready at once, and all hosts share its cached files."""
+    changes, work = copy.with_suffix(".changes"), copy.with_suffix(".work")
+    for directory in (copy, changes, work):
+        directory.mkdir()
+    options = f"lowerdir={original},upperdir={changes},workdir={work}"
+    run("mount", "-t", "overlay", "-o", options, "overlay", copy)
 
 
 class Host:
     def __init__(self, number: int, directory: Path, groups: Path, observer: Observer) -> None:
+        self.number = number
         self.name = f"host{number}"
         self.address = f"192.0.2.1{number}"
-        self.hardware_address = f"02:00:00:00:00:0{number}"
+        self.node_address = f"198.51.100.1{number}"
         self.root = directory / "run" / self.name
         self.group = groups / self.name
         self.observer = observer
-        run("cp", "-a", "--reflink=auto", directory / "debian", self.root)
+        mount_copy(directory / "debian", self.root)
         run("mount", "--bind", directory / "run/shared", self.root / "srv")
         run("chroot", self.root, "env", "HOME=/root", SETUP, "image", self.name)
 
+    def add_interfaces(self) -> None:
+        self.indexes = []
+        for number, (switch, name) in enumerate(INTERFACES.items()):
+            index = next(INTERFACE_INDEXES)
+            self.indexes.append(index)
+            self.observer.interfaces[index] = self.name
+            interface = f"{name} index {index} address 02:00:00:00:0{number}:0{self.number}"
+            ip(f"-netns {self.name} link add {interface} type veth peer name {self.name}-{switch} netns 1")
+
     def power_on(self) -> None:
-        self.index = next(INTERFACE_INDEXES)
-        self.observer.interfaces[self.index] = self.name
         ip(f"netns add {self.name}")
         ip(f"netns set {self.name} auto")
-        interface = f"eth0 index {self.index} address {self.hardware_address}"
-        ip(f"-netns {self.name} link add {interface} type veth peer name {self.name} netns 1")
+        self.add_interfaces()
         self.connect()
         boot = ["nsenter", f"--net=/run/netns/{self.name}", "tests/boot.sh", str(self.root), str(self.group)]
         self.process = subprocess.Popen(boot, stdin=subprocess.DEVNULL, start_new_session=True)
@@ -96,15 +121,40 @@ class Host:
     def set_up(self, step: str) -> None:
         self.run(f"{SETUP} {step}")
 
+    def own_network(self) -> set[str]:
+        """The addresses and routes, without the floating addresses."""
+        found = set()
+        for link in json.loads(ip(f"-netns {self.name} -json address")):
+            for address in link["addr_info"]:
+                if address["scope"] == "global" and address["local"] not in ADDRESSES.values():
+                    found.add(f"address {address['local']}/{address['prefixlen']} on {link['ifname']}")
+        for family in ("-4", "-6"):
+            for route in json.loads(ip(f"-netns {self.name} -json {family} route")):
+                # A link-local route comes some time after the carrier.
+                if route["dst"] != "fe80::/64":
+                    found.add(f"route to {route['dst']} via {route.get('gateway', route['dev'])}")
+        return found
+
+    def set_ports(self, setting: str, *switches: str) -> None:
+        """With one process, so that all ports change at almost the same time."""
+        lines = [f"link set {self.name}-{switch} {setting.format(switch=switch)}" for switch in switches]
+        run("ip", "-batch", "-", lines="\n".join(lines))
+
     def connect(self) -> None:
-        ip(f"link set {self.name} master switch up")
+        self.set_ports("master {switch} up", USERS, NODES)
 
     def isolate(self) -> None:
         """Packets vanish, but the host still has its carrier."""
-        ip(f"link set {self.name} nomaster")
+        self.set_ports("nomaster", USERS, NODES)
 
-    def pull_cable(self) -> None:
-        ip(f"link set {self.name} down")
+    def isolate_node(self) -> None:
+        self.set_ports("nomaster", NODES)
+
+    def pull_cables(self) -> None:
+        self.set_ports("down", USERS, NODES)
+
+    def pull_users_cable(self) -> None:
+        self.set_ports("down", USERS)
 
     def freeze(self) -> None:
         # Otherwise the kernel would answer for the frozen processes.
@@ -131,9 +181,11 @@ class Host:
         state = self.group / "cgroup.events"
         wait_for(f"{self.name} is off", lambda: "populated 0" in state.read_text())
         self.process.wait()
-        del self.observer.interfaces[self.index]
+        for index in self.indexes:
+            del self.observer.interfaces[index]
         self.observer.record(self.name, "off")
-        ip(f"link delete {self.name}")
+        for switch in INTERFACES:
+            ip(f"link delete {self.name}-{switch}")
         ip(f"netns delete {self.name}")
         run("find", self.group, "-depth", "-type", "d", "-delete")
 

@@ -11,7 +11,9 @@ from functools import partial
 from pathlib import Path
 from typing import Literal
 
-ADDRESSES = {"floating-address": "192.0.2.100", "keepalived": "192.0.2.200"}
+from subjects import ADDRESSES
+
+SUBJECTS = {address: subject for subject, address in ADDRESSES.items()}
 PROBE_SECONDS = 0.02
 RESPONDER_PORT = 7
 
@@ -19,11 +21,16 @@ RESPONDER_PORT = 7
 SOL_NETLINK = 270
 NETLINK_LISTEN_ALL_NSID = 8
 RTMGRP_IPV4_IFADDR = 0x10
+RTMGRP_IPV6_IFADDR = 0x100
 RTM_NEWADDR = 20
-# The type of the message, the index of the interface, and the first attribute, which is the address.
-ADDRESS_MESSAGE = struct.Struct("=4xH14xI4x4s")
+# The type of the message, the family, the index of the interface, and the length of the first attribute.
+# That attribute is the address, and its length includes its header.
+ADDRESS_MESSAGE = struct.Struct("=4xH10xB3xIH2x")
+ATTRIBUTE_HEADER_BYTES = 4
 
-Kind = Literal["takes", "drops", "answers", "off", "freezes", "wakes", "fault", "repaired"]
+Kind = Literal[
+    "takes", "drops", "answers", "off", "freezes", "wakes", "suspends", "resumes", "fault", "repaired"
+]
 
 
 @dataclass(frozen=True)
@@ -43,6 +50,8 @@ class Observer:
         self.events: list[Event] = []
         # The host of each interface index.
         self.interfaces: dict[int, str] = {}
+        # Each floating address that is present, with the index of its interface.
+        self.present: set[tuple[int, str]] = set()
         # The host that answered last at each address.
         self.answering: dict[str, str] = {}
         self.programs: dict[socket.socket, list[str]] = {}
@@ -53,7 +62,7 @@ class Observer:
         # One socket for all namespaces keeps the kernel's order, so no overlap is too short to be seen.
         kernel = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
         kernel.setsockopt(SOL_NETLINK, NETLINK_LISTEN_ALL_NSID, 1)
-        kernel.bind((0, RTMGRP_IPV4_IFADDR))
+        kernel.bind((0, RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR))
         self.selector.register(kernel, selectors.EVENT_READ, self.read_address)
 
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -64,8 +73,10 @@ class Observer:
         listener.listen()
         self.selector.register(listener, selectors.EVENT_READ, self.accept)
 
-        self.probes = {subject: socket.socket(type=socket.SOCK_DGRAM) for subject in ADDRESSES}
-        for subject, probe in self.probes.items():
+        self.probes: dict[str, socket.socket] = {}
+        for subject, address in ADDRESSES.items():
+            probe = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM)
+            self.probes[subject] = probe
             self.selector.register(probe, selectors.EVENT_READ, partial(self.read_answer, subject))
         self.thread = threading.Thread(target=self.run, daemon=True)
         self.thread.start()
@@ -92,11 +103,21 @@ class Observer:
                     key.data(key.fileobj)
 
     def read_address(self, kernel: socket.socket) -> None:
-        message_type, index, changed = ADDRESS_MESSAGE.unpack_from(kernel.recv(4096))
+        message = kernel.recv(4096)
+        message_type, family, index, length = ADDRESS_MESSAGE.unpack_from(message)
+        packed = message[ADDRESS_MESSAGE.size :][: length - ATTRIBUTE_HEADER_BYTES]
         host = self.interfaces.get(index)
-        for subject, address in ADDRESSES.items():
-            if host and address == socket.inet_ntoa(changed):
-                self.record(host, "takes" if message_type == RTM_NEWADDR else "drops", subject)
+        subject = SUBJECTS.get(socket.inet_ntop(family, packed))
+        if not host or not subject:
+            return
+
+        if message_type != RTM_NEWADDR:
+            self.present.discard((index, subject))
+            self.record(host, "drops", subject)
+        # The kernel reports each new lifetime like a new address.
+        elif (index, subject) not in self.present:
+            self.present.add((index, subject))
+            self.record(host, "takes", subject)
 
     def read_answer(self, subject: str, probe: socket.socket) -> None:
         host = probe.recv(64).decode()

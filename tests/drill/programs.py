@@ -9,8 +9,11 @@ import sys
 import time
 
 HOST = socket.gethostname()
+NAME = os.path.basename(sys.argv[0])
 # A next holder that starts too early overlaps with this.
 CLEANUP_SECONDS = 0.3
+# The same where the next holder needs longer to start, as a container does.
+SLOW_CLEANUP_SECONDS = 1.0
 START_TIME_FIELD = 21
 
 
@@ -41,6 +44,16 @@ def worker() -> None:
         time.sleep(CLEANUP_SECONDS)
 
 
+def idle() -> None:
+    """The container, or the packaged service."""
+    announce(NAME)
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    try:
+        signal.pause()
+    finally:
+        time.sleep(SLOW_CLEANUP_SECONDS)
+
+
 def blog() -> None:
     serve(8082, os.environ["TITLE"])
 
@@ -57,7 +70,8 @@ def report() -> None:
 
 def responder() -> None:
     """Tells the fourth host which host is behind an address."""
-    server = socket.socket(type=socket.SOCK_DGRAM)
+    # It receives IPv4 too.
+    server = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
     server.bind(("", 7))
     while True:
         _, client = server.recvfrom(1)
@@ -65,5 +79,12 @@ def responder() -> None:
             server.sendto(HOST.encode(), client)
 
 
-PROGRAMS = {"worker": worker, "blog": blog, "report": report, "responder": responder}
-PROGRAMS[os.path.basename(sys.argv[0])]()
+PROGRAMS = {
+    "worker": worker,
+    "container": idle,
+    "packaged": idle,
+    "blog": blog,
+    "report": report,
+    "responder": responder,
+}
+PROGRAMS[NAME]()

@@ -8,12 +8,11 @@ from contextlib import closing
 from pathlib import Path
 
 from hosts import Failure, Host, run, wait_for
-from observer import ADDRESSES, Observer
+from observer import Event, Kind, Observer
+from subjects import ADDRESS, ADDRESS_6, ADDRESSES, EXCLUSIVE, KEYS
+from verdict import current_holders
 
-ADDRESS = "floating-address"
-WORKER = "worker"
-KEEPALIVED = "keepalived"
-UNITS = f"keva {ADDRESS} {WORKER} nginx nginx-files blog cron report.timer"
+UNITS = f"keva {' '.join(KEYS)} nginx nginx-files blog cron report.timer"
 NGINX_PORT = 8080
 WORKER_PORT = 8081
 BLOG_PORT = 8082
@@ -48,15 +47,20 @@ class Services:
         self.hosts = hosts
         self.observer = observer
         self.version = 0
+        # The addresses and routes of each host, before it had Keva.
+        self.networks: dict[Host, set[str]] = {}
 
     def install(self, plants: list[str]) -> None:
         for host in self.hosts:
             host.power_on()
+        for host in self.hosts:
             host.await_boot()
+            self.networks[host] = host.own_network()
             host.set_up("package")
+            host.set_up("units")
             for plant in plants:
                 host.set_up(f"plant {plant}")
-        # The copies of Debian must not delay the first writes of the nodes.
+        # The installed files must not delay the first writes of the nodes.
         run("sync", "--file-system", self.directory)
         self.hosts[0].set_up("secret")
         for host in self.hosts:
@@ -76,7 +80,7 @@ class Services:
         self.version += 1
         shutil.rmtree(self.files, ignore_errors=True)
         self.files.mkdir()
-        site = f'server {{ listen {NGINX_PORT}; return 200 "{self.version}"; }}\n'
+        site = f'server {{ listen {NGINX_PORT}; listen [::]:{NGINX_PORT}; return 200 "{self.version}"; }}\n'
         (self.files / "site.conf").write_text(site)
         (self.files / f"{self.version}.conf").write_text("# Only in this version\n")
         self.keva("push", self.files, "nginx/", "--delete")
@@ -94,11 +98,37 @@ class Services:
         return self.named(json.loads(self.keva("status", "--json"))["leader"])
 
     def make_leader(self, host: Host) -> None:
-        url = f"https://{host.address}:8380/v1/cluster/leader?to={host.name}"
-        run("curl", "-fsS", "--noproxy", "*", "-K", self.access_file, "-X", "POST", url)
+        self.request(host, "POST", f"cluster/leader?to={host.name}")
+
+    def request(self, host: Host, method: str, path: str) -> str:
+        url = f"https://{host.node_address}:8380/v1/{path}"
+        return run("curl", "-fsS", "--noproxy", "*", "-K", self.access_file, "-X", method, url)
+
+    def others(self, host: Host) -> list[Host]:
+        return [other for other in self.hosts if other is not host]
+
+    def holders(self, subject: str) -> list[str]:
+        return current_holders(self.observer.events, subject)
+
+    def takers(self, subject: str, since: float) -> list[str]:
+        return [event.host for event in self.observer.find("takes", subject, since)]
+
+    def standbys(self, unit: str) -> list[Host]:
+        """The hosts that wait in the line. The value of each begins with its name."""
+        line = self.request(self.hosts[0], "GET", f"storage/key/{KEYS[unit]}?waiters")
+        return [host for host in self.hosts if f" {host.name}" in line]
+
+    def await_standbys(self, unit: str) -> None:
+        def is_complete() -> bool:
+            return self.standbys(unit) == self.others(self.active(unit))
+
+        wait_for(f"both standbys of {unit} are in the line", is_complete, SLOW_POLL_SECONDS)
+
+    def await_event(self, kind: Kind, subject: str, since: float) -> Event:
+        return wait_for(f"a host {kind} {subject}", lambda: self.observer.find(kind, subject, since))[0]
 
     def await_takeover(self, unit: str, old: Host, since: float) -> float:
-        """The seconds until another host has answered at the address, or has started the worker."""
+        """The seconds until another host has answered at the address, or has started the program."""
 
         def look() -> list[float]:
             events = self.observer.find("answers" if unit in ADDRESSES else "takes", unit, since)
@@ -139,10 +169,32 @@ class Services:
         self.await_version(host.address, BLOG_PORT)
         wait_for(f"all units of {host.name} are active", is_active, SLOW_POLL_SECONDS)
 
+    def await_holder(self, subject: str) -> None:
+        def has_one() -> bool:
+            holders = self.holders(subject)
+            if subject in ADDRESSES:
+                return holders == [self.observer.answering.get(subject)]
+            return len(holders) == 1
+
+        wait_for(f"exactly one host serves {subject}", has_one)
+
+    def check_network(self, host: Host) -> None:
+        """Nothing restores a lost address or route before the next boot, so one look is enough."""
+        before, now = self.networks[host], host.own_network()
+        if now != before:
+            raise Failure(f"{host.name} has lost {sorted(before - now)}, and gained {sorted(now - before)}")
+
     def await_recovery(self) -> None:
         """It only looks: everything must come back by itself."""
         wait_for("the cluster is healthy", self.is_healthy, SLOW_POLL_SECONDS)
         for host in self.hosts:
             self.await_host(host)
+            self.check_network(host)
+        for subject in EXCLUSIVE:
+            self.await_holder(subject)
+        wait_for("one host has both families", lambda: self.holders(ADDRESS) == self.holders(ADDRESS_6))
+        # The unit stays active even if keva never joins the line again.
+        self.await_standbys(ADDRESS)
         wait_for("a worker answers", lambda: any(fetch(host.address, WORKER_PORT) for host in self.hosts))
-        self.await_version(ADDRESSES[ADDRESS], NGINX_PORT)
+        for subject in (ADDRESS, ADDRESS_6):
+            self.await_version(ADDRESSES[subject], NGINX_PORT)

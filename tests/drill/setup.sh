@@ -12,23 +12,48 @@ scp() {
     [[ $host == "$HOSTNAME:" ]] || cp "${@:1:$#-1}" "/srv/${host%:}"
 }
 
+# Users and floating addresses are on eth0. The nodes talk over eth1.
+write_network() {
+    printf '%s\n' '127.0.0.1 localhost' '198.51.100.11 host1' '198.51.100.12 host2' '198.51.100.13 host3' >/etc/hosts
+    : >/etc/resolv.conf
+    # An "inet6" stanza would write kernel settings, which are read-only here.
+    cat >/etc/network/interfaces <<TEXT
+auto eth0 eth1
+iface eth0 inet static
+    address 192.0.2.1$1/24
+    gateway 192.0.2.14
+    up ip address replace 2001:db8::1$1/64 dev eth0 nodad
+    up ip route replace default via 2001:db8::14
+iface eth1 inet static
+    address 198.51.100.1$1/24
+TEXT
+}
+
+# write_unit PROGRAM UNIT
+write_unit() {
+    printf '[Service]\nExecStart=/usr/local/bin/%s\n[Install]\nWantedBy=multi-user.target\n' "$1" >"$UNITS/$2.service"
+}
+
 # What the host has before Keva. This step runs before the first boot.
 step_image() {
     local program
     mkdir "/srv/$1"
     echo "$1" >/etc/hostname
-    printf '%s\n' '127.0.0.1 localhost' '192.0.2.11 host1' '192.0.2.12 host2' '192.0.2.13 host3' >/etc/hosts
-    : >/etc/resolv.conf
+    write_network "${1#host}"
     systemd-id128 new >/etc/machine-id
-    printf 'auto eth0\niface eth0 inet static\naddress 192.0.2.1%s/24\n' "${1#host}" >/etc/network/interfaces
     # No updates and no disk maintenance.
     rm -f "$UNITS"/timers.target.wants/* "$UNITS"/*.wants/e2scrub* /etc/cron.{d,daily}/*
 
-    for program in blog report responder worker; do
+    for program in blog container packaged report responder worker; do
         install /srv/tests/drill/programs.py "/usr/local/bin/$program"
     done
-    printf '[Service]\nExecStart=/usr/local/bin/responder\n[Install]\nWantedBy=multi-user.target\n' >"$UNITS/responder.service"
+    install /srv/tests/drill/starter.sh /usr/local/bin/starter
+    write_unit packaged app
+    write_unit responder responder
     systemctl enable responder
+    # The root is an overlay already, and Docker's networks would write kernel settings.
+    mkdir -p /etc/docker
+    echo '{"storage-driver": "vfs", "bridge": "none", "iptables": false, "ip-forward": false}' >/etc/docker/daemon.json
     # With equal priorities, both backups take over at once, which can cost seconds. host2 has the default.
     cat >/etc/keepalived/keepalived.conf <<TEXT
 vrrp_instance drill {
@@ -55,14 +80,32 @@ step_tokens() {
     run_excerpt blog-publish
 }
 
+# What a user changes in the units, and two more addresses with keys of their own. README.md in this directory has the reasons.
+step_units() {
+    cd "$EXAMPLES"
+    sed '/^ExecStart=/ { s:address/lock:address/preferred:; s/192.0.2.100/192.0.2.101 --prefer host1 --prefer-after 5s/ }' \
+        floating-address.service >preferred-address.service
+    sed -i "/^ExecStart=/ s|\$| --address 2001:db8::100 --check 'test ! -e /run/sick'|" floating-address.service
+    sed -i 's:address/lock:address/script:; s/192.0.2.100/192.0.2.102/' floating-address-script.service
+    sed -i 's/ --access-file/ --ttl 12s&/; s/ -- / -- starter /' container.service packaged.service
+    sed -i 's|IMAGE|--network none --uts host -v /usr:/usr:ro -v /srv:/srv drill /usr/local/bin/container|' container.service
+}
+
 step_services() {
+    # The image has only links into /usr, which the container gets from its host.
+    tar -C / -c bin lib lib64 --ignore-failed-read | docker import - drill
     run_excerpt address-install
+    cp "$EXAMPLES/floating-address" /usr/local/sbin
+    cp "$EXAMPLES"/{floating-address-script,preferred-address}.service "$UNITS"
+    systemctl enable --now floating-address-script preferred-address
     run_excerpt worker-install
+    run_excerpt container-install
+    run_excerpt packaged-install
     run_excerpt report-install
     run_excerpt files-install
     run_excerpt blog-install
 
-    # The only change: a day is too long. Cron runs the line every minute, and a timer runs a copy every 10 seconds.
+    # A day is too long. Cron runs the line every minute, and a timer runs a copy every 10 seconds.
     local command
     command=$(sed -n 's/^0 3 \* \* \* root //p' /etc/cron.d/report | sed 's/ --every 1d/-10s --every 10s/')
     sed -i 's/^0 3 /* * /; s/--every 1d/--every 1m/' /etc/cron.d/report
@@ -71,14 +114,46 @@ step_services() {
     systemctl enable --now report.timer
 }
 
+# step_break_stop UNIT fails|hangs: the stop command does that until the step mend_stop.
+step_break_stop() {
+    local setting=/run/systemd/system/app.service.d/z-broken.conf
+    mkdir -p "${setting%/*}"
+    case $1-$2 in
+    container-fails) mv /run/docker.sock /run/docker.sock.away ;;
+    container-hangs) systemctl kill --kill-who=main --signal=STOP docker ;;
+    packaged-fails) printf '[Unit]\nRefuseManualStop=yes\n' >"$setting" ;;
+    packaged-hangs)
+        printf '[Service]\nTimeoutStopSec=infinity\nExecStop=sh -c "while test -e %s; do sleep 0.1; done"\n' "$setting" >"$setting"
+        ;;
+    esac
+    systemctl daemon-reload
+}
+
+step_mend_stop() {
+    case $1-$2 in
+    container-fails) mv /run/docker.sock.away /run/docker.sock ;;
+    container-hangs) systemctl kill --kill-who=main --signal=CONT docker ;;
+    packaged-*) rm /run/systemd/system/app.service.d/z-broken.conf ;;
+    esac
+    systemctl daemon-reload
+}
+
 # Mistakes that show that each check can fail. README.md in this directory has the command for each.
 step_plant() {
     cd "$EXAMPLES"
     case $1 in
-    no-stop-post) sed -i /^ExecStopPost/d floating-address.service ;;
-    no-outer-shell) sed -i 's:-- sh -c .*:-- /usr/local/sbin/floating-address:' floating-address.service ;;
-    long-ttl) sed -i 's/--ttl 3s/--ttl 6s/' floating-address.service ;;
+    address-per-host) sed -i "s:address/lock:&-$HOSTNAME:" floating-address.service ;;
+    no-ipv6) sed -i 's/ --address 2001:db8::100//' floating-address.service ;;
+    flush-own) sed -i '/^KillMode/i ExecStopPost=ip address flush dev eth0 to 2001:db8::100/32' floating-address.service ;;
+    long-ttl) sed -i 's/ --access-file/ --ttl 6s&/' floating-address.service ;;
     no-release) sed -i '/^KillMode/a KillSignal=SIGKILL' floating-address.service ;;
+    needs-own-node) sed -i '/^After=/a PartOf=keva.service' floating-address.service ;;
+    no-check) sed -i 's/ --check .*//' floating-address.service ;;
+    no-prefer) sed -i 's/ --prefer .*//' preferred-address.service ;;
+    no-delay) sed -i 's/--prefer-after 5s/--prefer-after 1ms/' preferred-address.service ;;
+    no-stop) sed -i "s/--stop '[^']*'//" container.service packaged.service ;;
+    no-stop-post) sed -i /^ExecStopPost/d container.service packaged.service floating-address-script.service ;;
+    no-outer-shell) sed -i 's:-- sh -c .*:-- /usr/local/sbin/floating-address:' floating-address-script.service ;;
     two-workers) sed -i 's/--ttl/--slots 2 &/' worker.service ;;
     no-restart) sed -i /^Restart=/d worker.service ;;
     key-per-host) sed -i "s:report/runs:&-$HOSTNAME:" report.cron ;;

@@ -6,20 +6,25 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 from observer import Event, clock_time
+from subjects import CONTAINER, PACKAGED
 
 # How long a host that was frozen may keep what another host has taken meanwhile.
 WAKE_SECONDS_MAX = 1.0
+# The same where a stop command must run first, which has a third of the TTL.
+STOP_SECONDS_MAX = {CONTAINER: 4.0, PACKAGED: 4.0}
 # A job must run if no fault is in effect for this long after it is due. That is the whole short period.
 DUE_SECONDS = 10
 
 
 @dataclass
 class Holders:
-    """The hosts that have an address, or run the worker."""
+    """The hosts that have an address, or run a program."""
 
     subject: str
     hosts: list[str] = field(default_factory=list)
     frozen: set[str] = field(default_factory=set)
+    # The hosts where keva has got SIGSTOP.
+    suspended: set[str] = field(default_factory=set)
     # Only hosts that have been holders since before they woke.
     woke_at: dict[str, float] = field(default_factory=dict)
 
@@ -37,6 +42,10 @@ class Holders:
             self.frozen.remove(host)
             if host in self.hosts:
                 self.woke_at[host] = event.at
+        elif event.kind == "suspends" and event.subject == self.subject:
+            self.suspended.add(host)
+        elif event.kind == "resumes" and event.subject == self.subject:
+            self.suspended.remove(host)
 
     def running(self) -> list[str]:
         return [host for host in self.hosts if host not in self.frozen]
@@ -48,10 +57,20 @@ class Overlap:
     hosts: list[str]
     # When the earlier holder woke, if it was frozen.
     woke_at: float
+    # Whether one of two holders has a suspended keva. Only its kernel can then end the overlap.
+    is_suspended: bool
     until: float = math.inf
 
-    def is_after_waking(self) -> bool:
-        return len(self.hosts) == 2 and self.until - self.woke_at <= WAKE_SECONDS_MAX
+    def is_after_waking(self, subject: str) -> bool:
+        limit = STOP_SECONDS_MAX.get(subject, WAKE_SECONDS_MAX)
+        return len(self.hosts) == 2 and self.until - self.woke_at <= limit
+
+
+def current_holders(events: list[Event], subject: str) -> list[str]:
+    holders = Holders(subject)
+    for event in events:
+        holders.apply(event)
+    return holders.hosts
 
 
 def find_overlaps(events: list[Event], subject: str) -> list[Overlap]:
@@ -66,7 +85,8 @@ def find_overlaps(events: list[Event], subject: str) -> list[Overlap]:
         if len(before) > 1:
             overlaps[-1].until = event.at
         if len(after) > 1:
-            overlaps.append(Overlap(event.at, after, holders.woke_at.get(after[0], 0)))
+            is_suspended = len(after) == 2 and after[0] in holders.suspended
+            overlaps.append(Overlap(event.at, after, holders.woke_at.get(after[0], 0), is_suspended))
     return overlaps
 
 
@@ -74,9 +94,13 @@ def judge_holders(events: list[Event], subject: str) -> list[str]:
     problems = []
     lengths = []
     after_waking = []
+    while_suspended = []
     for overlap in find_overlaps(events, subject):
         length = overlap.until - overlap.at
-        if overlap.is_after_waking():
+        if overlap.is_suspended:
+            while_suspended.append(length)
+            continue
+        if overlap.is_after_waking(subject):
             after_waking.append(length)
             continue
         lengths.append(length)
@@ -91,6 +115,12 @@ def judge_holders(events: list[Event], subject: str) -> list[str]:
         f" ({sum(lengths):.1f} s in all, at most {max(lengths, default=0):.3f} s),"
         f" and {len(after_waking)} times just after one woke (at most {max(after_waking, default=0):.3f} s)"
     )
+    suspensions = sum(event.kind == "suspends" and event.subject == subject for event in events)
+    if suspensions:
+        print(
+            f"{subject}: on two hosts after {len(while_suspended)} of {suspensions} SIGSTOPs"
+            f" (the longest overlap: {max(while_suspended, default=0):.3f} s)"
+        )
     return problems
 
 

@@ -1,0 +1,65 @@
+"""The names of all faults, and the phases in which each runs."""
+
+from collections.abc import Callable
+
+import addresses
+import stops
+from faults import Fault
+from hosts import Host
+from subjects import ADDRESS, ADDRESSES, CONTAINER, PACKAGED, SCRIPT, WORKER
+
+Faults = dict[str, Callable[[Fault], None]]
+
+TIMED: Faults = {
+    "active-power": lambda fault: fault.time_takeover(Host.power_off, Host.power_on),
+    "active-stop": Fault.time_stop,
+    "active-reboot": lambda fault: fault.time_takeover(Host.shut_down, Host.power_on),
+    "active-partition": lambda fault: fault.time_takeover(Host.isolate, Host.connect),
+    "active-cable": lambda fault: fault.time_takeover(Host.pull_users_cable, Host.connect),
+    "blackout": Fault.blackout,
+}
+SCENARIOS: Faults = {
+    "delete-address": addresses.delete,
+    "kill-address-keva": lambda fault: fault.kill_keva(ADDRESS),
+    "kill-address-unit": lambda fault: fault.kill_unit(ADDRESS),
+    "suspend": lambda fault: addresses.suspend(fault, beside_changes=False),
+    "suspend-beside-changes": lambda fault: addresses.suspend(fault, beside_changes=True),
+    "sick-holder": addresses.sick_holder,
+    "sick-standby": addresses.sick_standby,
+    "failback": addresses.failback,
+    "crash-preferred": addresses.crash_preferred,
+    "container-stop-fails": lambda fault: stops.break_stop(fault, CONTAINER, "fails"),
+    "container-stop-hangs": lambda fault: stops.break_stop(fault, CONTAINER, "hangs"),
+    "container-stop-overtakes": lambda fault: stops.overtake_start(fault, CONTAINER),
+    "kill-container-keva": lambda fault: fault.kill_keva(CONTAINER),
+    "packaged-stop-fails": lambda fault: stops.break_stop(fault, PACKAGED, "fails"),
+    "packaged-stop-hangs": lambda fault: stops.break_stop(fault, PACKAGED, "hangs"),
+    "packaged-stop-overtakes": lambda fault: stops.overtake_start(fault, PACKAGED),
+    "kill-packaged-keva": lambda fault: fault.kill_keva(PACKAGED),
+    "kill-script-keva": lambda fault: fault.kill_keva(SCRIPT),
+    "kill-script": lambda fault: fault.signal(SCRIPT, "KILL"),
+    "delete-script-address": lambda fault: fault.strike(SCRIPT, f"ip address flush to {ADDRESSES[SCRIPT]}"),
+}
+RANDOM: Faults = {
+    **TIMED,
+    **SCENARIOS,
+    "power": lambda fault: fault.outage(Host.power_off, Host.power_on),
+    "power-two": lambda fault: fault.outage(Host.power_off, Host.power_on, 2),
+    "cable": lambda fault: fault.outage(Host.pull_cables, Host.connect),
+    "partition": lambda fault: fault.outage(Host.isolate, Host.connect),
+    "partition-node": lambda fault: fault.outage(Host.isolate_node, Host.connect),
+    "partition-all": lambda fault: fault.outage(Host.isolate, Host.connect, 3),
+    "freeze": lambda fault: fault.outage(Host.freeze, Host.wake),
+    "freeze-two": lambda fault: fault.outage(Host.freeze, Host.wake, 2),
+    "reboot": lambda fault: fault.outage(Host.shut_down, Host.power_on),
+    "stop": Fault.stop,
+    "upgrade": lambda fault: fault.victim().set_up("package"),
+    "kill-worker-keva": lambda fault: fault.kill_keva(WORKER),
+    "sick-worker": lambda fault: fault.signal(WORKER, "STOP"),
+}
+# The last two are never random: they promise something only for a cluster without recent faults.
+FAULTS: Faults = {**RANDOM, "election": addresses.election, "busy": addresses.busy}
+# How often each round has a fault.
+REPEATS = {"election": 2, "busy": 1, **dict.fromkeys(TIMED, 1)}
+# Busy processes would disturb everything else on the machine.
+DEFAULT = [name for name in FAULTS if name != "busy"]
