@@ -6,6 +6,7 @@ mod access;
 mod access_files;
 #[cfg(feature = "tls")]
 mod access_nodes;
+mod addresses;
 mod alerts;
 mod api_status;
 mod backup;
@@ -55,6 +56,7 @@ mod settings;
 mod signals;
 #[cfg(feature = "tls")]
 mod slips;
+mod stop_command;
 mod stored;
 mod strangers;
 mod system;

@@ -30,12 +30,12 @@ fn start_logged(caller: &Caller, wrapper: &str, script: &str) -> Running {
     Running(caller.keva(&words).stderr(log).spawn().expect("it starts"))
 }
 
-fn exit_code(mut running: Running) -> Option<i32> {
+pub(crate) fn exit_code(mut running: Running) -> Option<i32> {
     wait_until("the exit", || !running.is_running());
     running.0.wait().expect("it has ended").code()
 }
 
-fn is_held(caller: &Caller) -> bool {
+pub(crate) fn is_held(caller: &Caller) -> bool {
     caller.ask("GET", "/v1/storage/key/seat", "").0 == 200
 }
 

@@ -14,7 +14,7 @@ use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::output::warn_unless_blocked;
 use crate::cli::process::running_command::RunningCommand;
-use crate::cli::process::shell_run::{ShellRun, reap_children, shell_script};
+use crate::cli::process::shell_run::{RunFailure, ShellRun, reap_children, shell_script};
 use crate::cli::process::signals::Signals;
 
 /// Longest pause after a failure, so that a service is announced soon after it has started.
@@ -201,7 +201,7 @@ impl Check {
             return;
         }
         if self.run.is_some() {
-            return self.fail(&format!("did not end within {:.1?}", self.timeout));
+            return self.fail(&RunFailure::Timeout(self.timeout));
         }
 
         match ShellRun::start(&self.script) {
@@ -209,7 +209,7 @@ impl Check {
                 self.run = Some(run);
                 self.due_at = BootTime::now() + self.timeout;
             }
-            Err(error) => self.fail(&format!("cannot be started: {error}")),
+            Err(failure) => self.fail(&failure),
         }
     }
 
@@ -233,7 +233,7 @@ impl Check {
         self.failures = 0;
     }
 
-    fn fail(&mut self, reason: &str) {
+    fn fail(&mut self, reason: &RunFailure) {
         let is_counted = match self.health {
             Health::Starting { until } => until.has_passed(),
             Health::Passing => true,

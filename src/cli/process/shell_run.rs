@@ -3,6 +3,7 @@
 use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, kill_process_group, wait};
@@ -18,6 +19,19 @@ pub(crate) struct ShellRun {
     _kill_switch: Option<KillSwitch>,
 }
 
+/// How a run has failed. The text continues a sentence such as "the check".
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RunFailure {
+    #[error("failed with exit code {0}")]
+    ExitCode(i32),
+    #[error("was ended by a signal")]
+    Signal,
+    #[error("did not end within {0:.1?}")]
+    Timeout(Duration),
+    #[error("cannot be started: {0}")]
+    NotStarted(io::Error),
+}
+
 /// An empty script would always succeed. It usually comes from a variable that is not set.
 pub(crate) fn shell_script(text: &str) -> Result<String, String> {
     if text.trim().is_empty() {
@@ -28,17 +42,16 @@ pub(crate) fn shell_script(text: &str) -> Result<String, String> {
 
 impl ShellRun {
     /// Its standard output is discarded.
-    pub(crate) fn start(script: &str) -> io::Result<ShellRun> {
+    pub(crate) fn start(script: &str) -> Result<ShellRun, RunFailure> {
         let mut command = Command::new("sh");
         command.args(["-c", script]).stdin(Stdio::null()).stdout(Stdio::null()).process_group(0);
-        let pid = Pid::from_child(&command.spawn()?);
+        let pid = Pid::from_child(&command.spawn().map_err(RunFailure::NotStarted)?);
         let kill_switch = KillSwitch::new(-pid.as_raw_nonzero().get()).ok();
         Ok(ShellRun { pid, has_exited: false, _kill_switch: kill_switch })
     }
 
-    /// Takes note of a child process that has exited. If that is this run, returns its result. An error says how it
-    /// has failed.
-    pub(crate) fn on_exit(&mut self, pid: Pid, status: WaitStatus) -> Option<Result<(), String>> {
+    /// Takes note of a child process that has exited. If that is this run, returns its result.
+    pub(crate) fn on_exit(&mut self, pid: Pid, status: WaitStatus) -> Option<Result<(), RunFailure>> {
         if pid != self.pid {
             return None;
         }
@@ -46,8 +59,8 @@ impl ShellRun {
         self.has_exited = true;
         Some(match status.exit_status() {
             Some(0) => Ok(()),
-            Some(code) => Err(format!("failed with exit code {code}")),
-            None => Err(String::from("was ended by a signal")),
+            Some(code) => Err(RunFailure::ExitCode(code)),
+            None => Err(RunFailure::Signal),
         })
     }
 }

@@ -7,7 +7,7 @@ use rustix::process::{Pid, WaitStatus, getpid};
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::output::warn_unless_blocked;
-use crate::cli::process::shell_run::{ShellRun, reap_children};
+use crate::cli::process::shell_run::{RunFailure, ShellRun, reap_children};
 use crate::cli::process::signals::Signals;
 use crate::client::lock::{StopSchedule, StopStep};
 
@@ -19,7 +19,7 @@ pub(crate) struct StopCommand {
     run: Option<ShellRun>,
     /// When [`StopCommand::advance`] has something to do.
     due_at: BootTime,
-    /// How the last run has failed, until that is reported.
+    /// Why the last run has failed, until that is reported.
     failure: Option<String>,
 }
 
@@ -50,7 +50,7 @@ impl StopCommand {
             return Ok(());
         }
         Err(Failure::failed(format!(
-            "the stop command {}, so keva has not asked for the lock; it runs at each start, and must succeed even \
+            "the stop command failed ({}), so keva has not asked for the lock; it runs at each start, and must succeed even \
              if the service is not running",
             self.failure.unwrap_or_default()
         )))
@@ -60,7 +60,7 @@ impl StopCommand {
     pub(super) fn advance_early(&mut self) -> Option<Pid> {
         self.advance(true, BootTime::NEVER);
         if let Some(failure) = self.failure.take() {
-            warn_unless_blocked(&format!("the stop command {failure}; trying again"));
+            warn_unless_blocked(&format!("the stop command failed ({failure}); trying again"));
         }
         self.run.as_ref().map(|run| run.pid)
     }
@@ -115,11 +115,9 @@ impl StopCommand {
             match self.schedule.next_step(BootTime::now(), has_processes, expires_at) {
                 StopStep::Start => match ShellRun::start(&self.script) {
                     Ok(run) => self.run = Some(run),
-                    Err(error) => self.end_run(Err(format!("cannot be started: {error}"))),
+                    Err(failure) => self.end_run(Err(failure)),
                 },
-                StopStep::Kill => {
-                    self.end_run(Err(format!("did not end within {:.1?}", self.schedule.timeout())));
-                }
+                StopStep::Kill => self.end_run(Err(RunFailure::Timeout(self.schedule.timeout()))),
                 StopStep::Wait(until) => {
                     self.due_at = until;
                     return StopStep::Wait(until);
@@ -134,21 +132,25 @@ impl StopCommand {
         reap_children(|pid, status| self.on_exit(pid, status));
     }
 
-    fn end_run(&mut self, result: Result<(), String>) {
+    fn end_run(&mut self, result: Result<(), RunFailure>) {
         self.run = None;
         self.schedule.on_end(BootTime::now(), result.is_ok());
-        self.failure = result.err();
+        self.failure = result.err().map(|failure| match failure {
+            RunFailure::ExitCode(code) => format!("exit code {code}"),
+            RunFailure::Timeout(timeout) => format!("no end within {timeout:.1?}"),
+            failure => format!("it {failure}"),
+        });
     }
 }
 
 fn warn_of_failure(failure: &str, is_held: bool, has_warned: bool) {
     if !is_held {
         return warn_unless_blocked(&format!(
-            "the stop command {failure}; trying again until the lock expires"
+            "the stop command failed ({failure}); trying again until the lock expires"
         ));
     }
 
-    warn_unless_blocked(&format!("the stop command {failure}; keeping the lock and trying again"));
+    warn_unless_blocked(&format!("the stop command failed ({failure}); keeping the lock and trying again"));
     if !has_warned {
         warn_unless_blocked(&format!(
             "no other host takes over meanwhile; if it cannot succeed, make sure that the service has stopped, and \
