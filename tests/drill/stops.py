@@ -22,8 +22,9 @@ def break_stop(fault: Fault, unit: str, way: str) -> None:
     host.run(f"systemctl restart --no-block {unit}")
     time.sleep(BROKEN_SECONDS)
 
-    if services.holders(unit) != [host.name] or services.takers(unit, since):
-        fault.problems.append(f"{unit} did not stay on {host.name} alone")
+    # SIGTERM may have ended the service, but keva cannot know that.
+    if takers := services.takers(unit, since):
+        fault.problems.append(f"{takers[0]} took {unit} before the stop command had succeeded")
     if FAILURE_MESSAGE not in host.run(f"journalctl --unit {unit} --since @{since:.0f}"):
         fault.problems.append(f"the journal of {host.name} does not say that {FAILURE_MESSAGE}")
     host.set_up(f"mend_stop {unit} {way}")
