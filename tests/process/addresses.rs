@@ -120,6 +120,7 @@ fn an_address_of_the_host_is_never_touched() {
         let arguments = format!("lock seat --address {address}");
         host.keva("refused", &arguments).check_failure("keva has not added it");
     }
+    host.keva("refused", "lock seat --address 192.0.2.255").check_failure("the broadcast address");
     assert_eq!(host.settings(), settings);
 
     // The holder's address becomes the host's own.
@@ -187,12 +188,24 @@ fn a_host_that_is_cut_off_has_no_address_until_it_returns() {
 fn a_stolen_lock_takes_the_addresses_along() {
     let Some(lan) = Lan::start() else { return };
     let host = lan.add_host(1);
-    let holder = host.keva("first", BOTH);
+    let mut holder = host.keva("first", BOTH);
     await_both(&host);
     lan.switch.run("$KEVA put seat thief");
     lan.await_waiter("host1");
     assert!(has_none(&host));
     assert!(holder.text().contains("another client deleted or overwrote the key"), "{}", holder.text());
+    holder.process.send(Signal::TERM);
+    holder.exit_code();
+
+    // The next holder does not wait for a command that takes its time.
+    lan.switch.run("$KEVA rm seat");
+    let script = "trap \"\" TERM; echo $$ > pid; while test -e pid; do sleep 0.05; done";
+    let mut slow = host.keva("slow", &format!("{BOTH} -- sh -c '{script}'"));
+    wait_until("the command runs", || !lan.switch.run("cat pid || true").is_empty());
+    lan.switch.run("$KEVA put seat thief");
+    wait_until("the addresses go", || has_none(&host));
+    lan.switch.run("kill -0 $(cat pid); rm pid");
+    slow.check_failure("lost the lock");
 }
 
 #[test]
@@ -302,6 +315,26 @@ fn the_interface_is_found_or_named() {
     assert!(mistyped.text().contains("there is no interface \"eht0\""), "{}", mistyped.text());
     let named = host.keva("named", &format!("{BOTH} --interface eth1"));
     named.await_line("added 2001:db8::100 to eth1");
+}
+
+#[test]
+fn an_interface_with_routes_but_no_address_keeps_its_routes() {
+    let Some(lan) = Lan::start() else { return };
+    let host = lan.add_host(1);
+    host.run("ip -4 address flush dev eth0; ip route add 203.0.113.0/24 dev eth0");
+    let settings = host.settings();
+    let mut waiting = host.keva("first", &format!("{BOTH} --interface eth0 --wait 0s -- true"));
+    assert_eq!(waiting.exit_code(), Some(124));
+    assert!(waiting.text().contains("eth0 needs an IPv4 address of its own"), "{}", waiting.text());
+    assert_eq!(host.settings(), settings);
+}
+
+#[test]
+fn the_first_check_comes_before_the_wait() {
+    let Some(lan) = Lan::start() else { return };
+    let host = lan.add_host(1);
+    let _holder = host.keva("first", &format!("{BOTH} --check 'sleep 0.2' --wait 0s"));
+    await_both(&host);
 }
 
 #[test]

@@ -70,6 +70,22 @@ fn a_failing_one_keeps_the_lock_whatever_signals_arrive() {
     assert!(!is_held(&caller) && caller.file("running").is_none());
 }
 
+/// As `docker run` does when its daemon hangs.
+#[test]
+fn the_way_out_is_named_even_if_the_command_never_exits() {
+    let (_cluster, caller) = start();
+    let script = "trap '' TERM; echo x > running; while test -e running; do sleep 0.05; done";
+    let lock = start_lock(&caller, "--ttl 10h", STOP, script);
+    caller.wait_file("running");
+    write(caller.directory.join("broken"), "");
+    lock.send(Signal::TERM);
+    await_log(&caller, &format!("kill -9 {}", lock.0.id()));
+
+    fs::remove_file(caller.directory.join("broken")).expect("it exists");
+    assert_eq!(exit_code(lock), Some(0));
+    assert!(!is_held(&caller));
+}
+
 #[test]
 fn a_hanging_one_is_killed_and_repeated() {
     let (_cluster, caller) = start();
@@ -134,6 +150,20 @@ fn a_lost_lock_stops_the_service_or_says_that_it_could_not() {
         assert_eq!(log.contains("stopped"), !is_broken, "{log}");
         assert_eq!(caller.file("running").is_some(), is_broken);
     }
+}
+
+#[test]
+fn one_that_succeeds_after_the_expiry_is_no_success() {
+    let (_cluster, caller) = start();
+    let stop = "if test -e running; then echo x > stopping; while test -e running; do sleep 0.01; done; fi";
+    let lock = start_lock(&caller, "--ttl 15s", stop, "echo x > running");
+    caller.wait_file("stopping");
+    lock.send(Signal::STOP);
+    wait_until("the expiry", || !is_held(&caller));
+    fs::remove_file(caller.directory.join("running")).expect("it exists");
+    lock.send(Signal::CONT);
+    assert_eq!(exit_code(lock), Some(125));
+    await_log(&caller, "on two hosts");
 }
 
 #[test]

@@ -19,8 +19,6 @@ use crate::cli::process::signals::Signals;
 
 /// Longest pause after a failure, so that a service is announced soon after it has started.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// The least default interval and timeout beside a floating address, whose TTL is short.
-const BACKGROUND_TIME_MIN: Duration = Duration::from_secs(1);
 /// How often a thread looks whether a run has exited. SIGCHLD wakes only the main thread.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
@@ -51,40 +49,18 @@ impl CheckOptions {
         self.script.is_some()
     }
 
-    /// The check for a key with this TTL. Its first run is due at once. Failures before the first success do not
-    /// count for `start_time`. `consequence` ends the warning for a sick service.
+    /// Its first run is due at once. `default_time` is for the interval and the timeout. Failures before the first
+    /// success do not count for `start_time`. `consequence` ends the warning for a sick service.
     pub(super) fn start(
         &self,
-        ttl: Duration,
-        start_time: Duration,
-        consequence: &'static str,
-    ) -> Option<Check> {
-        self.with_default_time(ttl / 3, start_time, consequence)
-    }
-
-    /// The check for floating addresses without a command. It runs until this process exits.
-    pub(super) fn start_in_background(
-        &self,
-        ttl: Duration,
-        signals: &Signals,
-    ) -> Result<Option<BackgroundCheck>, Failure> {
-        let consequence =
-            "this host takes no address until it succeeds, so it must succeed without the address";
-        let default_time = BACKGROUND_TIME_MIN.max(ttl / 3);
-        let check = self.with_default_time(default_time, Duration::ZERO, consequence);
-        check.map(|check| BackgroundCheck::start(check, signals)).transpose()
-    }
-
-    fn with_default_time(
-        &self,
-        time: Duration,
+        default_time: Duration,
         start_time: Duration,
         consequence: &'static str,
     ) -> Option<Check> {
         Some(Check {
             script: self.script.clone()?,
-            interval: self.interval.unwrap_or(time),
-            timeout: self.timeout.unwrap_or(time),
+            interval: self.interval.unwrap_or(default_time),
+            timeout: self.timeout.unwrap_or(default_time),
             failures_max: self.failures_max,
             consequence,
             run: None,
@@ -102,16 +78,22 @@ pub(super) struct BackgroundCheck {
 }
 
 impl BackgroundCheck {
-    fn start(mut check: Check, signals: &Signals) -> Result<BackgroundCheck, Failure> {
+    /// Returns after the first run, so that a host that is well can join the line at once.
+    pub(super) fn start(mut check: Check, signals: &Signals) -> Result<BackgroundCheck, Failure> {
         // Otherwise the signal thread would reap the runs.
         signals.end_at_once(false);
+        check.act_if_due();
+        while check.run.is_some() && !signals.is_pending() {
+            signals.pause(check.time_left());
+            check.advance_alone();
+        }
+
         let mut waker = signals.waker()?;
-        let is_passing = Arc::new(AtomicBool::new(false));
+        let is_passing = Arc::new(AtomicBool::new(check.is_passing()));
         let shared = Arc::clone(&is_passing);
         let spawned = thread::Builder::new().spawn(move || {
             loop {
-                reap_children(|pid, status| check.on_exit(pid, status));
-                check.act_if_due();
+                check.advance_alone();
                 if shared.swap(check.is_passing(), Ordering::SeqCst) != check.is_passing() {
                     // A full socket wakes the main thread too.
                     let _ = waker.write(&[0]);
@@ -194,6 +176,12 @@ impl Check {
             command.exclude(run.pid);
         }
         false
+    }
+
+    /// Like [`Check::advance`], without a command.
+    fn advance_alone(&mut self) {
+        reap_children(|pid, status| self.on_exit(pid, status));
+        self.act_if_due();
     }
 
     fn act_if_due(&mut self) {

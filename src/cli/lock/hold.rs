@@ -140,7 +140,7 @@ impl Hold {
     pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
         warn_of_unfinished_key(&self.key);
         let timeout = client.timeout();
-        let check = self.health.start(self.ttl, self.ttl, "the key is not held until it succeeds");
+        let check = self.health.start(self.ttl / 3, self.ttl, "the key is not held until it succeeds");
         let state = CommandState::new(check.is_none())?;
         let mut key = HeldKey::new(&self.key, &self.value, self.ttl);
         if state.is_healthy() {

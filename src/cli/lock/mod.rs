@@ -20,7 +20,7 @@ use crate::cli::failure::Failure;
 use crate::cli::lock::address::floating::FloatingHost;
 use crate::cli::lock::address::keeper::AddressKeeper;
 use crate::cli::lock::address::options::AddressOptions;
-use crate::cli::lock::check::CheckOptions;
+use crate::cli::lock::check::{BackgroundCheck, CheckOptions};
 use crate::cli::lock::holders::Holders;
 use crate::cli::lock::renewer::Renewer;
 use crate::cli::lock::tenure::Tenure;
@@ -37,6 +37,8 @@ use crate::limits::SLOTS_MAX;
 
 /// The default of `--ttl` with a command.
 const COMMAND_TTL: Duration = Duration::from_secs(30);
+/// The least default interval and timeout of a check beside addresses, whose TTL is short.
+const ADDRESS_CHECK_TIME_MIN: Duration = Duration::from_secs(1);
 /// The default of `--release-timeout` if keva itself cleans up, so that no script waits for its exit to do that.
 const CLEAN_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -59,7 +61,7 @@ keva help services.
 
 With --address, the holder has that IP address. It needs root, or the capabilities CAP_NET_ADMIN and CAP_NET_RAW. \
 A host without a carrier gives way. The command is optional: without one, keva runs until a signal stops it, and \
-a host waits in line only while its --check succeeds.
+a host waits in line only while its --check succeeds. Checks get at least a second by default.
 
 A container or a systemd unit is not a child process. Give --stop a command that stops it, and that also succeeds \
 if it is not running. keva runs that at its start, and before each release. It keeps the lock until that succeeds.
@@ -145,7 +147,9 @@ impl Lock {
         };
 
         match started {
-            Ok(tenure) => tenure.run(self.health.start(self.ttl(), self.check_start, "stopping the command")),
+            Ok(tenure) => {
+                tenure.run(self.health.start(self.check_time(), self.check_start, "stopping the command"))
+            }
             Err(failure) => {
                 // If a signal is the cause, exit with that signal.
                 signals.end_at_once(true);
@@ -158,12 +162,13 @@ impl Lock {
         self.ttl.unwrap_or(if self.command.is_empty() { ADDRESS_TTL_MIN } else { COMMAND_TTL })
     }
 
-    fn standby<'a>(&'a self, preference: Option<&'a Preference>) -> Standby<'a> {
-        Standby { key: &self.key, ttl: self.ttl(), wait: self.wait, preference }
+    fn check_time(&self) -> Duration {
+        let third = self.ttl() / 3;
+        if self.floating.is_given() { third.max(ADDRESS_CHECK_TIME_MIN) } else { third }
     }
 
-    fn stop_command(&self) -> Option<StopCommand> {
-        Some(StopCommand::new(self.stop.as_deref()?, self.ttl()))
+    fn standby<'a>(&'a self, preference: Option<&'a Preference>) -> Standby<'a> {
+        Standby { key: &self.key, ttl: self.ttl(), wait: self.wait, preference }
     }
 
     /// Addresses without a command.
@@ -175,7 +180,10 @@ impl Lock {
             warn(&format!("this host, {}, is{negation} the preferred one", client.host().name()));
         }
 
-        let check = match self.health.start_in_background(self.ttl(), signals) {
+        let consequence =
+            "this host takes no address until it succeeds, so it must succeed without the address";
+        let check = self.health.start(self.check_time(), Duration::ZERO, consequence);
+        let check = match check.map(|check| BackgroundCheck::start(check, signals)).transpose() {
             Ok(check) => check,
             Err(failure) => return failure,
         };
@@ -190,8 +198,8 @@ impl Lock {
         addresses: Option<&'a AddressKeeper>,
         signals: &'a Signals,
     ) -> Result<Tenure<'a>, Failure> {
-        match self.stop_command() {
-            Some(stop_command) => stop_command.run_first(signals)?,
+        match &self.stop {
+            Some(script) => StopCommand::run_first(script, self.ttl(), signals)?,
             None => warn_of_delegated_service(&self.command),
         }
         let lock = match addresses {
@@ -224,10 +232,12 @@ impl Lock {
         };
 
         command.grace = self.grace;
-        command.stop_command = self.stop_command();
+        if let Some(script) = &self.stop {
+            command.stop_command = Some(StopCommand::new(script, self.ttl(), renewer.status_reader()));
+        }
         mixed_slots::warn_later(lookup_client, &self.key, self.slots.is_some(), self.ttl());
         let mut release_timeout = self.release_timeout;
-        if addresses.is_some() || self.stop.is_some() {
+        if self.floating.is_given() || self.stop.is_some() {
             release_timeout.get_or_insert(CLEAN_RELEASE_TIMEOUT);
         }
         Ok(Tenure { key: &self.key, renewer, command, addresses, signals, timeout, release_timeout })

@@ -11,9 +11,10 @@ use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::{BootTime, wait_readable};
 use crate::cli::process::output::warn;
 use crate::cli::process::signals::Signals;
+use crate::cli::process::stop_command::LockStatus;
 use crate::client::lock::{Deadlines, Holder, LockKey};
 use crate::client::observer::Silent;
-use crate::client::{Client, Error};
+use crate::client::{Client, Error, Refusal};
 
 /// A signal ends the wait for a release, but not before this time: it may be the one that ended the command.
 const ABORT_AFTER: Duration = Duration::from_secs(1);
@@ -30,8 +31,9 @@ pub(crate) struct Renewer {
 /// The state that both threads share.
 struct SharedState {
     deadlines: Deadlines,
-    /// Learns of each change of the deadlines.
-    subscriber: Box<dyn Fn(Deadlines) + Send>,
+    /// The key is known to be gone, so another client may have the lock before the deadlines.
+    is_gone: bool,
+    subscriber: Box<dyn Fn(Option<Deadlines>) + Send>,
     /// Set when the main thread wants the lock released: the timeout for that.
     release_within: Option<Duration>,
     /// Why the renewals have ended, if no node has replied in time.
@@ -44,9 +46,16 @@ struct SharedState {
 }
 
 impl SharedState {
-    fn set_deadlines(&mut self, deadlines: Deadlines) {
-        self.deadlines = deadlines;
-        (self.subscriber)(deadlines);
+    fn time_left(&self) -> Option<Duration> {
+        let left = self.deadlines.give_up_at.time_left();
+        if self.end.is_some() || self.renewal_error.is_some() || left.is_zero() {
+            return None;
+        }
+        Some(left)
+    }
+
+    fn notify(&self) {
+        (self.subscriber)(if self.is_gone { None } else { Some(self.deadlines) });
     }
 }
 
@@ -65,6 +74,7 @@ impl Renewer {
         let key = lock.key.clone();
         let state = Arc::new(Mutex::new(SharedState {
             deadlines: lock.deadlines(),
+            is_gone: false,
             subscriber: Box::new(|_| {}),
             release_within: None,
             renewal_error: None,
@@ -74,7 +84,7 @@ impl Renewer {
         let mut holder = MainThread { state: Arc::clone(&state), paused, is_releasing: false };
         thread::spawn(move || {
             let mut end = lock.keep(&mut client, &mut holder);
-            holder.on_renewals_ended(lock.deadlines());
+            holder.on_renewals_ended(&end);
             if end.is_err() && !holder.is_releasing {
                 lock_state(&holder.state).renewal_error = end.err();
                 let _ = waker.write_all(&[0]);
@@ -88,21 +98,16 @@ impl Renewer {
         Ok(Renewer { key, state, pause })
     }
 
-    /// Tells `subscriber` the deadlines, now and after each change. It must not block.
-    pub(crate) fn subscribe(&self, subscriber: impl Fn(Deadlines) + Send + 'static) {
+    /// Tells `subscriber` the deadlines, now and after each change, and `None` when the key is gone. It must not block.
+    pub(crate) fn subscribe(&self, subscriber: impl Fn(Option<Deadlines>) + Send + 'static) {
         let mut state = lock_state(&self.state);
-        subscriber(state.deadlines);
         state.subscriber = Box::new(subscriber);
+        state.notify();
     }
 
     /// How long the lock is safe to use without another renewal. `None`: it is no longer safe.
     pub(crate) fn time_left(&self) -> Option<Duration> {
-        let state = lock_state(&self.state);
-        let left = state.deadlines.give_up_at.time_left();
-        if state.end.is_some() || state.renewal_error.is_some() || left.is_zero() {
-            return None;
-        }
-        Some(left)
+        lock_state(&self.state).time_left()
     }
 
     /// The time at which the command must be killed.
@@ -110,8 +115,12 @@ impl Renewer {
         lock_state(&self.state).deadlines.kill_at
     }
 
-    pub(crate) fn expires_at(&self) -> BootTime {
-        lock_state(&self.state).deadlines.expires_at
+    pub(crate) fn status_reader(&self) -> impl Fn() -> LockStatus + use<> {
+        let state = Arc::clone(&self.state);
+        move || {
+            let state = lock_state(&state);
+            LockStatus { is_held: state.time_left().is_some(), expires_at: state.deadlines.expires_at }
+        }
     }
 
     /// Why the lock is no longer safe.
@@ -145,10 +154,15 @@ impl Renewer {
     pub(crate) fn release_after_loss(self, timeout: Option<Duration>, signals: &Signals) {
         // A script may clean up after this process, and rely on its exit before the lock expires.
         let timeout = timeout.unwrap_or(self.kill_at().time_left());
-        let deadline = BootTime::now() + timeout;
         if !timeout.is_zero() {
-            self.try_release(timeout, signals, |_| deadline);
+            self.release_within(timeout, signals);
         }
+    }
+
+    /// Tries to release the lock, and ends the renewals in any case. A late one may have succeeded after all.
+    pub(crate) fn release_within(self, timeout: Duration, signals: &Signals) {
+        let deadline = BootTime::now() + timeout;
+        self.try_release(timeout, signals, |_| deadline);
     }
 
     /// Whether the lock was still held, if a node has replied. `deadline` gets the current `kill_at`.
@@ -198,11 +212,11 @@ struct MainThread {
 }
 
 impl MainThread {
-    fn on_renewals_ended(&self, mut deadlines: Deadlines) {
-        deadlines.give_up_at = deadlines.give_up_at.min(BootTime::now());
+    fn on_renewals_ended(&self, end: &Result<bool, Error>) {
         let mut state = lock_state(&self.state);
-        state.was_overdue = deadlines.kill_at.has_passed();
-        state.set_deadlines(deadlines);
+        state.was_overdue = state.deadlines.kill_at.has_passed();
+        state.is_gone = end.as_ref().err().is_none_or(|error| error.is_refused(Refusal::OtherCluster));
+        state.notify();
     }
 
     /// Waits until the main thread is done. Returns the timeout for the release, if it wants one.
@@ -221,6 +235,8 @@ impl Holder for MainThread {
     }
 
     fn on_renewed(&mut self, deadlines: Deadlines) {
-        lock_state(&self.state).set_deadlines(deadlines);
+        let mut state = lock_state(&self.state);
+        state.deadlines = deadlines;
+        state.notify();
     }
 }

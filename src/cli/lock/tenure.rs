@@ -46,10 +46,17 @@ impl Tenure<'_> {
             return Err(self.end_after_loss());
         }
 
-        self.explain_exit();
+        self.explain_stop();
         self.clean_up()?;
         let timeout = if self.command.was_asked_to_stop() { RELEASE_TIMEOUT } else { self.timeout };
         self.renewer.release(timeout, self.signals)?;
+        // This comes last, so that the processes of a killed check are gone.
+        if is_attended() && self.command.has_more() {
+            warn_unless_blocked(
+                "the command has exited, and its processes in the background continue without the lock; if they \
+                 need it, keep the command in the foreground",
+            );
+        }
         self.command.exit_result()
     }
 
@@ -124,7 +131,6 @@ impl Tenure<'_> {
     /// The lock cannot be kept.
     fn end_after_loss(mut self) -> Failure {
         self.command.end(self.signals, self.renewer.kill_at());
-        let has_stop_command = self.command.stop_command.is_some();
         let cleaned = self.clean_up();
 
         let key = self.key;
@@ -137,8 +143,6 @@ impl Tenure<'_> {
         };
         let effect = if self.command.was_kill_refused {
             "could not stop all child processes: they continued without the lock"
-        } else if has_stop_command && self.renewer.expires_at().has_passed() {
-            "stopped the service only after the lock could expire: it may have run on two hosts"
         } else {
             "stopped the command and its child processes"
         };
@@ -154,8 +158,7 @@ impl Tenure<'_> {
     fn clean_up(&mut self) -> Result<bool, Failure> {
         let mut cleaned = Ok(!self.command.was_killed());
         if let Some(stop_command) = self.command.stop_command.take() {
-            let is_held = || self.renewer.time_left().is_some();
-            cleaned = stop_command.finish(self.signals, is_held, || self.renewer.expires_at()).map(|()| true);
+            cleaned = stop_command.finish(self.signals).map(|()| true);
         }
         let removed = self.addresses.map_or(Ok(()), |addresses| addresses.remove(self.signals));
         let is_clean = cleaned?;
@@ -164,20 +167,12 @@ impl Tenure<'_> {
     }
 
     /// A service that puts itself into the background looks like one that has ended.
-    fn explain_exit(&self) {
-        let command = &self.command;
-        let has_ended_well = command.has_succeeded() && !command.was_asked_to_stop();
-        if command.stop_command.is_some() {
-            if has_ended_well && is_attended() {
-                warn_unless_blocked(
-                    "the command has exited, so the stop command runs; a service must stay in the foreground, as \
-                     with docker run without -d, or systemctl start --wait",
-                );
-            }
-        } else if command.has_left_children && is_attended() {
+    fn explain_stop(&self) {
+        let has_ended_well = self.command.has_succeeded() && !self.command.was_asked_to_stop();
+        if has_ended_well && self.command.stop_command.is_some() && is_attended() {
             warn_unless_blocked(
-                "the command has exited, and its processes in the background continue without the lock; if they \
-                 need it, keep the command in the foreground",
+                "the command has exited, so the stop command runs; a service must stay in the foreground, as with \
+                 docker run without -d, or systemctl start --wait",
             );
         }
     }

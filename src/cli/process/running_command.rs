@@ -47,7 +47,6 @@ const EXIT_SIGNALS: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::QUIT];
 const KEYBOARD_SIGNALS: [Signal; 2] = [Signal::INT, Signal::QUIT];
 
 /// A child process and its descendants.
-#[derive(Debug)]
 pub(crate) struct RunningCommand {
     pid: Pid,
     name: String,
@@ -72,8 +71,6 @@ pub(crate) struct RunningCommand {
     was_killed: bool,
     /// A process of another user could not be killed, and had to be waited for.
     pub(crate) was_kill_refused: bool,
-    /// It has exited by itself, and other processes of it were still running.
-    pub(crate) has_left_children: bool,
     /// It runs beside the stop of the processes. With one, no process outlives the command.
     pub(crate) stop_command: Option<StopCommand>,
     /// Descendants that are not the command's: helpers, a health check, or a daemon of an earlier command.
@@ -143,7 +140,6 @@ impl RunningCommand {
             forwarded: Forwarded::default(),
             was_killed: false,
             was_kill_refused: false,
-            has_left_children: false,
             stop_command: None,
             unrelated,
             witnesses,
@@ -235,7 +231,6 @@ impl RunningCommand {
         // A command that was ended by a signal could not clean up its children.
         let has_exited_by_itself =
             self.stop_signal.is_none() && !self.is_terminated() && ending_signal.is_none();
-        self.has_left_children = has_exited_by_itself && !children.is_empty();
         if !has_exited_by_itself || self.stop_command.is_some() {
             return self.wait_for_children(signals, watch);
         }
@@ -423,7 +418,7 @@ impl RunningCommand {
     }
 
     /// Reaps exited children. Returns whether any of the command's processes remain.
-    fn has_more(&mut self) -> bool {
+    pub(crate) fn has_more(&mut self) -> bool {
         self.reap(|_, _| {});
         if self.unrelated.is_empty() || !has_process_list() {
             return has_children();

@@ -11,39 +11,55 @@ use crate::cli::process::shell_run::{RunFailure, ShellRun, reap_children};
 use crate::cli::process::signals::Signals;
 use crate::client::lock::{StopSchedule, StopStep};
 
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct LockStatus {
+    pub(crate) is_held: bool,
+    pub(crate) expires_at: BootTime,
+}
+
 /// One stop of the service.
-#[derive(Debug)]
 pub(crate) struct StopCommand {
     script: String,
+    lock_status: Box<dyn Fn() -> LockStatus>,
     schedule: StopSchedule,
     run: Option<ShellRun>,
+    started_at: BootTime,
     /// When [`StopCommand::advance`] has something to do.
     due_at: BootTime,
     /// Why the last run has failed, until that is reported.
     failure: Option<String>,
+    has_warned: bool,
 }
 
 impl StopCommand {
-    pub(crate) fn new(script: &str, ttl: Duration) -> StopCommand {
+    pub(crate) fn new(
+        script: &str,
+        ttl: Duration,
+        lock_status: impl Fn() -> LockStatus + 'static,
+    ) -> StopCommand {
         StopCommand {
             script: script.to_owned(),
+            lock_status: Box::new(lock_status),
             schedule: StopSchedule::new(ttl),
             run: None,
+            started_at: BootTime::default(),
             due_at: BootTime::NEVER,
             failure: None,
+            has_warned: false,
         }
     }
 
     /// One run before the wait for the lock. An earlier process, or the boot, may have left the service running.
-    pub(crate) fn run_first(mut self, signals: &Signals) -> Result<(), Failure> {
+    pub(crate) fn run_first(script: &str, ttl: Duration, signals: &Signals) -> Result<(), Failure> {
         signals.end_at_once(false);
-        let no_lock = BootTime::default();
-        let mut step = self.advance(false, no_lock);
+        // Without a lock, there is no retry.
+        let mut command = StopCommand::new(script, ttl, LockStatus::default);
+        let mut step = command.advance(false);
         while matches!(step, StopStep::Wait(_)) && !signals.is_pending() {
-            self.await_run(signals);
-            step = self.advance(false, no_lock);
+            command.await_run(signals);
+            step = command.advance(false);
         }
-        self.run = None;
+        command.run = None;
         signals.end_at_once(true);
 
         if step == StopStep::Release {
@@ -52,30 +68,22 @@ impl StopCommand {
         Err(Failure::failed(format!(
             "the stop command failed ({}), so keva has not asked for the lock; it runs at each start, and must succeed even \
              if the service is not running",
-            self.failure.unwrap_or_default()
+            command.failure.unwrap_or_default()
         )))
     }
 
     /// While the command still has processes. Returns the process ID of the current run.
     pub(super) fn advance_early(&mut self) -> Option<Pid> {
-        self.advance(true, BootTime::NEVER);
-        if let Some(failure) = self.failure.take() {
-            warn_unless_blocked(&format!("the stop command failed ({failure}); trying again"));
-        }
+        self.advance(true);
+        self.warn_of_failure();
         self.run.as_ref().map(|run| run.pid)
     }
 
     /// After the command's last process has exited: retries until the service has stopped, or the lock has expired.
     /// No signal ends this, because the next holder would then start beside the service.
-    pub(crate) fn finish(
-        mut self,
-        signals: &Signals,
-        is_held: impl Fn() -> bool,
-        expires_at: impl Fn() -> BootTime,
-    ) -> Result<(), Failure> {
-        let mut has_warned = false;
+    pub(crate) fn finish(mut self, signals: &Signals) -> Result<(), Failure> {
         loop {
-            match self.advance(false, expires_at()) {
+            match self.advance(false) {
                 StopStep::Release => break,
                 StopStep::GiveUp => {
                     return Err(Failure::failed(
@@ -84,15 +92,17 @@ impl StopCommand {
                 }
                 _ => {}
             }
-
-            if let Some(failure) = self.failure.take() {
-                warn_of_failure(&failure, is_held(), has_warned);
-                has_warned = true;
-            }
+            self.warn_of_failure();
             self.await_run(signals);
         }
 
-        if has_warned {
+        if (self.lock_status)().expires_at.has_passed() {
+            return Err(Failure::failed(
+                "the stop command has succeeded only after the lock could expire: the service may have run on two \
+                 hosts",
+            ));
+        }
+        if self.has_warned {
             warn_unless_blocked("the stop command has succeeded");
         }
         Ok(())
@@ -110,20 +120,29 @@ impl StopCommand {
     }
 
     /// Starts and kills runs, and returns the first step that does neither.
-    fn advance(&mut self, has_processes: bool, expires_at: BootTime) -> StopStep {
+    fn advance(&mut self, has_processes: bool) -> StopStep {
         loop {
+            let expires_at = (self.lock_status)().expires_at;
             match self.schedule.next_step(BootTime::now(), has_processes, expires_at) {
-                StopStep::Start => match ShellRun::start(&self.script) {
-                    Ok(run) => self.run = Some(run),
-                    Err(failure) => self.end_run(Err(failure)),
-                },
-                StopStep::Kill => self.end_run(Err(RunFailure::Timeout(self.schedule.timeout()))),
+                StopStep::Start => self.start_run(),
+                StopStep::Kill => {
+                    let allowed = self.started_at.elapsed().min(self.schedule.timeout());
+                    self.end_run(Err(RunFailure::Timeout(allowed)));
+                }
                 StopStep::Wait(until) => {
                     self.due_at = until;
                     return StopStep::Wait(until);
                 }
                 step => return step,
             }
+        }
+    }
+
+    fn start_run(&mut self) {
+        self.started_at = BootTime::now();
+        match ShellRun::start(&self.script) {
+            Ok(run) => self.run = Some(run),
+            Err(failure) => self.end_run(Err(failure)),
         }
     }
 
@@ -141,21 +160,20 @@ impl StopCommand {
             failure => format!("it {failure}"),
         });
     }
-}
 
-fn warn_of_failure(failure: &str, is_held: bool, has_warned: bool) {
-    if !is_held {
-        return warn_unless_blocked(&format!(
-            "the stop command failed ({failure}); trying again until the lock expires"
-        ));
-    }
-
-    warn_unless_blocked(&format!("the stop command failed ({failure}); keeping the lock and trying again"));
-    if !has_warned {
-        warn_unless_blocked(&format!(
-            "no other host takes over meanwhile; if it cannot succeed, make sure that the service has stopped, and \
-             then run kill -9 {}",
-            getpid()
-        ));
+    fn warn_of_failure(&mut self) {
+        let Some(failure) = self.failure.take() else { return };
+        let is_held = (self.lock_status)().is_held;
+        let outlook =
+            if is_held { "keeping the lock and trying again" } else { "trying again without the lock" };
+        warn_unless_blocked(&format!("the stop command failed ({failure}); {outlook}"));
+        if is_held && !self.has_warned {
+            warn_unless_blocked(&format!(
+                "no other host takes over meanwhile; if it cannot succeed, make sure that the service has stopped, \
+                 and then run kill -9 {}",
+                getpid()
+            ));
+        }
+        self.has_warned = true;
     }
 }

@@ -174,11 +174,17 @@ impl Step<'_> {
         own.map(|own| own.interface_index).collect()
     }
 
+    /// Whether the host has the address from another source.
+    fn is_foreign(&self, address: IpAddr) -> bool {
+        self.assigned.iter().any(|other| other.address == address && !self.is_floating(other))
+    }
+
     fn remove(&mut self, floating: &mut FloatingAddress) -> Result<(), Obstacle> {
         let address = floating.address;
         let indexes = self.floats_on(address);
         let event = match floating.presence {
             Presence::Absent => return Ok(()),
+            _ if indexes.is_empty() && self.is_foreign(address) => None,
             Presence::Unknown if indexes.is_empty() => None,
             Presence::Unknown => Some(AddressEvent::RemovedLeftover),
             Presence::Added { .. } if indexes.is_empty() => Some(AddressEvent::Vanished),
@@ -197,6 +203,27 @@ impl Step<'_> {
         Ok(())
     }
 
+    fn check_unused(&self, address: IpAddr) -> Result<(), Obstacle> {
+        if self.is_foreign(address) {
+            return Err(Obstacle::Permanent(format!(
+                "this host has the address {address} already, and keva has not added it; choose an unused address, \
+                 or stop the program that has added it"
+            )));
+        }
+        if self.assigned.iter().any(|other| other.has_as_broadcast(address)) {
+            return Err(Obstacle::Permanent(format!(
+                "{address} is the broadcast address of its subnet; choose an unused address"
+            )));
+        }
+        Ok(())
+    }
+
+    /// With the last IPv4 address of an interface, the kernel removes its routes.
+    fn is_last_address(&self, address: IpAddr, interface: &Interface) -> bool {
+        let mut others = self.assigned.iter().filter(|other| other.interface_index == interface.index);
+        address.is_ipv4() && !others.any(|other| other.address.is_ipv4() && !self.is_floating(other))
+    }
+
     /// The interface for the address, if that can have it now.
     fn find_interface(
         &mut self,
@@ -204,21 +231,20 @@ impl Step<'_> {
         name: Option<&str>,
     ) -> Result<Interface, Obstacle> {
         let address = floating.address;
-        if self.assigned.iter().any(|other| other.address == address && !self.is_floating(other)) {
-            return Err(Obstacle::Permanent(format!(
-                "this host has the address {address} already, and keva has not added it; choose an unused address, \
-                 or stop the program that has added it"
-            )));
-        }
-
+        self.check_unused(address)?;
         let mut candidates =
             self.candidates(address, name).map_err(|error| failed("read the interfaces", &error))?;
         if let Presence::Added { interface_index, .. } = floating.presence {
             candidates.retain(|interface| interface.index == interface_index);
         }
         match (&candidates[..], name) {
-            ([interface], _) if interface.has_carrier => Ok(interface.clone()),
-            ([interface], _) => Err(Obstacle::Temporary(format!("{} has no carrier", interface.name))),
+            ([interface], _) if !interface.has_carrier => {
+                Err(Obstacle::Temporary(format!("{} has no carrier", interface.name)))
+            }
+            ([interface], _) if self.is_last_address(address, interface) => {
+                Err(Obstacle::Temporary(format!("{} needs an IPv4 address of its own", interface.name)))
+            }
+            ([interface], _) => Ok(interface.clone()),
             ([], Some(name)) => Err(Obstacle::Temporary(format!("there is no interface {name:?}"))),
             ([], None) => Err(Obstacle::Temporary(format!(
                 "no Ethernet interface has a subnet with {address} (for another subnet, give --interface)"
@@ -268,7 +294,6 @@ impl Step<'_> {
         };
         let is_assigned = is_due && self.assign(floating, interface, deadlines.kill_at, is_there)?;
 
-        // After `give_up_at` another host may be the holder already, if the key was deleted.
         if (is_there || is_assigned)
             && let Presence::Added { announce_at, .. } = &mut floating.presence
             && self.host.has_passed(*announce_at)

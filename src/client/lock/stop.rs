@@ -65,8 +65,13 @@ impl StopSchedule {
     pub fn next_step(&mut self, now: BootTime, has_processes: bool, expires_at: BootTime) -> StopStep {
         match self.stage {
             StopStage::Succeeded => StopStep::Release,
-            StopStage::Running { kill_at, .. } if now < kill_at => StopStep::Wait(kill_at),
-            StopStage::Running { .. } => StopStep::Kill,
+            StopStage::Running { counts, mut kill_at } => {
+                if !counts && !has_processes {
+                    // The run that counts needs time before the lock expires.
+                    kill_at = kill_at.min(now + expires_at.since(now).saturating_sub(self.timeout / 2));
+                }
+                if now < kill_at { StopStep::Wait(kill_at) } else { StopStep::Kill }
+            }
             StopStage::Early { due_at } if has_processes && now < due_at => StopStep::Wait(due_at),
             StopStage::Failed { .. } if expires_at <= now => StopStep::GiveUp,
             StopStage::Failed { due_at } if now < due_at => StopStep::Wait(due_at.min(expires_at)),
@@ -123,6 +128,14 @@ mod tests {
         assert_eq!(schedule.next_step(at(11), false, at(40)), StopStep::Start);
         schedule.on_end(at(12), false);
         assert_eq!(schedule.next_step(at(40), false, at(40)), StopStep::GiveUp);
+    }
+
+    #[test]
+    fn a_run_that_cannot_count_leaves_time_for_one_that_does() {
+        let mut schedule = StopSchedule::new(TTL);
+        assert_eq!(schedule.next_step(at(20), true, at(30)), StopStep::Start);
+        assert_eq!(schedule.next_step(at(21), false, at(30)), StopStep::Wait(at(25)));
+        assert_eq!(schedule.next_step(at(25), false, at(30)), StopStep::Kill);
     }
 
     #[test]

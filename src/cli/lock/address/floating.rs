@@ -18,9 +18,6 @@ use crate::client::lock::{
     WaitPhase,
 };
 
-/// After a grant, the addresses wait for the read of the line.
-const CLAIM_LOOK_TIMEOUT: Duration = Duration::from_secs(1);
-
 /// See the module documentation.
 pub(in crate::cli::lock) struct FloatingHost<'a> {
     pub(in crate::cli::lock) standby: Standby<'a>,
@@ -97,7 +94,7 @@ impl FloatingHost<'_> {
         if matches!(reason, Reason::Lost) {
             warn_unless_blocked(&format!("lost the lock \"{key}\": {}", renewer.cause_of_loss()));
             self.addresses.remove(self.signals)?;
-            renewer.release_after_loss(Some(release_timeout), self.signals);
+            renewer.release_within(release_timeout, self.signals);
             return Ok(());
         }
 
@@ -137,7 +134,7 @@ impl FloatingHost<'_> {
     fn find_reason(&self, renewer: &Renewer, line_reader: &mut Client) -> Option<Reason> {
         if let Some(preference) = self.standby.preference {
             let must_leave = || self.local_reason(renewer).is_some();
-            let mut call = line_reader.call().within(CLAIM_LOOK_TIMEOUT).unless(&must_leave);
+            let mut call = line_reader.call().within(self.standby.ttl / 2).unless(&must_leave);
             // Without an answer, it is better to serve than to yield.
             if preference.must_yield(&mut call, self.standby.key) == Ok(true) {
                 return Some(Reason::Claimed);

@@ -84,7 +84,7 @@ impl AddressKeeper {
         renewer.subscribe(move |deadlines| {
             let mut state = keeper.lock();
             if state.tenure == tenure {
-                state.deadlines = Some(deadlines);
+                state.deadlines = deadlines;
                 keeper.wake();
             }
         });

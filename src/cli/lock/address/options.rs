@@ -37,13 +37,17 @@ pub(in crate::cli::lock) struct AddressOptions {
 }
 
 impl AddressOptions {
+    pub(in crate::cli::lock) fn is_given(&self) -> bool {
+        !self.addresses.is_empty()
+    }
+
     /// `None` without addresses.
     pub(in crate::cli::lock) fn start(
         &self,
         ttl: Duration,
         signals: &Signals,
     ) -> Result<Option<AddressKeeper>, Failure> {
-        if self.addresses.is_empty() {
+        if !self.is_given() {
             return Ok(None);
         }
         if ttl < ADDRESS_TTL_MIN {
