@@ -12,8 +12,8 @@ from subjects import ADDRESS, ADDRESSES, FAMILIES, PREFERRED
 
 # The default of --ttl with --address.
 TTL_SECONDS = 2.5
-# As in setup.sh.
-PREFER_AFTER_SECONDS = 5
+# As in setup.sh. It is longer than the next, or that alone would explain a late move.
+PREFER_AFTER_SECONDS = 8
 # How often a holder looks for a claim.
 CLAIM_POLL_SECONDS = 5
 CRASHES = 2

@@ -83,7 +83,7 @@ step_tokens() {
 # What a user changes in the units, and two more addresses with keys of their own. README.md in this directory has the reasons.
 step_units() {
     cd "$EXAMPLES"
-    sed '/^ExecStart=/ { s:address/lock:address/preferred:; s/192.0.2.100/192.0.2.101 --prefer host1 --prefer-after 5s/ }' \
+    sed '/^ExecStart=/ { s:address/lock:address/preferred:; s/192.0.2.100/192.0.2.101 --prefer host1 --prefer-after 8s/ }' \
         floating-address.service >preferred-address.service
     sed -i "/^ExecStart=/ s|\$| --address 2001:db8::100 --check 'test ! -e /run/sick'|" floating-address.service
     sed -i 's:address/lock:address/script:; s/192.0.2.100/192.0.2.102/' floating-address-script.service
@@ -150,7 +150,7 @@ step_plant() {
     needs-own-node) sed -i '/^After=/a PartOf=keva.service' floating-address.service ;;
     no-check) sed -i 's/ --check .*//' floating-address.service ;;
     no-prefer) sed -i 's/ --prefer .*//' preferred-address.service ;;
-    no-delay) sed -i 's/--prefer-after 5s/--prefer-after 1ms/' preferred-address.service ;;
+    no-delay) sed -i 's/--prefer-after 8s/--prefer-after 1ms/' preferred-address.service ;;
     no-stop) sed -i "s/--stop '[^']*'//" container.service packaged.service ;;
     no-stop-post) sed -i /^ExecStopPost/d container.service packaged.service floating-address-script.service ;;
     no-outer-shell) sed -i 's:-- sh -c .*:-- /usr/local/sbin/floating-address:' floating-address-script.service ;;
