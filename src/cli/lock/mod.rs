@@ -127,7 +127,7 @@ pub struct Lock {
     stop: Option<String>,
 
     #[command(flatten)]
-    floating: AddressOptions,
+    floating: Box<AddressOptions>,
 
     /// The command to run, with its arguments
     #[arg(last = true, required_unless_present = "address", value_name = "COMMAND")]
@@ -278,7 +278,7 @@ impl Lock {
             WaitPhase::Idle => signals.end_at_once(true),
             WaitPhase::Withdrawing => signals.end_at_second(),
             WaitPhase::Blocked(position) => {
-                holders.announce(position, self.health.is_given() || is_logging())
+                holders.announce(position, self.health.is_given() || is_logging());
             }
         };
 

@@ -194,7 +194,7 @@ impl Candidate for Waiter<'_> {
             StandbyEvent::Joins { has_claim: false } => self.holders.borrow_mut().forget_position(),
             StandbyEvent::Left => warn_unless_blocked(&format!("left the line for the lock \"{key}\"")),
             StandbyEvent::Phase(WaitPhase::Blocked(position)) => {
-                self.holders.borrow_mut().announce(position, true)
+                self.holders.borrow_mut().announce(position, true);
             }
             StandbyEvent::Phase(WaitPhase::Withdrawing) if signals.is_pending() => signals.end_at_second(),
             StandbyEvent::Phase(_) => {}

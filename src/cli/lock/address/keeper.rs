@@ -203,7 +203,7 @@ fn log_obstacle(obstacle: Option<&Obstacle>) {
     match obstacle {
         None => warn_unless_blocked("the network is ready for the addresses"),
         Some(Obstacle::Temporary(reason)) => {
-            warn_unless_blocked(&format!("{reason}; waiting for the network"))
+            warn_unless_blocked(&format!("{reason}; waiting for the network"));
         }
         // It is the final message.
         Some(Obstacle::Permanent(_)) => {}
