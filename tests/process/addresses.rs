@@ -215,7 +215,7 @@ fn a_sick_host_neither_holds_nor_waits() {
     let [(first, holder), (second, standby)] = start_pair(&lan, &arguments);
     lan.switch.run("touch sick-host2");
     standby.await_line("left the line");
-    assert!(standby.text().contains("must succeed without the address"), "{}", standby.text());
+    assert!(standby.text().contains("must work without the address"), "{}", standby.text());
 
     lan.switch.run("touch sick-host1");
     wait_until("the release", || lan.holder().is_empty());

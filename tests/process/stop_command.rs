@@ -129,6 +129,7 @@ fn it_allows_the_release_after_a_kill() {
     caller.wait_file("running");
     fs::remove_file(script).expect("it exists");
     assert_eq!(exit_code(lock), Some(125));
+    await_log(&caller, "check that the stop command names the right service");
     await_log(&caller, "killed the command, whose check has failed, and gave up the lock");
     assert!(caller.file("running").is_none() && !is_held(&caller));
 }

@@ -24,7 +24,7 @@ use crate::cli::lock::check::{BackgroundCheck, CheckOptions};
 use crate::cli::lock::holders::Holders;
 use crate::cli::lock::renewer::Renewer;
 use crate::cli::lock::tenure::Tenure;
-use crate::cli::process::output::{is_logging, warn, warn_unless_blocked};
+use crate::cli::process::output::{is_attended, is_logging, warn_unless_blocked};
 use crate::cli::process::running_command::RunningCommand;
 use crate::cli::process::shell_run::shell_script;
 use crate::cli::process::signals::Signals;
@@ -174,14 +174,8 @@ impl Lock {
     /// Addresses without a command.
     fn float(&self, client: Client, addresses: &AddressKeeper, signals: &Signals) -> Failure {
         let preference = self.floating.preference(&client);
-        if let Some(preference) = &preference {
-            // A mistyped name shows only as a "not" on every host.
-            let negation = if preference.is_this_host() { "" } else { " not" };
-            warn(&format!("this host, {}, is{negation} the preferred one", client.host().name()));
-        }
-
         let consequence =
-            "this host takes no address until it succeeds, so it must succeed without the address";
+            "this host takes no address until it succeeds (it must work without the address, too)";
         let check = self.health.start(self.check_time(), Duration::ZERO, consequence);
         let check = match check.map(|check| BackgroundCheck::start(check, signals)).transpose() {
             Ok(check) => check,
@@ -251,11 +245,13 @@ impl Lock {
         signals: &Signals,
     ) -> Result<(), Failure> {
         let key = &self.key;
-        if let Some(addresses) = addresses {
+        if addresses.is_some() || (self.stop.is_some() && is_attended()) {
             warn_unless_blocked(&format!("got the lock \"{key}\""));
-            if let Err(obstacle) = addresses.add(renewer, signals) {
-                return Err(Failure::failed(format!("{obstacle}; the command was not started")));
-            }
+        }
+        if let Some(addresses) = addresses
+            && let Err(obstacle) = addresses.add(renewer, signals)
+        {
+            return Err(Failure::failed(format!("{obstacle}; the command was not started")));
         }
         if signals.is_pending() || renewer.time_left().is_none() {
             return Err(Failure::failed(format!(

@@ -159,6 +159,11 @@ impl Tenure<'_> {
         let mut cleaned = Ok(!self.command.was_killed());
         if let Some(stop_command) = self.command.stop_command.take() {
             cleaned = stop_command.finish(self.signals).map(|()| true);
+            if cleaned.is_ok() && self.command.was_killed() {
+                warn_unless_blocked(
+                    "the command has ended only by SIGKILL; check that the stop command names the right service",
+                );
+            }
         }
         let removed = self.addresses.map_or(Ok(()), |addresses| addresses.remove(self.signals));
         let is_clean = cleaned?;

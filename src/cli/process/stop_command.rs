@@ -6,7 +6,7 @@ use rustix::process::{Pid, WaitStatus, getpid};
 
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
-use crate::cli::process::output::warn_unless_blocked;
+use crate::cli::process::output::{is_attended, warn_unless_blocked};
 use crate::cli::process::shell_run::{RunFailure, ShellRun, reap_children};
 use crate::cli::process::signals::Signals;
 use crate::client::lock::{StopSchedule, StopStep};
@@ -102,7 +102,7 @@ impl StopCommand {
                  hosts",
             ));
         }
-        if self.has_warned {
+        if self.has_warned || is_attended() {
             warn_unless_blocked("the stop command has succeeded");
         }
         Ok(())

@@ -18,7 +18,7 @@ pub(crate) fn warn_of_delegated_service(command: &[OsString]) {
     let Some((name, verbs)) = DELEGATING.iter().find(|(known, _)| name == *known) else { return };
     if is_attended() && arguments.iter().any(|word| verbs.iter().any(|verb| word == verb)) {
         warn(&format!(
-            "keva can stop {name}, but not what {name} starts, which may then run on two hosts; add --stop: see \
+            "what {name} starts can outlive the lock, and then run on two hosts; add --stop: see \
              keva help 'stop command'"
         ));
     }

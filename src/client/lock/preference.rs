@@ -30,10 +30,9 @@ impl Preference {
     pub fn new(own_name: &str, preferred: &str, delay: Duration) -> Preference {
         let own_name = own_name.to_lowercase();
         let preferred = preferred.to_lowercase();
-        let has_domain = own_name.strip_prefix(&preferred).is_some_and(|rest| rest.starts_with('.'));
         Preference {
             claimant: format!("{}+preferred", plain_name(&preferred)),
-            is_this_host: own_name == preferred || has_domain,
+            is_this_host: is_name_of(&preferred, &own_name) || is_name_of(&own_name, &preferred),
             delay,
         }
     }
@@ -64,6 +63,11 @@ impl Preference {
     }
 }
 
+/// Whether `full_name` is `name`, with or without a domain.
+fn is_name_of(name: &str, full_name: &str) -> bool {
+    full_name.strip_prefix(name).is_some_and(|domain| domain.is_empty() || domain.starts_with('.'))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -73,6 +77,7 @@ mod tests {
         let is_preferred = |own, preferred| Preference::new(own, preferred, Duration::ZERO).is_this_host();
         assert!(is_preferred("host1", "Host1"));
         assert!(is_preferred("host1.example.org", "host1"));
+        assert!(is_preferred("host1", "host1.example.org"));
         assert!(!is_preferred("host10", "host1"));
         assert!(!is_preferred("host1.example.org", "host1.example.com"));
     }

@@ -8,6 +8,7 @@ use clap::Args;
 use crate::cli::duration::duration;
 use crate::cli::failure::Failure;
 use crate::cli::lock::address::keeper::AddressKeeper;
+use crate::cli::process::output::warn;
 use crate::cli::process::signals::Signals;
 use crate::client::Client;
 use crate::client::lock::{ADDRESS_TTL_MIN, FloatingAddresses, Preference};
@@ -61,8 +62,17 @@ impl AddressOptions {
         AddressKeeper::start(addresses, ttl, signals).map(Some)
     }
 
+    /// Also logs the result, because a mistyped name shows nowhere else.
     pub(in crate::cli::lock) fn preference(&self, client: &Client) -> Option<Preference> {
-        Some(Preference::new(&client.host().name(), self.prefer.as_deref()?, self.prefer_after))
+        let preferred = self.prefer.as_deref()?;
+        let own_name = client.host().name();
+        let preference = Preference::new(&own_name, preferred, self.prefer_after);
+        if preference.is_this_host() {
+            warn(&format!("this host, {own_name}, is the preferred one"));
+        } else {
+            warn(&format!("this host, {own_name}, gives way to the host named {preferred}"));
+        }
+        Some(preference)
     }
 }
 
@@ -75,7 +85,9 @@ fn floating_address(text: &str) -> Result<IpAddr, String> {
         ));
     }
     let Ok(address) = text.parse::<IpAddr>() else {
-        return Err(String::from("write one IP address, such as 192.0.2.100 or 2001:db8::100"));
+        return Err(String::from(
+            "write one IP address, such as 192.0.2.100 or 2001:db8::100; repeat --address for more",
+        ));
     };
 
     let address = address.to_canonical();
