@@ -146,13 +146,16 @@ pub(crate) enum Class {
     LongDeletion,
     /// The cluster stores only a few outcomes. Users retry; the clients that need every outcome stay away.
     FewAnswers,
+    /// Load: real clients have floating addresses, or a service with a stop command. It replaces their other jobs, so
+    /// only `--with` selects it.
+    Failover,
 }
 
 /// What operators do.
 pub(crate) const DUTIES: [Class; 4] = [Class::Backups, Class::HandOvers, Class::Removals, Class::Level3];
 
 /// All kinds, in the order of their bits.
-pub(crate) const CLASSES: [Class; 68] = [
+pub(crate) const CLASSES: [Class; 69] = [
     Class::Delay,
     Class::Loss,
     Class::Reset,
@@ -221,6 +224,7 @@ pub(crate) const CLASSES: [Class; 68] = [
     Class::CloseRenewals,
     Class::LongDeletion,
     Class::FewAnswers,
+    Class::Failover,
 ];
 
 impl Class {
@@ -232,6 +236,7 @@ impl Class {
     /// The percentage of seeds that have it.
     pub(crate) fn percent(self) -> u32 {
         match self {
+            Class::Failover => 0,
             Class::Bulk | Class::FewAnswers => 8,
             Class::SyncError | Class::Misdirect | Class::RollBack | Class::Foreign | Class::Survivor => 8,
             Class::DiskFull | Class::Rot | Class::Wipe | Class::OneLine | Class::OldCopy => 14,

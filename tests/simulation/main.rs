@@ -61,6 +61,7 @@
 //! | `write_checks` | success, a refusal and "not applied" are true, and stay true; no write is applied twice |
 //! | `lock_checks` | until `kill_at` a lock is its holder's, and slots are not exceeded; a key that was given up is gone |
 //! | `watch_checks` | a watch has no gap and no repeat; a set is the state at its revision |
+//! | `failover` | one host has an address; no lock is released while its service runs; no claim comes early |
 //!
 //! # How to add a fault
 //!

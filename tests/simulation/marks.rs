@@ -267,7 +267,31 @@ marks! {
     ClientMetWebServer: "real client asked a web server",
     ClientRefusedByOtherCluster: "real client was refused by a second cluster",
     ClientTriedLastResort: "real client asked a second cluster as its last resort",
+    AddressAdded: "floating address added",
+    AddressRemoved: "floating address removed",
+    AddressRestored: "floating address added again",
+    AddressVanished: "floating address gone before its removal",
+    AddressOutlastedSleep: "floating address still there when its host woke without the lock",
+    LeftoverRemoved: "floating address of a killed process removed",
+    ForeignAddressFound: "floating address found in use by another program",
+    HolderLostCarrier: "holder of addresses gave way without a carrier",
+    SickStandbyLeft: "sick standby left the line",
+    PreferredCrashedInLine: "preferred host crashed in line before its claim",
+    HolderYielded: "holder yielded to a claim",
+    YieldedAtGrant: "standby yielded to a claim right after its grant",
+    FailedBack: "preferred host got the lock that another had yielded",
+    ServiceStarted: "service started",
+    StopOvertookStart: "service started after a stop command had overtaken it",
+    StopFailed: "stop command failed while the service ran",
+    StopHung: "stop command killed while the service ran",
+    StopGivenUp: "stop command had not succeeded when the lock expired",
+    FirstStopFailed: "stop command failed before the wait for the lock",
+    ServiceOutlivedKeva: "service of an earlier process found running",
+    ReleasedAfterStop: "lock released after the stop command",
 }
+
+/// This mark and all later ones need `--with Failover`.
+pub(crate) const FIRST_FAILOVER_MARK: usize = Mark::AddressAdded as usize;
 
 /// How often each was seen.
 #[derive(Clone, Debug)]

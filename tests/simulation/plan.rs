@@ -14,6 +14,9 @@ use keva::limits::{
 pub(crate) use crate::classes::{CLASSES, Class, Classes, DUTIES};
 use crate::faults::{LONG, LONG_RUN_US};
 
+/// Time for a claim, and for the holder's next read of the line.
+const FAILOVER_RUN_US: u64 = 15_000_000;
+
 /// What the command line changes in a plan.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Overrides {
@@ -185,6 +188,10 @@ impl Plan {
         }
         for class in &overrides.with {
             classes = classes.with(*class);
+        }
+        if classes.has(Class::Failover) {
+            // The checks of strangers assume one client and one lock for each process.
+            classes = classes.with(Class::RealClients).without(Class::Strangers);
         }
         for class in &overrides.without {
             classes = classes.without(*class);
@@ -410,6 +417,11 @@ impl Plan {
             self.real_clients = stream(self.seed, 40).usize(3..=6);
             // The value of a lock must fit.
             self.value_bytes_max = self.value_bytes_max.max(48);
+        }
+        if self.classes.has(Class::Failover) {
+            // So must a claim.
+            self.value_bytes_max = self.value_bytes_max.max(64);
+            self.duration = self.duration.max(FAILOVER_RUN_US);
         }
     }
 

@@ -11,7 +11,7 @@ use clap::Parser as _;
 
 use crate::arguments::{Arguments, Options, seed_from_clock};
 use crate::cuts::try_all_cuts;
-use crate::marks::{MARKS, Marks};
+use crate::marks::{FIRST_FAILOVER_MARK, MARKS, Marks};
 use crate::plan::{Class, Overrides, Plan};
 use crate::shrink::shrink;
 use crate::world::{Report, run};
@@ -22,7 +22,9 @@ const CORPUS: &str = include_str!("corpus");
 /// Seeds of every test run.
 const FIXED_SEEDS: std::ops::Range<u64> = 1..25;
 /// Every test run also has these seeds with real clients, twice each.
-const REAL_CLIENT_SEEDS: std::ops::Range<u64> = 1..4;
+const REAL_CLIENT_SEEDS: [u64; 3] = [1, 2, 3];
+/// The same with `Failover`. They have a foreign address, a stop that overtakes the start, and a failback.
+const FAILOVER_SEEDS: [u64; 3] = [3, 18, 19];
 const RUNS_DIFFER: &str = "two runs of this seed differ";
 
 thread_local! {
@@ -130,9 +132,12 @@ pub(crate) fn run_test_seeds() -> bool {
     let mut runs = corpus();
     let seeds = FIXED_SEEDS.chain(FIXED_SEEDS.step_by(4)).chain(start..start + 20);
     runs.extend(seeds.map(|seed| (seed, Overrides::default())));
-    for seed in REAL_CLIENT_SEEDS.chain(REAL_CLIENT_SEEDS) {
-        let with = vec![Class::RealClients];
-        runs.push((seed, Overrides { with, nodes: Some(3), election_ms: Some(300), ..Overrides::default() }));
+    for (class, seeds) in [(Class::RealClients, REAL_CLIENT_SEEDS), (Class::Failover, FAILOVER_SEEDS)] {
+        let overrides =
+            Overrides { with: vec![class], nodes: Some(3), election_ms: Some(300), ..Overrides::default() };
+        for seed in seeds.repeat(2) {
+            runs.push((seed, overrides.clone()));
+        }
     }
 
     let is_good = AtomicBool::new(true);
@@ -190,8 +195,10 @@ fn run_range(options: &Options, overrides: &Overrides) -> bool {
     let totals = totals.into_inner().expect("no thread panics here");
     totals.print(started.elapsed().as_secs_f64());
 
-    let missing = totals.marks.0.iter().zip(MARKS).filter(|(count, _)| **count == 0);
-    let missing: Vec<&str> = missing.map(|(_, name)| *name).collect();
+    let has_failover = overrides.with.contains(&Class::Failover);
+    let expected = if has_failover { FIRST_FAILOVER_MARK..MARKS.len() } else { 0..FIRST_FAILOVER_MARK };
+    let missing = expected.filter(|mark| totals.marks.0[*mark] == 0);
+    let missing: Vec<&str> = missing.map(|mark| MARKS[mark]).collect();
     if options.wants_marks && !missing.is_empty() {
         println!("FAILED: never seen: {}", missing.join(", "));
         return false;

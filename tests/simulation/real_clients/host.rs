@@ -14,6 +14,7 @@ use keva::client::host::{BootTime, ConnectStage, Host, NodeIdentity, Socket};
 use keva::limits::WATCH_COMMENT_MS;
 use keva::secrets::AccessFile;
 
+use super::failover::Background;
 use super::links::{Buffers, Ending};
 use super::report::{KeyClaim, Report, WatchReport, WriteResult};
 use super::strangers::{Stranger, StrangerState, names_cluster};
@@ -50,7 +51,7 @@ impl<T> Clone for Shared<T> {
 }
 
 /// What ends a wait before its timeout.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Wakeup {
     Never,
     Signal,
@@ -88,6 +89,7 @@ pub(super) struct ProcessState {
     pub(super) trouble_at: u64,
     pub(super) send_buffer_bytes: usize,
     pub(super) strangers: StrangerState,
+    pub(super) background: Option<Background>,
     /// These two are taken by the simulator.
     pub(super) dialled: Vec<Shared<Buffers>>,
     pub(super) reports: Vec<Report>,
@@ -146,6 +148,31 @@ impl SimHost {
         self.wait(time.min(WAIT_MAX), Wakeup::Signal);
     }
 
+    /// It may return early. Unlike [`SimHost::pause`], it also waits after the signal.
+    pub(super) fn pause_until(&self, until: u64) {
+        self.begin_call();
+        let time = Duration::from_micros(until.saturating_sub(self.true_time()));
+        self.wait(time.min(WAIT_MAX), if self.has_signal() { Wakeup::Never } else { Wakeup::Signal });
+    }
+
+    /// As when another thread ends the process.
+    pub(super) fn exit_at_next_wait(&self) {
+        let mut state = self.state.lock();
+        state.signal_at = state.now;
+        state.is_signal_fatal = true;
+    }
+
+    pub(super) fn start_background(&self, background: Background) {
+        self.state.lock().background = Some(background);
+        self.advance_background();
+    }
+
+    /// Returns when it is due again.
+    pub(super) fn advance_background(&self) -> u64 {
+        let background = self.state.lock().background.clone();
+        background.map_or(u64::MAX, |background| background.advance(self))
+    }
+
     /// Begins a call or a lock, and returns its tag.
     pub(super) fn next_tag(&self) -> u64 {
         let mut state = self.state.lock();
@@ -192,8 +219,13 @@ impl SimHost {
     fn block(&self, timeout: Duration, wakeup: Wakeup) -> u64 {
         assert!(timeout <= WAIT_MAX, "the client waits for {timeout:?} at once");
         let begun = self.true_time();
-        if !timeout.is_zero() {
-            self.give_back(Yield::Waits { until: begun + micros(timeout), wakeup });
+        let until = begun + micros(timeout);
+        while self.true_time() < until {
+            let due_at = self.advance_background();
+            self.give_back(Yield::Waits { until: until.min(due_at), wakeup: wakeup.clone() });
+            if self.true_time() < due_at {
+                break;
+            }
         }
         self.true_time() - begun
     }

@@ -7,6 +7,7 @@ use fastrand::Rng;
 use keva::client::{Client, ClientSetup, Error, ErrorKind, Refusal};
 use keva::limits::LOCK_TTL_MS_MIN;
 
+use super::failover::Site;
 use super::host::{CLUSTER_NAME, SimHost, address_of, micros};
 use super::report::{Report, WriteResult};
 use super::strangers::{FOREIGN_STATUSES, Stranger};
@@ -28,6 +29,7 @@ enum Kind {
     Hold,
     WatchEvents,
     WatchSet,
+    Failover,
 }
 
 /// A run has one of these mixes, so that its few clients meet.
@@ -54,12 +56,14 @@ pub(super) struct Workload {
     pub(super) sleeps_long: bool,
     /// Every new link loses its reply.
     pub(super) loses_replies: bool,
+    /// Set in runs with `Failover`.
+    pub(super) site: Option<Site>,
 }
 
 impl Workload {
-    pub(super) fn new(plan: &Plan) -> Workload {
+    pub(super) fn new(number: usize, plan: &Plan) -> Workload {
         let mut rng = stream(plan.seed, 41);
-        Workload {
+        let mut workload = Workload {
             kinds: MIXES[rng.usize(..MIXES.len())],
             slots: rng.u32(1..=3),
             ttl_us: LOCK_TTL_MS_MIN * [1_000, 1_000, 1_500, 3_000][rng.usize(..4)],
@@ -68,7 +72,15 @@ impl Workload {
             link_fault_percent: [0, 15, 40, 80][rng.usize(..4)],
             sleeps_long: false,
             loses_replies: false,
+            site: None,
+        };
+        if plan.classes.has(Class::Failover) {
+            let site = Site::new(number, plan);
+            workload.kinds = &[Kind::Failover];
+            workload.ttl_us = micros(site.scenario.ttl);
+            workload.site = Some(site);
         }
+        workload
     }
 
     pub(super) fn prepare_long_sleep(&mut self) {
@@ -95,6 +107,7 @@ impl Workload {
         }
 
         let signal_after_us = match kind {
+            Kind::Failover if let Some(site) = &self.site => site.draw_signal_after_us(rng),
             Kind::WatchEvents | Kind::WatchSet => exponential(rng, 4 * self.ttl_us),
             _ if self.sleeps_long || rng.u32(..3) > 0 => u64::MAX,
             // During the first request.
@@ -146,19 +159,14 @@ pub(super) struct Job {
 
 impl Job {
     /// Runs on the thread of the process.
-    pub(super) fn run(mut self, host: &SimHost) {
+    pub(super) fn run(mut self, host: &SimHost, site: Option<Site>) {
         let mut state = host.state.lock();
         state.strangers.status = FOREIGN_STATUSES[self.rng.clone().usize(..FOREIGN_STATUSES.len())];
         state.strangers.patience = micros(self.timeout / 2);
         state.strangers.served_at = state.now;
         drop(state);
 
-        let setup = ClientSetup {
-            endpoints: self.endpoints.clone(),
-            timeout: self.timeout,
-            ..ClientSetup::default()
-        };
-        let client = &mut Client::new(Arc::new(host.clone()), setup).expect("the endpoints are valid");
+        let client = &mut self.new_client(host);
         match self.kind {
             Kind::Writes => self.read_and_write(host, client),
             Kind::PutInLine => self.put_in_line(host, client),
@@ -168,7 +176,24 @@ impl Job {
             Kind::Hold => self.hold(host, client),
             Kind::WatchEvents => self.watch_events(host, client),
             Kind::WatchSet => self.watch_set(host, client),
+            Kind::Failover => {
+                let site = site.expect("a run with this job has sites");
+                if site.scenario.has_addresses {
+                    self.float(host, client, &site);
+                } else {
+                    self.serve(host, client, &site);
+                }
+            }
         }
+    }
+
+    pub(super) fn new_client(&self, host: &SimHost) -> Client {
+        let setup = ClientSetup {
+            endpoints: self.endpoints.clone(),
+            timeout: self.timeout,
+            ..ClientSetup::default()
+        };
+        Client::new(Arc::new(host.clone()), setup).expect("the endpoints are valid")
     }
 
     pub(super) fn draw_time(&mut self, mean: Duration) -> Duration {

@@ -30,6 +30,8 @@ pub(super) struct LockChecks {
     written: BTreeMap<u64, u64>,
     /// A key that the client does not have from this revision on.
     gone: BTreeMap<u64, (String, u64)>,
+    /// The number at the start of the value, where that is not the tag.
+    pub(super) value_numbers: BTreeMap<u64, u64>,
 }
 
 fn is_own(content: Option<&Content>, tag: u64) -> bool {
@@ -42,7 +44,7 @@ fn lock_name(key: &str) -> &str {
 }
 
 /// By how much wrong clocks of the nodes may have shortened a TTL by the time `at`.
-fn tolerance_us(record: &Record, at: u64) -> u64 {
+pub(super) fn tolerance_us(record: &Record, at: u64) -> u64 {
     let terms = record.log.last().map_or(0, |last| last.term.0);
     record.ttls.tolerance_us(at, terms)
 }
@@ -89,10 +91,17 @@ impl LockChecks {
         }
     }
 
+    /// The entry that has ended the client's tenure, unless that was an expiry.
+    pub(super) fn release_of(&self, record: &Record, tag: u64) -> Option<u64> {
+        let tenure = &self.tenures[&tag];
+        let index = loss_of(record, tag, tenure)?;
+        if record.model.expiries.contains(&(index, tenure.key.clone())) { None } else { Some(index) }
+    }
+
     /// The checks that need the whole log.
     pub(super) fn check_history(&self, record: &Record) {
         for (tag, tenure) in &self.tenures {
-            check_tenure(record, *tag, tenure);
+            check_tenure(record, *self.value_numbers.get(tag).unwrap_or(tag), tenure);
         }
         for (tag, revision) in &self.written {
             let is_taken_back = record.model.lines.taken_back.contains(&(*tag, *revision));
@@ -104,18 +113,23 @@ impl LockChecks {
     }
 }
 
-/// The key is the holder's own while its command may run.
-fn check_tenure(record: &Record, tag: u64, tenure: &Tenure) {
+/// The entry that has taken the key from its holder.
+fn loss_of(record: &Record, tag: u64, tenure: &Tenure) -> Option<u64> {
     let versions = record.model.versions_from(&tenure.key, 0);
     let own = versions
         .iter()
         .rposition(|(since, content)| *since <= tenure.revision && is_own(content.as_ref(), tag));
     let Some(own) = own else { panic!("client {tag} holds a lock that it never had: {tenure:?}") };
     let loss = versions[own..].iter().find(|(_, content)| !is_own(content.as_ref(), tag));
-    let Some((index, _)) = loss else { return };
+    loss.map(|(index, _)| *index)
+}
 
-    let mut lost_at = record.get(*index).at.max(tenure.begun_at);
-    if record.model.expiries.contains(&(*index, tenure.key.clone())) {
+/// The key is the holder's own while its command may run.
+fn check_tenure(record: &Record, tag: u64, tenure: &Tenure) {
+    let Some(index) = loss_of(record, tag, tenure) else { return };
+
+    let mut lost_at = record.get(index).at.max(tenure.begun_at);
+    if record.model.expiries.contains(&(index, tenure.key.clone())) {
         lost_at += tolerance_us(record, tenure.ends_at);
     }
     assert!(

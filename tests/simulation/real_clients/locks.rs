@@ -51,7 +51,7 @@ impl Job {
         report_release(host, &lock.key, result);
     }
 
-    fn wait_for_lock(&mut self, host: &SimHost, client: &mut Client, lock: &mut LockKey) -> bool {
+    pub(super) fn wait_for_lock(&mut self, host: &SimHost, client: &mut Client, lock: &mut LockKey) -> bool {
         let wait = [None, Some(Duration::ZERO), Some(self.draw_time(self.ttl))][self.rng.usize(..3)];
         let longest_wait = wait.unwrap_or(BootTime::NEVER.0);
         let deadline = host.now() + longest_wait;

@@ -47,12 +47,15 @@ impl Machine {
     pub(super) fn new(number: usize, plan: &Plan) -> Machine {
         let mut rng = stream(plan.seed, 12_000 + number as u64);
         let index = plan.first_real_client() + number;
+        let workload = Workload::new(number, plan);
+        // A service manager starts them again and again.
+        let jobs_left = if workload.site.is_some() { 50 } else { rng.u32(5..=15) };
         Machine {
             index,
             host: plan.nodes + index,
             alarm: Alarm::new(index),
-            workload: Workload::new(plan),
-            jobs_left: rng.u32(5..=15),
+            workload,
+            jobs_left,
             next_job_at: rng.u64(..=plan.unit() * 4),
             process: None,
             links: Vec::new(),
@@ -68,6 +71,10 @@ impl Machine {
     /// Whether it has a process that is not in a long sleep.
     pub(super) fn is_running(&self) -> bool {
         self.process.is_some() && self.sleeps_until < u64::MAX
+    }
+
+    pub(super) fn is_awake(&self, env: &Env) -> bool {
+        self.process.is_some() && self.sleeps_until <= env.now
     }
 
     /// Does everything that is due now.
@@ -131,7 +138,9 @@ impl Machine {
         };
 
         if self.is_drawn(self.workload.sleep_percent) {
-            let calls_max = [50, 100, 300, 1_000][self.rng.usize(..4)];
+            let is_long = self.workload.site.is_some();
+            let choices = if is_long { [100, 1_000, 3_000, 10_000] } else { [50, 100, 300, 1_000] };
+            let calls_max = choices[self.rng.usize(..4)];
             state.sleeps_after = Some(self.rng.u32(..calls_max));
         }
         if self.is_drawn(self.workload.outage_percent) {
@@ -140,12 +149,16 @@ impl Machine {
             env.trace(|| format!("client{} is cut off during {:?} us", self.index, self.outage));
         }
 
-        self.process = Some(ClientProcess::start(state, move |host| job.run(host)));
+        let site = self.workload.site.clone();
+        self.process = Some(ClientProcess::start(state, move |host| job.run(host, site)));
         self.handle_yield(env, checks);
     }
 
     fn run_process(&mut self, env: &mut Env, checks: &mut ClientChecks) {
         let now = env.checks.record.ttls.now;
+        if let Some(site) = &self.workload.site {
+            site.resume(now);
+        }
         if let Some(process) = self.process.take_if(|process| process.killed_at() <= now) {
             process.kill();
             return self.end_job(env);
@@ -186,6 +199,9 @@ impl Machine {
         env.trace(|| format!("client{} exits", self.index));
         self.process = None;
         self.watch = None;
+        if let Some(site) = &self.workload.site {
+            site.on_process_ended(env.checks.record.ttls.now);
+        }
         self.next_job_at = env.now + 1 + exponential(&mut self.rng, self.workload.ttl_us / 10);
     }
 
@@ -207,6 +223,9 @@ impl Machine {
         if self.rng.bool() {
             env.network.borrow_mut().suspend(self.host, self.sleeps_until);
             env.schedule(self.sleeps_until, Event::Awake);
+            if let Some(site) = &self.workload.site {
+                site.suspend(env.checks.record.ttls.now);
+            }
         }
     }
 
@@ -238,6 +257,10 @@ impl Machine {
                     watch.on_report(env, report);
                 }
             }
+            Report::Failover(report) => {
+                let site = self.workload.site.as_ref().expect("a run with this report has sites");
+                checks.failover.on_report(env, &mut checks.locks, site, self.tag, report);
+            }
         }
     }
 
@@ -254,6 +277,9 @@ impl Machine {
         self.outage = 0..0;
         self.sleeps_until = 0;
         self.links.iter_mut().for_each(Link::heal);
+        if let Some(site) = &self.workload.site {
+            site.calm_down();
+        }
         if let Some(process) = &self.process {
             process.state.lock().sleeps_after = None;
         }

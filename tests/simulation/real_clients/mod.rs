@@ -7,10 +7,12 @@
 //! | `host` | the thread's side: the client's clock, randomness and sockets |
 //! | `jobs`, `writes`, `locks`, `watches` | use the client as the commands do, and `report` what it says |
 //! | `write_checks`, `lock_checks`, `watch_checks`, `time_limit` | compare that with the log and with true time |
+//! | `failover` | jobs with floating addresses or a stop command, their hosts, and their checks |
 //! | `strangers` | a second cluster and a web server among the endpoints |
 //! | `long_sleep` | a final phase: hosts sleep until the cluster has forgotten their idempotency keys |
 //! | `lost_replies` | a final phase: clients keep trying for as long, and lose every reply |
 
+mod failover;
 mod host;
 mod jobs;
 mod links;
@@ -30,6 +32,7 @@ mod writes;
 
 use std::net::IpAddr;
 
+use self::failover::{FailoverChecks, Site};
 use self::lock_checks::{LockChecks, check_held_key};
 use self::machine::Machine;
 use self::write_checks::WriteChecks;
@@ -55,6 +58,7 @@ pub(crate) fn timeout_ms_max(plan: &Plan, writer: &str) -> u64 {
 struct ClientChecks {
     writes: WriteChecks,
     locks: LockChecks,
+    failover: FailoverChecks,
 }
 
 /// All hosts with real clients.
@@ -84,10 +88,20 @@ impl RealClients {
     }
 
     pub(crate) fn act(&mut self, env: &mut Env, user: usize) {
-        let machine = &mut self.machines[user - env.plan.first_real_client()];
-        if machine.alarm.take_due(env.now) {
-            machine.act(env, &mut self.checks);
+        let number = user - env.plan.first_real_client();
+        if !self.machines[number].alarm.take_due(env.now) {
+            return;
         }
+
+        self.machines[number].act(env, &mut self.checks);
+        let machine = &self.machines[number];
+        if let Some(site) = &machine.workload.site {
+            site.check_step(env, machine.is_awake(env), self.sites());
+        }
+    }
+
+    fn sites(&self) -> impl Iterator<Item = &Site> + Clone {
+        self.machines.iter().filter_map(|machine| machine.workload.site.as_ref())
     }
 
     /// The faults are over. Watches must catch up, and all other processes are interrupted.
@@ -120,5 +134,11 @@ impl RealClients {
         self.checks.writes.check_history(&env.checks.record);
         self.checks.locks.check_history(&env.checks.record);
         check_held_key(&env.checks.record, &self.checks.writes);
+        for site in self.sites() {
+            site.check_releases(&env.checks.record, &self.checks.locks);
+        }
+        if let Some(site) = self.sites().next() {
+            self.checks.failover.check_claims(&env.checks.record, site.scenario);
+        }
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use super::failover::FailoverReport;
 use crate::checks::stream::Subject;
 use crate::marks::Mark;
 
@@ -29,6 +30,7 @@ pub(super) enum Report {
         since: Option<u64>,
     },
     Watch(WatchReport),
+    Failover(FailoverReport),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
