@@ -133,6 +133,8 @@ impl Job {
         }
         let first_run = Supervisor::start(host, site, NO_LOCK, BootTime::NEVER);
         await_stop(host, &first_run, u64::MAX);
+        // A sleep in the background would count against the time limit of the wait.
+        host.state.lock().background = None;
         assert!(!site.daemon.lock().is_running, "a host asks for the lock while its old service runs");
 
         let tag = host.next_tag();
