@@ -23,8 +23,8 @@ const CORPUS: &str = include_str!("corpus");
 const FIXED_SEEDS: std::ops::Range<u64> = 1..25;
 /// Every test run also has these seeds with real clients, twice each.
 const REAL_CLIENT_SEEDS: [u64; 3] = [1, 2, 3];
-/// The same with `Failover`. They have a foreign address, a stop that overtakes the start, and a failback.
-const FAILOVER_SEEDS: [u64; 3] = [3, 18, 19];
+/// The same with `Failover`. They have a foreign address, a failback, and a stop that overtakes the start.
+const FAILOVER_SEEDS: [u64; 3] = [3, 19, 29];
 const RUNS_DIFFER: &str = "two runs of this seed differ";
 
 thread_local! {
