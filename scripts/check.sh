@@ -326,7 +326,11 @@ beside() {
 }
 
 check_model() { scripts/model.sh --short; }
-check_simulator() { scripts/sim.sh --seeds "$NIGHT_SEEDS" --marks; }
+check_simulator() {
+    scripts/sim.sh --seeds "$NIGHT_SEEDS" --marks
+    scripts/sim.sh --seeds 1000 --marks --with Failover --nodes 3 --election-ms 300
+}
+
 check_mutants() { scripts/mutants.sh; }
 check_states() { scripts/model.sh; }
 check_oracle() { scripts/oracle.sh; }

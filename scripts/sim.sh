@@ -40,7 +40,8 @@ Options:
                    Scripts (changing tokens, Terraform, Patroni; must get through while one node is in trouble),
                    Leases (renewals of keys and prefixes), Lines (waiting for locks and slots),
                    History (writers, versions, forget),
-                   RealClients (the client of the keva commands, on hosts that sleep and links that break);
+                   RealClients (the client of the keva commands, on hosts that sleep and links that break),
+                   Failover (real clients with floating addresses or a stop command; only with --with);
                    or a final phase: LostReplies (with RealClients: every reply is lost for minutes),
                    Secrets (with History: the disks are searched for forgotten values),
                    CloseRenewals (with Leases: renewals wait at the leader while their deadlines pass),

@@ -21,6 +21,9 @@ const HEARTBEAT_BYTES: u64 = 600;
 const SLACK_BYTES: u64 = 4 << 20;
 /// Lines that a node may log in that time. Expiring keys can trigger a snapshot, which frees space.
 const LINES_PER_NODE_MAX: u64 = 5;
+/// Lines for each snapshot with which the full node catches up: it is full, has space and installs it, and the leader
+/// limits and frees the history. A loop earns none, because each snapshot must be newer than the last.
+const LINES_PER_INSTALL_MAX: u64 = 5;
 /// Lines about another node that cannot be reached: its link broke, and dialling it fails.
 const LINES_PER_UNREACHABLE_MAX: u64 = 2;
 /// Most rounds of writes that may pass before the full node needs a snapshot.
@@ -157,8 +160,11 @@ impl World {
         let unreachable = pairs(self.nodes.len()) - pairs(core.len());
         let lines_max =
             LINES_PER_NODE_MAX * self.nodes.len() as u64 + LINES_PER_UNREACHABLE_MAX * unreachable;
+        let installs = |world: &World| world.env.marks.0[Mark::SnapshotInstalled as usize];
+        let earlier_installs = installs(self);
         while self.env.now < start + SILENCE_US {
             self.do_next();
+            let lines_max = lines_max + LINES_PER_INSTALL_MAX * (installs(self) - earlier_installs);
             let (bytes, lines) =
                 (self.env.network.borrow_mut().bytes_between_nodes - sent, LINES.get() - lines);
             let millis = (self.env.now - start) / 1000;
