@@ -83,6 +83,11 @@ impl Workload {
         workload
     }
 
+    /// A final phase runs other jobs on the same host.
+    pub(super) fn has_failover_jobs(&self) -> bool {
+        self.kinds == [Kind::Failover]
+    }
+
     pub(super) fn prepare_long_sleep(&mut self) {
         self.sleeps_long = true;
         self.sleep_percent = 100;

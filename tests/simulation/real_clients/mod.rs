@@ -96,7 +96,8 @@ impl RealClients {
         self.machines[number].act(env, &mut self.checks);
         let machine = &self.machines[number];
         if let Some(site) = &machine.workload.site {
-            site.check_step(env, machine.is_awake(env), self.sites());
+            let is_awake = machine.is_awake(env) && machine.workload.has_failover_jobs();
+            site.check_step(env, is_awake, self.sites());
         }
     }
 
