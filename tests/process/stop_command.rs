@@ -197,7 +197,7 @@ fn a_sick_process_of_another_user_needs_the_capability() {
     let is_possible =
         Command::new("setpriv").args(["--bounding-set", "-kill", "--reuid", "65534", "true"]).output();
     if !is_possible.is_ok_and(|output| output.status.success()) {
-        return report("skipped: a sick process of another user, which needs root");
+        return report("SKIPPED: a sick process of another user, which needs root");
     }
     let start_with = |capability: &str| {
         let mut command = Command::new("setpriv");

@@ -44,7 +44,7 @@ impl Lan {
             "ip link add br0 type bridge; ip link add v0 type veth peer v1; ip address add ::2 dev v0";
         let tried = Command::new("unshare").args(namespaces).args(["sh", "-ec", trial]).output();
         if !tried.is_ok_and(|output| output.status.success()) {
-            report("skipped: a test of floating addresses, which needs namespaces, IPv6 and ip (iproute2)");
+            report("SKIPPED: a test of floating addresses, which needs namespaces, IPv6 and ip (iproute2)");
             return None;
         }
 
