@@ -20,6 +20,7 @@
 //! | `history` | earlier changes and values |
 //! | `cluster`, `access` | status, members and snapshots; tokens and rights |
 //! | `lock` | locks and held keys |
+//! | `rollout` | a change that reaches one host at a time |
 //! | `watch` | streams of changes, and sets of keys that follow them |
 
 pub(crate) mod access;
@@ -35,6 +36,8 @@ pub(crate) mod listing_stream;
 pub mod lock;
 pub(crate) mod observer;
 pub(crate) mod older;
+#[doc(hidden)]
+pub mod rollout;
 pub(crate) mod system;
 pub(crate) mod transaction;
 pub(crate) mod transport;

@@ -78,6 +78,11 @@ pub(super) fn unique_value(host: &dyn Host, name: &str) -> String {
     format!("{name}:{}:{}", host.process_id(), host.random_name())
 }
 
+/// The [`unique_value`] with the name of this host.
+pub(crate) fn own_name(host: &dyn Host) -> String {
+    unique_value(host, &plain_name(&host.name()))
+}
+
 /// A host's name, as it stands in a lock value.
 pub(super) fn plain_name(name: &str) -> String {
     let is_plain = |character: char| character.is_ascii_alphanumeric() || "-._".contains(character);
@@ -96,7 +101,7 @@ impl LockKey {
     pub fn new(host: &dyn Host, key: &str, ttl: Duration) -> LockKey {
         LockKey {
             key: key.to_owned(),
-            value: unique_value(host, &plain_name(&host.name())),
+            value: own_name(host),
             revision: 0,
             slots: None,
             ttl,
@@ -129,18 +134,30 @@ impl LockKey {
     /// Renews the lock until it is lost or no longer needed. `Ok(true)`: it was released. `Ok(false)`: another
     /// client has deleted or overwritten the key.
     pub fn keep(&mut self, client: &mut Client, holder: &mut dyn Holder) -> Result<bool, Error> {
+        match self.keep_while_needed(client, holder)? {
+            Some(timeout) => self.release(&mut client.call().within(timeout)),
+            None => Ok(false),
+        }
+    }
+
+    /// Like [`LockKey::keep`], without the release. Returns the timeout for that, or `None` if the key was changed.
+    pub(crate) fn keep_while_needed(
+        &mut self,
+        client: &mut Client,
+        holder: &mut dyn Holder,
+    ) -> Result<Option<Duration>, Error> {
         let mut due_at = self.since + self.renewal_interval;
         let mut look_at = self.since + LOOK_INTERVAL;
         loop {
             if let Some(timeout) = holder.pause(client.host().time_left(due_at.min(look_at))) {
-                return self.release(&mut client.call().within(timeout));
+                return Ok(Some(timeout));
             }
 
             look_at = client.host().now() + LOOK_INTERVAL;
             if look_at < due_at {
                 match self.look(client, due_at) {
                     Ok(true) => {}
-                    Ok(false) => return Ok(false),
+                    Ok(false) => return Ok(None),
                     Err(error) if error.is_refused(Refusal::OtherCluster) => return Err(replaced()),
                     // The renewal deals with the cause.
                     Err(_) => look_at = due_at,
@@ -156,13 +173,13 @@ impl LockKey {
                 }
                 Err(error) if error.is_refused(Refusal::OtherCluster) => return Err(replaced()),
                 Err(_) if client.host().time_left(give_up_at) > PAUSE => due_at = client.host().now() + PAUSE,
-                end => return end,
+                end => return end.map(|_| None),
             }
         }
     }
 
     /// Whether the key still has this client's value. It does not delay the renewal that is due at `due_at`.
-    fn look(&self, client: &mut Client, due_at: BootTime) -> Result<bool, Error> {
+    pub(crate) fn look(&self, client: &mut Client, due_at: BootTime) -> Result<bool, Error> {
         let host = Arc::clone(&client.host);
         let is_due = || host.has_passed(due_at);
         let item =

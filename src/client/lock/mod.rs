@@ -20,8 +20,8 @@ mod waiting;
 
 pub use self::addresses::{ADDRESS_TTL_MIN, AddressEvent, FloatingAddresses, Obstacle};
 pub use self::held_key::HeldKey;
-pub(crate) use self::lock_key::is_holder_name;
 pub use self::lock_key::{Deadlines, Holder, LockKey, RELEASE_TIMEOUT};
+pub(crate) use self::lock_key::{is_holder_name, own_name};
 pub use self::network::{AssignedAddress, Interface, Network, full_length};
 pub use self::preference::{CLAIM_LOOK_INTERVAL, Preference};
 pub use self::standby::{Candidate, Standby, StandbyEvent, Turn};

@@ -1,0 +1,191 @@
+//! The keys of a rollout, and the hash that identifies a change.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::client::call::Call;
+use crate::client::error::{Error, ErrorKind};
+use crate::client::host::Host;
+use crate::client::listing::{ListedKey, Listing};
+use crate::client::lock::own_name;
+use crate::client::rollout::report::Member;
+use crate::client::watch::KeySet;
+use crate::secrets::sha256_base64;
+
+const FOLDER: &str = "rollout/";
+/// How often the keys are read while they keep changing.
+const READS_MAX: u32 = 10;
+
+/// The rollouts of one prefix.
+#[derive(Clone, Debug)]
+pub struct Rollout {
+    prefix: String,
+}
+
+/// The keys below the prefix.
+#[derive(Clone, Debug)]
+pub struct Change {
+    pub set: KeySet,
+    /// Of the permanent keys and their values. Hosts see equal keys at different revisions, and a held key that comes
+    /// and goes must not end a stop.
+    pub hash: String,
+}
+
+/// The key `stop`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Stop {
+    pub(super) value: Vec<u8>,
+    /// `None` if no host has written it.
+    pub(super) trial: Option<Trial>,
+}
+
+/// The value of a [`Stop`]. The history keeps it, so it has no output of a command.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub(super) struct Trial {
+    #[serde(flatten)]
+    pub(super) member: Member,
+    pub(super) hash: String,
+    /// The value of the lock, which is unique.
+    pub(super) turn: String,
+}
+
+impl Rollout {
+    /// `prefix` ends with a slash.
+    pub fn new(prefix: &str) -> Result<Rollout, Error> {
+        if prefix.starts_with(FOLDER) {
+            return Err(Error::invalid(format!(
+                "rollouts keep their own keys below {FOLDER}; name the prefix of the configuration, which must be \
+                 elsewhere"
+            )));
+        }
+        Ok(Rollout { prefix: prefix.to_owned() })
+    }
+
+    #[must_use]
+    pub fn folder(&self) -> String {
+        format!("{FOLDER}{}", self.prefix)
+    }
+
+    #[must_use]
+    pub fn turn_key(&self) -> String {
+        self.folder() + "turn"
+    }
+
+    #[must_use]
+    pub fn stop_key(&self) -> String {
+        self.folder() + "stop"
+    }
+
+    #[must_use]
+    pub fn report_folder(&self) -> String {
+        self.folder() + "hosts/"
+    }
+
+    /// A key that no other process has. Hosts that were cloned with their name must not hide each other's failure.
+    #[must_use]
+    pub fn new_report_key(&self, host: &dyn Host) -> String {
+        self.report_folder() + &own_name(host)
+    }
+
+    pub fn read_stop(&self, call: &mut Call<'_>) -> Result<Option<Stop>, Error> {
+        Ok(call.get(&self.stop_key())?.map(|item| Stop::parse(&item.value)))
+    }
+
+    /// Only a watch shows the values at one revision, and only a listing tells which keys are permanent.
+    pub fn read_change(&self, call: &mut Call<'_>) -> Result<Change, Error> {
+        for _ in 0..READS_MAX {
+            let set = call.read_set(&self.prefix)?;
+            let mut listed = BTreeMap::new();
+            call.each_key(Listing::of(&self.prefix), |key| {
+                listed.insert(key.key.clone(), key);
+                Ok::<(), Error>(())
+            })?;
+            if let Some(hash) = hash_of(&set, &listed) {
+                return Ok(Change { set, hash });
+            }
+        }
+        let reason = format!(
+            "the keys have changed during each of {READS_MAX} reads; try again when fewer keys change"
+        );
+        Err(Error::new(ErrorKind::NotApplied, reason))
+    }
+}
+
+/// `None` if the later listing cannot tell which keys of the set were permanent.
+fn hash_of(set: &KeySet, listed: &BTreeMap<String, ListedKey>) -> Option<String> {
+    let mut lines = String::new();
+    for (key, value) in &set.values {
+        let listed = listed.get(key)?;
+        if listed.revision > set.revision {
+            return None;
+        }
+        if listed.ttl.is_none() {
+            lines += &format!("{} {}\n", sha256_base64(key.as_bytes()), sha256_base64(value));
+        }
+    }
+    Some(sha256_base64(lines.as_bytes()))
+}
+
+impl Stop {
+    #[must_use]
+    pub fn parse(value: &[u8]) -> Stop {
+        Stop { value: value.to_vec(), trial: serde_json::from_slice(value).ok() }
+    }
+
+    /// An operator's stop holds for every change.
+    #[must_use]
+    pub fn holds_for(&self, hash: &str) -> bool {
+        self.trial.as_ref().is_none_or(|trial| trial.hash == hash)
+    }
+
+    /// The host whose trial it is.
+    #[must_use]
+    pub fn writer(&self) -> Option<&Member> {
+        self.trial.as_ref().map(|trial| &trial.member)
+    }
+
+    /// It differs for each trial.
+    #[must_use]
+    pub fn id(&self) -> String {
+        sha256_base64(&self.value)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// The set has revision 5. Each listed key is a name, its revision, and its time to live.
+    fn hash(values: &[(&str, &str)], listing: &[(&str, u64, Option<u64>)]) -> Option<String> {
+        let mut set = KeySet::default();
+        set.revision = 5;
+        for (key, value) in values {
+            set.values.insert((*key).to_owned(), value.as_bytes().into());
+        }
+        let mut listed = BTreeMap::new();
+        for (key, revision, ttl) in listing {
+            let json = json!({"key": key, "revision": revision, "size": 0, "ttl": ttl});
+            listed.insert((*key).to_owned(), serde_json::from_value(json).expect("a listed key"));
+        }
+        hash_of(&set, &listed)
+    }
+
+    #[test]
+    fn only_permanent_keys_and_their_values_identify_a_change() {
+        let plain = hash(&[("a", "1")], &[("a", 1, None)]);
+        assert!(plain.is_some());
+        assert_eq!(hash(&[("a", "1")], &[("a", 4, None)]), plain);
+        assert_eq!(hash(&[("a", "1"), ("lock", "x")], &[("a", 1, None), ("lock", 2, Some(9))]), plain);
+        assert_ne!(hash(&[("a", "2")], &[("a", 1, None)]), plain);
+        assert_ne!(hash(&[("a1", "")], &[("a1", 1, None)]), plain);
+    }
+
+    #[test]
+    fn a_key_that_changes_between_both_reads_gives_no_hash() {
+        assert_eq!(hash(&[("a", "1")], &[]), None);
+        assert_eq!(hash(&[("a", "1")], &[("a", 6, Some(9))]), None);
+    }
+}

@@ -1,0 +1,174 @@
+//! What the reports of all hosts say about a change. Any host can write any of these keys, so none is trusted.
+
+use std::collections::BTreeSet;
+
+use crate::client::lock::is_holder_name;
+use crate::client::rollout::keys::{Rollout, Stop};
+use crate::client::rollout::report::{HostState, Member, Report};
+use crate::client::watch::Values;
+
+/// The keys of a rollout at one revision.
+#[derive(Debug)]
+pub struct Survey {
+    /// Those that have failed come first.
+    pub hosts: Vec<HostProgress>,
+    /// The stop that holds for the change.
+    pub stop: Option<Stop>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct HostProgress {
+    pub member: Member,
+    /// `None` if it has written the stop, and no longer reports.
+    pub state: Option<HostState>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Verdict {
+    /// All hosts have the change.
+    Complete,
+    Failed,
+    /// A host still has its turn before it, or too few report.
+    Open,
+}
+
+impl Survey {
+    /// `values` has the keys below [`Rollout::folder`].
+    #[must_use]
+    pub fn new(rollout: &Rollout, hash: &str, values: &Values) -> Survey {
+        let stop = values.get(&rollout.stop_key()).map(|value| Stop::parse(value));
+        let stop = stop.filter(|stop| stop.holds_for(hash));
+        let mut survey = Survey { hosts: Vec::new(), stop };
+
+        let folder = rollout.report_folder();
+        for (key, value) in values {
+            // Other keys belong to the rollout of a longer prefix.
+            if let Some(name) = key.strip_prefix(&folder)
+                && is_holder_name(name)
+            {
+                survey.add_report(name, value, hash);
+            }
+        }
+
+        if let Some(trial) = survey.stop.as_ref().and_then(|stop| stop.trial.as_ref())
+            && survey.hosts.iter().all(|host| host.member != trial.member)
+        {
+            let has_turn =
+                values.get(&rollout.turn_key()).is_some_and(|turn| **turn == *trial.turn.as_bytes());
+            let state = if has_turn { Some(HostState::Trying) } else { None };
+            survey.hosts.push(HostProgress { member: trial.member.clone(), state });
+        }
+
+        survey.hosts.sort_by_key(|host| (!host.has_failed(), host.member.clone()));
+        // The report of a process stays for a while after the next one has started.
+        survey.hosts.dedup();
+        survey
+    }
+
+    fn add_report(&mut self, name: &str, value: &[u8], hash: &str) {
+        let Ok(report) = serde_json::from_slice::<Report>(value) else {
+            let member = Member { host: name.to_owned(), path: String::new() };
+            return self.hosts.push(HostProgress { member, state: Some(HostState::Waiting) });
+        };
+
+        let has_lost_its_stop = report.stop.is_some() && report.stop != self.stop.as_ref().map(Stop::id);
+        let is_outdated = report.hash.as_deref() != Some(hash) || has_lost_its_stop;
+        let state = if is_outdated { HostState::Waiting } else { report.state };
+        self.hosts.push(HostProgress { member: report.member, state: Some(state) });
+    }
+
+    #[must_use]
+    pub fn member_count(&self) -> usize {
+        self.hosts.iter().map(|host| &host.member).collect::<BTreeSet<_>>().len()
+    }
+
+    /// Whether a host will not get the change without the operator.
+    #[must_use]
+    pub fn has_failure(&self) -> bool {
+        self.hosts.iter().any(|host| host.has_failed() || host.state == Some(HostState::Stopped))
+    }
+
+    #[must_use]
+    pub fn verdict(&self, hosts_min: usize) -> Verdict {
+        if self.hosts.iter().any(HostProgress::is_pending) {
+            Verdict::Open
+        } else if self.has_failure() {
+            Verdict::Failed
+        } else if self.member_count() < hosts_min {
+            Verdict::Open
+        } else {
+            Verdict::Complete
+        }
+    }
+}
+
+impl HostProgress {
+    #[must_use]
+    pub fn is_pending(&self) -> bool {
+        matches!(self.state, Some(HostState::Waiting | HostState::Trying))
+    }
+
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        matches!(self.state, None | Some(HostState::Failed(_)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::rollout::report::Fault;
+
+    const STOP: &str = r#"{"host":"a","path":"/","hash":"new","turn":"turn of a"}"#;
+
+    fn report(host: &str, hash: &str, stop: Option<&str>, state: HostState) -> (String, String) {
+        let member = Member { host: host.to_owned(), path: String::from("/") };
+        let stop = stop.map(|value| Stop::parse(value.as_bytes()).id());
+        let report = Report { member, hash: Some(hash.to_owned()), stop, state };
+        (format!("hosts/{host}:1:{:032x}", fastrand::u128(..)), report.to_json())
+    }
+
+    fn key(name: &str, value: &str) -> (String, String) {
+        (name.to_owned(), value.to_owned())
+    }
+
+    fn verdict(hosts_min: usize, keys: &[(String, String)]) -> Verdict {
+        let rollout = Rollout::new("app/").expect("a prefix");
+        let values = keys.iter().map(|(name, value)| (rollout.folder() + name, value.as_bytes().into()));
+        Survey::new(&rollout, "new", &values.collect()).verdict(hosts_min)
+    }
+
+    #[test]
+    fn all_hosts_and_enough_hosts_must_have_the_change() {
+        let current = |host| report(host, "new", None, HostState::Current);
+        assert_eq!(verdict(1, &[]), Verdict::Open);
+        assert_eq!(verdict(2, &[current("a"), current("b")]), Verdict::Complete);
+        assert_eq!(verdict(2, &[current("a"), current("a")]), Verdict::Open);
+        assert_eq!(verdict(1, &[current("a"), report("b", "old", None, HostState::Current)]), Verdict::Open);
+        assert_eq!(verdict(1, &[current("a"), (current("b").0, String::from("?"))]), Verdict::Open);
+        assert_eq!(verdict(1, &[current("a"), key("hosts/stop", STOP)]), Verdict::Complete);
+    }
+
+    #[test]
+    fn a_failure_ends_with_its_stop() {
+        let failed = report("a", "new", Some(STOP), HostState::Failed(Fault::new("bad")));
+        let stopped = report("b", "new", Some(STOP), HostState::Stopped);
+        assert_eq!(verdict(3, &[failed.clone(), stopped.clone(), key("stop", STOP)]), Verdict::Failed);
+        assert_eq!(verdict(1, &[failed, stopped]), Verdict::Open);
+        assert_eq!(
+            verdict(1, &[report("a", "new", None, HostState::Failed(Fault::new("sick")))]),
+            Verdict::Failed
+        );
+    }
+
+    #[test]
+    fn a_host_that_has_vanished_in_its_trial_has_failed() {
+        let current = report("b", "new", None, HostState::Current);
+        assert_eq!(
+            verdict(1, &[current.clone(), key("stop", STOP), key("turn", "turn of a")]),
+            Verdict::Open
+        );
+        assert_eq!(verdict(1, &[current.clone(), key("stop", STOP)]), Verdict::Failed);
+        assert_eq!(verdict(1, &[current, key("stop", &STOP.replace("new", "old"))]), Verdict::Complete);
+    }
+}
