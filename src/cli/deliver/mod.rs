@@ -16,4 +16,5 @@ mod pull_writer;
 pub(super) mod push;
 mod push_files;
 mod report;
+mod template;
 mod variables;
