@@ -1,6 +1,7 @@
 //! Backups of real nodes: `/v1/snapshot`, `keva backup` and `keva restore`.
 
 mod keep;
+mod pipes;
 mod restore;
 
 use std::fs::File;
@@ -237,7 +238,7 @@ fn a_backup_is_restored() {
     assert!(code == 1 && stderr.contains("has keys already"), "{code} {stderr}");
     assert_eq!(keva(&directory, endpoint, &["restore", "--merge", "saved"]).0, 0);
     let (code, _, stderr) = keva(&directory, endpoint, &["restore", "/proc/self/fd/0"]);
-    assert!(code == 2 && stderr.contains("a pipe cannot be read twice"), "{code} {stderr}");
+    assert!(code == 2 && stderr.contains("it is neither a file nor a pipe"), "{code} {stderr}");
     new.node(0).kill();
     let (code, _, stderr) =
         keva(&directory, endpoint, &["restore", "--merge", "saved", "--timeout", "100ms"]);

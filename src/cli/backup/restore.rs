@@ -1,6 +1,5 @@
 //! `keva restore`.
 
-use std::fs::{self, File};
 use std::io::{self, BufReader, IsTerminal as _};
 use std::path::{Path, PathBuf};
 
@@ -9,6 +8,7 @@ use clap::Args;
 use crate::cli::backup::directory::newest_intact;
 use crate::cli::backup::restore_batch::saved_key;
 use crate::cli::backup::restore_in_use::{InUse, probe, skipped_tool_keys};
+use crate::cli::backup::restore_input::{Input, is_standard_input};
 use crate::cli::backup::restore_report::RESTORE;
 use crate::cli::backup::restore_revisions::{GAP_MAX, advance_revision};
 use crate::cli::backup::restore_tokens::SavedTokens;
@@ -56,8 +56,12 @@ It may repeat the revisions that were used after the backup, and keva restore wa
 #[command(after_help = help())]
 pub struct Restore {
     /// A backup file, created by keva backup; or a directory of keva backup --keep, for its newest intact
-    /// backup
+    /// backup; - is standard input
     file: PathBuf,
+
+    /// That backup, once it is open.
+    #[arg(skip)]
+    input: Option<Input>,
 
     /// Restore even if the cluster has keys; keys that are also in the backup are overwritten
     #[arg(long)]
@@ -109,8 +113,8 @@ impl Contents {
 impl Restore {
     /// Writes the keys of a backup to the cluster. The whole file is verified before the first write.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
-        if self.file.is_dir() {
-            return self.of_newest_backup()?.run(client);
+        if self.input.is_none() {
+            return self.with_input()?.run(client);
         }
 
         let contents = self.verify()?;
@@ -129,7 +133,7 @@ impl Restore {
             may_lack_tokens = warn_of_other_cluster(running.as_deref(), contents.cluster.as_deref());
         }
 
-        let written = write_keys(&mut client, self.key_lines()?, in_use.as_ref(), self.dry_run, RESTORE)?;
+        let written = write_keys(&mut client, self.key_lines(), in_use.as_ref(), self.dry_run, RESTORE)?;
 
         if self.dry_run {
             self.check_writes(&mut client)?;
@@ -154,14 +158,14 @@ impl Restore {
 
     /// Creates the first node of a new cluster in `directory`.
     pub(crate) fn bootstrap(&self, directory: &Path, stopped: &impl StoppedNodes) -> Result<(), Failure> {
-        if self.file.is_dir() {
-            return self.of_newest_backup()?.bootstrap(directory, stopped);
+        if self.input.is_none() {
+            return self.with_input()?.bootstrap(directory, stopped);
         }
 
         let contents = self.verify()?;
         let saved = self.saved_tokens()?;
 
-        let lines = self.key_lines()?;
+        let lines = self.key_lines();
         let mut keys = lines.map(|line| {
             let line = line?;
             saved_key(&line).map_err(|reason| self.refusal(reason))
@@ -182,14 +186,21 @@ impl Restore {
         print_count(contents.selected)
     }
 
-    /// The same restore, from the newest intact backup in the directory that `file` names.
-    fn of_newest_backup(&self) -> Result<Restore, Failure> {
-        Ok(Restore { file: newest_intact(&self.file)?, ..self.clone() })
+    /// The same restore with its backup open. Of a directory, that is the newest intact one.
+    fn with_input(&self) -> Result<Restore, Failure> {
+        let mut restore = self.clone();
+        if !is_standard_input(&self.file) && self.file.is_dir() {
+            restore.file = newest_intact(&self.file)?;
+        }
+
+        let input = Input::open(&restore.file).map_err(|error| restore.refusal(error))?;
+        restore.input = Some(input);
+        Ok(restore)
     }
 
     /// Verifies the whole file.
     fn verify(&self) -> Result<Contents, Failure> {
-        let mut snapshot = self.open()?;
+        let mut snapshot = self.reader();
         snapshot.progress = ProgressMeter::start("checking keys");
         let mut line = Vec::new();
         let mut selected = 0;
@@ -235,7 +246,7 @@ impl Restore {
     /// The first such key of the file, with the prefix or not.
     fn find_key(&self, is_wanted: impl Fn(&str) -> bool) -> Result<Option<String>, Failure> {
         let whole = Restore { prefix: String::new(), ..self.clone() };
-        let mut snapshot = self.open()?;
+        let mut snapshot = self.reader();
         while let Some(line) = whole.next_key_line(&mut snapshot).map_err(|reason| self.refusal(reason))? {
             if is_wanted(&line.key) {
                 return Ok(Some(line.key));
@@ -247,7 +258,7 @@ impl Restore {
     /// Warns of a key that the nodes would refuse.
     fn check_writes(&self, client: &mut Client) -> Result<(), Failure> {
         let mut check = WriteCheck::new(client);
-        let mut snapshot = self.open()?;
+        let mut snapshot = self.reader();
         while let Some(line) = self.next_key_line(&mut snapshot).map_err(|reason| self.refusal(reason))? {
             let saved = saved_key(&line).map_err(|reason| self.refusal(reason))?;
             check.add(&saved.key, saved.value.len());
@@ -267,20 +278,19 @@ impl Restore {
     }
 
     /// The keys of the file that have the prefix.
-    fn key_lines(&self) -> Result<impl Iterator<Item = Result<Operation, Failure>>, Failure> {
-        let mut snapshot = self.open()?;
+    fn key_lines(&self) -> impl Iterator<Item = Result<Operation, Failure>> {
+        let mut snapshot = self.reader();
         snapshot.progress = ProgressMeter::start("restoring keys");
-        let lines = std::iter::from_fn(move || {
+        std::iter::from_fn(move || {
             let next = self.next_key_line(&mut snapshot);
             next.map_err(|reason| self.refusal(reason)).transpose()
-        });
-        Ok(lines)
+        })
     }
 
     /// The next key that has the prefix. `None` at the end of the file.
     fn next_key_line(
         &self,
-        snapshot: &mut SnapshotFile<BufReader<File>>,
+        snapshot: &mut SnapshotFile<BufReader<Input>>,
     ) -> Result<Option<Operation>, String> {
         loop {
             let mut line = Vec::new();
@@ -292,22 +302,20 @@ impl Restore {
         }
     }
 
-    fn open(&self) -> Result<SnapshotFile<BufReader<File>>, Failure> {
-        let metadata = fs::metadata(&self.file).map_err(|error| self.refusal(error))?;
-        if !metadata.is_file() {
-            return Err(self.refusal("a pipe cannot be read twice: use a file"));
-        }
-
-        let file = File::open(&self.file).map_err(|error| self.refusal(error))?;
-        Ok(SnapshotFile::new(BufReader::new(file)))
+    /// Reads the backup from its beginning.
+    fn reader(&self) -> SnapshotFile<BufReader<Input>> {
+        let input = self.input.clone().expect("a restore begins by opening its backup");
+        SnapshotFile::new(BufReader::new(input))
     }
 
     fn saved_tokens(&self) -> Result<SavedTokens, Failure> {
-        SavedTokens::read(self.open()?).map_err(|reason| self.refusal(reason))
+        SavedTokens::read(self.reader()).map_err(|reason| self.refusal(reason))
     }
 
     fn refusal(&self, reason: impl std::fmt::Display) -> Failure {
-        Failure::usage(format!("cannot restore {}: {reason}", self.file.display()))
+        let name =
+            if is_standard_input(&self.file) { "standard input".into() } else { self.file.to_string_lossy() };
+        Failure::usage(format!("cannot restore {name}: {reason}"))
     }
 
     /// Checks that the cluster may take the keys. Returns its revision.

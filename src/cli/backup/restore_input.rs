@@ -1,0 +1,113 @@
+//! The backup that a restore gets from standard input or a pipe.
+//!
+//! A restore verifies the whole backup before its first write, so it reads it several times. The content of
+//! a pipe is therefore kept in a memory file: it may have been decrypted, and must not reach a file system.
+
+use std::fs::{self, File};
+use std::io::{self, IsTerminal as _, Read, Seek as _};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::{FileExt as _, FileTypeExt as _};
+use std::path::Path;
+use std::sync::Arc;
+
+use rustix::fs::{MemfdFlags, memfd_create};
+
+use crate::config::units::show_bytes;
+
+/// Longest backup from a pipe.
+const PIPE_BYTES_MAX: u64 = 1 << 30;
+
+pub(super) fn is_standard_input(path: &Path) -> bool {
+    path == Path::new("-")
+}
+
+/// An open backup. Each clone reads at its own position.
+#[derive(Clone, Debug)]
+pub(super) struct Input {
+    file: Arc<File>,
+    position: u64,
+}
+
+impl PartialEq for Input {
+    fn eq(&self, other: &Input) -> bool {
+        Arc::ptr_eq(&self.file, &other.file) && self.position == other.position
+    }
+}
+
+impl Eq for Input {}
+
+impl Input {
+    /// Opens a file, or reads a pipe to its end.
+    pub(super) fn open(path: &Path) -> io::Result<Input> {
+        if is_standard_input(path) {
+            return Input::of_standard_input();
+        }
+
+        let file_type = fs::metadata(path)?.file_type();
+        if file_type.is_file() {
+            Ok(Input { file: Arc::new(File::open(path)?), position: 0 })
+        } else if file_type.is_fifo() {
+            Input::of_pipe(File::open(path)?, PIPE_BYTES_MAX)
+        } else {
+            Err(io::Error::other("it is neither a file nor a pipe; name a backup, or - for standard input"))
+        }
+    }
+
+    fn of_standard_input() -> io::Result<Input> {
+        let mut file = File::from(io::stdin().as_fd().try_clone_to_owned()?);
+        if file.is_terminal() {
+            return Err(io::Error::other("it is a terminal; pipe a backup into the command, or name a file"));
+        }
+        if !file.metadata()?.is_file() {
+            return Input::of_pipe(file, PIPE_BYTES_MAX);
+        }
+
+        let position = file.stream_position()?;
+        Ok(Input { file: Arc::new(file), position })
+    }
+
+    fn of_pipe(pipe: impl Read, bytes_max: u64) -> io::Result<Input> {
+        let without_memory =
+            |error: io::Error| io::Error::other(format!("cannot read it into memory: {error}; use a file"));
+        let memory = memfd_create("keva-restore", MemfdFlags::CLOEXEC).map_err(io::Error::from);
+        let mut file = File::from(memory.map_err(without_memory)?);
+        let length = io::copy(&mut pipe.take(bytes_max + 1), &mut file).map_err(without_memory)?;
+
+        if length == 0 {
+            return Err(io::Error::other(
+                "it is empty; check whether the command before the pipe has failed",
+            ));
+        }
+        if length > bytes_max {
+            return Err(io::Error::other(format!(
+                "it is longer than {}, the limit for a pipe; save it to a file, and restore that",
+                show_bytes(bytes_max)
+            )));
+        }
+        Ok(Input { file: Arc::new(file), position: 0 })
+    }
+}
+
+impl Read for Input {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.file.read_at(buffer, self.position)?;
+        self.position += length as u64;
+        Ok(length)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pipe_can_be_read_twice_up_to_the_limit() {
+        let input = Input::of_pipe(io::repeat(b'x').take(1024), 1024).expect("it fits");
+        for reader in [input.clone(), input] {
+            assert_eq!(io::read_to_string(reader).expect("it is text"), "x".repeat(1024));
+        }
+
+        let error = Input::of_pipe(io::repeat(b'x'), 1024).expect_err("it has no end");
+        assert!(error.to_string().contains("the limit for a pipe; save it to a file"), "{error}");
+    }
+}
