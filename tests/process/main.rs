@@ -25,6 +25,7 @@ mod faults;
 #[cfg(feature = "tls")]
 mod file_systems;
 #[cfg(feature = "tls")]
+mod followed_links;
 mod generated_pages;
 mod help;
 mod hidden_credentials;
@@ -45,6 +46,7 @@ mod metrics;
 mod once;
 #[cfg(feature = "tls")]
 mod other_servers;
+mod previews;
 mod program;
 mod readme;
 mod recipes;

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use crate::cli::backup::restore_batch::Decision;
 use crate::cli::backup::restore_in_use::Skip;
 use crate::cli::failure::Failure;
-use crate::cli::process::output::{print_line, warn};
+use crate::cli::history::diff;
+use crate::cli::process::output::{has_colours, print, warn};
+use crate::client::Client;
 use crate::client::transaction::Operation;
 
 /// Most warnings that name skipped keys.
@@ -27,6 +29,8 @@ pub(crate) struct Task {
     pub(crate) may_have_old_locks: bool,
     /// Without this, a key that another client creates meanwhile keeps its value.
     pub(crate) may_overwrite: bool,
+    /// A dry run prints a diff below each key that it would write.
+    pub(crate) shows_diff: bool,
 }
 
 /// `keva restore`.
@@ -36,6 +40,7 @@ pub(super) const RESTORE: Task = Task {
     continuation: "--merge",
     may_have_old_locks: true,
     may_overwrite: true,
+    shows_diff: false,
 };
 
 impl Task {
@@ -46,6 +51,23 @@ impl Task {
             reason.clone(),
             format!("{unfinished}: {reason}; fix that, then run the same command with {continuation}"),
         )
+    }
+}
+
+/// What the write of this line would do to the key's value. It is empty for a key that is skipped.
+pub(super) fn diff_of(client: &mut Client, line: &Operation, decision: &Decision) -> Result<String, Failure> {
+    let old = match decision {
+        Decision::Skip(_) => return Ok(String::new()),
+        Decision::Create => None,
+        Decision::Overwrite | Decision::OverwriteExpiring => client.call().get(&line.key)?,
+    };
+    let new = line.decode_put().map_err(Failure::failed)?.value;
+
+    match old {
+        // Also for two empty values, which `compare` cannot tell from a new key.
+        Some(old) if old.value == new => Ok(String::from(diff::SAME_VALUE)),
+        Some(old) => Ok(diff::compare(&old.value, &new, has_colours())),
+        None => Ok(diff::compare(b"", &new, has_colours())),
     }
 }
 
@@ -73,7 +95,8 @@ impl Report {
         Report { task, is_in_use, is_dry_run, ..Report::default() }
     }
 
-    pub(super) fn add(&mut self, line: &Operation, decision: Decision) -> Result<(), Failure> {
+    /// A dry run prints `diff` below the key.
+    pub(super) fn add(&mut self, line: &Operation, decision: Decision, diff: &str) -> Result<(), Failure> {
         if self.is_dry_run {
             let action = match decision {
                 Decision::Create => "create",
@@ -81,7 +104,7 @@ impl Report {
                 Decision::Skip(_) => "skip",
             };
             let key = line.key.replace(char::is_control, "?");
-            print_line(format!("{action} {key}"))?;
+            print(format!("{action} {key}\n{diff}").as_bytes())?;
         }
 
         match decision {

@@ -11,7 +11,7 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::cli::backup::restore_batch::{Decision, Restorer};
 use crate::cli::backup::restore_in_use::InUse;
-use crate::cli::backup::restore_report::{Report, Task};
+use crate::cli::backup::restore_report::{Report, Task, diff_of};
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
 use crate::client::Client;
@@ -171,11 +171,15 @@ impl Pipeline<'_, '_> {
     fn receive_oldest(&mut self) -> Result<(), Failure> {
         let oldest = self.in_flight.pop_front().expect("a batch is in flight");
         let FinishedBatch { client, done, result, took } = oldest.join().expect("a panic aborts the process");
-        self.idle_clients.push(client);
+        let client = self.idle_clients.push_mut(client);
         self.window.on_batch(took);
 
         for (line, decision) in done {
-            self.report.add(&line, decision)?;
+            let mut diff = String::new();
+            if self.report.task.shows_diff {
+                diff = diff_of(client, &line, &decision)?;
+            }
+            self.report.add(&line, decision, &diff)?;
         }
         result.map_err(|reason| self.report.task.interrupted_by(&reason))
     }

@@ -15,6 +15,7 @@ mod pull_revision;
 mod pull_writer;
 pub(super) mod push;
 mod push_files;
+mod push_link;
 mod report;
 mod template;
 mod variables;

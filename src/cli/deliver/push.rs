@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
@@ -12,8 +13,9 @@ use crate::cli::deliver::prefix::Entry;
 use crate::cli::deliver::push_files::{FileSelection, Files};
 use crate::cli::deliver::report::{Action, Report};
 use crate::cli::failure::Failure;
+use crate::cli::history::diff;
 use crate::cli::lock::usage::find_usage;
-use crate::cli::process::output::{print_line, warn};
+use crate::cli::process::output::{has_colours, print, print_line, warn};
 use crate::cli::process::progress::ProgressMeter;
 use crate::cli::process::table::quoted;
 use crate::cli::slips::dry_run::{WriteCheck, too_large};
@@ -33,8 +35,9 @@ const EXPIRES_SOON: Duration = Duration::from_secs(10 * 60);
 #[command(after_help = "\
 Each file becomes one key. Only keys that differ are written. Up to 1,000 changes with 1 MiB are one \
 transaction, so other clients see all of them or none; keva warns if a push is larger. Nothing is written if \
-the directory has no files, or has a symbolic link. keva leaves out .git, the cluster's secret and the \
-access file in use. It neither changes nor deletes a key that is in use, such as a held lock.
+the directory has no files, or has a symbolic link without --follow-links. keva leaves out .git, the \
+cluster's secret and the access file in use. It neither changes nor deletes a key that is in use, such as a \
+held lock.
 
   keva push conf.d nginx/ --delete")]
 pub struct Push {
@@ -48,6 +51,10 @@ pub struct Push {
     /// Print what would change, and change nothing
     #[arg(long)]
     dry_run: bool,
+
+    /// With --dry-run, also show the lines that each key would lose and gain
+    #[arg(long, requires = "dry_run")]
+    diff: bool,
 }
 
 /// The write of one key.
@@ -106,6 +113,9 @@ impl Push {
             ));
         }
 
+        if self.diff {
+            return print_diffs(&report, &files, &set);
+        }
         let mut text = report.text("key", self.dry_run);
         if !self.dry_run && !batches.is_empty() {
             let revision = send(&mut client, &batches)?;
@@ -186,6 +196,19 @@ impl Push {
         }
         (report, writes)
     }
+}
+
+/// Prints the report of a dry run, with a diff below each key.
+fn print_diffs(report: &Report, files: &Files, set: &KeySet) -> Result<(), Failure> {
+    let is_dry_run = true;
+    let has_colours = has_colours();
+    for (action, key) in &report.actions {
+        let old = set.values.get(key).map(Arc::as_ref).unwrap_or_default();
+        let new = files.contents.get(key).map(Vec::as_slice).unwrap_or_default();
+        let text = action.line(key, is_dry_run) + &diff::compare(old, new, has_colours);
+        print(text.as_bytes())?;
+    }
+    print_line(report.summary("key", is_dry_run))
 }
 
 /// Groups the writes into requests: one, if they fit into a transaction.

@@ -9,6 +9,7 @@ use clap::Args;
 use crate::cli::deliver::directory::{Directory, GIT_FOLDER, Kind, LOST_AND_FOUND, Tree, is_temporary};
 use crate::cli::deliver::exclude::Exclude;
 use crate::cli::deliver::prefix::Prefix;
+use crate::cli::deliver::push_link::{SourceFile, read_target};
 use crate::cli::failure::Failure;
 use crate::cli::process::output::warn;
 use crate::cli::process::table::{NameList, quoted};
@@ -32,6 +33,10 @@ pub(super) struct FileSelection {
     /// tls/old; may be repeated
     #[arg(long, value_name = "PATTERN", value_parser = Exclude::parse)]
     exclude: Vec<Exclude>,
+
+    /// Push the files that symbolic links lead to, even those outside the directory
+    #[arg(long)]
+    follow_links: bool,
 
     /// Also push the cluster's secret and the access file in use
     #[arg(long)]
@@ -75,8 +80,8 @@ impl FileSelection {
                 continue;
             }
 
-            let (key, content) = self.read_file(&directory, &path, kind)?;
-            total_bytes += key.len() + content.len();
+            let (key, source) = self.read_file(&directory, &path, kind)?;
+            total_bytes += key.len() + source.content.len();
             if total_bytes > SET_BYTES_MAX {
                 let size = SET_BYTES_MAX >> 30;
                 return Err(Failure::failed(format!(
@@ -84,7 +89,7 @@ impl FileSelection {
                 )));
             }
 
-            let credential = finder.recognize(&directory.full_path(&path), &content);
+            let credential = recognize(finder, &directory.full_path(&path), &source);
             if let Some(own @ (Credential::Secret | Credential::OwnAccessFile)) = credential
                 && !self.include_secrets
             {
@@ -93,12 +98,12 @@ impl FileSelection {
                 files.withheld.insert(key);
                 continue;
             }
-            if credential == Some(Credential::OtherAccessFile) || is_node_file(&directory.full_path(&path)) {
+            if credential == Some(Credential::OtherAccessFile) || is_node_file(&source.path) {
                 files.confidential.insert(key.clone());
-            } else if directory.mode(&path)? & READ_BY_OTHERS == 0 {
+            } else if source.mode & READ_BY_OTHERS == 0 {
                 files.private.insert(key.clone());
             }
-            files.contents.insert(key, content);
+            files.contents.insert(key, source.content);
         }
 
         if files.contents.is_empty() {
@@ -122,16 +127,19 @@ impl FileSelection {
         Ok(tree)
     }
 
-    /// The key and the value of a file.
+    /// The key of a file, and what it has.
     fn read_file(
         &self,
         directory: &Directory,
         path: &Path,
         kind: Kind,
-    ) -> Result<(String, Vec<u8>), Failure> {
+    ) -> Result<(String, SourceFile), Failure> {
         let refuse = |problem: &str| Err(Failure::failed(format!("{} {problem}", directory.shown(path))));
         // A link in a checked-out repository could publish any file of this host.
-        if kind != Kind::File {
+        if kind == Kind::Link && !self.follow_links {
+            return refuse("is a symbolic link; replace it with a file, or use --exclude or --follow-links");
+        }
+        if !matches!(kind, Kind::File | Kind::Link) {
             return refuse(&format!("is {}; replace it with a file, or use --exclude", kind.text()));
         }
         let Some(name) = path.to_str() else { return refuse("has a name that is not UTF-8; rename it") };
@@ -141,14 +149,23 @@ impl FileSelection {
             return refuse(&format!("would have a key of more than {KEY_BYTES_MAX} bytes; shorten its path"));
         }
 
-        let content = directory.read(path, VALUE_BYTES_MAX)?;
-        if content.len() > VALUE_BYTES_MAX {
+        let full_path = directory.full_path(path);
+        let source = if kind == Kind::Link {
+            match read_target(&full_path, VALUE_BYTES_MAX) {
+                Ok(target) => target,
+                Err(problem) => return refuse(&problem),
+            }
+        } else {
+            let content = directory.read(path, VALUE_BYTES_MAX)?;
+            SourceFile { path: full_path, content, mode: directory.mode(path)? }
+        };
+        if source.content.len() > VALUE_BYTES_MAX {
             return refuse(&format!(
                 "is larger than a value can be ({} MiB); remove it, or use --exclude",
                 VALUE_BYTES_MAX >> 20
             ));
         }
-        Ok((key, content))
+        Ok((key, source))
     }
 
     fn is_excluded(&self, path: &Path) -> bool {
@@ -186,6 +203,15 @@ impl FileSelection {
             }
         }
     }
+}
+
+/// The name of a link can show that a file is a secret, and so can the name of its target.
+fn recognize(finder: &CredentialFinder, path: &Path, source: &SourceFile) -> Option<Credential> {
+    let credential = finder.recognize(path, &source.content);
+    if credential.is_some() || source.path == path {
+        return credential;
+    }
+    finder.recognize(&source.path, &source.content)
 }
 
 impl Files {

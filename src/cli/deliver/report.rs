@@ -12,6 +12,11 @@ pub(super) enum Action {
 }
 
 impl Action {
+    /// The line that names a key or a file.
+    pub(super) fn line(self, name: &str, is_dry_run: bool) -> String {
+        format!("{}  {}\n", self.text(is_dry_run), quoted(name))
+    }
+
     fn text(self, is_dry_run: bool) -> &'static str {
         match (self, is_dry_run) {
             (Action::Create, false) => "created",
@@ -36,9 +41,12 @@ impl Report {
     pub(super) fn text(&self, noun: &str, is_dry_run: bool) -> String {
         let mut text = String::new();
         for (action, name) in &self.actions {
-            text += &format!("{}  {}\n", action.text(is_dry_run), quoted(name));
+            text += &action.line(name, is_dry_run);
         }
+        text + &self.summary(noun, is_dry_run)
+    }
 
+    pub(super) fn summary(&self, noun: &str, is_dry_run: bool) -> String {
         let mut parts = Vec::new();
         for kind in [Action::Create, Action::Change, Action::Delete] {
             let count = self.actions.iter().filter(|(action, _)| *action == kind).count();
@@ -51,7 +59,7 @@ impl Report {
         }
 
         let total = self.actions.len() + self.unchanged;
-        format!("{text}{}: {}", counted(total as u64, noun), parts.join(", "))
+        format!("{}: {}", counted(total as u64, noun), parts.join(", "))
     }
 }
 

@@ -1,4 +1,4 @@
-//! `keva history --diff`: what a change did to a value, as a unified diff.
+//! `--diff` of `keva history`, `push` and `import`: what a change does to a value, as a unified diff.
 
 use std::time::Duration;
 
@@ -13,6 +13,8 @@ use crate::client::{Call, Refusal};
 /// How long the search for the shortest diff of two values may take. After that, the diff is still correct,
 /// but longer.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(1);
+
+pub(crate) const SAME_VALUE: &str = "(the value is the same)\n";
 
 const REMOVED: Style = AnsiColor::Red.on_default();
 const ADDED: Style = AnsiColor::Green.on_default();
@@ -50,13 +52,10 @@ fn value_after(call: &mut Call<'_>, change: &Change) -> Result<Option<Vec<u8>>, 
     }
 }
 
-fn compare(old: &[u8], new: &[u8], has_colours: bool) -> String {
+/// The diff of two values, or one line in its place. A key that does not exist counts as empty.
+pub(crate) fn compare(old: &[u8], new: &[u8], has_colours: bool) -> String {
     if old == new {
-        return String::from(if old.is_empty() {
-            "(the value is empty)\n"
-        } else {
-            "(the value is the same)\n"
-        });
+        return String::from(if old.is_empty() { "(the value is empty)\n" } else { SAME_VALUE });
     }
 
     if let Some(old) = as_text(old)

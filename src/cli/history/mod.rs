@@ -5,7 +5,7 @@
 //! writes, it first merges each key's changes into one.
 
 pub(crate) mod changes;
-mod diff;
+pub(crate) mod diff;
 mod last_change;
 pub(crate) mod list;
 mod moment;

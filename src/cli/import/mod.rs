@@ -76,6 +76,10 @@ pub struct Import {
     #[arg(long)]
     dry_run: bool,
 
+    /// With --dry-run, also show the lines that each key would lose and gain
+    #[arg(long, requires = "dry_run")]
+    diff: bool,
+
     /// Accept a file without keys, or one in which all values are empty
     #[arg(long)]
     allow_empty: bool,
@@ -107,6 +111,7 @@ impl Import {
             may_have_old_locks: plan.has_exported_ttl,
             // A dry run shows what --overwrite would do.
             may_overwrite: self.overwrite || self.dry_run,
+            shows_diff: self.diff,
         };
         let mut progress = ProgressMeter::start("importing keys");
         let lines = (0..).zip(plan.writes).map(|(done, (key, write))| {
