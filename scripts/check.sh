@@ -49,7 +49,7 @@ Stages, in the order in which they run. Where a script is named, it has --help a
            api            /v1/openapi.json: generated requests, and a generated client (api.sh)
            browser        the console in Chromium, and axe-core
            alerts         the rules for Prometheus, while nodes are killed
-           doors          Terraform, OpenTofu, Prometheus, Caddy and nginx, set up as the help says (tests/doors)
+           doors          Terraform, OpenTofu, Prometheus, Caddy, nginx and HAProxy, set up as the help says (tests/doors)
            upgrade        nodes and commands of each earlier release, mixed with these
   night:   simulator      whole clusters in virtual time, with faults of disks, links, clocks and processes (sim.sh)
            semver         no public Rust item of the last release is gone or changed (cargo-semver-checks, tests/signatures)
@@ -60,7 +60,7 @@ Stages, in the order in which they run. Where a script is named, it has --help a
            hosts          bare hosts in network namespaces follow README, become a cluster, and move; needs root (tests/hosts)
            manifests      the files for Kubernetes and Compose, without a container engine; needs root (tests/hosts)
            patroni        PostgreSQL under Patroni loses no row while hosts are killed; needs root (tests/doors)
-           powercut       hundreds of power cuts under the storage, on a real file system (powercut.sh)
+           powercut       hundreds of power cuts under the storage and keva pull, on a real file system (powercut.sh)
            fuzz           millions of broken inputs for every decoder (fuzz.sh)
   all:     release        the optimized program, and its size
            compare        its answers differ from those of earlier releases only as recorded (compare.sh)
@@ -340,6 +340,11 @@ check_fuzz() { scripts/fuzz.sh; }
 check_powercut() {
     follow scripts/powercut.sh
     follow scripts/powercut.sh --mutants
+    if ((EUID == 0)) && [[ -w /dev/loop-control ]] && get strace; then
+        follow cargo test --locked --test process interruptions -- --ignored
+    else
+        skip "the power was NOT cut under keva pull: that needs root, loop devices and strace"
+    fi
 }
 
 check_hosts() {
@@ -480,10 +485,10 @@ check_doors() {
             skip "$tool is missing, and was NOT tried with Keva; install it (apt-get install $tool)"
         fi
     done
-    if unpack nginx nginx && get jq && get python3; then
-        tests/doors/nginx.sh
+    if unpack nginx nginx && unpack_haproxy && get python3; then
+        tests/doors/upstreams.sh
     else
-        skip "nginx, jq or python3 is missing: nginx was NOT tried with Keva; install them (apt-get install nginx jq python3)"
+        skip "nginx, haproxy or python3 is missing: the templates were NOT tried; install them (apt-get install nginx haproxy python3)"
     fi
 }
 
@@ -497,6 +502,15 @@ unpack() {
         { apt-get download "$2" || { apt-get update && apt-get download "$2"; }; } >/dev/null 2>&1 &&
             dpkg-deb --fsys-tarfile "$2"_*.deb | tar -x --wildcards "./usr/*bin/$1"
     )
+}
+
+# Unlike the other servers, it needs libraries that few systems have.
+unpack_haproxy() {
+    ! has haproxy || return 0
+    local libraries
+    unpack haproxy haproxy || return 1
+    mapfile -t libraries < <(dpkg-deb --field "$FETCHED"/haproxy_*.deb Depends | grep -oE '\blib[a-z0-9.+-]+')
+    install_packages "${libraries[@]}" </dev/null
 }
 
 # from_conda PROGRAM PACKAGE: installs a missing program that Debian does not have.

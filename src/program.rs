@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 #[cfg(feature = "tls")]
 use crate::cli::ClusterFiles;
-use crate::cli::{Arguments, Command, Failure};
+use crate::cli::{Command, Failure, Invocation};
 use crate::config::{ConfigFile, IDENTITY_DEFAULT, NodeArguments, Settings};
 use crate::limits::RECOVERY_NOTICE_BYTES_MIN;
 use crate::logging;
@@ -48,7 +48,10 @@ pub fn run_program() -> ExitCode {
 fn run() -> Result<(), Failure> {
     server::fit_allocator_to_address_space();
     logging::set_panic_hook();
-    let arguments = Arguments::read(std::env::args_os())?;
+    let arguments = match Invocation::read(std::env::args_os())? {
+        Invocation::Released(arguments) => arguments,
+        Invocation::Later(command) => return command.run(&crate::cli::Signals::take_over()?),
+    };
     match &arguments.command {
         Some(command) => run_command(command),
         None => start_node(&arguments.node),

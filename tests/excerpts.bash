@@ -32,7 +32,10 @@ start-node           src/help/members.md       line     keva --config-file ./kev
 reload-service       src/help/scripting.md     sh       /etc/app.conf && systemctl reload app
 check-files          src/help/disks.md         sh       keva check --working-directory /var/lib/keva
 nginx-web-server     src/help/integrations.md  sh       keva hold web/host1 192.0.2.11:8080
-nginx-proxy          src/help/integrations.md  sh       cat > upstreams.sh
+nginx-template       src/help/integrations.md  jinja    /etc/keva/web.conf.j2
+nginx-proxy          src/help/integrations.md  sh       keva pull web/ /etc/nginx
+haproxy-template     src/help/integrations.md  jinja    /etc/keva/web.cfg.j2
+haproxy-proxy        src/help/integrations.md  sh       keva pull web/ /etc/haproxy
 address-unit         src/help/services.md      ini      /floating-address.service
 worker-unit          src/help/services.md      ini      /worker.service
 container-unit       src/help/services.md      ini      /container.service

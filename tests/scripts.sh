@@ -77,7 +77,7 @@ case_the_build_machine_may_lack_what_is_listed() {
     mkdir tests/doors
     ln -s /bin/true tests/doors/prometheus.sh
     ln -s /bin/true tests/doors/caddy.sh
-    ln -s /bin/true tests/doors/nginx.sh
+    ln -s /bin/true tests/doors/upstreams.sh
     # shellcheck disable=SC2016
     echo 'has() { [[ " $MISSING " != *" $1 "* ]]; }' >>scripts/tools.bash
     MISSING='terraform tofu micromamba' ends_with 0 .ci/run

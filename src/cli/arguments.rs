@@ -12,7 +12,7 @@ use clap::{Arg, ArgMatches, Args, CommandFactory as _, FromArgMatches as _, Pars
 #[cfg(feature = "tls")]
 use crate::cli::admin::token::ClusterFiles;
 use crate::cli::admin::token::TokenArguments;
-use crate::cli::command::ClientCommand;
+use crate::cli::command::{ClientCommand, LaterCommand};
 use crate::cli::command_groups::help_template;
 use crate::cli::failure::Failure;
 use crate::cli::slips::names::warn_of_empty_prefix;
@@ -203,6 +203,21 @@ const OTHER_NAMES: [(&str, &[&str]); 16] = [
     ("keva --version", &["version"]),
 ];
 
+/// The parser with all commands.
+#[doc(hidden)]
+#[must_use]
+pub fn command_line() -> clap::Command {
+    let released = Arguments::command();
+    let later = LaterCommand::augment_subcommands(clap::Command::default());
+    released.subcommands(later.get_subcommands().cloned())
+}
+
+/// What the user has asked the program to do.
+pub(crate) enum Invocation {
+    Released(Box<Arguments>),
+    Later(LaterCommand),
+}
+
 impl Arguments {
     /// Parses the command line (starting with the program name) and the environment. Prints help or the
     /// version on request.
@@ -210,8 +225,18 @@ impl Arguments {
     /// # Errors
     /// The program should exit now. After help or the version, the exit code is 0.
     pub fn read(words: impl IntoIterator<Item = OsString>) -> Result<Arguments, Failure> {
+        match Invocation::read(words)? {
+            Invocation::Released(arguments) => Ok(*arguments),
+            Invocation::Later(_) => Err(Failure::usage("only the program keva has this command")),
+        }
+    }
+}
+
+impl Invocation {
+    /// Like [`Arguments::read`].
+    pub(crate) fn read(words: impl IntoIterator<Item = OsString>) -> Result<Invocation, Failure> {
         let words = with_one_help_topic(with_command_first(words.into_iter().collect()));
-        let mut parser = without_empty_variables(Arguments::command());
+        let mut parser = without_empty_variables(command_line());
         if asks_for_help(&words) {
             let template = help_template(&parser);
             parser = parser.help_template(template);
@@ -231,7 +256,13 @@ impl Arguments {
         {
             warn_of_empty_prefix(prefix);
         }
-        Arguments::from_arg_matches(&matches).map_err(|error| parser_exit(&error, &words))
+
+        let invocation = if matches.subcommand_name().is_some_and(LaterCommand::has_subcommand) {
+            LaterCommand::from_arg_matches(&matches).map(Invocation::Later)
+        } else {
+            Box::from_arg_matches(&matches).map(Invocation::Released)
+        };
+        invocation.map_err(|error| parser_exit(&error, &words))
     }
 }
 
@@ -289,7 +320,7 @@ fn access_conflict(matches: &ArgMatches) -> Option<String> {
 /// Refuses the first setting that contains unexpanded shell syntax. Otherwise a node would create a directory
 /// with that literal name and start without its data.
 fn shell_error(matches: &ArgMatches) -> Option<String> {
-    let program = Arguments::command();
+    let program = command_line();
     let mut command = &program;
     let mut matches = matches;
     if let Some((name, subcommand_matches)) = matches.subcommand() {
@@ -387,7 +418,7 @@ fn usage_line(error: &clap::Error, word: &str) -> String {
         return format!("there is no command '{word}'; did you mean {meant}? See keva --help");
     }
 
-    let known = Arguments::command();
+    let known = command_line();
     let command = known.find_subcommand(word).map(clap::Command::get_name);
     let help = match command {
         Some(name) => format!("keva {name} --help"),
@@ -428,7 +459,9 @@ fn one_line(error: &clap::Error) -> String {
 /// Advice for an argument in the wrong position.
 fn position_advice(word: &str, command: Option<&str>) -> Option<&'static str> {
     match command {
-        Some("env" | "push" | "pull") if word == "--prefix" => Some("give the prefix without an option"),
+        Some("env" | "push" | "pull" | "rollout") if word == "--prefix" => {
+            Some("give the prefix without an option")
+        }
         Some("import") if !word.starts_with('-') => Some("give one file, and a prefix with --prefix"),
         Some("keys") if word == "--values" => Some("keva get --prefix prints keys with their values"),
         Some(command) if (RUNNERS.contains(&command) || command == "pull") && !word.starts_with('-') => {

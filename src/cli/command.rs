@@ -14,6 +14,7 @@ use crate::cli::backup::stopped_node::StoppedNodes;
 use crate::cli::deliver::env::Env;
 use crate::cli::deliver::pull::Pull;
 use crate::cli::deliver::push::Push;
+use crate::cli::deliver::rollout::AwaitRollout;
 use crate::cli::failure::Failure;
 use crate::cli::history::list::History;
 use crate::cli::history::undo::Undo;
@@ -98,6 +99,21 @@ pub enum ClientCommand {
     Once(WithOptions<Once>),
     /// Measure the speed of the cluster from this host
     Bench(WithOptions<Bench>),
+}
+
+/// The client commands of later releases. [`ClientCommand`] is public, so it cannot grow.
+#[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
+pub(crate) enum LaterCommand {
+    /// Wait until all hosts have a change of configuration, or show why one has refused it
+    Rollout(WithOptions<AwaitRollout>),
+}
+
+impl LaterCommand {
+    pub(crate) fn run(&self, signals: &Signals) -> Result<(), Failure> {
+        match self {
+            LaterCommand::Rollout(arguments) => arguments.run_with(signals, AwaitRollout::run),
+        }
+    }
 }
 
 /// A command's own arguments, and the options that all client commands share.

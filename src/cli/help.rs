@@ -2,10 +2,9 @@
 
 use std::io::{Write as _, stdout};
 
-use clap::CommandFactory as _;
 use rustix::termios::tcgetwinsize;
 
-use crate::cli::arguments::Arguments;
+use crate::cli::arguments::command_line;
 use crate::cli::command_groups::COMMAND_GROUPS;
 use crate::cli::failure::Failure;
 use crate::cli::process::table::quoted;
@@ -86,7 +85,7 @@ fn page_text(name: &str, columns: Option<usize>) -> Option<String> {
 
 /// What `keva COMMAND --help` prints. A command can have several words, as in `access add`.
 fn command_help(words: &str) -> Option<String> {
-    let mut program = Arguments::command();
+    let mut program = command_line();
     program.build();
     let mut command = &mut program;
     for word in words.split_whitespace() {
@@ -138,7 +137,7 @@ mod tests {
 
     #[test]
     fn each_command_is_in_one_group() {
-        let program = Arguments::command();
+        let program = command_line();
         for command in program.get_subcommands().map(clap::Command::get_name) {
             let names = COMMAND_GROUPS.iter().flat_map(|(_, names)| names.iter());
             assert_eq!(names.filter(|name| **name == command).count(), 1, "{command}");

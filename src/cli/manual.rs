@@ -1,10 +1,10 @@
 //! `keva manual` and `keva completions`. Both are generated from the `clap` definitions.
 
-use clap::{Command, CommandFactory as _};
+use clap::Command;
 use clap_complete::{generate, shells};
 use clap_mangen::Man;
 
-use crate::cli::arguments::{Arguments, Shell};
+use crate::cli::arguments::{Shell, command_line};
 use crate::cli::failure::Failure;
 use crate::cli::process::output::print;
 
@@ -13,7 +13,7 @@ use crate::cli::process::output::print;
 /// # Errors
 /// The command does not exist, or the output is closed.
 pub fn print_manual(name: Option<&str>) -> Result<(), Failure> {
-    let mut program = Arguments::command();
+    let mut program = command_line();
     program.build();
     let page = match name {
         None => &program,
@@ -59,7 +59,7 @@ fn options_section(command: &Command) -> Result<String, Failure> {
 /// # Errors
 /// The output is closed.
 pub fn print_completions(shell: Shell) -> Result<(), Failure> {
-    let mut program = Arguments::command();
+    let mut program = command_line();
     let mut text = Vec::new();
     match shell {
         Shell::Bash => generate(shells::Bash, &mut program, "keva", &mut text),

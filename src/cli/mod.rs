@@ -3,7 +3,7 @@
 //! | folder | what it holds |
 //! |---|---|
 //! | `keys` | `get`, `put`, `delete`, `renew`, `keys`, `edit`, `watch` and `txn` |
-//! | `deliver` | `env`, `push` and `pull`, which turn keys into variables and files |
+//! | `deliver` | `env`, `push`, `pull` and `rollout`, which turn keys into variables and files |
 //! | `history` | `history` and `undo` |
 //! | `lock` | `lock`, `hold` and `once`, which tie a key to a running command |
 //! | `backup` | `backup` and `restore`, and the reader of a backup file |
@@ -43,6 +43,9 @@ mod slips;
 mod wait_notice;
 
 pub use self::admin::token::{ClusterFiles, write_secret};
+pub(crate) use self::arguments::Invocation;
+#[doc(hidden)]
+pub use self::arguments::command_line;
 pub use self::arguments::{Arguments, Command};
 pub use self::backup::restore_tokens::warn_of_recovered_tokens;
 pub use self::backup::stopped_node::{Founded, SavedKey, SavedToken, StoppedNodes, StoredKeys};

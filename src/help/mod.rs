@@ -89,6 +89,7 @@ pages! {
     Use {
         "scripting": "read, write and watch keys in shell scripts, Ansible and CI",
         "apps": "give settings to an application, as variables or files",
+        "rollout": "from git to running programs: a bad change stops at one host",
         "locks": "run a command on one host at a time, or only once",
         "history": "see who changed a key, undo it, or erase a value",
         "import": "bring keys from .env files, etcd or Consul, and export them",
@@ -107,7 +108,7 @@ pages! {
         "services": "systemd units: a floating address, one active service, a nightly job",
         "recipes": "locks, counters and watches with curl or BusyBox",
         "clients": "a client for Python and one for Node.js",
-        "integrations": "Terraform, OpenTofu, Prometheus targets, Caddy and nginx",
+        "integrations": "Terraform, OpenTofu, Prometheus targets, Caddy, nginx and HAProxy",
         "patroni": "PostgreSQL that survives the loss of a host",
     }
     Reference {
@@ -121,7 +122,8 @@ pages! {
         "disks": "slow, full, damaged, lost or rolled-back disks",
         "security": "access files, certificates, plain HTTP, erased values",
         "scripting-details": "retries, exit codes, and the rules of the key commands",
-        "apps-details": "the rules of env, push and pull",
+        "apps-details": "the rules of env, push and pull; templates",
+        "rollout-details": "trials, the way back, and hosts that fail",
         "locks-details": "the line, lost locks, health checks, signals, periods",
         "history-details": "what is kept, and the rules of undo",
         "import-details": "file formats, and what an import leaves out",

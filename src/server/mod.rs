@@ -45,7 +45,7 @@ use crate::server::system::clock::Clock;
 use crate::server::system::memory::Memory;
 use crate::server::system::memory_limit::SystemMemory;
 use crate::server::system::signals::Signals;
-use crate::server::system::systemd::notify_ready;
+use crate::util::systemd::notify_ready;
 use crate::util::time::Millis;
 
 /// Most connections accepted from one listening socket in one turn, to keep turns short.
@@ -85,7 +85,10 @@ pub(crate) fn run_with<S: NodeStorage>(
         node.replica.enable_suspicion();
     }
     listeners.register(poll.registry()).map_err(cannot("watch sockets"))?;
-    notify_ready();
+    // This does not wait for a leader: the first of three hosts must be able to start without the others.
+    if let Err(error) = notify_ready() {
+        log::warn!("cannot notify systemd that the node has started: {error}");
+    }
 
     let events = Events::with_capacity(POLL_EVENTS_MAX);
     let mut event_loop =

@@ -1,9 +1,13 @@
-//! Keys on their way to programs: `keva env`, `push`, `pull` and `watch --all`.
+//! Keys on their way to programs: `keva env`, `push`, `pull`, `rollout` and `watch --all`.
 
 mod env;
 mod files;
+mod interruptions;
 mod outages;
 mod reloads;
+mod rollouts;
+mod trials;
+mod values;
 
 use std::io::{BufRead as _, BufReader};
 
@@ -14,7 +18,7 @@ use crate::long_commands::next_error_line;
 use crate::program::write;
 use support::caller::{Caller, Running};
 use support::cluster::{Cluster, wait_for, wait_until};
-use support::disks::empty_directory;
+use support::disks::{empty_directory, file_names};
 
 fn start() -> (Cluster, Caller) {
     let cluster = Cluster::start(1);
@@ -45,10 +49,27 @@ fn wait_text(caller: &Caller, name: &str, text: &str) {
     wait_until(&format!("{name} to be {text:?}"), || caller.file(name).as_deref() == Some(text));
 }
 
+fn sorted_names(caller: &Caller, directory: &str) -> Vec<String> {
+    let mut names = file_names(&caller.directory.join(directory));
+    names.sort();
+    names
+}
+
 #[track_caller]
 fn expect_warning(running: &mut Running, part: &str) {
     let line = next_error_line(running);
     assert!(line.contains(part), "{line} lacks {part}");
+}
+
+/// Like [`expect_warning`], after any other lines.
+#[track_caller]
+fn skip_to_warning(running: &mut Running, part: &str) {
+    let mut skipped = String::new();
+    while !skipped.contains(part) {
+        let line = next_error_line(running);
+        assert!(!line.is_empty(), "{skipped} lacks {part}");
+        skipped += &line;
+    }
 }
 
 #[test]
@@ -137,6 +158,12 @@ fn options_that_do_not_fit_are_refused() {
     caller.check(&["pull", "a/", "out", "--", "true"], 2, "", "--watch");
     caller.check(&["watch", "--prefix", "a/", "--all", "cat"], 2, "", "put -- before");
     caller.check(&["pull", "--watch", "a/", "out", "true"], 2, "", "put -- before");
+    caller.check(&["pull", "a/", "out", "--rollout"], 2, "", "needs --watch");
+    caller.check(&["pull", "rollout/a/", "out", "--watch", "--rollout"], 2, "", "their own keys");
+    caller.check(&["pull", "a/", "out", "--dry-run", "--validate=true"], 2, "", "--dry-run");
+    caller.check(&["env", "a/", "--check=true", "--", "true"], 125, "", "need --restart");
+    caller.check(&["env", "a/", "--restart", "--rollout", "--", "true"], 125, "", "needs --cache");
+    caller.check(&["env", "a/", "--rollout", "--exclude=b", "--", "true"], 125, "", "--exclude");
     caller.check(&["env", "a/", "true"], 125, "", "put -- before");
     caller.check(&["env", "--prefix", "a/", "--", "true"], 125, "", "give the prefix without an option");
 

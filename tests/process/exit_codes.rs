@@ -9,8 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use clap::CommandFactory as _;
-use keva::cli::Arguments;
+use keva::cli::command_line;
 use serde::Deserialize;
 
 use crate::access::succeed;
@@ -71,7 +70,7 @@ fn table() -> BTreeMap<String, Vec<Row>> {
 /// The commands that ask nodes.
 pub(crate) fn client_commands() -> BTreeSet<String> {
     let mut commands = BTreeSet::new();
-    for command in Arguments::command().get_subcommands() {
+    for command in command_line().get_subcommands() {
         if command.get_arguments().any(|option| option.get_id() == "endpoint") {
             commands.insert(command.get_name().to_owned());
         }

@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use clap::{Arg, Command, CommandFactory as _};
-use keva::cli::{Arguments, COMMAND_GROUPS};
+use clap::{Arg, Command};
+use keva::cli::{COMMAND_GROUPS, command_line};
 
 use crate::program::{read, write};
 
@@ -71,7 +71,7 @@ fn command_section(words: &str, command: &Command) -> String {
 
 #[test]
 fn the_page_of_commands_is_current() {
-    let mut program = Arguments::command();
+    let mut program = command_line();
     program.build();
     let command = |name| program.find_subcommand(name).expect("a command");
 

@@ -2,8 +2,7 @@
 
 use std::path::Path;
 
-use clap::CommandFactory as _;
-use keva::cli::Arguments;
+use keva::cli::command_line;
 use keva::secrets::{Secret, Token};
 
 use crate::program::{keva, outcome, write};
@@ -36,7 +35,7 @@ fn check(directory: &Path, words: &[&str], variables: &[(&str, &str)], hidden: &
 #[test]
 fn in_any_option_or_variable() {
     let directory = tempfile::tempdir().expect("a scratch directory");
-    let program = Arguments::command();
+    let program = command_line();
     for name in ["check-config", "check", "get", "token"] {
         let options = program.find_subcommand(name).expect("a command").get_arguments();
         for option in options.filter(|option| option.get_action().takes_values()) {

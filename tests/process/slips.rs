@@ -6,8 +6,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use clap::CommandFactory as _;
-use keva::cli::Arguments;
+use keva::cli::command_line;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -41,7 +40,7 @@ fn table() -> BTreeMap<String, Vec<Row>> {
 #[test]
 fn every_command_has_a_row() {
     let mut commands = BTreeSet::new();
-    for command in Arguments::command().get_subcommands() {
+    for command in command_line().get_subcommands() {
         if !command.has_subcommands() {
             commands.insert(command.get_name().to_owned());
         }

@@ -12,13 +12,16 @@ use std::sync::Arc;
 
 use rustix::fs::{MemfdFlags, memfd_create};
 
+use crate::cli::process::output::{is_attended, warn};
 use crate::config::units::show_bytes;
 
 /// Longest backup from a pipe.
 const PIPE_BYTES_MAX: u64 = 1 << 30;
+const STANDARD_INPUT: &str = "-";
 
+/// A file with that name comes first, because earlier releases have restored it.
 pub(super) fn is_standard_input(path: &Path) -> bool {
-    path == Path::new("-")
+    path == Path::new(STANDARD_INPUT) && !path.exists()
 }
 
 /// An open backup. Each clone reads at its own position.
@@ -41,6 +44,10 @@ impl Input {
     pub(super) fn open(path: &Path) -> io::Result<Input> {
         if is_standard_input(path) {
             return Input::of_standard_input();
+        }
+
+        if path == Path::new(STANDARD_INPUT) && is_attended() {
+            warn("reading the file named -, and not standard input; for a pipe, name /dev/stdin");
         }
 
         let file_type = fs::metadata(path)?.file_type();

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::fs::{self, File, Permissions, TryLockError};
-use std::io::{self, Read as _, Write as _};
+use std::fs::{self, File, Metadata, Permissions, TryLockError};
+use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, StatxAttributes, StatxFlags, XattrFlags};
 use rustix::fs::{fgetxattr, fremovexattr, fsetxattr, linkat, mkdirat, openat, renameat, statx, unlinkat};
 use rustix::io::Errno;
+use rustix::process::geteuid;
 
 use crate::cli::failure::Failure;
 use crate::cli::process::output::warn;
@@ -23,6 +24,8 @@ use crate::util::files::sync;
 
 /// Git's own files, which are neither pushed, written nor deleted.
 pub(super) const GIT_FOLDER: &str = ".git";
+/// The old files during the trial of a pull. It is neither pushed, written nor deleted.
+pub(super) const UNDO_FOLDER: &str = ".keva-pull-old";
 /// The folder at the top of a volume that belongs to `fsck`. Only root can read it.
 pub(super) const LOST_AND_FOUND: &str = "lost+found";
 /// With a number, the name of a new file or folder until it is put in its place.
@@ -52,6 +55,11 @@ pub(super) fn is_temp_name(name: &str) -> bool {
 /// Whether the path is, or is in, what a pull has written aside.
 pub(super) fn is_temporary(path: &Path) -> bool {
     path.iter().filter_map(OsStr::to_str).any(is_temp_name)
+}
+
+/// Whether it is a folder of Git, or of another pull's trial.
+pub(super) fn is_foreign(path: &Path) -> bool {
+    path.ends_with(GIT_FOLDER) || path.ends_with(UNDO_FOLDER)
 }
 
 /// What a name in a directory stands for.
@@ -125,7 +133,7 @@ impl Directory {
         Ok(directory)
     }
 
-    /// Lists the directory, and each folder in it that `should_enter`, except Git's.
+    /// Lists the directory, and each folder in it that `should_enter`, unless that [`is_foreign`].
     pub(super) fn scan(&self, should_enter: impl Fn(&Path) -> bool) -> Result<Tree, Failure> {
         let mut tree = Tree::new();
         let mut folders = vec![PathBuf::new()];
@@ -141,7 +149,7 @@ impl Directory {
 
                 let path = folder.join(entry.file_name());
                 let kind = Kind::of(entry.file_type().map_err(cannot_read)?);
-                if kind == Kind::Folder && !path.ends_with(GIT_FOLDER) && should_enter(&path) {
+                if kind == Kind::Folder && !is_foreign(&path) && should_enter(&path) {
                     folders.push(path.clone());
                 }
                 tree.insert(path, kind);
@@ -169,6 +177,22 @@ impl Directory {
         let read = file.and_then(|file| file.take(bytes_max as u64 + 1).read_to_end(&mut bytes));
         read.map_err(|error| self.failure("read", path, &error))?;
         Ok(bytes)
+    }
+
+    /// `None` if nothing is there.
+    pub(super) fn kind(&self, path: &Path) -> Result<Option<Kind>, Failure> {
+        match self.metadata(path) {
+            Ok(metadata) => Ok(Some(Kind::of(metadata.file_type()))),
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
+            Err(error) => Err(self.failure("read", path, &error)),
+        }
+    }
+
+    /// Whether it belongs to this user, or to one who can replace it anyway: root, or the owner of the directory.
+    pub(super) fn is_trusted(&self, path: &Path) -> Result<bool, Failure> {
+        let cannot_read = |error| self.failure("read", path, &error);
+        let owner = self.metadata(path).map_err(cannot_read)?.uid();
+        Ok([geteuid().as_raw(), 0, self.handle.metadata().map_err(cannot_read)?.uid()].contains(&owner))
     }
 
     /// The permissions of a file.
@@ -208,16 +232,47 @@ impl Directory {
         write_named(&folder, name, new, old.as_ref()).map_err(failure)
     }
 
-    /// Gives `temp` the name of `path`, in one step. Both are in the same folder.
+    /// Gives `temp` the name of `path`, in one step.
     pub(super) fn rename(&self, temp: &Path, path: &Path) -> Result<(), Failure> {
-        let temp_name = temp.file_name().expect("the path ends with a name");
-        let renamed =
-            self.parent(path).and_then(|(folder, name)| Ok(renameat(&folder, temp_name, &folder, name)?));
-        renamed.map_err(|error| self.failure("write", path, &error))
+        self.between(temp, path, |from, old, to, new| renameat(from, old, to, new))
+            .map_err(|error| self.failure("write", path, &error))
+    }
+
+    /// Deletes a file or a whole folder, by giving it the free path `saved`.
+    pub(super) fn move_aside(&self, path: &Path, saved: &Path) -> Result<(), Failure> {
+        self.between(path, saved, |from, old, to, new| renameat(from, old, to, new))
+            .map_err(|error| self.saving_failure(path, &error))
+    }
+
+    /// Lets the free path `saved` have the file too.
+    pub(super) fn link_or_copy(&self, path: &Path, saved: &Path, bytes_max: usize) -> Result<(), Failure> {
+        match self.between(path, saved, |from, old, to, new| linkat(from, old, to, new, AtFlags::empty())) {
+            Ok(()) => return Ok(()),
+            // A copy there could not be renamed back.
+            Err(error) if error.kind() == ErrorKind::CrossesDevices => {
+                return Err(self.saving_failure(path, &error));
+            }
+            // Some file systems have no hard links, and Linux allows none to the file of another user.
+            Err(_) => {}
+        }
+
+        let content = self.read(path, bytes_max)?;
+        if content.len() > bytes_max {
+            return Err(self.saving_failure(path, &ErrorKind::FileTooLarge.into()));
+        }
+        self.write_aside(&NewFile { path, content: &content, replaces: true, mode: None }, saved)
     }
 
     pub(super) fn create_folder(&self, path: &Path) -> Result<(), Failure> {
-        let created = self.parent(path).and_then(|(folder, name)| Ok(mkdirat(folder, name, FOLDER_MODE)?));
+        self.create_folder_with(path, FOLDER_MODE)
+    }
+
+    pub(super) fn create_private_folder(&self, path: &Path) -> Result<(), Failure> {
+        self.create_folder_with(path, Mode::RWXU)
+    }
+
+    fn create_folder_with(&self, path: &Path, mode: Mode) -> Result<(), Failure> {
+        let created = self.parent(path).and_then(|(folder, name)| Ok(mkdirat(folder, name, mode)?));
         created.map_err(|error| self.failure("create", path, &error))
     }
 
@@ -248,6 +303,33 @@ impl Directory {
 
     fn failure(&self, verb: &str, path: &Path, error: &io::Error) -> Failure {
         Failure::failed(format!("cannot {verb} {}: {error}", self.shown(path)))
+    }
+
+    fn saving_failure(&self, path: &Path, error: &io::Error) -> Failure {
+        let mut failure = self.failure("keep a way back to", path, error);
+        if error.kind() == ErrorKind::CrossesDevices {
+            failure.reason += "; give a mounted folder a pull of its own, or pull once without a trial";
+        }
+        failure
+    }
+
+    /// Of a link itself.
+    fn metadata(&self, path: &Path) -> io::Result<Metadata> {
+        let (folder, name) = self.parent(path)?;
+        File::from(openat(folder, name, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?)
+            .metadata()
+    }
+
+    /// Calls the system with the folders and the names of two paths.
+    fn between(
+        &self,
+        old: &Path,
+        new: &Path,
+        call: impl FnOnce(File, &OsStr, File, &OsStr) -> Result<(), Errno>,
+    ) -> io::Result<()> {
+        let (old_folder, old_name) = self.parent(old)?;
+        let (new_folder, new_name) = self.parent(new)?;
+        Ok(call(old_folder, old_name, new_folder, new_name)?)
     }
 
     /// The folder of a path, and the name in it.

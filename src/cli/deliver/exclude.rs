@@ -1,4 +1,4 @@
-//! The patterns of `keva push --exclude`.
+//! The patterns of `--exclude`.
 
 use std::path::Path;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::cli::deliver::directory::{GIT_FOLDER, is_temp_name};
+use crate::cli::deliver::directory::{GIT_FOLDER, UNDO_FOLDER, is_temp_name};
 use crate::cli::deliver::prefix::Entry;
 use crate::cli::failure::Failure;
 use crate::cli::process::table::quoted;
@@ -42,7 +42,10 @@ fn problem_of_part(part: &str) -> Option<String> {
         Some(String::from("it ends with a slash, or has two in a row"))
     } else if part == "." || part == ".." {
         Some(format!("it has the part \"{part}\""))
-    } else if part.eq_ignore_ascii_case(GIT_FOLDER) || is_temp_name(part) {
+    } else if part.eq_ignore_ascii_case(GIT_FOLDER)
+        || part.eq_ignore_ascii_case(UNDO_FOLDER)
+        || is_temp_name(part)
+    {
         // Git runs programs that its folder names, and some file systems ignore case.
         Some(format!("keva never writes {part}"))
     } else if part.contains('\0') {
@@ -70,7 +73,15 @@ mod tests {
 
         let too_long = longest + "x";
         let outside = ["app/../a", "app/a/../../b", "app/..", "app/./a", "app//etc/passwd"];
-        let others = ["app/", "app/a/", "app/a\0", "app/a/.Git/config", "app/.keva-pull", &too_long];
+        let others = [
+            "app/",
+            "app/a/",
+            "app/a\0",
+            "app/a/.Git/config",
+            "app/.keva-pull",
+            "app/.keva-pull-old/list",
+            &too_long,
+        ];
         for key in outside.into_iter().chain(others) {
             assert!(check(&[key]).is_err_and(|reason| reason.contains("cannot be a file")), "{key}");
         }

@@ -1,21 +1,29 @@
 //! The commands that bring the keys of a prefix to programs: as variables, and as files.
+//!
+//! | file | what it holds |
+//! |---|---|
+//! | `pull`, `env` | the commands, and what each does to its `target`: files, or a program |
+//! | `follow` | the loop of both |
+//! | `delivery`, `trial_options` | the steps of one change: place, validate, activate, check, then keep or go back |
+//! | `rollout` | `keva rollout`, and the threads that take a host's turns |
+//! | `template` | one file from many keys |
+//! | `fallback` | the first read, during an outage |
+//! | `push`, `push_files`, `push_link` | the other direction |
 
+mod delivery;
 mod directory;
 pub(super) mod env;
-mod env_cache;
 mod exclude;
 mod fallback;
 mod file_names;
+mod follow;
 mod prefix;
 pub(super) mod pull;
-mod pull_command;
-mod pull_guard;
-mod pull_plan;
-mod pull_revision;
-mod pull_writer;
 pub(super) mod push;
 mod push_files;
 mod push_link;
 mod report;
+pub(super) mod rollout;
+mod target;
 mod template;
-mod variables;
+mod trial_options;

@@ -12,6 +12,7 @@ use crate::cli::deliver::file_names::{check_folders, check_names};
 use crate::cli::deliver::prefix::Entry;
 use crate::cli::deliver::push_files::{FileSelection, Files};
 use crate::cli::deliver::report::{Action, Report};
+use crate::cli::deliver::rollout::suggest_rollout;
 use crate::cli::failure::Failure;
 use crate::cli::history::diff;
 use crate::cli::lock::usage::find_usage;
@@ -117,11 +118,15 @@ impl Push {
             return print_diffs(&report, &files, &set);
         }
         let mut text = report.text("key", self.dry_run);
-        if !self.dry_run && !batches.is_empty() {
-            let revision = send(&mut client, &batches)?;
-            text += &format!("; revision {revision}");
+        if self.dry_run || batches.is_empty() {
+            return print_line(text);
         }
-        print_line(text)
+
+        let revision = send(&mut client, &batches)?;
+        text += &format!("; revision {revision}");
+        print_line(text)?;
+        suggest_rollout(&client, prefix);
+        Ok(())
     }
 
     /// The keys of these writes that other clients are using. Each is named.

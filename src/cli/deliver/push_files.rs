@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use crate::cli::deliver::directory::{Directory, GIT_FOLDER, Kind, LOST_AND_FOUND, Tree, is_temporary};
+use crate::cli::deliver::directory::{Directory, Kind, LOST_AND_FOUND, Tree, is_foreign, is_temporary};
 use crate::cli::deliver::exclude::Exclude;
 use crate::cli::deliver::prefix::Prefix;
 use crate::cli::deliver::push_link::{SourceFile, read_target};
@@ -76,7 +76,7 @@ impl FileSelection {
                 files.excluded.push(path);
                 continue;
             }
-            if kind == Kind::Folder || path.ends_with(GIT_FOLDER) || is_temporary(&path) {
+            if kind == Kind::Folder || is_foreign(&path) || is_temporary(&path) {
                 continue;
             }
 

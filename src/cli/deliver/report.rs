@@ -2,6 +2,9 @@
 
 use crate::cli::process::output::warn;
 use crate::cli::process::table::{counted, quoted};
+use crate::client::rollout::OUTPUT_BYTES_MAX;
+use crate::util::credentials::hide_credentials;
+use crate::util::text::for_terminal;
 
 /// What happens to one key or file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -81,4 +84,20 @@ impl Warnings {
     pub(super) fn clear(&mut self) {
         self.last = None;
     }
+}
+
+/// Text of another host or program, so that it can neither control the terminal nor pose as a line of keva.
+pub(super) fn one_line(text: &str) -> String {
+    let text = &text[..text.floor_char_boundary(OUTPUT_BYTES_MAX)];
+    for_terminal(&hide_credentials(text)).replace('\r', "\\r").replace('\n', "\\n")
+}
+
+/// A message, and below it the end of a failed command's output. It has no final line end.
+pub(super) fn with_output(message: &str, output: &str) -> String {
+    let end = &output[output.ceil_char_boundary(output.len().saturating_sub(OUTPUT_BYTES_MAX))..];
+    let mut text = message.to_owned();
+    for line in end.trim_end().lines() {
+        text += &format!("\n    {}", one_line(line));
+    }
+    text
 }

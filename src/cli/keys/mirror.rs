@@ -94,6 +94,11 @@ impl Mirror {
         Ok(Some(set.clone()))
     }
 
+    /// The caller has these keys from elsewhere.
+    pub(crate) fn skip(&mut self, set: &KeySet) {
+        self.last = Some(set.values.clone());
+    }
+
     /// How long to pause before the next [`Mirror::take`].
     pub(crate) fn time_left(&self) -> Duration {
         lock(&self.state).burst.map_or(IDLE_WAIT, |burst| burst.ends_at.time_left())

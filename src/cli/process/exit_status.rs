@@ -12,11 +12,18 @@ pub(super) fn exit_result(name: &str, status: WaitStatus) -> Result<(), Failure>
         Some(number) => Err(Failure { code: exit_code(number), reason: String::new() }),
         None => {
             let number = status.terminating_signal().unwrap_or_default();
-            let signal_name = signal_of(number).map_or_else(|| number.to_string(), signal_text);
-            let reason = format!("{name} was ended by {signal_name}");
+            let reason = format!("{name} {}", describe_exit(status));
             Err(Failure { code: EXIT_SIGNAL + exit_code(number), reason })
         }
     }
+}
+
+pub(super) fn describe_exit(status: WaitStatus) -> String {
+    if let Some(code) = status.exit_status() {
+        return format!("exited with {code}");
+    }
+    let number = status.terminating_signal().unwrap_or_default();
+    format!("was ended by {}", signal_of(number).map_or_else(|| number.to_string(), signal_text))
 }
 
 fn exit_code(number: i32) -> u8 {

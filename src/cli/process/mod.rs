@@ -9,6 +9,7 @@ mod helper_shell;
 pub(crate) mod input;
 pub(crate) mod leftover;
 pub(crate) mod output;
+pub(crate) mod output_tail;
 pub(crate) mod progress;
 pub(crate) mod running_command;
 pub(crate) mod shell_run;

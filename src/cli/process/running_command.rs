@@ -17,7 +17,7 @@ use rustix::termios::tcgetpgrp;
 use crate::cli::failure::{DETAILED_CODES_VARIABLE, Failure};
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::effects::HAS_STARTED_COMMAND;
-use crate::cli::process::exit_status::exit_result;
+use crate::cli::process::exit_status::{describe_exit, exit_result};
 use crate::cli::process::forwarding::{Forwarded, signal_unlisted_group};
 use crate::cli::process::guard::{FOLLOW_INTERVAL, Guard, unmark};
 use crate::cli::process::output::warn_unless_blocked;
@@ -174,7 +174,7 @@ impl RunningCommand {
             // The command may have handled Ctrl-C from the terminal and then succeeded.
             let is_handled = command.is_typed(signal) && command.has_succeeded();
             if !is_handled {
-                end_by(signal);
+                signals.put_back(signal);
             }
         }
         signals.end_at_once(true);
@@ -401,6 +401,11 @@ impl RunningCommand {
 
     pub(crate) fn has_succeeded(&self) -> bool {
         self.status.is_some_and(|status| status.exit_status() == Some(0))
+    }
+
+    /// How it has exited. The text continues "the command".
+    pub(crate) fn describe_exit(&self) -> String {
+        self.status.map(describe_exit).unwrap_or_default()
     }
 
     /// Turns the command's exit status into this process's result, or ends this process.

@@ -43,8 +43,15 @@ pub(crate) fn shell_script(text: &str) -> Result<String, String> {
 impl ShellRun {
     /// Its standard output is discarded.
     pub(crate) fn start(script: &str) -> Result<ShellRun, RunFailure> {
+        ShellRun::start_with(script, |command| command.stdout(Stdio::null()))
+    }
+
+    pub(crate) fn start_with(
+        script: &str,
+        prepare: impl FnOnce(&mut Command) -> &mut Command,
+    ) -> Result<ShellRun, RunFailure> {
         let mut command = Command::new("sh");
-        command.args(["-c", script]).stdin(Stdio::null()).stdout(Stdio::null()).process_group(0);
+        prepare(command.args(["-c", script]).stdin(Stdio::null()).process_group(0));
         let pid = Pid::from_child(&command.spawn().map_err(RunFailure::NotStarted)?);
         let kill_switch = KillSwitch::new(-pid.as_raw_nonzero().get()).ok();
         Ok(ShellRun { pid, has_exited: false, _kill_switch: kill_switch })

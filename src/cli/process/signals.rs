@@ -13,11 +13,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fs, mem, process, thread};
 
-use rustix::process::{Signal, WaitOptions, wait};
+use rustix::process::Signal;
 use signal_hook::{iterator, low_level};
 
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::wait_readable;
+use crate::cli::process::shell_run::reap_children;
 use crate::cli::process::system_signals::{
     FAULTS, catch_if_sent, real_time_signals, signal_of, take_sent_fault,
 };
@@ -46,6 +47,8 @@ struct SignalState {
     has_window_change: bool,
     /// Whether a signal ends the process immediately, because only the temporary file needs cleanup.
     ends_at_once: bool,
+    /// The number of [`Deferral`]s. Each overrides `ends_at_once`.
+    deferrals: u32,
     /// Whether a signal ends the process immediately if another one is pending.
     ends_at_second: bool,
     /// A temporary file to remove in that case.
@@ -72,6 +75,7 @@ impl Signals {
             pending: VecDeque::new(),
             has_window_change: false,
             ends_at_once: true,
+            deferrals: 0,
             ends_at_second: false,
             temp: None,
         };
@@ -122,6 +126,19 @@ impl Signals {
         let mut state = lock(&self.state);
         state.ends_at_once = ends;
         state.maybe_end();
+    }
+
+    /// No signal ends the process while the result exists, and the caller reaps the child processes.
+    pub(crate) fn defer(&self) -> Deferral<'_> {
+        lock(&self.state).deferrals += 1;
+        Deferral { signals: self, set_aside: VecDeque::new() }
+    }
+
+    /// Makes a signal that was taken pending again.
+    pub(super) fn put_back(&self, signal: Signal) {
+        let mut state = lock(&self.state);
+        state.pending.retain(|pending| *pending != signal);
+        state.pending.push_front(signal);
     }
 
     /// Lets a second signal end the process, for a cleanup that the user may not want to wait for.
@@ -179,12 +196,40 @@ impl Signals {
     }
 }
 
+/// See [`Signals::defer`].
+pub(crate) struct Deferral<'a> {
+    signals: &'a Signals,
+    set_aside: VecDeque<Signal>,
+}
+
+impl Deferral<'_> {
+    /// Hides the pending signals until the deferral ends, so that they are not passed on to a command.
+    pub(crate) fn set_pending_aside(&mut self) {
+        self.set_aside.append(&mut lock(&self.signals.state).pending);
+    }
+}
+
+impl Drop for Deferral<'_> {
+    fn drop(&mut self) {
+        for signal in self.set_aside.iter().rev() {
+            self.signals.put_back(*signal);
+        }
+        let mut state = lock(&self.signals.state);
+        state.deferrals -= 1;
+        state.maybe_end();
+    }
+}
+
 impl SignalState {
+    fn may_end(&self) -> bool {
+        self.ends_at_once && self.deferrals == 0
+    }
+
     fn receive(&mut self, signal: Signal) {
         if signal == Signal::CHILD {
             // If no command is running, these are orphans that this process inherited as process 1.
-            if self.ends_at_once {
-                while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
+            if self.may_end() {
+                reap_children(|_, _| {});
             }
         } else if signal == Signal::WINCH {
             self.has_window_change = !self.ends_at_once;
@@ -203,7 +248,7 @@ impl SignalState {
 
     /// Ends the process if a signal is pending and may take effect immediately.
     fn maybe_end(&mut self) {
-        if !self.ends_at_once {
+        if !self.may_end() {
             return;
         }
 

@@ -5,6 +5,5 @@ pub mod listeners;
 pub(crate) mod memory;
 pub(crate) mod memory_limit;
 pub mod signals;
-pub(crate) mod systemd;
 #[cfg(feature = "tls")]
 pub mod tls_acceptor;

@@ -1,14 +1,21 @@
 //! Turns keys into environment variables.
 
 use std::collections::BTreeMap;
-use std::ffi::{OsStr, OsString};
+use std::env;
+use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
 
 use clap::Args;
 
-use crate::cli::deliver::prefix::Entry;
+use crate::cli::deliver::exclude::Exclude;
+use crate::cli::deliver::prefix::{Entry, Prefix};
+use crate::cli::deliver::target::Variables;
 use crate::cli::failure::Failure;
-use crate::cli::process::table::quoted;
+use crate::cli::process::output::{is_attended, warn};
+use crate::cli::process::table::{NameList, quoted};
+use crate::client::lock::is_holder_name;
+use crate::client::watch::KeySet;
 
 /// Linux starts no program with a longer `NAME=value`, counting its final zero byte.
 const VARIABLE_BYTES_MAX: usize = 128 << 10;
@@ -65,11 +72,13 @@ const DANGEROUS_NAMES: [&str; 41] = [
 /// The beginnings of more such names. Keva's own variables choose the cluster for the command.
 const DANGEROUS_BEGINNINGS: [&str; 3] = ["KEVA_", "LD_", "PERL5"];
 
-pub(super) type Variables = BTreeMap<String, OsString>;
-
-/// How keys become names.
+/// How keys become variables.
 #[derive(Args, Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Naming {
+pub(super) struct VariableRules {
+    /// Replace variables that are set already
+    #[arg(long = "override")]
+    overrides: bool,
+
     /// Do not turn names into capitals, for variables such as http_proxy
     #[arg(long)]
     keep_case: bool,
@@ -77,16 +86,98 @@ pub(super) struct Naming {
     /// Let a key set this variable, even though it can make the command run other code, as PATH can
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     allow: Vec<String>,
+
+    /// Remove the final line end from each value that has only one line
+    #[arg(long)]
+    trim: bool,
+
+    /// Leave out these keys: a name such as '*.lock', or a path below the prefix such as deploy/lock; may be repeated
+    #[arg(long, value_name = "PATTERN", value_parser = Exclude::parse, conflicts_with = "rollout")]
+    exclude: Vec<Exclude>,
+}
+
+/// What a set of keys adds to the variables of this process.
+pub(super) struct Environment {
+    pub(super) variables: Variables,
+    warnings: Vec<String>,
+}
+
+impl Environment {
+    /// Prints what the user should know about the variables.
+    pub(super) fn with_warnings(self) -> Variables {
+        for warning in &self.warnings {
+            warn(warning);
+        }
+        self.variables
+    }
+}
+
+impl VariableRules {
+    pub(super) fn environment(&self, prefix: &Prefix, set: &KeySet) -> Result<Environment, Failure> {
+        let mut entries = prefix.required_entries(set)?;
+        entries.retain(|entry| !self.leaves_out(entry));
+        if entries.is_empty() {
+            let prefix = quoted(&prefix.0);
+            return Err(Failure::no(format!(
+                "all keys below {prefix} are locks or excluded; check the prefix and --exclude"
+            )));
+        }
+
+        let mut warnings = Vec::from_iter(self.handle_line_ends(&mut entries));
+        let mut variables = to_variables(&entries, self)?;
+        if !self.overrides {
+            warnings.extend(remove_inherited(&mut variables));
+        }
+        Ok(Environment { variables, warnings })
+    }
+
+    /// The name of a lock with `--slots` is never that of a variable.
+    fn leaves_out(&self, entry: &Entry<'_>) -> bool {
+        let is_lock = str::from_utf8(entry.value).is_ok_and(is_holder_name);
+        let is_excluded = self.exclude.iter().any(|pattern| pattern.matches(Path::new(entry.name)));
+        is_excluded || (is_lock && variable_name(entry, self).is_err())
+    }
+
+    /// An editor ends a file of one line with a line end, and `keva push` keeps that. Returns a warning.
+    fn handle_line_ends(&self, entries: &mut [Entry<'_>]) -> Option<String> {
+        let mut untrimmed = NameList::default();
+        for entry in entries {
+            let Some(line) = entry.value.strip_suffix(b"\n") else { continue };
+            if line.contains(&b'\n') {
+                continue;
+            }
+            if self.trim {
+                entry.value = line.strip_suffix(b"\r").unwrap_or(line);
+            } else if is_attended() {
+                untrimmed.add(entry.key);
+            }
+        }
+        let keys = untrimmed.describe("key")?;
+        Some(format!("the command gets a final line end in the value of {keys}; --trim removes it"))
+    }
+}
+
+/// Returns a warning for each variable that loses its key's value.
+fn remove_inherited(variables: &mut Variables) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (name, own_value) in env::vars_os() {
+        let Some(name) = name.to_str() else { continue };
+        let key_value = variables.remove(name);
+        if key_value.is_some_and(|value| value != own_value) {
+            warnings.push(format!("{name} is set already, and keeps its value; --override replaces it"));
+        }
+    }
+    warnings
 }
 
 /// One variable for each key.
-pub(super) fn to_variables(entries: &[Entry<'_>], naming: &Naming) -> Result<Variables, Failure> {
+fn to_variables(entries: &[Entry<'_>], rules: &VariableRules) -> Result<Variables, Failure> {
     let mut variables = Variables::new();
     let mut keys_by_name = BTreeMap::new();
     let mut total_bytes = 0;
     for entry in entries {
-        let name = variable_name(entry, naming)?;
-        if is_dangerous(&name) && !naming.allow.contains(&name) {
+        let name = variable_name(entry, rules)?;
+        if is_dangerous(&name) && !rules.allow.contains(&name) {
             return Err(entry.failure(&format!(
                 "would set {name}, which can make the command run other code; rename the key, or use --allow \
                  {name}"
@@ -113,9 +204,9 @@ pub(super) fn to_variables(entries: &[Entry<'_>], naming: &Naming) -> Result<Var
 }
 
 /// `db/url` becomes `DB_URL`. Shells drop variables whose names have other characters.
-fn variable_name(entry: &Entry<'_>, naming: &Naming) -> Result<String, Failure> {
+fn variable_name(entry: &Entry<'_>, rules: &VariableRules) -> Result<String, Failure> {
     let mut name = entry.name.replace(['/', '-', '.'], "_");
-    if !naming.keep_case {
+    if !rules.keep_case {
         name.make_ascii_uppercase();
     }
 
@@ -157,8 +248,9 @@ mod tests {
 
     fn names(keys: &[&str], value: &[u8], allowed: &[String]) -> Result<Vec<String>, String> {
         let entries = Vec::from_iter(keys.iter().map(|key| Entry::below_app(key, value)));
-        let variables = to_variables(&entries, &Naming { allow: allowed.to_vec(), ..Naming::default() })
-            .map_err(|failure| failure.reason)?;
+        let variables =
+            to_variables(&entries, &VariableRules { allow: allowed.to_vec(), ..VariableRules::default() })
+                .map_err(|failure| failure.reason)?;
         Ok(variables.into_keys().collect())
     }
 

@@ -7,16 +7,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use crate::cli::deliver::directory::{Directory, Kind, Tree, temp_name};
-use crate::cli::deliver::pull_plan::PullPlan;
+use crate::cli::deliver::pull::plan::PullPlan;
 use crate::cli::failure::Failure;
 use crate::cli::process::progress::ProgressMeter;
 use crate::cli::process::signals::Signals;
 
+/// The temporary path for each final one.
+pub(super) type Renames<'a> = BTreeMap<&'a Path, PathBuf>;
+
 /// What is written aside.
 #[derive(Default)]
 struct Staging<'a> {
-    /// The temporary path for each final one.
-    renames: BTreeMap<&'a Path, PathBuf>,
+    renames: Renames<'a>,
     /// All temporary paths, also those in new folders.
     created: Tree,
 }
@@ -26,19 +28,14 @@ pub(super) fn execute(
     plan: &PullPlan<'_>,
     directory: &Directory,
     signals: &Signals,
-    on_staged: impl FnOnce(),
+    put_in_place: impl FnOnce(&Renames<'_>) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     remove_all(directory, &plan.leftovers)?;
 
     signals.end_at_once(false);
     let mut staging = Staging::default();
     let result = match staging.write(plan, directory, signals) {
-        Ok(()) => {
-            on_staged();
-            staging.put_in_place(plan, directory).map_err(|failure| {
-                Failure::failed(format!("{failure}; the pull is incomplete: fix that, and pull again"))
-            })
-        }
+        Ok(()) => put_in_place(&staging.renames),
         Err(failure) => Err(Failure::failed(format!("{failure}; no file was changed"))),
     };
     if result.is_err() {
@@ -92,20 +89,33 @@ impl<'a> Staging<'a> {
         self.created.insert(temp.clone(), kind);
         temp
     }
+}
 
-    fn put_in_place(&self, plan: &PullPlan<'_>, directory: &Directory) -> Result<(), Failure> {
-        remove_all(directory, &plan.obstacles)?;
-        let mut folders = BTreeSet::new();
-        for (path, temp) in &self.renames {
-            directory.rename(temp, path)?;
-            folders.extend(path.parent());
-        }
-        // Otherwise a power cut could keep the deletions, and lose the new files.
-        for folder in folders {
-            directory.sync_folder(folder)?;
-        }
-        remove_all(directory, &plan.surplus)
+/// Without a way back.
+pub(super) fn put_in_place(
+    plan: &PullPlan<'_>,
+    directory: &Directory,
+    renames: &Renames<'_>,
+) -> Result<(), Failure> {
+    let result = remove_all(directory, &plan.obstacles)
+        .and_then(|()| rename_all(directory, renames))
+        .and_then(|()| remove_all(directory, &plan.surplus));
+    result.map_err(|failure| {
+        Failure::failed(format!("{failure}; the pull is incomplete: fix that, and pull again"))
+    })
+}
+
+pub(super) fn rename_all(directory: &Directory, renames: &Renames<'_>) -> Result<(), Failure> {
+    let mut folders = BTreeSet::new();
+    for (path, temp) in renames {
+        directory.rename(temp, path)?;
+        folders.extend(path.parent());
     }
+    // Otherwise a power cut could keep the later deletions, and lose the new files.
+    for folder in folders {
+        directory.sync_folder(folder)?;
+    }
+    Ok(())
 }
 
 fn remove_all(directory: &Directory, tree: &Tree) -> Result<(), Failure> {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use crate::cli::deliver::directory::{
-    Directory, GIT_FOLDER, Kind, LOST_AND_FOUND, NewFile, Tree, is_temporary,
+    Directory, Kind, LOST_AND_FOUND, NewFile, Tree, is_foreign, is_temporary,
 };
 use crate::cli::deliver::prefix::Entry;
 use crate::cli::deliver::report::{Action, Report};
@@ -99,7 +99,7 @@ impl<'a> PullPlan<'a> {
         for path in tree.keys() {
             let is_mounted = path.ancestors().any(|folder| self.mounts.contains(folder));
             let is_cached = cache.as_ref().is_some_and(|cache| path.starts_with(cache));
-            if is_mounted || is_cached || path.ends_with(GIT_FOLDER) || path.starts_with(LOST_AND_FOUND) {
+            if is_mounted || is_cached || is_foreign(path) || path.starts_with(LOST_AND_FOUND) {
                 kept.extend(path.ancestors().map(Path::to_owned));
             }
         }

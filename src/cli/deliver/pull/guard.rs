@@ -7,8 +7,8 @@ use rustix::fs::{Access, access};
 
 use crate::cli::deliver::directory::{Directory, Kind};
 use crate::cli::deliver::prefix::{Entry, Prefix};
-use crate::cli::deliver::pull_plan::PullPlan;
-use crate::cli::deliver::pull_revision::is_mirror;
+use crate::cli::deliver::pull::plan::PullPlan;
+use crate::cli::deliver::pull::revision::is_mirror;
 use crate::cli::failure::Failure;
 use crate::cli::process::output::warn;
 use crate::cli::process::table::{NameList, quoted};

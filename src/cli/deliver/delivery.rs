@@ -1,0 +1,321 @@
+//! Brings one change to a target: place, validate, activate, check, then keep or go back.
+
+use std::io;
+use std::time::Duration;
+
+use rustix::process::{Pid, WaitStatus};
+
+use crate::cli::deliver::report::{Warnings, with_output};
+use crate::cli::deliver::target::{Activity, Caller, Setback, Target};
+use crate::cli::deliver::trial_options::TrialOptions;
+use crate::cli::failure::Failure;
+use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::output::warn;
+use crate::cli::process::output_tail::OutputTail;
+use crate::cli::process::shell_run::{RunFailure, ShellRun};
+use crate::cli::process::signals::Signals;
+use crate::client::rollout::Fault;
+use crate::client::watch::KeySet;
+
+/// The pause before a placement or a way back that has failed is tried again, as on a full disk.
+pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(2);
+const VALIDATE_TIMEOUT: Duration = Duration::from_secs(30);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A host counts as sick only if its check fails for this long, because a sick host tries a change without a stop.
+const SICK_AFTER: Duration = Duration::from_secs(3);
+
+/// Has the last word on a trial.
+pub(super) trait Supervisor {
+    /// Why the trial must end now.
+    fn objection(&self) -> Option<Fault>;
+
+    /// The change has passed. Returns whether it may be kept; if not yet, a signal's pause ends when that changes.
+    fn approves(&self) -> bool;
+}
+
+/// The host asks no other.
+pub(super) struct Unsupervised;
+
+impl Supervisor for Unsupervised {
+    fn objection(&self) -> Option<Fault> {
+        None
+    }
+
+    fn approves(&self) -> bool {
+        true
+    }
+}
+
+pub(super) struct Delivery<'a, T> {
+    pub(super) target: T,
+    options: &'a TrialOptions,
+    pub(super) signals: &'a Signals,
+    /// The service has just been started or taken back, and need not be healthy before this time.
+    settles_at: BootTime,
+    /// When a way back that has failed is tried again.
+    go_back_at: BootTime,
+    go_back_warnings: Warnings,
+}
+
+impl<'a, T: Target> Delivery<'a, T> {
+    pub(super) fn new(target: T, options: &'a TrialOptions, signals: &'a Signals) -> Delivery<'a, T> {
+        Delivery {
+            target,
+            options,
+            signals,
+            settles_at: BootTime::default(),
+            go_back_at: BootTime::NEVER,
+            go_back_warnings: Warnings::default(),
+        }
+    }
+
+    /// Activates what the target has. An earlier process may have ended between a change and its activation.
+    pub(super) fn start(&mut self) -> Result<(), Failure> {
+        self.target.activate();
+        if self.options.are_given() {
+            self.settles_at = BootTime::now() + self.options.check_start;
+            // Later, it could see a change that is not validated.
+            self.await_activation(&Unsupervised).or_else(warn_and_continue)?;
+        }
+        Ok(())
+    }
+
+    /// Does what is due between changes. Returns the time until it must be called again.
+    pub(super) fn idle(&mut self) -> Result<Duration, Failure> {
+        if self.go_back_at.has_passed() {
+            self.go_back()?;
+        }
+        match self.advance(&Unsupervised, &mut |_, _| {}) {
+            Ok(activity) => Ok(activity.time_left.min(self.go_back_at.time_left())),
+            Err(setback) => warn_and_continue(setback).map(|()| Duration::ZERO),
+        }
+    }
+
+    /// After an error, the target has what it had before, or warns that it has not.
+    pub(super) fn deliver(&mut self, set: &KeySet, supervisor: &dyn Supervisor) -> Result<(), Setback> {
+        if !self.options.are_given() {
+            if self.target.place(set).map_err(Setback::Unplaced)? {
+                self.target.keep().map_err(Setback::Unplaced)?;
+                self.target.activate();
+            }
+            return Ok(());
+        }
+
+        // At a boot, a trial would fail only because the service is not up yet.
+        if !self.settles_at.has_passed() {
+            let _ = self.await_health(self.settles_at, supervisor)?;
+        }
+
+        let placed = self.target.place(set);
+        let _deferral = self.signals.defer();
+        let result = match placed {
+            Ok(true) => self.try_placed(supervisor),
+            Ok(false) => self.await_approval(supervisor),
+            Err(failure) => Err(Setback::Unplaced(failure)),
+        };
+        result.map_err(|setback| self.go_back_after(setback, set.revision))
+    }
+
+    /// Validates and checks what the target has now.
+    pub(super) fn examine(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
+        self.validate(supervisor)?;
+        let deadline = self.settles_at.max(BootTime::now() + SICK_AFTER.min(self.options.check_start));
+        self.await_health(deadline, supervisor)?.map_err(Setback::Fault)
+    }
+
+    fn try_placed(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
+        self.validate(supervisor)?;
+        self.target.activate();
+        self.await_activation(supervisor)?;
+        self.await_health(BootTime::now() + self.options.check_start, supervisor)?.map_err(Setback::Fault)?;
+        self.observe(supervisor)?;
+        self.await_approval(supervisor)?;
+        self.target.keep().map_err(|failure| Setback::Fault(Fault::new(failure)))
+    }
+
+    fn go_back_after(&mut self, mut setback: Setback, revision: u64) -> Setback {
+        if let Setback::Fault(fault) = &setback {
+            let message = format!("going back from revision {revision}: {}", fault.reason);
+            warn(&with_output(&message, &fault.output));
+        }
+
+        // A program that has ended must not start again.
+        if matches!(setback, Setback::Exit(_)) {
+            return setback;
+        }
+        let outcome = match self.go_back() {
+            Ok(None) => format!("the old {} are back", T::NOUN),
+            Ok(Some(problem)) => problem,
+            Err(failure) => return Setback::Exit(failure),
+        };
+        if let Setback::Fault(fault) = &mut setback {
+            fault.reason += &format!("; {outcome}");
+        }
+        setback
+    }
+
+    /// Returns what has gone wrong, after a warning. The error is the end of this process.
+    fn go_back(&mut self) -> Result<Option<String>, Failure> {
+        // The signal that has ended the trial must not end the activation too.
+        let mut deferral = self.signals.defer();
+        deferral.set_pending_aside();
+
+        self.go_back_at = BootTime::NEVER;
+        let activated = match self.target.go_back() {
+            Ok(true) => {
+                let activated = self.await_activation(&Unsupervised);
+                self.settles_at = BootTime::now() + self.options.check_start;
+                activated
+            }
+            Ok(false) => Ok(()),
+            Err(setback) => {
+                let problem =
+                    format!("the old {} are not back yet: {}", T::NOUN, setback.into_fault()?.reason);
+                self.go_back_warnings.warn(problem.clone());
+                self.go_back_at = BootTime::now() + RETRY_PAUSE;
+                return Ok(Some(problem));
+            }
+        };
+
+        self.go_back_warnings.clear();
+        let Err(setback) = activated else { return Ok(None) };
+        let problem = format!("the old {} are back, but {}", T::NOUN, setback.into_fault()?.reason);
+        warn(&problem);
+        Ok(Some(problem))
+    }
+
+    fn validate(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
+        let Some(script) = &self.options.validate else { return Ok(()) };
+        self.run_script("--validate", script, VALIDATE_TIMEOUT, supervisor)?.map_err(Setback::Fault)
+    }
+
+    /// The inner error is that of the check itself.
+    fn check(&mut self, supervisor: &dyn Supervisor) -> Result<Result<(), Fault>, Setback> {
+        let Some(script) = &self.options.check else { return Ok(Ok(())) };
+        self.run_script("--check", script, self.options.check_timeout, supervisor)
+    }
+
+    /// Checks until one run succeeds, or one fails after `deadline`.
+    fn await_health(
+        &mut self,
+        deadline: BootTime,
+        supervisor: &dyn Supervisor,
+    ) -> Result<Result<(), Fault>, Setback> {
+        loop {
+            let result = self.check(supervisor)?;
+            if result.is_ok() || deadline.has_passed() {
+                self.settles_at = BootTime::default();
+                return Ok(result);
+            }
+            self.pause_until(deadline.min(BootTime::now() + CHECK_INTERVAL), supervisor)?;
+        }
+    }
+
+    /// Every check must succeed, up to one that begins at the end of the time.
+    fn observe(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
+        let ends_at = BootTime::now() + self.options.observation_time(T::IS_PROGRAM);
+        let mut due_at = BootTime::now();
+        while due_at < ends_at {
+            due_at = ends_at.min(BootTime::now() + CHECK_INTERVAL);
+            self.pause_until(due_at, supervisor)?;
+            self.check(supervisor)?.map_err(Setback::Fault)?;
+        }
+        Ok(())
+    }
+
+    fn run_script(
+        &mut self,
+        option: &str,
+        script: &str,
+        timeout: Duration,
+        supervisor: &dyn Supervisor,
+    ) -> Result<Result<(), Fault>, Setback> {
+        // Otherwise the signal thread would reap the run.
+        let _deferral = self.signals.defer();
+        let (run, tail) = match self.start_script(script) {
+            Ok(started) => started,
+            Err(failure) => return Ok(Err(Fault::new(format!("{option} {failure}")))),
+        };
+
+        let Err(failure) = self.await_script(run, timeout, supervisor)? else { return Ok(Ok(())) };
+        Ok(Err(Fault { reason: format!("{option} {failure}"), output: tail.finish() }))
+    }
+
+    fn start_script(&mut self, script: &str) -> Result<(ShellRun, OutputTail), RunFailure> {
+        let (tail, errors) = OutputTail::start(io::sink()).map_err(RunFailure::NotStarted)?;
+        let output = errors.try_clone().map_err(RunFailure::NotStarted)?;
+        let variables = self.target.variables();
+        let run =
+            ShellRun::start_with(script, |process| process.envs(variables).stdout(output).stderr(errors))?;
+        self.target.exclude(run.pid);
+        Ok((run, tail))
+    }
+
+    fn await_script(
+        &mut self,
+        mut run: ShellRun,
+        timeout: Duration,
+        supervisor: &dyn Supervisor,
+    ) -> Result<Result<(), RunFailure>, Setback> {
+        let deadline = BootTime::now() + timeout;
+        let mut result = None;
+        loop {
+            let activity = self.advance(supervisor, &mut |pid, status| {
+                if let Some(own) = run.on_exit(pid, status) {
+                    result = Some(own);
+                }
+            })?;
+            if let Some(result) = result {
+                return Ok(result);
+            }
+            if deadline.has_passed() {
+                return Ok(Err(RunFailure::Timeout(timeout)));
+            }
+            self.signals.pause(activity.time_left.min(deadline.time_left()));
+        }
+    }
+
+    fn await_activation(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
+        self.wait(BootTime::NEVER, supervisor, |activity| !activity.is_activating)
+    }
+
+    fn await_approval(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
+        self.wait(BootTime::NEVER, supervisor, |_| supervisor.approves())
+    }
+
+    fn pause_until(&mut self, time: BootTime, supervisor: &dyn Supervisor) -> Result<(), Setback> {
+        self.wait(time, supervisor, |_| false)
+    }
+
+    fn wait(
+        &mut self,
+        deadline: BootTime,
+        supervisor: &dyn Supervisor,
+        is_done: impl Fn(Activity) -> bool,
+    ) -> Result<(), Setback> {
+        loop {
+            let activity = self.advance(supervisor, &mut |_, _| {})?;
+            if is_done(activity) || deadline.has_passed() {
+                return Ok(());
+            }
+            self.signals.pause(activity.time_left.min(deadline.time_left()));
+        }
+    }
+
+    fn advance(
+        &mut self,
+        supervisor: &dyn Supervisor,
+        on_exit: &mut dyn FnMut(Pid, WaitStatus),
+    ) -> Result<Activity, Setback> {
+        if let Some(fault) = supervisor.objection() {
+            return Err(Setback::Fault(fault));
+        }
+        self.target.advance(&mut Caller { on_exit, has_given_up: &|| supervisor.objection().is_some() })
+    }
+}
+
+/// Outside a trial, there is nothing to go back to.
+fn warn_and_continue(setback: Setback) -> Result<(), Failure> {
+    warn(&format!("{}; continuing", setback.into_fault()?.reason));
+    Ok(())
+}

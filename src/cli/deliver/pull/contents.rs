@@ -1,0 +1,52 @@
+//! Which files a set of keys gives: one for each key, or one for each template.
+
+use crate::cli::deliver::file_names::check_names;
+use crate::cli::deliver::prefix::Entry;
+use crate::cli::deliver::pull::options::FileOptions;
+use crate::cli::deliver::template::Template;
+use crate::cli::failure::Failure;
+use crate::cli::process::table::quoted;
+use crate::client::watch::KeySet;
+
+pub(super) struct Contents<'a> {
+    options: &'a FileOptions,
+    templates: Vec<Template>,
+}
+
+impl<'a> Contents<'a> {
+    /// Reads the templates.
+    pub(super) fn new(options: &'a FileOptions) -> Result<Contents<'a>, Failure> {
+        let mut templates: Vec<Template> = Vec::new();
+        for path in &options.templates {
+            let template = Template::load(path)?;
+            if templates.iter().any(|other| other.file_name() == template.file_name()) {
+                let name = quoted(template.file_name());
+                return Err(Failure::usage(format!("two templates would write {name}; rename one of them")));
+            }
+            templates.push(template);
+        }
+        Ok(Contents { options, templates })
+    }
+
+    /// Passes one entry for each file to `take`.
+    pub(super) fn with_files<R>(
+        &self,
+        set: &KeySet,
+        take: impl FnOnce(&[Entry<'_>]) -> Result<R, Failure>,
+    ) -> Result<R, Failure> {
+        let prefix = &self.options.prefix;
+        let keys =
+            if self.options.allow_empty { prefix.entries(set) } else { prefix.required_entries(set)? };
+        let mut rendered = Vec::new();
+        for template in &self.templates {
+            rendered.push((template.file_name(), template.render(&keys)?));
+        }
+
+        let mut files = keys;
+        if !self.templates.is_empty() {
+            files = rendered.iter().map(|(name, value)| Entry { key: name, name, value }).collect();
+        }
+        check_names(&files)?;
+        take(&files)
+    }
+}

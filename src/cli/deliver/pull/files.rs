@@ -1,0 +1,365 @@
+//! The files of a directory, and the command that reloads them, as the target of a change.
+
+use std::io::ErrorKind;
+use std::{fs, mem};
+
+use rustix::process::Pid;
+
+use crate::cli::deliver::directory::Directory;
+use crate::cli::deliver::prefix::Entry;
+use crate::cli::deliver::pull::command::{PendingRun, PullCommand, Reloader, RunEnd};
+use crate::cli::deliver::pull::contents::Contents;
+use crate::cli::deliver::pull::guard::{check_directory, check_plan, warn_unless_writable};
+use crate::cli::deliver::pull::options::FileOptions;
+use crate::cli::deliver::pull::plan::PullPlan;
+use crate::cli::deliver::pull::revision::{pulled_revision, record_mirror, record_revision};
+use crate::cli::deliver::pull::{undo, writer};
+use crate::cli::deliver::report::{Report, Warnings};
+use crate::cli::deliver::target::{Activity, Caller, Setback, Target, Variables};
+use crate::cli::failure::Failure;
+use crate::cli::process::output::{print_line, warn};
+use crate::cli::process::running_command::IDLE_WAIT;
+use crate::cli::process::shell_run::reap_children;
+use crate::cli::process::signals::{Deferral, Signals};
+use crate::cli::process::table::{NameList, quoted};
+use crate::cli::slips::files::{CredentialFinder, describe_special_directory};
+use crate::client::rollout::Fault;
+use crate::client::watch::KeySet;
+
+pub(super) struct Files<'a> {
+    options: &'a FileOptions,
+    contents: &'a Contents<'a>,
+    reloader: Reloader<'a>,
+    signals: &'a Signals,
+    finder: CredentialFinder,
+    mount_warnings: Warnings,
+    empty_warnings: Warnings,
+    /// Each change is tried before it is kept.
+    has_trials: bool,
+    /// `--delete` does not hold for now.
+    pub(super) spares_surplus: bool,
+    /// The directory, while it is locked.
+    locked: Option<Directory>,
+    trial: Option<FileTrial<'a>>,
+    /// The revision of the files that are kept, or 0 if it is unknown.
+    revision: u64,
+    /// Files may have changed, in a pull that has not succeeded yet.
+    is_incomplete: bool,
+    /// The command has run with files that are not kept.
+    has_reloaded_trial: bool,
+    pending: Option<PendingRun>,
+    /// What the last pull has done, until it is printed.
+    report: Option<Report>,
+}
+
+/// New files that are in place, but not kept.
+struct FileTrial<'a> {
+    revision: u64,
+    /// A signal takes effect when the old files are back.
+    _deferral: Deferral<'a>,
+}
+
+impl<'a> Files<'a> {
+    pub(super) fn new(
+        options: &'a FileOptions,
+        contents: &'a Contents<'a>,
+        command: &'a PullCommand,
+        has_trials: bool,
+        finder: CredentialFinder,
+        signals: &'a Signals,
+    ) -> Files<'a> {
+        Files {
+            options,
+            contents,
+            reloader: Reloader { command, has_trials, signals },
+            signals,
+            finder,
+            mount_warnings: Warnings::default(),
+            empty_warnings: Warnings::default(),
+            has_trials,
+            spares_surplus: false,
+            locked: None,
+            trial: None,
+            revision: pulled_revision(&options.directory, &options.prefix).unwrap_or(0),
+            is_incomplete: false,
+            has_reloaded_trial: false,
+            pending: None,
+            report: None,
+        }
+    }
+
+    /// Goes back from the trial of an earlier process, and returns whether there was one.
+    pub(super) fn recover(&mut self) -> Result<bool, Failure> {
+        if undo::has_folder(&self.options.directory) {
+            self.lock()?;
+            self.locked = None;
+        }
+        Ok(mem::take(&mut self.is_incomplete))
+    }
+
+    /// Waits until no other pull writes, and goes back if one has not finished. The directory need not exist.
+    pub(super) fn lock(&mut self) -> Result<(), Failure> {
+        if self.locked.is_some() {
+            return Ok(());
+        }
+        let path = &self.options.directory;
+        let directory = match Directory::open_locked(path) {
+            Ok(directory) => directory,
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            Err(error) => return Err(Failure::cannot_write(path, &error)),
+        };
+
+        let shown = quoted(&path.to_string_lossy());
+        if self.options.dry_run {
+            if undo::has_folder(path) {
+                warn(&format!(
+                    "a pull to {shown} was interrupted; a real run first brings its old files back"
+                ));
+            }
+        } else if undo::go_back(&directory)? {
+            self.is_incomplete = true;
+            warn(&format!("a pull to {shown} was interrupted in its trial; the old files are back"));
+        }
+        self.locked = Some(directory);
+        Ok(())
+    }
+
+    pub(super) fn print_report(&mut self) -> Result<(), Failure> {
+        let Some(report) = self.report.take() else { return Ok(()) };
+        let printed = print_line(report.text("file", self.options.dry_run));
+        // The files matter more than the log: it may be on a full disk, or its reader may be gone.
+        if self.options.watch { Ok(()) } else { printed }
+    }
+
+    fn deletes(&self) -> bool {
+        self.options.delete && !self.spares_surplus
+    }
+
+    /// Returns whether the directory has the keys. Without `may_change`, it must have them already.
+    fn pull(&mut self, set: &KeySet, may_change: bool) -> Result<bool, Failure> {
+        // It may be a typo.
+        if self.options.allow_empty && set.values.is_empty() {
+            self.empty_warnings.warn(format!(
+                "no key begins with {}; going on without keys",
+                quoted(&self.options.prefix.0)
+            ));
+        }
+
+        let contents = self.contents;
+        let result = self.lock().and_then(|()| {
+            contents.with_files(set, |entries| {
+                let plan = self.plan(entries)?;
+                let has_changes = self.is_incomplete || !plan.report.actions.is_empty();
+                if has_changes && !may_change {
+                    return Ok(false);
+                }
+                self.execute(&plan, set.revision)?;
+                self.report = Some(plan.report);
+                Ok(true)
+            })
+        });
+        if self.trial.is_none() {
+            self.locked = None;
+        }
+        result
+    }
+
+    fn plan<'e>(&mut self, entries: &[Entry<'e>]) -> Result<PullPlan<'e>, Failure> {
+        let options = self.options;
+        if self.locked.is_none() && !options.dry_run {
+            let created = fs::create_dir_all(&options.directory)
+                .and_then(|()| Directory::open_locked(&options.directory));
+            self.locked = Some(created.map_err(|error| Failure::cannot_write(&options.directory, &error))?);
+        }
+
+        // Only now does a path such as new/.. lead anywhere.
+        if let Some(directory) = &self.locked
+            && options.delete
+            && !options.force
+        {
+            check_directory(&options.directory, directory, &options.prefix, entries)?;
+        }
+        let plan = PullPlan::new(entries, self.locked.as_ref(), self.deletes(), options.mode)?;
+        if let Some(directory) = &self.locked
+            && !options.force
+        {
+            check_plan(&plan, directory, &self.finder)?;
+        }
+
+        let mut mounts = NameList::default();
+        for path in &plan.mounts {
+            mounts.add(&path.to_string_lossy());
+        }
+        if let Some(mounts) = mounts.describe("mount point") {
+            self.mount_warnings.warn(format!("--delete stays on one file system, and leaves out {mounts}"));
+        }
+        Ok(plan)
+    }
+
+    fn execute(&mut self, plan: &PullPlan<'_>, revision: u64) -> Result<(), Failure> {
+        if self.options.dry_run {
+            warn_unless_writable(plan, &self.options.directory);
+            return Ok(());
+        }
+
+        let directory = self.locked.as_ref().expect("the plan has created it");
+        let has_changes = !plan.report.actions.is_empty();
+        self.is_incomplete |= has_changes;
+        if self.has_trials && has_changes {
+            self.trial = Some(FileTrial { revision, _deferral: self.signals.defer() });
+            return writer::execute(plan, directory, self.signals, |renames| {
+                undo::put_in_place(plan, directory, renames)
+            });
+        }
+
+        self.commit(directory, revision, has_changes, |on_staged| {
+            writer::execute(plan, directory, self.signals, |renames| {
+                on_staged();
+                writer::put_in_place(plan, directory, renames)
+            })
+        })?;
+        self.revision = revision;
+        Ok(())
+    }
+
+    /// Notes what the directory has after `change`. That calls its argument just before the new files count.
+    fn commit(
+        &self,
+        directory: &Directory,
+        revision: u64,
+        has_changes: bool,
+        change: impl FnOnce(&dyn Fn()) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let FileOptions { prefix, directory: path, .. } = self.options;
+        let pulled = pulled_revision(path, prefix);
+        // A new attribute would wake the programs that watch the directory.
+        let is_unchanged = !has_changes && pulled.is_some_and(|old| old <= revision);
+        let record = || {
+            if self.options.stale || !is_unchanged {
+                record_revision(directory, prefix, revision);
+            }
+        };
+        // After a power cut, no file may be newer than the recorded revision.
+        change(&|| {
+            if pulled.is_some() {
+                record();
+            }
+        })?;
+
+        // Files that were spared are still of an unknown revision.
+        if self.deletes() == self.options.delete {
+            record();
+        }
+        if self.deletes() && describe_special_directory(path).is_some() {
+            record_mirror(directory, prefix);
+        }
+        Ok(())
+    }
+
+    fn current_revision(&self) -> u64 {
+        self.trial.as_ref().map_or(self.revision, |trial| trial.revision)
+    }
+
+    fn reload_if_due(&mut self, caller: &Caller<'_>) -> Result<(), Setback> {
+        let Some(run) = self.pending.take_if(|run| run.due_at.has_passed()) else { return Ok(()) };
+        self.has_reloaded_trial = self.trial.is_some();
+        match self.reloader.run(run, caller.has_given_up) {
+            Ok(RunEnd::Succeeded) => Ok(()),
+            Ok(RunEnd::Retry(retry)) => {
+                self.pending = Some(retry);
+                Ok(())
+            }
+            Ok(RunEnd::Failed(fault)) => Err(Setback::Fault(fault)),
+            Err(failure) if self.trial.is_some() => Err(Setback::Fault(Fault::new(failure))),
+            Err(failure) => Err(Setback::Exit(failure)),
+        }
+    }
+}
+
+impl Target for Files<'_> {
+    const NOUN: &'static str = "files";
+    const OUTDATED_WARNING: &'static str = "the files are not current, still trying";
+    const IS_PROGRAM: bool = false;
+
+    fn adopt(&mut self, set: &KeySet) -> bool {
+        self.pull(set, false) == Ok(true)
+    }
+
+    fn place(&mut self, set: &KeySet) -> Result<bool, Failure> {
+        self.pull(set, true)?;
+        Ok(mem::take(&mut self.is_incomplete))
+    }
+
+    fn activate(&mut self) {
+        self.pending = Some(PendingRun::first(self.current_revision()));
+    }
+
+    fn keep(&mut self) -> Result<(), Failure> {
+        if let Some(trial) = &self.trial {
+            let directory = self.locked.as_ref().expect("it is locked throughout a trial");
+            self.commit(directory, trial.revision, true, |before_keeping| {
+                before_keeping();
+                undo::keep(directory)
+            })?;
+            self.revision = trial.revision;
+        }
+
+        self.has_reloaded_trial = false;
+        self.locked = None;
+        if self.options.watch {
+            self.print_report()?;
+        }
+        self.trial = None;
+        Ok(())
+    }
+
+    fn go_back(&mut self) -> Result<bool, Setback> {
+        self.trial = None;
+        self.pending = None;
+        self.report = None;
+        // Until the command has run, no other pull may show it files that are not validated.
+        let restored = match &self.locked {
+            Some(directory) => undo::go_back(directory).map(drop),
+            None if undo::has_folder(&self.options.directory) => self.lock(),
+            None => Ok(()),
+        };
+        if restored.is_err() || !self.has_reloaded_trial {
+            self.locked = None;
+        }
+        restored.map_err(Setback::Unplaced)?;
+
+        self.is_incomplete = false;
+        if self.has_reloaded_trial {
+            self.activate();
+        }
+        Ok(self.has_reloaded_trial)
+    }
+
+    fn advance(&mut self, caller: &mut Caller<'_>) -> Result<Activity, Setback> {
+        reap_children(&mut *caller.on_exit);
+        // The command must not see the files of an incomplete pull.
+        let reloaded =
+            if self.is_incomplete || self.signals.is_pending() { Ok(()) } else { self.reload_if_due(caller) };
+        if self.trial.is_none() && self.pending.is_none() {
+            self.locked = None;
+        }
+        if self.signals.is_pending() {
+            return Err(Setback::Fault(Fault::new("a signal has stopped keva")));
+        }
+        reloaded?;
+
+        let mut time_left = IDLE_WAIT;
+        if let Some(run) = self.pending
+            && !self.is_incomplete
+        {
+            time_left = run.due_at.time_left();
+        }
+        Ok(Activity { is_activating: self.pending.is_some(), time_left })
+    }
+
+    fn variables(&self) -> Variables {
+        Variables::from([(String::from("KEVA_REVISION"), self.current_revision().to_string().into())])
+    }
+
+    fn exclude(&mut self, _: Pid) {}
+}

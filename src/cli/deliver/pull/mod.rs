@@ -1,0 +1,285 @@
+//! `keva pull`.
+//!
+//! | file | what it holds |
+//! |---|---|
+//! | `options`, `contents` | which files the keys give |
+//! | `plan`, `guard` | what must change in the directory, and what must not |
+//! | `writer`, `undo` | how it changes, and the way back |
+//! | `revision` | what is noted about the directory |
+//! | `files`, `command` | the order of these steps, and the reload |
+
+mod command;
+mod contents;
+mod files;
+mod guard;
+mod options;
+mod plan;
+mod revision;
+mod undo;
+mod writer;
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::cli::deliver::delivery::{Delivery, Unsupervised};
+use crate::cli::deliver::fallback::{FALLBACK_DEFAULT, FALLBACK_HELP, Fallback, FirstRead};
+use crate::cli::deliver::follow::{follow, try_first};
+use crate::cli::deliver::pull::command::PullCommand;
+use crate::cli::deliver::pull::contents::Contents;
+use crate::cli::deliver::pull::files::Files;
+use crate::cli::deliver::pull::options::FileOptions;
+use crate::cli::deliver::pull::revision::pulled_revision;
+use crate::cli::deliver::rollout::link::RolloutLink;
+use crate::cli::deliver::target::Setback;
+use crate::cli::deliver::trial_options::TrialOptions;
+use crate::cli::duration::{duration, duration_or_zero};
+use crate::cli::failure::Failure;
+use crate::cli::keys::mirror::{Mirror, SETTLE_DEFAULT, SETTLE_HELP};
+use crate::cli::process::output::warn;
+use crate::cli::process::signals::Signals;
+use crate::cli::slips::files::CredentialFinder;
+use crate::client::Client;
+use crate::client::rollout::Rollout;
+use crate::client::watch::KeySet;
+use crate::util::systemd::notify_ready;
+
+/// The arguments of `keva pull`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(after_help = "\
+Each key becomes one file, all from the same revision. Only files that differ are written, and they keep \
+their permissions. All are put aside first, so a full disk changes none. Nothing is written if the prefix \
+has no keys, or if a key cannot be a file in the directory. keva follows no symbolic link, and leaves .git \
+alone.
+
+  keva pull nginx/ /etc/nginx/conf.d --delete
+
+With --watch, keva keeps running. It runs the command after the first pull, and after each later one that has \
+changed a file. If a later pull fails, keva warns, and tries again. KEVA_REVISION has the revision.
+
+  keva pull --watch nginx/ /etc/nginx/conf.d --command-timeout 30s --command-retries 5 -- nginx -s reload
+
+With --validate, --check or --rollout, each change is a trial: if the validation, the command or the check fails, \
+the old files come back. See keva help rollout.
+
+  keva pull --watch nginx/ /etc/nginx/conf.d --rollout --validate 'nginx -tq' --check 'curl -fsS localhost' \
+-- reload-nginx")]
+pub struct Pull {
+    #[command(flatten)]
+    files: FileOptions,
+
+    #[arg(long, value_name = "TIME", value_parser = duration, requires = "stale")]
+    #[arg(default_value = FALLBACK_DEFAULT, help = FALLBACK_HELP)]
+    fallback_after: Duration,
+
+    #[arg(long, value_name = "TIME", value_parser = duration_or_zero, requires = "watch")]
+    #[arg(default_value = SETTLE_DEFAULT, help = SETTLE_HELP)]
+    settle: Duration,
+
+    // Boxed, because all commands are variants of one enum.
+    #[command(flatten)]
+    trial: Box<TrialOptions>,
+
+    #[command(flatten)]
+    command: PullCommand,
+}
+
+type FileDelivery<'a> = Delivery<'a, Files<'a>>;
+
+impl Pull {
+    /// Writes the keys as files, once or after each change.
+    pub(crate) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
+        self.check_options(&client)?;
+        let rollout = if self.trial.rollout { Some(Rollout::new(&self.files.prefix.0)?) } else { None };
+        let contents = Contents::new(&self.files)?;
+        let finder = CredentialFinder::new(&client);
+        let files =
+            Files::new(&self.files, &contents, &self.command, self.trial.are_given(), finder, signals);
+        let delivery = Delivery::new(files, &self.trial, signals);
+
+        if !self.files.watch {
+            self.pull_once(delivery, client, &contents)
+        } else if self.trial.are_given() {
+            self.watch_with_trials(delivery, client, &contents, rollout)
+        } else {
+            self.watch(delivery, client, &contents)
+        }
+    }
+
+    fn check_options(&self, client: &Client) -> Result<(), Failure> {
+        let FileOptions { directory, delete, force, watch, templates, .. } = &self.files;
+        if self.trial.rollout && !watch {
+            return Err(Failure::usage("--rollout needs --watch: a host waits for its turn"));
+        }
+        if *delete {
+            if let Some(access_file) = client.access_path() {
+                self.check_outside(access_file, "the access file")?;
+            }
+            for template in templates {
+                self.check_outside(template, "the template")?;
+            }
+        }
+        if !delete && !force && directory == Path::new("/") {
+            warn("the files go to the root directory; is a variable empty?");
+        }
+        Ok(())
+    }
+
+    /// Refuses to delete a file that this command needs.
+    fn check_outside(&self, needed: &Path, description: &str) -> Result<(), Failure> {
+        if let Ok(directory) = self.files.directory.canonicalize()
+            && let Ok(file) = needed.canonicalize()
+            && file.starts_with(directory)
+        {
+            let file = needed.display();
+            return Err(Failure::usage(format!(
+                "--delete would delete {description} {file}; name another directory"
+            )));
+        }
+        Ok(())
+    }
+
+    fn pull_once(
+        &self,
+        mut delivery: FileDelivery<'_>,
+        mut client: Client,
+        contents: &Contents<'_>,
+    ) -> Result<(), Failure> {
+        // The lock comes first. Otherwise these keys could overwrite newer ones of the pull that has it.
+        delivery.target.lock()?;
+        let first = if self.files.stale {
+            self.read_or_fall_back(&client, contents)?
+        } else {
+            FirstRead::Current(self.files.prefix.read(&mut client)?)
+        };
+        self.pull_first(&mut delivery, first, contents)
+    }
+
+    fn watch(
+        &self,
+        mut delivery: FileDelivery<'_>,
+        client: Client,
+        contents: &Contents<'_>,
+    ) -> Result<(), Failure> {
+        delivery.target.recover()?;
+        let mut first = None;
+        if self.files.stale {
+            first = Some(self.read_or_fall_back(&client, contents)?);
+        }
+        let mut mirror = self.start_mirror(client, delivery.signals)?;
+        let first = match first {
+            Some(first) => first,
+            None => FirstRead::Current(mirror.next(delivery.signals)?),
+        };
+
+        delivery.target.lock()?;
+        self.pull_first(&mut delivery, first, contents)?;
+        delivery.start()?;
+        follow(delivery, mirror, None)
+    }
+
+    /// The service starts with the last good files before any request, and no change ends this process.
+    fn watch_with_trials(
+        &self,
+        mut delivery: FileDelivery<'_>,
+        client: Client,
+        contents: &Contents<'_>,
+        rollout: Option<Rollout>,
+    ) -> Result<(), Failure> {
+        let has_files = delivery.target.recover()? || self.pulled_revision().is_some();
+        if let Err(error) = notify_ready() {
+            warn(&format!("cannot notify systemd that the files are ready: {error}"));
+        }
+        if has_files {
+            delivery.start()?;
+        }
+
+        let mut stale_set = None;
+        if self.files.stale && !(has_files && self.trial.rollout) {
+            let first = self.read_or_fall_back(&client, contents)?;
+            if matches!(first, FirstRead::Outage { .. }) {
+                stale_set = self.choose_first(&mut delivery.target, first, contents);
+            }
+        }
+
+        let signals = delivery.signals;
+        let link = match rollout {
+            Some(rollout) => Some(RolloutLink::start(&client, rollout, &self.files.directory, signals)?),
+            None => None,
+        };
+        let mut mirror = self.start_mirror(client, signals)?;
+        if let Some(set) = stale_set {
+            try_first(&mut delivery, &set, &mut mirror)?;
+        }
+        delivery.target.spares_surplus = false;
+        follow(delivery, mirror, link)
+    }
+
+    fn start_mirror(&self, client: Client, signals: &Signals) -> Result<Mirror, Failure> {
+        Mirror::start(client, self.files.prefix.0.clone(), self.settle, signals)
+    }
+
+    fn pulled_revision(&self) -> Option<u64> {
+        pulled_revision(&self.files.directory, &self.files.prefix)
+    }
+
+    fn read_or_fall_back(&self, client: &Client, contents: &Contents<'_>) -> Result<FirstRead, Failure> {
+        let fallback = Fallback {
+            after: self.fallback_after,
+            is_endless: self.files.watch,
+            has_own: self.pulled_revision().is_some(),
+            accepts: &|set| contents.with_files(set, |_| Ok(())).is_ok(),
+        };
+        fallback.read(client, &self.files.prefix)
+    }
+
+    fn pull_first(
+        &self,
+        delivery: &mut FileDelivery<'_>,
+        first: FirstRead,
+        contents: &Contents<'_>,
+    ) -> Result<(), Failure> {
+        let Some(set) = self.choose_first(&mut delivery.target, first, contents) else { return Ok(()) };
+        delivery.deliver(&set, &Unsupervised).map_err(Setback::into_failure)?;
+        delivery.target.spares_surplus = false;
+        delivery.target.print_report()
+    }
+
+    /// `None` if the files stay as they are.
+    fn choose_first(
+        &self,
+        files: &mut Files<'_>,
+        first: FirstRead,
+        contents: &Contents<'_>,
+    ) -> Option<KeySet> {
+        let directory = &self.files.directory;
+        let pulled = self.pulled_revision();
+        let is_safe = |set: &KeySet| match pulled {
+            Some(revision) => set.revision >= revision,
+            None => {
+                let exists = contents.with_files(set, |entries| {
+                    Ok(entries.iter().any(|entry| directory.join(entry.name).exists()))
+                });
+                exists == Ok(false)
+            }
+        };
+
+        match first {
+            FirstRead::Current(set) => Some(set),
+            FirstRead::Outage { stale: Some(set), cause } if is_safe(&set) => {
+                let revision = set.revision;
+                warn(&format!("using the keys of one node, which may be old (revision {revision}): {cause}"));
+                let is_empty = fs::read_dir(directory).map_or(true, |mut files| files.next().is_none());
+                files.spares_surplus = pulled.is_none() && !is_empty;
+                Some(set)
+            }
+            FirstRead::Outage { cause, .. } => {
+                let revision = pulled.map_or(String::from("unknown"), |revision| revision.to_string());
+                warn(&format!("keeping the files, which may be old (revision {revision}): {cause}"));
+                None
+            }
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! The way back from a pull. It survives `kill -9` and a power cut, and needs no space.
+//!
+//! A private folder gets a hard link to each file that is replaced, and then a list of all paths that change. What the
+//! pull deletes is moved there. The name of each is its position in the list. While the list exists, the pull is not
+//! kept, and any later pull goes back first.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::fs;
+use std::path::{Component, Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use crate::cli::deliver::directory::{Directory, Kind, NewFile, Tree, UNDO_FOLDER};
+use crate::cli::deliver::pull::plan::PullPlan;
+use crate::cli::deliver::pull::writer::{Renames, rename_all};
+use crate::cli::failure::Failure;
+use crate::cli::process::output::warn;
+use crate::client::watch::SET_BYTES_MAX;
+
+const LIST: &str = "list";
+const UNFINISHED_LIST: &str = "list.part";
+
+/// The paths that a pull changes.
+#[derive(Serialize, Deserialize, Default)]
+struct UndoList {
+    /// What must go before the new files come.
+    obstacles: Vec<OsString>,
+    replaced: Vec<OsString>,
+    surplus: Vec<OsString>,
+    /// A folder comes before its content.
+    created: Vec<OsString>,
+}
+
+/// The real path of something old, and its path in the folder.
+type Saved<'a> = (&'a Path, PathBuf);
+
+impl UndoList {
+    fn of(plan: &PullPlan<'_>) -> UndoList {
+        let mut list = UndoList {
+            obstacles: tops(&plan.obstacles),
+            surplus: tops(&plan.surplus),
+            ..UndoList::default()
+        };
+        list.created.extend(plan.new_folders.iter().map(OsString::from));
+        for file in &plan.writes {
+            let paths = if file.replaces { &mut list.replaced } else { &mut list.created };
+            paths.push(file.path.into());
+        }
+        list
+    }
+
+    /// The obstacles, the replaced files and the surplus.
+    fn saved(&self) -> [Vec<Saved<'_>>; 3] {
+        let mut numbers = 0_usize..;
+        [&self.obstacles, &self.replaced, &self.surplus].map(|paths| {
+            let numbered = paths.iter().zip(&mut numbers);
+            numbered.map(|(path, number)| (Path::new(path), in_folder(&number.to_string()))).collect()
+        })
+    }
+
+    fn stays_inside(&self) -> bool {
+        let is_inside = |path: &OsString| {
+            !path.is_empty() && Path::new(path).components().all(|part| matches!(part, Component::Normal(_)))
+        };
+        [&self.obstacles, &self.replaced, &self.surplus, &self.created].into_iter().flatten().all(is_inside)
+    }
+}
+
+/// A folder is moved with its content.
+fn tops(tree: &Tree) -> Vec<OsString> {
+    let is_top = |path: &&PathBuf| !path.parent().is_some_and(|folder| tree.contains_key(folder));
+    tree.keys().filter(is_top).map(OsString::from).collect()
+}
+
+fn in_folder(name: &str) -> PathBuf {
+    Path::new(UNDO_FOLDER).join(name)
+}
+
+/// Puts the files of a plan in place, so that [`go_back`] can restore the old ones, even after a failure.
+pub(super) fn put_in_place(
+    plan: &PullPlan<'_>,
+    directory: &Directory,
+    renames: &Renames<'_>,
+) -> Result<(), Failure> {
+    let list = UndoList::of(plan);
+    let [obstacles, replaced, surplus] = list.saved();
+
+    directory.create_private_folder(Path::new(UNDO_FOLDER))?;
+    for (path, saved) in &replaced {
+        directory.link_or_copy(path, saved, SET_BYTES_MAX)?;
+    }
+    write_list(directory, &list)?;
+
+    move_aside(directory, &obstacles)?;
+    rename_all(directory, renames)?;
+    move_aside(directory, &surplus)
+}
+
+fn write_list(directory: &Directory, list: &UndoList) -> Result<(), Failure> {
+    let content = rmp_serde::to_vec_named(list).expect("it has only bytes");
+    let path = in_folder(LIST);
+    let temp = in_folder(UNFINISHED_LIST);
+    directory.write_aside(&NewFile { path: &path, content: &content, replaces: false, mode: None }, &temp)?;
+    directory.rename(&temp, &path)?;
+    directory.sync_folder(Path::new(UNDO_FOLDER))?;
+    directory.sync_folder(Path::new(""))
+}
+
+fn move_aside(directory: &Directory, old: &[Saved<'_>]) -> Result<(), Failure> {
+    if old.is_empty() {
+        return Ok(());
+    }
+    for (path, saved) in old {
+        directory.move_aside(path, saved)?;
+    }
+    directory.sync_folder(Path::new(UNDO_FOLDER))?;
+    sync_parents(directory, old.iter().map(|(path, _)| *path))
+}
+
+/// After this, the new files stay. After a failure, [`go_back`] gives all old files or leaves all new ones.
+pub(super) fn keep(directory: &Directory) -> Result<(), Failure> {
+    directory.remove(&in_folder(LIST), Kind::File)?;
+    // Without the list, there is no way back. So nothing fails from here on, and the next pull tries again.
+    if let Err(failure) = remove_folder(directory) {
+        warn(&failure.reason);
+    }
+    Ok(())
+}
+
+pub(super) fn has_folder(path: &Path) -> bool {
+    path.join(UNDO_FOLDER).symlink_metadata().is_ok_and(|metadata| metadata.is_dir())
+}
+
+/// Restores the old files of a pull that was not kept, and returns whether there was one. It can be interrupted and
+/// repeated at any point.
+pub(super) fn go_back(directory: &Directory) -> Result<bool, Failure> {
+    if directory.kind(Path::new(UNDO_FOLDER))? != Some(Kind::Folder) {
+        return Ok(false);
+    }
+
+    let list = read_list(directory)?;
+    if let Some(list) = &list {
+        restore(directory, list)?;
+        directory.remove(&in_folder(LIST), Kind::File)?;
+    }
+    remove_folder(directory)?;
+    Ok(list.is_some())
+}
+
+fn read_list(directory: &Directory) -> Result<Option<UndoList>, Failure> {
+    let refuse = |problem: &str| {
+        let shown = directory.shown(Path::new(UNDO_FOLDER));
+        Failure::failed(format!("{shown} may have the files from before an unfinished pull, but {problem}"))
+    };
+    // Its list would make this user delete files.
+    if !directory.is_trusted(Path::new(UNDO_FOLDER))? {
+        return Err(refuse("it belongs to another user; pull as that user, or delete it"));
+    }
+    if directory.kind(&in_folder(LIST))?.is_none() {
+        return Ok(None);
+    }
+
+    let list = rmp_serde::from_slice(&directory.read(&in_folder(LIST), SET_BYTES_MAX)?).ok();
+    match list.filter(UndoList::stays_inside) {
+        Some(list) => Ok(Some(list)),
+        None => Err(refuse("its list is damaged; take what you need from it, and delete it")),
+    }
+}
+
+fn restore(directory: &Directory, list: &UndoList) -> Result<(), Failure> {
+    let [obstacles, replaced, surplus] = list.saved();
+
+    // While an obstacle is in its place, no new file is, and their names may be the same.
+    let mut are_obstacles_aside = true;
+    for (_, saved) in &obstacles {
+        are_obstacles_aside &= directory.kind(saved)?.is_some();
+    }
+    if are_obstacles_aside {
+        remove_created(directory, list)?;
+    }
+
+    let old = [obstacles, replaced, surplus].concat();
+    for (path, saved) in &old {
+        if directory.kind(saved)?.is_some() {
+            directory.rename(saved, path)?;
+        }
+    }
+    sync_parents(directory, old.iter().map(|(path, _)| *path))
+}
+
+fn remove_created(directory: &Directory, list: &UndoList) -> Result<(), Failure> {
+    for path in list.created.iter().rev().map(Path::new) {
+        match directory.kind(path)? {
+            None => {}
+            // Another program has put a file there.
+            Some(Kind::Folder)
+                if fs::read_dir(directory.full_path(path)).is_ok_and(|mut files| files.next().is_some()) => {}
+            Some(kind) => directory.remove(path, kind)?,
+        }
+    }
+    sync_parents(directory, list.created.iter().map(Path::new))
+}
+
+fn sync_parents<'a>(directory: &Directory, paths: impl Iterator<Item = &'a Path>) -> Result<(), Failure> {
+    for folder in paths.filter_map(Path::parent).collect::<BTreeSet<_>>() {
+        if folder.as_os_str().is_empty() || directory.kind(folder)? == Some(Kind::Folder) {
+            directory.sync_folder(folder)?;
+        }
+    }
+    Ok(())
+}
+
+/// A list must not come back after a power cut, when some of its files are gone.
+fn remove_folder(directory: &Directory) -> Result<(), Failure> {
+    let folder = Path::new(UNDO_FOLDER);
+    directory.sync_folder(folder)?;
+    fs::remove_dir_all(directory.full_path(folder))
+        .map_err(|error| Failure::failed(format!("cannot delete {}: {error}", directory.shown(folder))))
+}

@@ -1,0 +1,224 @@
+//! Joins the main thread to a rollout. One thread takes the turns and another keeps the report, so the main thread never
+//! waits for the network: it can always go back, and pass signals on.
+
+use std::io::Write as _;
+use std::os::unix::net::UnixStream;
+use std::path::{self, Path};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use crate::cli::deliver::delivery::Supervisor;
+use crate::cli::deliver::report::Warnings;
+use crate::cli::failure::Failure;
+use crate::cli::process::running_command::IDLE_WAIT;
+use crate::cli::process::signals::Signals;
+use crate::client::lock::HeldKey;
+use crate::client::rollout::{Fault, Member, Participant, REPORT_TTL, Report, Rollout, Service, Step};
+use crate::client::watch::{KeySet, Values};
+use crate::client::{Client, Error, Refusal};
+
+/// The pause after a report that could not be written.
+const REPORT_RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// The main thread's end.
+#[derive(Clone, Default)]
+pub(in crate::cli::deliver) struct RolloutLink {
+    state: Arc<Mutex<LinkState>>,
+    changed: Arc<Condvar>,
+}
+
+/// The steps that the main thread begins. The others end a trial.
+pub(in crate::cli::deliver) enum Task {
+    Adopt(KeySet),
+    Examine,
+    Try(KeySet),
+}
+
+#[derive(Default)]
+struct LinkState {
+    next_step: Option<Step>,
+    /// What the rollout is told next.
+    answer: Option<Result<(), Fault>>,
+    /// How the last task has ended. A trial that has passed can still fail, up to its end.
+    last_result: Option<Result<(), Fault>>,
+    watched_keys: Option<Values>,
+    has_new_keys: bool,
+    unwritten_report: Option<String>,
+}
+
+/// The end of the thread that takes the turns.
+struct LinkedService {
+    link: RolloutLink,
+    waker: UnixStream,
+    folder: String,
+    warnings: Warnings,
+}
+
+impl RolloutLink {
+    /// `path` tells this follower from others on its host.
+    pub(in crate::cli::deliver) fn start(
+        client: &Client,
+        rollout: Rollout,
+        path: &Path,
+        signals: &Signals,
+    ) -> Result<RolloutLink, Failure> {
+        let link = RolloutLink::default();
+        let path = path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        let member = Member { host: client.host().name(), path: path.to_string_lossy().into_owned() };
+
+        let reporter = link.clone();
+        let report_key = rollout.new_report_key(client.host());
+        spawn_with(client, move |client| reporter.keep_report(client, &report_key))?;
+
+        let service = LinkedService {
+            link: link.clone(),
+            waker: signals.waker()?,
+            folder: rollout.folder(),
+            warnings: Warnings::default(),
+        };
+        let mut participant = Participant::new(rollout, member, service);
+        spawn_with(client, move |client| {
+            loop {
+                participant.advance(client);
+            }
+        })?;
+        Ok(link)
+    }
+
+    pub(in crate::cli::deliver) fn show_keys(&self, values: Values) {
+        self.update(|state| {
+            state.watched_keys = Some(values);
+            state.has_new_keys = true;
+        });
+    }
+
+    pub(in crate::cli::deliver) fn take_task(&self) -> Option<Task> {
+        let mut state = self.lock();
+        let answer = match state.next_step.take()? {
+            Step::Adopt(set) => return Some(Task::Adopt(set)),
+            Step::Examine => return Some(Task::Examine),
+            Step::Try(set) => return Some(Task::Try(set)),
+            Step::Keep => state.last_result.take().expect("only a trial that has passed is kept"),
+            // The trial may have been given up before it began.
+            Step::GoBack(fault) => state.last_result.take().unwrap_or(Err(fault)),
+        };
+        state.answer = Some(answer);
+        self.changed.notify_all();
+        None
+    }
+
+    pub(in crate::cli::deliver) fn finish_task(&self, result: Result<(), Fault>) {
+        self.update(|state| {
+            state.last_result = Some(result.clone());
+            state.offer(result);
+        });
+    }
+
+    /// Runs until the process ends, and then the key expires.
+    fn keep_report(&self, client: &mut Client, key: &str) {
+        let mut report = String::new();
+        let mut held_key = HeldKey::new(key, &report, REPORT_TTL);
+        let mut pause = IDLE_WAIT;
+        loop {
+            let newer = self.wait(pause, |state| state.unwritten_report.is_some()).unwritten_report.take();
+            if let Some(newer) = newer {
+                report = newer;
+                held_key = HeldKey::new(key, &report, REPORT_TTL);
+            }
+
+            let is_outdated = || self.lock().unwritten_report.is_some();
+            pause = REPORT_RETRY_PAUSE;
+            if held_key.keep(client, &is_outdated).is_err() {
+                continue;
+            }
+            if held_key.is_held() {
+                pause = held_key.due_at().time_left();
+            } else {
+                // An earlier report has arrived late.
+                held_key = HeldKey::new(key, &report, REPORT_TTL);
+            }
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, LinkState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn update(&self, change: impl FnOnce(&mut LinkState)) {
+        change(&mut self.lock());
+        self.changed.notify_all();
+    }
+
+    fn wait(&self, time: Duration, is_ready: impl Fn(&LinkState) -> bool) -> MutexGuard<'_, LinkState> {
+        let waited = self.changed.wait_timeout_while(self.lock(), time, |state| !is_ready(state));
+        waited.unwrap_or_else(PoisonError::into_inner).0
+    }
+}
+
+fn spawn_with(client: &Client, work: impl FnOnce(&mut Client) + Send + 'static) -> Result<(), Failure> {
+    let mut client = client.another();
+    let spawned = thread::Builder::new().spawn(move || work(&mut client));
+    spawned.map(drop).map_err(|error| Failure::no_thread(&error))
+}
+
+impl LinkState {
+    /// It must not be taken for the result of a later step.
+    fn offer(&mut self, answer: Result<(), Fault>) {
+        if self.next_step.is_none() {
+            self.answer = Some(answer);
+        }
+    }
+}
+
+impl Supervisor for RolloutLink {
+    fn objection(&self) -> Option<Fault> {
+        match self.lock().next_step.as_ref()? {
+            Step::Keep => None,
+            Step::GoBack(fault) => Some(fault.clone()),
+            Step::Adopt(_) | Step::Examine | Step::Try(_) => Some(Fault::new("the turn is lost")),
+        }
+    }
+
+    fn approves(&self) -> bool {
+        self.update(|state| state.offer(Ok(())));
+        matches!(self.lock().next_step, Some(Step::Keep))
+    }
+}
+
+impl Service for LinkedService {
+    fn begin(&mut self, step: Step) {
+        self.link.update(|state| {
+            if matches!(step, Step::Try(_)) {
+                state.last_result = None;
+            }
+            state.next_step = Some(step);
+            state.answer = None;
+        });
+        // A full socket wakes the main thread too.
+        let _ = self.waker.write(&[0]);
+    }
+
+    fn await_result(&mut self, time: Duration) -> Option<Result<(), Fault>> {
+        self.link.wait(time, |state| state.answer.is_some()).answer.take()
+    }
+
+    fn await_other_keys(&mut self, known: &Values, time: Duration) -> bool {
+        self.warnings.clear();
+        let mut state = self.link.wait(time, |state| state.has_new_keys);
+        state.has_new_keys = false;
+        state.watched_keys.as_ref().is_some_and(|keys| keys != known)
+    }
+
+    fn report(&mut self, report: &Report) {
+        self.link.update(|state| state.unwritten_report = Some(report.to_json()));
+    }
+
+    fn on_error(&mut self, error: &Error) {
+        let mut message = format!("cannot take part in the rollout, still trying: {error}");
+        if error.is_refused(Refusal::Forbidden) {
+            message += &format!("; the token needs --write {}", self.folder);
+        }
+        self.warnings.warn(message);
+    }
+}

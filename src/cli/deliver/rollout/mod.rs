@@ -1,0 +1,226 @@
+//! `keva rollout`, and the part of `pull` and `env` in a rollout.
+
+pub(super) mod link;
+
+use std::io::{self, IsTerminal as _};
+use std::time::Duration;
+
+use clap::{Args, value_parser};
+
+use crate::cli::deliver::prefix::Prefix;
+use crate::cli::deliver::report::{Warnings, one_line, with_output};
+use crate::cli::duration::{duration_or_zero, rough_text};
+use crate::cli::failure::Failure;
+use crate::cli::keys::mirror::Mirror;
+use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::output::{print, warn};
+use crate::cli::process::progress::ProgressMeter;
+use crate::cli::process::signals::Signals;
+use crate::cli::process::table::{aligned, counted, quoted};
+use crate::client::Client;
+use crate::client::rollout::{HostProgress, HostState, Rollout, Survey, Verdict};
+
+/// Most hosts that are shown. Any client with the right can write reports.
+const HOSTS_SHOWN_MAX: usize = 1_000;
+/// Hosts that were just started have reported by then.
+const MISSING_HOSTS_NOTICE: Duration = Duration::from_secs(3);
+/// A hint must not delay a push.
+const HINT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The arguments of `keva rollout`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(after_help = "\
+It waits until each keva pull --rollout and keva env --rollout of the prefix has the current keys, or until one \
+has failed. Then it shows each host's result, with the output of the command that has failed. It changes nothing.
+
+  keva push conf.d nginx/ --delete && keva rollout nginx/ --hosts 3
+
+Exit codes: 0 if all hosts have the keys, 1 if the rollout has failed, and 124 after --wait.")]
+pub(crate) struct AwaitRollout {
+    /// The prefix that the hosts follow
+    #[arg(value_parser = Prefix::parse)]
+    prefix: Prefix,
+
+    /// Wait until at least this many hosts have the keys; a host that is off does not report
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u32).range(1..))]
+    hosts: u32,
+
+    /// Give up after this time
+    #[arg(long, value_name = "TIME", value_parser = duration_or_zero, default_value = "10m")]
+    wait: Duration,
+}
+
+impl AwaitRollout {
+    /// Waits for the hosts, and prints their results.
+    pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
+        let deadline = BootTime::now() + self.wait;
+        let rollout = Rollout::new(&self.prefix.0)?;
+        let change = rollout.read_change(&mut client.call())?;
+        let reports = client.call().read_set(&rollout.folder())?;
+        let mut survey = Survey::new(&rollout, &change.hash, &reports.values);
+        if survey.hosts.is_empty() {
+            self.prefix.required_entries(&change.set)?;
+        }
+
+        if survey.verdict(self.hosts as usize) == Verdict::Open {
+            let mirror = Mirror::start(client.another(), rollout.folder(), Duration::ZERO, signals)?;
+            let mut observer = Observer {
+                client,
+                rollout: &rollout,
+                mirror,
+                hash: change.hash,
+                warnings: Warnings::default(),
+            };
+            survey = self.await_verdict(&mut observer, survey, deadline, signals)?;
+        }
+
+        let printed = print(table(&survey).as_bytes());
+        self.conclude(&survey, &rollout).and(printed)
+    }
+
+    fn await_verdict(
+        &self,
+        observer: &mut Observer<'_>,
+        mut survey: Survey,
+        deadline: BootTime,
+        signals: &Signals,
+    ) -> Result<Survey, Failure> {
+        let mut progress = ProgressMeter::start("waiting for the hosts");
+        let mut notice_at = BootTime::now() + MISSING_HOSTS_NOTICE;
+        while survey.verdict(self.hosts as usize) == Verdict::Open && !deadline.has_passed() {
+            if let Some(newer) = observer.take_survey(deadline)? {
+                survey = newer;
+                let done = survey.hosts.iter().filter(|host| !host.is_pending()).count();
+                progress.report(done as u64, survey.hosts.len().max(self.hosts as usize) as u64);
+                continue;
+            }
+
+            if notice_at.has_passed() {
+                notice_at = BootTime::NEVER;
+                if let Some(missing) = self.describe_missing_hosts(&survey) {
+                    warn(&format!("still waiting: {missing}"));
+                }
+            }
+            signals.pause(observer.mirror.time_left().min(deadline.min(notice_at).time_left()));
+        }
+        Ok(survey)
+    }
+
+    fn describe_missing_hosts(&self, survey: &Survey) -> Option<String> {
+        let count = survey.member_count();
+        if count >= self.hosts as usize {
+            return None;
+        }
+        Some(format!(
+            "{count} of {} report for {}; check that keva pull or keva env runs there with --rollout",
+            counted(self.hosts.into(), "host"),
+            quoted(&self.prefix.0)
+        ))
+    }
+
+    fn conclude(&self, survey: &Survey, rollout: &Rollout) -> Result<(), Failure> {
+        if survey.verdict(self.hosts as usize) == Verdict::Complete {
+            return Ok(());
+        }
+        if !survey.has_failure() {
+            let cause = self.describe_missing_hosts(survey);
+            let cause = cause.as_deref().unwrap_or("wait again, or see the logs of the hosts above");
+            return Err(Failure::busy(format!(
+                "the rollout is not complete after {}: {cause}",
+                rough_text(self.wait)
+            )));
+        }
+
+        let retry = format!("keva rm {}", quoted(&rollout.stop_key()));
+        Err(Failure::failed(match survey.stop.as_ref().map(|stop| stop.writer()) {
+            Some(Some(writer)) => {
+                format!(
+                    "{} stopped the rollout; correct the keys, or try again with: {retry}",
+                    one_line(&writer.host)
+                )
+            }
+            Some(None) => format!("the rollout is paused; continue it with: {retry}"),
+            None => String::from(
+                "the change has failed on a host that was sick before it; correct the keys, or repair that host: it \
+                 tries again when it is healthy",
+            ),
+        }))
+    }
+}
+
+/// Tells a user at a terminal that a write has not reached the hosts yet. The token need not have the right to look.
+pub(super) fn suggest_rollout(client: &Client, prefix: &str) {
+    if io::stderr().is_terminal()
+        && let Ok(rollout) = Rollout::new(prefix)
+        && let Ok(reports) = client.another().call().within(HINT_TIMEOUT).probe(&rollout.report_folder())
+        && reports.has_keys
+    {
+        warn(&format!(
+            "the hosts try this change one at a time; see the result with: keva rollout {}",
+            quoted(prefix)
+        ));
+    }
+}
+
+/// Follows the reports.
+struct Observer<'a> {
+    client: Client,
+    rollout: &'a Rollout,
+    mirror: Mirror,
+    hash: String,
+    warnings: Warnings,
+}
+
+impl Observer<'_> {
+    /// `None` if no report has changed. The hosts follow the newest keys, so those are read again each time.
+    fn take_survey(&mut self, deadline: BootTime) -> Result<Option<Survey>, Failure> {
+        let Some(reports) = self.mirror.take()? else { return Ok(None) };
+        let hash = loop {
+            match self.rollout.read_change(&mut self.client.call().before(deadline)) {
+                Ok(change) => break change.hash,
+                Err(error) if !error.is_unanswered() => return Err(error.into()),
+                Err(_) if deadline.has_passed() => return Ok(None),
+                Err(error) => self.warnings.warn(format!("still waiting: {error}")),
+            }
+        };
+
+        if hash != self.hash {
+            warn("the keys have changed meanwhile; waiting for the newest ones");
+            self.hash = hash;
+        }
+        Ok(Some(Survey::new(self.rollout, &self.hash, &reports.values)))
+    }
+}
+
+fn table(survey: &Survey) -> String {
+    let hosts = &survey.hosts[..survey.hosts.len().min(HOSTS_SHOWN_MAX)];
+    let rows = Vec::from_iter(hosts.iter().map(|host| row(host, hosts)));
+
+    let mut text = String::new();
+    for (line, host) in aligned(&rows).lines().zip(hosts) {
+        match &host.state {
+            Some(HostState::Failed(fault)) => text += &with_output(line, &fault.output),
+            _ => text += line,
+        }
+        text.push('\n');
+    }
+    text
+}
+
+fn row(host: &HostProgress, all: &[HostProgress]) -> [String; 3] {
+    let member = &host.member;
+    let mut name = one_line(&member.host);
+    if all.iter().any(|other| other.member.host == member.host && other.member.path != member.path) {
+        name += &format!(":{}", one_line(&member.path));
+    }
+
+    let (state, detail) = match &host.state {
+        Some(HostState::Waiting) => ("waiting", "has not had its turn"),
+        Some(HostState::Trying) => ("trying", "has not finished its trial"),
+        Some(HostState::Current) => ("current", ""),
+        Some(HostState::Failed(fault)) => ("failed", fault.reason.as_str()),
+        Some(HostState::Stopped) => ("stopped", "has not tried the change"),
+        None => ("silent", "began its trial, and is now down or cut off"),
+    };
+    [name, state.to_owned(), one_line(detail)]
+}

@@ -1,0 +1,60 @@
+//! Keeps the end of what a child process prints, to show it if that fails.
+
+use std::collections::VecDeque;
+use std::io::{self, PipeReader, PipeWriter, Read as _, Write};
+use std::sync::mpsc::{self, Receiver};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use crate::client::rollout::OUTPUT_BYTES_MAX;
+
+/// How long the end of the output is awaited. A daemon that the process has started may keep the pipe open.
+const END_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A thread reads the pipe, so that the process never blocks on it.
+pub(crate) struct OutputTail {
+    bytes: Arc<Mutex<VecDeque<u8>>>,
+    /// The thread drops the sender at the end of the output.
+    end: Receiver<()>,
+}
+
+impl OutputTail {
+    /// All that is written into the pipe also goes to `copy`.
+    pub(crate) fn start(copy: impl Write + Send + 'static) -> io::Result<(OutputTail, PipeWriter)> {
+        let (reader, writer) = io::pipe()?;
+        let (sender, end) = mpsc::channel();
+        let bytes = Arc::default();
+        let shared = Arc::clone(&bytes);
+        thread::Builder::new().spawn(move || {
+            read_to_end(reader, copy, &shared);
+            drop(sender);
+        })?;
+        Ok((OutputTail { bytes, end }, writer))
+    }
+
+    pub(crate) fn finish(self) -> String {
+        let _ = self.end.recv_timeout(END_TIMEOUT);
+        let mut bytes = self.bytes.lock().unwrap_or_else(PoisonError::into_inner);
+        String::from_utf8_lossy(bytes.make_contiguous()).into_owned()
+    }
+}
+
+fn read_to_end(mut reader: PipeReader, mut copy: impl Write, tail: &Mutex<VecDeque<u8>>) {
+    let mut buffer = [0; OUTPUT_BYTES_MAX];
+    loop {
+        let length = match reader.read(&mut buffer) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            Ok(0) | Err(_) => return,
+            Ok(length) => length,
+        };
+
+        let mut tail = tail.lock().unwrap_or_else(PoisonError::into_inner);
+        tail.extend(&buffer[..length]);
+        let surplus = tail.len().saturating_sub(OUTPUT_BYTES_MAX);
+        tail.drain(..surplus);
+        drop(tail);
+        // A full or closed log must not fail the process.
+        let _ = copy.write_all(&buffer[..length]);
+    }
+}
