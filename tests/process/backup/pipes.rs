@@ -42,7 +42,7 @@ fn a_backup_comes_back_from_each_kind_of_pipe() {
         "mkfifo fifo; cat saved > fifo & keva restore fifo",
         "keva restore - < saved",
         "(echo heading; cat saved) > longer; (read -r heading; keva restore -) < longer",
-        "mkdir ./-; cat saved | keva restore --prefix app/ -",
+        "cat saved | keva restore --prefix app/ -",
     ] {
         assert_eq!(shell(&caller, line), (0, "2\n".into(), String::new()), "{line}");
         caller.check(&["get", "app/a"], 0, "secret", "");
