@@ -21,8 +21,11 @@ use crate::client::watch::KeySet;
 pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(2);
 const VALIDATE_TIMEOUT: Duration = Duration::from_secs(30);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A host counts as sick only if its check fails for this long, because a sick host tries a change without a stop.
-const SICK_AFTER: Duration = Duration::from_secs(3);
+/// A host counts as sick only after this many failures in a row, because a sick host tries a change without a stop.
+const SICK_AFTER_FAILURES: u32 = 3;
+
+/// The result of a validation or a check itself. A [`Setback`] around it has ended the wait for that.
+type ScriptResult = Result<(), Fault>;
 
 /// Has the last word on a trial.
 pub(super) trait Supervisor {
@@ -50,7 +53,7 @@ pub(super) struct Delivery<'a, T> {
     pub(super) target: T,
     options: &'a TrialOptions,
     pub(super) signals: &'a Signals,
-    /// The service has just been started or taken back, and need not be healthy before this time.
+    /// The service has just been started, and need not be healthy before this time.
     settles_at: BootTime,
     /// When a way back that has failed is tried again.
     go_back_at: BootTime,
@@ -101,11 +104,7 @@ impl<'a, T: Target> Delivery<'a, T> {
             return Ok(());
         }
 
-        // At a boot, a trial would fail only because the service is not up yet.
-        if !self.settles_at.has_passed() {
-            let _ = self.await_health(self.settles_at, supervisor)?;
-        }
-
+        self.await_settling(supervisor)?;
         let placed = self.target.place(set);
         let _deferral = self.signals.defer();
         let result = match placed {
@@ -118,16 +117,35 @@ impl<'a, T: Target> Delivery<'a, T> {
 
     /// Validates and checks what the target has now.
     pub(super) fn examine(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
-        self.validate(supervisor)?;
-        let deadline = self.settles_at.max(BootTime::now() + SICK_AFTER.min(self.options.check_start));
-        self.await_health(deadline, supervisor)?.map_err(Setback::Fault)
+        self.await_settling(supervisor)?;
+        let mut failures = 0;
+        loop {
+            let result = match self.validate(supervisor)? {
+                Ok(()) => self.check(supervisor)?,
+                failed => failed,
+            };
+            failures += 1;
+            if result.is_ok() || failures == SICK_AFTER_FAILURES {
+                return result.map_err(Setback::Fault);
+            }
+            self.pause_until(BootTime::now() + CHECK_INTERVAL, supervisor)?;
+        }
+    }
+
+    /// At a boot, a check would fail only because the service is not up yet.
+    fn await_settling(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
+        if !self.settles_at.has_passed() {
+            let _ = self.await_health(self.settles_at, supervisor)?;
+            self.settles_at = BootTime::default();
+        }
+        Ok(())
     }
 
     fn try_placed(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
-        self.validate(supervisor)?;
+        self.validate(supervisor)?.map_err(Setback::Fault)?;
         self.target.activate();
         self.await_activation(supervisor)?;
-        self.await_health(BootTime::now() + self.options.check_start, supervisor)?.map_err(Setback::Fault)?;
+        self.await_first_success(supervisor)?;
         self.observe(supervisor)?;
         self.await_approval(supervisor)?;
         self.target.keep().map_err(|failure| Setback::Fault(Fault::new(failure)))
@@ -164,8 +182,9 @@ impl<'a, T: Target> Delivery<'a, T> {
         let activated = match self.target.go_back() {
             Ok(true) => {
                 let activated = self.await_activation(&Unsupervised);
-                self.settles_at = BootTime::now() + self.options.check_start;
-                activated
+                drop(deferral);
+                // The next host must not begin while this one is still down.
+                activated.and_then(|()| self.await_first_success(&Unsupervised))
             }
             Ok(false) => Ok(()),
             Err(setback) => {
@@ -184,15 +203,18 @@ impl<'a, T: Target> Delivery<'a, T> {
         Ok(Some(problem))
     }
 
-    fn validate(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
-        let Some(script) = &self.options.validate else { return Ok(()) };
-        self.run_script("--validate", script, VALIDATE_TIMEOUT, supervisor)?.map_err(Setback::Fault)
+    fn validate(&mut self, supervisor: &dyn Supervisor) -> Result<ScriptResult, Setback> {
+        let Some(script) = &self.options.validate else { return Ok(Ok(())) };
+        self.run_script("--validate", script, VALIDATE_TIMEOUT, supervisor)
     }
 
-    /// The inner error is that of the check itself.
-    fn check(&mut self, supervisor: &dyn Supervisor) -> Result<Result<(), Fault>, Setback> {
+    fn check(&mut self, supervisor: &dyn Supervisor) -> Result<ScriptResult, Setback> {
         let Some(script) = &self.options.check else { return Ok(Ok(())) };
         self.run_script("--check", script, self.options.check_timeout, supervisor)
+    }
+
+    fn await_first_success(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
+        self.await_health(BootTime::now() + self.options.check_start, supervisor)?.map_err(Setback::Fault)
     }
 
     /// Checks until one run succeeds, or one fails after `deadline`.
@@ -200,11 +222,10 @@ impl<'a, T: Target> Delivery<'a, T> {
         &mut self,
         deadline: BootTime,
         supervisor: &dyn Supervisor,
-    ) -> Result<Result<(), Fault>, Setback> {
+    ) -> Result<ScriptResult, Setback> {
         loop {
             let result = self.check(supervisor)?;
             if result.is_ok() || deadline.has_passed() {
-                self.settles_at = BootTime::default();
                 return Ok(result);
             }
             self.pause_until(deadline.min(BootTime::now() + CHECK_INTERVAL), supervisor)?;
@@ -229,7 +250,7 @@ impl<'a, T: Target> Delivery<'a, T> {
         script: &str,
         timeout: Duration,
         supervisor: &dyn Supervisor,
-    ) -> Result<Result<(), Fault>, Setback> {
+    ) -> Result<ScriptResult, Setback> {
         // Otherwise the signal thread would reap the run.
         let _deferral = self.signals.defer();
         let (run, tail) = match self.start_script(script) {

@@ -11,7 +11,7 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, CWD, Mode, OFlags, StatxAttributes, StatxFlags, XattrFlags};
+use rustix::fs::{Access, AtFlags, CWD, Mode, OFlags, StatxAttributes, StatxFlags, XattrFlags, access};
 use rustix::fs::{fgetxattr, fremovexattr, fsetxattr, linkat, mkdirat, openat, renameat, statx, unlinkat};
 use rustix::io::Errno;
 use rustix::process::geteuid;
@@ -193,6 +193,12 @@ impl Directory {
         let cannot_read = |error| self.failure("read", path, &error);
         let owner = self.metadata(path).map_err(cannot_read)?.uid();
         Ok([geteuid().as_raw(), 0, self.handle.metadata().map_err(cannot_read)?.uid()].contains(&owner))
+    }
+
+    /// Fails unless this user may delete the content of a folder.
+    pub(super) fn check_writable(&self, folder: &Path) -> Result<(), Failure> {
+        let allowed = access(self.full_path(folder), Access::WRITE_OK | Access::EXEC_OK);
+        allowed.map_err(|error| self.failure("delete", folder, &error.into()))
     }
 
     /// The permissions of a file.

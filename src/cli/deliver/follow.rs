@@ -104,7 +104,13 @@ impl<T: Target> Follower<'_, T> {
             Some(Task::Adopt(set)) if self.delivery.target.adopt(&set) => Ok(()),
             Some(Task::Adopt(_)) => Err(Setback::Fault(Fault::new("the keys differ"))),
             Some(Task::Examine) => self.delivery.examine(link),
-            Some(Task::Try(set)) => self.delivery.deliver(&set, link),
+            Some(Task::Try(set)) => {
+                let result = self.delivery.deliver(&set, link);
+                if result.is_ok() {
+                    warn(&format!("revision {} has passed its trial", set.revision));
+                }
+                result
+            }
         };
 
         if let Err(Setback::Unplaced(failure)) = &result {

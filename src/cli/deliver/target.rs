@@ -72,6 +72,11 @@ pub(super) enum Setback {
 }
 
 impl Setback {
+    /// The signal ends the process when the trial is over.
+    pub(super) fn by_signal() -> Setback {
+        Setback::Fault(Fault::new("a signal has stopped keva"))
+    }
+
     /// The error is the end of this process.
     pub(super) fn into_fault(self) -> Result<Fault, Failure> {
         match self {

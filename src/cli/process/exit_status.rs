@@ -20,7 +20,7 @@ pub(super) fn exit_result(name: &str, status: WaitStatus) -> Result<(), Failure>
 
 pub(super) fn describe_exit(status: WaitStatus) -> String {
     if let Some(code) = status.exit_status() {
-        return format!("exited with {code}");
+        return format!("exited with code {code}");
     }
     let number = status.terminating_signal().unwrap_or_default();
     format!("was ended by {}", signal_of(number).map_or_else(|| number.to_string(), signal_text))

@@ -2,7 +2,9 @@
 
 use std::collections::VecDeque;
 use std::io::{self, PipeReader, PipeWriter, Read as _, Write};
-use std::sync::mpsc::{self, Receiver};
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -17,6 +19,7 @@ pub(crate) struct OutputTail {
     bytes: Arc<Mutex<VecDeque<u8>>>,
     /// The thread drops the sender at the end of the output.
     end: Receiver<()>,
+    reader: PipeReader,
 }
 
 impl OutputTail {
@@ -26,15 +29,35 @@ impl OutputTail {
         let (sender, end) = mpsc::channel();
         let bytes = Arc::default();
         let shared = Arc::clone(&bytes);
+        let thread_reader = reader.try_clone()?;
         thread::Builder::new().spawn(move || {
-            read_to_end(reader, copy, &shared);
+            read_to_end(thread_reader, copy, &shared);
             drop(sender);
         })?;
-        Ok((OutputTail { bytes, end }, writer))
+        Ok((OutputTail { bytes, end, reader }, writer))
     }
 
     pub(crate) fn finish(self) -> String {
-        let _ = self.end.recv_timeout(END_TIMEOUT);
+        self.await_end();
+        self.text()
+    }
+
+    /// Like [`OutputTail::finish`]. A daemon that still has the pipe would die of SIGPIPE after this process has ended,
+    /// so `cat` copies its output to standard error too.
+    pub(crate) fn finish_and_pass_on(self) -> String {
+        let has_ended = self.await_end();
+        let text = self.text();
+        if !has_ended {
+            let _ = Command::new("cat").stdin(self.reader).stdout(io::stderr()).process_group(0).spawn();
+        }
+        text
+    }
+
+    fn await_end(&self) -> bool {
+        self.end.recv_timeout(END_TIMEOUT) == Err(RecvTimeoutError::Disconnected)
+    }
+
+    fn text(&self) -> String {
         let mut bytes = self.bytes.lock().unwrap_or_else(PoisonError::into_inner);
         String::from_utf8_lossy(bytes.make_contiguous()).into_owned()
     }

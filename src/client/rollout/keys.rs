@@ -7,9 +7,10 @@ use serde::{Deserialize, Serialize};
 use crate::client::call::Call;
 use crate::client::error::{Error, ErrorKind};
 use crate::client::host::Host;
+use crate::client::keys::Versions;
 use crate::client::listing::{ListedKey, Listing};
 use crate::client::lock::own_name;
-use crate::client::rollout::report::Member;
+use crate::client::rollout::report::{Member, Report};
 use crate::client::watch::KeySet;
 use crate::secrets::sha256_base64;
 
@@ -30,6 +31,8 @@ pub struct Change {
     /// Of the permanent keys and their values. Hosts see equal keys at different revisions, and a held key that comes
     /// and goes must not end a stop.
     pub hash: String,
+    /// Of all keys and values, as the hosts get them.
+    pub content_hash: String,
 }
 
 /// The key `stop`.
@@ -88,6 +91,22 @@ impl Rollout {
         self.report_folder() + &own_name(host)
     }
 
+    /// Deletes what earlier processes of this member have reported. A clone that still runs writes its report again.
+    pub fn delete_earlier_reports(
+        &self,
+        call: &mut Call<'_>,
+        member: &Member,
+        own_key: &str,
+    ) -> Result<(), Error> {
+        for (key, value) in call.read_set(&self.report_folder())?.values {
+            let report = serde_json::from_slice::<Report>(&value);
+            if key != own_key && report.is_ok_and(|report| report.member == *member) {
+                call.delete(&key, None, Versions::Keep)?;
+            }
+        }
+        Ok(())
+    }
+
     pub fn read_stop(&self, call: &mut Call<'_>) -> Result<Option<Stop>, Error> {
         Ok(call.get(&self.stop_key())?.map(|item| Stop::parse(&item.value)))
     }
@@ -102,7 +121,7 @@ impl Rollout {
                 Ok::<(), Error>(())
             })?;
             if let Some(hash) = hash_of(&set, &listed) {
-                return Ok(Change { set, hash });
+                return Ok(Change { content_hash: hash_of_keys(&set, |_| true), set, hash });
             }
         }
         let reason = format!(
@@ -114,17 +133,22 @@ impl Rollout {
 
 /// `None` if the later listing cannot tell which keys of the set were permanent.
 fn hash_of(set: &KeySet, listed: &BTreeMap<String, ListedKey>) -> Option<String> {
-    let mut lines = String::new();
-    for (key, value) in &set.values {
-        let listed = listed.get(key)?;
-        if listed.revision > set.revision {
+    for key in set.values.keys() {
+        if listed.get(key)?.revision > set.revision {
             return None;
         }
-        if listed.ttl.is_none() {
+    }
+    Some(hash_of_keys(set, |key| listed[key].ttl.is_none()))
+}
+
+fn hash_of_keys(set: &KeySet, is_included: impl Fn(&str) -> bool) -> String {
+    let mut lines = String::new();
+    for (key, value) in &set.values {
+        if is_included(key) {
             lines += &format!("{} {}\n", sha256_base64(key.as_bytes()), sha256_base64(value));
         }
     }
-    Some(sha256_base64(lines.as_bytes()))
+    sha256_base64(lines.as_bytes())
 }
 
 impl Stop {

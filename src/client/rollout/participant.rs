@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::client::call::Client;
 use crate::client::error::Error;
+use crate::client::host::BootTime;
 use crate::client::lock::{Deadlines, Holder};
 use crate::client::rollout::keys::{Change, Rollout, Stop};
 use crate::client::rollout::report::{Fault, HostState, Member, Report};
@@ -17,8 +18,12 @@ use crate::client::watch::{KeySet, Values};
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a turn that the cluster has not served.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// A sick host may need the change to become healthy. So it tries again, after a pause that doubles between these limits.
+const SICK_PAUSE_MIN: Duration = Duration::from_secs(10);
+const SICK_PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
 
-const UNFINISHED: &str = "the trial was interrupted, for example by a reboot or an outage";
+const UNFINISHED: &str =
+    "its trial has failed or was interrupted, as by a reboot; it has gone back, and its log says why";
 
 /// What a host does to its files or its program.
 #[derive(Clone, Debug)]
@@ -60,13 +65,23 @@ pub struct Participant<S> {
     report: Report,
     /// The keys of the last turn.
     known: Values,
+    /// When it tries again, if it has failed while it was sick.
+    retry_at: BootTime,
+    retry_pause: Duration,
 }
 
 impl<S: Service> Participant<S> {
     pub fn new(rollout: Rollout, member: Member, mut service: S) -> Participant<S> {
-        let report = Report { member, hash: None, stop: None, state: HostState::Waiting };
+        let report = Report { member, content_hash: None, stop: None, state: HostState::Waiting };
         service.report(&report);
-        Participant { rollout, service, report, known: Values::new() }
+        Participant {
+            rollout,
+            service,
+            report,
+            known: Values::new(),
+            retry_at: BootTime::default(),
+            retry_pause: SICK_PAUSE_MIN,
+        }
     }
 
     /// Takes a turn, and returns when there is a reason for another one.
@@ -89,7 +104,17 @@ impl<S: Service> Participant<S> {
             let stop = self.rollout.read_stop(&mut client.call());
             return stop.is_ok_and(|stop| stop.as_ref().map(Stop::id) != self.report.stop);
         }
-        matches!(self.report.state, HostState::Failed(_)) && self.finish(Step::Examine).is_ok()
+        if !self.has_failed() {
+            return false;
+        }
+        if self.finish(Step::Examine).is_ok() {
+            self.retry_at = BootTime::default();
+        }
+        client.host().has_passed(self.retry_at)
+    }
+
+    fn has_failed(&self) -> bool {
+        matches!(self.report.state, HostState::Failed(_))
     }
 
     fn take_turn(&mut self, client: &mut Client) -> Result<(), Error> {
@@ -106,7 +131,10 @@ impl<S: Service> Participant<S> {
             turn.delete_outdated_stop(&outdated)?;
         }
 
-        let is_repeated = self.known == change.set.values && self.report.hash.as_ref() == Some(&change.hash);
+        if self.report.content_hash.as_ref() != Some(&change.content_hash) {
+            self.retry_pause = SICK_PAUSE_MIN;
+            self.publish(&change, None, HostState::Trying);
+        }
         self.known = change.set.values.clone();
         if self.perform(turn, Step::Adopt(change.set.clone()))?.is_ok() {
             let own_stop = stop.filter(|stop| self.is_own(stop));
@@ -117,18 +145,21 @@ impl<S: Service> Participant<S> {
             return Ok(());
         }
 
-        // The failure of a sick host says nothing about the change, so it stops no other host.
-        let is_healthy = self.perform(turn, Step::Examine)?.is_ok();
-        let has_failed_while_sick =
-            self.report.stop.is_none() && matches!(self.report.state, HostState::Failed(_));
-        if is_healthy {
-            let stop = turn.write_stop(&self.report.member, &change.hash)?;
-            self.try_change(turn, &change, Some(&stop))
-        } else if is_repeated && has_failed_while_sick {
-            Ok(())
-        } else {
-            self.try_change(turn, &change, None)
+        if self.has_failed() && self.report.stop.is_none() && turn.now() < self.retry_at {
+            return Ok(());
         }
+
+        self.publish(&change, None, HostState::Trying);
+        if self.perform(turn, Step::Examine)?.is_ok() {
+            let stop = turn.write_stop(&self.report.member, &change.hash)?;
+            return self.try_change(turn, &change, Some(&stop));
+        }
+
+        // The failure of a sick host says nothing about the change, so it stops no other host.
+        let result = self.try_change(turn, &change, None);
+        self.retry_at = turn.now() + self.retry_pause;
+        self.retry_pause = SICK_PAUSE_MAX.min(2 * self.retry_pause);
+        result
     }
 
     fn is_own(&self, stop: &Stop) -> bool {
@@ -136,25 +167,22 @@ impl<S: Service> Participant<S> {
     }
 
     fn respect(&mut self, stop: &Stop, change: &Change) {
-        let is_reported =
-            self.report.stop == Some(stop.id()) && self.report.hash.as_ref() == Some(&change.hash);
-        if !is_reported {
-            let state = if self.is_own(stop) {
-                HostState::Failed(Fault::new(UNFINISHED))
-            } else {
-                HostState::Stopped
-            };
-            self.publish(change, Some(stop), state);
-        }
+        let state = if self.has_failed() {
+            self.report.state.clone()
+        } else if self.is_own(stop) {
+            HostState::Failed(Fault::new(UNFINISHED))
+        } else {
+            HostState::Stopped
+        };
+        self.publish(change, Some(stop), state);
     }
 
     fn try_change(&mut self, turn: &mut Turn<'_>, change: &Change, stop: Option<&Stop>) -> Result<(), Error> {
-        self.publish(change, None, HostState::Trying);
         let (result, loss) = match self.try_and_confirm(turn, change) {
             Ok(Ok(())) => (self.finish(Step::Keep), Ok(())),
             Ok(Err(fault)) => (Err(fault), Ok(())),
             Err(error) => {
-                let fault = Fault::new(format!("the host lost the cluster during its trial ({error})"));
+                let fault = Fault::new("the host lost the cluster during its trial");
                 (self.finish(Step::GoBack(fault)), Err(error))
             }
         };
@@ -187,10 +215,17 @@ impl<S: Service> Participant<S> {
     }
 
     fn publish(&mut self, change: &Change, stop: Option<&Stop>, state: HostState) {
-        self.report.hash = Some(change.hash.clone());
-        self.report.stop = stop.map(Stop::id);
-        self.report.state = state;
-        self.service.report(&self.report);
+        let member = self.report.member.clone();
+        let report = Report {
+            member,
+            content_hash: Some(change.content_hash.clone()),
+            stop: stop.map(Stop::id),
+            state,
+        };
+        if report != self.report {
+            self.service.report(&report);
+            self.report = report;
+        }
     }
 
     /// The outer error means that the turn is lost, and the step may still run.

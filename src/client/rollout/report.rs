@@ -30,6 +30,7 @@ pub struct Fault {
 pub enum HostState {
     /// It has not had a turn for these keys.
     Waiting,
+    /// It has the turn.
     Trying,
     /// It has the keys.
     Current,
@@ -43,8 +44,8 @@ pub enum HostState {
 pub struct Report {
     #[serde(flatten)]
     pub member: Member,
-    /// The change that the state is about. `None` before the first turn.
-    pub hash: Option<String>,
+    /// Of the keys that the state is about. `None` before the first turn.
+    pub content_hash: Option<String>,
     /// The state lasts only as long as the stop with this ID.
     pub stop: Option<String>,
     #[serde(flatten)]

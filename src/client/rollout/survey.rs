@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::client::lock::is_holder_name;
-use crate::client::rollout::keys::{Rollout, Stop};
+use crate::client::rollout::keys::{Change, Rollout, Stop};
 use crate::client::rollout::report::{HostState, Member, Report};
 use crate::client::watch::Values;
 
@@ -35,9 +35,8 @@ pub enum Verdict {
 impl Survey {
     /// `values` has the keys below [`Rollout::folder`].
     #[must_use]
-    pub fn new(rollout: &Rollout, hash: &str, values: &Values) -> Survey {
+    pub fn new(rollout: &Rollout, change: &Change, values: &Values) -> Survey {
         let stop = values.get(&rollout.stop_key()).map(|value| Stop::parse(value));
-        let stop = stop.filter(|stop| stop.holds_for(hash));
         let mut survey = Survey { hosts: Vec::new(), stop };
 
         let folder = rollout.report_folder();
@@ -46,10 +45,11 @@ impl Survey {
             if let Some(name) = key.strip_prefix(&folder)
                 && is_holder_name(name)
             {
-                survey.add_report(name, value, hash);
+                survey.add_report(name, value, &change.content_hash);
             }
         }
 
+        survey.stop.take_if(|stop| !stop.holds_for(&change.hash));
         if let Some(trial) = survey.stop.as_ref().and_then(|stop| stop.trial.as_ref())
             && survey.hosts.iter().all(|host| host.member != trial.member)
         {
@@ -60,19 +60,17 @@ impl Survey {
         }
 
         survey.hosts.sort_by_key(|host| (!host.has_failed(), host.member.clone()));
-        // The report of a process stays for a while after the next one has started.
-        survey.hosts.dedup();
         survey
     }
 
-    fn add_report(&mut self, name: &str, value: &[u8], hash: &str) {
+    fn add_report(&mut self, name: &str, value: &[u8], content_hash: &str) {
         let Ok(report) = serde_json::from_slice::<Report>(value) else {
             let member = Member { host: name.to_owned(), path: String::new() };
             return self.hosts.push(HostProgress { member, state: Some(HostState::Waiting) });
         };
 
         let has_lost_its_stop = report.stop.is_some() && report.stop != self.stop.as_ref().map(Stop::id);
-        let is_outdated = report.hash.as_deref() != Some(hash) || has_lost_its_stop;
+        let is_outdated = report.content_hash.as_deref() != Some(content_hash) || has_lost_its_stop;
         let state = if is_outdated { HostState::Waiting } else { report.state };
         self.hosts.push(HostProgress { member: report.member, state: Some(state) });
     }
@@ -118,13 +116,14 @@ impl HostProgress {
 mod tests {
     use super::*;
     use crate::client::rollout::report::Fault;
+    use crate::client::watch::KeySet;
 
     const STOP: &str = r#"{"host":"a","path":"/","hash":"new","turn":"turn of a"}"#;
 
     fn report(host: &str, hash: &str, stop: Option<&str>, state: HostState) -> (String, String) {
         let member = Member { host: host.to_owned(), path: String::from("/") };
         let stop = stop.map(|value| Stop::parse(value.as_bytes()).id());
-        let report = Report { member, hash: Some(hash.to_owned()), stop, state };
+        let report = Report { member, content_hash: Some(hash.to_owned()), stop, state };
         (format!("hosts/{host}:1:{:032x}", fastrand::u128(..)), report.to_json())
     }
 
@@ -135,7 +134,8 @@ mod tests {
     fn verdict(hosts_min: usize, keys: &[(String, String)]) -> Verdict {
         let rollout = Rollout::new("app/").expect("a prefix");
         let values = keys.iter().map(|(name, value)| (rollout.folder() + name, value.as_bytes().into()));
-        Survey::new(&rollout, "new", &values.collect()).verdict(hosts_min)
+        let change = Change { set: KeySet::default(), hash: "new".into(), content_hash: "new".into() };
+        Survey::new(&rollout, &change, &values.collect()).verdict(hosts_min)
     }
 
     #[test]

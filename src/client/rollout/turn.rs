@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use crate::client::call::{Call, Client};
 use crate::client::error::{Error, ErrorKind, Refusal};
+use crate::client::host::BootTime;
 use crate::client::lock::{Holder, LockKey, RELEASE_TIMEOUT};
 use crate::client::rollout::keys::{Rollout, Stop, Trial};
 use crate::client::rollout::report::Member;
@@ -32,6 +33,10 @@ impl<'a> Turn<'a> {
     /// A turn means nothing in another cluster.
     pub(super) fn call(&mut self) -> Call<'_> {
         self.client.call().in_same_cluster()
+    }
+
+    pub(super) fn now(&self) -> BootTime {
+        self.client.host().now()
     }
 
     /// Renews the lock until `holder` no longer needs that.

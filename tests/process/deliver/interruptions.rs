@@ -139,6 +139,14 @@ fn without_hard_links_the_old_files_are_copied() {
     assert_eq!(bench.run(&["sh"], script, "touch validated; false", "linkat:error=EPERM"), old);
 }
 
+/// Otherwise it would stay among the old files, in the way of each later trial.
+#[test]
+fn a_folder_that_cannot_be_deleted_is_refused_at_once() {
+    let Some(bench) = Bench::new() else { return };
+    let old = bench.run(&["sh"], "prepare work; show", "", "");
+    assert_eq!(bench.run(&["sh"], "prepare work; interrupt; show", "true", "/access:error=EACCES"), old);
+}
+
 #[test]
 fn the_way_back_needs_no_space() {
     let (_cluster, caller) = start();

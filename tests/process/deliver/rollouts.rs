@@ -13,9 +13,10 @@ use support::caller::{Caller, Running};
 use support::cluster::{Cluster, wait_for, wait_until};
 use support::relay::Relays;
 
-/// The check waits while the file `hold` exists, and fails for a bad value, or while the host is sick.
+/// It waits while the file `hold` exists. It fails for a bad value, while the host is sick, once after `blip`, and until a
+/// program has started with its variables.
 const CHECK: &str = "--check=grep -q held served && while [ -e ../caller/hold ]; do sleep 0.01; done; \
-                     [ ! -e sick ] && [ -e served ] && ! grep secret served";
+                     [ ! -e sick ] && ! rm blip 2> /dev/null && grep -q \"^$SITE\" served && ! grep secret served";
 const OPTIONS: [&str; 6] =
     ["--rollout", CHECK, "--check-start=1s", "--check-for=0s", "--check-timeout=4m", "--timeout=4m"];
 const STOP: &str = "rollout/app/stop";
@@ -111,9 +112,7 @@ fn a_bad_change_stops_at_one_host(start: fn(&Fleet, usize) -> Running) {
     wait_until("its end", || !followers[other].is_running());
     followers[other] = start(&fleet, other);
     assert_eq!(fleet.caller.ask("PUT", "/v1/storage/key/app/lock?ttl=1h", "me").0, 200);
-    wait_until("its report", || {
-        fleet.caller.ask("GET", "/v1/storage/keys?prefix=rollout/app/hosts/", "").1.lines().count() == 4
-    });
+    skip_to_warning(&mut followers[other], "the rollout is stopped");
     fleet.expect(1, &["failed", "stopped", "stopped"]);
     assert_eq!(fleet.trials_of("secret").len(), 1);
 
@@ -207,6 +206,41 @@ fn a_sick_host_stops_no_other_and_tries_again_when_it_is_well() {
     fs::remove_file(sickness).expect("it exists");
     wait_until("its second trial", || fleet.trials_of("better").len() == 4);
     wait_until("its report", || fleet.caller.start(&["rollout", "app/", "--hosts=3"]).end().0 == Some(0));
+}
+
+/// A new host is sick until it has the files, so its check alone would never let it try again.
+#[test]
+fn a_host_that_needs_the_change_tries_again() {
+    let fleet = Fleet::new();
+    let words = ["pull", "app/", "out", "--watch", "--rollout", "--validate=cat out/site certificate"];
+    let _follower = fleet.hosts[0].start(&words);
+    fleet.expect(1, &["failed"]);
+    write(fleet.hosts[0].directory.join("certificate"), "");
+    wait_until("its report", || fleet.caller.start(&["rollout", "app/"]).end().0 == Some(0));
+}
+
+#[test]
+fn one_failed_check_does_not_make_a_host_sick() {
+    let fleet = Fleet::new();
+    let _followers = fleet.start_all(Fleet::pull);
+    for host in &fleet.hosts {
+        write(host.directory.join("blip"), "");
+    }
+    set(&fleet.caller, "app/site", "secret");
+    fleet.expect(1, &["failed", "stopped", "stopped"]);
+}
+
+#[test]
+fn a_key_with_a_time_to_live_is_awaited_too() {
+    let fleet = Fleet::new();
+    let _followers = fleet.start_all(Fleet::pull);
+    assert_eq!(fleet.caller.ask("PUT", "/v1/storage/key/app/extra?ttl=1h", "1\n").0, 200);
+    fleet.expect(0, &["current"; 3]);
+    assert!(fleet.hosts.iter().all(|host| host.file("out/extra").is_some()));
+
+    // The hosts see no change in this.
+    set(&fleet.caller, "app/extra", "1\n");
+    fleet.expect(0, &["current"; 3]);
 }
 
 #[test]

@@ -97,6 +97,26 @@ fn a_command_that_fails_after_its_retries_goes_back() {
 }
 
 #[test]
+fn a_first_pull_that_takes_its_command_back_does_not_end_the_watch() {
+    let (_cluster, caller) = start();
+    set(&caller, "app/reload", "#!/bin/sh\nexit 3\n");
+    let mut pull = pull(&caller, &["--validate=true", "--mode=755", "--", "out/reload"]);
+    expect_warning(&mut pull, "the command exited with code 3");
+    expect_warning(&mut pull, "the old files are back, but");
+    set(&caller, "app/reload", "#!/bin/sh\necho > reloaded\n");
+    caller.wait_file("reloaded");
+}
+
+#[test]
+fn a_service_that_stays_sick_after_going_back_is_named() {
+    let (_cluster, caller) = start();
+    set(&caller, "app/site", "1\n");
+    let mut pull = pull(&caller, &["--check=false", "--check-start=1ms", "--", "true"]);
+    expect_warning(&mut pull, "going back");
+    expect_warning(&mut pull, "the old files are back, but --check failed");
+}
+
+#[test]
 fn a_check_that_hangs_has_failed() {
     let (_cluster, caller) = start();
     set(&caller, "app/site", "1\n");
@@ -163,6 +183,53 @@ fn other_commands_leave_a_trial_alone() {
     first.send(Signal::KILL);
 }
 
+/// The validation plays a program that writes into the directory, or deletes there.
+#[test]
+fn what_a_program_leaves_in_the_way_does_not_keep_the_old_files_out() {
+    let (_cluster, caller) = start();
+    let old = ["a", "cache/old", "folder/file"];
+    change(
+        &caller,
+        &[("old/a", Some("old\n")), ("old/cache/old", Some("old\n")), ("old/folder/file", Some("old\n"))],
+    );
+    assert_eq!(caller.start(&["pull", "old/", "out"]).end().0, Some(0));
+
+    change(&caller, &[("new/a/b", Some("new\n")), ("new/folder/file", Some("new\n"))]);
+    let validate = "mkdir out/cache; touch out/cache/new out/a/new; rm -r out/folder; false";
+    let (code, _, errors) = caller.start(&["pull", "new/", "out", "--delete", "--validate", validate]).end();
+    assert!(code == Some(1) && errors.ends_with("the old files are back\n"), "{errors}");
+    for file in old {
+        assert_eq!(read(caller.directory.join("out").join(file)), "old\n");
+    }
+    assert_eq!(sorted_names(&caller, "out"), ["a", "cache", "folder"]);
+}
+
+#[test]
+fn a_daemon_of_the_command_can_log_after_keva_has_ended() {
+    let (_cluster, caller) = start();
+    set(&caller, "app/site", "good\n");
+    let daemon =
+        "(until [ -e go ]; do sleep 0.01; done; echo log >&2; echo > alive) > /dev/null & cp out/site served";
+    let mut pull = pull(&caller, &["--validate=true", "--", "sh", "-c", daemon]);
+    wait_kept(&caller, "good\n");
+    pull.send(Signal::TERM);
+    wait_until("its end", || !pull.is_running());
+    write(caller.directory.join("go"), "");
+    caller.wait_file("alive");
+}
+
+#[test]
+fn a_signal_during_the_first_validation_starts_no_program() {
+    let (_cluster, caller) = start();
+    set(&caller, "app/site", "good");
+    let env = env(&caller, &["--validate=echo > validating; sleep 600"]);
+    caller.wait_file("validating");
+    env.send(Signal::TERM);
+    let (code, _, errors) = env.end();
+    assert!(code.is_none() && errors.contains("a signal has stopped keva"), "{errors}");
+    assert_eq!(caller.file("starts"), None);
+}
+
 #[test]
 fn a_program_goes_back_from_a_crash_and_from_sickness() {
     let (_cluster, caller) = start();
@@ -175,7 +242,7 @@ fn a_program_goes_back_from_a_crash_and_from_sickness() {
     set(&caller, "app/site", "typo");
     skip_to_warning(&mut env, "--validate failed");
     set(&caller, "app/site", "crash");
-    skip_to_warning(&mut env, "the command exited with 1");
+    skip_to_warning(&mut env, "the command exited with code 1");
     wait_text(&caller, "starts", "good\ncrash\ngood\n");
     set(&caller, "app/site", "sick");
     skip_to_warning(&mut env, "--check failed");

@@ -201,8 +201,10 @@ impl Env {
     fn read_unless_stopped(&self, client: &mut Client, rollout: &Rollout) -> Option<KeySet> {
         let call = &mut client.call().within(self.fallback_after);
         let change = rollout.read_change(call).ok()?;
-        if rollout.read_stop(call).ok()?.is_some_and(|stop| stop.holds_for(&change.hash)) {
-            warn("using the cached values: the rollout of the newest keys is stopped, or not finished");
+        let is_stopped = rollout.read_stop(call).ok()?.is_some_and(|stop| stop.holds_for(&change.hash));
+        // The holder of the turn may have written only a part of its change.
+        if is_stopped || call.get(&rollout.turn_key()).ok()?.is_some() {
+            warn("starting with the cached values: a rollout is stopped, or under way");
             return None;
         }
         Some(change.set)

@@ -103,6 +103,10 @@ impl<'a> Program<'a> {
         let is_on_trial = self.is_on_trial();
         let Some(run) = &mut self.run else {
             reap_children(&mut *caller.on_exit);
+            // Later, a signal is for the next run.
+            if self.wanted.is_none() && self.signals.is_pending() {
+                return Err(Setback::by_signal());
+            }
             return Ok(());
         };
 

@@ -62,39 +62,53 @@ pub(super) struct Reloader<'a> {
 }
 
 pub(super) enum RunEnd {
-    Succeeded,
+    /// It has succeeded, or there is no way back from its failure.
+    Done,
     Retry(PendingRun),
     Failed(Fault),
+}
+
+struct FailedRun {
+    /// The exit code, or what stands for it in a warning.
+    code: String,
+    fault: Fault,
 }
 
 impl Reloader<'_> {
     /// The command is stopped as soon as the caller `has_given_up`.
     pub(super) fn run(&self, run: PendingRun, has_given_up: &dyn Fn() -> bool) -> Result<RunEnd, Failure> {
         if self.command.command.is_empty() {
-            return Ok(RunEnd::Succeeded);
+            return Ok(RunEnd::Done);
         }
         let PendingRun { revision, failures, .. } = run;
-        let Err(mut fault) = self.run_once(revision, has_given_up)? else {
+        let Err(FailedRun { code, fault }) = self.run_once(revision, has_given_up)? else {
             if failures > 0 {
                 warn(&format!("the command has now succeeded at revision {revision}"));
             }
-            return Ok(RunEnd::Succeeded);
+            return Ok(RunEnd::Done);
         };
 
-        fault.reason = format!("the command failed at revision {revision} ({})", fault.reason);
+        let failed = format!("the command failed at revision {revision} ({code})");
         if has_given_up() || self.signals.is_pending() {
             return Ok(RunEnd::Retry(run));
         }
         if failures == self.command.command_retries {
-            return Ok(RunEnd::Failed(fault));
+            if self.has_trials {
+                return Ok(RunEnd::Failed(fault));
+            }
+            warn(&format!("{failed}; continuing"));
+            return Ok(RunEnd::Done);
         }
         let pause = RETRY_PAUSE_MAX.min(RETRY_PAUSE_MIN * 2_u32.saturating_pow(failures));
-        warn(&format!("{}; trying again in {}", fault.reason, rough_text(pause)));
+        warn(&format!("{failed}; trying again in {}", rough_text(pause)));
         Ok(RunEnd::Retry(PendingRun { revision, failures: failures + 1, due_at: BootTime::now() + pause }))
     }
 
-    /// The inner error says why the command has failed.
-    fn run_once(&self, revision: u64, has_given_up: &dyn Fn() -> bool) -> Result<Result<(), Fault>, Failure> {
+    fn run_once(
+        &self,
+        revision: u64,
+        has_given_up: &dyn Fn() -> bool,
+    ) -> Result<Result<(), FailedRun>, Failure> {
         let stop_at = self.timeout().map_or(BootTime::NEVER, |timeout| BootTime::now() + timeout);
         let mut warn_at = BootTime::now() + SLOW_AFTER;
         let mut is_overdue = false;
@@ -119,14 +133,19 @@ impl Reloader<'_> {
             RunningCommand::run_while(&self.command.command, self.signals, time_left, |process| {
                 process.env("KEVA_REVISION", revision.to_string()).stdin(Stdio::null()).stderr(errors)
             })?;
-        let reason = if is_overdue {
-            String::from("stopped after --command-timeout")
+        let output = tail.map(OutputTail::finish_and_pass_on).unwrap_or_default();
+
+        let (code, end) = if is_overdue {
+            (
+                String::from("stopped after --command-timeout"),
+                String::from("was stopped after --command-timeout"),
+            )
         } else if let Err(failure) = finished.exit_result() {
-            failure.code.to_string()
+            (failure.code.to_string(), finished.describe_exit())
         } else {
             return Ok(Ok(()));
         };
-        Ok(Err(Fault { reason, output: tail.map(OutputTail::finish).unwrap_or_default() }))
+        Ok(Err(FailedRun { code, fault: Fault { reason: format!("the command {end}"), output } }))
     }
 
     fn timeout(&self) -> Option<Duration> {

@@ -12,7 +12,7 @@ use crate::cli::deliver::pull::contents::Contents;
 use crate::cli::deliver::pull::guard::{check_directory, check_plan, warn_unless_writable};
 use crate::cli::deliver::pull::options::FileOptions;
 use crate::cli::deliver::pull::plan::PullPlan;
-use crate::cli::deliver::pull::revision::{pulled_revision, record_mirror, record_revision};
+use crate::cli::deliver::pull::revision::{Notes, pulled_revision};
 use crate::cli::deliver::pull::{undo, writer};
 use crate::cli::deliver::report::{Report, Warnings};
 use crate::cli::deliver::target::{Activity, Caller, Setback, Target, Variables};
@@ -22,7 +22,7 @@ use crate::cli::process::running_command::IDLE_WAIT;
 use crate::cli::process::shell_run::reap_children;
 use crate::cli::process::signals::{Deferral, Signals};
 use crate::cli::process::table::{NameList, quoted};
-use crate::cli::slips::files::{CredentialFinder, describe_special_directory};
+use crate::cli::slips::files::CredentialFinder;
 use crate::client::rollout::Fault;
 use crate::client::watch::KeySet;
 
@@ -88,13 +88,14 @@ impl<'a> Files<'a> {
         }
     }
 
-    /// Goes back from the trial of an earlier process, and returns whether there was one.
-    pub(super) fn recover(&mut self) -> Result<bool, Failure> {
+    /// Goes back from the trial of an earlier process.
+    pub(super) fn recover(&mut self) -> Result<(), Failure> {
         if undo::has_folder(&self.options.directory) {
             self.lock()?;
             self.locked = None;
+            self.is_incomplete = false;
         }
-        Ok(mem::take(&mut self.is_incomplete))
+        Ok(())
     }
 
     /// Waits until no other pull writes, and goes back if one has not finished. The directory need not exist.
@@ -212,47 +213,13 @@ impl<'a> Files<'a> {
             });
         }
 
-        self.commit(directory, revision, has_changes, |on_staged| {
-            writer::execute(plan, directory, self.signals, |renames| {
-                on_staged();
-                writer::put_in_place(plan, directory, renames)
-            })
+        let notes = Notes::new(self.options, directory, revision, has_changes);
+        writer::execute(plan, directory, self.signals, |renames| {
+            notes.record_before_change();
+            writer::put_in_place(plan, directory, renames)
         })?;
+        notes.record_after_change(self.deletes());
         self.revision = revision;
-        Ok(())
-    }
-
-    /// Notes what the directory has after `change`. That calls its argument just before the new files count.
-    fn commit(
-        &self,
-        directory: &Directory,
-        revision: u64,
-        has_changes: bool,
-        change: impl FnOnce(&dyn Fn()) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
-        let FileOptions { prefix, directory: path, .. } = self.options;
-        let pulled = pulled_revision(path, prefix);
-        // A new attribute would wake the programs that watch the directory.
-        let is_unchanged = !has_changes && pulled.is_some_and(|old| old <= revision);
-        let record = || {
-            if self.options.stale || !is_unchanged {
-                record_revision(directory, prefix, revision);
-            }
-        };
-        // After a power cut, no file may be newer than the recorded revision.
-        change(&|| {
-            if pulled.is_some() {
-                record();
-            }
-        })?;
-
-        // Files that were spared are still of an unknown revision.
-        if self.deletes() == self.options.delete {
-            record();
-        }
-        if self.deletes() && describe_special_directory(path).is_some() {
-            record_mirror(directory, prefix);
-        }
         Ok(())
     }
 
@@ -262,15 +229,16 @@ impl<'a> Files<'a> {
 
     fn reload_if_due(&mut self, caller: &Caller<'_>) -> Result<(), Setback> {
         let Some(run) = self.pending.take_if(|run| run.due_at.has_passed()) else { return Ok(()) };
+        let is_for_trial = self.trial.is_some() || self.has_reloaded_trial;
         self.has_reloaded_trial = self.trial.is_some();
         match self.reloader.run(run, caller.has_given_up) {
-            Ok(RunEnd::Succeeded) => Ok(()),
+            Ok(RunEnd::Done) => Ok(()),
             Ok(RunEnd::Retry(retry)) => {
                 self.pending = Some(retry);
                 Ok(())
             }
             Ok(RunEnd::Failed(fault)) => Err(Setback::Fault(fault)),
-            Err(failure) if self.trial.is_some() => Err(Setback::Fault(Fault::new(failure))),
+            Err(failure) if is_for_trial => Err(Setback::Fault(Fault::new(failure))),
             Err(failure) => Err(Setback::Exit(failure)),
         }
     }
@@ -297,10 +265,11 @@ impl Target for Files<'_> {
     fn keep(&mut self) -> Result<(), Failure> {
         if let Some(trial) = &self.trial {
             let directory = self.locked.as_ref().expect("it is locked throughout a trial");
-            self.commit(directory, trial.revision, true, |before_keeping| {
-                before_keeping();
-                undo::keep(directory)
-            })?;
+            let has_changes = true;
+            let notes = Notes::new(self.options, directory, trial.revision, has_changes);
+            notes.record_before_change();
+            undo::keep(directory)?;
+            notes.record_after_change(self.deletes());
             self.revision = trial.revision;
         }
 
@@ -344,7 +313,7 @@ impl Target for Files<'_> {
             self.locked = None;
         }
         if self.signals.is_pending() {
-            return Err(Setback::Fault(Fault::new("a signal has stopped keva")));
+            return Err(Setback::by_signal());
         }
         reloaded?;
 

@@ -188,7 +188,9 @@ impl Pull {
         contents: &Contents<'_>,
         rollout: Option<Rollout>,
     ) -> Result<(), Failure> {
-        let has_files = delivery.target.recover()? || self.pulled_revision().is_some();
+        // The folder of an interrupted trial counts too.
+        let has_files = self.has_files();
+        delivery.target.recover()?;
         if let Err(error) = notify_ready() {
             warn(&format!("cannot notify systemd that the files are ready: {error}"));
         }
@@ -219,6 +221,10 @@ impl Pull {
 
     fn start_mirror(&self, client: Client, signals: &Signals) -> Result<Mirror, Failure> {
         Mirror::start(client, self.files.prefix.0.clone(), self.settle, signals)
+    }
+
+    fn has_files(&self) -> bool {
+        fs::read_dir(&self.files.directory).is_ok_and(|mut files| files.next().is_some())
     }
 
     fn pulled_revision(&self) -> Option<u64> {
@@ -271,8 +277,7 @@ impl Pull {
             FirstRead::Outage { stale: Some(set), cause } if is_safe(&set) => {
                 let revision = set.revision;
                 warn(&format!("using the keys of one node, which may be old (revision {revision}): {cause}"));
-                let is_empty = fs::read_dir(directory).map_or(true, |mut files| files.next().is_none());
-                files.spares_surplus = pulled.is_none() && !is_empty;
+                files.spares_surplus = pulled.is_none() && self.has_files();
                 Some(set)
             }
             FirstRead::Outage { cause, .. } => {

@@ -10,11 +10,59 @@ use rustix::fs::{XattrFlags, getxattr, removexattr, setxattr};
 
 use crate::cli::deliver::directory::Directory;
 use crate::cli::deliver::prefix::Prefix;
+use crate::cli::deliver::pull::options::FileOptions;
+use crate::cli::slips::files::describe_special_directory;
 
 const DIGITS_MAX: usize = 20;
 const REVISION: &str = "user.keva.revision";
 /// It has no value.
 const MIRROR: &str = "user.keva.mirror";
+
+/// The notes of one pull.
+pub(super) struct Notes<'a> {
+    options: &'a FileOptions,
+    directory: &'a Directory,
+    revision: u64,
+    was_pulled: bool,
+    needs_revision: bool,
+}
+
+impl<'a> Notes<'a> {
+    pub(super) fn new(
+        options: &'a FileOptions,
+        directory: &'a Directory,
+        revision: u64,
+        has_changes: bool,
+    ) -> Notes<'a> {
+        let pulled = pulled_revision(&options.directory, &options.prefix);
+        // A new attribute would wake the programs that watch the directory.
+        let is_unchanged = !has_changes && pulled.is_some_and(|old| old <= revision);
+        Notes {
+            options,
+            directory,
+            revision,
+            was_pulled: pulled.is_some(),
+            needs_revision: options.stale || !is_unchanged,
+        }
+    }
+
+    /// After a power cut, no file may be newer than the recorded revision.
+    pub(super) fn record_before_change(&self) {
+        if self.needs_revision && self.was_pulled {
+            record_revision(self.directory, &self.options.prefix, self.revision);
+        }
+    }
+
+    pub(super) fn record_after_change(&self, has_deleted: bool) {
+        // Files that were spared are still of an unknown revision.
+        if self.needs_revision && has_deleted == self.options.delete {
+            record_revision(self.directory, &self.options.prefix, self.revision);
+        }
+        if has_deleted && describe_special_directory(&self.options.directory).is_some() {
+            record_mirror(self.directory, &self.options.prefix);
+        }
+    }
+}
 
 /// Several prefixes may share a directory. A prefix can be too long for a name.
 fn attribute(note: &str, prefix: &Prefix) -> String {
@@ -30,7 +78,7 @@ pub(super) fn pulled_revision(directory: &Path, prefix: &Prefix) -> Option<u64> 
 }
 
 /// A failure is no error: `--stale` leaves the files of an unknown revision alone.
-pub(super) fn record_revision(directory: &Directory, prefix: &Prefix, revision: u64) {
+fn record_revision(directory: &Directory, prefix: &Prefix, revision: u64) {
     let top = Path::new("");
     let path = directory.full_path(top);
     if pulled_revision(&path, prefix) == Some(revision) {
@@ -50,7 +98,7 @@ pub(super) fn is_mirror(directory: &Path, prefix: &Prefix) -> bool {
 }
 
 /// A failure is no error: a later deletion then needs `--force`, and says so.
-pub(super) fn record_mirror(directory: &Directory, prefix: &Prefix) {
+fn record_mirror(directory: &Directory, prefix: &Prefix) {
     let top = Path::new("");
     let path = directory.full_path(top);
     if !is_mirror(&path, prefix) {

@@ -86,6 +86,15 @@ pub(super) fn put_in_place(
     let list = UndoList::of(plan);
     let [obstacles, replaced, surplus] = list.saved();
 
+    // What is moved aside must be deleted in the end.
+    for tree in [&plan.obstacles, &plan.surplus] {
+        let parents = tree.keys().filter_map(|path| path.parent());
+        for folder in parents.filter(|folder| tree.contains_key(*folder)).collect::<BTreeSet<_>>() {
+            directory.check_writable(folder)?;
+        }
+    }
+
+    remove_folder(directory)?;
     directory.create_private_folder(Path::new(UNDO_FOLDER))?;
     for (path, saved) in &replaced {
         directory.link_or_copy(path, saved, SET_BYTES_MAX)?;
@@ -118,11 +127,13 @@ fn move_aside(directory: &Directory, old: &[Saved<'_>]) -> Result<(), Failure> {
     sync_parents(directory, old.iter().map(|(path, _)| *path))
 }
 
-/// After this, the new files stay. After a failure, [`go_back`] gives all old files or leaves all new ones.
+/// After this, the new files stay. After a failure, [`go_back`] still works.
 pub(super) fn keep(directory: &Directory) -> Result<(), Failure> {
     directory.remove(&in_folder(LIST), Kind::File)?;
-    // Without the list, there is no way back. So nothing fails from here on, and the next pull tries again.
-    if let Err(failure) = remove_folder(directory) {
+    // Without the list, there is no way back, so a failure must not ask for one.
+    if let Err(failure) =
+        directory.sync_folder(Path::new(UNDO_FOLDER)).and_then(|()| remove_folder(directory))
+    {
         warn(&failure.reason);
     }
     Ok(())
@@ -144,7 +155,10 @@ pub(super) fn go_back(directory: &Directory) -> Result<bool, Failure> {
         restore(directory, list)?;
         directory.remove(&in_folder(LIST), Kind::File)?;
     }
-    remove_folder(directory)?;
+    // A list must not come back after a power cut, when some of its files are gone.
+    directory.sync_folder(Path::new(UNDO_FOLDER))?;
+    // What stays is only in the way of the next trial, which names the cause.
+    let _ = remove_folder(directory);
     Ok(list.is_some())
 }
 
@@ -182,11 +196,33 @@ fn restore(directory: &Directory, list: &UndoList) -> Result<(), Failure> {
 
     let old = [obstacles, replaced, surplus].concat();
     for (path, saved) in &old {
-        if directory.kind(saved)?.is_some() {
+        if let Some(kind) = directory.kind(saved)? {
+            make_way(directory, path, kind)?;
             directory.rename(saved, path)?;
         }
     }
     sync_parents(directory, old.iter().map(|(path, _)| *path))
+}
+
+/// A program may have changed the directory during the trial, as Python does with its caches.
+fn make_way(directory: &Directory, path: &Path, kind: Kind) -> Result<(), Failure> {
+    match directory.kind(path)? {
+        // A rename replaces anything else in one step.
+        Some(found) if found == Kind::Folder || kind == Kind::Folder => {
+            directory.move_aside(path, &in_folder(&format!("new-{:016x}", fastrand::u64(..))))
+        }
+        Some(_) => Ok(()),
+        None => {
+            let mut folder = PathBuf::new();
+            for name in path.parent().into_iter().flatten() {
+                folder.push(name);
+                if directory.kind(&folder)?.is_none() {
+                    directory.create_folder(&folder)?;
+                }
+            }
+            Ok(())
+        }
+    }
 }
 
 fn remove_created(directory: &Directory, list: &UndoList) -> Result<(), Failure> {
@@ -211,10 +247,13 @@ fn sync_parents<'a>(directory: &Directory, paths: impl Iterator<Item = &'a Path>
     Ok(())
 }
 
-/// A list must not come back after a power cut, when some of its files are gone.
+/// It must have no list.
 fn remove_folder(directory: &Directory) -> Result<(), Failure> {
     let folder = Path::new(UNDO_FOLDER);
-    directory.sync_folder(folder)?;
-    fs::remove_dir_all(directory.full_path(folder))
-        .map_err(|error| Failure::failed(format!("cannot delete {}: {error}", directory.shown(folder))))
+    if directory.kind(folder)? != Some(Kind::Folder) {
+        return Ok(());
+    }
+    fs::remove_dir_all(directory.full_path(folder)).map_err(|error| {
+        Failure::failed(format!("cannot delete {}: {error}; delete it by hand", directory.shown(folder)))
+    })
 }

@@ -11,10 +11,13 @@ use std::time::Duration;
 use crate::cli::deliver::delivery::Supervisor;
 use crate::cli::deliver::report::Warnings;
 use crate::cli::failure::Failure;
+use crate::cli::process::output::warn_unless_blocked;
 use crate::cli::process::running_command::IDLE_WAIT;
 use crate::cli::process::signals::Signals;
 use crate::client::lock::HeldKey;
-use crate::client::rollout::{Fault, Member, Participant, REPORT_TTL, Report, Rollout, Service, Step};
+use crate::client::rollout::{
+    Fault, HostState, Member, Participant, REPORT_TTL, Report, Rollout, Service, Step,
+};
 use crate::client::watch::{KeySet, Values};
 use crate::client::{Client, Error, Refusal};
 
@@ -68,8 +71,8 @@ impl RolloutLink {
         let member = Member { host: client.host().name(), path: path.to_string_lossy().into_owned() };
 
         let reporter = link.clone();
-        let report_key = rollout.new_report_key(client.host());
-        spawn_with(client, move |client| reporter.keep_report(client, &report_key))?;
+        let (own_rollout, own_member) = (rollout.clone(), member.clone());
+        spawn_with(client, move |client| reporter.keep_report(client, &own_rollout, &own_member))?;
 
         let service = LinkedService {
             link: link.clone(),
@@ -116,7 +119,9 @@ impl RolloutLink {
     }
 
     /// Runs until the process ends, and then the key expires.
-    fn keep_report(&self, client: &mut Client, key: &str) {
+    fn keep_report(&self, client: &mut Client, rollout: &Rollout, member: &Member) {
+        let key = &rollout.new_report_key(client.host());
+        let mut has_earlier_reports = true;
         let mut report = String::new();
         let mut held_key = HeldKey::new(key, &report, REPORT_TTL);
         let mut pause = IDLE_WAIT;
@@ -132,10 +137,14 @@ impl RolloutLink {
             if held_key.keep(client, &is_outdated).is_err() {
                 continue;
             }
+            if has_earlier_reports {
+                let call = &mut client.call().unless(&is_outdated);
+                has_earlier_reports = rollout.delete_earlier_reports(call, member, key).is_err();
+            }
             if held_key.is_held() {
                 pause = held_key.due_at().time_left();
             } else {
-                // An earlier report has arrived late.
+                // An earlier write has arrived late, or a clone has started.
                 held_key = HeldKey::new(key, &report, REPORT_TTL);
             }
         }
@@ -211,6 +220,11 @@ impl Service for LinkedService {
     }
 
     fn report(&mut self, report: &Report) {
+        if report.state == HostState::Stopped {
+            warn_unless_blocked(
+                "the rollout is stopped, so this host does not try the change; keva rollout shows why",
+            );
+        }
         self.link.update(|state| state.unwritten_report = Some(report.to_json()));
     }
 

@@ -18,14 +18,13 @@ use crate::cli::process::progress::ProgressMeter;
 use crate::cli::process::signals::Signals;
 use crate::cli::process::table::{aligned, counted, quoted};
 use crate::client::Client;
-use crate::client::rollout::{HostProgress, HostState, Rollout, Survey, Verdict};
+use crate::client::rollout::{Change, HostProgress, HostState, Rollout, Survey, Verdict};
+use crate::client::watch::KeySet;
 
 /// Most hosts that are shown. Any client with the right can write reports.
 const HOSTS_SHOWN_MAX: usize = 1_000;
 /// Hosts that were just started have reported by then.
 const MISSING_HOSTS_NOTICE: Duration = Duration::from_secs(3);
-/// A hint must not delay a push.
-const HINT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The arguments of `keva rollout`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -57,18 +56,20 @@ impl AwaitRollout {
         let rollout = Rollout::new(&self.prefix.0)?;
         let change = rollout.read_change(&mut client.call())?;
         let reports = client.call().read_set(&rollout.folder())?;
-        let mut survey = Survey::new(&rollout, &change.hash, &reports.values);
+        let mut survey = Survey::new(&rollout, &change, &reports.values);
         if survey.hosts.is_empty() {
             self.prefix.required_entries(&change.set)?;
         }
 
         if survey.verdict(self.hosts as usize) == Verdict::Open {
-            let mirror = Mirror::start(client.another(), rollout.folder(), Duration::ZERO, signals)?;
+            let mirror = |prefix| Mirror::start(client.another(), prefix, Duration::ZERO, signals);
             let mut observer = Observer {
+                key_mirror: mirror(self.prefix.0.clone())?,
+                report_mirror: mirror(rollout.folder())?,
                 client,
                 rollout: &rollout,
-                mirror,
-                hash: change.hash,
+                change,
+                reports,
                 warnings: Warnings::default(),
             };
             survey = self.await_verdict(&mut observer, survey, deadline, signals)?;
@@ -101,7 +102,7 @@ impl AwaitRollout {
                     warn(&format!("still waiting: {missing}"));
                 }
             }
-            signals.pause(observer.mirror.time_left().min(deadline.min(notice_at).time_left()));
+            signals.pause(deadline.min(notice_at).time_left());
         }
         Ok(survey)
     }
@@ -142,7 +143,7 @@ impl AwaitRollout {
             Some(None) => format!("the rollout is paused; continue it with: {retry}"),
             None => String::from(
                 "the change has failed on a host that was sick before it; correct the keys, or repair that host: it \
-                 tries again when it is healthy",
+                 tries again within 5 minutes, or when you restart keva there",
             ),
         }))
     }
@@ -152,7 +153,7 @@ impl AwaitRollout {
 pub(super) fn suggest_rollout(client: &Client, prefix: &str) {
     if io::stderr().is_terminal()
         && let Ok(rollout) = Rollout::new(prefix)
-        && let Ok(reports) = client.another().call().within(HINT_TIMEOUT).probe(&rollout.report_folder())
+        && let Ok(reports) = client.another().call().single_round().probe(&rollout.report_folder())
         && reports.has_keys
     {
         warn(&format!(
@@ -162,33 +163,41 @@ pub(super) fn suggest_rollout(client: &Client, prefix: &str) {
     }
 }
 
-/// Follows the reports.
+/// Follows the keys and the reports. Both mirrors interrupt a pause when they have news.
 struct Observer<'a> {
     client: Client,
     rollout: &'a Rollout,
-    mirror: Mirror,
-    hash: String,
+    key_mirror: Mirror,
+    report_mirror: Mirror,
+    change: Change,
+    reports: KeySet,
     warnings: Warnings,
 }
 
 impl Observer<'_> {
-    /// `None` if no report has changed. The hosts follow the newest keys, so those are read again each time.
+    /// `None` if nothing has changed.
     fn take_survey(&mut self, deadline: BootTime) -> Result<Option<Survey>, Failure> {
-        let Some(reports) = self.mirror.take()? else { return Ok(None) };
-        let hash = loop {
+        let has_other_keys = self.key_mirror.take()?.is_some();
+        match self.report_mirror.take()? {
+            Some(reports) => self.reports = reports,
+            None if has_other_keys => {}
+            None => return Ok(None),
+        }
+
+        // The mirror may be behind the hosts.
+        let change = loop {
             match self.rollout.read_change(&mut self.client.call().before(deadline)) {
-                Ok(change) => break change.hash,
+                Ok(change) => break change,
                 Err(error) if !error.is_unanswered() => return Err(error.into()),
                 Err(_) if deadline.has_passed() => return Ok(None),
                 Err(error) => self.warnings.warn(format!("still waiting: {error}")),
             }
         };
-
-        if hash != self.hash {
+        if change.hash != self.change.hash {
             warn("the keys have changed meanwhile; waiting for the newest ones");
-            self.hash = hash;
         }
-        Ok(Some(Survey::new(self.rollout, &self.hash, &reports.values)))
+        self.change = change;
+        Ok(Some(Survey::new(self.rollout, &self.change, &self.reports.values)))
     }
 }
 
@@ -216,7 +225,7 @@ fn row(host: &HostProgress, all: &[HostProgress]) -> [String; 3] {
 
     let (state, detail) = match &host.state {
         Some(HostState::Waiting) => ("waiting", "has not had its turn"),
-        Some(HostState::Trying) => ("trying", "has not finished its trial"),
+        Some(HostState::Trying) => ("trying", "has the turn"),
         Some(HostState::Current) => ("current", ""),
         Some(HostState::Failed(fault)) => ("failed", fault.reason.as_str()),
         Some(HostState::Stopped) => ("stopped", "has not tried the change"),
