@@ -183,7 +183,7 @@ check_scripts() {
 
     if get shellcheck; then
         shellcheck scripts/*.sh scripts/*.bash src/*.sh tests/*.{sh,bash} tests/hosts/* tests/doors/*.{sh,bash} .ci/run \
-            scripts/package/floating-address src/cli/process/*.sh tests/drill/*.sh tests/process/slips/*.sh
+            scripts/package/{floating-address,reload-nginx} src/cli/process/*.sh tests/drill/*.sh tests/process/slips/*.sh
     else
         skip "shellcheck is missing: the shell scripts were NOT checked; install it (apt-get install shellcheck)"
     fi

@@ -168,7 +168,7 @@ make_package() {
     install -D -m 0644 scripts/package/keva.service "$root/usr/lib/systemd/system/keva.service"
     install -D -m 0644 LICENSE "$documents/copyright"
     install -D -m 0644 -t "$documents/examples" keva.toml scripts/package/{alerts.yml,dashboard.json,floating-address-script.service}
-    install -m 0755 -t "$documents/examples" scripts/patroni.sh scripts/package/floating-address
+    install -m 0755 -t "$documents/examples" scripts/patroni.sh scripts/package/{floating-address,reload-nginx}
     write_service_examples "$documents/examples"
     install -m 0644 README.md "$documents"
     install -d "$root/etc/keva" "$root/DEBIAN" "$root/usr/share/man/man1" "$root/usr/share/zsh/vendor-completions" \
