@@ -159,6 +159,7 @@ write_service_examples() {
     excerpt packaged-unit >"$1/packaged.service"
     excerpt report-crontab >"$1/report.cron"
     excerpt files-unit >"$1/nginx-files.service"
+    excerpt firewall-unit >"$1/firewall-files.service"
     excerpt blog-unit >"$1/blog.service"
 }
 

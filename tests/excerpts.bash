@@ -42,6 +42,7 @@ container-unit       src/help/services.md      ini      /container.service
 packaged-unit        src/help/services.md      ini      /packaged.service
 report-crontab       src/help/services.md      text     # /etc/cron.d/report
 files-unit           src/help/services.md      ini      /nginx-files.service
+firewall-unit        src/help/services.md      ini      /firewall-files.service
 blog-unit            src/help/services.md      ini      /blog.service
 service-tokens       src/help/services.md      sh       keva access add address
 address-install      src/help/services.md      sh       enable --now floating-address
@@ -51,6 +52,9 @@ packaged-install     src/help/services.md      sh       enable --now packaged
 report-install       src/help/services.md      sh       examples/report.cron
 files-publish        src/help/services.md      sh       keva push conf.d
 files-install        src/help/services.md      sh       enable --now nginx-files
+firewall-publish     src/help/services.md      sh       keva push nftables.d
+firewall-monitor     src/help/services.md      sh       ~probe/.ssh/authorized_keys
+firewall-install     src/help/services.md      sh       enable --now nftables firewall-files
 blog-publish         src/help/services.md      sh       keva put blog/title
 blog-install         src/help/services.md      sh       enable --now blog
 terraform-token      src/help/integrations.md  console  keva access add terraform

@@ -61,6 +61,7 @@ excerpt container-unit | cmp - $examples/container.service
 excerpt packaged-unit | cmp - $examples/packaged.service
 excerpt report-crontab | cmp - $examples/report.cron
 excerpt files-unit | cmp - $examples/nginx-files.service
+excerpt firewall-unit | cmp - $examples/firewall-files.service
 excerpt blog-unit | cmp - $examples/blog.service
 systemd-analyze verify $examples/*.service 2>&1 | diff /dev/null -
 run_excerpt service-tokens '/scp/d; /export/d' 2>&1 >/dev/null | diff /dev/null -
@@ -70,6 +71,11 @@ printf '#!/bin/sh\necho written\n' | install /dev/stdin /usr/local/bin/report
 line=$(sed -n 's/^0 3 \* \* \* root //p' $examples/report.cron)
 [[ $(env -i sh -c "$line; $line") == written ]]
 echo 'the examples for services are those of the help'
+
+# After a crash of nginx, its file can name another process. SIGHUP would end this shell.
+echo $$ >nginx.pid
+[[ $($examples/reload-nginx nginx.pid) == *'nginx does not run'* ]]
+echo 'reload-nginx left another process alone'
 
 # The script is for IPv4. For IPv6, its /32 would include the host's own address.
 ip address add 2001:db8::11/64 dev lan nodad
