@@ -14,8 +14,8 @@ Usage: scripts/drill.sh [OPTIONS]
 
 Boots three Debians with systemd in namespaces. They get the package, the set-up of "keva help cluster", the units of
 "keva help services", Docker and keepalived. A fourth host uses the services. The drill first times takeovers and runs
-each scenario once. Then it cuts power and cables at random, and freezes, reboots, stops and upgrades hosts.
-tests/drill/README.md lists the checks.
+each scenario once, bad changes of configuration among them. Then it cuts power and cables at random, and freezes,
+reboots, stops and upgrades hosts. tests/drill/README.md lists the checks.
 
 Needs root on Debian; exits with 3 if it cannot run. The events and journals stay in target/drill/logs.
 KEVA_BIN names the program [default: an optimized one, built now].
@@ -30,7 +30,7 @@ Options:
 TEXT
 }
 
-readonly PACKAGES=cron,curl,dbus,docker.io,ifupdown,iputils-arping,keepalived,nginx,procps,python3
+readonly PACKAGES=cron,curl,dbus,docker.io,ifupdown,iputils-arping,keepalived,netcat-openbsd,nftables,nginx,openssh-server,procps,python3
 readonly directory=$CARGO_TARGET_DIR/drill
 
 check_options "$@"
@@ -51,7 +51,7 @@ fi
 trap 'remove_control_group "$group"; rm -rf -- "$directory/run"' EXIT
 umask 022
 rm -rf -- "$directory"/{logs,run}
-mkdir -p -- "$directory"/{logs,run/shared} "$group"
+mkdir -p -- "$directory"/{logs,run/shared/monitor} "$group"
 cp -- "$program" "$directory/run/keva"
 # Compression would only make the set-up and each upgrade slower.
 DPKG_DEB_COMPRESSOR_LEVEL=0 scripts/package.sh --program "$directory/run/keva" --out "$directory/run/shared" >/dev/null

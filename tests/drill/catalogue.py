@@ -3,6 +3,7 @@
 from collections.abc import Callable
 
 import addresses
+import changes
 import stops
 from faults import Fault
 from hosts import Host
@@ -39,6 +40,19 @@ SCENARIOS: Faults = {
     "kill-script-keva": lambda fault: fault.kill_keva(SCRIPT),
     "kill-script": lambda fault: fault.signal(SCRIPT, "KILL"),
     "delete-script-address": lambda fault: fault.strike(SCRIPT, f"ip address flush to {ADDRESSES[SCRIPT]}"),
+    "good-change": changes.push_good,
+    "nginx-syntax": lambda fault: changes.push_bad(fault, changes.SYNTAX_ERROR),
+    "nginx-broken": lambda fault: changes.push_bad(fault, changes.BROKEN_SITE),
+    "nginx-port": lambda fault: changes.push_bad(fault, changes.PORT_IN_USE),
+    "blog-crash": lambda fault: changes.push_bad(fault, changes.CRASH),
+    "blog-sick": lambda fault: changes.push_bad(fault, changes.SICKNESS),
+    "trial-power": lambda fault: changes.restart_in_trial(fault, Host.power_off),
+    "trial-reboot": lambda fault: changes.restart_in_trial(fault, Host.shut_down),
+    "trial-blackout": changes.blackout_in_trial,
+    "trial-kill": changes.kill_in_trial,
+    "firewall-cut": lambda fault: changes.push_bad(fault, changes.CUT_OFF),
+    "firewall-inbound": lambda fault: changes.push_bad(fault, changes.NO_NEW_CONNECTIONS),
+    "firewall-power": changes.power_cut_in_firewall_trial,
 }
 RANDOM: Faults = {
     **TIMED,
@@ -55,6 +69,7 @@ RANDOM: Faults = {
     "stop": Fault.stop,
     "upgrade": lambda fault: fault.victim().set_up("package"),
     "kill-worker-keva": lambda fault: fault.kill_keva(WORKER),
+    "interrupt-change": changes.interrupt_good,
     "sick-worker": lambda fault: fault.signal(WORKER, "STOP"),
 }
 # The last two are never random: they promise something only for a cluster without recent faults.

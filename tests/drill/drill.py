@@ -34,14 +34,16 @@ class Drill:
         fault = Fault(self.services, random.Random(self.dice.random()))
         print(clock_time(time.time()), name, end="")
         self.observer.record("drill", "fault", name)
-        FAULTS[name](fault)
+        try:
+            FAULTS[name](fault)
+        finally:
+            for subject, seconds in fault.times.items():
+                self.times[phase, name, subject].append(seconds)
+                print(f"; {subject} {seconds:.2f} s", end="")
+            for problem in fault.problems:
+                self.problems.append(f"{name}: {problem}")
+                print(f"; FAILED: {problem}", end="")
         self.observer.record("drill", "repaired", name)
-        for subject, seconds in fault.times.items():
-            self.times[phase, name, subject].append(seconds)
-            print(f"; {subject} {seconds:.2f} s", end="")
-        for problem in fault.problems:
-            self.problems.append(f"{name}: {problem}")
-            print(f"; FAILED: {problem}", end="")
 
         repaired_at = time.monotonic()
         # Not always: a new version would hide that a host has missed the one before.

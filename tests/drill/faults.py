@@ -80,7 +80,7 @@ class Fault:
 
     def stop(self) -> None:
         host = self.victim()
-        unit = self.dice.choice(["keva", "networking", WORKER, "nginx-files", "blog"])
+        unit = self.dice.choice(["keva", "networking", WORKER, "nginx-files", "firewall-files", "blog"])
         self.services.observer.record(host.name, "fault", f"stop {unit}")
         host.run(f"systemctl stop {unit}")
         self.services.publish()

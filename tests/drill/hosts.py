@@ -12,6 +12,7 @@ from observer import Observer
 from subjects import ADDRESSES
 
 SETUP = "/srv/tests/drill/setup.sh"
+PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 COMMAND_SECONDS_MAX = 120
 WAIT_SECONDS_MAX = 60
 POLL_SECONDS = 0.1
@@ -29,8 +30,12 @@ class Failure(Exception):
     """The drill cannot go on."""
 
 
+def attempt(*words: str | Path, lines: str = "") -> subprocess.CompletedProcess[str]:
+    return subprocess.run(words, input=lines, capture_output=True, text=True, timeout=COMMAND_SECONDS_MAX)
+
+
 def run(*words: str | Path, check: bool = True, lines: str = "") -> str:
-    done = subprocess.run(words, input=lines, capture_output=True, text=True, timeout=COMMAND_SECONDS_MAX)
+    done = attempt(*words, lines=lines)
     if check and done.returncode != 0:
         command = " ".join(map(str, words))
         raise Failure(f"exit code {done.returncode} from {command}\n{done.stdout}{done.stderr}")
@@ -69,6 +74,15 @@ def mount_copy(original: Path, copy: Path) -> None:
         directory.mkdir()
     options = f"lowerdir={original},upperdir={changes},workdir={work}"
     run("mount", "-t", "overlay", "-o", options, "overlay", copy)
+
+
+def start_monitor(directory: Path) -> None:
+    """Starts sshd in this namespace, for the check of the firewall."""
+    root = directory / "monitor"
+    mount_copy(directory.with_name("debian"), root)
+    run("mount", "--bind", directory / "shared", root / "srv")
+    run("mount", "-t", "proc", "proc", root / "proc")
+    run("chroot", root, "env", "-i", "HOME=/srv/monitor", f"PATH={PATH}", SETUP, "monitor")
 
 
 class Host:
@@ -115,7 +129,7 @@ class Host:
 
     def run(self, script: str, check: bool = True) -> str:
         enter = f"nsenter --target {self.init} --all --root --wd env -i"
-        environment = [f"HOME=/srv/{self.name}", "PATH=/usr/sbin:/usr/bin:/sbin:/bin"]
+        environment = [f"HOME=/srv/{self.name}", f"PATH={PATH}"]
         return run(*enter.split(), *environment, "sh", "-ec", script, check=check)
 
     def set_up(self, step: str) -> None:

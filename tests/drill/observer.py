@@ -29,7 +29,7 @@ ADDRESS_MESSAGE = struct.Struct("=4xH10xB3xIH2x")
 ATTRIBUTE_HEADER_BYTES = 4
 
 Kind = Literal[
-    "takes", "drops", "answers", "off", "freezes", "wakes", "suspends", "resumes", "fault", "repaired"
+    "takes", "drops", "answers", "off", "freezes", "wakes", "suspends", "resumes", "fault", "repaired", "says"
 ]
 
 

@@ -14,6 +14,8 @@ NAME = os.path.basename(sys.argv[0])
 CLEANUP_SECONDS = 0.3
 # The same where the next holder needs longer to start, as a container does.
 SLOW_CLEANUP_SECONDS = 1.0
+# Two blogs that restart at the same time are both down for this long.
+BLOG_START_SECONDS = 0.3
 START_TIME_FIELD = 21
 
 
@@ -25,14 +27,14 @@ def announce(subject: str) -> None:
     observer.detach()
 
 
-def serve(port: int, text: str) -> None:
+def serve(port: int, text: str, status: str = "200 OK") -> None:
     server = socket.create_server(("", port))
     while True:
         client, _ = server.accept()
         with client, contextlib.suppress(OSError):
             client.settimeout(1)
             client.recv(4096)
-            client.sendall(f"HTTP/1.0 200 OK\r\n\r\n{text}".encode())
+            client.sendall(f"HTTP/1.0 {status}\r\n\r\n{text}".encode())
 
 
 def worker() -> None:
@@ -55,7 +57,11 @@ def idle() -> None:
 
 
 def blog() -> None:
-    serve(8082, os.environ["TITLE"])
+    title = os.environ["TITLE"]
+    time.sleep(BLOG_START_SECONDS)
+    if title == "crash":
+        sys.exit(3)
+    serve(8082, title, "500 Internal Server Error" if title == "sick" else "200 OK")
 
 
 def report() -> None:

@@ -5,14 +5,15 @@ import json
 import shutil
 import time
 from contextlib import closing
+from dataclasses import dataclass
 from pathlib import Path
 
-from hosts import Failure, Host, run, wait_for
+from hosts import Failure, Host, attempt, run, start_monitor, wait_for
 from observer import Event, Kind, Observer
 from subjects import ADDRESS, ADDRESS_6, ADDRESSES, EXCLUSIVE, KEYS
 from verdict import current_holders
 
-UNITS = f"keva {' '.join(KEYS)} nginx nginx-files blog cron report.timer"
+UNITS = f"keva {' '.join(KEYS)} nginx nginx-files firewall-files blog cron report.timer"
 NGINX_PORT = 8080
 WORKER_PORT = 8081
 BLOG_PORT = 8082
@@ -20,11 +21,50 @@ BLOG_PORT = 8082
 SLOW_POLL_SECONDS = 0.5
 # The line is fair, so two are enough once both standbys are in it.
 MOVES_MAX = 6
+ROLLOUT_WAIT = "45s"
 
 
-def fetch(address: str, port: int) -> str | None:
+@dataclass(frozen=True)
+class Configuration:
+    prefix: str
+    unit: str
+    # Where a user notices a bad change.
+    port: int
+
+
+NGINX = Configuration("nginx/", "nginx-files", NGINX_PORT)
+FIREWALL = Configuration("firewall/", "firewall-files", NGINX_PORT)
+BLOG = Configuration("blog/", "blog", BLOG_PORT)
+CONFIGURATIONS = (NGINX, FIREWALL, BLOG)
+
+
+@dataclass(frozen=True)
+class Rollout:
+    """The result of `keva rollout`."""
+
+    code: int
+    text: str
+
+    def hosts(self, state: str) -> list[str]:
+        lines = [line.split() for line in self.text.splitlines() if line.startswith("host")]
+        return [words[0] for words in lines if words[1] == state]
+
+    def __str__(self) -> str:
+        return f"keva rollout exited with {self.code}:\n{self.text}"
+
+
+def site(directives: str) -> str:
+    return f"server {{ listen {NGINX_PORT}; listen [::]:{NGINX_PORT}; {directives} }}\n"
+
+
+def rules(rule: str) -> str:
+    lines = ["type filter hook input priority filter", "iif lo accept", rule, "ct state established accept"]
+    return f"table inet drill {{ chain input {{ {'; '.join(lines)}; }}; }}\n"
+
+
+def fetch(address: str, port: int, timeout: float = 0.5) -> str | None:
     try:
-        with closing(http.client.HTTPConnection(address, port, timeout=0.5)) as connection:
+        with closing(http.client.HTTPConnection(address, port, timeout=timeout)) as connection:
             connection.request("GET", "/")
             return connection.getresponse().read().decode()
     except (OSError, http.client.HTTPException):
@@ -39,14 +79,24 @@ def read_files(directory: Path) -> dict[str, str] | None:
         return None
 
 
+def write_files(directory: Path, files: dict[str, str]) -> None:
+    shutil.rmtree(directory, ignore_errors=True)
+    directory.mkdir()
+    for name, text in files.items():
+        (directory / name).write_text(text)
+
+
 class Services:
     def __init__(self, directory: Path, hosts: list[Host], observer: Observer) -> None:
         self.directory = directory
         self.access_file = directory / "shared/host1/root.access"
-        self.files = directory / "conf.d"
+        # host1 publishes the first versions from its home directory.
+        self.files = directory / "shared/host1/conf.d"
+        self.rules = directory / "shared/host1/nftables.d"
         self.hosts = hosts
         self.observer = observer
         self.version = 0
+        self.rules_version = 0
         # The addresses and routes of each host, before it had Keva.
         self.networks: dict[Host, set[str]] = {}
 
@@ -65,26 +115,62 @@ class Services:
         self.hosts[0].set_up("secret")
         for host in self.hosts:
             host.set_up("node")
+        self.write_files()
+        self.write_rules()
         self.hosts[0].set_up("tokens")
+        start_monitor(self.directory)
         for host in self.hosts:
             host.set_up("services")
         self.publish()
         self.await_recovery()
 
-    def keva(self, *words: str | Path) -> str:
+    def keva_command(self, *words: str | Path) -> list[str | Path]:
         program = ("env", "-i", f"HOME={self.directory}", self.directory / "keva")
-        return run(*program, *words, "--access-file", self.access_file, "--timeout", "60s")
+        return [*program, *words, "--access-file", self.access_file, "--timeout", "60s"]
+
+    def keva(self, *words: str | Path) -> str:
+        return run(*self.keva_command(*words))
+
+    def push(self, directory: Path, configuration: Configuration) -> None:
+        self.keva("push", directory, configuration.prefix, "--delete")
+
+    def write_files(self) -> None:
+        files = {
+            "site.conf": site(f'return 200 "{self.version}";'),
+            f"{self.version}.conf": "# Only in this version\n",
+        }
+        write_files(self.files, files)
+
+    def write_rules(self) -> None:
+        write_files(self.rules, {"input.nft": rules(f'counter comment "version {self.rules_version}"')})
 
     def publish(self) -> None:
         """Changes a variable and a file, adds a file, and deletes one."""
         self.version += 1
-        shutil.rmtree(self.files, ignore_errors=True)
-        self.files.mkdir()
-        site = f'server {{ listen {NGINX_PORT}; listen [::]:{NGINX_PORT}; return 200 "{self.version}"; }}\n'
-        (self.files / "site.conf").write_text(site)
-        (self.files / f"{self.version}.conf").write_text("# Only in this version\n")
-        self.keva("push", self.files, "nginx/", "--delete")
+        self.write_files()
+        self.push(self.files, NGINX)
         self.keva("put", "blog/title", str(self.version))
+
+    def publish_rules(self) -> None:
+        self.rules_version += 1
+        self.write_rules()
+        self.push(self.rules, FIREWALL)
+
+    def rollout(self, configuration: Configuration, hosts: int = 3) -> Rollout:
+        words = ("rollout", configuration.prefix, "--hosts", str(hosts), "--wait", ROLLOUT_WAIT)
+        done = attempt(*self.keva_command(*words))
+        return Rollout(done.returncode, (done.stdout + done.stderr).rstrip())
+
+    def has_rollout(self, configuration: Configuration) -> bool:
+        """Not with some planted mistakes, which must show in other checks."""
+        unit = self.hosts[0].root / f"etc/systemd/system/{configuration.unit}.service"
+        return "--rollout" in unit.read_text()
+
+    def await_rollout(self, configuration: Configuration, hosts: int = 3) -> None:
+        if self.has_rollout(configuration):
+            rollout = self.rollout(configuration, hosts)
+            if rollout.code != 0:
+                raise Failure(f"a good change of {configuration.prefix} has not arrived; {rollout}")
 
     def named(self, name: str) -> Host:
         return next(host for host in self.hosts if host.name == name)
@@ -157,14 +243,21 @@ class Services:
         version = str(self.version)
         wait_for(f"{address}:{port} serves version {version}", lambda: fetch(address, port) == version)
 
+    def has_files(self, host: Host) -> bool:
+        return read_files(host.root / "etc/nginx/conf.d") == read_files(self.files)
+
+    def has_rules(self, host: Host) -> bool:
+        """In the directory, and in the kernel."""
+        if read_files(host.root / "etc/nftables.d") != read_files(self.rules):
+            return False
+        return f'"version {self.rules_version}"' in host.run("nft list ruleset")
+
     def await_host(self, host: Host) -> None:
         def is_active() -> bool:
             return set(host.run(f"systemctl is-active {UNITS}", check=False).split()) == {"active"}
 
-        def is_current() -> bool:
-            return read_files(host.root / "etc/nginx/conf.d") == read_files(self.files)
-
-        wait_for(f"the files of {host.name} are current", is_current)
+        wait_for(f"the files of {host.name} are current", lambda: self.has_files(host))
+        wait_for(f"the rules of {host.name} are current", lambda: self.has_rules(host), SLOW_POLL_SECONDS)
         self.await_version(host.address, NGINX_PORT)
         self.await_version(host.address, BLOG_PORT)
         wait_for(f"all units of {host.name} are active", is_active, SLOW_POLL_SECONDS)
@@ -187,6 +280,9 @@ class Services:
     def await_recovery(self) -> None:
         """It only looks: everything must come back by itself."""
         wait_for("the cluster is healthy", self.is_healthy, SLOW_POLL_SECONDS)
+        # The next fault must not interrupt the last host's trial.
+        for configuration in CONFIGURATIONS:
+            self.await_rollout(configuration)
         for host in self.hosts:
             self.await_host(host)
             self.check_network(host)

@@ -14,7 +14,8 @@ scp() {
 
 # Users and floating addresses are on eth0. The nodes talk over eth1.
 write_network() {
-    printf '%s\n' '127.0.0.1 localhost' '198.51.100.11 host1' '198.51.100.12 host2' '198.51.100.13 host3' >/etc/hosts
+    printf '%s\n' '127.0.0.1 localhost' '198.51.100.11 host1' '198.51.100.12 host2' '198.51.100.13 host3' \
+        '192.0.2.14 monitor' >/etc/hosts
     : >/etc/resolv.conf
     # An "inet6" stanza would write kernel settings, which are read-only here.
     cat >/etc/network/interfaces <<TEXT
@@ -67,6 +68,15 @@ vrrp_instance drill {
 TEXT
 }
 
+# The fourth host is the monitor of the firewall's check.
+step_monitor() {
+    echo "127.0.0.1 localhost $HOSTNAME" >/etc/hosts
+    : >/etc/resolv.conf
+    mkdir -p /run/sshd
+    run_excerpt firewall-monitor
+    /usr/sbin/sshd
+}
+
 step_package() { dpkg --install /srv/keva_*.deb; }
 step_secret() { run_excerpt production-secret; }
 step_node() { run_excerpt production-service; }
@@ -74,9 +84,9 @@ step_node() { run_excerpt production-service; }
 step_tokens() {
     run_excerpt production-tokens
     run_excerpt service-tokens
-    mkdir conf.d
-    echo '# Empty' >conf.d/site.conf
+    # The drill has written the first files.
     run_excerpt files-publish
+    run_excerpt firewall-publish
     run_excerpt blog-publish
 }
 
@@ -89,6 +99,10 @@ step_units() {
     sed -i 's:address/lock:address/script:; s/192.0.2.100/192.0.2.102/' floating-address-script.service
     sed -i 's/ --access-file/ --ttl 12s&/; s/ -- / -- starter /' container.service packaged.service
     sed -i 's|IMAGE|--network none --uts host -v /usr:/usr:ro -v /srv:/srv drill /usr/local/bin/container|' container.service
+    sed -i 's/fsS localhost/&:8080/' nginx-files.service
+    sed -i 's/--check /--check-start 10s --check-for 1s &/' nginx-files.service firewall-files.service blog.service
+    mkdir "$UNITS/nginx.service.d"
+    printf '[Service]\nExecStartPre=-cp /etc/nginx/conf.d/site.conf /run/site-at-start\n' >"$UNITS/nginx.service.d/drill.conf"
 }
 
 step_services() {
@@ -103,6 +117,7 @@ step_services() {
     run_excerpt packaged-install
     run_excerpt report-install
     run_excerpt files-install
+    run_excerpt firewall-install
     run_excerpt blog-install
 
     # A day is too long. Cron runs the line every minute, and a timer runs a copy every 10 seconds.
@@ -159,7 +174,15 @@ step_plant() {
     key-per-host) sed -i "s:report/runs:&-$HOSTNAME:" report.cron ;;
     wrong-token) sed -i s/report.access/blog.access/ report.cron ;;
     no-delete) sed -i 's/ --delete//' nginx-files.service ;;
-    no-cache) sed -i 's/ --stale --cache [^ ]*//' blog.service ;;
+    no-cache) sed -i 's/ --stale --cache [^ ]*//; s/--rollout//' blog.service ;;
+    no-rollout) sed -i 's/--rollout//' nginx-files.service firewall-files.service blog.service ;;
+    no-validate) sed -i "s/--validate '[^']*'//" nginx-files.service ;;
+    no-health-check) sed -i "s/--check-start .* --check '[^']*'//" nginx-files.service blog.service ;;
+    plain-reload) sed -i "s/-- reload-nginx/-- sh -c 'nginx -s reload || true'/" nginx-files.service ;;
+    local-probe) sed -i "s/--check '[^']*'/--check 'nc -z localhost 22'/" firewall-files.service ;;
+    after-nginx) sed -i 's/^Before=/After=/' nginx-files.service ;;
+    no-files-restart) sed -i /^Restart=/d nginx-files.service ;;
+    waits-for-network) sed -i '/^ExecStart=/i ExecStartPre=ssh -nT -i /etc/probe.key probe@monitor' firewall-files.service ;;
     *)
         echo "there is no mistake called $1; see tests/drill/setup.sh" >&2
         exit 2
