@@ -175,7 +175,7 @@ def bad_trial(fault: Fault, change: BadChange) -> Iterator[tuple[Host, User]]:
         services.observer.record(host.name, "fault", "its trial is interrupted")
         yield host, user
         await_old_version(services, host, configuration)
-        if set(expect_failure(fault, configuration)) - {host.name}:
+        if set(expect_failure(fault, configuration, "interrupted")) - {host.name}:
             fault.problems.append(f"another host has tried the change after {host.name}")
         time.sleep(WATCH_SECONDS)
     judge_user(fault, user, [host.name])

@@ -15,11 +15,12 @@ TIMEOUT_SECONDS = 1.0
 
 @dataclass
 class Outage:
-    """From the start of the first request that failed to the end of the last."""
-
     host: Host
+    # From the start of the first request that failed to the end of the last.
     at: float
     until: float
+    # The next good answer, which may have waited for the host too.
+    served_at: float = 0
 
 
 class User:
@@ -46,6 +47,8 @@ class User:
             answer = fetch(host.address, self.port, TIMEOUT_SECONDS)
             # Only a good configuration answers with its version.
             if answer and answer.isdigit():
+                if outage:
+                    outage.served_at = time.time()
                 outage = None
             elif outage:
                 outage.until = time.time()
@@ -65,9 +68,9 @@ class User:
         return list(dict.fromkeys(outage.host for outage in self.outages))
 
     def seconds(self, host: Host) -> float:
-        """From its first failure to its last."""
+        """From its first failure until it served again after its last."""
         own = [outage for outage in self.outages if outage.host is host]
-        return own[-1].until - own[0].at if own else 0
+        return max(own[-1].until, own[-1].served_at) - own[0].at if own else 0
 
     def overlaps(self) -> list[tuple[Outage, Outage]]:
         pairs = itertools.combinations(self.outages, 2)
