@@ -29,8 +29,10 @@ const OUTPUT_BYTES_MAX: usize = 16 << 20;
 const FUEL: u64 = 1_000_000;
 /// Most loops and `with` blocks inside each other, also by recursion.
 const DEPTH_MAX: usize = 100;
-/// The engine recurses for each operator of an expression. Only the pages that it touches take memory.
-const STACK_BYTES: usize = 128 << 20;
+/// The engine recurses for each operator of an expression, so its stack grows with the template. Only the pages that it
+/// touches take memory, but all count against `ulimit -v`.
+const STACK_BYTES_MIN: usize = 16 << 20;
+const STACK_BYTES_PER_BYTE: usize = 1 << 10;
 /// What a printed value may have besides ASCII letters and digits: enough for addresses, names and paths.
 const PLAIN_PUNCTUATION: &str = "._:/@[]-";
 
@@ -40,6 +42,7 @@ pub(super) struct Template {
     /// The path, as messages show it.
     shown: String,
     file_name: String,
+    stack_bytes: usize,
 }
 
 impl Template {
@@ -52,13 +55,15 @@ impl Template {
             )));
         };
         let source = read_source(path, &shown)?;
+        let stack_bytes = STACK_BYTES_MIN + source.len() * STACK_BYTES_PER_BYTE;
 
         let mut environment = new_environment();
-        let compiled = with_large_stack(|| environment.add_template_owned(file_name.to_owned(), source))?;
+        let compiled =
+            with_stack(stack_bytes, || environment.add_template_owned(file_name.to_owned(), source))?;
         if let Err(error) = compiled {
             return Err(Failure::usage(describe(&shown, &error)));
         }
-        Ok(Template { environment, shown, file_name: file_name.to_owned() })
+        Ok(Template { environment, shown, file_name: file_name.to_owned(), stack_bytes })
     }
 
     /// The name of the file that the template makes.
@@ -68,7 +73,7 @@ impl Template {
 
     /// The content of that file.
     pub(super) fn render(&self, entries: &[Entry<'_>]) -> Result<Vec<u8>, Failure> {
-        let rendered = with_large_stack(|| {
+        let rendered = with_stack(self.stack_bytes, || {
             let keys = Value::from_pairs(entries.iter().map(|entry| (entry.name, value_of(entry))));
             self.environment.get_template(&self.file_name)?.render(context! { keys })
         })?;
@@ -134,9 +139,9 @@ fn new_environment() -> Environment<'static> {
     environment
 }
 
-fn with_large_stack<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T, Failure> {
+fn with_stack<T: Send>(bytes: usize, work: impl FnOnce() -> T + Send) -> Result<T, Failure> {
     thread::scope(|scope| {
-        let spawned = thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work);
+        let spawned = thread::Builder::new().stack_size(bytes).spawn_scoped(scope, work);
         let worker = spawned.map_err(|error| Failure::no_thread(&error))?;
         Ok(worker.join().expect("a panic aborts the process"))
     })
