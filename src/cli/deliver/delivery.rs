@@ -53,8 +53,6 @@ pub(super) struct Delivery<'a, T> {
     pub(super) target: T,
     options: &'a TrialOptions,
     pub(super) signals: &'a Signals,
-    /// The service has just been started, and need not be healthy before this time.
-    settles_at: BootTime,
     /// When a way back that has failed is tried again.
     go_back_at: BootTime,
     go_back_warnings: Warnings,
@@ -66,7 +64,6 @@ impl<'a, T: Target> Delivery<'a, T> {
             target,
             options,
             signals,
-            settles_at: BootTime::default(),
             go_back_at: BootTime::NEVER,
             go_back_warnings: Warnings::default(),
         }
@@ -75,10 +72,18 @@ impl<'a, T: Target> Delivery<'a, T> {
     /// Activates what the target has. An earlier process may have ended between a change and its activation.
     pub(super) fn start(&mut self) -> Result<(), Failure> {
         self.target.activate();
-        if self.options.are_given() {
-            self.settles_at = BootTime::now() + self.options.check_start;
-            // Later, it could see a change that is not validated.
-            self.await_activation(&Unsupervised).or_else(warn_and_continue)?;
+        if !self.options.are_given() {
+            return Ok(());
+        }
+
+        // Later, the activation could see a change that is not validated.
+        self.await_activation(&Unsupervised).or_else(warn_and_continue)?;
+        // At a boot, a trial would fail only because the service is not up yet.
+        if let Err(setback) = self.await_first_success(&Unsupervised) {
+            let fault = setback.into_fault()?;
+            let message =
+                format!("the service is sick before any change, or the check is wrong: {}", fault.reason);
+            warn(&with_output(&message, &fault.output));
         }
         Ok(())
     }
@@ -104,7 +109,6 @@ impl<'a, T: Target> Delivery<'a, T> {
             return Ok(());
         }
 
-        self.await_settling(supervisor)?;
         let placed = self.target.place(set);
         let _deferral = self.signals.defer();
         let result = match placed {
@@ -112,12 +116,11 @@ impl<'a, T: Target> Delivery<'a, T> {
             Ok(false) => self.await_approval(supervisor),
             Err(failure) => Err(Setback::Unplaced(failure)),
         };
-        result.map_err(|setback| self.go_back_after(setback, set.revision))
+        result.map_err(|setback| self.go_back_after(setback))
     }
 
     /// Validates and checks what the target has now.
     pub(super) fn examine(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
-        self.await_settling(supervisor)?;
         let mut failures = 0;
         loop {
             let result = match self.validate(supervisor)? {
@@ -132,15 +135,6 @@ impl<'a, T: Target> Delivery<'a, T> {
         }
     }
 
-    /// At a boot, a check would fail only because the service is not up yet.
-    fn await_settling(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
-        if !self.settles_at.has_passed() {
-            let _ = self.await_health(self.settles_at, supervisor)?;
-            self.settles_at = BootTime::default();
-        }
-        Ok(())
-    }
-
     fn try_placed(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
         self.validate(supervisor)?.map_err(Setback::Fault)?;
         self.target.activate();
@@ -151,9 +145,9 @@ impl<'a, T: Target> Delivery<'a, T> {
         self.target.keep().map_err(|failure| Setback::Fault(Fault::new(failure)))
     }
 
-    fn go_back_after(&mut self, mut setback: Setback, revision: u64) -> Setback {
+    fn go_back_after(&mut self, mut setback: Setback) -> Setback {
         if let Setback::Fault(fault) = &setback {
-            let message = format!("going back from revision {revision}: {}", fault.reason);
+            let message = format!("the change has failed, going back: {}", fault.reason);
             warn(&with_output(&message, &fault.output));
         }
 
@@ -213,20 +207,13 @@ impl<'a, T: Target> Delivery<'a, T> {
         self.run_script("--check", script, self.options.check_timeout, supervisor)
     }
 
+    /// Checks until one run succeeds, or one fails after `--check-start`.
     fn await_first_success(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
-        self.await_health(BootTime::now() + self.options.check_start, supervisor)?.map_err(Setback::Fault)
-    }
-
-    /// Checks until one run succeeds, or one fails after `deadline`.
-    fn await_health(
-        &mut self,
-        deadline: BootTime,
-        supervisor: &dyn Supervisor,
-    ) -> Result<ScriptResult, Setback> {
+        let deadline = BootTime::now() + self.options.check_start;
         loop {
             let result = self.check(supervisor)?;
             if result.is_ok() || deadline.has_passed() {
-                return Ok(result);
+                return result.map_err(Setback::Fault);
             }
             self.pause_until(deadline.min(BootTime::now() + CHECK_INTERVAL), supervisor)?;
         }

@@ -107,7 +107,7 @@ impl<T: Target> Follower<'_, T> {
             Some(Task::Try(set)) => {
                 let result = self.delivery.deliver(&set, link);
                 if result.is_ok() {
-                    warn(&format!("revision {} has passed its trial", set.revision));
+                    warn("the change has passed its trial");
                 }
                 result
             }

@@ -91,7 +91,7 @@ fn a_command_that_fails_after_its_retries_goes_back() {
     wait_kept(&caller, "good\n");
 
     set(&caller, "app/site", "port in use\n");
-    skip_to_warning(&mut pull, "going back from revision");
+    skip_to_warning(&mut pull, "going back");
     expect_warning(&mut pull, "    port in use");
     wait_text(&caller, "reloads", "good\nport in use\nport in use\ngood\n");
 }
@@ -114,6 +114,15 @@ fn a_service_that_stays_sick_after_going_back_is_named() {
     let mut pull = pull(&caller, &["--check=false", "--check-start=1ms", "--", "true"]);
     expect_warning(&mut pull, "going back");
     expect_warning(&mut pull, "the old files are back, but --check failed");
+}
+
+#[test]
+fn a_mistyped_check_is_named_at_the_start() {
+    let (_cluster, caller) = start();
+    set(&caller, "app/site", "1\n");
+    assert_eq!(caller.start(&["pull", "app/", "out"]).end().0, Some(0));
+    let mut pull = pull(&caller, &["--check=no-such-program", "--check-start=1ms"]);
+    expect_warning(&mut pull, "or the check is wrong: --check failed with exit code 127");
 }
 
 #[test]
