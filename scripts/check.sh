@@ -329,6 +329,7 @@ check_model() { scripts/model.sh --short; }
 check_simulator() {
     scripts/sim.sh --seeds "$NIGHT_SEEDS" --marks
     scripts/sim.sh --seeds 1000 --marks --with Failover --nodes 3 --election-ms 300
+    scripts/sim.sh --seeds 1000 --marks --with Rollout --nodes 3 --election-ms 300
 }
 
 check_mutants() { scripts/mutants.sh; }

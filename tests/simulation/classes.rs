@@ -149,13 +149,15 @@ pub(crate) enum Class {
     /// Load: real clients have floating addresses, or a service with a stop command. It replaces their other jobs, so
     /// only `--with` selects it.
     Failover,
+    /// Load: real clients roll out good and bad changes of configuration. Only `--with` selects it, too.
+    Rollout,
 }
 
 /// What operators do.
 pub(crate) const DUTIES: [Class; 4] = [Class::Backups, Class::HandOvers, Class::Removals, Class::Level3];
 
 /// All kinds, in the order of their bits.
-pub(crate) const CLASSES: [Class; 69] = [
+pub(crate) const CLASSES: [Class; 70] = [
     Class::Delay,
     Class::Loss,
     Class::Reset,
@@ -225,6 +227,7 @@ pub(crate) const CLASSES: [Class; 69] = [
     Class::LongDeletion,
     Class::FewAnswers,
     Class::Failover,
+    Class::Rollout,
 ];
 
 impl Class {
@@ -236,7 +239,7 @@ impl Class {
     /// The percentage of seeds that have it.
     pub(crate) fn percent(self) -> u32 {
         match self {
-            Class::Failover => 0,
+            Class::Failover | Class::Rollout => 0,
             Class::Bulk | Class::FewAnswers => 8,
             Class::SyncError | Class::Misdirect | Class::RollBack | Class::Foreign | Class::Survivor => 8,
             Class::DiskFull | Class::Rot | Class::Wipe | Class::OneLine | Class::OldCopy => 14,

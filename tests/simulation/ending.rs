@@ -18,6 +18,8 @@ use support::{linearizability, witness};
 const RECOVERY_US: u64 = 25_000_000;
 /// How long a name may stay taken by a host that had it by mistake, or by the same host at its old address.
 const NAMESAKE_US: u64 = 2 * REPLACEMENT_SILENCE_MS * 1000;
+/// A rollout may wait for several turns to expire, and then visits each host.
+const ROLLOUT_US: u64 = 60_000_000;
 /// Recovery must take fewer events than this. It catches nodes that are busy without progress.
 const RECOVERY_EVENTS_MAX: u64 = 1_500_000;
 
@@ -132,6 +134,7 @@ impl World {
         let is_long =
             [Class::Namesake, Class::Movement].iter().any(|class| self.env.plan.classes.has(*class));
         let until = until + if is_long { NAMESAKE_US } else { 0 };
+        let until = until + if self.real_clients.awaits_rollout { ROLLOUT_US } else { 0 };
         let events_max = self.env.events + RECOVERY_EVENTS_MAX;
         loop {
             for _ in 0..32 {

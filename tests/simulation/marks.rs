@@ -288,10 +288,30 @@ marks! {
     FirstStopFailed: "stop command failed before the wait for the lock",
     ServiceOutlivedKeva: "service of an earlier process found running",
     ReleasedAfterStop: "lock released after the stop command",
+    GoodChangeTried: "healthy host tried a good change",
+    NoticedChangeTried: "healthy host tried a change that its check notices",
+    ChangeKilledHost: "healthy host tried a change that kills it",
+    ChangeCutHostOff: "healthy host tried a change that cuts it off",
+    ChangeDroppedReplies: "healthy host tried a change that drops replies",
+    ChangeDroppedConnections: "healthy host tried a change that drops new connections",
+    BadChangeTriedAgain: "bad change tried again after the operator had deleted stop",
+    SickHostTried: "sick host tried a change",
+    ChangeKept: "host kept a change",
+    TrialFailedCheck: "host went back after its check",
+    TrialLostCluster: "host went back without its turn",
+    TrialNotKept: "host went back because it could not keep a change",
+    TrialEndedByCrash: "host went back at its next start",
+    HostStopped: "host respected the stop of another",
+    OwnStopGoneAfterCrash: "host crashed after keeping a change, and its stop was gone after its next turn",
+    OperatorDeletedStop: "operator deleted stop",
+    ChangeUndone: "author undid a change",
+    SurveyComplete: "survey of a rollout was complete",
 }
 
-/// This mark and all later ones need `--with Failover`.
+/// The marks from this one on need `--with Failover`.
 pub(crate) const FIRST_FAILOVER_MARK: usize = Mark::AddressAdded as usize;
+/// Those from this one on need `--with Rollout` instead.
+pub(crate) const FIRST_ROLLOUT_MARK: usize = Mark::GoodChangeTried as usize;
 
 /// How often each was seen.
 #[derive(Clone, Debug)]

@@ -16,6 +16,8 @@ use crate::faults::{LONG, LONG_RUN_US};
 
 /// Time for a claim, and for the holder's next read of the line.
 const FAILOVER_RUN_US: u64 = 15_000_000;
+/// Time for several turns that expire.
+const ROLLOUT_RUN_US: u64 = 40_000_000;
 
 /// What the command line changes in a plan.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -192,6 +194,11 @@ impl Plan {
         if classes.has(Class::Failover) {
             // The checks of strangers assume one client and one lock for each process.
             classes = classes.with(Class::RealClients).without(Class::Strangers);
+        }
+        if classes.has(Class::Rollout) {
+            // These need other jobs.
+            let excluded = [Class::Failover, Class::Strangers, Class::LostReplies];
+            classes = excluded.into_iter().fold(classes, Classes::without).with(Class::RealClients);
         }
         for class in &overrides.without {
             classes = classes.without(*class);
@@ -422,6 +429,13 @@ impl Plan {
             // So must a claim.
             self.value_bytes_max = self.value_bytes_max.max(64);
             self.duration = self.duration.max(FAILOVER_RUN_US);
+        }
+        if self.classes.has(Class::Rollout) && self.real_clients > 0 {
+            // The author, and three hosts or more.
+            self.real_clients = self.real_clients.max(4);
+            // The value of `stop` must fit.
+            self.value_bytes_max = self.value_bytes_max.max(200);
+            self.duration = self.duration.max(ROLLOUT_RUN_US);
         }
     }
 

@@ -11,7 +11,7 @@ use clap::Parser as _;
 
 use crate::arguments::{Arguments, Options, seed_from_clock};
 use crate::cuts::try_all_cuts;
-use crate::marks::{FIRST_FAILOVER_MARK, MARKS, Marks};
+use crate::marks::{FIRST_FAILOVER_MARK, FIRST_ROLLOUT_MARK, MARKS, Marks};
 use crate::plan::{Class, Overrides, Plan};
 use crate::shrink::shrink;
 use crate::world::{Report, run};
@@ -25,6 +25,8 @@ const FIXED_SEEDS: std::ops::Range<u64> = 1..25;
 const REAL_CLIENT_SEEDS: [u64; 3] = [1, 2, 3];
 /// The same with `Failover`. They have a foreign address, a failback, and a stop that overtakes the start.
 const FAILOVER_SEEDS: [u64; 3] = [3, 19, 29];
+/// The same with `Rollout`.
+const ROLLOUT_SEEDS: [u64; 3] = [1, 2, 3];
 const RUNS_DIFFER: &str = "two runs of this seed differ";
 
 thread_local! {
@@ -132,7 +134,12 @@ pub(crate) fn run_test_seeds() -> bool {
     let mut runs = corpus();
     let seeds = FIXED_SEEDS.chain(FIXED_SEEDS.step_by(4)).chain(start..start + 20);
     runs.extend(seeds.map(|seed| (seed, Overrides::default())));
-    for (class, seeds) in [(Class::RealClients, REAL_CLIENT_SEEDS), (Class::Failover, FAILOVER_SEEDS)] {
+    let client_seeds = [
+        (Class::RealClients, REAL_CLIENT_SEEDS),
+        (Class::Failover, FAILOVER_SEEDS),
+        (Class::Rollout, ROLLOUT_SEEDS),
+    ];
+    for (class, seeds) in client_seeds {
         let overrides =
             Overrides { with: vec![class], nodes: Some(3), election_ms: Some(300), ..Overrides::default() };
         for seed in seeds.repeat(2) {
@@ -195,8 +202,13 @@ fn run_range(options: &Options, overrides: &Overrides) -> bool {
     let totals = totals.into_inner().expect("no thread panics here");
     totals.print(started.elapsed().as_secs_f64());
 
-    let has_failover = overrides.with.contains(&Class::Failover);
-    let expected = if has_failover { FIRST_FAILOVER_MARK..MARKS.len() } else { 0..FIRST_FAILOVER_MARK };
+    let expected = if overrides.with.contains(&Class::Rollout) {
+        FIRST_ROLLOUT_MARK..MARKS.len()
+    } else if overrides.with.contains(&Class::Failover) {
+        FIRST_FAILOVER_MARK..FIRST_ROLLOUT_MARK
+    } else {
+        0..FIRST_FAILOVER_MARK
+    };
     let missing = expected.filter(|mark| totals.marks.0[*mark] == 0);
     let missing: Vec<&str> = missing.map(|mark| MARKS[mark]).collect();
     if options.wants_marks && !missing.is_empty() {

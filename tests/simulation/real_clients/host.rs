@@ -84,6 +84,8 @@ pub(super) struct ProcessState {
     pub(super) signal_at: u64,
     /// The process has no handler for the signal at present.
     pub(super) is_signal_fatal: bool,
+    /// The faults of the run are over.
+    pub(super) is_calm: bool,
     pub(super) limit: Option<TimeLimit>,
     /// The latest sleep, failed connection or reply with a status of 500 or more.
     pub(super) trouble_at: u64,
@@ -136,6 +138,10 @@ impl SimHost {
     pub(super) fn has_signal(&self) -> bool {
         let state = self.state.lock();
         state.signal_at <= state.now
+    }
+
+    pub(super) fn is_calm(&self) -> bool {
+        self.state.lock().is_calm
     }
 
     pub(super) fn set_signal_fatal(&self, is_fatal: bool) {

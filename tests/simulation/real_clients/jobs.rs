@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
+use keva::client::rollout::TURN_TTL;
 use keva::client::{Client, ClientSetup, Error, ErrorKind, Refusal};
 use keva::limits::LOCK_TTL_MS_MIN;
 
 use super::failover::Site;
-use super::host::{CLUSTER_NAME, SimHost, address_of, micros};
+use super::host::{CLUSTER_NAME, Shared, SimHost, address_of, micros};
 use super::report::{Report, WriteResult};
+use super::rollout::Server;
 use super::strangers::{FOREIGN_STATUSES, Stranger};
 use crate::classes::Class;
 use crate::env::Env;
@@ -18,6 +20,8 @@ use crate::plan::{Plan, exponential, stream};
 
 /// A timeout that outlasts the long sleep.
 const HOUR_MS: u64 = 3_600_000;
+/// A rollout must succeed in the end, so its requests need the time to pass a node that is cut off.
+const ROLLOUT_TIMEOUT_MS_MIN: u64 = 3_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kind {
@@ -30,6 +34,8 @@ enum Kind {
     WatchEvents,
     WatchSet,
     Failover,
+    Author,
+    Follow,
 }
 
 /// A run has one of these mixes, so that its few clients meet.
@@ -58,6 +64,8 @@ pub(super) struct Workload {
     pub(super) loses_replies: bool,
     /// Set in runs with `Failover`.
     pub(super) site: Option<Site>,
+    /// Set in runs with `Rollout`, except for the author.
+    pub(super) server: Option<Shared<Server>>,
 }
 
 impl Workload {
@@ -73,6 +81,7 @@ impl Workload {
             sleeps_long: false,
             loses_replies: false,
             site: None,
+            server: None,
         };
         if plan.classes.has(Class::Failover) {
             let site = Site::new(number, plan);
@@ -80,7 +89,28 @@ impl Workload {
             workload.ttl_us = micros(site.scenario.ttl);
             workload.site = Some(site);
         }
+        if plan.classes.has(Class::Rollout) {
+            workload.prepare_rollout(number, plan);
+        }
         workload
+    }
+
+    fn prepare_rollout(&mut self, number: usize, plan: &Plan) {
+        self.ttl_us = micros(TURN_TTL);
+        if number == 0 {
+            self.kinds = &[Kind::Author];
+            // Without the author, the hosts would have nothing to do.
+            self.sleep_percent = 0;
+            self.outage_percent = 0;
+        } else {
+            self.kinds = &[Kind::Follow];
+            self.server = Some(Shared::new(Server::new(number, plan)));
+        }
+    }
+
+    /// Whether its processes run until a signal ends them, and a service manager starts them again.
+    pub(super) fn has_services(&self) -> bool {
+        matches!(self.kinds, [Kind::Failover | Kind::Author | Kind::Follow])
     }
 
     /// A final phase runs other jobs on the same host.
@@ -110,9 +140,14 @@ impl Workload {
         if self.sleeps_long && rng.bool() {
             timeout_ms = HOUR_MS;
         }
+        if matches!(kind, Kind::Author | Kind::Follow) {
+            timeout_ms = timeout_ms.max(ROLLOUT_TIMEOUT_MS_MIN);
+        }
 
         let signal_after_us = match kind {
             Kind::Failover if let Some(site) = &self.site => site.draw_signal_after_us(rng),
+            Kind::Follow if !env.checks.is_calm => exponential(rng, 4 * self.ttl_us),
+            Kind::Author | Kind::Follow => u64::MAX,
             Kind::WatchEvents | Kind::WatchSet => exponential(rng, 4 * self.ttl_us),
             _ if self.sleeps_long || rng.u32(..3) > 0 => u64::MAX,
             // During the first request.
@@ -164,7 +199,7 @@ pub(super) struct Job {
 
 impl Job {
     /// Runs on the thread of the process.
-    pub(super) fn run(mut self, host: &SimHost, site: Option<Site>) {
+    pub(super) fn run(mut self, host: &SimHost, site: Option<Site>, server: Option<Shared<Server>>) {
         let mut state = host.state.lock();
         state.strangers.status = FOREIGN_STATUSES[self.rng.clone().usize(..FOREIGN_STATUSES.len())];
         state.strangers.patience = micros(self.timeout / 2);
@@ -181,6 +216,8 @@ impl Job {
             Kind::Hold => self.hold(host, client),
             Kind::WatchEvents => self.watch_events(host, client),
             Kind::WatchSet => self.watch_set(host, client),
+            Kind::Author => self.author(host, client),
+            Kind::Follow => self.follow(host, client, &server.expect("a host with this job has files")),
             Kind::Failover => {
                 let site = site.expect("a run with this job has sites");
                 if site.scenario.has_addresses {

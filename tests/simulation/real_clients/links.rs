@@ -161,8 +161,8 @@ impl Link {
         [self.stalled_until, self.open_until].into_iter().find(|at| *at > now)
     }
 
-    /// Moves bytes in both directions. Returns whether the link still exists.
-    pub(super) fn advance(&mut self, env: &mut Env) -> bool {
+    /// Moves bytes to the node, and back if the host `gets_replies`. Returns whether the link still exists.
+    pub(super) fn advance(&mut self, env: &mut Env, gets_replies: bool) -> bool {
         let buffers = self.buffers.clone();
         let mut buffers = buffers.lock();
         let is_open = env.network.borrow().status(self.socket) == Status::Open;
@@ -171,7 +171,7 @@ impl Link {
         if self.stalled_until <= env.now && is_open {
             self.send(env, &mut buffers);
         }
-        if self.stalled_until <= env.now {
+        if self.stalled_until <= env.now && gets_replies {
             self.receive(env, &mut buffers);
         }
 

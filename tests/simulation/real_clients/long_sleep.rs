@@ -5,7 +5,7 @@ use keva::limits::IDEMPOTENCY_MS_MIN;
 
 use super::machine::Machine;
 use crate::marks::Mark;
-use crate::plan::stream;
+use crate::plan::{Class, stream};
 use crate::world::World;
 
 /// Each host starts jobs until it falls asleep, or for this long.
@@ -15,7 +15,9 @@ impl World {
     /// See the module documentation. The nodes of `core` are healthy and up to date.
     pub(crate) fn try_long_sleep(&mut self, core: &[usize]) {
         let is_chosen = self.env.plan.real_clients > 0 && stream(self.env.plan.seed, 42).bool();
-        if !is_chosen || core.len() < self.nodes.len() || self.env.checks.is_removing() {
+        // Its second of work would not reach a trial.
+        let has_rollout = self.env.plan.classes.has(Class::Rollout);
+        if !is_chosen || has_rollout || core.len() < self.nodes.len() || self.env.checks.is_removing() {
             return;
         }
 

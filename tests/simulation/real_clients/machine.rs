@@ -11,6 +11,7 @@ use super::jobs::Workload;
 use super::links::Link;
 use super::process::ClientProcess;
 use super::report::Report;
+use super::rollout::Flaw;
 use super::watch_checks::WatchCheck;
 use crate::alarm::Alarm;
 use crate::checks::record::FIRST_CLIENT_TAG;
@@ -48,8 +49,7 @@ impl Machine {
         let mut rng = stream(plan.seed, 12_000 + number as u64);
         let index = plan.first_real_client() + number;
         let workload = Workload::new(number, plan);
-        // A service manager starts them again and again.
-        let jobs_left = if workload.site.is_some() { 50 } else { rng.u32(5..=15) };
+        let jobs_left = if workload.has_services() { 50 } else { rng.u32(5..=15) };
         Machine {
             index,
             host: plan.nodes + index,
@@ -85,6 +85,11 @@ impl Machine {
             self.start_job(env, checks);
         }
 
+        if let Some(server) = &self.workload.server
+            && !self.outage.contains(&env.now)
+        {
+            server.lock().advance_watch(env);
+        }
         self.advance_links(env);
         while self.process_due_at(env) <= env.now {
             self.run_process(env, checks);
@@ -115,9 +120,15 @@ impl Machine {
     }
 
     fn advance_links(&mut self, env: &mut Env) {
-        if !self.outage.contains(&env.now) {
-            self.links.retain_mut(|link| link.advance(env));
+        let flaw = self.flaw();
+        if !self.outage.contains(&env.now) && flaw != Some(Flaw::DropsAll) {
+            self.links.retain_mut(|link| link.advance(env, flaw != Some(Flaw::DropsReplies)));
         }
+    }
+
+    /// The flaw of the change that this host tries.
+    fn flaw(&self) -> Option<Flaw> {
+        self.workload.server.as_ref()?.lock().flaw()
     }
 
     fn is_drawn(&mut self, percent: u32) -> bool {
@@ -133,12 +144,13 @@ impl Machine {
             nodes: env.plan.nodes,
             tag: self.tag,
             signal_at: now.saturating_add(job.signal_after_us),
+            is_calm: env.checks.is_calm,
             send_buffer_bytes: if self.is_drawn(10) { 50 } else { 1 << 20 },
             ..ProcessState::default()
         };
 
         if self.is_drawn(self.workload.sleep_percent) {
-            let is_long = self.workload.site.is_some();
+            let is_long = self.workload.has_services();
             let choices = if is_long { [100, 1_000, 3_000, 10_000] } else { [50, 100, 300, 1_000] };
             let calls_max = choices[self.rng.usize(..4)];
             state.sleeps_after = Some(self.rng.u32(..calls_max));
@@ -150,7 +162,8 @@ impl Machine {
         }
 
         let site = self.workload.site.clone();
-        self.process = Some(ClientProcess::start(state, move |host| job.run(host, site)));
+        let server = self.workload.server.clone();
+        self.process = Some(ClientProcess::start(state, move |host| job.run(host, site, server)));
         self.handle_yield(env, checks);
     }
 
@@ -174,6 +187,9 @@ impl Machine {
         env.note(u64::from(state.calls_at_once));
         for report in take(&mut state.reports) {
             self.check_report(env, checks, report);
+        }
+        if self.flaw() == Some(Flaw::DropsNewConnections) {
+            state.dialled.clear();
         }
         for buffers in take(&mut state.dialled) {
             let mut link = Link::dial(env, self.host, buffers);
@@ -261,6 +277,7 @@ impl Machine {
                 let site = self.workload.site.as_ref().expect("a run with this report has sites");
                 checks.failover.on_report(env, &mut checks.locks, site, self.tag, report);
             }
+            Report::Rollout(report) => checks.rollout.on_report(env, self.index, report),
         }
     }
 
@@ -284,6 +301,20 @@ impl Machine {
             process.state.lock().sleeps_after = None;
         }
         self.alarm.set(env, env.now);
+    }
+
+    /// After [`Machine::calm_down`]: its process goes on, and is started again if a bad change kills it.
+    pub(super) fn keep_running(&mut self, env: &Env) {
+        self.jobs_left = u32::MAX;
+        self.workload.sleep_percent = 0;
+        self.workload.outage_percent = 0;
+
+        let Some(process) = &self.process else { return };
+        let mut state = process.state.lock();
+        state.is_calm = true;
+        if env.checks.record.ttls.now < state.signal_at {
+            state.signal_at = u64::MAX;
+        }
     }
 
     /// Interrupts the process after this time at the latest.

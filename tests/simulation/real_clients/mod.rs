@@ -8,11 +8,14 @@
 //! | `jobs`, `writes`, `locks`, `watches` | use the client as the commands do, and `report` what it says |
 //! | `write_checks`, `lock_checks`, `watch_checks`, `time_limit` | compare that with the log and with true time |
 //! | `failover` | jobs with floating addresses or a stop command, their hosts, and their checks |
+//! | `rollout` | an author of good and bad changes, the hosts that try them, and their checks |
+//! | `flapping` | a part of a host that fails now and then |
 //! | `strangers` | a second cluster and a web server among the endpoints |
 //! | `long_sleep` | a final phase: hosts sleep until the cluster has forgotten their idempotency keys |
 //! | `lost_replies` | a final phase: clients keep trying for as long, and lose every reply |
 
 mod failover;
+mod flapping;
 mod host;
 mod jobs;
 mod links;
@@ -23,6 +26,7 @@ mod lost_replies;
 mod machine;
 mod process;
 mod report;
+mod rollout;
 mod strangers;
 mod time_limit;
 mod watch_checks;
@@ -35,13 +39,16 @@ use std::net::IpAddr;
 use self::failover::{FailoverChecks, Site};
 use self::lock_checks::{LockChecks, check_held_key};
 use self::machine::Machine;
+use self::rollout::RolloutChecks;
 use self::write_checks::WriteChecks;
 use crate::env::Env;
-use crate::plan::Plan;
+use crate::plan::{Class, Plan};
 use crate::sockets::client_address;
 
-/// All keys of real clients begin with it. No other client writes them.
+/// The keys that real clients choose begin with it. No other client writes them.
 const CLIENTS_PREFIX: &str = "client/";
+/// A rollout has its own keys below this prefix.
+const ROLLOUT_PREFIX: &str = "rollout/client/";
 /// The longest timeout that a real client gives a node.
 const ATTEMPT_MS_MAX: u64 = 60_000;
 
@@ -59,6 +66,7 @@ struct ClientChecks {
     writes: WriteChecks,
     locks: LockChecks,
     failover: FailoverChecks,
+    rollout: RolloutChecks,
 }
 
 /// All hosts with real clients.
@@ -66,6 +74,8 @@ struct ClientChecks {
 pub(crate) struct RealClients {
     machines: Vec<Machine>,
     checks: ClientChecks,
+    /// The faults are over, and the good change has not reached all hosts yet.
+    pub(crate) awaits_rollout: bool,
 }
 
 impl RealClients {
@@ -76,7 +86,7 @@ impl RealClients {
             machine.alarm.set(env, 1);
             machines.push(machine);
         }
-        RealClients { machines, checks: ClientChecks::default() }
+        RealClients { machines, checks: ClientChecks::default(), awaits_rollout: false }
     }
 
     pub(crate) fn has_jobs(&self) -> bool {
@@ -105,18 +115,27 @@ impl RealClients {
         self.machines.iter().filter_map(|machine| machine.workload.site.as_ref())
     }
 
-    /// The faults are over. Watches must catch up, and all other processes are interrupted.
+    /// The faults are over. Watches must catch up, a rollout must end, and all other processes are interrupted.
     pub(crate) fn start_final(&mut self, env: &mut Env) {
+        self.awaits_rollout = env.plan.classes.has(Class::Rollout) && !self.machines.is_empty();
         for machine in &mut self.machines {
             machine.calm_down(env);
-            if machine.watch.is_none() {
+            if self.awaits_rollout {
+                machine.keep_running(env);
+            } else if machine.watch.is_none() {
                 machine.signal(env, 0);
             }
         }
     }
 
-    /// What keeps the run from ending. Interrupts the watches that have caught up.
+    /// What keeps the run from ending. Interrupts the processes that have done their part.
     pub(crate) fn what_is_missing(&mut self, env: &mut Env) -> Option<String> {
+        if self.awaits_rollout {
+            if let Some(missing) = self.checks.rollout.what_is_missing(env) {
+                return Some(missing);
+            }
+            self.end_rollout(env);
+        }
         for machine in &mut self.machines {
             if machine.watch.as_mut().is_some_and(|watch| watch.is_current(&env.checks.record.model)) {
                 machine.signal(env, 0);
@@ -126,9 +145,18 @@ impl RealClients {
             return Some(format!("a real client does not end; its watch: {:?}", machine.watch));
         }
 
-        let mut keys = env.checks.record.model.range(CLIENTS_PREFIX, u64::MAX);
+        let model = &env.checks.record.model;
+        let mut keys = model.range(CLIENTS_PREFIX, u64::MAX).chain(model.range(ROLLOUT_PREFIX, u64::MAX));
         let (key, _) = keys.find(|(_, content)| content.ttl_ms.is_some())?;
         Some(format!("{key} outlives its client"))
+    }
+
+    fn end_rollout(&mut self, env: &mut Env) {
+        self.awaits_rollout = false;
+        for machine in &mut self.machines {
+            machine.jobs_left = 0;
+            machine.signal(env, 0);
+        }
     }
 
     pub(crate) fn check_history(&mut self, env: &Env) {

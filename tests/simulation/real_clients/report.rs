@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::failover::FailoverReport;
+use super::rollout::RolloutReport;
 use crate::checks::stream::Subject;
 use crate::marks::Mark;
 
@@ -31,6 +32,7 @@ pub(super) enum Report {
     },
     Watch(WatchReport),
     Failover(FailoverReport),
+    Rollout(RolloutReport),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
