@@ -76,7 +76,10 @@ impl Chooser<'_> {
             6..10 => self.add(),
             10..14 => self.append(),
             14 => {
-                Command::DeletePrefix { prefix: ["r", "r/", "r/1", "s", "none"][self.rng.usize(..5)].into() }
+                // The keys of a rollout begin with "r", too.
+                let widest = if has(Class::Rollout) { "r/" } else { "r" };
+                let prefix = [widest, "r/", "r/1", "s", "none"][self.rng.usize(..5)];
+                Command::DeletePrefix { prefix: prefix.into() }
             }
             _ => Command::Transaction(self.transaction()),
         };
