@@ -164,7 +164,7 @@ impl RunningCommand {
         prepare: impl FnOnce(&mut Command) -> &mut Command,
     ) -> Result<RunningCommand, Failure> {
         signals.end_at_once(false);
-        let mut command = RunningCommand::start(words, prepare)?;
+        let mut command = RunningCommand::start(words, prepare).inspect_err(|_| signals.end_at_once(true))?;
         let has_exited = command.wait(signals, watch);
         if !has_exited {
             command.stop(signals, BootTime::now() + CHILD_GRACE);

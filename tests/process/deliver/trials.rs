@@ -103,8 +103,11 @@ fn a_first_pull_that_takes_its_command_back_does_not_end_the_watch() {
     let mut pull = pull(&caller, &["--validate=true", "--mode=755", "--", "out/reload"]);
     expect_warning(&mut pull, "the command exited with code 3");
     expect_warning(&mut pull, "the old files are back, but");
-    set(&caller, "app/reload", "#!/bin/sh\necho > reloaded\n");
-    caller.wait_file("reloaded");
+    assert!(pull.is_running());
+
+    // A command that could not be started has not kept the signals for itself.
+    pull.send(Signal::TERM);
+    assert_eq!(pull.end().0, None);
 }
 
 #[test]

@@ -108,7 +108,7 @@ impl RolloutChecks {
         for (key, report) in self.hosts.values().filter_map(|host| host.report.as_ref()) {
             values.insert(key.clone(), report.to_json().as_bytes().into());
         }
-        let verdict = Survey::new(&rollout, &change.hash, &values).verdict(1);
+        let verdict = Survey::new(&rollout, change, &values).verdict(1);
         if verdict == Verdict::Complete { Some(change) } else { None }
     }
 
@@ -152,7 +152,7 @@ impl HostRecord {
         if report.state == HostState::Current {
             assert!(own_stop.is_none(), "{} has the keys, and leaves its stop", report.member.host);
             if let Some(stop) = &self.inherited_stop
-                && let Some(hash) = &report.hash
+                && let Some(hash) = &report.content_hash
                 && stop.holds_for(hash)
             {
                 env.mark(Mark::OwnStopGoneAfterCrash);
@@ -161,7 +161,11 @@ impl HostRecord {
         if report.state == HostState::Stopped {
             env.mark(Mark::HostStopped);
         }
-        self.inherited_stop = if report.state == HostState::Waiting { own_stop } else { None };
+        match report.state {
+            HostState::Waiting => self.inherited_stop = own_stop,
+            HostState::Trying => {}
+            _ => self.inherited_stop = None,
+        }
     }
 }
 
