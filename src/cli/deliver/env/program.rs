@@ -117,7 +117,9 @@ impl<'a> Program<'a> {
         }
         if is_on_trial && !was_asked_to_exit && self.wanted.as_ref() == Some(&run.variables) {
             let end = run.command.describe_exit();
-            return Err(Setback::Fault(Fault::new(format!("the command {end}"))));
+            return Err(Setback::Fault(Fault::new(format!(
+                "the command {end}, and the log of its host has its output"
+            ))));
         }
 
         run.command.wait(self.signals, || Some(IDLE_WAIT));

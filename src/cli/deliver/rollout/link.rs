@@ -231,7 +231,7 @@ impl Service for LinkedService {
     fn on_error(&mut self, error: &Error) {
         let mut message = format!("cannot take part in the rollout, still trying: {error}");
         if error.is_refused(Refusal::Forbidden) {
-            message += &format!("; the token needs --write {}", self.folder);
+            message += &format!("; check the prefix, or give the token --write {}", self.folder);
         }
         self.warnings.warn(message);
     }
