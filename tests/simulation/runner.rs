@@ -25,8 +25,8 @@ const FIXED_SEEDS: std::ops::Range<u64> = 1..25;
 const REAL_CLIENT_SEEDS: [u64; 3] = [1, 2, 3];
 /// The same with `Failover`. They have a foreign address, a failback, and a stop that overtakes the start.
 const FAILOVER_SEEDS: [u64; 3] = [3, 19, 29];
-/// The same with `Rollout`.
-const ROLLOUT_SEEDS: [u64; 3] = [1, 2, 3];
+/// The same with `Rollout`. Their changes kill a host, cut it off, and drop its replies or its new connections.
+const ROLLOUT_SEEDS: [u64; 3] = [7, 23, 50];
 const RUNS_DIFFER: &str = "two runs of this seed differ";
 
 thread_local! {
