@@ -628,6 +628,8 @@ check_old-tests() {
     fi
     cargo build --locked --release --bin keva
     if [[ ! -d $directory/$commit ]]; then extract_release "$commit" "$directory/$commit"; fi
+    # Its tests keep their clusters beside the program, where only a build of tests creates this.
+    mkdir -p -- "$target/tmp"
 
     # Its tests find the program in one of these variables. Cargo would overwrite the second.
     cargo_test=(cargo test --locked --test process --manifest-path "$directory/$commit/Cargo.toml" --target-dir "$directory/build"
