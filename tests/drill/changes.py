@@ -27,8 +27,6 @@ from user import User
 
 # A second host that wrongly tries the change has begun by then.
 WATCH_SECONDS = 2
-# A good change is on its way through the hosts for about this long.
-ROLLOUT_SECONDS = 4
 FAST_POLL_SECONDS = 0.01
 
 
@@ -81,7 +79,7 @@ def await_old_version(services: Services, host: Host, configuration: Configurati
 
 
 def expect_failure(fault: Fault, configuration: Configuration, reason: str = "") -> list[str]:
-    """Returns the hosts that say that they have failed."""
+    """Returns the hosts that report a failure."""
     rollout = fault.services.rollout(configuration)
     fault.services.observer.record("drill", "says", str(rollout))
     failed = rollout.hosts("failed")
@@ -107,7 +105,7 @@ def publish_good(services: Services, configuration: Configuration) -> None:
 
 
 def correct_without_one_host(fault: Fault, configuration: Configuration) -> None:
-    """The drill's next look finds out whether that host has caught up."""
+    """That host must catch up when it is back."""
     services = fault.services
     absent = fault.dice.choice(services.hosts)
     absent.shut_down()
@@ -247,7 +245,7 @@ def interrupt_good(fault: Fault) -> None:
         [(Host.power_off, Host.power_on), (Host.isolate, Host.connect), (Host.freeze, Host.wake)]
     )
     services.publish()
-    time.sleep(fault.dice.uniform(0, ROLLOUT_SECONDS))
+    wait_for(f"{host.name} tries the change", lambda: services.has_files(host), FAST_POLL_SECONDS)
     services.observer.record(host.name, "fault", begin.__name__)
     begin(host)
     fault.pause()

@@ -47,7 +47,8 @@ class Drill:
 
         repaired_at = time.monotonic()
         # Not always: a new version would hide that a host has missed the one before.
-        if self.dice.choice([True, False]):
+        # Not in the rounds: each rollout would make them some seconds longer.
+        if phase == "random" and self.dice.choice([True, False]):
             self.services.publish()
         self.services.await_recovery()
         print(f"; recovered in {time.monotonic() - repaired_at:.1f} s")
