@@ -245,7 +245,9 @@ def interrupt_good(fault: Fault) -> None:
         [(Host.power_off, Host.power_on), (Host.isolate, Host.connect), (Host.freeze, Host.wake)]
     )
     services.publish()
-    wait_for(f"{host.name} tries the change", lambda: services.has_files(host), FAST_POLL_SECONDS)
+    # The whole directory is current only after the trial, because it has the old files until then.
+    new_file = host.root / f"etc/nginx/conf.d/{services.version}.conf"
+    wait_for(f"{host.name} tries the change", new_file.exists, FAST_POLL_SECONDS)
     services.observer.record(host.name, "fault", begin.__name__)
     begin(host)
     fault.pause()
