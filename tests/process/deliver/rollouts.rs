@@ -166,6 +166,29 @@ fn a_host_that_dies_in_its_trial_stops_the_others() {
     fleet.expect(0, &["current"; 3]);
 }
 
+/// As if it had crashed between keeping the change and deleting its stop.
+#[test]
+fn only_its_own_host_deletes_the_stop_of_a_change_that_is_kept() {
+    let fleet = Fleet::new();
+    let followers = fleet.start_all(Fleet::pull);
+    let owner = fleet.hold_trial();
+    let stop = fleet.caller.start(&["get", STOP]).end().1;
+    fleet.release();
+    fleet.expect(0, &["current"; 3]);
+    set(&fleet.caller, STOP, &stop);
+
+    let mut restarted = Vec::new();
+    for (host, get_code) in [((owner + 1) % 3, 0), (owner, 1)] {
+        let reports = || fleet.caller.ask("GET", "/v1/storage/keys?prefix=rollout/app/hosts/", "").1;
+        let before = reports();
+        followers[host].send(Signal::KILL);
+        restarted.push(fleet.pull(host));
+        wait_until("its new report", || reports().lines().any(|key| !before.contains(key)));
+        wait_until("its turn", || fleet.caller.start(&["rollout", "app/"]).end().1.lines().count() == 3);
+        assert_eq!(fleet.caller.start(&["get", STOP]).end().0, Some(get_code));
+    }
+}
+
 /// Its check passes, as it would after a firewall rule.
 #[test]
 fn a_host_that_is_cut_off_goes_back_and_stops_the_others() {
