@@ -77,7 +77,13 @@ impl Template {
             let keys = Value::from_pairs(entries.iter().map(|entry| (entry.name, value_of(entry))));
             self.environment.get_template(&self.file_name)?.render(context! { keys })
         })?;
-        let text = rendered.map_err(|error| Failure::failed(describe(&self.shown, &error)))?;
+        let text = rendered.map_err(|error| {
+            let mut message = describe(&self.shown, &error);
+            if let Some(key) = refused_key(&error, entries) {
+                message += &format!(" (the key is {})", quoted(key));
+            }
+            Failure::failed(message)
+        })?;
 
         if text.len() > OUTPUT_BYTES_MAX {
             return Err(Failure::failed(format!(
@@ -167,18 +173,18 @@ fn is_address(value: &Value) -> Result<bool, Error> {
     Ok(address.port() != 0 && has_plain_port && !has_zone)
 }
 
-/// Why a value is not printed.
-#[derive(Clone, Copy, Debug, thiserror::Error)]
+/// Why a value is not printed. It has the value only to find its key.
+#[derive(Debug, thiserror::Error)]
 enum Unprintable {
     #[error(
         "a printed value has other characters than letters, digits and {PLAIN_PUNCTUATION}; correct the key, \
          or add | safe if every writer of the keys may put any text into this file"
     )]
-    NotPlain,
+    NotPlain(String),
     #[error("a printed value has a line end at its end, as a file of one line does; add | trim")]
-    FinalLineEnd,
+    FinalLineEnd(String),
     #[error("a printed value is not UTF-8 text; correct the key, or skip it in the template")]
-    NotText,
+    NotText(String),
     #[error("a list or a map cannot be printed; print its items in a for loop")]
     Collection,
     #[error("autoescape is not supported; remove it, and add | safe to the values that need it")]
@@ -199,15 +205,15 @@ fn print_value(output: &mut Output<'_>, state: &mut State<'_, '_>, value: &Value
     let text = text_of(value)?;
     // It stands for bytes that are not UTF-8. With `safe`, the file would get a damaged value.
     if text.contains(char::REPLACEMENT_CHARACTER) {
-        return Err(Unprintable::NotText.into());
+        return Err(Unprintable::NotText(text).into());
     }
     if value.is_safe() || is_plain(&text) {
         return Ok(output.write_str(&text)?);
     }
     if is_plain(text.trim_end_matches(['\r', '\n'])) {
-        return Err(Unprintable::FinalLineEnd.into());
+        return Err(Unprintable::FinalLineEnd(text).into());
     }
-    Err(Unprintable::NotPlain.into())
+    Err(Unprintable::NotPlain(text).into())
 }
 
 /// The filter `safe`. The engine's own would turn a list of any size into text.
@@ -229,6 +235,21 @@ fn is_plain(text: &str) -> bool {
     text.chars().all(|character| character.is_ascii_alphanumeric() || PLAIN_PUNCTUATION.contains(character))
 }
 
+fn unprintable(error: &Error) -> Option<&Unprintable> {
+    std::error::Error::source(error)?.downcast_ref()
+}
+
+/// `None` if the template has changed the value before it was printed.
+fn refused_key<'a>(error: &Error, entries: &[Entry<'a>]) -> Option<&'a str> {
+    let (Unprintable::NotPlain(text) | Unprintable::FinalLineEnd(text) | Unprintable::NotText(text)) =
+        unprintable(error)?
+    else {
+        return None;
+    };
+    let entry = entries.iter().find(|entry| String::from_utf8_lossy(entry.value) == *text)?;
+    Some(entry.key)
+}
+
 /// The message for an error of the engine.
 fn describe(shown: &str, error: &Error) -> String {
     let problem = for_terminal(&describe_problem(error));
@@ -239,9 +260,7 @@ fn describe(shown: &str, error: &Error) -> String {
 }
 
 fn describe_problem(error: &Error) -> String {
-    if let Some(source) = std::error::Error::source(error)
-        && let Some(reason) = source.downcast_ref::<Unprintable>()
-    {
+    if let Some(reason) = unprintable(error) {
         return reason.to_string();
     }
 

@@ -78,7 +78,7 @@ fn a_template_that_fails_leaves_the_good_file() {
     let mut pull = caller.start(&[&words[..], &["--watch", "--", "touch", "reloaded"]].concat());
     wait_until("the first pull", || caller.directory.join("reloaded").exists());
     set(&caller, "app/name", "x\nroot /;");
-    expect_warning(&mut pull, "a printed value has other characters");
+    expect_warning(&mut pull, "may put any text into this file (the key is app/name)");
 
     let endless = "{% for a in range(9999) %}{% for b in range(9999) %}{% endfor %}{% endfor %}";
     for (template, cause) in [("{{ keys.nmae }}", "undefined"), (endless, "too many steps")] {
