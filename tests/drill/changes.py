@@ -173,6 +173,8 @@ def bad_trial(fault: Fault, change: BadChange) -> Iterator[tuple[Host, User]]:
         services.observer.record(host.name, "fault", "its trial is interrupted")
         yield host, user
         await_old_version(services, host, configuration)
+        # Its service can be back before it reaches the cluster.
+        wait_for("the host reports again", lambda: not services.rollout(configuration).hosts("silent"))
         if set(expect_failure(fault, configuration, "interrupted")) - {host.name}:
             fault.problems.append(f"another host has tried the change after {host.name}")
         time.sleep(WATCH_SECONDS)

@@ -243,6 +243,20 @@ fn a_host_that_needs_the_change_tries_again() {
 }
 
 #[test]
+fn a_host_that_waits_for_its_service_reports_and_blocks_no_other() {
+    let fleet = Fleet::new();
+    assert_eq!(fleet.hosts[0].start(&["pull", "app/", "out"]).end().0, Some(0));
+    let words = ["pull", "app/", "out", "--watch", "--rollout", "--check=false", "--check-start=4m"];
+    let _booting = fleet.hosts[0].start(&words);
+    let shown = || fleet.caller.start(&["rollout", "app/", "--wait=0s"]).end().1;
+    wait_until("its report", || shown().contains(" waiting "));
+
+    let _other = fleet.pull(1);
+    wait_until("the other host", || shown().contains(" current"));
+    assert!(shown().contains(" waiting "));
+}
+
+#[test]
 fn one_failed_check_does_not_make_a_host_sick() {
     let fleet = Fleet::new();
     let _followers = fleet.start_all(Fleet::pull);

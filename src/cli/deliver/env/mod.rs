@@ -167,16 +167,15 @@ impl Env {
             self.rules.environment(&self.prefix, set)?;
         }
 
+        let mut link = None;
+        if let Some((rollout, path)) = rollout.zip(self.cache.as_ref()) {
+            link = Some(RolloutLink::start(&rollout_client, rollout, path, signals)?);
+        }
         let mut delivery = self.delivery(cache, kept, signals);
         if let Some(set) = candidate {
             try_first(&mut delivery, &set, &mut mirror)?;
         }
         delivery.start()?;
-
-        let mut link = None;
-        if let Some((rollout, path)) = rollout.zip(self.cache.as_ref()) {
-            link = Some(RolloutLink::start(&rollout_client, rollout, path, signals)?);
-        }
         follow(delivery, mirror, link)
     }
 

@@ -194,6 +194,12 @@ impl Pull {
         if let Err(error) = notify_ready() {
             warn(&format!("cannot notify systemd that the files are ready: {error}"));
         }
+
+        let signals = delivery.signals;
+        let link = match rollout {
+            Some(rollout) => Some(RolloutLink::start(&client, rollout, &self.files.directory, signals)?),
+            None => None,
+        };
         if has_files {
             delivery.start()?;
         }
@@ -206,11 +212,6 @@ impl Pull {
             }
         }
 
-        let signals = delivery.signals;
-        let link = match rollout {
-            Some(rollout) => Some(RolloutLink::start(&client, rollout, &self.files.directory, signals)?),
-            None => None,
-        };
         let mut mirror = self.start_mirror(client, signals)?;
         if let Some(set) = stale_set {
             try_first(&mut delivery, &set, &mut mirror)?;

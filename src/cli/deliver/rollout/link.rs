@@ -59,7 +59,8 @@ struct LinkedService {
 }
 
 impl RolloutLink {
-    /// `path` tells this follower from others on its host.
+    /// The host reports at once, but takes no turn before the first [`RolloutLink::show_keys`]. `path` tells this follower
+    /// from others on its host.
     pub(in crate::cli::deliver) fn start(
         client: &Client,
         rollout: Rollout,
@@ -81,7 +82,9 @@ impl RolloutLink {
             warnings: Warnings::default(),
         };
         let mut participant = Participant::new(rollout, member, service);
+        let gate = link.clone();
         spawn_with(client, move |client| {
+            while gate.wait(IDLE_WAIT, |state| state.watched_keys.is_some()).watched_keys.is_none() {}
             loop {
                 participant.advance(client);
             }
