@@ -32,7 +32,7 @@ const IS_CHANGED: &str = r#"[ "$(keva get app/a)" = 2 ]"#;
 const HAS_READ: &str = r#"[ "$(cat out)" = 1 ]"#;
 
 /// A command that succeeds in a healthy cluster, and a script that sees its effect.
-const ROWS: [(&str, &str); 24] = [
+const ROWS: [(&str, &str); 25] = [
     ("keva get app/a > out", HAS_READ),
     ("keva put app/a 2", IS_CHANGED),
     ("keva delete app/a", "! keva get app/a"),
@@ -43,6 +43,7 @@ const ROWS: [(&str, &str); 24] = [
     ("keva env app/ -- sh -c 'echo $A > out'", HAS_READ),
     ("keva push in app/", IS_CHANGED),
     ("keva pull app/ out", r#"[ "$(cat out/a)" = 1 ]"#),
+    ("keva rollout app/ --wait 0s || [ $? = 124 ] && echo 1 > out", HAS_READ),
     ("keva txn txn.json", IS_CHANGED),
     ("keva history app/a > out", "[ -s out ]"),
     ("keva undo app/a", r#"[ "$(keva get app/a)" = 0 ]"#),
