@@ -10,6 +10,7 @@ use crate::client::host::BootTime;
 use crate::client::lock::{Holder, LockKey, RELEASE_TIMEOUT};
 use crate::client::rollout::keys::{Rollout, Stop, Trial};
 use crate::client::rollout::report::Member;
+use crate::client::transaction::Condition;
 
 /// A host that is cut off goes back after two thirds of it. An election is much shorter.
 pub const TURN_TTL: Duration = Duration::from_secs(10);
@@ -54,7 +55,7 @@ impl<'a> Turn<'a> {
     pub(super) fn write_stop(&mut self, member: &Member, hash: &str) -> Result<Stop, Error> {
         let trial = Trial { member: member.clone(), hash: hash.to_owned(), turn: self.lock.value.clone() };
         let value = serde_json::to_string(&trial).expect("it has only text");
-        let conditions = [self.held_condition(), json!({"key": self.stop_key, "absent": true})];
+        let conditions = [self.held_condition(), Condition::Absent.to_json(&self.stop_key)];
         let is_written = self.transact(&conditions, &json!({"put": self.stop_key, "value": value}))?;
         require_turn(is_written)?;
         Ok(Stop::parse(value.as_bytes()))

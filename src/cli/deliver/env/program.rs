@@ -128,20 +128,10 @@ impl<'a> Program<'a> {
 
     /// Names only, because a value may be a secret.
     fn announce_restart(&mut self, old: &Variables, new: &Variables) {
-        let mut names =
-            Vec::from_iter(old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name)));
-        names.sort_unstable();
-        names.dedup();
-        warn(&format!(
-            "restarting the command for a change of {}",
-            Vec::from_iter(names.iter().map(|name| name.as_str())).join(", ")
-        ));
+        let names = differing_names(old, new);
+        warn(&format!("restarting the command for a change of {}", names.join(", ")));
 
-        let is_lock = |name: &&&String| {
-            let mut values = [old, new].into_iter().filter_map(|variables| variables.get(**name)?.to_str());
-            values.any(is_holder_name)
-        };
-        if let Some(name) = names.iter().find(is_lock)
+        if let Some(name) = names.iter().find(|name| is_lock(old, name) || is_lock(new, name))
             && !self.has_warned_of_lock
             && is_attended()
         {
@@ -152,6 +142,22 @@ impl<'a> Program<'a> {
             ));
         }
     }
+}
+
+fn differing_names<'a>(old: &'a Variables, new: &'a Variables) -> Vec<&'a str> {
+    let mut names = Vec::new();
+    for name in old.keys().chain(new.keys()) {
+        if old.get(name) != new.get(name) {
+            names.push(name.as_str());
+        }
+    }
+    names.sort_unstable();
+    names.dedup();
+    names
+}
+
+fn is_lock(variables: &Variables, name: &str) -> bool {
+    variables.get(name).and_then(|value| value.to_str()).is_some_and(is_holder_name)
 }
 
 impl Target for Program<'_> {

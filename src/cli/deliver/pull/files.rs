@@ -228,6 +228,10 @@ impl<'a> Files<'a> {
     }
 
     fn reload_if_due(&mut self, caller: &Caller<'_>) -> Result<(), Setback> {
+        // The command must not see the files of an incomplete pull.
+        if self.is_incomplete || self.signals.is_pending() {
+            return Ok(());
+        }
         let Some(run) = self.pending.take_if(|run| run.due_at.has_passed()) else { return Ok(()) };
         let is_for_trial = self.trial.is_some() || self.has_reloaded_trial;
         self.has_reloaded_trial = self.trial.is_some();
@@ -306,9 +310,7 @@ impl Target for Files<'_> {
 
     fn advance(&mut self, caller: &mut Caller<'_>) -> Result<Activity, Setback> {
         reap_children(&mut *caller.on_exit);
-        // The command must not see the files of an incomplete pull.
-        let reloaded =
-            if self.is_incomplete || self.signals.is_pending() { Ok(()) } else { self.reload_if_due(caller) };
+        let reloaded = self.reload_if_due(caller);
         if self.trial.is_none() && self.pending.is_none() {
             self.locked = None;
         }

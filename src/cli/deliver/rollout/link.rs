@@ -72,7 +72,8 @@ impl RolloutLink {
         let member = Member { host: client.host().name(), path: path.to_string_lossy().into_owned() };
 
         let reporter = link.clone();
-        let (own_rollout, own_member) = (rollout.clone(), member.clone());
+        let own_rollout = rollout.clone();
+        let own_member = member.clone();
         spawn_with(client, move |client| reporter.keep_report(client, &own_rollout, &own_member))?;
 
         let service = LinkedService {
@@ -84,7 +85,7 @@ impl RolloutLink {
         let mut participant = Participant::new(rollout, member, service);
         let gate = link.clone();
         spawn_with(client, move |client| {
-            while gate.wait(IDLE_WAIT, |state| state.watched_keys.is_some()).watched_keys.is_none() {}
+            gate.await_first_keys();
             loop {
                 participant.advance(client);
             }
@@ -119,6 +120,10 @@ impl RolloutLink {
             state.last_result = Some(result.clone());
             state.offer(result);
         });
+    }
+
+    fn await_first_keys(&self) {
+        drop(self.changed.wait_while(self.lock(), |state| state.watched_keys.is_none()));
     }
 
     /// Runs until the process ends, and then the key expires.
