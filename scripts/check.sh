@@ -53,6 +53,7 @@ Stages, in the order in which they run. Where a script is named, it has --help a
            upgrade        nodes and commands of each earlier release, mixed with these
   night:   simulator      whole clusters in virtual time, with faults of disks, links, clocks and processes (sim.sh)
            semver         no public Rust item of the last release is gone or changed (cargo-semver-checks, tests/signatures)
+           posix          the stage "short", and the tests of commands under a lock, with the back end that macOS has
            mutants        planted bugs, one for each safety rule: the checks must find each (mutants.sh)
            states         every state of small clusters (model.sh); the stage "model" checks only the smallest ones
            oracle         the same schedules through Keva's Raft and through another implementation (oracle.sh)
@@ -68,6 +69,7 @@ Stages, in the order in which they run. Where a script is named, it has --help a
            demo           a cluster of three nodes with that program
            arm            an amd64 node and the static arm64 and armhf programs, under qemu-user, keep equal states through
                           three minutes of kills, and run on each other's directories
+           macos          the program links for macOS on arm64, and all tests compile for it; nothing runs (macos.sh)
            memory         full nodes in control groups of 64 and 256 MiB, ten minutes each beside greedy clients
            package        a clean Debian installs the package and follows the instructions
            drill          three Debians run the units of "keva help services" beside keepalived, under faults (drill.sh)
@@ -82,15 +84,17 @@ EOF
 # Each stage is a function named check_STAGE.
 readonly LINTS=(format references scripts python javascript lints)
 readonly COMMIT=("${LINTS[@]}" night-lints documentation short tests api browser alerts doors upgrade)
-readonly NIGHT=("${COMMIT[@]}" simulator semver mutants states oracle chaos hosts manifests patroni powercut fuzz)
-readonly ALL=("${NIGHT[@]}" release compare old-tests demo arm memory package drill container fresh)
+readonly NIGHT=("${COMMIT[@]}" simulator semver posix mutants states oracle chaos hosts manifests patroni powercut fuzz)
+readonly ALL=("${NIGHT[@]}" release compare old-tests demo arm macos memory package drill container fresh)
 # Not in the workspace: see the Cargo.toml of each.
 readonly SEPARATE_PACKAGES=(tests/model tests/oracle tests/powercut tests/signatures)
-readonly CARGO_TEST=(cargo test --locked --no-fail-fast)
+CARGO_TEST=(cargo test --locked --no-fail-fast)
 # The test programs that take seconds, with the tests inside src.
 readonly QUICK_TESTS=(--lib --test=config --test=http --test=kv --test=layering --test=raft --test=watch)
 # The test programs that use real sockets and clocks, and wait much of the time.
 readonly WAITING_TESTS=(--test=chaos --test=peers --test=process)
+# The tests with processes that depend most on the operating system.
+readonly POSIX_TESTS=(posix:: lock:: jobs:: once:: signals:: stop_command:: wrappers:: deliver::)
 # Enough for the simulator to meet each of the rare events that it counts.
 readonly NIGHT_SEEDS=10000
 # Cases for each operation and kind of test: see scripts/api.sh.
@@ -111,7 +115,7 @@ readonly RELEASES=(
 )
 # What a machine may lack even with --strict, and why.
 declare -rA MAY_LACK=(
-    [micromamba]='Debian has neither Terraform nor OpenTofu nor actionlint nor kube-apiserver, nor the micromamba that installs them'
+    [micromamba]='Debian has neither Terraform nor OpenTofu nor actionlint nor kube-apiserver nor Rust for macOS, nor the micromamba that installs them'
 )
 
 is_chosen() { [[ " ${stages[*]} " == *" $1 "* ]]; }
@@ -183,7 +187,7 @@ check_scripts() {
 
     if get shellcheck; then
         shellcheck scripts/*.sh scripts/*.bash src/*.sh tests/*.{sh,bash} tests/hosts/* tests/doors/*.{sh,bash} .ci/run \
-            scripts/package/{floating-address,reload-nginx} src/cli/process/*.sh tests/drill/*.sh tests/process/slips/*.sh
+            scripts/package/{floating-address,reload-nginx} src/cli/process/*.sh src/os/*/*.sh tests/drill/*.sh tests/process/slips/*.sh
     else
         skip "shellcheck is missing: the shell scripts were NOT checked; install it (apt-get install shellcheck)"
     fi
@@ -247,7 +251,7 @@ extract_clients() {
 # Warnings are denied after `--` and not in RUSTFLAGS, which would recompile every dependency.
 check_lints() {
     cargo clippy --locked --workspace --all-targets -- --deny warnings
-    cargo clippy --locked --no-default-features --all-targets -- --deny warnings
+    cargo clippy --locked --no-default-features --features posix --all-targets -- --deny warnings
 }
 
 check_night-lints() {
@@ -278,9 +282,18 @@ check_units() {
 
 check_short() {
     local -x RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(test_threads)}
-    cargo test --locked --no-run "${QUICK_TESTS[@]}" --test=process
+    "${CARGO_TEST[@]}" --no-run "${QUICK_TESTS[@]}" --test=process
     # The nodes wait most of the time, while the quick tests compute.
     follow beside "${QUICK_TESTS[*]}" "${CARGO_TEST[@]}" --test=process -- basic:: readme:: help::
+}
+
+# A test that needs Linux is marked with `cfg_attr(posix_back_end, ignore = "REASON")`, and cargo prints the reason.
+check_posix() {
+    local CARGO_TEST=("${CARGO_TEST[@]}" --features posix)
+    local -x RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(test_threads)}
+    need ps
+    check_short
+    follow "${CARGO_TEST[@]}" --test=process -- "${POSIX_TESTS[@]}"
 }
 
 # One more than there are processors: tests of whole clusters wait most of the time.
@@ -412,6 +425,19 @@ check_arm() {
     armhf=$(scripts/package.sh --static --architecture armhf --no-package)
     KEVA_BIN=$target/release/keva KEVA_ARM64_BIN=$arm64 KEVA_ARMHF_BIN=$armhf \
         follow cargo test --locked --test chaos architectures -- --ignored
+}
+
+check_macos() {
+    local program
+    if ! has micromamba; then
+        skip "the program for macOS was NOT linked; install micromamba" micromamba
+        return 0
+    fi
+    scripts/macos.sh --lint
+    program=$(scripts/macos.sh)
+    # The header of a Mach-O executable with 64 bits, for arm64.
+    [[ $(od -An -tx1 -N16 -- "$program" | tr -d ' ') == cffaedfe0c0000010000000002000000 ]]
+    printf 'the program for macOS has %d bytes\n' "$(wc -c <"$program")"
 }
 
 check_memory() {
@@ -819,7 +845,7 @@ done
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
 needed=(curl cc certificates rust)
 # What the tests and the commands in the help run, too.
-if is_chosen tests || is_chosen short || is_chosen old-tests; then
+if is_chosen tests || is_chosen short || is_chosen posix || is_chosen old-tests; then
     needed+=(wget python3 node kill busybox strace jq)
     # A few tests skip themselves without these.
     if [[ -n $strict ]]; then needed+=(ip nft openssl); fi

@@ -19,8 +19,9 @@ Prints where both are. The same commit gives the same bytes, with the same compi
 
 Options:
   --all                a whole release, in one directory with SHA256SUMS: package, image and program for each
-                       architecture that --static knows, the source, and example configurations. All changes must
-                       be committed. Whatever cannot be built here is listed at the end
+                       architecture that --static knows, the program for macOS, the packages for Python and Node.js,
+                       the source, and example configurations. All changes must be committed. Whatever cannot be
+                       built here is listed at the end
   --strict             with --all: fail if something cannot be built
   --program FILE       the program to put in [default: built now, for this machine]
   --static             build one that needs no library of the system, for --architecture amd64, arm64 or armhf. As
@@ -68,10 +69,10 @@ done
 if $is_release && ! $is_packaged; then usage_error '--all makes packages, so it does not go with --no-package'; fi
 
 # No distribution or registry has Rust's standard library for musl, so it is built too, with a compiler and source of
-# the same version from Debian testing. Zig provides the linker, the C compiler and musl. From 0.16 on, Zig has its own
-# allocator, which takes more memory and never returns it.
+# the same version from Debian testing. Zig provides the linker, the C compiler and musl.
 make_compiler() {
-    local root=$1
+    local root=$1 requirements
+    mapfile -t requirements < <(grep -v '^#' scripts/package/zig.txt)
     [[ $EUID == 0 ]] || usage_error '--static needs root'
     need debootstrap
     rm -rf -- "$root.new"
@@ -79,7 +80,7 @@ make_compiler() {
     # Behind a proxy, the chroot needs this host's certificate authorities.
     cp -L /etc/ssl/certs/ca-certificates.crt "$root.new/etc/ssl/certs/"
     cp -L /etc/resolv.conf "$root.new/etc/"
-    chroot "$root.new" pip install --target /opt/zig --no-deps ziglang==0.15.2 cargo-zigbuild==0.24.1
+    chroot "$root.new" pip install --target /opt/zig --no-deps "${requirements[@]}"
     mkdir "$root.new/keva"
     mv -- "$root.new" "$root"
 }
@@ -96,7 +97,7 @@ build_static() {
     [[ -d $compiler ]] || make_compiler "$compiler" >&2
     # rustc names the directory of a prebuilt standard library, and the linker warns if it is missing.
     mkdir -p -- "$compiler/usr/lib/rustlib/$triple/lib"
-    # The mounts end with the command. The two settings for musl 1.2 give armhf 64 bits of time: see src/util/uptime.rs.
+    # The mounts end with the command. The two settings for musl 1.2 give armhf 64 bits of time: see src/os/linux/clock.rs.
     # The standard library has an older crate libc, which knows only the variable.
     # shellcheck disable=SC2016
     unshare --mount sh -ec '
@@ -233,7 +234,7 @@ TEXT
 
 # Builds a whole release. Each package is built by a separate command, so that one failure does not stop the rest.
 make_release() {
-    local directory=$1 own built=() missing=()
+    local directory=$1 own macos built=() missing=()
     own=$(dpkg --print-architecture)
     mkdir "$directory"
     for architecture in amd64 arm64 armhf; do
@@ -252,6 +253,11 @@ make_release() {
             tar -xO ./usr/bin/keva >"$directory/keva_${release}_$architecture"
         chmod 0755 "$directory/keva_${release}_$architecture"
     done
+    if macos=$(KEVA_VERSION=$version scripts/macos.sh); then
+        install -m 0755 "$macos" "$directory/keva_${release}_macos_arm64"
+    else
+        missing+=("program for macOS")
+    fi
     git --git-dir=.git archive --prefix="keva-$release/" HEAD | gzip -9n >"$directory/keva_${release}_source.tar.gz"
     install -m 0644 -t "$directory" LICENSE README.md keva.toml scripts/package/{alerts.yml,compose.{secret.yml,toml,yml},dashboard.json,keva.service,kubernetes.yml}
     (cd -- "$directory" && sha256sum -- * >../SHA256SUMS && mv ../SHA256SUMS .)

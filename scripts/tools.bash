@@ -75,7 +75,7 @@ packages_of() {
     apt-get:etcd) echo etcd-server ;;
     apt-get:redis-server) echo redis-server ;;
     *:redis-server) echo redis ;;
-    *:kill) echo procps ;;
+    *:kill | *:ps) echo procps ;;
     *:qemu-aarch64 | *:qemu-arm) echo qemu-user ;;
     *:addr2line | *:nm | *:objdump) echo binutils ;;
     pacman:python3) echo python ;;

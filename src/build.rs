@@ -24,10 +24,20 @@ fn main() -> io::Result<()> {
     let version = version.as_deref().unwrap_or(env!("CARGO_PKG_VERSION"));
     println!("cargo:rustc-env=KEVA_VERSION={version}");
 
+    select_back_end();
     write_help_pages()?;
     write_compressed("index.txt", &fs::read_to_string("src/help/index.txt")?)?;
     write_console_modules()?;
     write_compressed("openapi.json", &fs::read_to_string("src/api/openapi.json")?)
+}
+
+/// See `src/os/mod.rs`. The tests get the same `cfg`.
+fn select_back_end() {
+    println!("cargo:rustc-check-cfg=cfg(posix_back_end)");
+    let is_linux = env::var("CARGO_CFG_TARGET_OS").is_ok_and(|system| system == "linux");
+    if !is_linux || env::var_os("CARGO_FEATURE_POSIX").is_some() {
+        println!("cargo:rustc-cfg=posix_back_end");
+    }
 }
 
 fn write_help_pages() -> io::Result<()> {

@@ -15,6 +15,7 @@ pub mod limits;
 pub mod logging;
 pub mod metrics;
 pub mod net;
+mod os;
 pub mod peer;
 mod program;
 pub mod raft;

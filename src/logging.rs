@@ -21,9 +21,10 @@ use env_logger::Builder;
 use env_logger::fmt::Formatter;
 use log::{Level, LevelFilter, Record};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::fs::{FileType, Mode, OFlags};
+use rustix::fs::FileType;
 
 use crate::limits::MEMBERS_MAX;
+use crate::os::files::reopen_standard_error;
 use crate::util::credentials::hide_credentials;
 use crate::util::text::for_terminal;
 
@@ -320,7 +321,9 @@ impl<F: AsFd> LineWriter<F> {
         let mut descriptors = [PollFd::new(&self.output, PollFlags::OUT)];
         let timeout = Timespec::try_from(self.timeout).expect("the timeout fits a timespec");
         let polled = rustix::io::retry_on_intr(|| poll(&mut descriptors, Some(&timeout)));
-        let is_ready = polled.is_ok() && descriptors[0].revents().contains(PollFlags::OUT);
+        // macOS cannot poll some devices, and calls their descriptors invalid.
+        let is_ready =
+            polled.is_ok() && descriptors[0].revents().intersects(PollFlags::OUT | PollFlags::NVAL);
         if !is_ready {
             return false;
         }
@@ -359,10 +362,9 @@ fn standard_error() -> Box<dyn AsFd + Send> {
     if !matches!(kind, Ok(FileType::Fifo | FileType::CharacterDevice)) {
         return Box::new(shared);
     }
-    let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
-    match rustix::fs::open("/proc/self/fd/2", flags, Mode::empty()) {
-        Ok(reopened) => Box::new(reopened),
-        Err(_) => Box::new(shared),
+    match reopen_standard_error() {
+        Some(reopened) => Box::new(reopened),
+        None => Box::new(shared),
     }
 }
 
@@ -403,7 +405,7 @@ mod tests {
     /// Fills a pipe to its last byte, and leaves it in blocking mode: a write that waits would hang.
     fn fill(writer: &io::PipeWriter) -> usize {
         let flags = rustix::fs::fcntl_getfl(writer).unwrap();
-        rustix::fs::fcntl_setfl(writer, flags | OFlags::NONBLOCK).unwrap();
+        rustix::fs::fcntl_setfl(writer, flags | rustix::fs::OFlags::NONBLOCK).unwrap();
         let mut filled = 0;
         while let Ok(written) = rustix::io::write(writer, b"x") {
             filled += written;

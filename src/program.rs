@@ -4,12 +4,13 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
 
-#[cfg(feature = "tls")]
 use crate::cli::ClusterFiles;
 use crate::cli::{Command, Failure, Invocation};
 use crate::config::{ConfigFile, IDENTITY_DEFAULT, NodeArguments, Settings};
 use crate::limits::RECOVERY_NOTICE_BYTES_MIN;
 use crate::logging;
+#[cfg(feature = "tls")]
+use crate::os;
 use crate::raft::members::ADDRESS_UNKNOWN;
 use crate::raft::storage::StorageError;
 use crate::replica::recover::look;
@@ -46,7 +47,7 @@ pub fn run_program() -> ExitCode {
 }
 
 fn run() -> Result<(), Failure> {
-    server::fit_allocator_to_address_space();
+    os::memory::fit_allocator_to_address_space();
     logging::set_panic_hook();
     let arguments = match Invocation::read(std::env::args_os())? {
         Invocation::Released(arguments) => arguments,

@@ -18,7 +18,7 @@ concurrency:
   cancel-in-progress: true
 
 # With --strict, no check may be skipped. The checks need root, mounts, network namespaces and Debian 12's packages
-# (Ubuntu has Chromium only as a snap). So both jobs run in a privileged container, and get no secrets.
+# (Ubuntu has Chromium only as a snap). So the jobs for Linux run in a privileged container, and get no secrets.
 jobs:
   commit:
     if: github.event_name == 'push' || github.event_name == 'pull_request'
@@ -36,6 +36,20 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/prepare
       - run: .ci/run
+
+  # The scripts need Linux, so this uses only cargo.
+  macos:
+    if: github.event_name == 'push' || github.event_name == 'pull_request'
+    runs-on: macos-15
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: sh src/version.sh
+      - run: cargo test --locked --no-fail-fast --lib --test=config --test=http --test=kv --test=raft --test=watch
+      - run: 'cargo test --locked --test=process -- basic::'
 
   night:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

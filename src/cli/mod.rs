@@ -36,7 +36,6 @@ mod import;
 pub(crate) mod keys;
 pub(crate) mod lock;
 mod manual;
-mod network;
 mod options;
 pub(crate) mod process;
 mod slips;

@@ -118,6 +118,7 @@ pages! {
         "settings": "every setting of keva.toml",
         "api": "HTTP requests and status codes; proxies",
         "limits": "sizes, connections and memory",
+        "macos": "the client on a Mac, and what only Linux can do",
         "members": "voters, spares, elections and failures; keva.toml for a cluster",
         "disks": "slow, full, damaged, lost or rolled-back disks",
         "security": "access files, certificates, plain HTTP, erased values",

@@ -21,8 +21,6 @@
 //! 3. Add one test that checks the sample in the output of `describe(StatusPage::Metrics, &view)`, as
 //!    `tests/http/summary.rs` does for `keva_works`.
 
-pub(crate) mod process;
-
 use std::cell::{Cell, Ref, RefCell};
 use std::time::Duration;
 

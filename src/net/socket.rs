@@ -15,6 +15,7 @@ use mio::{Interest, Registry, Token};
 use rustix::net::sockopt;
 
 use crate::net::source::Source;
+use crate::os::sockets::limit_unacknowledged_time;
 
 /// Keepalive probes are sent at intervals of the silence timeout divided by this, starting after half of the
 /// timeout.
@@ -192,8 +193,7 @@ impl Socket for TcpSocket {
 
     fn expect_reader(&self, silence_ms: u64) -> io::Result<()> {
         let timeout_ms = u32::try_from(silence_ms).unwrap_or(u32::MAX);
-        sockopt::set_tcp_user_timeout(&self.stream, timeout_ms)?;
-        Ok(())
+        limit_unacknowledged_time(&self.stream, timeout_ms)
     }
 
     fn is_connected(&self) -> io::Result<bool> {
@@ -262,10 +262,13 @@ mod tests {
             socket.register(Source::Signals, silence_ms).unwrap();
             assert!(sockopt::socket_keepalive(&socket.stream).unwrap());
             assert_eq!(sockopt::tcp_keepidle(&socket.stream).unwrap().as_secs(), probe_after_s);
-            assert_eq!(sockopt::tcp_user_timeout(&socket.stream).unwrap(), 0, "a reader may pause");
 
-            socket.expect_reader(silence_ms).unwrap();
-            assert_eq!(u64::from(sockopt::tcp_user_timeout(&socket.stream).unwrap()), silence_ms);
+            #[cfg(not(posix_back_end))]
+            {
+                assert_eq!(sockopt::tcp_user_timeout(&socket.stream).unwrap(), 0, "a reader may pause");
+                socket.expect_reader(silence_ms).unwrap();
+                assert_eq!(u64::from(sockopt::tcp_user_timeout(&socket.stream).unwrap()), silence_ms);
+            }
         }
     }
 }

@@ -31,19 +31,18 @@ pub use self::setup::{BatchSizes, NodeSetup, RunError};
 pub use self::system::clock;
 pub use self::system::listeners;
 pub use self::system::listeners::Listeners;
-pub(crate) use self::system::memory::fit_allocator_to_address_space;
 pub use self::system::signals;
 #[cfg(feature = "tls")]
 pub use self::system::tls_acceptor;
 pub use crate::compat::server::run;
 use crate::net::socket::Tcp;
 use crate::net::source::Source;
+use crate::os;
 use crate::replica::io::NodeStorage;
 use crate::server::node::Node;
 use crate::server::setup::reserve_descriptors;
 use crate::server::system::clock::Clock;
 use crate::server::system::memory::Memory;
-use crate::server::system::memory_limit::SystemMemory;
 use crate::server::system::signals::Signals;
 use crate::util::systemd::notify_ready;
 use crate::util::time::Millis;
@@ -76,7 +75,10 @@ pub(crate) fn run_with<S: NodeStorage>(
     let connections_max = reserve_descriptors(setup.config.limits.client_connections_max);
     let wake_poll = move || waker.wake().expect("the poll can be woken");
     setup.storage.start_helper(Arc::new(wake_poll))?;
-    let memory = Memory::new(setup.config.limits, SystemMemory::default());
+    if let Some(warning) = os::NODE_WARNING {
+        log::warn!("{warning}");
+    }
+    let memory = Memory::new(setup.config.limits, os::memory::system_limit);
     let mut config = setup.config.clone();
     config.limits.memory_bytes_max = Some(memory.limit());
     let setup = NodeSetup { config: &config, ..setup };

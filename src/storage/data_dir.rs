@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustix::fs::{Advice, FallocateFlags, IFlags, Mode, OFlags, ioctl_getflags, ioctl_setflags};
-use rustix::io::Errno;
+use rustix::fs::{Mode, OFlags};
 
+use crate::os;
 use crate::raft::storage::{DiskSpace, StorageError, Wake};
 use crate::storage::disk::directory::{Directory, Helper, io_error};
 use crate::storage::disk::disk_thread::DiskThread;
@@ -61,12 +61,7 @@ impl DataDir {
         make_directory(path).map_err(io_error("make the working directory", path.display()))?;
         let handle = File::open(path).map_err(io_error("open the working directory", path.display()))?;
         refuse_foreign_files(path)?;
-
-        // Btrfs copies on write, which fails on a full disk. With NOCOW, files created from now on are
-        // overwritten in place. Other file systems neither know nor need the flag.
-        if let Ok(flags) = ioctl_getflags(&handle) {
-            let _ = ioctl_setflags(&handle, flags | IFlags::NOCOW);
-        }
+        os::files::avoid_copy_on_write(&handle);
 
         let lock = lock(path)?;
         Ok(DataDir::new(path, handle, true, Some(lock)))
@@ -260,17 +255,16 @@ fn allocate(file: &File, from: usize, size: usize) -> io::Result<()> {
     if size == from {
         return Ok(());
     }
-    match rustix::fs::fallocate(file, FallocateFlags::empty(), from as u64, (size - from) as u64) {
-        Ok(()) => Ok(()),
+    match os::files::allocate(file, from as u64, (size - from) as u64) {
         // This file system cannot preallocate; writing zeros allocates the space.
-        Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => {
             let zeros = vec![0; CHUNK_BYTES.min(size - from)];
             for (offset, len) in chunks(from, size) {
                 file.write_all_at(&zeros[..len], offset as u64)?;
             }
             Ok(())
         }
-        Err(error) => Err(error.into()),
+        result => result,
     }
 }
 
@@ -329,7 +323,7 @@ impl Directory for DataDir {
         // snapshot. That would be the event loop, so the disk thread frees them here. It is only a hint.
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         if let Ok(file) = rustix::fs::open(self.path.join(name), flags, Mode::empty()) {
-            let _ = rustix::fs::fadvise(file, 0, None, Advice::DontNeed);
+            let _ = os::files::drop_cached_pages(file, 0, None);
         }
 
         match fs::remove_file(self.path.join(name)) {
@@ -416,8 +410,11 @@ mod tests {
         make_directory(&path).expect("it is there");
         fs::write(path.join(IDENTITY_NAME), "a node").expect("there is space");
         assert!(unsynced_names(&path).is_empty());
+    }
 
-        // Linux cannot sync a directory in /proc.
+    #[test]
+    #[cfg_attr(posix_back_end, ignore = "it needs /proc")]
+    fn a_directory_that_cannot_be_synced_is_accepted() {
         make_directory(Path::new("/proc/self")).expect("it is there");
     }
 }

@@ -1,13 +1,10 @@
 //! Randomness from the operating system.
 
-use rustix::rand::{GetRandomFlags, getrandom};
-
 /// 128 unpredictable bits, enough to be unique.
 #[must_use]
 pub fn entropy() -> u128 {
     let mut bytes = [0; 16];
-    let filled = getrandom(&mut bytes, GetRandomFlags::empty());
-    assert_eq!(filled, Ok(bytes.len()), "getrandom fills small buffers completely");
+    getrandom::fill(&mut bytes).expect("the system has random bytes");
     u128::from_ne_bytes(bytes)
 }
 

@@ -10,7 +10,10 @@ use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FallocateFlags, Mode, fallocate};
+use crate::os;
+
+/// The bit of a mode that lets only the owner of a file delete it from a directory.
+const STICKY_BIT: u32 = 0o1000;
 
 /// Largest file of settings, secrets, certificates or credentials, in bytes. A larger one was named by
 /// mistake.
@@ -137,7 +140,7 @@ fn replace_without_rename(from: &Path, to: &Path, error: io::Error) -> Result<()
 
 fn is_sticky(directory: &Path) -> bool {
     let Ok(metadata) = directory.metadata() else { return false };
-    Mode::from_raw_mode(metadata.mode()).contains(Mode::SVTX)
+    metadata.mode() & STICKY_BIT != 0
 }
 
 /// Copies `from` into the existing file `to`, which keeps its owner and permissions, and removes `from`. That
@@ -169,7 +172,7 @@ pub fn overwrite(from: &Path, to: &Path) -> Result<(), ReplaceError> {
 /// Reserves the space that a file needs to grow from `old_bytes` to `new_bytes`. Its first `old_bytes` stay
 /// as they are.
 fn reserve(file: &mut File, old_bytes: u64, new_bytes: u64) -> io::Result<()> {
-    match fallocate(&*file, FallocateFlags::KEEP_SIZE, 0, new_bytes).map_err(io::Error::from) {
+    match os::files::reserve(file, new_bytes) {
         Err(error) if is_unsupported(&error) => {}
         result => return result,
     }
@@ -188,7 +191,7 @@ fn reserve(file: &mut File, old_bytes: u64, new_bytes: u64) -> io::Result<()> {
 /// # Errors
 /// The sync fails.
 pub fn sync(file: &File) -> io::Result<()> {
-    match file.sync_all() {
+    match os::files::sync_where_possible(file) {
         Err(error) if matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::InvalidInput) => Ok(()),
         result => result,
     }
@@ -200,7 +203,7 @@ pub fn sync(file: &File) -> io::Result<()> {
 /// The sync fails. A directory that is unreadable or does not support syncing is not an error, because the
 /// file itself is complete.
 pub fn sync_name(path: &Path) -> io::Result<()> {
-    match File::open(directory_of(path)).and_then(|directory| directory.sync_all()) {
+    match File::open(directory_of(path)).and_then(|directory| os::files::sync_where_possible(&directory)) {
         Err(error) if is_unsupported(&error) => Ok(()),
         result => result,
     }

@@ -4,6 +4,7 @@
 mod circles;
 mod client;
 mod leader;
+mod os;
 mod paths;
 mod rules;
 mod tokens;
@@ -16,13 +17,17 @@ const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
 /// All Rust files below a folder of the repository, with their paths from its root.
 fn rust_files(folder: &str) -> Vec<(String, String)> {
+    files_ending_in(".rs", folder)
+}
+
+fn files_ending_in(suffix: &str, folder: &str) -> Vec<(String, String)> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(Path::new(ROOT).join(folder)).expect("the folder is readable") {
         let entry = entry.expect("the entry is readable");
         let name = format!("{folder}/{}", entry.file_name().display());
         if entry.path().is_dir() {
-            files.extend(rust_files(&name));
-        } else if name.ends_with(".rs") {
+            files.extend(files_ending_in(suffix, &name));
+        } else if name.ends_with(suffix) {
             files.push((name, std::fs::read_to_string(entry.path()).expect("the file is readable")));
         }
     }
@@ -52,6 +57,16 @@ fn the_source_tree_keeps_the_rules() {
         violations.extend(checker.check_source(name, text));
     }
     assert!(violations.is_empty(), "{} violations:{}", violations.len(), show(&violations));
+}
+
+#[test]
+fn only_the_scripts_of_the_linux_back_end_use_its_paths() {
+    let scripts = files_ending_in(".sh", "src");
+    assert!(scripts.len() > 2, "the scripts were not found");
+    for (name, text) in &scripts {
+        assert!(os::is_script_in_place(name, text), "{name}");
+    }
+    assert!(!os::is_script_in_place("src/os/posix/guard.sh", "cd /proc || exit"));
 }
 
 #[test]
@@ -131,6 +146,15 @@ fn planted_violations_are_reported() {
         ("src/client/system.rs", "fn f() { eprintln!(); }", "must not print with eprintln!"),
         ("src/client/keys.rs", "use log::warn;", "must not print with log::warn"),
         ("src/storage/log/mod.rs", "unsafe fn f() {}", "unsafe code belongs into src/storage/disk/region.rs"),
+        ("src/util/files.rs", "use rustix::fs::{Mode, statx};", "statx belongs into src/os/linux"),
+        ("src/util/files.rs", "use std::os::linux::fs::MetadataExt;", "linux belongs into src/os/linux"),
+        ("src/os/posix/files.rs", "fn f() { OFlags::PATH; }", "PATH belongs into src/os/linux"),
+        ("src/os/posix/memory.rs", "const P: &str = \"/sys/fs\";", "/sys/fs\" belongs into src/os/linux"),
+        ("src/cli/help.rs", "fn f() { format!(\"/proc/{pid}\"); }", "belongs into src/os/linux"),
+        ("src/cli/help.rs", "#[cfg(target_os = \"macos\")] fn f() {}", "target_os belongs into src/os/"),
+        ("src/net/socket.rs", "use libc::SIGKILL;", "libc belongs into src/os/"),
+        ("src/storage/open.rs", "use rustix::fs::fsync;", "fsync belongs into src/os/"),
+        ("src/os/linux/clock.rs", "use crate::util::time;", "os must not import util"),
         ("src/lib.rs", "#[path = \"other.rs\"] mod a;", "must be where its name says"),
         ("src/net/api.rs", "include!(\"other.rs\");", "must be where its name says"),
         ("src/net/api.rs", &"\n".repeat(550), "has 551 lines"),

@@ -3,19 +3,13 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use crate::client;
 use crate::paths::{Mention, mentions};
+use crate::{client, os};
 
 /// The maximum number of lines in a source file, without the tests at its end.
 const LINES_MAX: usize = 550;
-/// The only files with unsafe code: one maps files, one gives free memory back, one handles rare signals, and one
-/// sends Ethernet frames.
-const UNSAFE_FILES: [&str; 4] = [
-    "src/storage/disk/region.rs",
-    "src/server/system/memory.rs",
-    "src/cli/process/system_signals.rs",
-    "src/cli/network/packet_socket.rs",
-];
+/// The only places with unsafe code: one maps files, and one calls the C library.
+const UNSAFE_PLACES: [&str; 2] = ["src/storage/disk/region.rs", "src/os/"];
 /// Modules that must give the same results for the same calls.
 const CORE: &[&str] = &["raft", "kv", "replica"];
 /// Packages that the core may use: they compute, and do nothing else.
@@ -64,17 +58,18 @@ const TOP_MODULES: &[&str] = &["program", "compat"];
 /// What each module may import from the crate besides itself.
 const IMPORTS: &[(&str, &[&str])] = &[
     ("build", &[]),
-    ("util", &[]),
+    ("os", &[]),
+    ("util", &["os"]),
     ("limits", &[]),
     ("raft", &["util", "limits"]),
     ("kv", &["util", "limits", "raft::types"]),
     ("replica", &["raft", "kv", "util", "limits"]),
-    ("storage", &["raft::types", "raft::entry", "raft::storage", "util", "limits"]),
+    ("storage", &["raft::types", "raft::entry", "raft::storage", "os", "util", "limits"]),
     ("secrets", &["util", "limits"]),
     ("config", &["raft::types", "raft::members", "secrets", "util", "limits"]),
-    ("logging", &["util", "limits"]),
+    ("logging", &["os", "util", "limits"]),
     ("help", &["util"]),
-    ("net", &["secrets", "util", "limits"]),
+    ("net", &["secrets", "os", "util", "limits"]),
     ("http", &["net::buffer", "raft::types", "limits"]),
     ("metrics", &["http::status", "replica::io", "util"]),
     ("watch", &["http::json", "replica", "raft::types", "util", "limits"]),
@@ -109,6 +104,8 @@ const IMPORTS: &[(&str, &[&str])] = &[
             "config",
             "secrets",
             "help",
+            "os::records",
+            "os::usage",
             "util",
             "limits",
         ],
@@ -130,6 +127,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
             "config",
             "secrets",
             "logging",
+            "os",
             "util",
             "limits",
         ],
@@ -140,6 +138,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
             "config::host_and_port",
             "config::parse_host_and_port",
             "config::host_name",
+            "os::interfaces",
             "secrets",
             "util",
             "limits",
@@ -158,6 +157,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
             "config",
             "secrets",
             "logging",
+            "os",
             "util",
             "limits",
         ],
@@ -236,6 +236,7 @@ impl Checker {
             rules.extend(rule.map(|rule| (line, rule)));
         }
         rules.extend(client::check(file, source, &module));
+        rules.extend(os::check(file, source));
         let form = check_head(file, source).into_iter().chain(check_length(file, source));
         let violation = |(line, rule)| Violation::new(file, line, rule);
         form.chain(rules.into_iter().map(violation)).collect()
@@ -243,8 +244,10 @@ impl Checker {
 
     fn everywhere(&self, file: &str, top: &str, mention: &Mention) -> Option<String> {
         match mention {
-            Mention::Word(word) if word == "unsafe" && !UNSAFE_FILES.contains(&file) => {
-                Some(format!("unsafe code belongs into {}", UNSAFE_FILES.join(" or ")))
+            Mention::Word(word)
+                if word == "unsafe" && !UNSAFE_PLACES.iter().any(|place| file.starts_with(place)) =>
+            {
+                Some(format!("unsafe code belongs into {}", UNSAFE_PLACES.join(" or ")))
             }
             Mention::Word(word) if word == "include!" => Some("code must be where its name says".to_owned()),
             Mention::Other(path) if top != "secrets" && SECRETS_PACKAGES.contains(&path[0].as_str()) => {

@@ -3,9 +3,7 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 
-use rustix::fs::{CWD, Mode, mkfifoat};
-
-use crate::program::{outcome, write};
+use crate::program::{make_pipe, outcome, write};
 use support::caller::Caller;
 use support::cluster::Cluster;
 
@@ -40,7 +38,7 @@ fn a_link_becomes_a_key_with_the_content_of_its_file() {
 #[test]
 fn a_link_that_leads_to_no_file_stops_the_push() {
     let (_cluster, caller) = start();
-    mkfifoat(CWD, caller.directory.join("fifo"), Mode::RWXU).expect("a pipe");
+    make_pipe(caller.directory.join("fifo"));
     let link = caller.directory.join("live/link");
     for (target, expected) in [
         ("../archive", "live/link is a link to a folder"),

@@ -46,6 +46,8 @@ mod metrics;
 mod once;
 #[cfg(feature = "tls")]
 mod other_servers;
+#[cfg(posix_back_end)]
+mod posix;
 mod previews;
 mod program;
 mod readme;
@@ -61,6 +63,7 @@ mod slips;
 mod stop_command;
 mod stored;
 mod strangers;
+#[cfg(target_os = "linux")]
 mod system;
 #[cfg(feature = "tls")]
 mod tls;

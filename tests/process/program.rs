@@ -33,6 +33,11 @@ pub(crate) fn write(path: impl AsRef<Path>, contents: impl AsRef<[u8]>) {
 }
 
 #[track_caller]
+pub(crate) fn make_pipe(path: impl AsRef<Path>) {
+    assert!(Command::new("mkfifo").arg(path.as_ref()).status().expect("mkfifo exists").success());
+}
+
+#[track_caller]
 pub(crate) fn read(path: impl AsRef<Path>) -> String {
     std::fs::read_to_string(path).expect("the file has text")
 }

@@ -4,10 +4,9 @@
 use std::fs;
 use std::io::Write as _;
 
-use rustix::fs::{CWD, FileType, Mode, mknodat};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::program::write;
+use crate::program::{make_pipe, write};
 use crate::signals::{at_a_terminal, send};
 use support::caller::{Caller, Running, runs};
 use support::cluster::{Cluster, wait_for, wait_until};
@@ -108,7 +107,7 @@ impl Case {
         let (script, programs) = SERVICES[service];
         write(caller.directory.join("program"), PROGRAM);
         write(caller.directory.join("service"), script);
-        mknodat(CWD, caller.directory.join("silent"), FileType::Fifo, Mode::RWXU, 0).expect("a named pipe");
+        make_pipe(caller.directory.join("silent"));
         std::os::unix::fs::symlink(support::built::program(), caller.directory.join("keva")).expect("a link");
 
         // The long TTL has no renewal before the test times out.

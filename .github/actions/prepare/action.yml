@@ -13,7 +13,7 @@ runs:
         # The clone belongs to the runner's user, and the checks run as root.
         git config --global --add safe.directory "$GITHUB_WORKSPACE"
 
-    # For Terraform, OpenTofu and actionlint, which Debian does not have.
+    # For Terraform, OpenTofu, actionlint and Rust for macOS, which Debian does not have.
     - name: Install micromamba
       uses: mamba-org/setup-micromamba@v2
       with:

@@ -12,8 +12,9 @@ use crate::api::status::summary::Summary;
 use crate::api::status::view::{Member, NodeView};
 use crate::http::response::Response;
 use crate::http::status::Status;
-use crate::metrics::process::ProcessUse;
 use crate::metrics::{Histogram, TurnTimes};
+use crate::os::records::ProcessUse;
+use crate::os::usage::process_use;
 use crate::replica::io::{CoordinationStatus, HistoryStatus, MemberStatus, RoleName};
 
 /// The media type of the format.
@@ -34,7 +35,7 @@ pub(crate) fn metrics(view: &NodeView<'_>) -> Response {
     describe_requests(&mut page, view);
     describe_disk(&mut page, view);
     describe_turns(&mut page, view.turns);
-    if let Some(process) = ProcessUse::read() {
+    if let Some(process) = process_use() {
         describe_process(&mut page, &process);
     }
     Response::new(Status::OK, METRICS, page.0)

@@ -10,10 +10,9 @@ use std::os::unix::fs::{FileExt as _, FileTypeExt as _};
 use std::path::Path;
 use std::sync::Arc;
 
-use rustix::fs::{MemfdFlags, memfd_create};
-
 use crate::cli::process::output::{is_attended, warn};
 use crate::config::units::show_bytes;
+use crate::os::files::create_in_memory;
 
 /// Longest backup from a pipe.
 const PIPE_BYTES_MAX: u64 = 1 << 30;
@@ -76,8 +75,7 @@ impl Input {
     fn of_pipe(pipe: impl Read, bytes_max: u64) -> io::Result<Input> {
         let without_memory =
             |error: io::Error| io::Error::other(format!("cannot read it into memory: {error}; use a file"));
-        let memory = memfd_create("keva-restore", MemfdFlags::CLOEXEC).map_err(io::Error::from);
-        let mut file = File::from(memory.map_err(without_memory)?);
+        let mut file = create_in_memory("keva-restore").map_err(without_memory)?;
         let length = io::copy(&mut pipe.take(bytes_max + 1), &mut file).map_err(without_memory)?;
 
         if length == 0 {
@@ -108,6 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg_attr(posix_back_end, ignore = "only Linux has files in memory")]
     fn a_pipe_can_be_read_twice_up_to_the_limit() {
         let input = Input::of_pipe(io::repeat(b'x').take(1024), 1024).expect("it fits");
         for reader in [input.clone(), input] {

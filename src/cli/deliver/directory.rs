@@ -5,20 +5,20 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::fs::{self, File, Metadata, Permissions, TryLockError};
+use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, ErrorKind, Read as _, Write as _};
-use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Access, AtFlags, CWD, Mode, OFlags, StatxAttributes, StatxFlags, XattrFlags, access};
-use rustix::fs::{fgetxattr, fremovexattr, fsetxattr, linkat, mkdirat, openat, renameat, statx, unlinkat};
+use rustix::fs::{Access, AtFlags, CWD, FileType, Mode, OFlags, Stat, access};
+use rustix::fs::{linkat, mkdirat, openat, renameat, statat, unlinkat};
 use rustix::io::Errno;
 use rustix::process::geteuid;
 
 use crate::cli::failure::Failure;
 use crate::cli::process::output::warn;
 use crate::cli::process::table::quoted;
+use crate::os::files::{copy_access_list, create_unnamed, give_name, is_mount_root};
 use crate::util::cache_folder::cache_folder;
 use crate::util::files::sync;
 
@@ -37,10 +37,6 @@ const FILE_MODE: Mode = Mode::from_raw_mode(0o666);
 const FOLDER_MODE: Mode = Mode::from_raw_mode(0o777);
 /// The bits of a mode that a new content keeps. Set-user-ID is not among them.
 const KEPT_MODE_BITS: u32 = 0o777;
-/// The extended attribute with the access control list (ACL) of a file.
-const ACCESS_LIST: &str = "system.posix_acl_access";
-/// Longest extended attribute on Linux.
-const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 
 pub(super) fn temp_name(number: usize) -> String {
     format!("{TEMP_NAME}-{number}")
@@ -91,6 +87,15 @@ impl Kind {
             Kind::Link
         } else {
             Kind::Special
+        }
+    }
+
+    fn of_status(status: &Stat) -> Kind {
+        match FileType::from_raw_mode(status.st_mode) {
+            FileType::RegularFile => Kind::File,
+            FileType::Directory => Kind::Folder,
+            FileType::Symlink => Kind::Link,
+            _ => Kind::Special,
         }
     }
 }
@@ -181,8 +186,8 @@ impl Directory {
 
     /// `None` if nothing is there.
     pub(super) fn kind(&self, path: &Path) -> Result<Option<Kind>, Failure> {
-        match self.metadata(path) {
-            Ok(metadata) => Ok(Some(Kind::of(metadata.file_type()))),
+        match self.status(path) {
+            Ok(status) => Ok(Some(Kind::of_status(&status))),
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
             Err(error) => Err(self.failure("read", path, &error)),
         }
@@ -191,7 +196,7 @@ impl Directory {
     /// Whether it belongs to this user, or to one who can replace it anyway: root, or the owner of the directory.
     pub(super) fn is_trusted(&self, path: &Path) -> Result<bool, Failure> {
         let cannot_read = |error| self.failure("read", path, &error);
-        let owner = self.metadata(path).map_err(cannot_read)?.uid();
+        let owner = self.status(path).map_err(cannot_read)?.st_uid;
         Ok([geteuid().as_raw(), 0, self.handle.metadata().map_err(cannot_read)?.uid()].contains(&owner))
     }
 
@@ -209,14 +214,11 @@ impl Directory {
 
     /// Whether a file system, or a part of one, is mounted at this path.
     pub(super) fn is_mount(&self, path: &Path) -> bool {
-        let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::NO_AUTOMOUNT;
-        if let Ok(status) = statx(&self.handle, path, flags, StatxFlags::empty())
-            && status.stx_attributes_mask.contains(StatxAttributes::MOUNT_ROOT)
-        {
-            return status.stx_attributes.contains(StatxAttributes::MOUNT_ROOT);
+        if let Some(is_mount) = is_mount_root(&self.handle, path) {
+            return is_mount;
         }
 
-        // Before Linux 5.8, only the device tells. On an overlay, that of a file differs anyway.
+        // Now only the device tells. On an overlay, that of a file differs anyway.
         let Ok(inner) = self.full_path(path).symlink_metadata() else { return false };
         inner.is_dir() && self.handle.metadata().is_ok_and(|top| top.dev() != inner.dev())
     }
@@ -320,10 +322,9 @@ impl Directory {
     }
 
     /// Of a link itself.
-    fn metadata(&self, path: &Path) -> io::Result<Metadata> {
+    fn status(&self, path: &Path) -> io::Result<Stat> {
         let (folder, name) = self.parent(path)?;
-        File::from(openat(folder, name, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?)
-            .metadata()
+        Ok(statat(folder, name, AtFlags::SYMLINK_NOFOLLOW)?)
     }
 
     /// Calls the system with the folders and the names of two paths.
@@ -364,12 +365,9 @@ fn open_existing(folder: &File, name: &OsStr) -> io::Result<File> {
 
 /// Creates the temporary file. It gets its name only when it is whole, so even `kill -9` leaves no part.
 fn write_unnamed(folder: &File, name: &OsStr, new: &NewFile<'_>, old: Option<&File>) -> io::Result<()> {
-    let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
-    let file = File::from(openat(folder, ".", flags, FILE_MODE)?);
+    let file = create_unnamed(folder, FILE_MODE)?;
     fill(&file, new, old)?;
-
-    let unnamed = format!("/proc/self/fd/{}", file.as_raw_fd());
-    Ok(linkat(CWD, unnamed, folder, name, AtFlags::SYMLINK_FOLLOW)?)
+    give_name(&file, folder, name)
 }
 
 fn write_named(folder: &File, name: &OsStr, new: &NewFile<'_>, old: Option<&File>) -> io::Result<()> {
@@ -400,13 +398,7 @@ fn keep_permissions(file: &File, old: &File, mode: Option<u32>) -> io::Result<()
         })?;
     }
 
-    let mut list = vec![0; ATTRIBUTE_BYTES_MAX];
-    match fgetxattr(old, ACCESS_LIST, &mut list) {
-        Ok(length) => fsetxattr(file, ACCESS_LIST, &list[..length], XattrFlags::empty())?,
-        // The new file may have one from its folder.
-        Err(Errno::NODATA | Errno::OPNOTSUPP) => drop(fremovexattr(file, ACCESS_LIST)),
-        Err(error) => return Err(error.into()),
-    }
+    copy_access_list(old, file)?;
 
     let mode = mode.unwrap_or(wanted.mode() & KEPT_MODE_BITS);
     if file.metadata()?.mode() & KEPT_MODE_BITS != mode {
@@ -420,6 +412,8 @@ fn keep_permissions(file: &File, old: &File, mode: Option<u32>) -> io::Result<()
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::symlink;
+
+    use rustix::fs::{XattrFlags, fgetxattr, fsetxattr};
 
     use super::*;
 
@@ -455,7 +449,9 @@ mod tests {
 
     /// The group bits of a file with a list are only a mask. Without the list, they would let the group read.
     #[test]
+    #[cfg_attr(posix_back_end, ignore = "it sets a list in the format of Linux")]
     fn a_file_keeps_its_access_control_list() {
+        const ACCESS_LIST: &str = "system.posix_acl_access";
         let entry = |tag: u16, rights: u16, id: u32| {
             [&tag.to_le_bytes()[..], &rights.to_le_bytes(), &id.to_le_bytes()].concat()
         };
@@ -483,6 +479,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(posix_back_end, ignore = "only Linux has files without a name")]
     fn both_kinds_of_temporary_files_keep_the_permissions() {
         for write in [write_unnamed, write_named] {
             let scratch = tempfile::tempdir().expect("a scratch directory");

@@ -11,6 +11,7 @@ use crate::cli::process::output::{is_attended, warn_unless_blocked};
 use crate::cli::process::running_command::RunningCommand;
 use crate::cli::process::signals::Signals;
 use crate::client::lock::{Obstacle, RELEASE_TIMEOUT};
+use crate::os::processes::FINDS_DAEMONS;
 
 /// The default of `--grace` for a command that must give way.
 const SICK_GRACE: Duration = Duration::from_secs(10);
@@ -143,8 +144,10 @@ impl Tenure<'_> {
         };
         let effect = if self.command.was_kill_refused {
             "could not stop all child processes: they continued without the lock"
-        } else {
+        } else if FINDS_DAEMONS {
             "stopped the command and its child processes"
+        } else {
+            "stopped the command and its child processes (if it has started a daemon, stop that: only Linux can find it)"
         };
 
         if is_clean {

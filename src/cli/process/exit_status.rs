@@ -4,7 +4,7 @@ use rustix::process::WaitStatus;
 
 use crate::cli::failure::{EXIT_SIGNAL, Failure};
 use crate::cli::process::signals::signal_text;
-use crate::cli::process::system_signals::signal_of;
+use crate::util::signals::signal_of;
 
 pub(super) fn exit_result(name: &str, status: WaitStatus) -> Result<(), Failure> {
     match status.exit_status() {

@@ -1,13 +1,11 @@
 //! Decides which processes of a command get a signal that asks them to stop.
 
-use std::fs;
-use std::path::Path;
-
 use rustix::process::{Pid, Signal, getpgid, getpgrp, getpid, kill_process, kill_process_group};
 
 use crate::cli::process::helper_shell::is_helper_shell;
-use crate::cli::process::tree::{descendants, has_child_in_group, has_process_list, parent_of};
+use crate::cli::process::tree::{descendants, has_child_in_group};
 use crate::cli::process::witness::{NO_FURTHER_SIGNAL, Reach};
+use crate::os::processes::{has_process_list, is_in_own_service, parent_of};
 use crate::util::signals::IgnoredSignals;
 
 /// Who has got the signal.
@@ -84,7 +82,7 @@ impl Forwarded {
     }
 }
 
-/// Without `/proc`, the command's process group stands for its descendants. Returns whether the group has got the
+/// Without a list of processes, the command's process group stands for its descendants. Returns whether the group has got the
 /// signal. In a terminal, the command has no group of its own.
 pub(super) fn signal_unlisted_group(command: Pid, signal: Signal) -> bool {
     // While a child is in the group, its ID cannot be reused.
@@ -120,29 +118,6 @@ fn is_within(reach: Reach, pid: Pid) -> bool {
     match reach {
         Reach::ThisProcess => false,
         Reach::Job => getpgid(Some(pid)) == Ok(getpgrp()),
-        Reach::All => {
-            let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-            let other = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
-            is_in_control_group(&other, &own)
-        }
-    }
-}
-
-/// Compares two files `/proc/PID/cgroup`. systemd does not signal a process that `su` has moved into a session.
-fn is_in_control_group(other: &str, own: &str) -> bool {
-    other.lines().zip(own.lines()).all(|(other, own)| Path::new(other).starts_with(own))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_control_group_includes_those_below_it() {
-        let own = "1:cpu:/\n0::/system.slice/a.service\n";
-        assert!(is_in_control_group(own, own));
-        assert!(is_in_control_group("1:cpu:/slow\n0::/system.slice/a.service/worker\n", own));
-        assert!(!is_in_control_group("1:cpu:/\n0::/system.slice/a.service2\n", own));
-        assert!(!is_in_control_group("1:cpu:/\n0::/user.slice/session-1.scope\n", own));
+        Reach::All => is_in_own_service(pid),
     }
 }

@@ -3,25 +3,25 @@
 //! The orphans then have another parent, and may have changed their session and overwritten their environment,
 //! as daemons do. A shell waits for the end of this process, and kills these with all their descendants:
 //!
-//! - The processes with a mark that they inherit: a random number as their soft `RLIMIT_LOCKS`, which Linux
-//!   stores but does not enforce.
-//! - The last known children of this process, because `su` resets all limits.
+//! - The processes with a mark that they inherit, where the system has one: see [`with_mark`].
+//! - The last known children of this process, because `su` removes the mark.
 //!
-//! The shell may be killed too. So Linux itself kills the command when both this process and the shell have ended:
-//! see [`KillSwitch`]. It must not do that earlier, because the shell finds descendants through their parents.
+//! The shell may be killed too. So a [`KillSwitch`] kills the command when both this process and the shell have
+//! ended. It must not do that earlier, because the shell finds descendants through their parents.
 
 use std::io;
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use rustix::process::{Pid, Resource, Rlimit, getpid, getrlimit, prlimit, setrlimit};
+use rustix::process::{Pid, getpid};
 
 use crate::cli::process::helper_shell::{HelperShell, ProcessGroup};
-use crate::cli::process::system_signals::KillSwitch;
-use crate::cli::process::tree::{has_process_list, own_children, own_descendants};
+use crate::cli::process::tree::{own_children, own_descendants};
+use crate::os::kill_switch::KillSwitch;
+use crate::os::processes::{GUARD_SCRIPT, has_process_list, restore_mark, with_mark};
 use crate::util::entropy::entropy;
 
-/// How often [`Guard::follow_children`] is due. Linux does not report an adoption.
+/// How often [`Guard::follow_children`] is due. The system does not report an adoption.
 pub(super) const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
 /// A line with this many process IDs is still written in one piece.
 const FOLLOWED_MAX: usize = 256;
@@ -29,8 +29,6 @@ const FOLLOWED_MAX: usize = 256;
 const MARK_MIN: u64 = 1 << 30;
 /// Each round of a search finds the processes that were forked during the one before.
 const ROUNDS_MAX: u32 = 100;
-
-const SCRIPT: &str = include_str!("guard.sh");
 
 /// Armed until it is dropped. A small container or a sandbox may offer neither a shell nor a kill switch.
 #[derive(Debug)]
@@ -45,14 +43,13 @@ pub(super) struct Guard {
 impl Guard {
     pub(super) fn start() -> Guard {
         let mark = MARK_MIN + (entropy() as u64) % MARK_MIN;
-        let script = format!("parent={} mark={mark} rounds={ROUNDS_MAX}\n{SCRIPT}", getpid());
+        let script = format!("parent={} mark={mark} rounds={ROUNDS_MAX}\n{GUARD_SCRIPT}", getpid());
         let kill_switch = KillSwitch::unarmed().ok();
         let mut shell = None;
         if has_process_list() {
             // If an outer keva is killed at the same time, its guard must leave this shell to its work.
-            let no_mark = getrlimit(Resource::Locks).maximum;
             let start = || HelperShell::start("lock-guard", &script, ProcessGroup::Own, kill_switch.as_ref());
-            shell = with_limit(no_mark, start).ok();
+            shell = with_mark(None, start).ok();
         }
         Guard { kill_switch, shell, mark, children: Vec::new() }
     }
@@ -63,7 +60,7 @@ impl Guard {
 
     /// Starts a process with the mark.
     pub(super) fn spawn(&self, command: &mut Command) -> io::Result<Child> {
-        with_limit(Some(self.mark), || command.spawn())
+        with_mark(Some(self.mark), || command.spawn())
     }
 
     pub(super) fn arm_kill_switch(&self, target: i32) {
@@ -96,7 +93,6 @@ impl Drop for Guard {
 
 /// Gives the processes that outlive their lock the mark of the outer lock, or none.
 pub(super) fn unmark(unrelated: &[Pid]) {
-    let inherited = getrlimit(Resource::Locks);
     let mut unmarked = Vec::new();
     for _ in 0..ROUNDS_MAX {
         let process_tree = own_descendants(unrelated);
@@ -104,31 +100,8 @@ pub(super) fn unmark(unrelated: &[Pid]) {
             return;
         }
         for pid in &process_tree {
-            // It may have just exited.
-            let _ = prlimit(Some(*pid), Resource::Locks, inherited);
+            restore_mark(*pid);
         }
         unmarked = process_tree;
-    }
-}
-
-fn with_limit<T>(current: Option<u64>, spawn: impl FnOnce() -> T) -> T {
-    let inherited = getrlimit(Resource::Locks);
-    // With a low hard limit there is no mark.
-    let _ = setrlimit(Resource::Locks, Rlimit { current, ..inherited });
-    let spawned = spawn();
-    let _ = setrlimit(Resource::Locks, inherited);
-    spawned
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn nothing_is_suspended_while_the_parent_is_still_exiting() {
-        let stubs = r#"kill() { echo "kill $1"; }; sleep() { echo sleep; parent=gone; }"#;
-        let script = format!("{stubs}; parent={} mark=none rounds={ROUNDS_MAX}\n{SCRIPT}", getpid());
-        let output = Command::new("/bin/sh").args(["-c", &script]).output().expect("a shell");
-        assert_eq!(String::from_utf8_lossy(&output.stdout), "sleep\nkill -STOP\nkill -KILL\n");
     }
 }

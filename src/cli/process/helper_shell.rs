@@ -2,6 +2,7 @@
 //!
 //! It is not a second `keva`, because `pkill keva` and `killall keva` must miss it.
 
+use std::env;
 use std::ffi::OsString;
 use std::io::{self, Read as _, Write as _};
 use std::net::Shutdown;
@@ -10,12 +11,12 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
-use std::{env, fs};
 
 use rustix::process::Pid;
 
 use crate::cli::process::boot_time::{BootTime, wait_readable};
-use crate::cli::process::system_signals::KillSwitch;
+use crate::os::kill_switch::KillSwitch;
+use crate::os::processes::has_arguments;
 
 /// The script is in a variable, so that `ps` shows a short line.
 const ARGUMENTS: [&str; 2] = ["-c", "eval \"$SCRIPT\""];
@@ -116,7 +117,5 @@ impl Drop for HelperShell {
 
 /// Whether a process is a [`HelperShell`] of any `keva`, or its subshell.
 pub(super) fn is_helper_shell(pid: Pid) -> bool {
-    let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    let arguments = line.split(|byte| *byte == 0).skip(1).take(ARGUMENTS.len());
-    arguments.eq(ARGUMENTS.map(str::as_bytes))
+    has_arguments(pid, &ARGUMENTS)
 }

@@ -6,12 +6,12 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::io::ioctl_fionbio;
 
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::wait_readable;
 use crate::limits::VALUE_BYTES_MAX;
+use crate::os::files::create_scratch;
 
 /// How often to check whether a silent command has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -53,7 +53,7 @@ pub(crate) fn refuse_empty(value: &[u8], key: &str) -> Result<(), Failure> {
     Err(Failure::usage(format!("the input is empty, so \"{key}\" was not changed; {advice}")))
 }
 
-/// An in-memory file with these bytes, as a command's standard input. Unlike a pipe, it never blocks the
+/// A file without a name that has these bytes, as a command's standard input. Unlike a pipe, it never blocks the
 /// writer.
 ///
 /// # Errors
@@ -64,7 +64,7 @@ pub(crate) fn memory_file(bytes: &[u8]) -> Result<File, Failure> {
 }
 
 fn create_memory_file(bytes: &[u8]) -> io::Result<File> {
-    let mut file = File::from(memfd_create("value", MemfdFlags::CLOEXEC)?);
+    let mut file = create_scratch("value")?;
     file.write_all(bytes)?;
     file.rewind()?;
     Ok(file)

@@ -16,7 +16,6 @@ pub(crate) mod shell_run;
 pub(crate) mod signals;
 pub(crate) mod start;
 pub(crate) mod stop_command;
-pub(crate) mod system_signals;
 pub(crate) mod table;
 pub(crate) mod tree;
 mod witness;

@@ -69,10 +69,10 @@ pub(crate) fn has_colours() -> bool {
 pub(crate) fn exit_when_output_closes() {
     thread::spawn(|| {
         let output = io::stdout();
-        // `poll` reports a closed pipe even when no event is requested.
-        let mut events = [PollFd::new(&output, PollFlags::empty())];
+        let mut events = [PollFd::new(&output, PollFlags::HUP)];
         let polled = retry_on_intr(|| poll(&mut events, None));
-        if polled.is_ok() {
+        // macOS also returns for a device that it cannot poll.
+        if polled.is_ok() && events[0].revents().intersects(PollFlags::HUP | PollFlags::ERR) {
             process::exit(0);
         }
     });

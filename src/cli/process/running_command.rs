@@ -1,7 +1,6 @@
 //! Supervises the user's command: forwards signals to it, and can stop it with all its descendants.
 //!
-//! This process is a child subreaper, so orphans become its children instead of children of process 1. All
-//! descendants can therefore be found.
+//! This process adopts the orphans, so that it finds all descendants.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -11,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitStatus, getpgrp, getpid, kill_process, set_child_subreaper};
+use rustix::process::{Pid, Signal, WaitStatus, getpgrp, kill_process};
 use rustix::termios::tcgetpgrp;
 
 use crate::cli::failure::{DETAILED_CODES_VARIABLE, Failure};
@@ -25,9 +24,11 @@ use crate::cli::process::shell_run::reap_children;
 use crate::cli::process::signals::{Signals, end_by};
 use crate::cli::process::start::start_failure;
 use crate::cli::process::stop_command::StopCommand;
-use crate::cli::process::system_signals::{KillSwitch, signal_of};
-use crate::cli::process::tree::{find_unlisted_child, has_children, has_process_list, own_descendants};
+use crate::cli::process::tree::{find_unlisted_child, has_children, own_descendants};
 use crate::cli::process::witness::{Reach, SENDER_DELAY, Witnesses};
+use crate::os::kill_switch::KillSwitch;
+use crate::os::processes::{adopt_orphans, follow, has_process_list};
+use crate::util::signals::signal_of;
 
 /// Interval between rounds of SIGKILL, which catch processes that were forked in the meantime.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -115,13 +116,13 @@ impl RunningCommand {
             command.process_group(0);
         }
 
-        // Needed to find orphans. It cannot fail on Linux.
-        let _ = set_child_subreaper(Some(getpid()));
+        adopt_orphans();
         let spawned = match &guard {
             Some(guard) => guard.spawn(&mut command),
             None => command.spawn(),
         };
         let child = spawned.map_err(|error| start_failure(program, &error))?;
+        follow(Pid::from_child(&child));
         HAS_STARTED_COMMAND.store(true, Ordering::SeqCst);
 
         // An earlier witness could report a signal that the command has missed.
@@ -181,7 +182,7 @@ impl RunningCommand {
         Ok(command)
     }
 
-    /// Makes Linux kill the command if this process dies, for as long as the result exists.
+    /// Has the command killed if this process dies, for as long as the result exists.
     pub(crate) fn kill_switch(&self) -> Option<KillSwitch> {
         // This is only a last resort, and some sandboxes do not offer it.
         KillSwitch::new(self.kill_target()).ok()
@@ -268,7 +269,7 @@ impl RunningCommand {
             }
             let Some(time_left) = watch() else { return false };
 
-            // Without `/proc`, any process that is left may be cleaning up.
+            // Without a list, any process that is left may be cleaning up.
             if has_process_list() {
                 let children = self.process_tree();
                 self.forwarded.stopping.retain(|pid| children.contains(pid));
@@ -343,7 +344,7 @@ impl RunningCommand {
         while self.has_more() {
             let left = kill_at.time_left();
             if !left.is_zero() {
-                self.pause(signals, left);
+                self.pause(signals, left.min(CHILD_POLL_INTERVAL));
                 continue;
             }
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, kill_process_group, wait};
 
-use crate::cli::process::system_signals::KillSwitch;
 use crate::cli::process::tree::descendants;
+use crate::os::kill_switch::KillSwitch;
 
 /// It has a process group of its own. Dropping it kills what is left of it.
 #[derive(Debug)]

@@ -19,11 +19,9 @@ use signal_hook::{iterator, low_level};
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::wait_readable;
 use crate::cli::process::shell_run::reap_children;
-use crate::cli::process::system_signals::{
-    FAULTS, catch_if_sent, real_time_signals, signal_of, take_sent_fault,
-};
 use crate::logging::write_final_message;
-use crate::util::signals::{ENDING, IgnoredSignals};
+use crate::os::signals::{FAULTS, catch_if_sent, real_time_signals, take_sent_fault};
+use crate::util::signals::{ENDING, IgnoredSignals, signal_of};
 
 /// Signals that end a process by default. They usually report a defect, but any process can send them.
 const DEFECTS: [Signal; 3] = [Signal::ABORT, Signal::TRAP, Signal::SYS];

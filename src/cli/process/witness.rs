@@ -1,6 +1,6 @@
 //! Finds out whether the user's command has received a signal too, so that it does not get a second one.
 //!
-//! Linux does not tell a process whom else the sender has signalled. So a *witness* runs beside the command: an
+//! The system does not tell a process whom else the sender has signalled. So a *witness* runs beside the command: an
 //! idle shell that reports the signals that it gets.
 //!
 //! | sender | the witness in its own process group | the one in the terminal's job |
@@ -16,7 +16,7 @@ use rustix::process::{Pid, Signal};
 
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::helper_shell::{ANSWER_TIMEOUT, HelperShell, ProcessGroup};
-use crate::cli::process::tree::has_process_list;
+use crate::os::processes::has_process_list;
 
 /// How long a sender may need to get from this process to the witness.
 pub(super) const SENDER_DELAY: Duration = Duration::from_millis(100);
@@ -56,7 +56,7 @@ struct Witness {
 
 impl Witnesses {
     pub(super) fn start(has_terminal: bool) -> Witnesses {
-        // Without `/proc`, they could not be told from the command's children.
+        // Without a list, they could not be told from the command's children.
         if !has_process_list() {
             return Witnesses::default();
         }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::client::Client;
 use crate::config::Config;
+use crate::os::files::{HOME_FOLDERS, ROOT_HOME, SYSTEM_DIRECTORIES};
 use crate::secrets::{AccessFile, Keyring, Secret, Token};
 use crate::storage::names::is_node_file;
 use crate::util::files::read_small;
@@ -19,49 +20,14 @@ const CONFIG_NAME: &str = "keva.toml";
 /// The bit of a mode that lets all users read.
 pub(crate) const READ_BY_OTHERS: u32 = 0o004;
 
-/// The directories that hold the files of many programs.
-const SYSTEM_DIRECTORIES: &[&str] = &[
-    "/bin",
-    "/boot",
-    "/dev",
-    "/etc",
-    "/home",
-    "/lib",
-    "/lib32",
-    "/lib64",
-    "/media",
-    "/mnt",
-    "/opt",
-    "/proc",
-    "/run",
-    "/sbin",
-    "/srv",
-    "/sys",
-    "/tmp",
-    "/usr",
-    "/usr/bin",
-    "/usr/include",
-    "/usr/lib",
-    "/usr/lib64",
-    "/usr/libexec",
-    "/usr/local",
-    "/usr/sbin",
-    "/usr/share",
-    "/var",
-    "/var/cache",
-    "/var/lib",
-    "/var/log",
-    "/var/spool",
-    "/var/tmp",
-];
-
 /// Says what the directory is, if it belongs to the system or is a user's home, however its path is spelled.
 pub(crate) fn describe_special_directory(path: &Path) -> Option<&'static str> {
     let real = path.canonicalize().ok()?;
     let is_same = |known: &Path| known.canonicalize().is_ok_and(|known| known == real);
     let Some(name) = real.file_name() else { return Some("the root directory") };
 
-    if is_same(Path::new("/root")) || is_same(&Path::new("/home").join(name)) {
+    let is_user_home = HOME_FOLDERS.iter().any(|folder| is_same(&Path::new(folder).join(name)));
+    if is_user_home || is_same(Path::new(ROOT_HOME)) {
         Some("a home directory")
     } else if SYSTEM_DIRECTORIES.iter().map(Path::new).any(is_same) {
         Some("a system directory")

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use crate::client::host::{BootTime, Host};
 use crate::client::lock::lock_key::Deadlines;
-use crate::client::lock::network::{AssignedAddress, Interface, Network, full_length};
+use crate::os::interfaces::{AssignedAddress, Interface, Network, full_length};
 
 /// The shortest TTL. The shortest lifetime is a second, and the kernel often takes another one to notice its end.
 pub const ADDRESS_TTL_MIN: Duration = Duration::from_millis(2_500);

@@ -4,26 +4,26 @@
 //! |---|---|
 //! | `lock_key`, `waiting`, `renewal` | how a lock is taken, kept and released |
 //! | `held_key` | the same for the key of `keva hold` |
-//! | `addresses`, `network` | when floating addresses come and go; what they need from the kernel |
+//! | `addresses`, `subnet` | when floating addresses come and go, and on which interface |
 //! | `standby`, `preference` | when a host waits in line for them, and when it gives way to the preferred one |
 //! | `stop` | when the stop command runs, and which run allows the release |
 
 mod addresses;
 mod held_key;
 mod lock_key;
-mod network;
 mod preference;
 mod renewal;
 mod standby;
 mod stop;
+mod subnet;
 mod waiting;
 
 pub use self::addresses::{ADDRESS_TTL_MIN, AddressEvent, FloatingAddresses, Obstacle};
 pub use self::held_key::HeldKey;
 pub use self::lock_key::{Deadlines, Holder, LockKey, RELEASE_TIMEOUT};
 pub(crate) use self::lock_key::{is_holder_name, own_name};
-pub use self::network::{AssignedAddress, Interface, Network, full_length};
 pub use self::preference::{CLAIM_LOOK_INTERVAL, Preference};
 pub use self::standby::{Candidate, Standby, StandbyEvent, Turn};
 pub use self::stop::{StopSchedule, StopStep};
 pub use self::waiting::{Position, WaitPhase};
+pub use crate::os::interfaces::{AssignedAddress, Interface, Network, full_length};

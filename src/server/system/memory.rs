@@ -1,15 +1,11 @@
 //! The process's memory: returns free memory to the operating system, and keeps track of the limit.
 
-use std::fs;
-
-use rustix::param::page_size;
-
 use crate::config::LimitSettings;
 use crate::limits::memory::{data_bytes_max, high_water_bytes};
 use crate::limits::{HISTORY_BYTES_DEFAULT, MAINTENANCE_PAUSE_MS};
+use crate::os::memory::{may_hide_limit, process_bytes, trim, tune_allocator};
 use crate::replica::io::MemoryUse;
 use crate::server::system::clock::Clock;
-use crate::server::system::memory_limit::SystemMemory;
 use crate::util::time::Millis;
 
 /// After returning free memory to the system, the node pauses for this multiple of the time that it took,
@@ -20,17 +16,6 @@ pub const MEMORY_TRIM_PAUSE_FACTOR: u64 = 200;
 pub const MEMORY_TRIM_STEP_BYTES: u64 = 4 << 20;
 /// The pause between two early trims, as a multiple of the time that the first one took.
 pub const MEMORY_TRIM_STEP_PAUSE_FACTOR: u64 = 4;
-
-/// A block of this many bytes gets pages of its own, which go back to the system as soon as it is freed.
-#[cfg(target_env = "gnu")]
-const OWN_PAGES_BYTES_MIN: i32 = 4 << 20;
-/// Up to this many free bytes at the top of the heap are kept until the next trim.
-#[cfg(target_env = "gnu")]
-const HEAP_KEPT_BYTES_MAX: i32 = 8 << 20;
-
-/// Both sizes while memory is tight. Large values are slower then, and leave no gaps.
-#[cfg(target_env = "gnu")]
-const TIGHT_BLOCK_BYTES: i32 = 64 << 10;
 
 /// Memory is tight if the data leave less than this many bytes of the limit.
 const TIGHT_BYTES: u64 = 128 << 20;
@@ -55,7 +40,7 @@ pub(crate) fn history_bytes(limits: &LimitSettings) -> usize {
 pub(crate) struct Memory {
     /// The settings, as the operator gave them.
     settings: LimitSettings,
-    system: SystemMemory,
+    read_system_limit: fn() -> u64,
     /// The lowest limit of the system, and when to read it again.
     system_limit: u64,
     system_due_at: Millis,
@@ -69,12 +54,12 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    pub(crate) fn new(settings: LimitSettings, system: SystemMemory) -> Memory {
+    pub(crate) fn new(settings: LimitSettings, read_system_limit: fn() -> u64) -> Memory {
         tune_allocator(false);
         let memory = Memory {
             settings,
-            system_limit: system.limit(),
-            system,
+            system_limit: read_system_limit(),
+            read_system_limit,
             system_due_at: Millis(SYSTEM_PAUSE_MS),
             due_at: Millis(0),
             early_trim_at: Millis(0),
@@ -104,7 +89,7 @@ impl Memory {
                 self.system_limit >> 20
             );
         }
-        if self.settings.memory_bytes_max.is_none() && self.system.may_hide_limit() {
+        if self.settings.memory_bytes_max.is_none() && may_hide_limit() {
             log::warn!(
                 "this node runs in a container and sees no memory limit, so it plans with the host's {} \
                  MiB; set memory_max in keva.toml to the memory that the container has for it",
@@ -113,14 +98,14 @@ impl Memory {
         }
     }
 
-    fn read_system_limit(&mut self, now: Millis) {
+    fn update_system_limit(&mut self, now: Millis) {
         if now < self.system_due_at {
             return;
         }
         self.system_due_at = now.after(SYSTEM_PAUSE_MS);
 
         let before = self.limit();
-        self.system_limit = self.system.limit();
+        self.system_limit = (self.read_system_limit)();
         if self.limit() != before {
             log::info!("the memory limit has changed from {} to {} MiB", before >> 20, self.limit() >> 20);
         }
@@ -175,74 +160,22 @@ impl Memory {
         self.early_trim_at = now.after(trim_ms + early_pause_ms);
         self.due_at = now.after(pause_ms);
 
-        self.read_system_limit(now);
+        self.update_system_limit(now);
         self.read_use()
     }
 
     fn read_use(&self) -> MemoryUse {
-        let statm = fs::read_to_string("/proc/self/statm").unwrap_or_default();
-        let pages = anonymous_pages(&statm).unwrap_or(0);
         MemoryUse {
-            process_bytes: pages * page_size() as u64,
+            process_bytes: process_bytes(),
             process_bytes_max: self.limit(),
             data_bytes_max: self.data_bytes_max(),
         }
     }
 }
 
-/// Left alone, glibc adapts both sizes to the last block that was freed. It then puts copies of the largest
-/// values into the heap, where they leave holes, and asks the system for new pages for each smaller value.
-#[cfg_attr(not(target_env = "gnu"), allow(unused_variables, reason = "only glibc is tuned"))]
-fn tune_allocator(is_tight: bool) {
-    #[cfg(target_env = "gnu")]
-    {
-        mallopt(libc::M_MMAP_THRESHOLD, if is_tight { TIGHT_BLOCK_BYTES } else { OWN_PAGES_BYTES_MIN });
-        mallopt(libc::M_TRIM_THRESHOLD, if is_tight { TIGHT_BLOCK_BYTES } else { HEAP_KEPT_BYTES_MAX });
-    }
-}
-
-/// Under `ulimit -v`, makes all threads share one heap. glibc would reserve 64 MiB of address space for each, and
-/// a few threads would then use the limit up. Call it before the first thread starts.
-pub(crate) fn fit_allocator_to_address_space() {
-    #[cfg(target_env = "gnu")]
-    if rustix::process::getrlimit(rustix::process::Resource::As).current.is_some() {
-        mallopt(libc::M_ARENA_MAX, 1);
-    }
-}
-
-// SAFETY: this is the signature in mallopt(3). The function checks its arguments and takes the allocator's lock.
-// The parameters that this file sets affect only where later blocks are placed.
-#[cfg(target_env = "gnu")]
-#[allow(unsafe_code, reason = "no safe crate has this function; see the SAFETY comment")]
-unsafe extern "C" {
-    safe fn mallopt(parameter: std::ffi::c_int, value: std::ffi::c_int) -> std::ffi::c_int;
-}
-
-/// glibc's allocator keeps all freed memory below the highest block in use. musl's allocator returns it
-/// without help.
-#[allow(unsafe_code, reason = "no safe crate has this function; see the SAFETY comment")]
-fn trim() {
-    #[cfg(target_env = "gnu")]
-    {
-        // SAFETY: this is the signature in malloc_trim(3). The function accepts any argument, may be called
-        // by any thread at any time, and releases only free pages.
-        unsafe extern "C" {
-            safe fn malloc_trim(pad: usize) -> std::ffi::c_int;
-        }
-        malloc_trim(0);
-    }
-}
-
-/// Resident pages minus file-backed pages, which the kernel can reclaim: see `statm` in proc(5).
-fn anonymous_pages(statm: &str) -> Option<u64> {
-    let mut numbers = statm.split(' ').skip(1).map(str::parse::<u64>);
-    let resident = numbers.next()?.ok()?;
-    let file_backed = numbers.next()?.ok()?;
-    resident.checked_sub(file_backed)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering};
     use std::time::Duration;
 
     use super::*;
@@ -255,7 +188,7 @@ mod tests {
 
     #[test]
     fn a_long_deletion_gives_memory_back_in_steps() {
-        let mut memory = Memory::new(LimitSettings::default(), SystemMemory::default());
+        let mut memory = Memory::new(LimitSettings::default(), || 1 << 40);
         let mut is_trimmed = |quarters: u64| {
             memory.measure(clock(), Millis(0), quarters * MEMORY_TRIM_STEP_BYTES / 4).is_some()
         };
@@ -264,10 +197,7 @@ mod tests {
 
     #[test]
     fn the_lowest_limit_counts_and_is_read_again() {
-        let root = tempfile::tempdir().unwrap();
-        let set_host =
-            |mib: u64| fs::write(root.path().join("proc/meminfo"), format!("MemTotal: {} kB\n", mib << 10));
-        fs::create_dir(root.path().join("proc")).unwrap();
+        static HOST_MIB: AtomicU64 = AtomicU64::new(0);
 
         for (setting, host, data) in [
             (None, 1_000, 900),
@@ -276,12 +206,12 @@ mod tests {
             (Some(256), 64, 36),
             (Some(32), 64, 16),
         ] {
-            set_host(512).unwrap();
+            HOST_MIB.store(512, Ordering::Relaxed);
             let memory_bytes_max = setting.map(|mib| mib * MIB);
             let settings = LimitSettings { memory_bytes_max, ..LimitSettings::default() };
-            let mut memory = Memory::new(settings, SystemMemory::below(root.path()));
+            let mut memory = Memory::new(settings, || HOST_MIB.load(Ordering::Relaxed) * MIB);
 
-            set_host(host).unwrap();
+            HOST_MIB.store(host, Ordering::Relaxed);
             let measured = memory.measure(clock(), Millis(SYSTEM_PAUSE_MS), 0).unwrap();
             assert_eq!(measured.data_bytes_max, data * MIB, "{setting:?} {host}");
             assert_eq!(measured.process_bytes_max, setting.unwrap_or(host).min(host) * MIB);
@@ -298,10 +228,5 @@ mod tests {
             };
             assert_eq!(history_bytes(&limits), history << 20);
         }
-    }
-
-    #[test]
-    fn mapped_files_do_not_count() {
-        assert_eq!(anonymous_pages("900 70 20 5 0 300 0\n"), Some(50));
     }
 }

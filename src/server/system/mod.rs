@@ -3,7 +3,6 @@
 pub mod clock;
 pub mod listeners;
 pub(crate) mod memory;
-pub(crate) mod memory_limit;
 pub mod signals;
 #[cfg(feature = "tls")]
 pub mod tls_acceptor;

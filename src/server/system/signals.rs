@@ -14,12 +14,8 @@ use mio::{Interest, Registry, Token};
 use rustix::process::{Signal, WaitOptions, wait};
 use signal_hook::low_level::signal_name;
 
+use crate::os::signals::{SHUTDOWN, real_time_signals};
 use crate::util::signals::{ENDING, IgnoredSignals};
-
-/// The Linux real-time signals that the C library leaves to programs.
-const REAL_TIME: std::ops::RangeInclusive<i32> = if cfg!(target_env = "musl") { 35..=64 } else { 34..=64 };
-/// SIGRTMIN+3 in glibc's numbering.
-const HALT: i32 = 37;
 
 /// The signal handlers. While this exists, signals no longer end the process directly.
 pub struct Signals {
@@ -48,9 +44,9 @@ impl Signals {
         }
 
         let source = signal_hook_mio::v1_0::Signals::new(signals)?;
-        for signal in REAL_TIME {
+        for signal in real_time_signals() {
             // Valgrind and emulators reserve some of these signals.
-            let _ = source.add_signal(signal);
+            let _ = source.add_signal(signal.as_raw());
         }
         Ok(Signals { source, has_terminal: File::open("/dev/tty").is_ok() })
     }
@@ -70,9 +66,9 @@ impl Signals {
         for number in self.source.pending() {
             let name = signal_name(number).unwrap_or("a signal");
             match Signal::from_named_raw(number) {
-                None if number == HALT => wants_stop = true,
+                _ if SHUTDOWN.contains(&number) => wants_stop = true,
                 Some(Signal::CHILD) => reap_orphans(),
-                Some(Signal::TERM | Signal::INT | Signal::QUIT | Signal::POWER) => wants_stop = true,
+                Some(Signal::TERM | Signal::INT | Signal::QUIT) => wants_stop = true,
                 // SIGHUP may come several times when a terminal closes, or after a SIGTERM. It must not force
                 // the stop.
                 Some(Signal::HUP) if is_stopping => {}

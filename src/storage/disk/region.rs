@@ -22,10 +22,11 @@ use std::sync::Arc;
 
 use memmap2::{MmapOptions, MmapRaw};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::fs::Advice;
 use rustix::io::Errno;
 use signal_hook::consts::SIGBUS;
 use signal_hook::low_level;
+
+use crate::os::files::{DAMAGE_ERRORS, drop_cached_pages};
 
 /// A page of the page cache.
 const PAGE_BYTES: usize = 4096;
@@ -130,8 +131,7 @@ impl Unreadable {
         let unreadable: &Unreadable = error.get_ref()?.downcast_ref()?;
         let code = unreadable.source.raw_os_error()?;
         let errno = Errno::from_raw_os_error(code);
-        let is_lost = matches!(errno, Errno::IO | Errno::NODATA | Errno::BADMSG | Errno::UCLEAN);
-        if is_lost { Some(unreadable) } else { None }
+        if DAMAGE_ERRORS.contains(&errno) { Some(unreadable) } else { None }
     }
 }
 
@@ -233,10 +233,9 @@ impl Writer for Arc<File> {
     }
 
     fn check(&self, offset: usize, len: usize, crc: u32) -> io::Result<bool> {
-        // Drop the cached pages, so that the bytes come from the disk as far as the system allows. For
-        // `fadvise`, a length of 0 would mean the rest of the file.
+        // Drop the cached pages, so that the bytes come from the disk as far as the system allows.
         let Some(bytes) = NonZeroU64::new(len as u64) else { return Ok(true) };
-        rustix::fs::fadvise(self, offset as u64, Some(bytes), Advice::DontNeed)?;
+        drop_cached_pages(self, offset as u64, Some(bytes))?;
 
         let mut found = 0;
         let read = read_through(self, offset, len, |chunk| found = crc32c::crc32c_append(found, chunk));

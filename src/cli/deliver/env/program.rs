@@ -18,10 +18,10 @@ use crate::cli::process::output::{is_attended, warn};
 use crate::cli::process::running_command::{IDLE_WAIT, RunningCommand};
 use crate::cli::process::shell_run::reap_children;
 use crate::cli::process::signals::Signals;
-use crate::cli::process::system_signals::KillSwitch;
 use crate::client::lock::is_holder_name;
 use crate::client::rollout::Fault;
 use crate::client::watch::KeySet;
+use crate::os::kill_switch::KillSwitch;
 
 /// What the user has asked for.
 #[derive(Clone, Copy)]

@@ -10,12 +10,13 @@ use std::time::Duration;
 
 use crate::cli::failure::Failure;
 use crate::cli::lock::renewer::{Renewer, socket_pair};
-use crate::cli::network::HostNetwork;
 use crate::cli::process::boot_time::{BootTime, wait_readable};
 use crate::cli::process::output::warn_unless_blocked;
 use crate::cli::process::signals::Signals;
 use crate::client::lock::{AddressEvent, Deadlines, FloatingAddresses, Obstacle};
 use crate::client::system::System;
+use crate::os::interfaces::Network;
+use crate::os::network::open_network;
 
 /// How often the main thread must ask for an obstacle. Only a thread that hangs does not report its own.
 pub(in crate::cli::lock) const OBSTACLE_INTERVAL: Duration = Duration::from_millis(500);
@@ -57,7 +58,7 @@ impl AddressKeeper {
         let mut worker = KeeperThread {
             keeper: keeper.clone(),
             addresses,
-            network: HostNetwork::open()?,
+            network: open_network().map_err(|error| Failure::failed(error.to_string()))?,
             host: System::default(),
             main_waker: signals.waker()?,
         };
@@ -156,7 +157,7 @@ impl AddressKeeper {
 struct KeeperThread {
     keeper: AddressKeeper,
     addresses: FloatingAddresses,
-    network: HostNetwork,
+    network: Box<dyn Network + Send>,
     host: System,
     main_waker: UnixStream,
 }
@@ -170,7 +171,8 @@ impl KeeperThread {
         let old_obstacle = state.obstacle.clone();
         drop(state);
 
-        let obstacle = self.addresses.advance(&self.host, &mut self.network, deadlines, &mut log_event).err();
+        let obstacle =
+            self.addresses.advance(&self.host, self.network.as_mut(), deadlines, &mut log_event).err();
         if obstacle != old_obstacle {
             log_obstacle(obstacle.as_ref());
         }

@@ -6,39 +6,21 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::{Resource, getrlimit};
 
-use crate::util::uptime::uptime;
+use crate::os::linux::clock::uptime;
+use crate::os::records::ProcessUse;
 
-/// The standard process metrics of Prometheus.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct ProcessUse {
-    /// The CPU time of all threads.
-    pub(crate) cpu: Duration,
-    /// Resident memory.
-    pub(crate) resident_bytes: u64,
-    /// Virtual memory. Mapped files count in full.
-    pub(crate) virtual_bytes: u64,
-    /// The start time, since 1970.
-    pub(crate) started: Duration,
-    /// Open files and sockets.
-    pub(crate) descriptors: u64,
-    /// The limit on open files and sockets.
-    pub(crate) descriptors_max: u64,
-}
-
-impl ProcessUse {
-    /// Reads the current values. `None`: `/proc` is not accessible.
-    pub(crate) fn read() -> Option<ProcessUse> {
-        let stat = fs::read_to_string("/proc/self/stat").ok()?;
-        let [user, kernel, started_at, virtual_bytes, pages] = numbers(&stat)?;
-        Some(ProcessUse {
-            cpu: from_ticks(user + kernel),
-            resident_bytes: pages * page_size() as u64,
-            virtual_bytes,
-            started: started(from_ticks(started_at))?,
-            descriptors: descriptors()?,
-            descriptors_max: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),
-        })
-    }
+/// Reads the current values. `None`: `/proc` is not accessible.
+pub(crate) fn process_use() -> Option<ProcessUse> {
+    let stat = fs::read_to_string("/proc/self/stat").ok()?;
+    let [user, kernel, started_at, virtual_bytes, pages] = numbers(&stat)?;
+    Some(ProcessUse {
+        cpu: from_ticks(user + kernel),
+        resident_bytes: pages * page_size() as u64,
+        virtual_bytes,
+        started: started(from_ticks(started_at))?,
+        descriptors: descriptors()?,
+        descriptors_max: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),
+    })
 }
 
 fn from_ticks(ticks: u64) -> Duration {

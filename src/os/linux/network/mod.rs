@@ -11,38 +11,38 @@ use std::time::Duration;
 use rustix::io::Errno;
 use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 
-use crate::cli::failure::Failure;
-use crate::cli::network::announcement::Announcement;
-use crate::cli::network::netlink::Netlink;
-use crate::cli::network::packet_socket::PacketSocket;
-use crate::client::lock::{AssignedAddress, Interface, Network};
+use crate::os::interfaces::{AssignedAddress, Interface, Network};
+use crate::os::linux::network::announcement::Announcement;
+use crate::os::linux::network::netlink::Netlink;
+use crate::os::linux::network::packet_socket::PacketSocket;
 
 /// No interface has this index.
 const NO_INTERFACE: u32 = 0;
 
 /// The network of this host.
 #[derive(Debug)]
-pub(crate) struct HostNetwork {
+struct HostNetwork {
     netlink: Netlink,
     packets: PacketSocket,
 }
 
-impl HostNetwork {
-    /// Fails without the rights, so that a standby does not learn of that when it is needed. Processes that this
-    /// thread starts later do not inherit them.
-    pub(crate) fn open() -> Result<HostNetwork, Failure> {
-        HostNetwork::open_sockets().map_err(|error| match Errno::from_io_error(&error) {
-            Some(Errno::PERM) => Failure::failed(
-                "--address needs the capabilities CAP_NET_ADMIN and CAP_NET_RAW; run keva as root, or give its \
-                 unit AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW",
-            ),
-            _ => Failure::failed(format!(
-                "--address needs sockets of the families AF_NETLINK and AF_PACKET, which cannot be used: {error}"
-            )),
-        })
+/// Fails without the rights, so that a standby does not learn of that when it is needed. Processes that this thread
+/// starts later do not inherit them.
+pub(crate) fn open_network() -> io::Result<Box<dyn Network + Send>> {
+    match HostNetwork::open() {
+        Ok(network) => Ok(Box::new(network)),
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::PERM) => Err(io::Error::other(
+            "--address needs the capabilities CAP_NET_ADMIN and CAP_NET_RAW; run keva as root, or give its unit \
+             AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW",
+        )),
+        Err(error) => Err(io::Error::other(format!(
+            "--address needs sockets of the families AF_NETLINK and AF_PACKET, which cannot be used: {error}"
+        ))),
     }
+}
 
-    fn open_sockets() -> io::Result<HostNetwork> {
+impl HostNetwork {
+    fn open() -> io::Result<HostNetwork> {
         let packets = PacketSocket::open()?;
         let mut netlink = Netlink::open()?;
         // The kernel checks the right first. Unlike the list of capabilities, that is true in a container too.

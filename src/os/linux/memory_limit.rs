@@ -19,7 +19,7 @@ const CONTAINER_FILE: &str = "run/systemd/container";
 
 /// Where the limits are.
 #[derive(Debug)]
-pub(crate) struct SystemMemory {
+pub(super) struct SystemMemory {
     /// The root of the file system.
     root: PathBuf,
     mounts: Vec<Mount>,
@@ -42,7 +42,7 @@ impl Default for SystemMemory {
 }
 
 impl SystemMemory {
-    pub(crate) fn below(root: &Path) -> SystemMemory {
+    fn below(root: &Path) -> SystemMemory {
         let mut mounts = vec![
             Mount { is_version_1: false, group: "/".into(), directory: "sys/fs/cgroup".into() },
             Mount { is_version_1: true, group: "/".into(), directory: "sys/fs/cgroup/memory".into() },
@@ -61,7 +61,7 @@ impl SystemMemory {
 
     /// The lowest of the host's memory, the address space, the limits of the control groups, and `ulimit -d`
     /// and `-v`, in bytes.
-    pub(crate) fn limit(&self) -> u64 {
+    pub(super) fn limit(&self) -> u64 {
         // A system container, such as one of LXC, may show its limit only here.
         let meminfo = read(&self.root.join("proc/meminfo"));
         let shown = number_after("MemTotal:", &meminfo).map(|kib| kib.saturating_mul(1024));
@@ -73,7 +73,7 @@ impl SystemMemory {
 
     /// Whether this is a system container that shows no limit. Its control group is out of sight, and the sandbox
     /// of a service mounts a new `/proc` over the container's `meminfo`.
-    pub(crate) fn may_hide_limit(&self) -> bool {
+    pub(super) fn may_hide_limit(&self) -> bool {
         self.root.join(CONTAINER_FILE).exists() && self.limit() == host_bytes()
     }
 
@@ -165,6 +165,14 @@ mod tests {
 
     const MOUNTS: &str = "30 20 0:25 /pod /elsewhere rw shared:9 - cgroup2 cgroup2 rw\n\
                           31 20 0:26 / /both rw - cgroup cgroup rw,cpu,memory\n";
+
+    #[test]
+    fn the_memory_that_a_container_shows_counts() {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir(root.path().join("proc")).unwrap();
+        fs::write(root.path().join("proc/meminfo"), "MemTotal: 65536 kB\n").unwrap();
+        assert_eq!(SystemMemory::below(root.path()).limit(), 64 << 20);
+    }
 
     #[test]
     fn the_lowest_limit_of_the_control_groups_counts() {

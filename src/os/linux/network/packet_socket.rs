@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 
 use rustix::net::{AddressFamily, SendFlags, SocketAddrAny, SocketFlags, SocketType, sendto, socket_with};
 
-use crate::cli::network::announcement::Announcement;
+use crate::os::linux::network::announcement::Announcement;
 
 /// It has no protocol, so it receives nothing.
 #[derive(Debug)]

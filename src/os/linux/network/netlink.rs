@@ -13,7 +13,7 @@ use rustix::net::{
     AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, connect, recv, send, socket_with,
 };
 
-use crate::client::lock::{AssignedAddress, Interface, full_length};
+use crate::os::interfaces::{AssignedAddress, Interface, full_length};
 
 /// The sizes of `nlmsghdr`, `ifaddrmsg`, `ifinfomsg` and `rtattr`.
 const MESSAGE_HEADER_BYTES: usize = 16;

@@ -1,5 +1,5 @@
-# shellcheck shell=sh disable=SC2154 # guard.rs sets parent, mark and rounds
-# Kills all that ran under a lock when its input ends: see guard.rs.
+# shellcheck shell=sh disable=SC2154 # its caller sets parent, mark and rounds
+# Kills all that ran under a lock when its input ends: see src/cli/process/guard.rs.
 trap '' HUP INT QUIT TERM USR1 USR2
 
 # Each line lists the parent's children.

@@ -1,0 +1,33 @@
+//! All that differs between operating systems. It makes no decisions, and depends on no other part of Keva.
+//!
+//! Both back ends have the same modules with the same items. `posix` serves macOS. The feature `posix` selects it on
+//! Linux too, so that the tests can run it there.
+//!
+//! | module | `linux` | `posix` |
+//! |---|---|---|
+//! | `clock` | a timer that counts a suspend | short waits |
+//! | `files` | allocation in advance, files without a name, control of the page cache | none of these |
+//! | `kill_switch` | the kernel kills a command when `keva` dies | a shell does |
+//! | `memory` | control groups, and glibc's allocator | the host's memory, and `ulimit` |
+//! | `network` | floating addresses | refuses |
+//! | `processes` | adopts orphans, and reads `/proc` | runs `ps`, and remembers what it has seen |
+//! | `signals` | also real-time signals, and faults that a process has sent | the standard ones |
+//! | `sockets` | link-local interfaces, a time limit for unacknowledged bytes | neither |
+//! | `usage` | the metrics of the process | none |
+
+#[doc(hidden)]
+pub(crate) mod interfaces;
+#[cfg(not(posix_back_end))]
+mod linux;
+#[cfg(posix_back_end)]
+mod posix;
+pub(crate) mod records;
+
+#[cfg(not(posix_back_end))]
+use self::linux as back_end;
+#[cfg(posix_back_end)]
+use self::posix as back_end;
+
+pub(crate) use self::back_end::{
+    NODE_WARNING, clock, files, kill_switch, memory, network, processes, signals, sockets, usage,
+};

@@ -1,0 +1,195 @@
+//! The processes of this host, as if this one could adopt orphans.
+//!
+//! An orphan counts as a child if it is in the process group of the latest command, or if an earlier list has shown it
+//! among the descendants. So a daemon escapes if it leaves both its group and its parent between two lists.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use rustix::io::Errno;
+use rustix::process::{Pid, getpid, test_kill_process};
+
+use crate::os::posix::clock::uptime;
+use crate::os::posix::process_list::{Row, read_rows};
+use crate::os::records::{Process, descendants_among};
+
+/// Kills the listed processes when its input ends.
+pub(crate) const GUARD_SCRIPT: &str = include_str!("guard.sh");
+/// Whether a daemon stays among the descendants of this process.
+pub(crate) const FINDS_DAEMONS: bool = false;
+
+/// How long a list is used. The exit of `ps` wakes this process, which would otherwise ask again at once.
+const LIST_AGE_MAX: Duration = Duration::from_millis(100);
+/// The same for questions that are asked all the time while a command runs.
+const IDLE_LIST_AGE_MAX: Duration = Duration::from_millis(900);
+
+static FOLLOWER: Mutex<Follower> = Mutex::new(Follower::new());
+
+#[derive(Debug)]
+struct Follower {
+    /// The latest list, in which orphans have this process as their parent. Empty if `ps` has failed.
+    rows: Vec<Row>,
+    listed_at: Option<Duration>,
+    /// The descendants in the latest list that `ps` has given.
+    descendants: Vec<Row>,
+    /// The command's process group, until it is empty: its ID may be reused then.
+    group: Option<Pid>,
+}
+
+impl Follower {
+    const fn new() -> Follower {
+        Follower { rows: Vec::new(), listed_at: None, descendants: Vec::new(), group: None }
+    }
+
+    fn is_current(&self, age_max: Duration) -> bool {
+        let Some(listed_at) = self.listed_at else { return false };
+        // A descendant that has exited may have forked after the list was made.
+        let has_exit = self.descendants.iter().any(|row| test_kill_process(row.pid) == Err(Errno::SRCH));
+        uptime() - listed_at < age_max && (self.rows.is_empty() || !has_exit)
+    }
+
+    fn update(&mut self, mut rows: Vec<Row>, own_pid: Pid) {
+        self.group = self.group.filter(|group| rows.iter().any(|row| row.group == *group));
+        let mut followed = BTreeSet::new();
+        for row in &rows {
+            let is_known =
+                self.descendants.iter().any(|old| old.pid == row.pid && old.start_time == row.start_time);
+            if is_known || Some(row.group) == self.group {
+                followed.insert(row.pid.as_raw_pid());
+            }
+        }
+        for row in &mut rows {
+            if followed.contains(&row.pid.as_raw_pid()) && !followed.contains(&row.parent.as_raw_pid()) {
+                row.parent = own_pid;
+            }
+        }
+
+        self.rows = rows;
+        let descendants = descendants_among(&self.processes(), own_pid);
+        self.descendants = self.rows.iter().filter(|row| descendants.contains(&row.pid)).cloned().collect();
+    }
+
+    fn processes(&self) -> Vec<Process> {
+        let with_parent = self.rows.iter().filter(|row| row.pid != row.parent);
+        with_parent.map(|row| Process { pid: row.pid, parent: row.parent }).collect()
+    }
+
+    fn row(&self, pid: Pid) -> Option<&Row> {
+        self.rows.iter().find(|row| row.pid == pid)
+    }
+}
+
+fn lock() -> MutexGuard<'static, Follower> {
+    FOLLOWER.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn follower(age_max: Duration) -> MutexGuard<'static, Follower> {
+    let mut follower = lock();
+    if !follower.is_current(age_max) {
+        match read_rows() {
+            Some(rows) => follower.update(rows, getpid()),
+            None => follower.rows.clear(),
+        }
+        follower.listed_at = Some(uptime());
+    }
+    follower
+}
+
+/// POSIX cannot: see [`follow`].
+pub(crate) fn adopt_orphans() {}
+
+/// Takes note of a command that has just started.
+pub(crate) fn follow(command: Pid) {
+    let mut follower = lock();
+    follower.group = Some(command);
+    follower.listed_at = None;
+}
+
+/// Whether there are descendants that `wait` does not know.
+pub(crate) fn has_followed_orphans() -> bool {
+    let is_following = {
+        let follower = lock();
+        follower.group.is_some() || !follower.descendants.is_empty()
+    };
+    if !is_following {
+        return false;
+    }
+    let follower = follower(LIST_AGE_MAX);
+    follower.descendants.iter().any(|row| test_kill_process(row.pid) != Err(Errno::SRCH))
+}
+
+pub(crate) fn has_process_list() -> bool {
+    !follower(LIST_AGE_MAX).rows.is_empty()
+}
+
+/// The processes that have a parent. Empty if `ps` has failed.
+pub(crate) fn list() -> Vec<Process> {
+    follower(LIST_AGE_MAX).processes()
+}
+
+pub(crate) fn own_children() -> Vec<Pid> {
+    let processes = follower(IDLE_LIST_AGE_MAX).processes();
+    processes.iter().filter(|process| process.parent == getpid()).map(|process| process.pid).collect()
+}
+
+pub(crate) fn parent_of(pid: Pid) -> Option<Pid> {
+    follower(LIST_AGE_MAX).row(pid).map(|row| row.parent)
+}
+
+/// Whether these words follow the name of its program.
+pub(crate) fn has_arguments(pid: Pid, words: &[&str]) -> bool {
+    follower(LIST_AGE_MAX).row(pid).is_some_and(|row| row.arguments.starts_with(&words.join(" ")))
+}
+
+/// Without control groups, only a shutdown signals the processes of several groups, and that reaches all.
+pub(crate) fn is_in_own_service(_pid: Pid) -> bool {
+    true
+}
+
+/// There are no marks.
+pub(crate) fn with_mark<T>(_mark: Option<u64>, spawn: impl FnOnce() -> T) -> T {
+    spawn()
+}
+
+pub(crate) fn restore_mark(_pid: Pid) {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OWN: i32 = 10;
+
+    fn pid(number: i32) -> Pid {
+        Pid::from_raw(number).unwrap()
+    }
+
+    /// Each process is its ID, its parent, its group and its start time. Returns the descendants.
+    fn see(follower: &mut Follower, processes: &[[i32; 4]]) -> Vec<i32> {
+        let row = |&[number, parent, group, start_time]: &[i32; 4]| Row {
+            pid: pid(number),
+            parent: pid(parent),
+            group: pid(group),
+            start_time: start_time.to_string(),
+            arguments: String::new(),
+        };
+        follower.update(processes.iter().map(row).collect(), pid(OWN));
+        descendants_among(&follower.processes(), pid(OWN)).into_iter().map(Pid::as_raw_pid).collect()
+    }
+
+    #[test]
+    fn an_orphan_is_followed_until_its_id_is_reused() {
+        let mut follower = Follower::new();
+        assert_eq!(see(&mut follower, &[[20, OWN, OWN, 0], [21, 20, 21, 0], [30, 1, OWN, 0]]), [20, 21]);
+        assert_eq!(see(&mut follower, &[[21, 1, 21, 0], [22, 21, 21, 5]]), [21, 22]);
+        assert_eq!(see(&mut follower, &[[21, 1, 21, 9], [22, 1, 21, 5]]), [22]);
+    }
+
+    #[test]
+    fn the_group_of_the_command_is_followed_until_it_is_empty() {
+        let mut follower = Follower { group: Some(pid(20)), ..Follower::new() };
+        assert_eq!(see(&mut follower, &[[21, 1, 20, 0], [22, 21, 22, 0], [30, 1, 30, 0]]), [21, 22]);
+        assert_eq!(see(&mut follower, &[[30, 1, 30, 0]]), [0; 0]);
+        assert_eq!(see(&mut follower, &[[20, 1, 20, 9]]), [0; 0]);
+    }
+}
