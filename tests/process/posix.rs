@@ -1,16 +1,16 @@
 //! What `keva help macos` says. The other tests run with this back end too, unless they say why not.
 
-use std::process::Stdio;
-
 use rustix::process::Signal;
 
 use crate::program::write;
 use crate::signals::{at_a_terminal, send};
-use support::caller::{Caller, Running, check_end, runs};
+use support::caller::{Caller, Running, runs};
 use support::cluster::{Cluster, wait_until};
 
 /// It outlives SIGTERM, so that only a search for it can end it.
 const WORKER: &str = "trap '' TERM HUP; echo $$ > worker; exec sleep 600 > /dev/null 2>&1";
+const JOB: &str =
+    "trap 'echo x > supervised' USR2; echo $PPID > keva; while :; do sleep 0.05; done 2> /dev/null";
 const LOCK: [&str; 7] = ["lock", "k", "--ttl", "6s", "--", "sh", "job"];
 
 /// How the worker is related to the command.
@@ -22,21 +22,22 @@ enum Kinship {
     ChildInTerminal,
 }
 
-/// Returns `keva lock`, or the terminal around it, and the process ID of the worker.
-fn start_job(caller: &Caller, kinship: Kinship) -> (Running, String) {
+/// Returns `keva lock`, or the terminal around it, and the process ID of the worker. In a terminal, `after` runs next.
+fn start_job(caller: &Caller, kinship: Kinship, after: &str) -> (Running, String) {
     write(caller.directory.join("work"), WORKER);
     let start = match kinship {
         Kinship::OrphanInGroup => "(sh work &)",
         Kinship::ChildInOwnSession => "setsid sh work &",
         Kinship::ChildInTerminal => "sh work &",
     };
-    write(caller.directory.join("job"), format!("{start}\necho $PPID > keva\nexec sleep 600"));
+    write(caller.directory.join("job"), format!("{start}\n{JOB}"));
 
     let running = match kinship {
-        Kinship::ChildInTerminal => at_a_terminal(caller, &format!("\"$KEVA\" {}", LOCK.join(" "))),
+        Kinship::ChildInTerminal => at_a_terminal(caller, &format!("\"$KEVA\" {}; {after}", LOCK.join(" "))),
         _ => caller.start(&LOCK),
     };
-    caller.wait_file("keva");
+    send(&caller.wait_file("keva"), Signal::USR2);
+    caller.wait_file("supervised");
     (running, caller.wait_file("worker"))
 }
 
@@ -47,7 +48,7 @@ fn a_lost_lock_ends_the_processes_that_outlive_the_command() {
     for kinship in ALL {
         let cluster = Cluster::start(1);
         let caller = Caller::new(&cluster, "client");
-        let (running, worker) = start_job(&caller, kinship);
+        let (running, worker) = start_job(&caller, kinship, "exit");
 
         assert_eq!(caller.ask("DELETE", "/v1/storage/key/k", "").0, 200);
         let (_, output, errors) = running.end();
@@ -61,7 +62,7 @@ fn the_processes_die_with_keva() {
     for kinship in ALL {
         let cluster = Cluster::start(1);
         let caller = Caller::new(&cluster, "client");
-        let (_running, worker) = start_job(&caller, kinship);
+        let (_running, worker) = start_job(&caller, kinship, "read line");
 
         send(&caller.wait_file("keva"), Signal::KILL);
         wait_until(&format!("the worker to end: {kinship:?}"), || !runs(&worker));
@@ -69,14 +70,11 @@ fn the_processes_die_with_keva() {
 }
 
 #[test]
-fn what_needs_linux_is_refused() {
+fn a_floating_address_is_refused() {
     let cluster = Cluster::start(1);
     let caller = Caller::new(&cluster, "client");
     caller.check(&["lock", "k", "--address", "192.0.2.10"], 125, "", "--address works only on Linux");
     assert_eq!(caller.ask("GET", "/v1/storage/key/k", "").0, 204);
-
-    let restore = caller.keva(&["restore", "-"]).stdin(Stdio::piped()).spawn().expect("it starts");
-    check_end(Running(restore), 1, "", "only Linux has files that never reach a disk; use a file");
 }
 
 #[test]

@@ -200,6 +200,7 @@ fn a_terminal_shows_why_a_command_waits() {
 /// `CLOCK_MONOTONIC` stops while a host sleeps. Here it is stopped from the start, and no node is reachable. The command
 /// must still be ended before another client can get the lock.
 #[test]
+#[cfg_attr(posix_back_end, ignore = "it stops the clock that counts a suspend on macOS")]
 fn a_lock_does_not_last_longer_on_a_host_that_sleeps() {
     const CLOCK: &str = "#include <time.h>\n#include <unistd.h>\n#include <sys/syscall.h>\n\
         int clock_gettime(clockid_t clock, struct timespec *time) {\n\
@@ -245,11 +246,13 @@ fn a_node_handles_signals() {
         assert!(cluster.node(0).wait_exit().success(), "{name}");
         assert!(cluster.node(0).log_since(offset).contains("stopping"), "{name}");
     }
-    // SIGRTMIN+3, by which systemd stops containers.
-    cluster.start_node(0);
-    let pid = cluster.node(0).pid().to_string();
-    assert!(std::process::Command::new("kill").args(["-37", &pid]).status().expect("kill").success());
-    assert!(cluster.node(0).wait_exit().success());
+    if cfg!(not(posix_back_end)) {
+        // SIGRTMIN+3, by which systemd stops containers.
+        cluster.start_node(0);
+        let pid = cluster.node(0).pid().to_string();
+        assert!(std::process::Command::new("kill").args(["-37", &pid]).status().expect("kill").success());
+        assert!(cluster.node(0).wait_exit().success());
+    }
     // Closing the terminal stops its node cleanly.
     let caller = Caller::new(&cluster, "terminal");
     let script = "\"$KEVA\" --config-file ../keva.toml --node-identity host1 --working-directory ../workdir1 2> log & \

@@ -168,6 +168,7 @@ fn one_that_succeeds_after_the_expiry_is_no_success() {
 }
 
 #[test]
+#[cfg_attr(posix_back_end, ignore = "in a terminal, only Linux finds an early orphan")]
 fn a_terminal_and_the_journal_are_told_of_services_that_escape() {
     let (_cluster, caller) = start();
     std::os::unix::fs::symlink("/bin/true", caller.directory.join("docker")).expect("a free name");

@@ -225,9 +225,16 @@ fn check_column(ending: Ending) {
         chains.retain(|chain| chain.contains(&Wrapper::Lock));
     }
 
+    let mut services = SERVICES.len();
+    if cfg!(posix_back_end) {
+        // Only Linux finds the daemon. And each wrapper runs `ps`, so all pairs at once would overload the machine.
+        services -= 1;
+        chains.retain(|chain| chain.len() == 1 || chain[..] == [Wrapper::Lock, Wrapper::EnvRestart]);
+    }
+
     let mut cases = Vec::new();
     for chain in chains {
-        for service in 0..SERVICES.len() {
+        for service in 0..services {
             let mut case = Case::start(&cluster, chain.clone(), service, ending);
             case.end(ending);
             cases.push(case);

@@ -1,18 +1,19 @@
 //! The backup that a restore gets from standard input or a pipe.
 //!
 //! A restore verifies the whole backup before its first write, so it reads it several times. The content of
-//! a pipe is therefore kept in a memory file: it may have been decrypted, and must not reach a file system.
+//! a pipe is therefore kept in memory: it may have been decrypted, and must not reach a file system.
 
+use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, IsTerminal as _, Read, Seek as _};
 use std::os::fd::AsFd as _;
-use std::os::unix::fs::{FileExt as _, FileTypeExt as _};
+use std::os::unix::fs::{FileExt, FileTypeExt as _};
 use std::path::Path;
 use std::sync::Arc;
 
 use crate::cli::process::output::{is_attended, warn};
 use crate::config::units::show_bytes;
-use crate::os::files::create_in_memory;
+use crate::os::files::read_into_memory;
 
 /// Longest backup from a pipe.
 const PIPE_BYTES_MAX: u64 = 1 << 30;
@@ -24,10 +25,16 @@ pub(super) fn is_standard_input(path: &Path) -> bool {
 }
 
 /// An open backup. Each clone reads at its own position.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) struct Input {
-    file: Arc<File>,
+    file: Arc<dyn FileExt + Send + Sync>,
     position: u64,
+}
+
+impl fmt::Debug for Input {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Input").field("position", &self.position).finish_non_exhaustive()
+    }
 }
 
 impl PartialEq for Input {
@@ -75,8 +82,8 @@ impl Input {
     fn of_pipe(pipe: impl Read, bytes_max: u64) -> io::Result<Input> {
         let without_memory =
             |error: io::Error| io::Error::other(format!("cannot read it into memory: {error}; use a file"));
-        let mut file = create_in_memory("keva-restore").map_err(without_memory)?;
-        let length = io::copy(&mut pipe.take(bytes_max + 1), &mut file).map_err(without_memory)?;
+        let (file, length) =
+            read_into_memory("keva-restore", &mut pipe.take(bytes_max + 1)).map_err(without_memory)?;
 
         if length == 0 {
             return Err(io::Error::other(
@@ -106,7 +113,6 @@ mod tests {
     use super::*;
 
     #[test]
-    #[cfg_attr(posix_back_end, ignore = "only Linux has files in memory")]
     fn a_pipe_can_be_read_twice_up_to_the_limit() {
         let input = Input::of_pipe(io::repeat(b'x').take(1024), 1024).expect("it fits");
         for reader in [input.clone(), input] {

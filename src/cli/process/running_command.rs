@@ -95,11 +95,7 @@ impl RunningCommand {
         prepare: impl FnOnce(&mut Command) -> &mut Command,
     ) -> Result<RunningCommand, Failure> {
         let unrelated = own_descendants(&[]);
-        let command = RunningCommand::spawn(words, prepare, unrelated, Some(Guard::start()))?;
-        if let Some(guard) = &command.guard {
-            guard.arm_kill_switch(command.kill_target());
-        }
-        Ok(command)
+        RunningCommand::spawn(words, prepare, unrelated, Some(Guard::start()))
     }
 
     fn spawn(
@@ -122,7 +118,11 @@ impl RunningCommand {
             None => command.spawn(),
         };
         let child = spawned.map_err(|error| start_failure(program, &error))?;
-        follow(Pid::from_child(&child));
+        let pid = Pid::from_child(&child);
+        if let Some(guard) = &guard {
+            guard.arm_kill_switch(kill_target(pid, terminal.is_some()));
+        }
+        follow(pid);
         HAS_STARTED_COMMAND.store(true, Ordering::SeqCst);
 
         // An earlier witness could report a signal that the command has missed.
@@ -130,7 +130,7 @@ impl RunningCommand {
         unrelated.extend(witnesses.pids());
         unrelated.extend(guard.as_ref().and_then(Guard::pid));
         Ok(RunningCommand {
-            pid: Pid::from_child(&child),
+            pid,
             name: program.to_string_lossy().into_owned(),
             status: None,
             terminal,
@@ -185,13 +185,7 @@ impl RunningCommand {
     /// Has the command killed if this process dies, for as long as the result exists.
     pub(crate) fn kill_switch(&self) -> Option<KillSwitch> {
         // This is only a last resort, and some sandboxes do not offer it.
-        KillSwitch::new(self.kill_target()).ok()
-    }
-
-    /// The command's process group, except in a terminal: there it also holds the user's script or pipeline.
-    fn kill_target(&self) -> i32 {
-        let pid = self.pid.as_raw_nonzero().get();
-        if self.terminal.is_some() { pid } else { -pid }
+        KillSwitch::new(kill_target(self.pid, self.terminal.is_some())).ok()
     }
 
     /// Pauses until a signal arrives or this command needs attention, at most for `time_left`.
@@ -526,4 +520,10 @@ impl RunningCommand {
         // The child has not been reaped, so its process ID is still valid.
         if process_tree.is_empty() && self.status.is_none() { vec![self.pid] } else { process_tree }
     }
+}
+
+/// The command's process group, except in a terminal: there it also holds the user's script or pipeline.
+fn kill_target(command: Pid, has_terminal: bool) -> i32 {
+    let pid = command.as_raw_nonzero().get();
+    if has_terminal { pid } else { -pid }
 }

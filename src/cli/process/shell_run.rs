@@ -52,8 +52,12 @@ impl ShellRun {
     ) -> Result<ShellRun, RunFailure> {
         let mut command = Command::new("sh");
         prepare(command.args(["-c", script]).stdin(Stdio::null()).process_group(0));
+        // It is only a last resort, and some sandboxes do not offer it.
+        let kill_switch = KillSwitch::unarmed().ok();
         let pid = Pid::from_child(&command.spawn().map_err(RunFailure::NotStarted)?);
-        let kill_switch = KillSwitch::new(-pid.as_raw_nonzero().get()).ok();
+        if let Some(kill_switch) = &kill_switch {
+            let _ = kill_switch.arm(-pid.as_raw_nonzero().get());
+        }
         Ok(ShellRun { pid, has_exited: false, _kill_switch: kill_switch })
     }
 

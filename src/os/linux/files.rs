@@ -2,9 +2,10 @@
 
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io;
+use std::io::{self, Read};
 use std::num::NonZeroU64;
 use std::os::fd::{AsFd, AsRawFd as _, OwnedFd};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use rustix::fs::{Advice, AtFlags, CWD, FallocateFlags, IFlags, MemfdFlags, Mode, OFlags, XattrFlags};
@@ -88,14 +89,16 @@ pub(crate) fn drop_cached_pages(file: impl AsFd, offset: u64, length: Option<Non
     Ok(fadvise(file, offset, length, Advice::DontNeed)?)
 }
 
-/// A file that never reaches a file system.
-pub(crate) fn create_in_memory(name: &str) -> io::Result<File> {
+/// A file that no other process can open, and that ends with its last descriptor.
+pub(crate) fn create_scratch(name: &str) -> io::Result<File> {
     Ok(memfd_create(name, MemfdFlags::CLOEXEC)?.into())
 }
 
-/// A file that no other process can open, and that ends with its last descriptor.
-pub(crate) fn create_scratch(name: &str) -> io::Result<File> {
-    create_in_memory(name)
+/// Keeps all of `source` where it never reaches a file system. Also returns its length.
+pub(crate) fn read_into_memory(name: &str, source: &mut dyn Read) -> io::Result<(impl FileExt + use<>, u64)> {
+    let mut file = create_scratch(name)?;
+    let length = io::copy(source, &mut file)?;
+    Ok((file, length))
 }
 
 /// A file in `folder` that is visible only after [`give_name`].

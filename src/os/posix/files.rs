@@ -1,14 +1,14 @@
-//! Files and file systems. Where this answers `Unsupported`, the caller has a slower way, or says why it stops.
+//! Files and file systems. Where this answers `Unsupported`, the caller has a slower way.
 //!
 //! On macOS, `fsync` leaves the data in the cache of the drive. `File::sync_all` and `sync_data` use `F_FULLFSYNC` there,
 //! which empties it. So a node syncs only with these two, and stops on a file system that refuses them.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read};
 use std::num::NonZeroU64;
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{FileExt, OpenOptionsExt as _};
 use std::path::Path;
 
 use rustix::fs::{Mode, fsync};
@@ -80,8 +80,27 @@ pub(crate) fn drop_cached_pages(
     Ok(())
 }
 
-pub(crate) fn create_in_memory(_name: &str) -> io::Result<File> {
-    Err(io::Error::new(ErrorKind::Unsupported, "only Linux has files that never reach a disk"))
+/// Keeps all of `source` where it never reaches a file system. Also returns its length.
+pub(crate) fn read_into_memory(
+    _name: &str,
+    source: &mut dyn Read,
+) -> io::Result<(impl FileExt + use<>, u64)> {
+    let mut bytes = Vec::new();
+    let length = source.read_to_end(&mut bytes)?;
+    Ok((MemoryFile(bytes), length as u64))
+}
+
+struct MemoryFile(Vec<u8>);
+
+impl FileExt for MemoryFile {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let offset = usize::try_from(offset).unwrap_or(usize::MAX);
+        self.0.get(offset..).unwrap_or_default().read(buffer)
+    }
+
+    fn write_at(&self, _bytes: &[u8], _offset: u64) -> io::Result<usize> {
+        Err(ErrorKind::Unsupported.into())
+    }
 }
 
 /// A file that no other user can open, and that ends with its last descriptor. It has a name only while it is empty.
