@@ -234,9 +234,11 @@ export class Keva {
       throw new RangeError(`ttl and wait are in seconds, and ttl must be at least ${TTL_SECONDS_MIN}`);
     }
     const deadline = now() + (wait ?? Infinity) * 1000;
-    // A wrong address or token fails here. Once a node has answered, the wait outlasts an outage.
-    const read = new Call("GET", keyPath(name), {});
-    await this.#session.send({ ...read, timeoutMs: this.timeoutMs, hedges: true, signal });
+    if (!this.#session.wasServed) {
+      // A wrong address fails here. Once a node has answered, the wait outlasts an outage.
+      const read = new Call("GET", keyPath(name), {});
+      await this.#session.send({ ...read, timeoutMs: this.timeoutMs, hedges: true, signal });
+    }
     while (true) {
       // Each try has its own value, so a late grant of an earlier try is never taken for this one.
       const holder = new Holder(this.#session, name, ttl * 1000, signal);
@@ -419,19 +421,19 @@ class Holder {
     }
     this.isHeld(); // It aborts the signal if the work has outlasted the lock.
     this.isReleased = true;
+    const giveUpAt = now() + RELEASE_MS;
     if (this.unanswered !== undefined) {
       // The same write without a wait leaves the line, and a late copy of it then has no effect.
-      await this.cleanUp(this.unanswered);
+      await this.cleanUp(this.unanswered, giveUpAt);
     }
-    const status = await this.cleanUp(transactionCall([this.condition], [{ delete: this.name }]));
+    const status = await this.cleanUp(transactionCall([this.condition], [{ delete: this.name }]), giveUpAt);
     if (status === 412) {
       this.lose("another client deleted or overwrote the key");
     }
   }
 
-  /** @param {Call} call */
-  async cleanUp(call) {
-    const giveUpAt = now() + RELEASE_MS;
+  /** @param {Call} call @param {number} giveUpAt */
+  async cleanUp(call, giveUpAt) {
     const isCancelled = () => now() >= giveUpAt;
     try {
       const reply = await this.session.send({
@@ -693,6 +695,7 @@ class Session {
   /** @type {AccessFile | undefined} */ accessFile;
   /** @type {Set<string>} Proxies that remove Keva's headers. */ trusted = new Set();
   cluster = "";
+  wasServed = false;
   plainAgent = new http.Agent(AGENT_OPTIONS);
   tlsAgent = tlsAgent({});
 
@@ -890,6 +893,7 @@ class Exchange {
     const status = attempt.answer.status;
     if (attempt.isFromKeva && (isSuccess(status) || this.call.accepts.includes(status))) {
       attempt.isInDoubt = this.maybeApplied || this.open.size > 0;
+      this.session.wasServed = true;
       this.keva.current = Math.max(this.keva.nodes.indexOf(attempt.node), 0);
       if (attempt.clusters.length > 0 && this.call.staysWith === undefined) {
         this.session.cluster = attempt.clusters[0];

@@ -106,6 +106,7 @@ class Keva:
         self.timeout = timeout
         self._access_file: _AccessFile | None = None
         self._cluster = ""
+        self._was_served = False
         self._trusted: set[str] = set()  # Proxies that remove Keva's headers.
 
     @classmethod
@@ -209,8 +210,8 @@ class Keva:
         if not TTL_SECONDS_MIN <= ttl < math.inf:
             raise ValueError(f"ttl is in seconds, and must be at least {TTL_SECONDS_MIN}")
         deadline = math.inf if wait is None else _now() + wait
-        # A wrong address or token fails here. Once a node has answered, the wait outlasts an outage.
-        self.get(name)
+        if not self._was_served:
+            self.get(name)  # A wrong address fails here. Once a node has answered, the wait outlasts an outage.
         while True:
             # Each try has its own value, so a late grant of an earlier try is never taken for this one.
             lock = Lock(self, name, ttl)
@@ -360,15 +361,15 @@ class Lock:
             return
         self.is_held()  # It sets `lost` if the block has outlasted the lock.
         self._released.set()
+        give_up_at = _now() + RELEASE_SECONDS
         if self._unanswered is not None:
             # The same write without a wait leaves the line, and a late copy of it then has no effect.
-            self._clean_up(self._unanswered)
-        status = self._clean_up(_transaction_call([self.condition], [{"delete": self.name}]))
+            self._clean_up(self._unanswered, give_up_at)
+        status = self._clean_up(_transaction_call([self.condition], [{"delete": self.name}]), give_up_at)
         if status == 412:
             self.lost.set()
 
-    def _clean_up(self, call: _Call) -> int:
-        give_up_at = _now() + RELEASE_SECONDS
+    def _clean_up(self, call: _Call, give_up_at: float) -> int:
         call = replace(call, hedges=True, stays_with=self._last_reply)
         call.is_cancelled = lambda: _now() >= give_up_at
         try:
@@ -709,6 +710,7 @@ class _Exchange:
         status = attempt.answer.status
         if attempt.is_from_keva and (200 <= status < 300 or status in self.call.accepts):
             attempt.is_in_doubt = self.maybe_applied or bool(self.open)
+            self.keva._was_served = True
             nodes = self.keva.nodes
             if attempt.node in nodes:
                 self.keva.current = nodes.index(attempt.node)
