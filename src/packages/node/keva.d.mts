@@ -1,7 +1,7 @@
 /** @typedef {{status: number, value: Buffer, revision: number}} Answer */
 /** @typedef {Record<string, string | number>} Query */
 /** @typedef {{key: string, value: Buffer, revision: number}} Item */
-/** @typedef {Record<string, string | number | bigint | boolean | Uint8Array>} Step A condition or an operation. */
+/** @typedef {Record<string, string | number | bigint | boolean | Uint8Array | undefined>} Step */
 /** @typedef {{succeeded: boolean, revision: number, results: Record<string, any>[]}} Outcome */
 /** @typedef {{ttl?: number, wait?: number | null, signal?: AbortSignal}} LockOptions Times are in seconds. */
 /**
@@ -120,10 +120,7 @@ export type Item = {
     value: Buffer;
     revision: number;
 };
-/**
- * A condition or an operation.
- */
-export type Step = Record<string, string | number | bigint | boolean | Uint8Array>;
+export type Step = Record<string, string | number | bigint | boolean | Uint8Array | undefined>;
 export type Outcome = {
     succeeded: boolean;
     revision: number;
@@ -169,6 +166,10 @@ export type Lock = {
      */
     signal: AbortSignal;
     isHeld: () => boolean;
+};
+export type Origin = {
+    node: string;
+    cluster: string | undefined;
 };
 export type LiveMappingState = {
     revision: number;

@@ -41,7 +41,7 @@ const TRANSACTION_PATH = "/v1/storage/txn";
 /** @typedef {{status: number, value: Buffer, revision: number}} Answer */
 /** @typedef {Record<string, string | number>} Query */
 /** @typedef {{key: string, value: Buffer, revision: number}} Item */
-/** @typedef {Record<string, string | number | bigint | boolean | Uint8Array>} Step A condition or an operation. */
+/** @typedef {Record<string, string | number | bigint | boolean | Uint8Array | undefined>} Step */
 /** @typedef {{succeeded: boolean, revision: number, results: Record<string, any>[]}} Outcome */
 /** @typedef {{ttl?: number, wait?: number | null, signal?: AbortSignal}} LockOptions Times are in seconds. */
 
@@ -233,6 +233,9 @@ export class Keva {
     if (!Number.isFinite(ttl) || ttl < TTL_SECONDS_MIN || typeof (wait ?? 0) !== "number") {
       throw new RangeError(`ttl and wait are in seconds, and ttl must be at least ${TTL_SECONDS_MIN}`);
     }
+    if (typeof work !== "function") {
+      throw new TypeError("give a name, options, and the function that needs the lock");
+    }
     const deadline = now() + (wait ?? Infinity) * 1000;
     if (!this.#session.wasServed) {
       // A wrong address fails here. Once a node has answered, the wait outlasts an outage.
@@ -257,9 +260,11 @@ export class Keva {
   }
 }
 
+/** @typedef {{node: string, cluster: string | undefined}} Origin */
+
 /** One try to take a lock, and the time in which it is held. */
 class Holder {
-  /** @type {Attempt | undefined} */ lastReply;
+  /** @type {Origin | undefined} Where the last grant or renewal came from. */ origin;
   /** @type {Call | undefined} */ unanswered;
   /** @type {NodeJS.Timeout | undefined} */ ticker;
   since = now(); // Before the last successful write or renewal was sent. The TTL began later.
@@ -306,7 +311,7 @@ class Holder {
     }
     this.fencingNumber = reply.answer.revision;
     this.revision = reply.answer.revision;
-    this.lastReply = reply;
+    this.origin = { node: reply.node, cluster: reply.clusters[0] };
     let isHeld = now() < this.since + this.intervalMs;
     if (!isHeld) {
       // The TTL began at the grant, whose time is unknown. Only a renewal shows that the key is still ours.
@@ -334,9 +339,6 @@ class Holder {
       if (error instanceof KevaError && error.code === "answer-gone") {
         return undefined;
       }
-      if (error instanceof KevaError && !error.maybeApplied && !this.signal?.aborted) {
-        this.unanswered = undefined;
-      }
       throw error;
     }
   }
@@ -349,7 +351,7 @@ class Holder {
     try {
       return await this.session.send({ ...call, waitUntil: deadline });
     } catch (error) {
-      if (!(error instanceof KevaError && [400, 409].includes(error.status))) {
+      if (!(error instanceof KevaError && [400, 409].includes(error.status) && error.code)) {
         throw error;
       }
     }
@@ -383,7 +385,7 @@ class Holder {
   /** @param {AbortSignal} [signal] */
   async renew(signal) {
     const sentAt = now();
-    const options = { hedges: true, staysWith: this.lastReply, signal, isCancelled: () => !this.isHeld() };
+    const options = { hedges: true, staysWith: this.origin, signal, isCancelled: () => !this.isHeld() };
     const renewal = new Call("POST", keyPath(this.name), { renew: "", ttl: this.ttl, if_rev: this.revision });
     let reply;
     try {
@@ -409,14 +411,14 @@ class Holder {
     }
     this.since = sentAt;
     this.revision = reply.answer.revision;
-    this.lastReply = reply;
+    this.origin = { node: reply.node, cluster: reply.clusters[0] };
     return true;
   }
 
   async release() {
     clearInterval(this.ticker);
     this.signal?.removeEventListener("abort", this.forwardAbort);
-    if (this.lastReply === undefined && this.unanswered === undefined) {
+    if (this.origin === undefined && this.unanswered === undefined) {
       return;
     }
     this.isHeld(); // It aborts the signal if the work has outlasted the lock.
@@ -439,7 +441,7 @@ class Holder {
       const reply = await this.session.send({
         ...call,
         hedges: true,
-        staysWith: this.lastReply,
+        staysWith: this.origin,
         isCancelled,
       });
       return reply.answer.status;
@@ -730,12 +732,13 @@ class Session {
 class Call {
   /** @type {number[]} Refusals that are answers, not errors. */ accepts = [];
   /** @type {number | undefined} */ waitUntil;
-  /** @type {Attempt | undefined} Only the cluster that gave this reply may answer. */ staysWith;
+  /** @type {Origin | undefined} Only the cluster of that reply may answer. */ staysWith;
   /** @type {AbortSignal | undefined} */ signal;
   isCancelled = () => false;
   timeoutMs = Infinity;
   hedges = false;
   streams = false;
+  isCheck = false; // It asks about the address itself, so its answer needs no proof.
   isBackground = false; // It does not keep the process alive.
   idempotencyKey = randomUUID();
 
@@ -768,7 +771,7 @@ class Exchange {
     this.session = session;
     this.keva = session.keva;
     this.call = call;
-    this.cluster = call.staysWith ? call.staysWith.clusters[0] : session.cluster;
+    this.cluster = call.staysWith ? call.staysWith.cluster : session.cluster;
     this.index = this.keva.current;
     this.deadline = now() + call.timeoutMs;
   }
@@ -812,13 +815,9 @@ class Exchange {
     }
     // A node is silent while a request waits, so only another request shows that it is alive.
     if (this.latest !== undefined && this.probe === undefined && now() >= this.probeAt) {
+      const call = { ...new Call("GET", "/readyz", {}), isCheck: true };
       this.probeAt = now() + PROBE_MS;
-      this.probe = new Attempt(
-        this.session,
-        this.latest.node,
-        new Call("GET", "/readyz", {}),
-        1.5 * PROBE_MS,
-      );
+      this.probe = new Attempt(this.session, this.latest.node, call, 1.5 * PROBE_MS);
       this.start(this.probe, {}, {});
     }
   }
@@ -1019,8 +1018,7 @@ class Attempt {
       this.clusters = splitList(String(this.headers["keva-cluster"] ?? ""));
       this.isFromKeva = this.hasKevaHeader();
       if (!this.isFromKeva && (isSuccess(status) || status === 304)) {
-        this.isFromKeva =
-          !["/readyz", "/v1/cluster"].includes(this.call.path) && (await this.isKevaBehindProxy());
+        this.isFromKeva = !this.call.isCheck && (await this.isKevaBehindProxy());
       }
       this.isReceiving = this.isFromKeva;
       const staysOpen = this.call.streams && this.isFromKeva && status === 200;
@@ -1040,7 +1038,11 @@ class Attempt {
   /** Any web server says 200. Without Keva's headers, that counts only if the address proves itself. */
   async isKevaBehindProxy() {
     if (!this.session.trusted.has(this.node)) {
-      const call = { ...new Call("GET", "/v1/cluster", {}), isBackground: this.call.isBackground };
+      const call = {
+        ...new Call("GET", "/v1/cluster", {}),
+        isCheck: true,
+        isBackground: this.call.isBackground,
+      };
       this.proof = new Attempt(this.session, this.node, call, SILENCE_MS);
       await this.proof.start({}, this.session.keva.headers);
       if (!this.proof.hasKevaHeader() && this.proof.isFromKeva) {
@@ -1058,7 +1060,7 @@ class Attempt {
       this.isFromKeva = true;
       this.code = String(fields.code);
       this.reason = `${fields.detail} (${status} ${this.code})`;
-    } else if (this.call.path === "/v1/cluster" && "summary" in fields && "members" in fields) {
+    } else if (this.call.isCheck && "summary" in fields && "members" in fields) {
       this.isFromKeva = true;
     } else if (!this.isFromKeva) {
       this.reason += " from a server that is not Keva; check the address, and any proxy there";

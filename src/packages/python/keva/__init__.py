@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import functools
 import json
 import math
 import os
@@ -102,12 +103,17 @@ class Keva:
         self.nodes = nodes
         self.current = 0
         self.headers = _authorization(token)
-        self.tls = ssl.create_default_context(cafile=ca_file)
+        if ca_file is not None:
+            self.tls = ssl.create_default_context(cafile=ca_file)
         self.timeout = timeout
         self._access_file: _AccessFile | None = None
         self._cluster = ""
         self._was_served = False
         self._trusted: set[str] = set()  # Proxies that remove Keva's headers.
+
+    @functools.cached_property
+    def tls(self) -> ssl.SSLContext:
+        return ssl.create_default_context()  # It is slow to load the system's CAs, and few clients need them.
 
     @classmethod
     def from_access_file(
@@ -211,7 +217,9 @@ class Keva:
             raise ValueError(f"ttl is in seconds, and must be at least {TTL_SECONDS_MIN}")
         deadline = math.inf if wait is None else _now() + wait
         if not self._was_served:
-            self.get(name)  # A wrong address fails here. Once a node has answered, the wait outlasts an outage.
+            self.get(
+                name
+            )  # A wrong address fails here. Once a node has answered, the wait outlasts an outage.
         while True:
             # Each try has its own value, so a late grant of an earlier try is never taken for this one.
             lock = Lock(self, name, ttl)
@@ -293,8 +301,6 @@ class Lock:
         except KevaError as error:
             if error.code == "answer-gone":
                 return None
-            if not error.maybe_applied:
-                self._unanswered = None
             raise
         if reply.answer.status != 412 or not reply.is_in_doubt:
             self._unanswered = None
@@ -306,7 +312,7 @@ class Lock:
         try:
             return self._keva._send(replace(call, wait_until=deadline))
         except KevaError as error:
-            if error.status not in (400, 409):
+            if error.status not in (400, 409) or not error.code:
                 raise
         # The line is full, or the nodes are too old to have one. A wrong request is refused here again.
         return self._keva._send(call)
