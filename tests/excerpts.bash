@@ -63,9 +63,17 @@ prometheus-targets   src/help/integrations.md  console  keva access add promethe
 prometheus-settings  src/help/integrations.md  yaml     http_sd_configs
 caddy-configuration  src/help/integrations.md  console  keva access add caddy
 caddy-loader         src/help/integrations.md  json     /caddy/config
-python-client        src/help/clients.md       python   # keva.py:
+python-hello         src/help/clients.md       python   # hello.py
+python-flags         src/help/clients.md       python   # flags.py
+python-leader        src/help/clients.md       python   # leader.py
+python-changes       src/help/clients.md       python   # changes.py
+python-report        src/help/clients.md       python   # report.py
 python-example       src/help/clients.md       python   # example.py
-javascript-client    src/help/clients.md       js       // keva.mjs:
+javascript-hello     src/help/clients.md       js       // hello.mjs
+javascript-flags     src/help/clients.md       js       // flags.mjs
+javascript-leader    src/help/clients.md       js       // leader.mjs
+javascript-changes   src/help/clients.md       js       // changes.mjs
+javascript-report    src/help/clients.md       js       // report.mjs
 javascript-example   src/help/clients.md       js       // example.mjs"
 
 # excerpt NAME: prints the block or line. Bash ignores its failure inside an argument, so assign it to a variable first.

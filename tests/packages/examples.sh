@@ -1,0 +1,21 @@
+#!/usr/bin/env bash
+# Usage: tests/packages/examples.sh DIRECTORY
+# Writes the example programs of "keva help clients" into the directory.
+set -euo pipefail
+# shellcheck source=tests/excerpts.bash
+source "$(dirname -- "${BASH_SOURCE[0]}")/../excerpts.bash"
+
+directory=${1:?give a directory}
+mkdir -p -- "$directory"
+excerpt python-hello >"$directory/hello.py"
+excerpt python-flags >"$directory/flags.py"
+excerpt python-leader >"$directory/leader.py"
+excerpt python-changes >"$directory/changes.py"
+excerpt python-report >"$directory/report.py"
+excerpt python-example >"$directory/example.py"
+excerpt javascript-hello >"$directory/hello.mjs"
+excerpt javascript-flags >"$directory/flags.mjs"
+excerpt javascript-leader >"$directory/leader.mjs"
+excerpt javascript-changes >"$directory/changes.mjs"
+excerpt javascript-report >"$directory/report.mjs"
+excerpt javascript-example >"$directory/example.mjs"
