@@ -1,0 +1,184 @@
+"""Runs steps of cases.toml with the client for Python, as case_driver.mjs does with that for Node.js.
+
+Each line of standard input is a step in JSON. Steps run side by side, and each prints a line with its result.
+"""
+
+import contextlib
+import itertools
+import json
+import os
+import queue
+import signal
+import sys
+import threading
+import time
+from typing import Any
+
+from keva import Keva, KevaError, LiveMapping, Lock, Watch
+
+POLL_SECONDS = 0.02
+
+
+def to_bytes(value: Any) -> Any:
+    if isinstance(value, str) and value.startswith("hex:"):
+        return bytes.fromhex(value[4:])
+    return value
+
+
+def to_json(value: Any) -> Any:
+    if isinstance(value, bytes):
+        try:
+            return value.decode()
+        except UnicodeDecodeError:
+            return f"hex:{value.hex()}"
+    if isinstance(value, tuple):
+        value = value._asdict()  # type: ignore[attr-defined]
+    if isinstance(value, dict):
+        return {name: to_json(field) for name, field in value.items()}
+    if isinstance(value, list):
+        return [to_json(item) for item in value]
+    if isinstance(value, int) and abs(value) > 2**53:
+        return str(value)
+    return value
+
+
+def with_bytes(steps: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    return [{name: to_bytes(field) for name, field in step.items()} for step in steps]
+
+
+class Steps:
+    keva: Keva
+    events: Watch
+    flags: LiveMapping
+
+    def __init__(self) -> None:
+        self.locks: dict[str, tuple[Lock, contextlib.ExitStack, threading.Event]] = {}
+
+    def do_connect(self, nodes: list[str], token: str = "", ca: str | None = None, timeout: int = 30) -> str:
+        self.keva = Keva(nodes, token, ca, timeout)
+        return repr(self.keva)
+
+    def do_open(self, file: str, nodes: tuple[str, ...] = (), timeout: int = 30) -> list[str]:
+        self.keva = Keva.from_access_file(file, nodes, timeout)
+        return self.keva.nodes
+
+    def do_environment(self, variables: dict[str, str]) -> list[str]:
+        os.environ.update(variables)
+        self.keva = Keva.from_environment()
+        return self.keva.nodes
+
+    def do_get(self, key: str, **parameters: str) -> object:
+        return self.keva.get(key, **parameters) or "missing"
+
+    def do_put(self, key: str, value: str, repeat: int = 1, **parameters: str) -> int:
+        return self.keva.put(key, to_bytes(value) * repeat, **parameters)
+
+    def do_delete(self, key: str) -> None:
+        self.keva.delete(key)
+
+    def do_add(self, key: str, amount: str) -> int:
+        return self.keva.add(key, int(amount))
+
+    def do_request(self, method: str, path: str) -> object:
+        return self.keva.request(method, path)
+
+    def do_list(self, prefix: str) -> object:
+        return list(self.keva.list(prefix))
+
+    def do_transaction(self, conditions: Any, operations: Any, otherwise: Any = (), lock: str = "") -> object:
+        if lock:
+            conditions = [self.locks[lock][0].condition]
+        return self.keva.transaction(with_bytes(conditions), with_bytes(operations), with_bytes(otherwise))
+
+    def do_watch(self, **options: Any) -> None:
+        self.events = self.keva.watch(**options)
+
+    def do_events(self, count: int) -> list[str]:
+        events = itertools.islice(self.events, count)
+        return [f"{event.kind} {event.key} {to_json(event.value)}".strip() for event in events]
+
+    def do_unwatch(self) -> None:
+        self.events.close()
+
+    def do_mapping(self, prefix: str) -> object:
+        self.flags = self.keva.mapping(prefix)
+        return self.do_flags()
+
+    def do_flags(self, revision: int = 0, current: bool | None = None, refused: bool = False) -> object:
+        while (seen := self.flags.revision) < revision:
+            self.flags.wait_for_change(seen)
+        while current not in (None, self.flags.is_current()) or (refused and self.flags.error is None):
+            time.sleep(POLL_SECONDS)
+        return [f"{key}={to_json(value)}" for key, value in sorted(self.flags.items())]
+
+    def do_lock(self, name: str, holder: str = "a", **options: Any) -> int:
+        stack = contextlib.ExitStack()
+        was_told = threading.Event()
+        lock = stack.enter_context(self.keva.lock(name, on_lost=was_told.set, **options))
+        self.locks[holder] = (lock, stack, was_told)
+        return lock.fencing_number
+
+    def do_held(self, holder: str = "a", suspend: int = 0) -> bool:
+        if suspend:
+            clock = time.clock_gettime
+            time.clock_gettime = lambda name: clock(name) + suspend * (name == time.CLOCK_BOOTTIME)
+        return self.locks[holder][0].is_held()
+
+    def do_lost(self, holder: str = "a") -> None:
+        lock, _, was_told = self.locks[holder]
+        lock.lost.wait()
+        was_told.wait()
+
+    def do_unlock(self, holder: str = "a") -> bool:
+        lock, stack, _ = self.locks.pop(holder)
+        stack.close()
+        return not lock.lost.is_set()
+
+    def do_cancel(self) -> None:
+        signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
+
+    def do_fork(self, key: str) -> int:
+        """The child's exit code is 0 if it holds no lock, and its mapping shows its own write."""
+        child = os.fork()
+        if child == 0:
+            is_held = self.do_held()
+            self.do_unlock()
+            self.do_flags(revision=self.keva.put(key, "child"))
+            self.flags.close()
+            os._exit(is_held)
+        return os.waitpid(child, 0)[1]
+
+    def run(self, step: dict[str, Any]) -> None:
+        reply: dict[str, Any] = {"id": step.pop("id")}
+        try:
+            reply["result"] = to_json(getattr(self, "do_" + step.pop("do"))(**step))
+        except KevaError as error:
+            fields = {"status": error.status, "code": error.code, "maybe_applied": error.maybe_applied}
+            reply["error"] = {"type": type(error).__name__, "message": repr(error), **fields}
+        except KeyboardInterrupt:
+            reply["result"] = "cancelled"
+        except Exception as error:
+            reply["error"] = {"type": "other", "message": f"{error!r} {error}"}
+        os.write(1, json.dumps(reply).encode() + b"\n")
+
+
+def read_steps(steps: Steps, for_main_thread: queue.SimpleQueue[Any]) -> None:
+    for line in sys.stdin:
+        step = json.loads(line)
+        if step.pop("cancellable", False):
+            for_main_thread.put(step)  # Only that thread gets Ctrl-C.
+        else:
+            threading.Thread(target=steps.run, args=[step]).start()
+    for_main_thread.put(None)
+
+
+def main() -> None:
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # A background job inherits that it is ignored.
+    steps = Steps()
+    for_main_thread: queue.SimpleQueue[Any] = queue.SimpleQueue()
+    threading.Thread(target=read_steps, args=[steps, for_main_thread], daemon=True).start()
+    for step in iter(for_main_thread.get, None):
+        steps.run(step)
+
+
+main()
