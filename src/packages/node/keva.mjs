@@ -853,6 +853,9 @@ class Exchange {
     if (call.method !== "GET") {
       headers["Idempotency-Key"] = call.idempotencyKey;
     }
+    if ("values" in query) {
+      headers.Accept = "application/json"; // Older nodes insist on it.
+    }
     if (call.streams) {
       Object.assign(headers, { Accept: "application/x-ndjson", "Keva-Heartbeat": "?1" });
     }

@@ -689,6 +689,8 @@ class _Exchange:
         headers = {**self.keva.headers, "Keva-Cluster": self.cluster or "?1"}
         if call.method != "GET":
             headers["Idempotency-Key"] = call.idempotency_key
+        if "values" in query:
+            headers["Accept"] = "application/json"  # Older nodes insist on it.
         if call.streams:
             headers.update({"Accept": "application/x-ndjson", "Keva-Heartbeat": "?1"})
         self.latest = _Attempt(self.keva, node, wait + SILENCE_SECONDS, call.streams)
