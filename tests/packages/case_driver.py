@@ -93,8 +93,10 @@ class Steps:
     def do_watch(self, **options: Any) -> None:
         self.events = self.keva.watch(**options)
 
-    def do_events(self, count: int) -> list[str]:
-        events = itertools.islice(self.events, count)
+    def do_events(self, count: int) -> object:
+        events = list(itertools.islice(self.events, count))
+        if len(events) < count:
+            return "cancelled"
         return [f"{event.kind} {event.key} {to_json(event.value)}".strip() for event in events]
 
     def do_unwatch(self) -> None:
@@ -134,8 +136,11 @@ class Steps:
         stack.close()
         return not lock.lost.is_set()
 
-    def do_cancel(self) -> None:
-        signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
+    def do_cancel(self, watch: bool = False) -> None:
+        if watch:
+            self.events.close()
+        else:
+            signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
 
     def do_fork(self, key: str) -> int:
         """The child's exit code is 0 if it holds no lock, and its mapping shows its own write."""

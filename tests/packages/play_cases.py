@@ -256,16 +256,16 @@ def main() -> None:
     assert plays, f"no case has {part} in its name"
 
     shared = SecuredCluster(scratch / "shared")
+    pool = ThreadPoolExecutor(CASES_AT_ONCE)
     try:
         shared.create()
-        with ThreadPoolExecutor(CASES_AT_ONCE) as pool:
-            futures = [
-                pool.submit(play_case, scratch / f"case{number}", shared, *play)
-                for number, play in enumerate(plays)
-            ]
+        futures = []
+        for number, (language, case) in enumerate(plays):
+            futures.append(pool.submit(play_case, scratch / f"case{number}", shared, language, case))
+        passed = sum(future.result() for future in futures)
     finally:
+        pool.shutdown(cancel_futures=True)
         shared.stop()
-    passed = sum(future.result() for future in futures)
     print(f"{passed} of {len(plays)} passed")
     sys.exit(passed != len(plays))
 

@@ -20,6 +20,9 @@ CLIENT_PORT = 18380
 PROGRAM = os.path.abspath(os.environ["KEVA_BIN"])
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("KEVA_")}
 
+# The nodes must be stopped even if the test is.
+signal.signal(signal.SIGTERM, signal.default_int_handler)
+
 
 def wait_until(subject: str, condition: Callable[[], object]) -> None:
     deadline = time.monotonic() + PATIENCE_SECONDS
