@@ -1,5 +1,5 @@
 // Runs steps of cases.toml with the client for Node.js, as case_driver.py does with that for Python.
-// Each line of standard input is a step in JSON. Steps run side by side, and each prints a line with its result.
+// Each line of standard input is a step in JSON. Steps run side by side, and each prints its result.
 import { once } from "node:events";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";

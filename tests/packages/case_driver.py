@@ -142,6 +142,16 @@ class Steps:
         else:
             signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
 
+    def do_refuse_threads(self) -> None:
+        start = threading.Thread.start
+
+        def start_unless_of_client(thread: threading.Thread) -> None:
+            if thread.name.startswith("keva"):
+                raise RuntimeError("can't start new thread")
+            start(thread)
+
+        threading.Thread.start = start_unless_of_client  # type: ignore[method-assign,assignment]
+
     def do_fork(self, key: str) -> int:
         """The child's exit code is 0 if it holds no lock, and its mapping shows its own write."""
         child = os.fork()

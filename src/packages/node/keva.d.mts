@@ -41,7 +41,10 @@ export class Keva {
         nodes?: string[];
         timeout?: number;
     }): Keva;
-    /** Uses KEVA_ACCESS_FILE and KEVA_ENDPOINT, as the keva command does. @param {{timeout?: number}} options */
+    /**
+     * Uses KEVA_ACCESS_FILE and KEVA_ENDPOINT, as the keva command does.
+     * @param {{timeout?: number}} options
+     */
     static fromEnvironment({ timeout }?: {
         timeout?: number;
     }): Keva;
@@ -65,7 +68,10 @@ export class Keva {
     delete(key: string, parameters?: Query): Promise<void>;
     /** @param {string} key @param {number | bigint} amount */
     add(key: string, amount: number | bigint): Promise<bigint>;
-    /** @param {string} method @param {string} path @param {string | Uint8Array} body @param {Query} parameters */
+    /**
+     * @param {string} method @param {string} path @param {string | Uint8Array} body
+     * @param {Query} parameters
+     */
     request(method: string, path: string, body?: string | Uint8Array, parameters?: Query): Promise<Answer>;
     /**
      * The keys that begin with `prefix`, sorted. Each page is read at its own revision.
@@ -186,7 +192,7 @@ export type LiveMappingState = {
      */
     isCurrent: () => boolean;
     /**
-     * Waits for another revision. False once closed.
+     * False if it is closed first.
      */
     waitForChange: (revision: number) => Promise<boolean>;
     close: () => void;

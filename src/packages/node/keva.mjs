@@ -25,7 +25,7 @@ const OUTCOME_UNKNOWN = [0, 500, 502, 504];
 
 const WAIT_MS_MAX = 300_000; // The longest wait that a node allows.
 const RESEND_MS = 40_000; // A waiting request is sent again before a proxy's usual timeout of a minute.
-const PROBE_MS = 1000; // It checks its node this often, and leaves a node that is silent for 1.5 times as long.
+const PROBE_MS = 1000; // It checks its node this often, and leaves one that is silent for 1.5 times as long.
 const HEARTBEAT_SILENCE_MS = 3000;
 const WATCH_SILENCE_MS = 30_000; // For older nodes, which send no heartbeats.
 const RENEWAL_MS_MAX = 1000; // A holder notices within this time that its key was deleted.
@@ -106,7 +106,10 @@ export class Keva {
     return keva;
   }
 
-  /** Uses KEVA_ACCESS_FILE and KEVA_ENDPOINT, as the keva command does. @param {{timeout?: number}} options */
+  /**
+   * Uses KEVA_ACCESS_FILE and KEVA_ENDPOINT, as the keva command does.
+   * @param {{timeout?: number}} options
+   */
   static fromEnvironment({ timeout } = {}) {
     const nodes = splitList(process.env.KEVA_ENDPOINT ?? "");
     if (process.env.KEVA_ACCESS_FILE) {
@@ -139,7 +142,10 @@ export class Keva {
     return BigInt(answer.value.toString());
   }
 
-  /** @param {string} method @param {string} path @param {string | Uint8Array} body @param {Query} parameters */
+  /**
+   * @param {string} method @param {string} path @param {string | Uint8Array} body
+   * @param {Query} parameters
+   */
   async request(method, path, body = "", parameters = {}) {
     const [route, ...queryText] = path.split("?");
     /** @type {Query} */
@@ -280,7 +286,8 @@ class Holder {
     const host = hostname().replace(/[^\w.-]/g, "-");
     this.session = session;
     this.name = name;
-    this.value = `${host}:${process.pid}:${randomUUID().replaceAll("-", "")}`; // The form that "keva lock" shows.
+    // The form that "keva lock" shows.
+    this.value = `${host}:${process.pid}:${randomUUID().replaceAll("-", "")}`;
     this.condition = { key: name, value: this.value };
     this.ttlMs = ttlMs;
     this.ttl = `${Math.ceil(ttlMs)}ms`;
@@ -566,7 +573,7 @@ class Watch {
  * @property {Error | undefined} error Why the cluster refuses the watch, such as a removed token.
  * @property {() => ReadonlyMap<string, Buffer>} snapshot All keys at one revision. It never changes.
  * @property {() => boolean} isCurrent Whether a node has confirmed the keys in the last few seconds.
- * @property {(revision: number) => Promise<boolean>} waitForChange Waits for another revision. False once closed.
+ * @property {(revision: number) => Promise<boolean>} waitForChange False if it is closed first.
  * @property {() => void} close
  */
 
@@ -984,7 +991,10 @@ class Attempt {
     this.silenceMs = silenceMs;
   }
 
-  /** Throws for a wrong argument. The promise never fails. @param {Query} query @param {Record<string, string>} headers */
+  /**
+   * Throws for a wrong argument. The promise never fails.
+   * @param {Query} query @param {Record<string, string>} headers
+   */
   start(query, headers) {
     const { method, body, isBackground } = this.call;
     const { protocol, hostname, port } = urlToHttpOptions(new URL(this.node));
@@ -1077,7 +1087,7 @@ class Attempt {
     this.answer = { status: this.isFromKeva || status >= 400 ? status : 0, value, revision };
   }
 
-  /** The pieces of the body. Time in which the caller is busy does not count as silence. @param {number} silenceMs */
+  /** Time in which the caller is busy does not count as silence. @param {number} silenceMs */
   async *chunks(silenceMs) {
     this.expectWithin(silenceMs);
     for await (const chunk of this.response ?? []) {

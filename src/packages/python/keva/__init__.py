@@ -41,6 +41,7 @@ WATCH_SILENCE_SECONDS = 30  # For older nodes, which send no heartbeats.
 RENEWAL_SECONDS_MAX = 1.0  # A holder notices within this time that its key was deleted.
 RELEASE_SECONDS = 5
 TTL_SECONDS_MIN = 1
+LOCK_THREAD = "keva lock"
 
 ANSWER_BYTES_MAX = 256 << 20  # Also for one event of a watch.
 READ_BYTES = 1 << 16
@@ -225,7 +226,7 @@ class Keva:
             lock = Lock(self, name, ttl)
             try:
                 if lock._take(deadline):
-                    threading.Thread(target=lock._keep, args=[on_lost], name="keva lock", daemon=True).start()
+                    threading.Thread(target=lock._keep, args=[on_lost], name=LOCK_THREAD, daemon=True).start()
                     yield lock
                     return
             finally:
@@ -804,8 +805,14 @@ class _Attempt:
 
         try:
             threading.Thread(target=work, name="keva request", daemon=True).start()
-        except RuntimeError:
-            work()  # Python starts no thread while it exits.
+        except RuntimeError as error:
+            # Python starts no thread while it exits, or at the system's limit. Requests still work then.
+            # But the thread of a lock must never block: it has to report the loss in time.
+            if threading.current_thread().name == LOCK_THREAD:
+                self.reason = str(error)
+                finished.put(self)
+            else:
+                work()
 
     def run(self, method: str, target: str, body: bytes, headers: dict[str, str]) -> None:
         self.authorization = headers.get("Authorization")
