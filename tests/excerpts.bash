@@ -66,13 +66,13 @@ caddy-loader         src/help/integrations.md  json     /caddy/config
 python-hello         src/help/clients.md       python   # hello.py
 python-flags         src/help/clients.md       python   # flags.py
 python-leader        src/help/clients.md       python   # leader.py
-python-changes       src/help/clients.md       python   # changes.py
+python-follow        src/help/clients.md       python   # follow.py
 python-report        src/help/clients.md       python   # report.py
 python-example       src/help/clients.md       python   # example.py
 javascript-hello     src/help/clients.md       js       // hello.mjs
 javascript-flags     src/help/clients.md       js       // flags.mjs
 javascript-leader    src/help/clients.md       js       // leader.mjs
-javascript-changes   src/help/clients.md       js       // changes.mjs
+javascript-follow    src/help/clients.md       js       // follow.mjs
 javascript-report    src/help/clients.md       js       // report.mjs
 javascript-example   src/help/clients.md       js       // example.mjs"
 

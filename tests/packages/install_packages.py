@@ -26,7 +26,7 @@ VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["package"]["version"]
 PYTHON_SOURCE = ROOT / "src/packages/python/keva/__init__.py"
 NODE_SOURCE = ROOT / "src/packages/node/keva.mjs"
 # The examples that check_examples() runs.
-EXAMPLES = {"hello", "flags", "leader", "changes", "report", "example"}
+EXAMPLES = {"hello", "flags", "leader", "follow", "report", "example"}
 
 
 def check_sources() -> None:
@@ -174,7 +174,7 @@ def check_examples(project: Project, cluster: SecuredCluster) -> None:
     assert project.run("example") == "1\n"
     assert project.run("first_example") == "2\n"
     assert project.run("report") == "saved\n"
-    with project.start("flags") as flags, project.start("changes") as changes:
+    with project.start("flags") as flags, project.start("follow") as changes:
         expect(flags, "checkout: old\n")
         expect(changes, "reset  \nsync  \n")
         assert project.run("hello") == "app/flags/checkout new\n"
