@@ -67,13 +67,13 @@ python-hello         src/help/clients.md       python   # hello.py
 python-flags         src/help/clients.md       python   # flags.py
 python-leader        src/help/clients.md       python   # leader.py
 python-follow        src/help/clients.md       python   # follow.py
-python-report        src/help/clients.md       python   # report.py
+python-fenced        src/help/clients.md       python   # fenced.py
 python-example       src/help/clients.md       python   # example.py
 javascript-hello     src/help/clients.md       js       // hello.mjs
 javascript-flags     src/help/clients.md       js       // flags.mjs
 javascript-leader    src/help/clients.md       js       // leader.mjs
 javascript-follow    src/help/clients.md       js       // follow.mjs
-javascript-report    src/help/clients.md       js       // report.mjs
+javascript-fenced    src/help/clients.md       js       // fenced.mjs
 javascript-example   src/help/clients.md       js       // example.mjs"
 
 # excerpt NAME: prints the block or line. Bash ignores its failure inside an argument, so assign it to a variable first.

@@ -26,7 +26,7 @@ VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["package"]["version"]
 PYTHON_SOURCE = ROOT / "src/packages/python/keva/__init__.py"
 NODE_SOURCE = ROOT / "src/packages/node/keva.mjs"
 # The examples that check_examples() runs.
-EXAMPLES = {"hello", "flags", "leader", "follow", "report", "example"}
+EXAMPLES = {"hello", "flags", "leader", "follow", "fenced", "example"}
 
 
 def check_sources() -> None:
@@ -173,7 +173,7 @@ def check_examples(project: Project, cluster: SecuredCluster) -> None:
     cluster.keva("delete", "--prefix", "app/")
     assert project.run("example") == "1\n"
     assert project.run("first_example") == "2\n"
-    assert project.run("report") == "saved\n"
+    assert project.run("fenced") == "saved\n"
     with project.start("flags") as flags, project.start("follow") as changes:
         expect(flags, "checkout: old\n")
         expect(changes, "reset  \nsync  \n")
