@@ -12,10 +12,13 @@ javascript_tools=$(realpath -- "${2:?$usage}")
 here=$(dirname -- "${BASH_SOURCE[0]}")
 
 scratch=$(mktemp -d)
-trap 'rm -rf -- "$scratch"' EXIT
+trap 'wait; rm -rf -- "$scratch"' EXIT
 mkdir -- "$scratch/cases" "$scratch/installation"
 
+# The cases mostly wait, so the installation runs beside them.
+"$python_tools/bin/python" -B "$here/install_packages.py" "$scratch/installation" "$javascript_tools" &
+installation=$!
 code=0
 "$python_tools/bin/python" -B "$here/play_cases.py" "$scratch/cases" || code=1
-"$python_tools/bin/python" -B "$here/install_packages.py" "$scratch/installation" "$javascript_tools" || code=1
+wait "$installation" || code=1
 exit "$code"
