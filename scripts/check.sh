@@ -38,7 +38,7 @@ Stages, in the order in which they run. Where a script is named, it has --help a
            references     each planted bug fits the source; each block that a script takes from README or help exists once
            scripts        shellcheck, actionlint, and the options of the scripts (tests/scripts.sh)
            python         ruff, mypy, and the tests of compare.sh
-           javascript     Biome and TypeScript, for the console and the client in "keva help clients"
+           javascript     Biome and TypeScript, for the console and the client for Node.js
            lints          clippy
            units          the quick tests, which need neither a cluster nor a disk; "tests" includes them
   commit:  night-lints    clippy for the separate packages that only the night tier runs; the planted bugs compile
@@ -46,6 +46,7 @@ Stages, in the order in which they run. Where a script is named, it has --help a
            short          the quick tests, real nodes, and the examples of README and the manual; "tests" includes them
            tests          all that "cargo test" runs: also storage, replicas, all tests with real processes, and short runs
                           of the simulator and of chaos
+           packages       the clients for Python and Node.js: one table of cases, and their installation (tests/packages)
            api            /v1/openapi.json: generated requests, and a generated client (api.sh)
            browser        the console in Chromium, and axe-core
            alerts         the rules for Prometheus, while nodes are killed
@@ -83,7 +84,7 @@ EOF
 
 # Each stage is a function named check_STAGE.
 readonly LINTS=(format references scripts python javascript lints)
-readonly COMMIT=("${LINTS[@]}" night-lints documentation short tests api browser alerts doors upgrade)
+readonly COMMIT=("${LINTS[@]}" night-lints documentation short tests packages api browser alerts doors upgrade)
 readonly NIGHT=("${COMMIT[@]}" simulator semver posix mutants states oracle chaos hosts manifests patroni powercut fuzz)
 readonly ALL=("${NIGHT[@]}" release compare old-tests demo arm macos memory package drill container fresh)
 # Not in the workspace: see the Cargo.toml of each.
@@ -187,7 +188,7 @@ check_scripts() {
 
     if get shellcheck; then
         shellcheck scripts/*.sh scripts/*.bash src/*.sh tests/*.{sh,bash} tests/hosts/* tests/doors/*.{sh,bash} .ci/run \
-            scripts/package/{floating-address,reload-nginx} src/cli/process/*.sh src/os/*/*.sh tests/drill/*.sh tests/process/slips/*.sh
+            scripts/package/{floating-address,reload-nginx} src/cli/process/*.sh src/os/*/*.sh tests/{drill,packages}/*.sh tests/process/slips/*.sh
     else
         skip "shellcheck is missing: the shell scripts were NOT checked; install it (apt-get install shellcheck)"
     fi
@@ -208,7 +209,7 @@ check_python() {
         return 0
     fi
 
-    extract_clients "$tools/clients"
+    extract_examples "$tools/clients"
     mapfile -t files < <(find "$tools/clients" scripts src tests -name target -prune -o -name '*.py' -print)
     "$tools/bin/ruff" format --config tests/pyproject.toml --no-cache --check "${files[@]}"
     "$tools/bin/ruff" check --config tests/pyproject.toml --no-cache "${files[@]}"
@@ -223,8 +224,8 @@ check_javascript() {
         return 0
     fi
 
-    extract_clients "$tools/clients"
-    cp tests/process/clients/*.mjs "$tools/clients"
+    extract_examples "$tools/clients"
+    cp src/packages/node/keva.mjs tests/process/clients/*.mjs tests/packages/*.mjs "$tools/clients"
     rm -rf -- "$tools/console" "$tools/browser"
     mkdir -- "$tools/console" "$tools/browser"
     cp src/api/page/*.{js,css} "$tools/console"
@@ -238,14 +239,20 @@ check_javascript() {
     )
 }
 
-# extract_clients DIRECTORY: writes the files that "keva help clients" shows.
-extract_clients() {
+# extract_examples DIRECTORY: writes the programs that "keva help clients" shows.
+extract_examples() {
     rm -rf -- "$1"
-    mkdir -p -- "$1"
-    excerpt python-client >"$1/keva.py"
-    excerpt python-example >"$1/example.py"
-    excerpt javascript-client >"$1/keva.mjs"
-    excerpt javascript-example >"$1/example.mjs"
+    tests/packages/examples.sh "$1"
+}
+
+check_packages() {
+    if ! { get npm && get git && get openssl && install_python_tools tests/requirements.txt "$FETCHED/python" &&
+        install_javascript_tools tests/javascript/package.json "$FETCHED/javascript"; }; then
+        skip "the packages for Python and Node.js were NOT tried: that needs npm, git, openssl, PyPI and npm's registry"
+        return 0
+    fi
+    cargo test --locked --test process --no-run
+    KEVA_BIN=$target/debug/keva tests/packages/run.sh "$FETCHED/python" "$FETCHED/javascript"
 }
 
 # Warnings are denied after `--` and not in RUSTFLAGS, which would recompile every dependency.

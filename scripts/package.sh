@@ -232,6 +232,14 @@ TEXT
     printf '%s\n' "$2"
 }
 
+# pack_clients DIRECTORY
+pack_clients() {
+    get npm &&
+        python3 -m venv -- "$root/python" &&
+        "$root/python/bin/pip" wheel --quiet --disable-pip-version-check --no-deps --wheel-dir "$1" src/packages/python &&
+        npm pack --loglevel error --pack-destination "$1" ./src/packages/node
+}
+
 # Builds a whole release. Each package is built by a separate command, so that one failure does not stop the rest.
 make_release() {
     local directory=$1 own macos built=() missing=()
@@ -258,6 +266,7 @@ make_release() {
     else
         missing+=("program for macOS")
     fi
+    if ! pack_clients "$directory" >&2; then missing+=("packages for Python and Node.js"); fi
     git --git-dir=.git archive --prefix="keva-$release/" HEAD | gzip -9n >"$directory/keva_${release}_source.tar.gz"
     install -m 0644 -t "$directory" LICENSE README.md keva.toml scripts/package/{alerts.yml,compose.{secret.yml,toml,yml},dashboard.json,keva.service,kubernetes.yml}
     (cd -- "$directory" && sha256sum -- * >../SHA256SUMS && mv ../SHA256SUMS .)

@@ -38,8 +38,6 @@ jobs:
 
       # The program for macOS needs micromamba.
       - uses: ./.github/actions/prepare
-      - name: Install npm, which packs the client for Node.js
-        run: apt-get -qq -y --no-install-recommends install npm
 
       - name: Build the files for all architectures
         run: scripts/package.sh --all --strict --out target/files

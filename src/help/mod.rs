@@ -107,7 +107,7 @@ pages! {
     Examples {
         "services": "systemd units: a floating address, one active service, a nightly job",
         "recipes": "locks, counters and watches with curl or BusyBox",
-        "clients": "a client for Python and one for Node.js",
+        "clients": "Python and Node.js: feature flags, locks, leader election, watches",
         "integrations": "Terraform, OpenTofu, Prometheus targets, Caddy, nginx and HAProxy",
         "patroni": "PostgreSQL that survives the loss of a host",
     }

@@ -1,11 +1,11 @@
 //! `keva lock`, `keva once`, `keva hold` and `keva bench`: concurrent runs, failing commands, lost locks, paused nodes and
 //! lost responses.
 
+use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::process::{Command, Stdio};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -305,27 +305,32 @@ fn answers_may_be_lost() {
     let (_cluster, caller) = start();
     let relay = TcpListener::bind("127.0.0.1:0").expect("a port");
     let endpoint = relay.local_addr().expect("it has one").to_string();
-    let (node, asked) = (caller.node, Arc::new(AtomicUsize::new(0)));
-    let count = Arc::clone(&asked);
+    let node = caller.node;
+    // Each method has its own turn, so that a lookup in between cannot spare the release its loss.
+    let counts: Arc<Mutex<BTreeMap<Vec<u8>, usize>>> = Arc::default();
+    let relay_counts = Arc::clone(&counts);
     thread::spawn(move || {
-        lose_answers(&relay, node, |number, _| {
-            count.fetch_add(1, Ordering::SeqCst);
-            number % 2 == 0
+        lose_answers(&relay, node, |_, method| {
+            let mut counts = relay_counts.lock().expect("no thread has failed");
+            let count = counts.entry(method.to_vec()).or_default();
+            *count += 1;
+            *count % 2 == 1
         });
     });
+    let asked =
+        |method: &[u8]| counts.lock().expect("no thread has failed").get(method).copied().unwrap_or(0);
     let with = |words: &[&'static str]| [words, &["--endpoint", &endpoint]].concat();
     let once = [&with(&["once", "relayed-job"])[..], &["--", "echo", "won"]].concat();
     caller.check(&once, 0, "won\n", "");
     caller.check(&once, 0, "", "");
-    let before = asked.load(Ordering::SeqCst);
-    assert!(before >= 4, "{before} requests");
+    assert_eq!(asked(b"PUT"), 4);
     let command = ["--", "sh", "-c", "until test -e renewed; do sleep 0.01; done"];
     let lock = [&with(&["lock", "relayed", "--ttl", TTL, "--wait", "0s"])[..], &command].concat();
     let lock = caller.start(&lock);
-    wait_until("two renewals", || asked.load(Ordering::SeqCst) >= before + 6);
+    wait_until("a renewal and its retry", || asked(b"POS") >= 2);
     write(caller.directory.join("renewed"), "");
     check_end(lock, 0, "", "");
-    assert!(asked.load(Ordering::SeqCst) >= before + 8, "given back");
+    assert!(asked(b"POS") >= 4, "given back");
     assert_eq!(caller.ask("GET", "/v1/storage/key/relayed", "").0, 204);
     let hold = [&with(&["hold", "relayed", "x", "--ttl", TTL])[..], &["--", "sleep", "1"]].concat();
     caller.check(&hold, 0, "", "");

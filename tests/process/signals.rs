@@ -84,6 +84,7 @@ fn a_backup_that_is_ended_leaves_nothing() {
 
 /// Process 1 has no default action for signals, and must reap orphaned processes itself.
 #[test]
+#[cfg_attr(posix_back_end, ignore = "only on Linux is keva ever process 1")]
 fn as_process_1_of_a_container() {
     let container = ["--user", "--map-root-user", "--pid", "--fork", "--mount-proc"];
     if !Command::new("unshare").args(container).arg("true").status().is_ok_and(|status| status.success()) {

@@ -1,9 +1,10 @@
 //! The processes of this host, as if this one could adopt orphans.
 //!
-//! An orphan counts as a child if it is in the process group of the latest command, or if an earlier list has shown it
+//! An orphan counts as a descendant if it is in the process group of the latest command, or if an earlier list has shown it
 //! among the descendants. So a daemon escapes if it leaves both its group and its parent between two lists.
 
 use std::collections::BTreeSet;
+use std::iter;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ static FOLLOWER: Mutex<Follower> = Mutex::new(Follower::new());
 
 #[derive(Debug)]
 struct Follower {
-    /// The latest list, in which orphans have this process as their parent. Empty if `ps` has failed.
+    /// The latest list, in which each orphan has its nearest ancestor as its parent. Empty if `ps` has failed.
     rows: Vec<Row>,
     listed_at: Option<Duration>,
     /// The descendants in the latest list that `ps` has given.
@@ -59,15 +60,24 @@ impl Follower {
                 followed.insert(row.pid.as_raw_pid());
             }
         }
+        let is_followed = |pid: Pid| followed.contains(&pid.as_raw_pid());
         for row in &mut rows {
-            if followed.contains(&row.pid.as_raw_pid()) && !followed.contains(&row.parent.as_raw_pid()) {
-                row.parent = own_pid;
+            if is_followed(row.pid) && !is_followed(row.parent) {
+                // That may be an inner `keva`, which still looks after the orphan.
+                let ancestor = self.former_ancestors(row.pid).find(|ancestor| is_followed(*ancestor));
+                row.parent = ancestor.unwrap_or(own_pid);
             }
         }
 
         self.rows = rows;
         let descendants = descendants_among(&self.processes(), own_pid);
         self.descendants = self.rows.iter().filter(|row| descendants.contains(&row.pid)).cloned().collect();
+    }
+
+    /// The nearest comes first.
+    fn former_ancestors(&self, pid: Pid) -> impl Iterator<Item = Pid> {
+        let parent_of = |pid: &Pid| self.descendants.iter().find(|row| row.pid == *pid).map(|row| row.parent);
+        iter::successors(parent_of(&pid), parent_of).take(self.descendants.len())
     }
 
     fn processes(&self) -> Vec<Process> {
@@ -183,6 +193,16 @@ mod tests {
         assert_eq!(see(&mut follower, &[[20, OWN, OWN, 0], [21, 20, 21, 0], [30, 1, OWN, 0]]), [20, 21]);
         assert_eq!(see(&mut follower, &[[21, 1, 21, 0], [22, 21, 21, 5]]), [21, 22]);
         assert_eq!(see(&mut follower, &[[21, 1, 21, 9], [22, 1, 21, 5]]), [22]);
+    }
+
+    #[test]
+    fn an_orphan_stays_below_its_nearest_ancestor() {
+        let mut follower = Follower::new();
+        see(&mut follower, &[[20, OWN, 20, 0], [21, 20, 21, 0], [22, 21, 21, 0]]);
+        see(&mut follower, &[[20, OWN, 20, 0], [22, 1, 21, 0]]);
+        assert_eq!(follower.row(pid(22)).unwrap().parent, pid(20));
+        see(&mut follower, &[[22, 1, 21, 0]]);
+        assert_eq!(follower.row(pid(22)).unwrap().parent, pid(OWN));
     }
 
     #[test]
