@@ -228,7 +228,8 @@ check_javascript() {
     cp src/packages/node/keva.mjs tests/process/clients/*.mjs tests/packages/*.mjs "$tools/clients"
     rm -rf -- "$tools/console" "$tools/browser"
     mkdir -- "$tools/console" "$tools/browser"
-    cp src/api/page/*.{js,css} "$tools/console"
+    cp -R src/api/page/. "$tools/console"
+    rm -r -- "$tools/console/html"
     cp tests/process/browser/*.js "$tools/browser"
     cp tests/javascript/{biome,tsconfig,tsconfig.console}.json "$tools"
     (

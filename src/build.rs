@@ -27,7 +27,7 @@ fn main() -> io::Result<()> {
     select_back_end();
     write_help_pages()?;
     write_compressed("index.txt", &fs::read_to_string("src/help/index.txt")?)?;
-    write_console_modules()?;
+    write_console_modules("page")?;
     write_compressed("openapi.json", &fs::read_to_string("src/api/openapi.json")?)
 }
 
@@ -57,12 +57,17 @@ fn write_help_pages() -> io::Result<()> {
     Ok(())
 }
 
-fn write_console_modules() -> io::Result<()> {
-    for file in fs::read_dir("src/api/page")? {
+/// Compresses the scripts in a folder of `src/api`, and in the folders below it. Each keeps its path as its name.
+fn write_console_modules(folder: &str) -> io::Result<()> {
+    fs::create_dir_all(out_directory().join(folder))?;
+    for file in fs::read_dir(format!("src/api/{folder}"))? {
         let path = file?.path();
         let Some(file_name) = path.file_name().and_then(OsStr::to_str) else { continue };
-        if file_name.ends_with(".js") {
-            write_compressed(file_name, &fs::read_to_string(&path)?)?;
+        let name = format!("{folder}/{file_name}");
+        if path.is_dir() {
+            write_console_modules(&name)?;
+        } else if file_name.ends_with(".js") {
+            write_compressed(&name, &fs::read_to_string(&path)?)?;
         }
     }
     Ok(())

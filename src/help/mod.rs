@@ -288,7 +288,10 @@ mod tests {
 
     #[test]
     fn the_links_of_the_console_have_targets() {
-        let scripts = [include_str!("../api/page/next_steps.js"), include_str!("../api/page/access.js")];
+        let scripts = [
+            include_str!("../api/page/cluster/next_steps.js"),
+            include_str!("../api/page/cluster/access.js"),
+        ];
         for arguments in scripts.iter().flat_map(|script| between(script, "helpLink(\"", ')')) {
             let parts: Vec<&str> = arguments.split("\", \"").collect();
             let anchor = if parts[1].is_empty() { "help" } else { parts[1] };

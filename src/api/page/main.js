@@ -1,19 +1,19 @@
 // Starts the console, and shows the view that the URL names.
 
-import { showAccess } from "./access.js";
-import { messageOf } from "./api.js";
-import { showChanges } from "./changes.js";
-import { takeSample } from "./charts.js";
-import { showCluster } from "./cluster.js";
-import { byId, focusHeading } from "./dom.js";
-import { health, refreshHealth } from "./health.js";
-import { showHelp } from "./help.js";
-import { showKey, showNewKey } from "./key.js";
-import { showKeys } from "./keys.js";
-import { currentAddress } from "./links.js";
-import { pause, showFailure } from "./live.js";
-import { showLocks } from "./locks.js";
-import { loadViewer } from "./session.js";
+import { messageOf } from "./base/api.js";
+import { byId, focusHeading } from "./base/dom.js";
+import { health, refreshHealth } from "./base/health.js";
+import { currentAddress } from "./base/links.js";
+import { pause, showFailure } from "./base/live.js";
+import { loadViewer } from "./base/session.js";
+import { showAccess } from "./cluster/access.js";
+import { takeSample } from "./cluster/charts.js";
+import { showCluster } from "./cluster/cluster.js";
+import { showHelp } from "./help/help.js";
+import { showChanges } from "./history/changes.js";
+import { showKey, showNewKey } from "./keys/key.js";
+import { showKeys } from "./keys/keys.js";
+import { showLocks } from "./keys/locks.js";
 
 /** @typedef {(view: HTMLElement, parameters: URLSearchParams, signal: AbortSignal) => unknown} Show It ends with `signal`. */
 

@@ -1,7 +1,16 @@
 //! The pages for people: `GET /` and `GET /help`.
 //!
 //! `/` is the console. Its HTML has the line of health, and its script does the rest through the API, with
-//! the viewer's rights. The files are in `api/page`.
+//! the viewer's rights. The files are in `api/page`, and none has a URL of its own:
+//!
+//! | folder | what it holds |
+//! |---|---|
+//! | `html`, `style` | the templates that this file fills, and the style sheets |
+//! | `base` | what all views use: requests, elements, dialogs, the viewer's rights |
+//! | `keys` | the views Keys and Locks, and the editor |
+//! | `history` | the view Changes, the versions of a key, and undo |
+//! | `cluster` | the views Cluster and Access |
+//! | `help` | the view Help |
 
 use std::sync::LazyLock;
 
@@ -16,52 +25,52 @@ use crate::http::status::Status;
 use crate::secrets::sha256_base64;
 use crate::util::compressed::{CompressedText, compressed_text};
 
-macro_rules! page_files {
+macro_rules! style_files {
     ($($name:literal),+ $(,)?) => {
-        concat!($(include_str!(concat!("../page/", $name))),+)
+        concat!($(include_str!(concat!("../page/style/", $name))),+)
     };
 }
 
 macro_rules! joined_modules {
     ($($name:literal),+ $(,)?) => {
-        [$(compressed_text!($name)),+].iter().map(CompressedText::decompress).collect()
+        [$(compressed_text!("page/", $name)),+].iter().map(CompressedText::decompress).collect()
     };
 }
 
 /// The overview of the API, shown by `GET /` as text and by `GET /help`.
 pub(crate) const ROOT: &str = concat!("Keva ", env!("KEVA_VERSION"), include_str!("../root.txt"));
 const HTML: &str = "text/html; charset=utf-8";
-const STYLE: &str = page_files!("base.css", "table.css", "key.css", "cluster.css", "help.css");
+const STYLE: &str = style_files!("base.css", "table.css", "key.css", "cluster.css", "help.css");
 
 /// The files of the script, as one text. Each comes after those that it imports.
 fn modules() -> String {
     joined_modules!(
-        "dom.js",
-        "api.js",
-        "notices.js",
-        "session.js",
-        "format.js",
-        "previews.js",
-        "tools.js",
-        "links.js",
-        "live.js",
-        "health.js",
-        "value.js",
-        "diff.js",
-        "undo.js",
-        "upload.js",
-        "keys.js",
-        "editor.js",
-        "versions.js",
-        "key.js",
-        "locks.js",
-        "changes.js",
-        "picture.js",
-        "next_steps.js",
-        "charts.js",
-        "cluster.js",
-        "access.js",
-        "help.js",
+        "base/dom.js",
+        "base/api.js",
+        "base/notices.js",
+        "base/session.js",
+        "base/format.js",
+        "keys/previews.js",
+        "keys/tools.js",
+        "base/links.js",
+        "base/live.js",
+        "base/health.js",
+        "keys/value.js",
+        "history/diff.js",
+        "history/undo.js",
+        "keys/upload.js",
+        "keys/keys.js",
+        "keys/editor.js",
+        "history/versions.js",
+        "keys/key.js",
+        "keys/locks.js",
+        "history/changes.js",
+        "cluster/picture.js",
+        "cluster/next_steps.js",
+        "cluster/charts.js",
+        "cluster/cluster.js",
+        "cluster/access.js",
+        "help/help.js",
         "main.js",
     )
 }
@@ -108,13 +117,13 @@ fn without_imports(modules: &str) -> String {
 /// The HTML form: `body` inside the frame that all pages share. `title` is not escaped yet.
 fn page(title: &str, body: &str) -> Response {
     let page =
-        format!(include_str!("../page/frame.html"), title = escaped(title), style = STYLE, body = body);
+        format!(include_str!("../page/html/frame.html"), title = escaped(title), style = STYLE, body = body);
     Response { policy: Some(&POLICY), is_negotiated: true, ..Response::new(Status::OK, HTML, page) }
 }
 
 /// A page of the help, beside the list of topics.
 fn manual(title: &str, article: &str) -> Response {
-    page(title, &format!(include_str!("../page/manual.html"), topics = topics(), article = article))
+    page(title, &format!(include_str!("../page/html/manual.html"), topics = topics(), article = article))
 }
 
 /// `GET /help`.
@@ -122,7 +131,7 @@ pub(crate) fn help_index(is_html: bool) -> Response {
     if !is_html {
         return text(&format!("{ROOT}\nHelp pages at /help/TOPIC:\n{}", help::list()));
     }
-    manual("help", &format!(include_str!("../page/help.html"), api = escaped(ROOT)))
+    manual("help", &format!(include_str!("../page/html/help.html"), api = escaped(ROOT)))
 }
 
 /// The help topics as list items, below the titles of their groups.
@@ -158,7 +167,7 @@ pub(crate) fn console(view: &NodeView<'_>) -> Response {
     let problems = problems.iter().map(|problem| format!("<li>{}</li>", escaped(&problem.text)));
 
     let body = format!(
-        include_str!("../page/console.html"),
+        include_str!("../page/html/console.html"),
         grade = grade,
         summary = escaped(&text),
         problems = problems.collect::<String>(),
@@ -183,7 +192,7 @@ pub(crate) fn console_error(problem: &Problem) -> Response {
     } else {
         "The console needs a token."
     };
-    let body = format!(include_str!("../page/login.html"), reason = reason);
+    let body = format!(include_str!("../page/html/login.html"), reason = reason);
     Response { status: problem.status, ..page("log in", &body) }
 }
 

@@ -1,8 +1,8 @@
 // The keys of Terraform and Patroni, which those tools may be using.
 
-import { keyPages } from "./api.js";
-import { byId } from "./dom.js";
-import { mayRead, readableParts } from "./session.js";
+import { keyPages } from "../base/api.js";
+import { byId } from "../base/dom.js";
+import { mayRead, readableParts } from "../base/session.js";
 
 const { terraformPrefix = "", patroniPrefix = "" } = byId("view").dataset;
 /** A key of this form with a time to live shows that Patroni runs in the directory before it. */

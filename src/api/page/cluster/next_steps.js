@@ -1,9 +1,9 @@
 // What the operator should do about each problem of the cluster.
 
-/** @import {Child} from "./dom.js" */
-/** @import {Cluster, Problem} from "./health.js" */
-import { code, make } from "./dom.js";
-import { helpLink } from "./links.js";
+/** @import {Child} from "../base/dom.js" */
+/** @import {Cluster, Problem} from "../base/health.js" */
+import { code, make } from "../base/dom.js";
+import { helpLink } from "../base/links.js";
 import { isUp } from "./picture.js";
 
 /** By the code of a problem. The others say it in their own text. @param {Problem} problem @returns {Child[]} */

@@ -1,13 +1,13 @@
 // The view "Changes": the latest writes, newest first. All that one write has changed is one row.
 
-/** @import {Change} from "./api.js" */
-import { historyPages, KEYS_PATH } from "./api.js";
-import { button, code, emptyState, make, nameInput, renew, table } from "./dom.js";
-import { age, commonFolder, counted } from "./format.js";
-import { health } from "./health.js";
-import { addressOf, keyLink } from "./links.js";
-import { keepCurrent } from "./live.js";
-import { viewer } from "./session.js";
+/** @import {Change} from "../base/api.js" */
+import { historyPages, KEYS_PATH } from "../base/api.js";
+import { button, code, emptyState, make, nameInput, renew, table } from "../base/dom.js";
+import { age, commonFolder, counted } from "../base/format.js";
+import { health } from "../base/health.js";
+import { addressOf, keyLink } from "../base/links.js";
+import { keepCurrent } from "../base/live.js";
+import { viewer } from "../base/session.js";
 import { canUndo, undoWrite } from "./undo.js";
 import { verbOf } from "./versions.js";
 

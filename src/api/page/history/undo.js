@@ -1,14 +1,14 @@
 // Takes back one write, by the rules of `keva undo`: a key is written only if it is still as that write left it.
 
-/** @import {Change, Previous} from "./api.js" */
-import { ask, conditionOn, historyPages, isConflict, KEYS_PATH, keyPages, keyPath } from "./api.js";
-import { code, make } from "./dom.js";
-import { commonFolder, counted } from "./format.js";
-import { act, confirmAction, tell } from "./notices.js";
-import { looksSecret } from "./previews.js";
-import { readableParts } from "./session.js";
-import { mayBeUsedByTool } from "./tools.js";
-import { bytesOf } from "./value.js";
+/** @import {Change, Previous} from "../base/api.js" */
+import { ask, conditionOn, historyPages, isConflict, KEYS_PATH, keyPages, keyPath } from "../base/api.js";
+import { code, make } from "../base/dom.js";
+import { commonFolder, counted } from "../base/format.js";
+import { act, confirmAction, tell } from "../base/notices.js";
+import { readableParts } from "../base/session.js";
+import { looksSecret } from "../keys/previews.js";
+import { mayBeUsedByTool } from "../keys/tools.js";
+import { bytesOf } from "../keys/value.js";
 
 const BATCH_KEYS_MAX = 1000;
 /** A character takes at most three bytes, so a batch stays below the 1 MiB of a transaction. */

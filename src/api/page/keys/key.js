@@ -1,18 +1,18 @@
 // The view of one key, and the form for a new one.
 
 /** @import {Item} from "./editor.js" */
-import { ask, conditionOn, isConflict, keyPath, read, urlOf } from "./api.js";
-import { button, code, emptyState, focusHeading, make, renew } from "./dom.js";
+import { ask, conditionOn, isConflict, keyPath, read, urlOf } from "../base/api.js";
+import { button, code, emptyState, focusHeading, make, renew } from "../base/dom.js";
+import { age, durationText, sizeText } from "../base/format.js";
+import { health } from "../base/health.js";
+import { addressOf, pathHeading } from "../base/links.js";
+import { keepCurrent } from "../base/live.js";
+import { act, confirmAction, tell } from "../base/notices.js";
+import { mayRead, mayWrite } from "../base/session.js";
+import { readVersions, versionList } from "../history/versions.js";
 import { Editor, LOCK_WARNING, missingItem } from "./editor.js";
-import { age, durationText, sizeText } from "./format.js";
-import { health } from "./health.js";
-import { addressOf, pathHeading } from "./links.js";
-import { keepCurrent } from "./live.js";
-import { act, confirmAction, tell } from "./notices.js";
-import { mayRead, mayWrite } from "./session.js";
 import { putFile, uploadButton } from "./upload.js";
 import { hexDump, lineEndOf, textOf } from "./value.js";
-import { readVersions, versionList } from "./versions.js";
 
 /** Longer text is shown in part, and cannot be edited here. */
 const TEXT_BYTES_MAX = 1 << 20;

@@ -1,9 +1,9 @@
 // The view "Help": the pages of `/help`, with links that stay in the console.
 
-import { ask, messageOf } from "./api.js";
-import { byId, make } from "./dom.js";
-import { addressOf } from "./links.js";
-import { showFailure } from "./live.js";
+import { ask, messageOf } from "../base/api.js";
+import { byId, make } from "../base/dom.js";
+import { addressOf } from "../base/links.js";
+import { showFailure } from "../base/live.js";
 
 const FIRST_TOPIC = "console";
 

@@ -1,13 +1,13 @@
 // The versions of one key: who has changed it, when, and how.
 
-/** @import {Change} from "./api.js" */
-/** @import {Item} from "./editor.js" */
-import { historyPages, keyPath } from "./api.js";
+/** @import {Change} from "../base/api.js" */
+/** @import {Item} from "../keys/editor.js" */
+import { historyPages, keyPath } from "../base/api.js";
+import { button, make } from "../base/dom.js";
+import { age } from "../base/format.js";
+import { bytesOf } from "../keys/value.js";
 import { diffView } from "./diff.js";
-import { button, make } from "./dom.js";
-import { age } from "./format.js";
 import { canUndo, restoreVersion, undoWrite } from "./undo.js";
-import { bytesOf } from "./value.js";
 
 /** @param {Change} change */
 export function verbOf({ event, previous }) {

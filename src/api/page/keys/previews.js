@@ -1,7 +1,7 @@
 // The beginning of a value in a list. One that looks like a secret is hidden from bystanders until the viewer asks for it.
 
-/** @import {Listed} from "./api.js" */
-import { button, make } from "./dom.js";
+/** @import {Listed} from "../base/api.js" */
+import { button, make } from "../base/dom.js";
 
 /** Parts of a name that mark a secret. The short ones must end a word. */
 const SECRET_WORDS =

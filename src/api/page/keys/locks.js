@@ -1,15 +1,15 @@
 // The view "Locks": the keys with a time to live, such as locks and registered services, the locks of Terraform, and
 // the clients in line.
 
-/** @import {Listed} from "./api.js" */
-import { KEYS_PATH, keyPages, pages } from "./api.js";
-import { button, code, emptyState, make, nameInput, renew, table } from "./dom.js";
-import { age, durationText } from "./format.js";
-import { health } from "./health.js";
-import { addressOf, keyLink } from "./links.js";
-import { keepCurrent } from "./live.js";
+/** @import {Listed} from "../base/api.js" */
+import { KEYS_PATH, keyPages, pages } from "../base/api.js";
+import { button, code, emptyState, make, nameInput, renew, table } from "../base/dom.js";
+import { age, durationText } from "../base/format.js";
+import { health } from "../base/health.js";
+import { addressOf, keyLink } from "../base/links.js";
+import { keepCurrent } from "../base/live.js";
+import { readableParts } from "../base/session.js";
 import { looksSecret, previewCell } from "./previews.js";
-import { readableParts } from "./session.js";
 import { terraformLocks } from "./tools.js";
 
 /** @typedef {{place: number, value?: string, writer?: string, node?: string}} Waiter */

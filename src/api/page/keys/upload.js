@@ -1,7 +1,7 @@
 // Writes files of the viewer's computer as keys.
 
-import { ask, conditionOn, keyPath } from "./api.js";
-import { button, make } from "./dom.js";
+import { ask, conditionOn, keyPath } from "../base/api.js";
+import { button, make } from "../base/dom.js";
 
 /** A button that lets the viewer choose files. @param {string} label @param {boolean} multiple @param {(files: File[]) => void} take */
 export function uploadButton(label, multiple, take) {

@@ -1,11 +1,11 @@
 // The view "Access": the tokens and their rights. A new token is made in the browser, and the cluster gets only its hash.
 
-import { ask, connection } from "./api.js";
-import { button, code, emptyState, field, focusHeading, make, nameInput, renew, table } from "./dom.js";
-import { helpLink } from "./links.js";
-import { keepCurrent } from "./live.js";
-import { act, confirmAction, tell } from "./notices.js";
-import { logIn, viewer } from "./session.js";
+import { ask, connection } from "../base/api.js";
+import { button, code, emptyState, field, focusHeading, make, nameInput, renew, table } from "../base/dom.js";
+import { helpLink } from "../base/links.js";
+import { keepCurrent } from "../base/live.js";
+import { act, confirmAction, tell } from "../base/notices.js";
+import { logIn, viewer } from "../base/session.js";
 
 /** @typedef {{name: string, read: string[], write: string[], source: string}} Token */
 

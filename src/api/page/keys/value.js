@@ -1,6 +1,6 @@
 // Values as bytes, as text and as JSON.
 
-/** @import {EncodedValue} from "./api.js" */
+/** @import {EncodedValue} from "../base/api.js" */
 
 /** Deeper JSON is not indented further, because the spaces could fill the memory. */
 const INDENT_DEPTH_MAX = 32;

@@ -1,16 +1,16 @@
 // The view "Cluster": problems, nodes, the load of this node, and a backup.
 
-/** @import {Child} from "./dom.js" */
-/** @import {Cluster, Member} from "./health.js" */
-import { ask, urlOf } from "./api.js";
+/** @import {Child} from "../base/dom.js" */
+/** @import {Cluster, Member} from "../base/health.js" */
+import { ask, urlOf } from "../base/api.js";
+import { button, make, renew, table } from "../base/dom.js";
+import { age, counted, sizeText } from "../base/format.js";
+import { health, refreshHealth } from "../base/health.js";
+import { act, confirmAction, tell } from "../base/notices.js";
+import { mayRead, mayWrite } from "../base/session.js";
 import { chartFigures, latestMetric } from "./charts.js";
-import { button, make, renew, table } from "./dom.js";
-import { age, counted, sizeText } from "./format.js";
-import { health, refreshHealth } from "./health.js";
 import { problemCards } from "./next_steps.js";
-import { act, confirmAction, tell } from "./notices.js";
 import { clusterPicture, isUp, roleOf } from "./picture.js";
-import { mayRead, mayWrite } from "./session.js";
 
 /** @typedef {{label: string, outcome: string, question: string, details: string, send: () => Promise<string>}} Offer */
 

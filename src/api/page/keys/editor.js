@@ -1,9 +1,9 @@
 // The editor of a value. It saves only over the revision that the edit began with, and otherwise shows the conflict.
 
-import { ask, conditionOn, isConflict, keyPath } from "./api.js";
-import { diffView } from "./diff.js";
-import { button, field, make, nameInput, renew } from "./dom.js";
-import { act, confirmAction, tell } from "./notices.js";
+import { ask, conditionOn, isConflict, keyPath } from "../base/api.js";
+import { button, field, make, nameInput, renew } from "../base/dom.js";
+import { act, confirmAction, tell } from "../base/notices.js";
+import { diffView } from "../history/diff.js";
 import { indented, jsonProblem, lineEndOf, textOf } from "./value.js";
 
 /**

@@ -1,7 +1,7 @@
 // The load of this node in the last minutes, from its metrics.
 
-import { ask } from "./api.js";
-import { make, shape } from "./dom.js";
+import { ask } from "../base/api.js";
+import { make, shape } from "../base/dom.js";
 
 /** @typedef {{seconds: number, values: Map<string, number>}} Sample Metrics by name and labels. */
 /** @typedef {(increase: (name: string) => number, seconds: number) => number | null} Measure `null`: no value. */

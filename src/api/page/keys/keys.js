@@ -1,14 +1,14 @@
 // The view "Keys": one folder, or the keys below it that have a text in their name.
 
-/** @import {Folder, Listed} from "./api.js" */
-import { isConflict, KEYS_PATH, keyPages, read } from "./api.js";
-import { button, code, emptyState, make, nameInput, renew, table } from "./dom.js";
-import { age, counted, durationText, folderOf, sizeText } from "./format.js";
-import { addressOf, keyLink, pathHeading } from "./links.js";
-import { keepCurrent } from "./live.js";
-import { act, tell } from "./notices.js";
+/** @import {Folder, Listed} from "../base/api.js" */
+import { isConflict, KEYS_PATH, keyPages, read } from "../base/api.js";
+import { button, code, emptyState, make, nameInput, renew, table } from "../base/dom.js";
+import { age, counted, durationText, folderOf, sizeText } from "../base/format.js";
+import { addressOf, keyLink, pathHeading } from "../base/links.js";
+import { keepCurrent } from "../base/live.js";
+import { act, tell } from "../base/notices.js";
+import { mayWrite, readableParts, viewer } from "../base/session.js";
 import { previewCell } from "./previews.js";
-import { mayWrite, readableParts, viewer } from "./session.js";
 import { putFile, uploadButton } from "./upload.js";
 
 /** @typedef {{folders: Folder[], keys: Listed[], hasMore: boolean, revision: number}} Found */

@@ -1,7 +1,7 @@
 // The picture of the nodes and the links between them.
 
-/** @import {Cluster, Member} from "./health.js" */
-import { shape } from "./dom.js";
+/** @import {Cluster, Member} from "../base/health.js" */
+import { shape } from "../base/dom.js";
 
 const PICTURE_WIDTH = 420;
 const PICTURE_HEIGHT = 290;

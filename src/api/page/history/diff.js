@@ -1,8 +1,8 @@
 // Shows the lines that differ between two values.
 
-import { make } from "./dom.js";
-import { counted, sizeText } from "./format.js";
-import { textOf } from "./value.js";
+import { make } from "../base/dom.js";
+import { counted, sizeText } from "../base/format.js";
+import { textOf } from "../keys/value.js";
 
 /** @typedef {{mark: " " | "-" | "+", text: string}} DiffLine */
 
