@@ -105,6 +105,9 @@ pub(crate) struct Query<'a> {
     pub(crate) with_values: bool,
 }
 
+/// Whether a change is wanted.
+pub(crate) type Selector<'a, C> = &'a mut dyn FnMut(&C) -> bool;
+
 #[derive(Deserialize)]
 struct PageJson<C> {
     changes: Vec<C>,
@@ -162,6 +165,16 @@ impl Call<'_> {
     pub(crate) fn each_history_page<C: DeserializeOwned, E: From<Error>>(
         &mut self,
         query: &Query<'_>,
+        take: impl FnMut(&mut Self, Vec<C>) -> Result<(), E>,
+    ) -> Result<u64, E> {
+        self.each_selected_page(query, None, take)
+    }
+
+    /// Like [`Call::each_history_page`], with only the changes that `selector` accepts. The limit counts those.
+    pub(crate) fn each_selected_page<C: DeserializeOwned, E: From<Error>>(
+        &mut self,
+        query: &Query<'_>,
+        mut selector: Option<Selector<'_, C>>,
         mut take: impl FnMut(&mut Self, Vec<C>) -> Result<(), E>,
     ) -> Result<u64, E> {
         let mut left = query.limit.unwrap_or(usize::MAX);
@@ -169,14 +182,18 @@ impl Call<'_> {
         let mut dropped = 0;
         loop {
             let is_later_page = after.is_some();
-            let limit = left.min(PAGE_KEYS_DEFAULT);
+            let limit = if selector.is_some() { PAGE_KEYS_DEFAULT } else { left.min(PAGE_KEYS_DEFAULT) };
             let request = query.request().parameter("limit", limit).maybe_parameter("after", after);
-            let page: PageJson<C> = self.execute_at_level_3(request)?.parse()?;
+            let mut page: PageJson<C> = self.execute_at_level_3(request)?.parse()?;
 
             if query.revision.is_some() && is_later_page && page.changes.is_empty() && page.next.is_none() {
                 dropped = dropped.max(self.count_dropped(query)?);
             }
 
+            if let Some(accepts) = &mut selector {
+                page.changes.retain(accepts);
+                page.changes.truncate(left);
+            }
             left = left.saturating_sub(page.changes.len());
             after = page.next;
             dropped = dropped.max(page.dropped);

@@ -1,6 +1,7 @@
 //! Who changed a key, and what was there: `keva history`, `get --at`, `keys --writers` and `rm --forget`.
 
 mod erasure;
+mod filters;
 mod if_changed;
 mod rewind;
 #[cfg(feature = "tls")]
@@ -86,6 +87,7 @@ pub(crate) fn assert_history_needs_upgrade(shell: &Shell, key: &str, advice: &st
         &["history", key][..],
         &["history", "--prefix", key, "--diff"],
         &["history", "--json"],
+        &["history", "--since", "1d", "--writer", "web"],
         &["undo", key],
         &["undo", key, "--last-change"],
         &["undo", "--prefix", key, "--to", "10m"],

@@ -55,17 +55,22 @@ impl Change {
     }
 }
 
-/// The error for a query that has found nothing.
-pub(super) fn nothing_found(query: &Query<'_>) -> Failure {
+/// What follows "no change" in a message: ` of "db" at revision 12`.
+pub(super) fn describe_query(query: &Query<'_>) -> String {
     let keys = match query.scope {
         Scope::Key(key) => format!(" of {key:?}"),
         Scope::Prefix(prefix) => format!(" of a key that begins with {prefix:?}"),
         Scope::All => String::new(),
     };
-    let write = match query.revision {
-        Some(revision) => format!(" at revision {revision}"),
-        None => String::new(),
-    };
+    match query.revision {
+        Some(revision) => format!("{keys} at revision {revision}"),
+        None => keys,
+    }
+}
+
+/// The error for a query that has found nothing.
+pub(super) fn nothing_found(query: &Query<'_>) -> Failure {
+    let subject = describe_query(query);
     let hint = match query.scope {
         Scope::Key(_) => "for the keys below a prefix use keva history --prefix, and for a revision --rev; ",
         Scope::Prefix(_) | Scope::All => "",
@@ -75,7 +80,7 @@ pub(super) fn nothing_found(query: &Query<'_>) -> Failure {
         None => "",
     };
     Failure::no(format!(
-        "the history has no change{keys}{write}; {hint}keva status shows how far back it reaches{repeats}"
+        "the history has no change{subject}; {hint}keva status shows how far back it reaches{repeats}"
     ))
 }
 

@@ -4,15 +4,18 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 
 use clap::{Args, value_parser};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::cli::failure::Failure;
 use crate::cli::history::changes::{nothing_found, scope_of, warn_of_dropped};
+use crate::cli::history::filter::Filter;
+use crate::cli::history::moment::Moment;
 use crate::cli::history::{diff, next_command};
-use crate::cli::process::output::{has_colours, print, print_json, print_line};
+use crate::cli::process::output::{has_colours, print, print_json, print_line, warn};
 use crate::cli::process::table::{UNKNOWN, aligned, counted, quoted};
-use crate::client::Client;
-use crate::client::history::{Change, Changes, Previous, Query, Scope};
+use crate::client::history::{Change, Previous, Query, Scope};
+use crate::client::{Call, Client};
 use crate::config::units::{parse_bytes, show_bytes};
 
 const COLUMNS: [&str; 7] = ["REVISION", "TIME", "WRITER", "CHANGE", "SIZE", "BEFORE", "KEY"];
@@ -26,6 +29,7 @@ a time to live have none. keva status shows how far back the history reaches.
 Examples:
   keva history app/db --diff
   keva history --prefix app/ --limit 20
+  keva history --since 1d --writer deploy
   keva history --keep 32MiB --access-file root.access
 
 Exit codes:
@@ -44,6 +48,15 @@ pub struct History {
     #[arg(long, value_name = "REVISION", value_parser = value_parser!(u64).range(1..))]
     rev: Option<u64>,
 
+    /// Show only the changes since this time: how long ago, as in 10m or 1d, or a time with its zone, as in
+    /// 2026-12-26T08:00:00Z
+    #[arg(long, value_name = "TIME", value_parser = Moment::parse_start)]
+    since: Option<Moment>,
+
+    /// Show only the changes by this writer: the name of a token, or the IP address of a client without one
+    #[arg(long, value_name = "NAME", value_parser = writer)]
+    writer: Option<String>,
+
     /// Show only the newest N changes
     #[arg(long, value_name = "N")]
     limit: Option<NonZeroUsize>,
@@ -58,7 +71,7 @@ pub struct History {
 
     /// Set how much history the cluster keeps: 8MiB at first, at most 256MiB; 0 drops all and keeps none
     #[arg(long, value_name = "SIZE", value_parser = size)]
-    #[arg(conflicts_with_all = ["key", "prefix", "rev", "limit", "diff", "json"])]
+    #[arg(conflicts_with_all = ["key", "prefix", "rev", "since", "writer", "limit", "diff", "json"])]
     keep: Option<u64>,
 }
 
@@ -68,6 +81,13 @@ fn size(text: &str) -> Result<u64, String> {
         return Err(String::from("it is a size, not a number of changes; write 512KiB, 32MiB or 0"));
     }
     Ok(bytes)
+}
+
+fn writer(text: &str) -> Result<String, String> {
+    if text.is_empty() {
+        return Err(String::from("it is empty; is a variable not set?"));
+    }
+    Ok(text.to_owned())
 }
 
 impl History {
@@ -83,16 +103,26 @@ impl History {
             limit: self.limit.map(NonZeroUsize::get),
             with_values: self.diff,
         };
+        let mut filter = Filter::new(&mut client, self.since, self.writer.as_deref())?;
         let Printed { count, dropped } = if self.json {
-            print_json_lines(&mut client, &query)?
+            print_json_lines(&mut client, &query, &mut filter)?
         } else if self.diff {
-            print_diffs(&mut client, &query)?
+            print_diffs(&mut client, &query, &mut filter)?
         } else {
-            print_table(&mut client, &query)?
+            print_table(&mut client, &query, &mut filter)?
         };
 
+        if count == 0 && filter.is_set() {
+            return Err(filter.nothing_found(&mut client, &query));
+        }
         if count == 0 {
             return Err(nothing_found(&query));
+        }
+        // A limit or a revision does not ask for all changes since the time.
+        if query.limit != Some(count) && self.rev.is_none() {
+            for gap in filter.gaps(&mut client) {
+                warn(&gap);
+            }
         }
         if let Some(revision) = self.rev
             && self.key.is_none()
@@ -112,15 +142,50 @@ fn set_keep(client: &mut Client, bytes: u64) -> Result<(), Failure> {
     print_line(format!("the cluster keeps up to {} of history", show_bytes(keep)))
 }
 
-/// The number of changes that were printed, and [`Changes::dropped`].
+/// The number of changes that were printed, and how many of the write the history has dropped.
 struct Printed {
     count: usize,
     dropped: u64,
 }
 
-fn print_json_lines(client: &mut Client, query: &Query<'_>) -> Result<Printed, Failure> {
+/// A change in one of the forms in which it is read.
+trait ChangeForm: DeserializeOwned {
+    fn passes(&self, filter: &mut Filter<'_>) -> bool;
+}
+
+impl ChangeForm for Change {
+    fn passes(&self, filter: &mut Filter<'_>) -> bool {
+        filter.accepts(&self.key, self.writer.as_deref(), self.written.as_deref())
+    }
+}
+
+impl ChangeForm for Value {
+    fn passes(&self, filter: &mut Filter<'_>) -> bool {
+        let key = self["key"].as_str().unwrap_or_default();
+        filter.accepts(key, self["writer"].as_str(), self["written"].as_str())
+    }
+}
+
+/// Calls `take` with the changes of each page that pass the filter. Returns [`Printed::dropped`].
+fn each_page<C: ChangeForm>(
+    client: &mut Client,
+    query: &Query<'_>,
+    filter: &mut Filter<'_>,
+    take: impl FnMut(&mut Call<'_>, Vec<C>) -> Result<(), Failure>,
+) -> Result<u64, Failure> {
+    if !filter.is_set() {
+        return client.call().each_history_page(query, take);
+    }
+    client.call().each_selected_page(query, Some(&mut |change: &C| change.passes(filter)), take)
+}
+
+fn print_json_lines(
+    client: &mut Client,
+    query: &Query<'_>,
+    filter: &mut Filter<'_>,
+) -> Result<Printed, Failure> {
     let mut count = 0;
-    let dropped = client.call().each_history_page(query, |_, changes: Vec<Value>| {
+    let dropped = each_page(client, query, filter, |_, changes: Vec<Value>| {
         count += changes.len();
         let lines: String = changes.iter().map(|change| format!("{change}\n")).collect();
         print_json(lines.as_bytes())
@@ -128,10 +193,10 @@ fn print_json_lines(client: &mut Client, query: &Query<'_>) -> Result<Printed, F
     Ok(Printed { count, dropped })
 }
 
-fn print_diffs(client: &mut Client, query: &Query<'_>) -> Result<Printed, Failure> {
+fn print_diffs(client: &mut Client, query: &Query<'_>, filter: &mut Filter<'_>) -> Result<Printed, Failure> {
     let has_colours = has_colours();
     let mut count = 0;
-    let dropped = client.call().each_history_page::<_, Failure>(query, |call, changes: Vec<Change>| {
+    let dropped = each_page(client, query, filter, |call, changes: Vec<Change>| {
         for change in &changes {
             let gap = if count == 0 { "" } else { "\n" };
             let text = diff::describe(call, change, has_colours)?;
@@ -144,8 +209,12 @@ fn print_diffs(client: &mut Client, query: &Query<'_>) -> Result<Printed, Failur
 }
 
 /// Reads all pages first, because the widest cell decides the width of its column.
-fn print_table(client: &mut Client, query: &Query<'_>) -> Result<Printed, Failure> {
-    let Changes { changes, dropped } = client.call().history(query)?;
+fn print_table(client: &mut Client, query: &Query<'_>, filter: &mut Filter<'_>) -> Result<Printed, Failure> {
+    let mut changes = Vec::new();
+    let dropped = each_page(client, query, filter, |_, page: Vec<Change>| {
+        changes.extend(page);
+        Ok(())
+    })?;
     if changes.is_empty() {
         return Ok(Printed { count: 0, dropped });
     }

@@ -6,6 +6,7 @@
 
 pub(crate) mod changes;
 pub(crate) mod diff;
+mod filter;
 mod last_change;
 pub(crate) mod list;
 mod moment;

@@ -1,5 +1,5 @@
-//! Finds the revision for the time of `keva undo --to`. Only revisions order writes, so a time counts only if
-//! the clocks agree with each other and with the revisions.
+//! The times of `keva undo --to` and `keva history --since`. Only revisions order writes, so an undo accepts a
+//! time only if the clocks agree with each other and with the revisions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -44,6 +44,34 @@ impl Moment {
         })
     }
 
+    /// For `--since`, which takes a revision in `keva watch`.
+    pub(super) fn parse_start(text: &str) -> Result<Moment, String> {
+        if text.trim().parse::<f64>().is_ok() {
+            return Err(format!("it is a time, not a revision, and needs a unit; write {text}m for minutes"));
+        }
+        Moment::parse(text)
+    }
+
+    /// The second at which a list of changes begins. The cluster's clock has dated them, so this host's does not
+    /// count.
+    pub(super) fn start_s(self, client: &mut Client) -> Result<u64, Failure> {
+        let now_s = cluster_time(client)?.as_secs();
+        let time_s = self.seconds(now_s);
+        // A script may pass the present time of its own clock.
+        if time_s > now_s + CLOCK_DIFFERENCE_S_MAX {
+            return Err(in_the_future(time_s, now_s));
+        }
+        Ok(time_s)
+    }
+
+    /// Seconds since 1970.
+    fn seconds(self, now_s: u64) -> u64 {
+        match self {
+            Moment::Ago(time) => now_s.saturating_sub(time.as_secs()),
+            Moment::At(time) => seconds_of(time),
+        }
+    }
+
     /// The last revision that is known to be no later than this moment. `changes` are those of the scope.
     pub(super) fn revision(
         self,
@@ -52,16 +80,9 @@ impl Moment {
         changes: &[Change],
     ) -> Result<u64, Failure> {
         let now_s = agreed_time_s(client)?;
-        let time_s = match self {
-            Moment::Ago(time) => now_s.saturating_sub(time.as_secs()),
-            Moment::At(time) => seconds_of(time),
-        };
+        let time_s = self.seconds(now_s);
         if time_s > now_s {
-            return Err(Failure::usage(format!(
-                "{} is in the future: it is {} now; check the time zone",
-                time_text(time_s),
-                time_text(now_s)
-            )));
+            return Err(in_the_future(time_s, now_s));
         }
 
         let mut boundary = Boundary { time_s, last_before: 0, first_after: u64::MAX };
@@ -72,20 +93,30 @@ impl Moment {
     }
 }
 
+fn in_the_future(time_s: u64, now_s: u64) -> Failure {
+    Failure::usage(format!(
+        "{} is in the future: it is {} now; check the time zone",
+        time_text(time_s),
+        time_text(now_s)
+    ))
+}
+
+/// The time of a change, in seconds since 1970.
+pub(super) fn parse_time_s(written: &str) -> Option<u64> {
+    written.parse().ok().map(seconds_of)
+}
+
 fn seconds_of(time: Timestamp) -> u64 {
     u64::try_from(time.as_second()).unwrap_or(0)
 }
 
-fn time_text(time_s: u64) -> String {
+pub(super) fn time_text(time_s: u64) -> String {
     Timestamp::UNIX_EPOCH.checked_add(Duration::from_secs(time_s)).unwrap_or(Timestamp::MAX).to_string()
 }
 
 /// The cluster's time in seconds since 1970, if this host's clock confirms it.
 fn agreed_time_s(client: &mut Client) -> Result<u64, Failure> {
-    let cluster_time = match leader_time(client) {
-        Some(time) => time,
-        None => client.call().wall_clock()?,
-    };
+    let cluster_time = cluster_time(client)?;
     let difference_s = cluster_time.as_secs().abs_diff(seconds_of(Timestamp::now()));
     if difference_s > CLOCK_DIFFERENCE_S_MAX {
         return Err(Failure::no(format!(
@@ -95,6 +126,13 @@ fn agreed_time_s(client: &mut Client) -> Result<u64, Failure> {
         )));
     }
     Ok(cluster_time.as_secs())
+}
+
+fn cluster_time(client: &mut Client) -> Result<Duration, Failure> {
+    match leader_time(client) {
+        Some(time) => Ok(time),
+        None => Ok(client.call().wall_clock()?),
+    }
 }
 
 /// The leader's clock dates the writes. `None` if the client's own node leads, or the leader does not answer.
@@ -116,8 +154,8 @@ struct Boundary {
 
 impl Boundary {
     fn add(&mut self, revision: u64, written: Option<&str>) {
-        let Some(Ok(time)) = written.map(str::parse) else { return };
-        if seconds_of(time) <= self.time_s {
+        let Some(time_s) = written.and_then(parse_time_s) else { return };
+        if time_s <= self.time_s {
             self.last_before = self.last_before.max(revision);
         } else {
             self.first_after = self.first_after.min(revision);
