@@ -60,6 +60,7 @@ mod settings;
 mod signals;
 #[cfg(feature = "tls")]
 mod slips;
+mod status_wait;
 mod stop_command;
 mod stored;
 mod strangers;

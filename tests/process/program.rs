@@ -76,7 +76,7 @@ pub(crate) fn save_directory(cluster: &mut Cluster, node: usize) -> impl FnOnce(
 }
 
 /// Waits until all threads of a child process have stopped after a pause.
-fn wait_stopped(pid: u32) {
+pub(crate) fn wait_stopped(pid: u32) {
     let child = WaitId::Pid(Pid::from_raw(pid.cast_signed()).expect("a process ID is never 0"));
     waitid(child, WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)
         .expect("it is a child");

@@ -11,5 +11,7 @@ pub(crate) mod init;
 pub(crate) mod pending_file;
 pub(crate) mod remove;
 pub(crate) mod status;
+mod status_check;
+mod status_wait;
 pub(crate) mod token;
 pub(crate) mod upgrade;

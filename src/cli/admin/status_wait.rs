@@ -1,0 +1,79 @@
+//! `keva status --wait`.
+//!
+//! Right after a host has stopped, the leader still counts its node as healthy, for up to an election timeout. A
+//! script would then restart the next host. So with `--strict`, each node must answer after the wait has begun.
+//! Without it, the readiness check is proof enough: it is a read that a majority has confirmed.
+
+use std::thread;
+use std::time::Duration;
+
+use crate::cli::admin::status_check::Check;
+use crate::cli::failure::Failure;
+use crate::cli::process::boot_time::BootTime;
+use crate::client::{Client, Error, Refusal};
+
+const PAUSE: Duration = Duration::from_millis(200);
+/// The last check gets this time even after the deadline, so that it can say what is wrong.
+const CHECK_TIME_MIN: Duration = Duration::from_secs(1);
+/// Only the leader hears from every node all the time. Without its view, the status must pass for this long, which
+/// lets the leader notice a silent node and tell the others.
+const CONFIRMATION_TIME: Duration = Duration::from_secs(3);
+
+/// Checks the cluster until it passes or the time is up, and returns the last check.
+pub(super) fn wait_for_pass(client: &mut Client, wait: Duration, is_strict: bool) -> Result<Check, Error> {
+    let began = BootTime::now();
+    let deadline = began + wait;
+    let mut failed_at = began;
+    loop {
+        let time = deadline.time_left().max(CHECK_TIME_MIN).min(client.timeout());
+        let mut result = Check::run(client, BootTime::now() + time, is_strict);
+        match &mut result {
+            Err(error) if is_permanent(error) => return result,
+            Ok(check) if check.failure.is_none() => {
+                if is_strict {
+                    check.failure = missing_proof(check, began, failed_at);
+                }
+                if check.failure.is_none() {
+                    return result;
+                }
+            }
+            _ => failed_at = BootTime::now(),
+        }
+
+        if deadline.has_passed() {
+            return result;
+        }
+        thread::sleep(PAUSE.min(deadline.time_left()));
+    }
+}
+
+/// Whether the user must correct the command. Other refusals can come from a proxy whose node is restarting.
+fn is_permanent(error: &Error) -> bool {
+    error.is_denied() || error.is_refused(Refusal::Invalid)
+}
+
+/// Fails a check that has passed, if it may describe the time before `began`.
+fn missing_proof(check: &Check, began: BootTime, failed_at: BootTime) -> Option<Failure> {
+    let cluster = &check.cluster;
+    let waited = check.asked_at.since(began);
+    let mut unheard = Vec::new();
+    let mut knows_all = cluster.leader.as_ref() == Some(&cluster.node);
+    for member in &cluster.members {
+        match member.last_contact_ms.map(Duration::from_millis) {
+            Some(silence) if silence <= waited => continue,
+            Some(_) => {}
+            None => knows_all = false,
+        }
+        unheard.push(member.identity.as_str());
+    }
+
+    let is_confirmed = !knows_all && check.asked_at.since(failed_at) >= CONFIRMATION_TIME;
+    if unheard.is_empty() || is_confirmed {
+        return None;
+    }
+    Some(Failure::no(format!(
+        "{} has not heard from {} since the wait began; wait longer",
+        cluster.node,
+        unheard.join(", ")
+    )))
+}
