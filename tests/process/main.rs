@@ -24,6 +24,7 @@ mod exit_codes;
 mod faults;
 #[cfg(feature = "tls")]
 mod file_systems;
+mod folders;
 #[cfg(feature = "tls")]
 mod followed_links;
 mod generated_pages;

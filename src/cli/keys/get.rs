@@ -8,7 +8,8 @@ use clap::{Args, value_parser};
 use crate::cli::duration::duration;
 use crate::cli::failure::Failure;
 use crate::cli::keys::listing::{Format, print_listing};
-use crate::cli::process::output::{print, print_json, print_line};
+use crate::cli::process::output::{is_attended, print, print_json, print_line};
+use crate::cli::slips::folders::{folder_hint, warn_of_awaited_folder};
 use crate::cli::slips::names::warn_of_pattern;
 use crate::client::Client;
 use crate::client::listing::{ListedKey, Listing};
@@ -58,6 +59,10 @@ impl Get {
     }
 
     fn print_one(&self, client: &mut Client, key: &str) -> Result<(), Failure> {
+        if self.wait.is_some() && is_attended() {
+            warn_of_awaited_folder(client, "get", key);
+        }
+
         let mut call = client.call();
         let found = match (self.at, self.wait) {
             (Some(revision), _) => Some(call.get_at(key, revision, self.stale)?),
@@ -70,7 +75,10 @@ impl Get {
             (Some(item), _) if self.revision => print_line(item.revision),
             (Some(item), _) => print_value(&item.value),
             (None, Some(default)) => print_value(default.as_bytes()),
-            (None, None) => Err(Failure::no(format!("there is no key \"{key}\""))),
+            (None, None) => {
+                let hint = folder_hint(client, key);
+                Err(Failure::no(format!("there is no key \"{key}\"{hint}")))
+            }
         }
     }
 

@@ -14,6 +14,7 @@ use crate::cli::process::output::{exit_when_output_closes, print_json, warn};
 use crate::cli::process::running_command::RunningCommand;
 use crate::cli::process::signals::Signals;
 use crate::cli::process::table::quoted;
+use crate::cli::slips::folders::warn_of_awaited_folder;
 use crate::cli::slips::names::warn_of_pattern;
 use crate::client::Client;
 use crate::client::watch::{Change, EventKind, Watched};
@@ -83,6 +84,9 @@ impl Watch {
 
         let prefix = self.prefix.as_deref().unwrap_or_default();
         warn_of_pattern(prefix);
+        if let Some(key) = &self.key {
+            warn_of_awaited_folder(&client, "watch", key);
+        }
         let watched = self.key.as_deref().map_or(Watched::Prefix(prefix), Watched::Key);
         if !has_command {
             return client

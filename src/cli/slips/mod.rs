@@ -6,5 +6,6 @@
 pub(super) mod delegated;
 pub(super) mod dry_run;
 pub(super) mod files;
+pub(super) mod folders;
 pub(super) mod lookup;
 pub(super) mod names;
