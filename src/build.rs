@@ -67,10 +67,32 @@ fn write_console_modules(folder: &str) -> io::Result<()> {
         if path.is_dir() {
             write_console_modules(&name)?;
         } else if file_name.ends_with(".js") {
-            write_compressed(&name, &fs::read_to_string(&path)?)?;
+            write_compressed(&name, &without_comments(&fs::read_to_string(&path)?))?;
         }
     }
     Ok(())
+}
+
+/// Removes the lines of a script that have only a comment. With the types in them, they are a fifth of it.
+fn without_comments(script: &str) -> String {
+    let mut code = String::new();
+    let mut is_in_block = false;
+    for line in script.split_inclusive('\n') {
+        let text = line.trim();
+        if is_in_block || text.starts_with("/**") {
+            let after_comment = text.split_once("*/").map(|(_, rest)| rest);
+            is_in_block = after_comment.is_none();
+            if let Some(rest) = after_comment
+                && !rest.is_empty()
+            {
+                code += rest;
+                code += "\n";
+            }
+        } else if !text.starts_with("//") {
+            code += line;
+        }
+    }
+    code
 }
 
 /// Writes the file that `compressed_text!(name)` includes.
