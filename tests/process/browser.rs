@@ -102,8 +102,10 @@ impl Console {
     fn download(&mut self, label: &str) -> Vec<u8> {
         let directory = tempfile::tempdir().expect("a scratch directory");
         self.browser.download_to(directory.path());
-        self.click(label);
-        let name = self.browser.run(&format!("control({}).download", json!(label)));
+        let label = json!(label);
+        self.browser.wait(&format!("control({label}) !== undefined"));
+        // In one step, because the name of a backup changes every minute.
+        let name = self.browser.run(&format!("click({label}) && control({label}).download"));
         let path = directory.path().join(name.as_str().expect("the link names its file"));
         // The browser may reserve the name with an empty file.
         wait_for("the download", || std::fs::read(&path).ok().filter(|content| !content.is_empty()))
