@@ -64,6 +64,7 @@ impl<S: NodeStorage> NodeState for Node<S> {
             member.host_name = self.member_names.of(node.id);
             if node.id == status.id {
                 member.patience = raft.patience();
+                member.cluster_name = raft.configuration().cluster_name.as_deref();
             }
             // A node without peers has not been told its address.
             let lacks_own_address = node.id == status.id && member.address == ADDRESS_UNKNOWN;

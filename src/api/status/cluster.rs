@@ -82,6 +82,9 @@ fn write<S: Serializer>(view: &NodeView<'_>, out: S) -> Result<S::Ok, S::Error> 
     json.serialize_entry("log_first", &status.log_start.index.next())?;
     json.serialize_entry("snapshot", &snapshot)?;
     json.serialize_entry("cluster", &status.cluster.map(|cluster| cluster.to_string()))?;
+    if let Some(name) = view.cluster_name() {
+        json.serialize_entry("cluster_name", name)?;
+    }
     json.serialize_entry("configuration", &status.configuration_index)?;
     json.serialize_entry("level", &status.level)?;
     json.serialize_entry("can_upgrade", &status.can_upgrade)?;

@@ -177,7 +177,10 @@ pub(crate) fn console(view: &NodeView<'_>) -> Response {
         topics = topics(),
         script = *SCRIPT,
     );
-    page(view.own_identity(), &body)
+    match view.cluster_name() {
+        Some(cluster) => page(&format!("{cluster} / {}", view.own_identity()), &body),
+        None => page(view.own_identity(), &body),
+    }
 }
 
 /// An error of `GET /` in a browser. After a `401`, the browser asks for the token, and shows this page if the

@@ -82,6 +82,11 @@ impl<'a> NodeView<'a> {
         self.member(self.status.id)?.patience
     }
 
+    /// The name that the operator has given the cluster.
+    pub(crate) fn cluster_name(&self) -> Option<&str> {
+        self.member(self.status.id)?.cluster_name
+    }
+
     /// The members that vote in elections and count toward a commit.
     pub(crate) fn voters(&self) -> impl Iterator<Item = &Member<'_>> {
         self.members.iter().filter(|member| member.votes)
@@ -173,6 +178,9 @@ pub struct Member<'a> {
     /// Known only for this node.
     #[serde(skip)]
     pub(crate) patience: Option<Patience>,
+    /// Known only for this node.
+    #[serde(skip)]
+    pub(crate) cluster_name: Option<&'a str>,
 }
 
 /// What every node knows of a member alike. All is null if it is down, or runs a release without reports.
@@ -236,6 +244,7 @@ impl<'a> Member<'a> {
             silent_ms: answered_at.max(heard_at).map(|time| now - time),
             trouble: Trouble::none(node.id),
             patience: None,
+            cluster_name: None,
         }
     }
 

@@ -1,7 +1,7 @@
 //! The view Cluster, and the line of health.
 
 use super::{Console, put, url};
-use support::cluster::Cluster;
+use support::cluster::{Cluster, ClusterOptions};
 
 fn name(position: usize) -> String {
     format!("host{}", position + 1)
@@ -76,4 +76,34 @@ fn a_node_without_a_majority_shows_its_copy_and_the_way_out() {
 
     cluster.node(0).kill();
     console.sees("This node has not answered since");
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn the_cluster_is_named_and_a_version_takes_one_line() {
+    let cluster = Cluster::start_with(&ClusterOptions::new(1).settings("cluster = 'home'\n"));
+    let Some(mut console) = Console::open(&format!("{}#/cluster", url(&cluster, 0))) else { return };
+    console.sees("Keva home host1");
+    console.sees("ID of home");
+    assert_eq!(console.browser.run("document.title"), "Cluster – Keva: home / host1");
+    console.check_view();
+
+    // A release has a longer version than the program of the tests.
+    let is_whole_line = "(() => {
+        const cell = document.querySelector('td.version');
+        cell.textContent = '0.4.0+20261226.080000.ebea0d0';
+        const range = document.createRange();
+        range.selectNodeContents(cell);
+        return range.getClientRects().length === 1 && cell.scrollWidth <= cell.clientWidth;
+    })()";
+    for width in [800, 1100, 1300, 1440] {
+        console.browser.emulate(width, "light");
+        assert_eq!(console.browser.run(is_whole_line), true, "{width} pixels");
+    }
+
+    let unnamed = Cluster::start(1);
+    let status = unnamed.client(0).ask("GET", "/v1/cluster", &[], b"").text();
+    let status: serde_json::Value = serde_json::from_str(&status).expect("JSON");
+    console.load(&url(&unnamed, 0));
+    console.sees(&format!("Keva cluster {} host1", &status["cluster"].as_str().expect("an ID")[..6]));
 }

@@ -28,14 +28,16 @@ import { byId, renew } from "./dom.js";
  * @property {string} node
  * @property {string | null} leader
  * @property {string | null} cluster
+ * @property {string} [cluster_name]
  * @property {number} term
  * @property {number} level
  * @property {number} keys
- * @property {{versions: number, oldest_written: string | null} | null} history
+ * @property {{versions: number, budget: number, oldest_written: string | null} | null} history
  * @property {Member[]} members
  */
 
 const STATUS_TIMEOUT_MS = 5000;
+const SHORT_ID_LENGTH = 6;
 
 /** It sends the event "change" after each attempt to read the state. */
 export const health = Object.assign(new EventTarget(), {
@@ -65,6 +67,13 @@ function showHealth(grade, text) {
   renew(byId("summary"), text);
 }
 
+/** A cluster without a name goes by the beginning of its ID. @param {Cluster} cluster */
+function showClusterName({ cluster, cluster_name }) {
+  const shortId = cluster && `cluster ${cluster.slice(0, SHORT_ID_LENGTH)}`;
+  renew(byId("cluster-name"), cluster_name ?? shortId);
+  byId("cluster-name").title = cluster ? `The cluster with the ID ${cluster}` : "";
+}
+
 export async function refreshHealth() {
   try {
     const response = await ask("/v1/cluster", {}, { signal: AbortSignal.timeout(STATUS_TIMEOUT_MS) });
@@ -73,6 +82,7 @@ export async function refreshHealth() {
     health.cluster = cluster;
     health.lostAt = null;
     connection.isCutOff = cluster.leader === null;
+    showClusterName(cluster);
 
     const [problem] = cluster.works ? cluster.problem_details : [];
     showHealth(gradeOf(cluster), problem ? `${cluster.summary}; ${problem.text}` : cluster.summary);

@@ -20,7 +20,7 @@ const MEMBER_COLUMNS = [
   ["Role", "role"],
   ["Behind", "number extra"],
   ["Disk", "verb extra"],
-  ["Version", "extra"],
+  ["Version", "version extra"],
   ["Action", "action wide"],
 ];
 
@@ -106,7 +106,7 @@ function memberRow(member, cluster) {
     make("td", { class: "role" }, make("span", { class: `badge ${role}` }, role)),
     make("td", { class: "number extra" }, seen.behind === null ? "" : seen.behind.toLocaleString("en")),
     make("td", { class: "verb extra" }, seen.disk_full !== null && disk),
-    make("td", { class: "quiet version extra" }, version),
+    make("td", { class: "quiet version extra", title: version ?? undefined }, version),
     make(
       "td",
       { class: "action wide" },
@@ -130,13 +130,14 @@ function gaugeOf(title, used, limit) {
 }
 
 /** @param {Cluster} cluster */
-function figuresOf({ keys, history, node }) {
+function figuresOf({ cluster, cluster_name, keys, history, node }) {
   const disk = latestMetric("keva_disk_bytes");
   const free = latestMetric("keva_disk_free_bytes") ?? 0;
   const oldest = history?.oldest_written;
   return make(
     "dl",
     { class: "card figures" },
+    cluster && figureOf(cluster_name ? `ID of ${cluster_name}` : "ID of the cluster", cluster),
     figureOf("Data", `${counted(keys, "key")}, ${sizeText(latestMetric("keva_data_bytes") ?? 0)}`),
     history &&
       figureOf("History", counted(history.versions, "change"), oldest && ", from ", oldest && age(oldest)),
