@@ -9,8 +9,9 @@ use crate::cli::command_groups::COMMAND_GROUPS;
 use crate::cli::failure::Failure;
 use crate::cli::process::table::quoted;
 use crate::cli::slips::names::suggestion;
-use crate::help::search::{Section, search};
-use crate::help::{self, HelpPage, PAGES, index};
+use crate::help::lookup::{self, Found};
+use crate::help::search::Section;
+use crate::help::{self, HelpPage, PAGES};
 
 /// How many further sections a search names.
 const OTHER_SECTIONS_MAX: usize = 8;
@@ -45,10 +46,9 @@ fn look_up(query: &str, columns: Option<usize>) -> Result<String, Failure> {
         return Ok(page);
     }
 
-    let meanings = index::look_up(query);
-    let mut mentions = find_sections(query);
-    mentions.retain(|section| meanings.iter().all(|meaning| meaning.markdown != section.markdown));
-    let sections = [meanings.as_slice(), &mentions].concat();
+    let found = lookup::look_up(query);
+    let sections = found.all();
+    let Found { meanings, mentions } = found;
     if let Some(help) = command_help(query) {
         return Ok(help + &name_sections("In the manual:", &sections));
     }
@@ -92,20 +92,6 @@ fn command_help(words: &str) -> Option<String> {
         command = command.find_subcommand_mut(word)?;
     }
     Some(command.render_long_help().to_string())
-}
-
-/// A query that begins with the name of a page asks for a section of that page, if it has one with the other
-/// words.
-fn find_sections(query: &str) -> Vec<Section> {
-    if let Some((name, rest)) = query.split_once(' ')
-        && let Some(page) = help::find(name)
-    {
-        let sections = search(rest, Some(page));
-        if !sections.is_empty() {
-            return sections;
-        }
-    }
-    search(query, None)
 }
 
 /// The commands that show the first sections.

@@ -12,7 +12,7 @@ use crate::util::compressed::{CompressedText, compressed_text};
 static INDEX: CompressedText = compressed_text!("index.txt");
 
 /// The sections that the index has for a term, or else for another form of it.
-pub(crate) fn look_up(query: &str) -> Vec<Section> {
+pub(super) fn look_up(query: &str) -> Vec<Section> {
     // An option is not a subject: --wait is no question about waiting.
     if query.starts_with('-') {
         return Vec::new();

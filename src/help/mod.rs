@@ -4,7 +4,8 @@
 //! `build.rs` renders each page as HTML and as plain text. Only the line breaks for a terminal are computed
 //! at run time. `commands.md` and `settings.md` are generated: see `tests/process/generated_pages.rs`.
 
-pub(crate) mod index;
+mod index;
+pub(crate) mod lookup;
 pub(crate) mod search;
 mod terminal;
 

@@ -25,10 +25,33 @@ pub(crate) struct Section {
 }
 
 impl Section {
+    /// The title of a page, and its introduction.
+    pub(crate) fn first_of(page: &'static HelpPage) -> Section {
+        sections(page)[0]
+    }
+
     /// The heading, without Markdown marks.
     pub(crate) fn title(&self) -> String {
         let heading = self.markdown.lines().next().unwrap_or_default();
         heading.trim_start_matches(['#', ' ']).replace('`', "")
+    }
+
+    /// The ID that `build.rs` gives the heading in HTML.
+    pub(crate) fn anchor(&self) -> String {
+        let mut anchor = self.title().to_lowercase().replace(' ', "-");
+        anchor.retain(|character| character.is_alphanumeric() || matches!(character, '-' | '_'));
+        anchor
+    }
+
+    /// The beginning of the first paragraph, as plain text. Empty if there are only tables, lists and code.
+    pub(crate) fn excerpt(&self, words_max: usize) -> String {
+        let paragraph = self.cells.lines().skip(1).find(|line| line.matches('\t').count() == 1);
+        let mut words: Vec<&str> = paragraph.unwrap_or_default().split_whitespace().collect();
+        if words.len() > words_max {
+            words.truncate(words_max);
+            words.push("…");
+        }
+        words.join(" ")
     }
 
     /// See [`for_terminal`](super::for_terminal).
@@ -36,20 +59,19 @@ impl Section {
         terminal::fit(self.cells, columns)
     }
 
-    /// `None` if the section lacks one of the words.
-    fn score(&self, query: &[String]) -> Option<usize> {
-        let title = words(&self.title());
-        let text = words(self.markdown);
-        let prose = words(&self.markdown.split("```").step_by(2).collect::<String>());
+    /// `None` if the section lacks one of the words, or the `name` as it is written.
+    fn score(&self, name: &str, query: &[String]) -> Option<usize> {
+        let text = self.markdown.to_lowercase();
+        if !text.contains(name) || query.iter().any(|wanted| occurrences(&text, wanted) == 0) {
+            return None;
+        }
+
+        let title = self.title().to_lowercase();
+        let prose: String = text.split("```").step_by(2).collect();
         let mut score = if self.page.group.has_guides() { GUIDE_SCORE } else { 0 };
         for wanted in query {
-            let occurrences = |words: &[String]| words.iter().filter(|word| is_form_of(word, wanted)).count();
-            if occurrences(&text) == 0 {
-                return None;
-            }
-
-            score += occurrences(&prose).min(OCCURRENCES_MAX);
-            if occurrences(&title) > 0 {
+            score += occurrences(&prose, wanted);
+            if occurrences(&title, wanted) > 0 {
                 score += HEADING_SCORE;
             }
         }
@@ -57,9 +79,20 @@ impl Section {
     }
 }
 
+/// How often a text in lower case has a form of the word, up to [`OCCURRENCES_MAX`]. A node searches on its only
+/// thread, so the text is not split into words.
+fn occurrences(text: &str, wanted: &str) -> usize {
+    let matches = text.match_indices(stem(wanted)).filter(|(start, _)| {
+        let (before, rest) = text.split_at(*start);
+        let word = rest.split(|character: char| !character.is_alphanumeric()).next().unwrap_or(rest);
+        !before.ends_with(char::is_alphanumeric) && is_form_of(word, wanted)
+    });
+    matches.take(OCCURRENCES_MAX).count()
+}
+
 /// The sections of `page`, or of all pages, that have all words of the query. The best one comes first, and
 /// none is better than a section whose whole heading is the query.
-pub(crate) fn search(query: &str, page: Option<&HelpPage>) -> Vec<Section> {
+pub(super) fn search(query: &str, page: Option<&HelpPage>) -> Vec<Section> {
     // The parts of a name such as --if-changed or wait_time are common words.
     let is_name = !query.contains(' ') && (query.starts_with("--") || query.contains('_'));
     let name = if is_name { query.to_lowercase() } else { String::new() };
@@ -77,9 +110,7 @@ pub(crate) fn search(query: &str, page: Option<&HelpPage>) -> Vec<Section> {
         // The anchor of a link has lost the heading's punctuation, so it may have other gaps between words.
         if may_be_heading && words(&section.title()).concat() == query.concat() {
             found.push((usize::MAX, section));
-        } else if section.markdown.to_lowercase().contains(&name)
-            && let Some(score) = section.score(&query)
-        {
+        } else if let Some(score) = section.score(&name, &query) {
             found.push((score, section));
         }
     }
@@ -87,7 +118,7 @@ pub(crate) fn search(query: &str, page: Option<&HelpPage>) -> Vec<Section> {
     found.into_iter().map(|(_, section)| section).collect()
 }
 
-pub(super) fn words(text: &str) -> Vec<String> {
+pub(crate) fn words(text: &str) -> Vec<String> {
     let parts = text.split(|character: char| !character.is_alphanumeric());
     parts.filter(|part| !part.is_empty()).map(str::to_lowercase).collect()
 }
@@ -149,6 +180,8 @@ mod tests {
                 let title = section.title();
                 assert!(!title.contains('\''), "a list of sections puts this into quotes: {title}");
                 assert!(section.cells.lines().next().unwrap().contains(&title), "{}: {title}", page.name);
+                assert!(page.html().contains(&format!(" id=\"{}\"", section.anchor())), "{title}");
+                assert!(!section.excerpt(usize::MAX).contains('\x1b'), "{title}");
                 assert_eq!(search(&title, Some(page))[0].markdown, section.markdown, "{title}");
             }
         }

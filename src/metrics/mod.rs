@@ -91,6 +91,8 @@ pub struct Responses {
     counts: [Cell<u64>; CLASSES.len()],
     reads: RefCell<Histogram>,
     writes: RefCell<Histogram>,
+    /// A second of `time`, and the searches of the help in it.
+    help_searches: Cell<(u64, u32)>,
     /// The last clock reading. The clock is not read for each request, so a request that is answered before
     /// the next reading has the duration 0.
     pub time: Cell<Duration>,
@@ -101,6 +103,15 @@ impl Responses {
     pub fn count(&self, status: Status) {
         let class = usize::from(status.code / 100 - 1);
         self.counts[class].update(|count| count + 1);
+    }
+
+    /// Counts a search of the help, and returns how many there were in this second.
+    pub(crate) fn count_help_search(&self) -> u32 {
+        let second = self.time.get().as_secs();
+        let (counted_second, earlier) = self.help_searches.get();
+        let count = if counted_second == second { earlier.saturating_add(1) } else { 1 };
+        self.help_searches.set((second, count));
+        count
     }
 
     /// Records the duration of a read or write that arrived at `since`.

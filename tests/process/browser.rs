@@ -2,6 +2,7 @@
 
 mod access;
 mod cluster;
+mod help;
 mod keys;
 mod locks_and_changes;
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster;
 pub(crate) mod health;
+pub(crate) mod help_search;
 mod links;
 pub(crate) mod metrics;
 pub(crate) mod page;

@@ -88,9 +88,17 @@ static POLICY: LazyLock<String> = LazyLock::new(|| {
          base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
     )
 });
+/// The help has no script, and its search is a form.
+static MANUAL_POLICY: LazyLock<String> = LazyLock::new(|| {
+    let style = sha256_base64(STYLE.as_bytes());
+    format!(
+        "default-src 'none'; style-src 'sha256-{style}'; base-uri 'none'; form-action 'self'; \
+         frame-ancestors 'none'"
+    )
+});
 
 /// Escapes text for HTML content and attribute values.
-fn escaped(text: &str) -> String {
+pub(super) fn escaped(text: &str) -> String {
     let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
     text.replace('"', "&quot;").replace('\'', "&#39;")
 }
@@ -121,9 +129,15 @@ fn page(title: &str, body: &str) -> Response {
     Response { policy: Some(&POLICY), is_negotiated: true, ..Response::new(Status::OK, HTML, page) }
 }
 
-/// A page of the help, beside the list of topics.
-fn manual(title: &str, article: &str) -> Response {
-    page(title, &format!(include_str!("../page/html/manual.html"), topics = topics(), article = article))
+/// A page of the help, beside the list of topics. `search` is the text in the search field.
+pub(super) fn manual(title: &str, search: &str, article: &str) -> Response {
+    let body = format!(
+        include_str!("../page/html/manual.html"),
+        search = escaped(search),
+        topics = topics(),
+        article = article
+    );
+    Response { policy: Some(&MANUAL_POLICY), ..page(title, &body) }
 }
 
 /// `GET /help`.
@@ -131,7 +145,21 @@ pub(crate) fn help_index(is_html: bool) -> Response {
     if !is_html {
         return text(&format!("{ROOT}\nHelp pages at /help/TOPIC:\n{}", help::list()));
     }
-    manual("help", &format!(include_str!("../page/html/help.html"), api = escaped(ROOT)))
+    let article = format!(include_str!("../page/html/help.html"), guides = guides(), api = escaped(ROOT));
+    manual("help", "", &article)
+}
+
+/// The pages with their descriptions, group by group.
+fn guides() -> String {
+    let mut lists = String::new();
+    for pages in help::groups() {
+        lists += &format!("<h2>{}</h2>\n<dl>\n", pages[0].group.title());
+        for HelpPage { name, about, .. } in pages {
+            lists += &format!("<dt><a href=\"/help/{name}\">{name}</a></dt><dd>{about}</dd>\n");
+        }
+        lists += "</dl>\n";
+    }
+    lists
 }
 
 /// The help topics as list items, below the titles of their groups.
@@ -151,7 +179,7 @@ pub(crate) fn help_topic(topic: &str, is_html: bool) -> Option<Response> {
     if !is_html {
         return help::text(topic).map(text);
     }
-    Some(manual(&format!("help {topic}"), help::html(topic)?))
+    Some(manual(&format!("help {topic}"), "", help::html(topic)?))
 }
 
 /// The console. It states the cluster's health even without its script.

@@ -8,8 +8,8 @@ use crate::api::request::target::no_such_path;
 use crate::api::responder::{Answer, NodeState, Page, Responder, failure};
 use crate::api::status::cluster::{no_such_node, render_remove, render_transfer};
 use crate::api::status::health::{check_cluster_health, render_ready};
-use crate::api::status::page;
 use crate::api::status::view::NodeView;
+use crate::api::status::{help_search, page};
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, TEXT};
@@ -88,7 +88,15 @@ pub(crate) fn root(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Pr
 
 /// `/help`.
 pub(crate) fn help_index(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
-    constant(head, query, page::help_index(prefers_html(head)))
+    check_method(head, ALLOW_READ)?;
+    let query = Query::parse(query, &help_search::PARAMETERS)?;
+    query.timeout_ms()?;
+
+    let response = match query.get("search").map(str::trim) {
+        None | Some("") => page::help_index(prefers_html(head)),
+        Some(words) => help_search::results(words, prefers_html(head)),
+    };
+    Ok(Action::Answer(Ok(response)))
 }
 
 /// `/help/TOPIC`.

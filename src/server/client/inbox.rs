@@ -8,6 +8,7 @@ use crate::api::auth::own_cluster::ExpectedCluster;
 use crate::api::request::headers::has_heartbeat;
 use crate::api::responder::ErrorForm;
 use crate::api::route::{complete, error_form, route};
+use crate::api::status::help_search::limit_searches;
 use crate::api::{Action, Grant, HttpRequest, LastToken, Routed, token_of};
 use crate::http::body::BodyDecoder;
 use crate::http::framing::{BodyLength, Framing, is_continue};
@@ -348,6 +349,7 @@ impl Inbox {
             let detail = "this server supports only Expect: 100-continue";
             return Err(Problem::new(Status::EXPECTATION_FAILED, "unknown-expectation", detail));
         }
+        limit_searches(head, &context.responses)?;
 
         let length = framing.length;
         let value_bytes_max = context.limits.value_bytes_max;

@@ -1,7 +1,7 @@
 // The view "Help": the pages of `/help`, with links that stay in the console.
 
 import { ask, messageOf } from "../base/api.js";
-import { byId, make } from "../base/dom.js";
+import { byId, make, nameInput } from "../base/dom.js";
 import { addressOf } from "../base/links.js";
 import { showFailure } from "../base/live.js";
 
@@ -18,11 +18,12 @@ function keepLinksInConsole(parent, shownTopic) {
   }
 }
 
-/** @param {string} topic @param {AbortSignal} signal */
-async function readArticle(topic, signal) {
+/** The page, or with `search` the sections that have those words. @param {string} topic @param {string} search @param {AbortSignal} signal */
+async function readArticle(topic, search, signal) {
+  const path = search ? "/help" : `/help/${encodeURIComponent(topic)}`;
   const response = await ask(
-    `/help/${encodeURIComponent(topic)}`,
-    {},
+    path,
+    { search: search || undefined },
     { headers: { Accept: "text/html" }, signal },
   );
   const article = new DOMParser().parseFromString(await response.text(), "text/html").getElementById("help");
@@ -43,18 +44,37 @@ async function readArticle(topic, signal) {
   return article;
 }
 
+/** @param {string} search */
+function helpSearchForm(search) {
+  const input = nameInput({
+    type: "search",
+    "aria-label": "Search the help",
+    placeholder: "Search the help",
+  });
+  input.value = search;
+  const form = make("form", { role: "search", class: "toolbar" }, input, make("button", {}, "Search"));
+  form.addEventListener("submit", (event) => {
+    event.preventDefault();
+    location.hash = addressOf("help", { search: input.value.trim() || undefined });
+  });
+  return form;
+}
+
 /** @param {HTMLElement} view @param {URLSearchParams} parameters @param {AbortSignal} viewSignal */
 export async function showHelp(view, parameters, viewSignal) {
   const topic = parameters.get("topic") ?? FIRST_TOPIC;
+  const search = parameters.get("search")?.trim() ?? "";
   const template = /** @type {HTMLTemplateElement} */ (byId("topics"));
   const topics = make("nav", { "aria-label": "Topics" }, template.content.cloneNode(true));
-  topics.querySelector(`[href="/help/${CSS.escape(topic)}"]`)?.setAttribute("aria-current", "page");
+  if (!search) {
+    topics.querySelector(`[href="/help/${CSS.escape(topic)}"]`)?.setAttribute("aria-current", "page");
+  }
   keepLinksInConsole(topics, topic);
-  const manual = make("div", { class: "manual" }, topics);
+  const manual = make("div", { class: "manual" }, helpSearchForm(search), topics);
   view.append(manual);
 
   try {
-    manual.append(await readArticle(topic, viewSignal));
+    manual.append(await readArticle(topic, search, viewSignal));
   } catch (error) {
     if (!viewSignal.aborted) {
       showFailure(`There is no help here: ${messageOf(error)}`);
