@@ -2,6 +2,7 @@
 
 mod access;
 mod cluster;
+mod folders;
 mod help;
 mod keys;
 mod locks_and_changes;

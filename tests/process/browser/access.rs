@@ -68,7 +68,12 @@ fn check_narrow_offers(console: &mut Console) {
     console.sees("visits/a 1");
     assert!(console.shows("app/a 1") && !console.shows("other/a"));
 
-    console.click("app/a");
+    console.fill("Search names", "");
+    console.click("app/");
+    console.sees("Keys app/");
+    console.sees("a 1 1 B");
+    assert!(!console.offers("Delete folder"));
+    console.click("a");
     console.sees("revision");
     assert!(console.offers("Download") && !console.shows("Versions") && !console.shows("root"));
     assert!(!console.offers("Save") && !console.offers("Delete") && !console.offers("Upload"));
@@ -83,6 +88,9 @@ fn check_narrow_offers(console: &mut Console) {
     console.click("Changes");
     console.sees("root created visits/a");
     assert!(console.shows("web created visits/b") && !console.shows("app/a"));
+    console.fill("Writer", "root");
+    console.browser.wait("!pageText().includes('visits/b')");
+    assert!(console.shows("root created visits/a"));
     console.click("Locks");
     console.sees("Nothing is held");
     console.click("Cluster");

@@ -98,3 +98,40 @@ fn an_undo_brings_back_only_what_was_not_written_since() {
     console.answer("service/web/port gets its earlier value: 80", "Undo");
     console.sees("Undone for 1 key.");
 }
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn the_filters_of_the_changes_are_kept_in_the_url() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    for number in 0..11 {
+        put(&mut client, "busy", &number.to_string());
+    }
+    put(&mut client, "quiet", "1");
+    let address = format!("{}#/changes?search=quiet&writer=127.0.0.1&since=1d", url(&cluster, 0));
+    let Some(mut console) = Console::open(&address) else { return };
+    console.sees("127.0.0.1 created quiet");
+    console.sees("The history reaches back only to");
+    console.has_value("Since", "1d");
+    assert!(!console.shows("busy") && !console.shows("may be missing"));
+
+    console.fill("Search names", "");
+    console.sees("earlier ones of 1 key may be missing");
+    console.check_view();
+    console.fill("Writer", "<img>");
+    console.sees("No recent change was made by <img> since");
+    assert_eq!(console.browser.run("location.hash"), "#/changes?writer=%3Cimg%3E&since=1d");
+
+    console.fill("Writer", "");
+    for (since, text) in [
+        ("10", "Since needs a time"),
+        ("2020-01-01T09:00+01:00", "created quiet"),
+        ("2020-02-30T08:00Z", "Since needs a time"),
+        ("2999-01-01T08:00Z", "That time is in the future"),
+        ("2020-01-01T08:00", "Since needs a time"),
+        ("1ms", "No change matches"),
+    ] {
+        console.fill("Since", since);
+        console.sees(text);
+    }
+}

@@ -11,17 +11,19 @@ const ACTING = "acting";
 
 let noticeTimer = 0;
 
+export function clearNotice() {
+  byId("notice").replaceChildren();
+}
+
 /** A failure stays until it is closed. @param {string} text @param {"good" | "bad" | "busy"} kind */
 export function tell(text, kind = "good") {
-  const area = byId("notice");
-  const close = () => area.replaceChildren();
-  area.replaceChildren(
-    make("p", { class: kind }, make("span", {}, text), kind === "bad" && button("Close", close)),
+  byId("notice").replaceChildren(
+    make("p", { class: kind }, make("span", {}, text), kind === "bad" && button("Close", clearNotice)),
   );
 
   clearTimeout(noticeTimer);
   if (kind === "good") {
-    noticeTimer = setTimeout(close, SUCCESS_SHOWN_MS);
+    noticeTimer = setTimeout(clearNotice, SUCCESS_SHOWN_MS);
   }
 }
 
@@ -35,7 +37,7 @@ export async function act(outcome, action) {
   }
 
   document.body.classList.add(ACTING);
-  byId("notice").replaceChildren();
+  clearNotice();
   try {
     const text = await action();
     if (text) {

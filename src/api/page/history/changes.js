@@ -1,18 +1,26 @@
 // The view "Changes": the latest writes, newest first. All that one write has changed is one row.
 
 /** @import {Change} from "../base/api.js" */
+/** @import {ChangeFilter} from "./filter.js" */
 import { historyPages, KEYS_PATH } from "../base/api.js";
-import { button, code, emptyState, make, nameInput, renew, table } from "../base/dom.js";
+import { button, code, emptyState, field, make, nameInput, renew, table } from "../base/dom.js";
 import { age, commonFolder, counted } from "../base/format.js";
 import { health } from "../base/health.js";
 import { addressOf, keyLink } from "../base/links.js";
 import { keepCurrent } from "../base/live.js";
 import { viewer } from "../base/session.js";
+import { isRecent, isSelected, nodeTimeMs, parseSince } from "./filter.js";
 import { canUndo, undoWrite } from "./undo.js";
 import { verbOf } from "./versions.js";
 
 /** @typedef {{changes: Change[], isComplete: boolean}} Write */
 
+/** @typedef {Record<"search" | "writer" | "since", HTMLInputElement>} FilterFields Named as in the URL. */
+
+const SINCE_EXAMPLES = ["10m", "1h", "1d", "7d"];
+/** The leader's clock may be a little ahead of this node's. */
+const CLOCK_DIFFERENCE_MS_MAX = 5000;
+const KEY_VERSIONS_MAX = 10;
 const WRITE_ROWS = 100;
 /** For each `WRITE_ROWS`. One deletion of a prefix can fill the whole history. */
 const HISTORY_PAGES_MAX = 6;
@@ -26,15 +34,22 @@ const CHANGE_COLUMNS = [
   ["Undo", "action"],
 ];
 
-/** @param {string} search @param {number} rowsMax @param {AbortSignal} signal */
-async function findWrites(search, rowsMax, signal) {
+/** Adds all recent changes to `seen`, selected or not. @param {ChangeFilter} filter @param {number} rowsMax @param {Change[]} seen @param {AbortSignal} signal */
+async function findWrites(filter, rowsMax, seen, signal) {
   /** @type {Write[]} */
   const writes = [];
   let pagesLeft = (HISTORY_PAGES_MAX * rowsMax) / WRITE_ROWS;
   let revision = 0;
   for await (const page of historyPages(KEYS_PATH, { limit: 1000 }, signal)) {
     revision ||= page.revision;
-    for (const change of page.changes.filter(({ key }) => key.toLowerCase().includes(search.toLowerCase()))) {
+    const recent = page.changes.filter((change) => isRecent(change, filter));
+    // One older change may only show a wrong clock, but a whole page of them is the end.
+    if (recent.length === 0 && page.changes.length > 0) {
+      break;
+    }
+    seen.push(...recent);
+
+    for (const change of recent.filter((change) => isSelected(change, filter))) {
       const last = writes.at(-1);
       if (last?.changes[0].revision === change.revision) {
         last.changes.push(change);
@@ -92,28 +107,115 @@ function writeRow(write, refresh) {
   );
 }
 
-/** @param {string} search */
-function noChanges(search) {
-  if (search) {
-    return emptyState("No change matches", "No recent change has ", code(search), " in its key.");
+/** @param {ChangeFilter} filter @param {boolean} hasMore */
+function noChanges({ search, writer, sinceMs }, hasMore) {
+  if (!search && !writer && sinceMs === null) {
+    return emptyState(
+      "No changes yet",
+      "Writes and deletions appear here, except those of keys with a time to live.",
+    );
   }
   return emptyState(
-    "No changes yet",
-    "Writes and deletions appear here, except those of keys with a time to live.",
+    "No change matches",
+    "No recent change",
+    ...(search ? [" has ", code(search), " in its key"] : [" was made"]),
+    ...(writer ? [search ? " and is by " : " by ", code(writer)] : []),
+    sinceMs !== null && ` since ${new Date(sinceMs).toLocaleString()}`,
+    hasMore ? ". Show more searches older changes." : ".",
   );
+}
+
+/** Why no list can be shown, or `null`. @param {ChangeFilter} filter */
+function obstacleToChanges({ sinceMs }) {
+  if (health.cluster?.history === null) {
+    return emptyState("This cluster keeps no history yet", "It begins after ", code("keva upgrade"), ".");
+  }
+  if (Number.isNaN(sinceMs)) {
+    const ago = ["Write how long ago, as in ", code("10m"), " or ", code("1d")];
+    return emptyState(
+      "Since needs a time",
+      ...ago,
+      ", or a time with its zone, as in ",
+      code("2026-12-26T08:00Z"),
+      ".",
+    );
+  }
+  if (sinceMs !== null && sinceMs > nodeTimeMs() + CLOCK_DIFFERENCE_MS_MAX) {
+    return emptyState("That time is in the future", "Check the date and the time zone.");
+  }
+  return null;
+}
+
+/** Says why changes since the time may be missing. @param {ChangeFilter} filter @param {Change[]} seen */
+function historyGaps(filter, seen) {
+  if (filter.sinceMs === null) {
+    return null;
+  }
+
+  const gaps = [];
+  const oldest = health.cluster?.history?.oldest_written;
+  if (oldest && Date.parse(oldest) > filter.sinceMs) {
+    gaps.push(`The history reaches back only to ${new Date(oldest).toLocaleString()}.`);
+  }
+
+  /** @type {Map<string, number>} */
+  const counts = new Map();
+  for (const { key } of seen.filter((change) => isSelected(change, { ...filter, writer: "" }))) {
+    counts.set(key, (counts.get(key) ?? 0) + 1);
+  }
+  const busy = [...counts.values()].filter((count) => count >= KEY_VERSIONS_MAX).length;
+  if (busy > 0) {
+    gaps.push(
+      `Only the last ${KEY_VERSIONS_MAX} changes of a key are kept, so earlier ones of ${counted(busy, "key")} may be missing.`,
+    );
+  }
+  return gaps.length > 0 && make("p", { class: "card warn", "data-id": "gaps" }, gaps.join(" "));
+}
+
+/** @param {URLSearchParams} parameters @returns {FilterFields} */
+function filterFields(parameters) {
+  const fields = {
+    search: nameInput({ type: "search", "aria-label": "Search names", placeholder: "Search names" }),
+    writer: nameInput({ list: "writers", placeholder: "any" }),
+    since: nameInput({ list: "times", placeholder: "as in 1d" }),
+  };
+  for (const [name, input] of Object.entries(fields)) {
+    input.value = parameters.get(name) ?? "";
+  }
+  return fields;
+}
+
+/** A time such as `1h` moves with the clock, so each refresh reads it again. @param {FilterFields} fields @returns {ChangeFilter} */
+function filterOf({ search, writer, since }) {
+  const time = since.value.trim();
+  return { search: search.value, writer: writer.value.trim(), sinceMs: time ? parseSince(time) : null };
+}
+
+/** @param {FilterFields} fields */
+function keepInAddress(fields) {
+  const query = Object.entries(fields).map(([name, input]) => [name, input.value || undefined]);
+  history.replaceState(null, "", addressOf("changes", Object.fromEntries(query)));
+}
+
+/** The entries of a `datalist`. @param {(string | undefined)[]} values */
+function suggestionsOf(values) {
+  return [...new Set(values)].map((value) => value && make("option", { value }));
 }
 
 /** @param {HTMLElement} view @param {URLSearchParams} parameters @param {AbortSignal} viewSignal */
 export function showChanges(view, parameters, viewSignal) {
-  const search = nameInput({ type: "search", "aria-label": "Search names", placeholder: "Search names" });
-  search.value = parameters.get("search") ?? "";
   const list = make("div", { class: "changes" });
-  const tools = make("div", { class: "toolbar" }, viewer.write.length > 0 && search);
+  const tools = make("div", { class: "toolbar" });
   view.append(make("div", { class: "heading" }, make("h1", { tabindex: -1 }, "Changes"), tools), list);
   if (viewer.write.length === 0) {
     list.append(emptyState("You may not see changes", "The history of a key needs the right to write it."));
     return;
   }
+
+  const fields = filterFields(parameters);
+  const writers = make("datalist", { id: "writers" });
+  const times = make("datalist", { id: "times" }, ...suggestionsOf(SINCE_EXAMPLES));
+  tools.append(fields.search, field("Writer", fields.writer), field("Since", fields.since), writers, times);
 
   let rowsMax = WRITE_ROWS;
   const showMore = () => {
@@ -121,22 +223,29 @@ export function showChanges(view, parameters, viewSignal) {
     refresh();
   };
   const refresh = keepCurrent(viewSignal, async (signal) => {
-    if (health.cluster?.history === null) {
-      renew(
-        list,
-        emptyState("This cluster keeps no history yet", "It begins after ", code("keva upgrade"), "."),
-      );
+    const filter = filterOf(fields);
+    const obstacle = obstacleToChanges(filter);
+    if (obstacle) {
+      renew(list, obstacle);
       return undefined;
     }
 
-    const { writes, revision, hasMore } = await findWrites(search.value, rowsMax, signal);
+    /** @type {Change[]} */
+    const seen = [];
+    const { writes, revision, hasMore } = await findWrites(filter, rowsMax, seen, signal);
     const rows = writes.map((write) => writeRow(write, refresh));
-    const more = hasMore && button("Show more", showMore, { class: "more" });
-    renew(list, rows.length > 0 ? table(CHANGE_COLUMNS, rows) : noChanges(search.value), more);
+    const content = rows.length > 0 ? table(CHANGE_COLUMNS, rows) : noChanges(filter, hasMore);
+    renew(
+      list,
+      historyGaps(filter, seen),
+      content,
+      hasMore && button("Show more", showMore, { class: "more" }),
+    );
+    renew(writers, ...suggestionsOf(seen.map(({ writer }) => writer).sort()));
     return { prefix: "", revision };
   });
-  search.addEventListener("input", () => {
-    history.replaceState(null, "", addressOf("changes", { search: search.value || undefined }));
+  tools.addEventListener("input", () => {
+    keepInAddress(fields);
     refresh();
   });
 }

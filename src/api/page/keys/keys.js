@@ -1,13 +1,15 @@
 // The view "Keys": one folder, or the keys below it that have a text in their name.
 
 /** @import {Folder, Listed} from "../base/api.js" */
+/** @import {FolderDeletion} from "./delete_folder.js" */
 import { isConflict, KEYS_PATH, keyPages, read } from "../base/api.js";
-import { button, code, emptyState, make, nameInput, renew, table } from "../base/dom.js";
+import { button, code, emptyState, focusHeading, make, nameInput, renew, table } from "../base/dom.js";
 import { age, counted, durationText, folderOf, sizeText } from "../base/format.js";
 import { addressOf, keyLink, pathHeading } from "../base/links.js";
 import { keepCurrent } from "../base/live.js";
 import { act, tell } from "../base/notices.js";
 import { mayWrite, readableParts, viewer } from "../base/session.js";
+import { deletedFolder, deleteFolder, mayDeleteFolder } from "./delete_folder.js";
 import { previewCell } from "./previews.js";
 import { putFile, uploadButton } from "./upload.js";
 
@@ -132,6 +134,27 @@ function homeFolder() {
   return parts.length === 1 && parts[0].endsWith("/") ? parts[0] : "";
 }
 
+/** @param {string} prefix @param {HTMLElement} search @param {HTMLElement} remove @param {() => void} refresh */
+function keyTools(prefix, search, remove, refresh) {
+  const base = folderOf(prefix);
+  const writable = mayWrite(prefix) ? prefix : viewer.write.find((part) => part.startsWith(prefix));
+  const create = make(
+    "a",
+    { href: addressOf("new", { prefix: writable }), class: "button primary" },
+    "New key",
+  );
+  const upload = mayWrite(base) && uploadButton("Upload", true, (files) => uploadNew(files, base, refresh));
+  const canSearch = readableParts(prefix).length > 0;
+  return make(
+    "div",
+    { class: "toolbar" },
+    canSearch && search,
+    upload,
+    remove,
+    writable !== undefined && create,
+  );
+}
+
 /** @param {HTMLElement} view @param {URLSearchParams} parameters @param {AbortSignal} viewSignal */
 export function showKeys(view, parameters, viewSignal) {
   const prefix = parameters.get("prefix") ?? homeFolder();
@@ -146,7 +169,18 @@ export function showKeys(view, parameters, viewSignal) {
   search.value = parameters.get("search") ?? "";
   const list = make("div");
   let rowsMax = KEY_ROWS;
+  /** @type {FolderDeletion | null} */
+  let deletion = null;
 
+  const onDeleted = (/** @type {FolderDeletion} */ done) => {
+    deletion = done;
+    focusHeading();
+    refresh();
+  };
+  const remove = button("Delete folder", () => deleteFolder(prefix, onDeleted), {
+    class: "danger",
+    hidden: true,
+  });
   const showMore = () => {
     rowsMax += KEY_ROWS;
     refresh();
@@ -158,7 +192,14 @@ export function showKeys(view, parameters, viewSignal) {
       ...keys.map((key) => keyRow(key, base, refresh)),
     ];
     const more = hasMore && button("Show more", showMore, { class: "more" });
-    renew(list, rows.length > 0 ? table(KEY_COLUMNS, rows) : noKeys(prefix, search.value), more);
+    // Beside the results of a search, the button would seem to delete only those.
+    remove.hidden = !mayDeleteFolder(prefix) || rows.length === 0 || search.value !== "";
+    if (rows.length > 0) {
+      deletion = null;
+      renew(list, table(KEY_COLUMNS, rows), more);
+    } else {
+      renew(list, deletion ? deletedFolder(prefix, deletion, refresh) : noKeys(prefix, search.value), more);
+    }
     return { prefix, revision };
   });
   search.addEventListener("input", () => {
@@ -167,20 +208,6 @@ export function showKeys(view, parameters, viewSignal) {
     refresh();
   });
 
-  const writable = mayWrite(prefix) ? prefix : viewer.write.find((part) => part.startsWith(prefix));
-  const create = make(
-    "a",
-    { href: addressOf("new", { prefix: writable }), class: "button primary" },
-    "New key",
-  );
-  const upload = mayWrite(base) && uploadButton("Upload", true, (files) => uploadNew(files, base, refresh));
-  const canSearch = readableParts(prefix).length > 0;
-  const tools = make(
-    "div",
-    { class: "toolbar" },
-    canSearch && search,
-    upload,
-    writable !== undefined && create,
-  );
+  const tools = keyTools(prefix, search, remove, refresh);
   view.append(make("div", { class: "heading" }, pathHeading(prefix), tools), list);
 }

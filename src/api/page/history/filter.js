@@ -1,0 +1,43 @@
+// Selects changes by key, writer and time, as `keva history --writer --since` does.
+
+/** @import {Change} from "../base/api.js" */
+import { connection } from "../base/api.js";
+
+/** @typedef {{search: string, writer: string, sinceMs: number | null}} ChangeFilter An empty text selects all. */
+
+/** @type {Record<string, number>} */
+const UNIT_MS = { ms: 1, s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 };
+const HOW_LONG_AGO = /^(\d+(?:\.\d+)?) *(ms|s|m|h|d)$/;
+const TIME_WITH_ZONE = /^(\d{4}-\d\d-\d\d)[T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:?\d\d)$/i;
+
+/** Milliseconds since 1970, by the node's clock. */
+export function nodeTimeMs() {
+  return Date.now() + connection.clockOffsetMs;
+}
+
+/** The start of the second that a text names. `NaN` if it is no time. @param {string} text */
+export function parseSince(text) {
+  const [, number, unit] = HOW_LONG_AGO.exec(text) ?? [];
+  const timeMs = unit ? nodeTimeMs() - Number(number) * UNIT_MS[unit] : parseTimeWithZone(text);
+  return Math.floor(timeMs / 1000) * 1000;
+}
+
+/** `Date.parse` alone accepts far more, such as "10" and the 30th of February. @param {string} text */
+function parseTimeWithZone(text) {
+  const [, day] = TIME_WITH_ZONE.exec(text) ?? [];
+  const isRealDay = day !== undefined && new Date(day).toJSON()?.startsWith(day);
+  return isRealDay ? Date.parse(text.toUpperCase().replace(" ", "T")) : Number.NaN;
+}
+
+/** A change without a time counts as older. @param {Change} change @param {ChangeFilter} filter */
+export function isRecent({ written }, { sinceMs }) {
+  return sinceMs === null || Date.parse(written ?? "") >= sinceMs;
+}
+
+/** @param {Change} change @param {ChangeFilter} filter */
+export function isSelected(change, filter) {
+  if (filter.writer && change.writer !== filter.writer) {
+    return false;
+  }
+  return isRecent(change, filter) && change.key.toLowerCase().includes(filter.search.toLowerCase());
+}

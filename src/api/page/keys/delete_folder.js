@@ -1,0 +1,137 @@
+// Deletes all keys of a folder in one write, so that one undo brings them back.
+
+import { ask, KEYS_PATH, keyPages } from "../base/api.js";
+import { button, code, make } from "../base/dom.js";
+import { counted } from "../base/format.js";
+import { health } from "../base/health.js";
+import { act, clearNotice, confirmAction, tell } from "../base/notices.js";
+import { mayWrite } from "../base/session.js";
+import { undoWrite } from "../history/undo.js";
+import { mayBeUsedByTool } from "./tools.js";
+
+/** @typedef {{count: number, revision: number}} FolderDeletion */
+
+/** What a version takes besides its key and its value, with room for a content type. */
+const VERSION_OVERHEAD_BYTES = 350;
+/** The versions of other keys may keep the rest of the history's budget. */
+const BUDGET_SHARE = 3 / 4;
+const FOLDER_NAMES_SHOWN_MAX = 5;
+
+/** Without its slash, `app` would also delete `apple/`. @param {string} prefix */
+export function mayDeleteFolder(prefix) {
+  return prefix.endsWith("/") && mayWrite(prefix);
+}
+
+/** Never from a node's own copy, which may be out of date. @param {string} prefix */
+async function countKeys(prefix) {
+  const response = await ask(KEYS_PATH, { prefix, count: "" });
+  return Number(await response.text());
+}
+
+/** Reads names until the history could not keep their values. @param {string} prefix @param {number} bytesMax */
+async function surveyFolder(prefix, bytesMax) {
+  const names = [];
+  let bytes = 0;
+  for await (const page of keyPages({ prefix }, null)) {
+    for (const { key, size } of page.keys) {
+      names.push(key);
+      bytes += VERSION_OVERHEAD_BYTES + 2 * new TextEncoder().encode(key).length + size;
+    }
+    if (bytes > bytesMax) {
+      return { names, fitsHistory: false };
+    }
+  }
+  return { names, fitsHistory: true };
+}
+
+/** @param {string} prefix */
+async function hasKeyWithTtl(prefix) {
+  for await (const page of keyPages({ prefix, has_ttl: "", limit: 1 }, null)) {
+    if (page.keys.length > 0) {
+      return true;
+    }
+  }
+  return false;
+}
+
+/** @param {string} prefix @param {number} count */
+async function describeFolder(prefix, count) {
+  const budget = health.cluster?.history?.budget ?? 0;
+  const { names, fitsHistory } = await surveyFolder(prefix, BUDGET_SHARE * budget);
+  const warnings = [];
+  if (budget === 0) {
+    warnings.push("This cluster keeps no history, so this cannot be undone.");
+  } else if (!fitsHistory) {
+    warnings.push(
+      "The folder may be too large for the history, so an undo may bring back only a part. Make a backup first.",
+    );
+  }
+  if (await hasKeyWithTtl(prefix)) {
+    warnings.push(
+      "Some keys have a time to live, as locks do. Their clients lose them, and no undo brings them back.",
+    );
+  }
+  if (await mayBeUsedByTool(names)) {
+    warnings.push(
+      "Terraform or Patroni may be using these keys. Only the command keva undo brings them back.",
+    );
+  }
+
+  const items = names.slice(0, FOLDER_NAMES_SHOWN_MAX).map((name) => make("li", {}, code(name)));
+  const rest = count - items.length;
+  return [
+    make("ul", {}, ...items, rest > 0 && make("li", {}, `and ${counted(rest, "more key")}`)),
+    ...warnings.map((warning) => make("p", { class: "card warn" }, warning)),
+    warnings.length === 0 && make("p", {}, "You can undo this afterwards, here or in Changes."),
+  ];
+}
+
+/** @param {string} prefix @param {number} count @param {string} news */
+async function confirmDeletion(prefix, count, news = "") {
+  tell("Reading the folder …", "busy");
+  const details = await describeFolder(prefix, count);
+  clearNotice();
+  const keys = counted(count, "key");
+  return confirmAction(
+    `Delete ${prefix} with ${keys}?`,
+    `Delete ${keys}`,
+    news && make("p", {}, news),
+    ...details,
+  );
+}
+
+/** @param {string} prefix @param {(deletion: FolderDeletion) => void} onDeleted */
+export function deleteFolder(prefix, onDeleted) {
+  return act("deleted", async () => {
+    const count = await countKeys(prefix);
+    if (count === 0) {
+      return "The folder is empty already.";
+    }
+    if (!(await confirmDeletion(prefix, count))) {
+      return;
+    }
+
+    // The question may have been open for long. It is repeated only once, because a queue grows all the time.
+    const current = await countKeys(prefix);
+    if (current > count && !(await confirmDeletion(prefix, current, "The folder has grown meanwhile."))) {
+      return;
+    }
+
+    const response = await ask(KEYS_PATH, { prefix }, { method: "DELETE" });
+    const { deleted } = await response.json();
+    onDeleted({ count: deleted, revision: Number(response.headers.get("Keva-Revision")) });
+    return `Deleted ${counted(deleted, "key")}.`;
+  });
+}
+
+/** Offers the undo where the keys were. @param {string} prefix @param {FolderDeletion} deletion @param {() => void} refresh */
+export function deletedFolder(prefix, { count, revision }, refresh) {
+  const undo = button("Undo", () => undoWrite(revision, { prefix }, refresh), { class: "primary" });
+  return make(
+    "div",
+    { class: "card empty" },
+    make("h2", {}, "This folder was deleted"),
+    make("p", {}, `Revision ${revision} deleted ${counted(count, "key")}.`),
+    Boolean(health.cluster?.history?.budget) && undo,
+  );
+}
