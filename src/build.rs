@@ -17,7 +17,7 @@ const PLAIN: &str = "\x1b[0m";
 const COMPRESSION_LEVEL: u8 = 9;
 
 fn main() -> io::Result<()> {
-    for path in ["src/build.rs", "src/help", "src/api/page", "src/api/openapi.json"] {
+    for path in ["src/build.rs", "src/help", "src/packages", "src/api/page", "src/api/openapi.json"] {
         println!("cargo:rerun-if-changed={path}");
     }
     let version = version();
@@ -48,13 +48,32 @@ fn write_help_pages() -> io::Result<()> {
             continue;
         }
 
-        let markdown = fs::read_to_string(&path)?;
+        let markdown = with_packages(&fs::read_to_string(&path)?)?;
         let events: Vec<Event<'_>> = Parser::new_ext(&markdown, Options::ENABLE_TABLES).collect();
         // The forms have the same words, so together they take little more than half the space.
         let forms = [to_cells(&events), markdown.clone(), to_html(&events)];
         write_compressed(file_name, &forms.join("\0"))?;
     }
     Ok(())
+}
+
+/// Replaces each line that is only a link into `src/packages` with that file, so that the clients have one copy.
+fn with_packages(markdown: &str) -> io::Result<String> {
+    let mut page = String::new();
+    for line in markdown.lines() {
+        if let Some((_, target)) = line.split_once("](../packages/")
+            && line.starts_with('[')
+            && let Some(file) = target.strip_suffix(')')
+        {
+            let language = if file.ends_with(".py") { "python" } else { "js" };
+            let source = fs::read_to_string(format!("src/packages/{file}"))?;
+            page += &format!("```{language}\n{source}```");
+        } else {
+            page += line;
+        }
+        page += "\n";
+    }
+    Ok(page)
 }
 
 /// Compresses the scripts in a folder of `src/api`, and in the folders below it. Each keeps its path as its name.

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::access::{bearer, start, succeed};
-use crate::program::{outcome, write};
+use crate::program::{outcome, read, write};
 use crate::readme::{block_with, blocks};
 use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, report, wait_until};
 use support::node_process::NodeProcess;
@@ -57,6 +57,9 @@ fn prepare_directory(cluster: &Cluster) {
     let mut shell = Command::new("sh");
     shell.args(["-ec", &script, "sh"]).arg(programs).current_dir(directory);
     assert_eq!(outcome(&mut shell), (0, String::new(), String::new()));
+
+    assert!(read(directory.join("keva.py")) == include_str!("../../src/packages/python/keva/__init__.py"));
+    assert!(read(directory.join("keva.mjs")) == include_str!("../../src/packages/node/keva.mjs"));
 }
 
 /// The command that runs `source` as the file `name`, beside the client.
