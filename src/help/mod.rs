@@ -211,7 +211,12 @@ mod tests {
     fn compression_keeps_each_page() {
         for (name, markdown) in texts() {
             let path = format!("{}/src/help/{name}.md", env!("CARGO_MANIFEST_DIR"));
-            assert_eq!(markdown, std::fs::read_to_string(path).unwrap(), "{name}");
+            let file = std::fs::read_to_string(path).unwrap();
+            // The build replaces the links to the source of the clients.
+            match file.split_once("\n[keva.py](") {
+                Some((before, _)) => assert!(markdown.starts_with(before), "{name}"),
+                None => assert_eq!(markdown, file, "{name}"),
+            }
         }
     }
 

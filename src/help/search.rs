@@ -11,6 +11,8 @@ const HEADING_SCORE: usize = 8;
 const OCCURRENCES_MAX: usize = 3;
 /// A guide answers the usual question, and the reference the rare ones.
 const GUIDE_SCORE: usize = 4;
+/// A longer section is the source of a program, which has all sorts of words. Only its heading is searched.
+const SECTION_BYTES_MAX: usize = 32 << 10;
 /// Searched without these, "backups" finds "backup", and "deleting" finds "delete".
 const ENDINGS: [&str; 5] = ["ing", "ed", "es", "s", "e"];
 /// A shorter beginning would match too many words.
@@ -61,7 +63,8 @@ impl Section {
 
     /// `None` if the section lacks one of the words, or the `name` as it is written.
     fn score(&self, name: &str, query: &[String]) -> Option<usize> {
-        let text = self.markdown.to_lowercase();
+        let is_source = self.markdown.len() > SECTION_BYTES_MAX;
+        let text = if is_source { self.title().to_lowercase() } else { self.markdown.to_lowercase() };
         if !text.contains(name) || query.iter().any(|wanted| occurrences(&text, wanted) == 0) {
             return None;
         }
