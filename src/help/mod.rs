@@ -189,6 +189,8 @@ pub fn for_terminal(topic: &str, columns: usize) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use textwrap::core::display_width;
 
     use super::*;
@@ -196,10 +198,10 @@ mod tests {
     /// Four minutes, at 200 words a minute.
     const GUIDE_WORDS_MAX: usize = 800;
 
-    /// Whether a line of the terminal text is a line of code in the Markdown.
-    fn is_code(line: &str, markdown: &str) -> bool {
-        let mut code = markdown.split("```").skip(1).step_by(2).flat_map(|block| block.lines().skip(1));
-        code.any(|code_line| code_line.split_whitespace().eq(line.split_whitespace()))
+    /// The words of each line of code.
+    fn code_lines(markdown: &str) -> BTreeSet<Vec<&str>> {
+        let code = markdown.split("```").skip(1).step_by(2).flat_map(|block| block.lines().skip(1));
+        code.map(|line| line.split_whitespace().collect()).collect()
     }
 
     /// The texts between each `start` and the next `end`.
@@ -223,10 +225,13 @@ mod tests {
     #[test]
     fn terminal_text_fits_and_has_no_markdown_marks() {
         for (name, markdown) in texts() {
+            let code = code_lines(markdown);
             for (columns, width) in [(0, 80), (1, 40), (60, 60), (100, 100), (250, 100)] {
                 let text = for_terminal(name, columns).unwrap();
                 assert_eq!(text.matches("\x1b[1m").count(), text.matches("\x1b[0m").count(), "{name}");
-                for line in text.lines().filter(|line| !is_code(line, markdown)) {
+                for line in
+                    text.lines().filter(|line| !code.contains(&Vec::from_iter(line.split_whitespace())))
+                {
                     assert!(display_width(line) <= width, "{name}, {columns} columns: {line}");
                     let has_mark =
                         ["`", "**", "](", "|--", "## ", "\t"].iter().any(|mark| line.contains(mark));
