@@ -46,6 +46,15 @@ def with_bytes(steps: list[dict[str, Any]]) -> list[dict[str, Any]]:
     return [{name: to_bytes(field) for name, field in step.items()} for step in steps]
 
 
+class LastWrite:
+    def __init__(self, keva: Keva, key: str) -> None:
+        self.keva = keva
+        self.key = key
+
+    def __del__(self) -> None:
+        self.keva.put(self.key, "gone")
+
+
 class Steps:
     keva: Keva
     events: Watch
@@ -72,6 +81,10 @@ class Steps:
 
     def do_put(self, key: str, value: str, repeat: int = 1, **parameters: str) -> int:
         return self.keva.put(key, to_bytes(value) * repeat, **parameters)
+
+    def do_put_at_exit(self, key: str) -> None:
+        self.keva.get(key)  # It loads modules, which Python no longer does at its exit.
+        globals()["last_write"] = LastWrite(self.keva, key)
 
     def do_delete(self, key: str) -> None:
         self.keva.delete(key)

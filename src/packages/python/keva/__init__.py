@@ -12,6 +12,7 @@ import queue
 import re
 import socket
 import ssl
+import sys
 import threading
 import time
 import uuid
@@ -239,6 +240,8 @@ class Keva:
         return _Exchange(self, call).run()
 
     def _reload(self) -> None:
+        if sys.is_finalizing():
+            return  # Python has removed open() by then.
         if self._access_file is not None:
             # The file may be missing or incomplete while it is replaced. Its last content stays in use.
             with contextlib.suppress(OSError, ValueError):
@@ -803,6 +806,9 @@ class _Attempt:
                 self.crash = error  # A wrong argument, which the caller's thread raises.
             finished.put(self)
 
+        if sys.is_finalizing():
+            work()  # Python 3.11 would wait forever for a new thread.
+            return
         try:
             threading.Thread(target=work, name="keva request", daemon=True).start()
         except RuntimeError as error:
