@@ -1,6 +1,7 @@
 // Runs steps of cases.toml with the client for Node.js, as case_driver.py does with that for Python.
 // Each line of standard input is a step in JSON. Steps run side by side, and each prints its result.
 import { once } from "node:events";
+import { readdirSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { inspect } from "node:util";
@@ -59,6 +60,13 @@ const steps = {
   connect({ nodes, token, ca, timeout }) {
     keva = new Keva(nodes, { token, caFile: ca, timeout });
     return inspect(keva, { depth: null }) + JSON.stringify(keva);
+  },
+  async many_clients({ node, token, count }) {
+    const before = readdirSync("/dev/fd").length;
+    for (let made = 0; made < count; made += 1) {
+      await new Keva([node], { token }).get("k");
+    }
+    return readdirSync("/dev/fd").length - before;
   },
   open({ file, ...options }) {
     keva = Keva.fromAccessFile(file, options);

@@ -67,6 +67,13 @@ class Steps:
         self.keva = Keva(nodes, token, ca, timeout)
         return repr(self.keva)
 
+    def do_many_clients(self, node: str, token: str, count: int) -> int:
+        """The number of file descriptors that they leave open."""
+        before = len(os.listdir("/dev/fd"))
+        for _ in range(count):
+            Keva([node], token).get("k")
+        return len(os.listdir("/dev/fd")) - before
+
     def do_open(self, file: str, nodes: tuple[str, ...] = (), timeout: int = 30) -> list[str]:
         self.keva = Keva.from_access_file(file, nodes, timeout)
         return self.keva.nodes

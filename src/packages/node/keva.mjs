@@ -38,6 +38,10 @@ const DEFAULT_PORT = 8380;
 const KEYS_PATH = "/v1/storage/keys";
 const TRANSACTION_PATH = "/v1/storage/txn";
 
+// All clients share their idle connections, because a program may create a client for each request.
+const PLAIN_AGENT = new http.Agent(AGENT_OPTIONS);
+const DEFAULT_TLS_AGENT = tlsAgent({});
+
 /** @typedef {{status: number, value: Buffer, revision: number}} Answer */
 /** @typedef {Record<string, string | number>} Query */
 /** @typedef {{key: string, value: Buffer, revision: number}} Item */
@@ -705,8 +709,7 @@ class Session {
   /** @type {Set<string>} Proxies that remove Keva's headers. */ trusted = new Set();
   cluster = "";
   wasServed = false;
-  plainAgent = new http.Agent(AGENT_OPTIONS);
-  tlsAgent = tlsAgent({});
+  tlsAgent = DEFAULT_TLS_AGENT;
 
   /** @param {Keva} keva */
   constructor(keva) {
@@ -1003,7 +1006,7 @@ class Attempt {
     const request =
       protocol === "https:"
         ? https.request({ ...options, agent: this.session.tlsAgent, ca: this.session.keva.ca })
-        : http.request({ ...options, agent: this.session.plainAgent });
+        : http.request({ ...options, agent: PLAIN_AGENT });
     this.request = request;
     this.authorization = headers.Authorization;
     if (isBackground) {
@@ -1230,7 +1233,7 @@ class AccessFile {
       throw new Error(`${this.path}: the line '# keva-ca' is missing or damaged; ${advice}`);
     }
     if (authorities.length === 0) {
-      return tlsAgent({});
+      return DEFAULT_TLS_AGENT;
     }
 
     // With a pinned key, only that key's CA counts. Without one, the CAs of Node.js count too.
