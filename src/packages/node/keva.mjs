@@ -338,6 +338,7 @@ class Holder {
     const call = new Call("PUT", keyPath(this.name), { if_absent: "", ttl: this.ttl }, this.value);
     const giveUpAt = Math.max(deadline, now()) + SILENCE_MS;
     call.accepts = [412];
+    call.isHarmlessTwice = true;
     this.unanswered = call;
     try {
       const isCancelled = () => now() >= giveUpAt;
@@ -747,6 +748,7 @@ class Call {
   isCancelled = () => false;
   timeoutMs = Infinity;
   hedges = false;
+  isHarmlessTwice = false; // So is every call that hedges.
   streams = false;
   isCheck = false; // It asks about the address itself, so its answer needs no proof.
   isBackground = false; // It does not keep the process alive.
@@ -835,6 +837,10 @@ class Exchange {
   startAttempt() {
     const call = this.call;
     this.session.reload();
+    if (this.couldApplyTwice()) {
+      this.errors.set("the access file", "it has another token now, so the write was not repeated");
+      throw this.error();
+    }
     const node = this.keva.nodes[this.index % this.keva.nodes.length];
     this.index += 1;
     const atNode = [...this.open].filter((attempt) => attempt.node === node);
@@ -874,6 +880,18 @@ class Exchange {
     this.start(this.latest, query, headers);
   }
 
+  /** The cluster remembers an idempotency key under the name of the token. */
+  couldApplyTwice() {
+    if (this.latest === undefined || this.call.hedges || this.call.isHarmlessTwice) {
+      return false;
+    }
+    return this.isInDoubt() && this.latest.authorization !== this.keva.headers.Authorization;
+  }
+
+  isInDoubt() {
+    return this.maybeApplied || this.open.size > 0;
+  }
+
   /** @param {Attempt} attempt @param {Query} query @param {Record<string, string>} headers */
   start(attempt, query, headers) {
     attempt.start(query, headers).then(() => {
@@ -904,7 +922,7 @@ class Exchange {
   isAnswer(attempt) {
     const status = attempt.answer.status;
     if (attempt.isFromKeva && (isSuccess(status) || this.call.accepts.includes(status))) {
-      attempt.isInDoubt = this.maybeApplied || this.open.size > 0;
+      attempt.isInDoubt = this.isInDoubt();
       this.session.wasServed = true;
       this.keva.current = Math.max(this.keva.nodes.indexOf(attempt.node), 0);
       if (attempt.clusters.length > 0 && this.call.staysWith === undefined) {
@@ -965,7 +983,7 @@ class Exchange {
     for (const { node } of this.open) {
       errors.set(node, errors.get(node) ?? "no answer");
     }
-    return new KevaError(errors, this.status, this.maybeApplied || this.open.size > 0, code);
+    return new KevaError(errors, this.status, this.isInDoubt(), code);
   }
 }
 

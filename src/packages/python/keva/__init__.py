@@ -297,6 +297,7 @@ class Lock:
     def _write(self, deadline: float) -> _Attempt | None:
         query = {"if_absent": "", "ttl": self._ttl_text}
         call = _Call("PUT", key_path(self.name), query, self.value.encode(), math.inf, accepts=(412,))
+        call.is_harmless_twice = True
         give_up_at = max(deadline, _now()) + SILENCE_SECONDS
         call.is_cancelled = lambda: _now() >= give_up_at
         self._unanswered = call
@@ -604,6 +605,7 @@ class _Call:
     body: bytes = b""
     timeout: float = math.inf
     hedges: bool = False
+    is_harmless_twice: bool = False  # So is every call that hedges.
     streams: bool = False
     accepts: tuple[int, ...] = ()  # Refusals that are answers, not errors.
     wait_until: float | None = None
@@ -670,6 +672,10 @@ class _Exchange:
     def start_attempt(self) -> None:
         call = self.call
         self.keva._reload()
+        headers = {**self.keva.headers, "Keva-Cluster": self.cluster or "?1"}
+        if self.could_apply_twice(headers):
+            self.errors["the access file"] = "it has another token now, so the write was not repeated"
+            raise self.error()
         nodes = self.keva.nodes
         node = nodes[self.index % len(nodes)]
         self.index += 1
@@ -690,7 +696,6 @@ class _Exchange:
             query["wait"] = f"{math.ceil(wait * 1000)}ms"
             self.due_at = _now() + RESEND_SECONDS
             self.probe_at = _now() + HEDGE_SECONDS
-        headers = {**self.keva.headers, "Keva-Cluster": self.cluster or "?1"}
         if call.method != "GET":
             headers["Idempotency-Key"] = call.idempotency_key
         if "values" in query:
@@ -700,6 +705,15 @@ class _Exchange:
         self.latest = _Attempt(self.keva, node, wait + SILENCE_SECONDS, call.streams)
         self.open.append(self.latest)
         self.latest.start(self.finished, call.method, f"{call.path}?{urlencode(query)}", call.body, headers)
+
+    def could_apply_twice(self, headers: dict[str, str]) -> bool:
+        """The cluster remembers an idempotency key under the name of the token."""
+        if self.latest is None or self.call.hedges or self.call.is_harmless_twice:
+            return False
+        return self.is_in_doubt() and self.latest.authorization != headers.get("Authorization")
+
+    def is_in_doubt(self) -> bool:
+        return self.maybe_applied or bool(self.open)
 
     def on_probe(self, probe: _Attempt) -> None:
         self.probe = None
@@ -721,7 +735,7 @@ class _Exchange:
             raise attempt.crash
         status = attempt.answer.status
         if attempt.is_from_keva and (200 <= status < 300 or status in self.call.accepts):
-            attempt.is_in_doubt = self.maybe_applied or bool(self.open)
+            attempt.is_in_doubt = self.is_in_doubt()
             self.keva._was_served = True
             nodes = self.keva.nodes
             if attempt.node in nodes:
@@ -769,7 +783,7 @@ class _Exchange:
 
     def error(self, code: str = "") -> KevaError:
         errors = {**{attempt.node: "no answer" for attempt in self.open}, **self.errors}
-        return KevaError(errors, self.status, self.maybe_applied or bool(self.open), code)
+        return KevaError(errors, self.status, self.is_in_doubt(), code)
 
 
 class _Attempt:
