@@ -75,7 +75,7 @@ class MockHandler(BaseHTTPRequestHandler):
     def compose(self, rule: Rule) -> tuple[int, dict[str, str], bytes]:
         body = "".join(json.dumps(event) + "\n" for event in rule.get("events", [])) + rule.get("body", "")
         if "code" in rule:
-            body = json.dumps({"code": rule["code"], "detail": body or "refused"})
+            body = json.dumps({"code": rule["code"], "detail": body or "refused", "applied": "no"})
         return rule.get("status", 200), {"Keva-Node": "mock", **rule.get("headers", {})}, body.encode()
 
     def forward(self, body: bytes) -> tuple[int, dict[str, str], bytes]:

@@ -1090,7 +1090,7 @@ class Attempt {
   judge(status, value) {
     const fields = status >= 400 || !this.isFromKeva ? parseFields(value) : {};
     this.reason = `status ${status}`;
-    if (status >= 400 && "code" in fields && "detail" in fields) {
+    if (status >= 400 && "code" in fields && "detail" in fields && "applied" in fields) {
       this.isFromKeva = true;
       this.code = String(fields.code);
       this.reason = `${fields.detail} (${status} ${this.code})`;

@@ -892,7 +892,7 @@ class _Attempt:
     def judge(self, status: int, body: bytes) -> None:
         problem = _fields(body) if status >= 400 else {}
         self.reason = f"status {status}"
-        if "code" in problem and "detail" in problem:
+        if {"code", "detail", "applied"} <= problem.keys():
             self.is_from_keva = True
             self.code = str(problem["code"])
             self.reason = f"{problem['detail']} ({status} {self.code})"
