@@ -510,18 +510,9 @@ class Watch {
 
   async open() {
     while (true) {
-      let stream;
-      try {
-        stream = await this.session.send({ ...this.call, query: { ...this.call.query, since: this.since } });
-      } catch (error) {
-        this.call.signal?.throwIfAborted();
-        if (this.stream === undefined || !(error instanceof KevaError) || isRefusal(error.status)) {
-          throw error;
-        }
-        await sleep(PAUSE_MS, null, { ref: !this.call.isBackground });
-        continue;
-      }
-
+      const query = { ...this.call.query, since: this.since };
+      const stream = await this.session.send({ ...this.call, query });
+      this.call.timeoutMs = Infinity;
       const cluster = this.stream?.clusters[0];
       this.stream = stream;
       const isReplaced = cluster && stream.clusters.length > 0 && !stream.clusters.includes(cluster);
@@ -770,7 +761,8 @@ class Exchange {
   /** @type {Attempt | undefined} */ latest;
   /** @type {Attempt | undefined} */ probe;
   /** @type {Map<string, string>} */ errors = new Map();
-  /** @type {Set<string>} Addresses that have no node of this cluster. */ refusing = new Set();
+  /** @type {Set<string>} Addresses at which no node accepts the request. */ refusing = new Set();
+  /** @type {Set<string>} */ inOtherCluster = new Set();
   dueAt = 0;
   probeAt = Infinity;
   failures = 0;
@@ -952,11 +944,10 @@ class Exchange {
   /** @param {Attempt} attempt */
   mayRetry(attempt) {
     const status = attempt.answer.status;
-    if (attempt.code === "other-cluster" || (!attempt.isFromKeva && isRefusal(status))) {
-      this.refusing.add(attempt.node);
-    }
-    const isEverywhere = this.keva.nodes.every((node) => this.refusing.has(node));
+    const nodes = this.keva.nodes;
     if (attempt.code === "other-cluster") {
+      this.inOtherCluster.add(attempt.node);
+      const isEverywhere = nodes.every((node) => this.inOtherCluster.has(node) || this.refusing.has(node));
       if (this.call.staysWith !== undefined) {
         return !isEverywhere && attempt.node !== this.call.staysWith.node;
       }
@@ -968,8 +959,11 @@ class Exchange {
       }
       return true;
     }
-    if (!attempt.isFromKeva) {
-      return !isEverywhere;
+    if (!attempt.isFromKeva || status === 421) {
+      if (isRefusal(status)) {
+        this.refusing.add(attempt.node);
+      }
+      return !nodes.every((node) => this.refusing.has(node));
     }
     if (status === 401) {
       this.session.reload();
@@ -1363,7 +1357,7 @@ function isSuccess(status) {
 
 /** Whether a later retry would get the same status. @param {number} status */
 function isRefusal(status) {
-  return status >= 400 && status < 500 && ![408, 421, 429].includes(status);
+  return status >= 400 && status < 500 && ![408, 429].includes(status);
 }
 
 /** 0 for anything but a duration such as "60s". @param {string} duration */

@@ -444,14 +444,12 @@ class Watch(Iterator[Event]):
             query = {**self._call.query, "since": self._since}
             try:
                 stream = self._keva._send(replace(self._call, query=query, is_cancelled=self._closed.is_set))
-            except KevaError as error:
+            except KevaError:
                 if self._closed.is_set():
                     return None
-                if self._stream is None or _is_refusal(error.status):
-                    raise
-                self._closed.wait(PAUSE_SECONDS)
-                continue
+                raise
 
+            self._call.timeout = math.inf
             clusters = self._stream.clusters if self._stream else []
             self._stream = stream
             is_replaced = bool(clusters and stream.clusters) and clusters[0] not in stream.clusters
@@ -633,7 +631,8 @@ class _Exchange:
         self.deadline = _now() + call.timeout
         self.failures = 0
         self.errors: dict[str, str] = {}
-        self.refusing: set[str] = set()  # Addresses that have no node of this cluster.
+        self.refusing: set[str] = set()  # Addresses at which no node accepts the request.
+        self.in_other_cluster: set[str] = set()
         self.status = 0
         self.maybe_applied = False
 
@@ -762,8 +761,8 @@ class _Exchange:
     def may_retry(self, attempt: _Attempt) -> bool:
         status = attempt.answer.status
         if attempt.code == "other-cluster":
-            self.refusing.add(attempt.node)
-            is_everywhere = self.refusing.issuperset(self.keva.nodes)
+            self.in_other_cluster.add(attempt.node)
+            is_everywhere = set(self.keva.nodes) <= self.in_other_cluster | self.refusing
             if self.call.stays_with is not None:
                 return not is_everywhere and attempt.node != self.call.stays_with.node
             # Another cluster is right after a restore. But it may be a mere copy, so it is the last resort.
@@ -772,7 +771,7 @@ class _Exchange:
                 self.cluster = ""
                 self.keva._cluster = ""
             return True
-        if not attempt.is_from_keva:
+        if not attempt.is_from_keva or status == 421:
             if _is_refusal(status):
                 self.refusing.add(attempt.node)
             return not self.refusing.issuperset(self.keva.nodes)
@@ -1062,7 +1061,7 @@ def _decode_value(fields: Mapping[str, Any]) -> bytes:
 
 def _is_refusal(status: int) -> bool:
     """Whether a later retry would get the same status."""
-    return 400 <= status < 500 and status not in (408, 421, 429)
+    return 400 <= status < 500 and status not in (408, 429)
 
 
 def _fields(body: bytes) -> dict[str, Any]:
