@@ -1012,7 +1012,15 @@ class Attempt {
    */
   start(query, headers) {
     const { method, body, isBackground } = this.call;
-    const { protocol, hostname, port } = urlToHttpOptions(new URL(this.node));
+    this.authorization = headers.Authorization;
+    let url;
+    try {
+      url = new URL(this.node);
+    } catch {
+      this.reason = "the address is malformed";
+      return Promise.resolve();
+    }
+    const { protocol, hostname, port } = urlToHttpOptions(url);
     const search = new URLSearchParams(/** @type {Record<string, string>} */ (query));
     const options = { hostname, port, method, path: `${this.call.path}?${search}`, headers };
     const request =
@@ -1020,7 +1028,6 @@ class Attempt {
         ? https.request({ ...options, agent: this.session.tlsAgent, ca: this.session.keva.ca })
         : http.request({ ...options, agent: PLAIN_AGENT });
     this.request = request;
-    this.authorization = headers.Authorization;
     if (isBackground) {
       request.on("socket", (socket) => socket.unref());
     }

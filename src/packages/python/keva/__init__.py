@@ -856,8 +856,11 @@ class _Attempt:
     def send(self, method: str, target: str, body: bytes, headers: dict[str, str]) -> HTTPResponse:
         url = urlsplit(self.node)
         connection = HTTPConnection(url.netloc)
-        port = url.port or (443 if url.scheme == "https" else 80)
-        self.socket = socket.create_connection((connection.host, port), min(self.silence, SILENCE_SECONDS))
+        try:
+            address = (connection.host, url.port or (443 if url.scheme == "https" else 80))
+            self.socket = socket.create_connection(address, min(self.silence, SILENCE_SECONDS))
+        except ValueError as error:
+            raise OSError("the address is malformed") from error
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         with self.mutex:
             if self.is_aborted:
