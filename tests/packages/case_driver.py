@@ -172,6 +172,10 @@ class Steps:
 
         threading.Thread.start = start_unless_of_client  # type: ignore[method-assign,assignment]
 
+    def do_break_requests(self) -> None:
+        threading.excepthook = lambda _: None
+        self.keva.headers["Broken"] = "line\nbreak"
+
     def do_fork(self, key: str) -> int:
         """The child's exit code is 0 if it holds no lock, and its mapping shows its own write."""
         child = os.fork()

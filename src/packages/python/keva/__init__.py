@@ -333,8 +333,8 @@ class Lock:
         finally:
             if not self._released.is_set():
                 self.lost.set()
-        if self.lost.is_set() and on_lost is not None:
-            on_lost()
+            if self.lost.is_set() and on_lost is not None:
+                on_lost()
 
     def _renew(self) -> bool:
         sent_at = _now()
@@ -497,7 +497,7 @@ class LiveMapping(Mapping[str, bytes]):
 
     def __init__(self, keva: Keva, prefix: str) -> None:
         self.revision = 0
-        self.error: KevaError | None = None  # Why the cluster refuses the watch, such as a removed token.
+        self.error: Exception | None = None  # Why the watch has failed, such as a removed token.
         self._keva = keva
         self._prefix = prefix
         self._items: dict[str, bytes] = {}  # Replaced and never changed, so readers need no mutex.
@@ -568,7 +568,7 @@ class LiveMapping(Mapping[str, bytes]):
         while not self._is_closed:
             try:
                 self._apply_revision()
-            except KevaError as error:
+            except Exception as error:
                 self.error = error
                 with self._changed:
                     if not self._changed.wait_for(lambda: self._is_closed, LONG_PAUSE_SECONDS):
