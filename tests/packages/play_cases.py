@@ -146,8 +146,8 @@ class Play:
     def other_authority(self) -> ssl.SSLContext:
         """A server's own CA, with a certificate only for the name localhost."""
         key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout other.key"
-        subject = "-subj /CN=other -addext subjectAltName=DNS:localhost"
-        run(f"openssl req -x509 {key} {subject} -out other.pem".split(), self.directory)
+        command = f"openssl req -x509 {key} -addext subjectAltName=DNS:localhost -out other.pem"
+        run([*command.split(), "-subj", "/CN=Keva cluster CA"], self.directory)
         certificate = ssl.PEM_cert_to_DER_cert((self.directory / "other.pem").read_text())
         self.values["OTHER_CA"] = base64.b64encode(certificate).decode()
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

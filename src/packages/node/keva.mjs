@@ -34,6 +34,7 @@ const TTL_SECONDS_MIN = 1;
 
 const ANSWER_BYTES_MAX = 256 << 20; // Also for one event of a watch.
 const ACCESS_FILE_BYTES_MAX = 1 << 20;
+const OWN_CA_NAME = /^CN=Keva cluster [0-9a-f]{8}$/;
 const DEFAULT_PORT = 8380;
 const KEYS_PATH = "/v1/storage/keys";
 const TRANSACTION_PATH = "/v1/storage/txn";
@@ -1263,7 +1264,7 @@ class AccessFile {
     }
     const secureContext = createSecureContext({ ca });
     // The cluster's own CA signs only its nodes, so their names add nothing. Any other CA signs strangers.
-    if (pins && authorities.every((authority) => authority.subject.startsWith("CN=Keva cluster "))) {
+    if (pins && authorities.every((authority) => OWN_CA_NAME.test(authority.subject))) {
       return tlsAgent({ secureContext, checkServerIdentity: () => undefined });
     }
     return tlsAgent({ secureContext });

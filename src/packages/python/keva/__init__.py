@@ -47,6 +47,7 @@ LOCK_THREAD = "keva lock"
 ANSWER_BYTES_MAX = 256 << 20  # Also for one event of a watch.
 READ_BYTES = 1 << 16
 ACCESS_FILE_BYTES_MAX = 1 << 20
+OWN_CA_NAME = rb"\x55\x04\x03\x0c\x15Keva cluster [0-9a-f]{8}"  # The common name, in DER.
 DEFAULT_PORT = 8380
 KEYS_PATH = "/v1/storage/keys"
 TRANSACTION_PATH = "/v1/storage/txn"
@@ -997,7 +998,7 @@ class _AccessFile:
             advice = "update the file with keva access add"
             raise ValueError(f"{self.path}: the line '# keva-ca' is missing or damaged; {advice}")
         # The cluster's own CA signs only its nodes, so their names add nothing. Any other CA signs strangers.
-        if pins and all(b"Keva cluster " in authority for authority in authorities):
+        if pins and all(re.search(OWN_CA_NAME, authority) for authority in authorities):
             tls.check_hostname = False
         return tls
 
