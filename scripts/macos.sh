@@ -49,7 +49,7 @@ install_compiler
 export CARGO_TARGET_DIR=$directory/build
 if [[ ${1:-} == --lint ]]; then
     # This compiler's new lints are no concern of Keva's version, so only those of rustc count.
-    cargo-zigbuild clippy --locked --all-targets --target "$TRIPLE" -- --allow clippy::all --deny warnings
+    cargo-zigbuild clippy --locked --lib --bins --tests --target "$TRIPLE" -- --allow clippy::all --deny warnings
     exit
 fi
 

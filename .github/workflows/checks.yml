@@ -49,7 +49,17 @@ jobs:
       - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
       - run: sh src/version.sh
       - run: cargo test --locked --no-fail-fast --lib --test=config --test=http --test=kv --test=raft --test=watch
-      - run: 'cargo test --locked --test=process -- basic::'
+      # The tests with processes need more loopback addresses than macOS has.
+      - name: Run a node and some commands
+        run: |
+          cargo build --locked
+          PATH=$PWD/target/debug:$PATH
+          keva --working-directory "$RUNNER_TEMP/node" &
+          keva status --wait 1m
+          keva put app/greeting hello
+          [[ $(keva lock deploy -- keva env app/ -- printenv GREETING) == hello ]]
+          kill "$!"
+          wait "$!"
 
   night:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

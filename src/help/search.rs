@@ -107,13 +107,17 @@ pub(super) fn search(query: &str, page: Option<&HelpPage>) -> Vec<Section> {
     // Across all pages, one word is a subject, and no heading.
     let may_be_heading = page.is_some() || query.len() > 1;
 
+    let mut distinct = query.clone();
+    distinct.sort();
+    distinct.dedup();
+
     let pages = PAGES.iter().filter(|other| page.is_none_or(|page| page.name == other.name));
     let mut found = Vec::new();
     for section in pages.flat_map(sections) {
         // The anchor of a link has lost the heading's punctuation, so it may have other gaps between words.
         if may_be_heading && words(&section.title()).concat() == query.concat() {
             found.push((usize::MAX, section));
-        } else if let Some(score) = section.score(&name, &query) {
+        } else if let Some(score) = section.score(&name, &distinct) {
             found.push((score, section));
         }
     }

@@ -21,6 +21,7 @@ use rustls::{
 };
 pub use rustls::{ServerConfig, ServerConnection};
 
+use crate::os::files::AUTHORITIES_FILE;
 use crate::secrets::certificate::NODE_NAME;
 use crate::secrets::pem_file::{CERTIFICATE, KEY, read_pem};
 use crate::secrets::pin::Pin;
@@ -45,8 +46,6 @@ const UPDATE_PINS: &str = "its key differs from the access file or the secret; i
 const NOT_FROM_SECRET: &str = "its certificate was not made by Keva. If a proxy there ends TLS, let it pass TLS \
      through, or use a copy of the access file without the lines pinnedpubkey and insecure. If the nodes have \
      got a certificate_file, update the file with keva access add NAME FILE";
-/// The system's CA certificates. `SSL_CERT_FILE` overrides this path.
-const AUTHORITIES_FILE: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 /// Like [`server`], with the operator's certificate and key files. Also returns the certificate's validity
 /// period.

@@ -1,11 +1,13 @@
 //! What `keva help macos` says. The other tests run with this back end too, unless they say why not.
 
+use std::process::{Command, Stdio};
+
 use rustix::process::Signal;
 
 use crate::program::write;
 use crate::signals::{at_a_terminal, send};
 use support::caller::{Caller, Running, runs};
-use support::cluster::{Cluster, wait_until};
+use support::cluster::{Cluster, report, wait_until};
 
 /// It outlives SIGTERM, so that only a search for it can end it.
 const WORKER: &str = "trap '' TERM HUP; echo $$ > worker; exec sleep 600 > /dev/null 2>&1";
@@ -53,7 +55,7 @@ fn a_lost_lock_ends_the_processes_that_outlive_the_command() {
         assert_eq!(caller.ask("DELETE", "/v1/storage/key/k", "").0, 200);
         let (_, output, errors) = running.end();
         assert!(!runs(&worker), "{kinship:?}");
-        assert!((output + &errors).contains("only Linux can find it"), "{kinship:?}: {errors}");
+        assert!((output + &errors).contains("only Linux finds all"), "{kinship:?}: {errors}");
     }
 }
 
@@ -67,6 +69,35 @@ fn the_processes_die_with_keva() {
         send(&caller.wait_file("keva"), Signal::KILL);
         wait_until(&format!("the worker to end: {kinship:?}"), || !runs(&worker));
     }
+}
+
+/// A script is mounted over `ps`. It begins to hang after `keva` has seen the worker.
+#[test]
+fn a_hanging_list_does_not_keep_known_processes_alive() {
+    if !Command::new("unshare").args(["--mount", "true"]).status().is_ok_and(|status| status.success()) {
+        return report("SKIPPED: a hanging ps, which needs a mount namespace");
+    }
+    let cluster = Cluster::start(1);
+    let caller = Caller::new(&cluster, "client");
+    write(caller.directory.join("work"), WORKER);
+    let ps = "#!/bin/sh\ncd \"DIRECTORY\"; test -e hang && exec sleep 600\n\
+              test -s worker && is_late=1; ./real-ps \"$@\"; test -z \"$is_late\" || echo x > seen";
+    write(caller.directory.join("ps"), ps.replace("DIRECTORY", &caller.directory.to_string_lossy()));
+    let script = "cp /bin/ps real-ps && chmod +x ps && mount --bind ps /bin/ps && exec setsid \"$0\" \"$@\"";
+    write(caller.directory.join("job"), "trap '' TERM; setsid sh work & echo $$ > command; exec sleep 600");
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "sh", "-c", script]).arg(support::built::program()).args(LOCK);
+    command.env("KEVA_ENDPOINT", &caller.endpoints).current_dir(&caller.directory).stderr(Stdio::null());
+    let running = Running(command.spawn().expect("it starts"));
+
+    caller.wait_file("seen");
+    write(caller.directory.join("hang"), "");
+    assert_eq!(caller.ask("DELETE", "/v1/storage/key/k", "").0, 200);
+    for name in ["command", "worker"] {
+        wait_until(&format!("the end of the {name}"), || !runs(&caller.wait_file(name)));
+    }
+    std::fs::remove_file(caller.directory.join("hang")).expect("it exists");
+    wait_until("the end of keva", || !runs(&running.0.id().to_string()));
 }
 
 #[test]

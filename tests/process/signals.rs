@@ -201,7 +201,6 @@ fn a_terminal_shows_why_a_command_waits() {
 /// `CLOCK_MONOTONIC` stops while a host sleeps. Here it is stopped from the start, and no node is reachable. The command
 /// must still be ended before another client can get the lock.
 #[test]
-#[cfg_attr(posix_back_end, ignore = "it stops the clock that counts a suspend on macOS")]
 fn a_lock_does_not_last_longer_on_a_host_that_sleeps() {
     const CLOCK: &str = "#include <time.h>\n#include <unistd.h>\n#include <sys/syscall.h>\n\
         int clock_gettime(clockid_t clock, struct timespec *time) {\n\

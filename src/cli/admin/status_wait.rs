@@ -23,7 +23,8 @@ const CONFIRMATION_TIME: Duration = Duration::from_secs(3);
 pub(super) fn wait_for_pass(client: &mut Client, wait: Duration, is_strict: bool) -> Result<Check, Error> {
     let began = BootTime::now();
     let deadline = began + wait;
-    let mut failed_at = began;
+    // Since then, each check has passed without the leader's view.
+    let mut unproven_since = began;
     loop {
         let time = deadline.time_left().max(CHECK_TIME_MIN).min(client.timeout());
         let mut result = Check::run(client, BootTime::now() + time, is_strict);
@@ -31,13 +32,16 @@ pub(super) fn wait_for_pass(client: &mut Client, wait: Duration, is_strict: bool
             Err(error) if is_permanent(error) => return result,
             Ok(check) if check.failure.is_none() => {
                 if is_strict {
-                    check.failure = missing_proof(check, began, failed_at);
+                    check.failure = missing_proof(check, began, unproven_since);
+                }
+                if has_all_contacts(check) {
+                    unproven_since = BootTime::now();
                 }
                 if check.failure.is_none() {
                     return result;
                 }
             }
-            _ => failed_at = BootTime::now(),
+            _ => unproven_since = BootTime::now(),
         }
 
         if deadline.has_passed() {
@@ -52,22 +56,25 @@ fn is_permanent(error: &Error) -> bool {
     error.is_denied() || error.is_refused(Refusal::Invalid)
 }
 
+/// Whether this is the view of a leader that says when it has heard from each node.
+fn has_all_contacts(check: &Check) -> bool {
+    let cluster = &check.cluster;
+    let is_leader = cluster.leader.as_ref() == Some(&cluster.node);
+    is_leader && cluster.members.iter().all(|member| member.last_contact_ms.is_some())
+}
+
 /// Fails a check that has passed, if it may describe the time before `began`.
-fn missing_proof(check: &Check, began: BootTime, failed_at: BootTime) -> Option<Failure> {
+fn missing_proof(check: &Check, began: BootTime, unproven_since: BootTime) -> Option<Failure> {
     let cluster = &check.cluster;
     let waited = check.asked_at.since(began);
     let mut unheard = Vec::new();
-    let mut knows_all = cluster.leader.as_ref() == Some(&cluster.node);
     for member in &cluster.members {
-        match member.last_contact_ms.map(Duration::from_millis) {
-            Some(silence) if silence <= waited => continue,
-            Some(_) => {}
-            None => knows_all = false,
+        if member.last_contact_ms.is_none_or(|silence_ms| Duration::from_millis(silence_ms) > waited) {
+            unheard.push(member.identity.as_str());
         }
-        unheard.push(member.identity.as_str());
     }
 
-    let is_confirmed = !knows_all && check.asked_at.since(failed_at) >= CONFIRMATION_TIME;
+    let is_confirmed = !has_all_contacts(check) && check.asked_at.since(unproven_since) >= CONFIRMATION_TIME;
     if unheard.is_empty() || is_confirmed {
         return None;
     }

@@ -147,7 +147,7 @@ impl Tenure<'_> {
         } else if FINDS_DAEMONS {
             "stopped the command and its child processes"
         } else {
-            "stopped the command and its child processes (if it has started a daemon, stop that: only Linux can find it)"
+            "stopped the command and the child processes that were found (look for others, such as a daemon: only Linux finds all)"
         };
 
         if is_clean {

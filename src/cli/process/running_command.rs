@@ -27,7 +27,7 @@ use crate::cli::process::stop_command::StopCommand;
 use crate::cli::process::tree::{find_unlisted_child, has_children, own_descendants};
 use crate::cli::process::witness::{Reach, SENDER_DELAY, Witnesses};
 use crate::os::kill_switch::KillSwitch;
-use crate::os::processes::{adopt_orphans, follow, has_process_list};
+use crate::os::processes::{adopt_orphans, answer_by, follow, has_process_list, kill_known};
 use crate::util::signals::signal_of;
 
 /// Interval between rounds of SIGKILL, which catch processes that were forked in the meantime.
@@ -306,6 +306,7 @@ impl RunningCommand {
         time_left: Duration,
         on_exit: impl FnMut(Pid, WaitStatus),
     ) -> bool {
+        answer_by((BootTime::now() + time_left).0);
         self.forward_pending(signals, time_left);
         self.reap(on_exit);
         self.status.is_some()
@@ -332,6 +333,7 @@ impl RunningCommand {
 
     /// Leaves the signals that arrive meanwhile pending.
     fn stop(&mut self, signals: &Signals, kill_at: BootTime) {
+        answer_by(kill_at.0);
         self.terminate();
 
         let kill_at = kill_at.min(self.grace_end());
@@ -343,7 +345,13 @@ impl RunningCommand {
             }
 
             self.was_killed = true;
+            // What needs no list comes first, because a list can take long.
+            kill_known(&self.unrelated);
             signal_unlisted_group(self.pid, Signal::KILL);
+            if self.status.is_none() {
+                let _ = kill_process(self.pid, Signal::KILL);
+            }
+            answer_by(Duration::MAX);
             for pid in self.process_tree().into_iter().chain(find_unlisted_child(self.pid)) {
                 let killed = kill_process(pid, Signal::KILL);
                 if killed == Err(Errno::PERM) && !self.was_kill_refused {
@@ -361,6 +369,7 @@ impl RunningCommand {
 
     /// This process may die from a signal next, and then nothing is dropped.
     fn end_helpers(&mut self) {
+        answer_by(Duration::MAX);
         self.guard = None;
         self.witnesses = Witnesses::default();
     }

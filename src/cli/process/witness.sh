@@ -1,6 +1,7 @@
 # shellcheck shell=sh
 # Prints one byte for each event: 0 for a line of input, or the number of a signal. SIGCHLD wakes the parent: see witness.rs.
 # Only the subshell counts, because `pkill -P` signals the parent's children, but not theirs.
+# SIGUSR1 is 10 on Linux, and 30 on macOS.
 trap : HUP INT QUIT TERM USR1 USR2
 while :; do
     (trap 'exit 131' QUIT; read -r _)
@@ -9,7 +10,7 @@ while :; do
     129) printf '\001' ;;
     130) printf '\002' ;;
     131) printf '\003' ;;
-    138) printf '\012' ;;
+    138 | 158) printf '\012' ;;
     143) printf '\017' ;;
     1??) ;;
     *) exit ;;

@@ -21,6 +21,10 @@ const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 /// The errors of a read by which a disk or a file system says that the data is lost.
 pub(crate) const DAMAGE_ERRORS: &[Errno] = &[Errno::IO, Errno::NODATA, Errno::BADMSG, Errno::UCLEAN];
 
+/// The system's CA certificates. `SSL_CERT_FILE` overrides this path.
+#[cfg(feature = "tls")]
+pub(crate) const AUTHORITIES_FILE: &str = "/etc/ssl/certs/ca-certificates.crt";
+
 pub(crate) const ROOT_HOME: &str = "/root";
 /// The folders in which each user has a home.
 pub(crate) const HOME_FOLDERS: &[&str] = &["/home"];

@@ -2,6 +2,7 @@
 
 use std::fs::{self, DirEntry};
 use std::path::Path;
+use std::time::Duration;
 
 use rustix::process::{Pid, Resource, Rlimit, getpid, getrlimit, prlimit, set_child_subreaper, setrlimit};
 
@@ -20,6 +21,12 @@ pub(crate) fn adopt_orphans() {
 
 /// The kernel follows the descendants of a new command by itself.
 pub(crate) fn follow(_command: Pid) {}
+
+/// A list needs no wait.
+pub(crate) fn answer_by(_deadline: Duration) {}
+
+/// No process is known without a list.
+pub(crate) fn kill_known(_unrelated: &[Pid]) {}
 
 /// All orphans are real children.
 pub(crate) fn has_followed_orphans() -> bool {

@@ -5,14 +5,19 @@ use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
-use rustix::time::{ClockId, Timespec, clock_gettime};
+use rustix::time::Timespec;
 
 /// The timeout of `poll` stands still during a suspend. So a wait ends at most this long after the host has woken.
 const WAIT_MAX: Duration = Duration::from_millis(100);
 
-/// On macOS, this clock counts a suspend: see clock_gettime(3).
+/// On macOS, this clock counts a suspend. `CLOCK_MONOTONIC` does too, but can step back with the wall clock.
+#[allow(unsafe_code, reason = "rustix lacks this clock on macOS; see the SAFETY comment")]
 pub(crate) fn uptime() -> Duration {
-    clock_gettime(ClockId::Monotonic).try_into().expect("uptime is not negative")
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the call only writes to `time`.
+    let result = unsafe { libc::clock_gettime(libc::CLOCK_MONOTONIC_RAW, &raw mut time) };
+    assert_eq!(result, 0, "the system has this clock");
+    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
 /// Waits until `source` is readable, a signal arrives, or `timeout` has passed by [`uptime`].

@@ -13,8 +13,6 @@ use crate::os::posix::clock::{poll_readable, uptime};
 const COLUMNS: [&str; 6] = ["pid=", "ppid=", "pgid=", "stat=", "lstart=", "args="];
 /// The start time looks like `Mon Jan  4 09:30:00 2027`.
 const START_WORDS: usize = 5;
-/// A command that must stop gets no signal during this time.
-const TIMEOUT: Duration = Duration::from_secs(2);
 const OUTPUT_BYTES_MAX: u64 = 64 << 20;
 
 /// A process that has not exited.
@@ -29,8 +27,8 @@ pub(super) struct Row {
     pub(super) arguments: String,
 }
 
-/// `None` if `ps` is missing, fails or hangs, as it may in a sandbox.
-pub(super) fn read_rows() -> Option<Vec<Row>> {
+/// `None` if `ps` is missing, as it may be in a sandbox, or fails, or has not answered by this [`uptime`].
+pub(super) fn read_rows(deadline: Duration) -> Option<Vec<Row>> {
     let mut command = Command::new("/bin/ps");
     command.args(["-A", "-ww"]);
     for column in COLUMNS {
@@ -40,7 +38,7 @@ pub(super) fn read_rows() -> Option<Vec<Row>> {
     command.env_clear().env("TZ", "UTC0").process_group(0);
     let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().ok()?;
 
-    let output = read_output(child.stdout.take()?);
+    let output = read_output(child.stdout.take()?, deadline);
     if output.is_err() {
         let _ = child.kill();
         return None;
@@ -56,9 +54,8 @@ pub(super) fn read_rows() -> Option<Vec<Row>> {
     if rows.iter().any(|row| row.pid == getpid()) { Some(rows) } else { None }
 }
 
-fn read_output(pipe: ChildStdout) -> io::Result<Vec<u8>> {
+fn read_output(pipe: ChildStdout, deadline: Duration) -> io::Result<Vec<u8>> {
     ioctl_fionbio(&pipe, true)?;
-    let deadline = uptime() + TIMEOUT;
     let mut pipe = pipe.take(OUTPUT_BYTES_MAX);
     let mut output = Vec::new();
     loop {

@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rustix::io::Errno;
-use rustix::process::{Pid, getpid, test_kill_process};
+use rustix::process::{Pid, Signal, getpgid, getpid, kill_process, test_kill_process};
 
 use crate::os::posix::clock::uptime;
 use crate::os::posix::process_list::{Row, read_rows};
@@ -24,6 +24,7 @@ pub(crate) const FINDS_DAEMONS: bool = false;
 const LIST_AGE_MAX: Duration = Duration::from_millis(100);
 /// The same for questions that are asked all the time while a command runs.
 const IDLE_LIST_AGE_MAX: Duration = Duration::from_millis(900);
+const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 static FOLLOWER: Mutex<Follower> = Mutex::new(Follower::new());
 
@@ -36,17 +37,25 @@ struct Follower {
     descendants: Vec<Row>,
     /// The command's process group, until it is empty: its ID may be reused then.
     group: Option<Pid>,
+    /// See [`answer_by`].
+    deadline: Duration,
 }
 
 impl Follower {
     const fn new() -> Follower {
-        Follower { rows: Vec::new(), listed_at: None, descendants: Vec::new(), group: None }
+        Follower {
+            rows: Vec::new(),
+            listed_at: None,
+            descendants: Vec::new(),
+            group: None,
+            deadline: Duration::MAX,
+        }
     }
 
     fn is_current(&self, age_max: Duration) -> bool {
         let Some(listed_at) = self.listed_at else { return false };
         // A descendant that has exited may have forked after the list was made.
-        let has_exit = self.descendants.iter().any(|row| test_kill_process(row.pid) == Err(Errno::SRCH));
+        let has_exit = self.descendants.iter().any(|row| !exists(row.pid));
         uptime() - listed_at < age_max && (self.rows.is_empty() || !has_exit)
     }
 
@@ -70,7 +79,7 @@ impl Follower {
         }
 
         self.rows = rows;
-        let descendants = descendants_among(&self.processes(), own_pid);
+        let descendants = descendants_among(&processes(&self.rows), own_pid);
         self.descendants = self.rows.iter().filter(|row| descendants.contains(&row.pid)).cloned().collect();
     }
 
@@ -80,14 +89,18 @@ impl Follower {
         iter::successors(parent_of(&pid), parent_of).take(self.descendants.len())
     }
 
-    fn processes(&self) -> Vec<Process> {
-        let with_parent = self.rows.iter().filter(|row| row.pid != row.parent);
-        with_parent.map(|row| Process { pid: row.pid, parent: row.parent }).collect()
-    }
-
     fn row(&self, pid: Pid) -> Option<&Row> {
         self.rows.iter().find(|row| row.pid == pid)
     }
+}
+
+fn exists(pid: Pid) -> bool {
+    test_kill_process(pid) != Err(Errno::SRCH)
+}
+
+fn processes(rows: &[Row]) -> Vec<Process> {
+    let with_parent = rows.iter().filter(|row| row.pid != row.parent);
+    with_parent.map(|row| Process { pid: row.pid, parent: row.parent }).collect()
 }
 
 fn lock() -> MutexGuard<'static, Follower> {
@@ -96,14 +109,40 @@ fn lock() -> MutexGuard<'static, Follower> {
 
 fn follower(age_max: Duration) -> MutexGuard<'static, Follower> {
     let mut follower = lock();
-    if !follower.is_current(age_max) {
-        match read_rows() {
-            Some(rows) => follower.update(rows, getpid()),
-            None => follower.rows.clear(),
-        }
-        follower.listed_at = Some(uptime());
+    if follower.is_current(age_max) {
+        return follower;
     }
+
+    let now = uptime();
+    if now >= follower.deadline {
+        follower.rows.clear();
+        follower.listed_at = None;
+        return follower;
+    }
+    match read_rows(follower.deadline.min(now + LIST_TIMEOUT)) {
+        Some(rows) => follower.update(rows, getpid()),
+        None => follower.rows.clear(),
+    }
+    follower.listed_at = Some(uptime());
     follower
+}
+
+/// No question waits for `ps` beyond this [`uptime`], because a command must be stopped then. It gets no list instead.
+pub(crate) fn answer_by(deadline: Duration) {
+    lock().deadline = deadline;
+}
+
+/// Kills the descendants that are known without a new list, except `unrelated` and theirs.
+pub(crate) fn kill_known(unrelated: &[Pid]) {
+    let mut rows = lock().descendants.clone();
+    rows.retain(|row| !unrelated.contains(&row.pid));
+    let known = descendants_among(&processes(&rows), getpid());
+    for row in rows.iter().filter(|row| known.contains(&row.pid)) {
+        // The list may be old, and the ID reused.
+        if getpgid(Some(row.pid)) == Ok(row.group) {
+            let _ = kill_process(row.pid, Signal::KILL);
+        }
+    }
 }
 
 /// POSIX cannot: see [`follow`].
@@ -126,7 +165,7 @@ pub(crate) fn has_followed_orphans() -> bool {
         return false;
     }
     let follower = follower(LIST_AGE_MAX);
-    follower.descendants.iter().any(|row| test_kill_process(row.pid) != Err(Errno::SRCH))
+    follower.descendants.iter().any(|row| exists(row.pid))
 }
 
 pub(crate) fn has_process_list() -> bool {
@@ -135,12 +174,13 @@ pub(crate) fn has_process_list() -> bool {
 
 /// The processes that have a parent. Empty if `ps` has failed.
 pub(crate) fn list() -> Vec<Process> {
-    follower(LIST_AGE_MAX).processes()
+    processes(&follower(LIST_AGE_MAX).rows)
 }
 
 pub(crate) fn own_children() -> Vec<Pid> {
-    let processes = follower(IDLE_LIST_AGE_MAX).processes();
-    processes.iter().filter(|process| process.parent == getpid()).map(|process| process.pid).collect()
+    let follower = follower(IDLE_LIST_AGE_MAX);
+    let children = follower.descendants.iter().filter(|row| row.parent == getpid());
+    children.map(|row| row.pid).filter(|pid| exists(*pid)).collect()
 }
 
 pub(crate) fn parent_of(pid: Pid) -> Option<Pid> {
@@ -175,7 +215,7 @@ mod tests {
     }
 
     /// Each process is its ID, its parent, its group and its start time. Returns the descendants.
-    fn see(follower: &mut Follower, processes: &[[i32; 4]]) -> Vec<i32> {
+    fn see(follower: &mut Follower, listed: &[[i32; 4]]) -> Vec<i32> {
         let row = |&[number, parent, group, start_time]: &[i32; 4]| Row {
             pid: pid(number),
             parent: pid(parent),
@@ -183,8 +223,8 @@ mod tests {
             start_time: start_time.to_string(),
             arguments: String::new(),
         };
-        follower.update(processes.iter().map(row).collect(), pid(OWN));
-        descendants_among(&follower.processes(), pid(OWN)).into_iter().map(Pid::as_raw_pid).collect()
+        follower.update(listed.iter().map(row).collect(), pid(OWN));
+        descendants_among(&processes(&follower.rows), pid(OWN)).into_iter().map(Pid::as_raw_pid).collect()
     }
 
     #[test]
