@@ -59,6 +59,7 @@ Stages, in the order in which they run. Where a script is named, it has --help a
            states         every state of small clusters (model.sh); the stage "model" checks only the smallest ones
            oracle         the same schedules through Keva's Raft and through another implementation (oracle.sh)
            chaos          real processes are killed, paused and cut off; the history must be linearizable (chaos.sh)
+           package-faults the same faults, with Python, Node.js and keva lock as clients; needs root (tests/packages/faults)
            hosts          bare hosts in network namespaces follow README, become a cluster, and move; needs root (tests/hosts)
            manifests      the files for Kubernetes and Compose, without a container engine; needs root (tests/hosts)
            patroni        PostgreSQL under Patroni loses no row while hosts are killed; needs root (tests/doors)
@@ -85,7 +86,7 @@ EOF
 # Each stage is a function named check_STAGE.
 readonly LINTS=(format references scripts python javascript lints)
 readonly COMMIT=("${LINTS[@]}" night-lints documentation short tests packages api browser alerts doors upgrade)
-readonly NIGHT=("${COMMIT[@]}" simulator semver posix mutants states oracle chaos hosts manifests patroni powercut fuzz)
+readonly NIGHT=("${COMMIT[@]}" simulator semver posix mutants states oracle chaos package-faults hosts manifests patroni powercut fuzz)
 readonly ALL=("${NIGHT[@]}" release compare old-tests demo arm macos memory package drill container fresh)
 # Not in the workspace: see the Cargo.toml of each.
 readonly SEPARATE_PACKAGES=(tests/model tests/oracle tests/powercut tests/signatures)
@@ -176,6 +177,7 @@ check_format() {
 check_references() {
     if get python3 && python3 -c 'import tomllib' 2>/dev/null; then
         scripts/mutants.sh --check
+        python3 -B tests/packages/faults/run.py --check
     else
         skip "Python 3.11 or later is missing: the planted bugs were NOT compared with the source; install it"
     fi
@@ -225,7 +227,7 @@ check_javascript() {
     fi
 
     extract_examples "$tools/clients"
-    cp src/packages/node/keva.mjs tests/process/clients/*.mjs tests/packages/*.mjs "$tools/clients"
+    cp src/packages/node/keva.mjs tests/process/clients/*.mjs tests/packages/{,faults/}*.mjs "$tools/clients"
     rm -rf -- "$tools/console" "$tools/browser"
     mkdir -- "$tools/console" "$tools/browser"
     cp -R src/api/page/. "$tools/console"
@@ -367,6 +369,17 @@ check_powercut() {
     else
         skip "the power was NOT cut under keva pull: that needs root, loop devices and strace"
     fi
+}
+
+check_package-faults() {
+    local -x KEVA_BIN=$target/debug/keva
+    if ! { get ip && has_namespaces && get python3 && get node; }; then
+        skip "the packages were NOT tried under faults: that needs root, iproute2, network namespaces, python3 and node"
+        return 0
+    fi
+    cargo test --locked --test process --no-run
+    python3 -B tests/packages/faults/run.py --planted
+    python3 -B tests/packages/faults/run.py
 }
 
 check_hosts() {

@@ -104,6 +104,9 @@ impl<'a> Filter<'a> {
         if let Some(since_s) = self.since_s {
             text += &format!(" since {}", time_text(since_s));
         }
+        if client.access_path().is_some() {
+            text += ", among the keys that this token may write";
+        }
         for gap in self.gaps(client) {
             text += &format!("; {gap}");
         }
