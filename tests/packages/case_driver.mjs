@@ -17,6 +17,8 @@ let events;
 let flags;
 /** @type {Map<string, {lock: import("./keva.mjs").Lock, end: () => void, ended: Promise<unknown>}>} */
 const locks = new Map();
+/** @type {string[]} */
+const warnings = [];
 const cancellation = new AbortController();
 
 /** @param {any} value */
@@ -122,6 +124,10 @@ const steps = {
     }
     return [...flags].map(([key, value]) => `${key}=${toJson(value)}`).sort();
   },
+  record_warnings() {
+    process.on("warning", (warning) => warnings.push(warning.message));
+  },
+  warnings: () => warnings,
   lock({ name, holder = "a", ...options }) {
     return new Promise((resolve, reject) => {
       /** @type {Promise<unknown>} */

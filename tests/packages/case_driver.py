@@ -12,6 +12,7 @@ import signal
 import sys
 import threading
 import time
+import warnings
 from typing import Any
 
 from keva import Keva, KevaError, LiveMapping, Lock, Watch
@@ -62,6 +63,7 @@ class Steps:
 
     def __init__(self) -> None:
         self.locks: dict[str, tuple[Lock, contextlib.ExitStack, threading.Event]] = {}
+        self.warnings: list[str] = []
 
     def do_connect(self, nodes: list[str], token: str = "", ca: str | None = None, timeout: int = 30) -> str:
         self.keva = Keva(nodes, token, ca, timeout)
@@ -132,6 +134,13 @@ class Steps:
         while current not in (None, self.flags.is_current()) or (refused and self.flags.error is None):
             time.sleep(POLL_SECONDS)
         return [f"{key}={to_json(value)}" for key, value in sorted(self.flags.items())]
+
+    def do_record_warnings(self) -> None:
+        warnings.simplefilter("always", UserWarning)
+        warnings.showwarning = lambda message, *_, **__: self.warnings.append(str(message))
+
+    def do_warnings(self) -> list[str]:
+        return self.warnings
 
     def do_lock(self, name: str, holder: str = "a", **options: Any) -> int:
         stack = contextlib.ExitStack()

@@ -593,6 +593,7 @@ class Follower {
   constructor(session, prefix, signal) {
     this.session = session;
     this.prefix = prefix;
+    this.mayLackSlash = /[^/]$/.test(prefix);
     this.signal = signal;
     signal?.addEventListener("abort", this.close);
   }
@@ -634,6 +635,11 @@ class Follower {
     for await (const event of events) {
       items ??= new Map(this.items);
       const key = event.key.slice(this.prefix.length);
+      if (this.mayLackSlash && key.startsWith("/")) {
+        this.mayLackSlash = false; // One warning is enough.
+        const advice = `use the prefix "${this.prefix}/"`;
+        process.emitWarning(`the mapping of "${this.prefix}" has the key "${key}"; ${advice}`, "KevaWarning");
+      }
       if (event.kind === "reset") {
         items.clear();
       } else if (event.kind === "put") {

@@ -16,6 +16,7 @@ import sys
 import threading
 import time
 import uuid
+import warnings
 from collections.abc import Callable, Generator, ItemsView, Iterator, Mapping, Sequence, ValuesView
 from dataclasses import dataclass, field, replace
 from http.client import HTTPConnection, HTTPException, HTTPResponse
@@ -503,6 +504,7 @@ class LiveMapping(Mapping[str, bytes]):
         self._prefix = prefix
         self._items: dict[str, bytes] = {}  # Replaced and never changed, so readers need no mutex.
         self._is_closed = False
+        self._may_lack_slash = prefix != "" and not prefix.endswith("/")
         self._changed = threading.Condition()
         self._watch = keva.watch(prefix=prefix)
         self._apply_revision()
@@ -579,6 +581,10 @@ class LiveMapping(Mapping[str, bytes]):
         items = dict(self._items)
         for event in self._watch:
             key = event.key.removeprefix(self._prefix)
+            if self._may_lack_slash and key.startswith("/"):
+                self._may_lack_slash = False  # One warning is enough.
+                advice = f'use the prefix "{self._prefix}/"'
+                warnings.warn(f'the mapping of "{self._prefix}" has the key "{key}"; {advice}', stacklevel=4)
             if event.kind == "reset":
                 items.clear()
             elif event.kind == "put":
