@@ -217,6 +217,8 @@ class Keva:
         on_lost: Callable[[], object] | None = None,
     ) -> Iterator[Lock]:
         """Waits in line for up to `wait` seconds, and holds the lock during the block."""
+        if not isinstance(ttl, int | float) or not isinstance(wait, int | float | None):
+            raise TypeError("ttl and wait are in seconds; give a number, such as 10")
         if not TTL_SECONDS_MIN <= ttl < math.inf:
             raise ValueError(f"ttl is in seconds, and must be at least {TTL_SECONDS_MIN}")
         deadline = math.inf if wait is None else _now() + wait
