@@ -171,7 +171,7 @@ async function run({ id, do: name, cancellable: _, ...step }) {
     const message = inspect(error, { depth: null });
     if (error instanceof KevaError) {
       const fields = { status: error.status, code: error.code, maybe_applied: error.maybeApplied };
-      return { id, error: { type: error.constructor.name, message, ...fields } };
+      return { id, error: { type: error.name, message, ...fields } };
     }
     return { id, error: { type: "other", message } };
   }

@@ -82,6 +82,10 @@ export class KevaError extends Error {
 /** Another client still holds the lock at the end of the wait. */
 export class LockTimeout extends KevaError {}
 
+// A stack trace takes the name from the prototype, before the constructor could set it.
+Object.assign(KevaError.prototype, { name: "KevaError" });
+Object.assign(LockTimeout.prototype, { name: "LockTimeout" });
+
 /** A client for one cluster. */
 export class Keva {
   #session = new Session(this);
