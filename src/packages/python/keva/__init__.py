@@ -138,19 +138,24 @@ class Keva:
         return cls([_node_url(node, "http") for node in nodes or ["127.0.0.1"]], timeout=timeout)
 
     def get(self, key: str, **parameters: str | int) -> Answer | None:
+        """The key's value as bytes, with its revision. None if the key does not exist."""
         answer = self.request("GET", key_path(key), b"", **parameters)
         return None if answer.status == 204 else answer
 
     def put(self, key: str, value: bytes | str, **parameters: str | int) -> int:
+        """Returns the revision of the write. Parameters are those of the API: ttl="1h", if_absent=""."""
         return self.request("PUT", key_path(key), value, **parameters).revision
 
     def delete(self, key: str, **parameters: str | int) -> None:
+        """Deletes the key. Parameters are those of the API, such as if_rev=7."""
         self.request("DELETE", key_path(key), b"", **parameters)
 
     def add(self, key: str, amount: int) -> int:
+        """Adds to the number in the key, and returns the sum. A missing key counts as 0."""
         return int(self.request("POST", key_path(key), add=amount).value)
 
     def request(self, method: str, path: str, body: bytes | str = b"", **parameters: str | int) -> Answer:
+        """Any request of the API except a watch. It tries the next node if one fails."""
         if isinstance(body, str):
             body = body.encode()
         path, _, query_text = path.partition("?")
