@@ -778,6 +778,7 @@ class Exchange {
   probeAt = Infinity;
   failures = 0;
   status = 0;
+  code = "";
   maybeApplied = false;
   wake = () => {};
 
@@ -935,6 +936,8 @@ class Exchange {
     }
 
     this.status = status;
+    // A lock acts on other codes, such as "other-cluster", so those count only if they end the call.
+    this.code = TRY_NEXT.includes(status) ? attempt.code : "";
     this.errors.set(attempt.node, attempt.reason);
     // A proxy may have passed the request on before it failed.
     if (OUTCOME_UNKNOWN.includes(status) || (status >= 500 && !attempt.isFromKeva)) {
@@ -983,7 +986,7 @@ class Exchange {
     return attempt.code === "taken-over" || (TRY_NEXT.includes(status) && attempt.code !== "answer-gone");
   }
 
-  error(code = "") {
+  error(code = this.code) {
     const errors = new Map(this.errors);
     for (const { node } of this.open) {
       errors.set(node, errors.get(node) ?? "no answer");

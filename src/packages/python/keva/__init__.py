@@ -648,6 +648,7 @@ class _Exchange:
         self.refusing: set[str] = set()  # Addresses at which no node accepts the request.
         self.in_other_cluster: set[str] = set()
         self.status = 0
+        self.code = ""
         self.maybe_applied = False
 
     def run(self) -> _Attempt:
@@ -758,6 +759,8 @@ class _Exchange:
             return True
 
         self.status = status
+        # A lock acts on other codes, such as "other-cluster", so those count only if they end the call.
+        self.code = attempt.code if status in TRY_NEXT else ""
         self.errors[attempt.node] = attempt.reason
         # A proxy may have passed the request on before it failed.
         if status in OUTCOME_UNKNOWN or (status >= 500 and not attempt.is_from_keva):
@@ -796,7 +799,7 @@ class _Exchange:
 
     def error(self, code: str = "") -> KevaError:
         errors = {**{attempt.node: "no answer" for attempt in self.open}, **self.errors}
-        return KevaError(errors, self.status, self.is_in_doubt(), code)
+        return KevaError(errors, self.status, self.is_in_doubt(), code or self.code)
 
 
 class _Attempt:
