@@ -136,7 +136,7 @@ export class Keva {
 
   /** @param {string} key @param {string | Uint8Array} value @param {Query} parameters */
   async put(key, value, parameters = {}) {
-    if (typeof value !== "string" && !(value instanceof Uint8Array)) {
+    if (["boolean", "number", "bigint"].includes(typeof value)) {
       throw new TypeError("a value is text or bytes; convert it, for example with JSON.stringify");
     }
     const answer = await this.request("PUT", keyPath(key), value, parameters);

@@ -144,7 +144,7 @@ class Keva:
 
     def put(self, key: str, value: bytes | str, **parameters: str | int) -> int:
         """Returns the revision of the write. Parameters are those of the API: ttl="1h", if_absent=""."""
-        if not isinstance(value, str | bytes | bytearray | memoryview):
+        if isinstance(value, int | float):
             raise TypeError("a value is text or bytes; convert it, for example with json.dumps")
         return self.request("PUT", key_path(key), value, **parameters).revision
 
