@@ -17,7 +17,7 @@ It needs micromamba and python3. The first time it fetches Rust from conda-forge
 into target/macos.
 
 Options:
-  --lint       build nothing, and run clippy for macOS on the library and the tests
+  --lint       build nothing, and run clippy for macOS on the program and the tests
   -h, --help   print this
 TEXT
 }
@@ -53,6 +53,7 @@ if [[ ${1:-} == --lint ]]; then
     exit
 fi
 
+# rustc warns that it finds no SDK. Zig has the headers and the list of symbols that the linker needs.
 # The paths inside the program are the same on all machines.
 CARGO_ENCODED_RUSTFLAGS="--remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}=/cargo"$'\x1f'"--remap-path-prefix=$PWD=/keva" \
     cargo-zigbuild zigbuild --release --locked --bin keva --target "$TRIPLE" >&2

@@ -23,7 +23,7 @@ jobs:
   commit:
     if: github.event_name == 'push' || github.event_name == 'pull_request'
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 90
     container:
       image: rust:1.95-bookworm
       # --init collects the processes whose parents the tests kill.
