@@ -328,6 +328,20 @@ case_the_manifests_and_the_help_name_the_image_of_this_version() {
     [[ $(grep -ohE '\bkeva[:_][0-9]+\.[0-9.]+' scripts/package/*.yml "$ROOT"/src/help/{install,containers}.md | tr _ : | sort -u) == "keva:${version%%+*}" ]]
 }
 
+# The stubs accept only the options that these programs have on macOS.
+case_the_version_is_the_same_with_the_date_and_stat_of_macos() {
+    local expected
+    mkdir src
+    sed 's/[$]Format:%ct %H[$]/1700000000 abcdef0123/' "$ROOT/src/version.sh" >src/version.sh
+    touch -d @1700000000 Cargo.lock Cargo.toml src src/version.sh
+    expected=$(sh src/version.sh)
+    [[ $expected == *+20231114.221320.abcdef0 ]]
+
+    stub date "[[ \$1 == -u && \$2 == -r* ]] && exec $(type -P date) -u -d \"@\${2#-r}\" \"\$3\""
+    stub stat "[[ \$1 == -f%m ]] && exec $(type -P stat) -c%Y \"\${@:2}\""
+    [[ $(sh src/version.sh) == "$expected" ]]
+}
+
 case_a_program_without_a_time_in_its_version_is_packaged() {
     local version
     mkdir src
