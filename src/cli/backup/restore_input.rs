@@ -27,7 +27,7 @@ pub(super) fn is_standard_input(path: &Path) -> bool {
 /// An open backup. Each clone reads at its own position.
 #[derive(Clone)]
 pub(super) struct Input {
-    file: Arc<dyn FileExt + Send + Sync>,
+    file: Arc<dyn FileExt + Send + Sync + RefUnwindSafe>,
     position: u64,
 }
 
