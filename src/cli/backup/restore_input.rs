@@ -8,6 +8,7 @@ use std::fs::{self, File};
 use std::io::{self, IsTerminal as _, Read, Seek as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::{FileExt, FileTypeExt as _};
+use std::panic::RefUnwindSafe;
 use std::path::Path;
 use std::sync::Arc;
 
