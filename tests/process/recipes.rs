@@ -202,17 +202,17 @@ fn an_announcement_changes_the_key_only_if_it_is_gone() {
     assert!(announce() > first);
 }
 
-/// A second node plays the web server.
+/// The command is that of the guide to locks. A second node plays the web server.
 #[test]
 fn a_frozen_server_leaves_the_list_and_returns() {
     let (_cluster, caller) = start(1);
     let mut server = Cluster::start(1);
-    let command = block_with("sh", "keva hold services/").join("\n");
+    let command = block_with("sh", "keva hold web/host1 192.0.2.7:80 --check").join("\n");
     let command = replaced(&command, "keva hold", "exec \"$keva\" hold");
-    let command = replaced(&command, "--ttl 15s", "--ttl 1s");
-    let command = replaced(&command, "localhost:80/", &format!("{}/livez", server.client_address(0)));
+    let command = replaced(&command, "--check", "--ttl 1s --check");
+    let command = replaced(&command, "localhost", &format!("{}/livez", server.client_address(0)));
     let command = replaced(&command, "nginx -g 'daemon off;'", "cat");
-    let is_listed = || keys(&caller, "services/web/") == "services/web/host1\n";
+    let is_listed = || keys(&caller, "web/") == "web/host1\n";
 
     let mut hold = spawn(&caller, &command);
     wait_until("the server is listed", is_listed);

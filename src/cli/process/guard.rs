@@ -8,6 +8,9 @@
 //!
 //! The shell may be killed too. So a [`KillSwitch`] kills the command when both this process and the shell have
 //! ended. It must not do that earlier, because the shell finds descendants through their parents.
+//!
+//! The shell needs `/bin/sh` and `grep`. Without them, only the command's process group is killed, and in a
+//! terminal only the command.
 
 use std::io;
 use std::process::{Child, Command};

@@ -8,6 +8,8 @@
 //! | `kill PID`, `pkill keva`, `docker stop`, systemd with `KillMode=mixed`, an outer `keva` | no | no |
 //! | Ctrl-C, `kill %1`, a terminal that closes | no | yes |
 //! | systemd by default, a shutdown | yes | yes |
+//!
+//! Without `/bin/sh` there is no witness, so a unit needs `KillMode=mixed` to avoid a second signal.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -16,7 +16,8 @@ use crate::client::transport::request::Prepared;
 /// Timeout for deleting the key when the nodes have just been silent for [`RELEASE_TIMEOUT`].
 const LAST_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A waiter keeps its place in line for its TTL without a heartbeat, but at least for this long.
+/// A waiter keeps its place in line for its TTL without a heartbeat, but at least for this long. So silent
+/// waiters leave together, instead of getting the lock one by one. `keva put` sends no heartbeats, and stays.
 const SILENCE_MIN: Duration = Duration::from_secs(3);
 
 /// What [`LockKey::take`] does next.

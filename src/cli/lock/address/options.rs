@@ -62,6 +62,8 @@ impl AddressOptions {
         AddressKeeper::start(addresses, ttl, signals).map(Some)
     }
 
+    /// A preference allows no command, because a standby could not know whether that would work.
+    ///
     /// Also logs the result, because a mistyped name shows nowhere else.
     pub(in crate::cli::lock) fn preference(&self, client: &Client) -> Option<Preference> {
         let preferred = self.prefer.as_deref()?;

@@ -51,7 +51,7 @@ impl HostNetwork {
         let mut sets = capabilities(None)?;
         let own = CapabilitySet::NET_ADMIN | CapabilitySet::NET_RAW;
         if sets.inheritable.intersects(own) {
-            // This also removes them from the ambient set.
+            // This also removes them from the ambient set, so only a command of root gets them.
             sets.inheritable -= own;
             set_capabilities(None, sets)?;
         }
