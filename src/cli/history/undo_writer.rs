@@ -20,6 +20,7 @@ pub(super) fn operation(step: &Step) -> Operation {
 fn to_write(step: &Step) -> Write {
     let condition = match step.change.event {
         Event::Put => Condition::Revision(step.change.revision),
+        // This cannot notice a key that is created and deleted again during the undo.
         Event::Delete => Condition::Absent,
     };
     Write { operation: operation(step), condition: Some(condition), lock: step.guard.clone() }

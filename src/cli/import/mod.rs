@@ -202,7 +202,8 @@ impl Import {
             )
         })?;
         check_write(client, key, largest.value.len())?;
-        // Rights are prefixes. One that covers the first key and the last covers all.
+        // Rights are prefixes. One that covers the first key and the last covers all. A token with several
+        // prefixes may still lack a key between them: the import stops there, and a dry run does not show it.
         let mut keys = plan.writes.keys();
         for outer_key in [keys.next(), keys.next_back()].into_iter().flatten() {
             check_write(client, outer_key, 0)?;

@@ -6,10 +6,18 @@
 //! the budget. Otherwise the oldest of all goes. The eighth keeps room for them, so that a new key has a
 //! history even after a mass deletion has filled the budget.
 //!
+//! So the last replaced values of all keys have at least three quarters of the budget. With keys of 30 bytes
+//! and values of 100, a version costs 320 + 2 * 30 + 100 = 480 bytes: 8 MiB hold 17,400, and three quarters
+//! 13,100. That many other keys must be overwritten or deleted to push one out. A queue with one job per
+//! second does so in four to five hours. A value with a TTL is never kept, but a permanent one is, even if a
+//! write with a TTL replaces it.
+//!
 //! From format level 4, a write that changes nothing leaves a *repeat*. It has no value, and only says since when
 //! the key has had its present one. The key's next version takes that over and removes the repeat, so the other
 //! versions are as if no write had been repeated. Repeats do not count towards the budget. They have what it
 //! leaves free and half as much again, as far as memory and disks allow. The oldest goes first.
+//! A repeat costs 320 bytes and twice its key. When one is dropped, the key's earlier values stay, but its
+//! history has a gap, which an undo does not cross.
 //!
 //! | module | subject |
 //! |---|---|
