@@ -1,7 +1,9 @@
 //! Writes the keys of a backup or an import to a running cluster, with several batches in flight.
 //!
 //! Each batch has its own thread and client, and so its own retries. The results are taken in the order of
-//! the file, so the output does not depend on timing.
+//! the file, so the output does not depend on timing. The keys do not get their revisions in that order.
+//!
+//! The cluster stores the answers to the batches, so more than 400,000 keys push out those of earlier writes.
 
 use std::collections::VecDeque;
 use std::thread::{self, Scope, ScopedJoinHandle};
