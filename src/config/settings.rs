@@ -9,6 +9,9 @@ use crate::limits::{
 
 /// Default of `snapshot_log_size`: the fewest bytes of log after which a snapshot is taken. For more data,
 /// see [`SNAPSHOT_DATA_BYTES_PER_LOG_BYTE`](crate::limits::SNAPSHOT_DATA_BYTES_PER_LOG_BYTE).
+///
+/// With the defaults, a working directory holds at most three times the data, plus 32 MiB, plus 64 MiB that
+/// are used only while a disk in the cluster hangs. `keva help disks` promises that sum.
 pub const SNAPSHOT_LOG_BYTES_DEFAULT: u64 = 8 << 20;
 /// Default of `stall_timeout`: the longest pause while a client sends a body or reads a response, in
 /// milliseconds.

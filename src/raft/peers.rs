@@ -22,6 +22,13 @@
 //!   copy, `replica/cluster/old_copy.rs` has further proofs.
 //! - The copy is from the last run, and either only a vote was lost, or the leader that received the lost
 //!   acknowledgements is no longer the leader.
+//!
+//! In the first case, writes that were acknowledged after the copy was made can be lost. When the nodes that
+//! were down return, the rolled-back node starts over. The cluster continues if the next leader has all that
+//! they had committed. Otherwise each node whose log conflicts with the leader's stops, and keeps its files.
+//! A snapshot drops the entries that would show the conflict. For the same reason, a copy that knows a second
+//! node and writes a snapshot before they meet can stop that node. In the last case, writes are lost only if
+//! another node fails before this one has caught up.
 
 use crate::raft::message::Message;
 use crate::raft::progress::Progress;

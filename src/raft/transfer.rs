@@ -161,7 +161,8 @@ impl<S: Storage> Raft<S> {
     }
 
     /// If this leader has `leads = false`, transfers leadership to a voter that would keep it. Without such a
-    /// voter, this node remains leader.
+    /// voter, this node remains leader. If the only such voter is stopping, it may get leadership once more,
+    /// and returns it at once.
     pub(super) fn maybe_resign(&mut self, now: Millis) {
         let is_paused = self.resignation.is_some_and(|last| now - last.at < last.pause_ms);
         if self.leads(self.config.id) || is_paused || self.is_transferring() {

@@ -16,7 +16,8 @@ const PAUSE_ROUNDS: u32 = 20;
 const LATE_ROUNDS: u32 = 60;
 /// Bytes that erasures may write in a row.
 const BURST_BYTES: u64 = 1 << 30;
-/// Bytes that they may write in the long run: 4 GiB a day.
+/// Bytes that they may write in the long run: 4 GiB a day. With up to 400 KiB of data and history, no erasure
+/// ever waits for this. A restart forgets what was written.
 const BYTES_PER_ROUND: u64 = (4 << 30) / (24 * 3_600_000 / MAINTENANCE_PAUSE_MS);
 /// What an erasure writes besides its snapshot, in bytes: headers, and the journal of the file system.
 const OVERHEAD_BYTES: u64 = 256 << 10;

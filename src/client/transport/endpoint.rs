@@ -22,7 +22,8 @@ pub(super) enum EndpointSource {
     Listed,
     /// From this cluster's list. The node must prove a key of the access file, and still be in that cluster.
     Learned { cluster: u64 },
-    /// The access file lists it, but the cluster no longer does.
+    /// The access file lists it, but the cluster no longer does. It is asked only after half of the timeout,
+    /// or when the members refuse, because a restored copy may run there.
     Former,
     /// The access file does not list it, but something listens at the default address: a tunnel, or another cluster.
     Guessed,

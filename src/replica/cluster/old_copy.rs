@@ -7,6 +7,8 @@
 //! Each proof ends in [`Storage::start_over`](crate::raft::storage::Storage::start_over). There, the only
 //! voter keeps its files, and records that it must not serve again.
 //!
+//! Below format level 4, the other nodes may need a leader to expose a copy.
+//!
 //! Two kinds of nodes prove nothing: those of other clusters, and those that this node has removed. A removed
 //! node may itself be an old copy, from a time when it was the only voter.
 
