@@ -383,8 +383,8 @@ check_package-faults() {
 }
 
 check_hosts() {
-    if ! { get ip && has_namespaces && get dnsmasq; }; then
-        skip "no cluster was created on bare hosts: that needs root, iproute2, dnsmasq and network namespaces"
+    if ! { get ip && has_namespaces && get dnsmasq && get busybox; }; then
+        skip "no cluster was created on bare hosts: that needs root, iproute2, dnsmasq, busybox and network namespaces"
         return 0
     fi
     cargo test --locked --test process --no-run

@@ -10,13 +10,17 @@ readonly EXCERPTS_ROOT
 readonly EXCERPTS="\
 demo                 README.md                 line     scripts/cluster.sh demo
 all-tests            README.md                 line     scripts/check.sh short
+floating-address     README.md                 sh       keva lock address/lock
+stopped-typo         README.md                 text     keva rollout nginx/
 first-node           README.md                 sh       keva init
 first-tokens         README.md                 sh       keva access add monitor
 first-client         README.md                 sh       curl -K web.access
 more-nodes           README.md                 sh       --join host1,host2,host3
-mail-crontab         README.md                 sh       status --strict --access-file monitor.access
-first-backup         README.md                 sh       mkdir -m 700 backups
-first-restore        README.md                 sh       keva restore --merge
+monitoring-host      README.md                 sh       mkdir -m 700 backups
+backup-check         README.md                 sh       get backup/recent
+backup-crontab       src/help/backup.md        text     put backup/recent
+backup-check-line    src/help/backup.md        text     get backup/recent
+restore-keys         src/help/backup.md        line     $ keva restore --merge --prefix greeting backups 2>/dev/null
 cargo-install        src/help/install.md       line     cargo install --locked --git URL
 trial-nodes          src/help/install.md       console  apt install ./target/package/keva_VERSION_amd64.deb
 production-secret    src/help/cluster.md       sh       scp -p keva.secret

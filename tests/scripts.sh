@@ -356,6 +356,41 @@ case_a_program_without_a_time_in_its_version_is_packaged() {
     done
 }
 
+# The real script makes the release. Stubs make its parts.
+# shellcheck disable=SC2016 # for the stubs
+case_a_release_has_the_files_of_the_help_and_their_checksums() {
+    local release check table pattern
+    mkdir -p src usr/bin
+    cp -r "$ROOT/src/help" src
+    touch .git LICENSE README.md keva.toml usr/bin/keva
+    release=$(sed -n 's/^version = "\(.*\)"$/\1/p; /^version/q' Cargo.toml)
+    mv scripts/package.sh scripts/release.sh
+    stub ../src/version.sh "echo $release+20231114.221320.abcdef0"
+    stub ../scripts/package.sh "touch \"\$5/keva_${release}_\$3\".{deb,tar}"
+    stub ../scripts/macos.sh 'echo usr/bin/keva'
+    stub dpkg 'echo amd64'
+    stub dpkg-deb 'tar -c ./usr/bin/keva'
+    stub objdump ''
+    stub git 'echo source'
+    stub pip 'touch "$6/keva_client-1.whl"'
+    stub python3 'install -D bin/pip "$4/bin/pip"'
+    stub npm 'touch "$5/keva-client-1.tgz"'
+    ends_with 0 scripts/release.sh --all --strict --out files
+
+    table=$(sed -n '/^## The files of a release/,/^## Try/s/^| \(`[^|]*\) |.*/\1/p' src/help/install.md)
+    [[ $table == *SHA256SUMS* ]]
+    for pattern in $(grep -o '`[^`]*`' <<<"$table" | tr -d '`'); do
+        compgen -G "files/${pattern/ARCH/armhf}" >output
+    done
+    diff <(cut -c 67- files/SHA256SUMS | sort) <(find files -type f ! -name SHA256SUMS -printf '%f\n' | sort) >output
+
+    check=$(grep -x 'sha256sum .*' src/help/install.md)
+    rm files/*_arm64*
+    ends_with 0 env -C files sh -c "$check"
+    echo damage >>"files/keva_${release}_amd64.deb"
+    ends_with 1 env -C files sh -c "$check"
+}
+
 for name in $(compgen -A function case_); do
     (
         enter_new_copy "$name"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Follows "Run in production" of README.md on bare hosts. `scripts/check.sh hosts` runs this.
+# Follows README.md, above all "Run in production", on bare hosts. `scripts/check.sh hosts` runs this.
 # Usage: KEVA_BIN=PROGRAM tests/hosts/first_hour.sh [CASE...]
 set -eEuo pipefail
 # shellcheck source=tests/hosts/lib.bash
@@ -12,10 +12,10 @@ PATH=${KEVA_BIN%/*}:$PATH
 # Longer than the pause before a founding. What must not happen has no condition to wait for.
 readonly LONGER_THAN_THE_PAUSE=20
 
-# hosts NAME_OF_HOST1: three hosts for nodes, and the host "app". Each resolves its own name as Debian does.
+# hosts NAME_OF_HOST1: three hosts for nodes, and the hosts "app" and "monitor". Each resolves its own name as Debian does.
 hosts() {
     local host other number=0
-    for host in host1 host2 host3 app; do
+    for host in host1 host2 host3 app monitor; do
         number=$((number + 1))
         make_host "$host" "$number" "${host/host1/$1}"
         printf '%s\n' "127.0.1.1 ${host/host1/$1}" >>"$host/etc/hosts"
@@ -33,8 +33,10 @@ type_on() {
         eval "$0"' "$2"
 }
 
-# Prints what cron would mail.
-run_crontab() { on "$1" sh -c "$(cut -d ' ' -f 6- "$1/crontab")" 2>&1 || true; }
+# run_crontab HOST: runs each line once, and prints what cron would mail. Cron's PATH does not lead to the program.
+run_crontab() {
+    on "$1" env PATH=/usr/bin:/bin sh -c "$(sed -E 's/^([0-9*][^ ]* ){5}//; s/^[A-Z_]+=[^ ]*$/export &/' "$1/crontab")" 2>&1 || true
+}
 
 ask() { on host1 keva "$@" --access-file root.access; }
 has_three_voters() { [[ $(ask status --strict | grep -c -E '(leader|follower) +voter') == 3 ]]; }
@@ -54,7 +56,7 @@ serve_application() {
     local commands
     commands=$(excerpt first-tokens)
     type_on host1 "$commands"
-    cp host1/{web,monitor}.access app
+    cp host1/web.access app
     commands=$(excerpt first-client)
     [[ $(type_on app "$commands") == blue ]]
 }
@@ -69,35 +71,165 @@ grow() {
     wait_until has_three_voters
 }
 
-case_from_one_node_to_a_restore() {
+monitor_and_back_up() {
     local commands
+    cp host1/{monitor,backup}.access monitor
+    commands=$(excerpt monitoring-host)
+    type_on monitor "$commands"
+    commands=$(excerpt backup-check)
+    type_on host1 "$commands"
+}
+
+has_backups() { [[ $(find monitor/backups -name '*.backup' | wc -l) == "$1" ]]; }
+application_reads() { [[ $(type_on app 'keva get app/colour --access-file web.access') == "$1" ]]; }
+
+destroy_host1() {
+    stop_on host1 KILL
+    remove_host host1
+    rm -r host1
+}
+
+case_from_one_node_to_a_restore() {
+    local line
     hosts host1
     start_first_node host1
     serve_application
     grow
     serve_application
-
-    commands=$(excerpt first-backup)
-    type_on host1 "$commands"
-    [[ -z $(run_crontab host1) && -e $(echo host1/backups/keva-000002-*) ]]
-    ask rm app/colour --forget
-    commands=$(excerpt first-restore)
-    type_on host1 "$commands"
-    [[ $(type_on app 'keva get app/colour --access-file web.access') == blue ]]
-
-    commands=$(excerpt mail-crontab)
-    type_on app "$commands"
-    [[ -z $(run_crontab app) ]]
+    monitor_and_back_up
+    [[ -z $(run_crontab monitor) && -z $(run_crontab host1) ]]
+    has_backups 2
     monitor_gets host2 200
+    [[ $(on monitor keva put app/colour red --access-file backup.access --detailed-exit-codes || echo $?) == 116 ]]
+    ask rm app/colour --forget
+    [[ $(<host1/log) != *@(WARN|ERROR)* ]]
 
     # A client's cache of the members may be gone.
-    rm -r app/.cache
-    stop_on host1 KILL
+    rm -r {app,monitor}/.cache
+    destroy_host1
     wait_until monitor_gets host2 503
     monitor_gets host3 503
-    [[ $(run_crontab app) == *'host1 is down'* ]]
-    [[ $(type_on app 'keva get app/colour --access-file web.access') == blue ]]
-    ! grep -E 'WARN|ERROR' host1/log
+    on host2 keva access add root --secret-file keva.secret
+    cp host2/root.access monitor
+    line=$(excerpt restore-keys)
+    line=${line/greeting/app/}
+    [[ $(type_on monitor "KEVA_ACCESS_FILE=root.access ${line#$ }") == 1 ]]
+    application_reads blue
+
+    [[ $(run_crontab monitor) == *'host1 is down'* ]]
+    has_backups 3
+}
+
+# "Restore after the loss of all hosts" of the help. The secret comes from the password manager.
+case_the_only_node_is_destroyed() {
+    hosts host1
+    start_first_node host1
+    serve_application
+    monitor_and_back_up
+    cp host1/keva.secret .
+    destroy_host1
+    [[ -n $(run_crontab monitor) ]]
+    has_backups 1
+
+    make_host host1 1
+    cp -r keva.secret monitor/backups host1
+    on host1 keva restore --working-directory keva-data backups
+    start_on host1 sh -c "exec $first_line"
+    application_reads blue
+    run_crontab monitor
+    has_backups 2
+}
+
+# Makes the key of the last backup expire, in place of a day without backups.
+let_a_day_pass() {
+    [[ $(ask backup - | grep '"backup/recent"') =~ \"ttl\":\"9[23][0-9]{6}ms ]]
+    ask put backup/recent yes --ttl 1s
+    wait_until is_missing backup/recent
+}
+is_missing() { [[ $(ask get "$1" --detailed-exit-codes || echo $?) == 115 ]]; }
+
+backups_that_stop_are_told() {
+    [[ -z $(run_crontab monitor) && -z $(run_crontab host1) ]]
+    let_a_day_pass
+    [[ $(run_crontab host1) == *backup/recent* ]]
+
+    # A backup that fails is told by both hosts.
+    mv monitor/backups monitor/unmounted
+    [[ $(run_crontab monitor) == *backups* && $(run_crontab host1) == *backup/recent* ]]
+    mv monitor/unmounted monitor/backups
+    [[ -z $(run_crontab monitor) && -z $(run_crontab host1) ]]
+}
+
+case_the_backups_stop() {
+    hosts host1
+    start_first_node host1
+    serve_application
+    monitor_and_back_up
+    backups_that_stop_are_told
+
+    # The same with the lines of the help.
+    excerpt backup-crontab | sed "s:/usr/bin/keva:$KEVA_BIN:g" >monitor/crontab
+    excerpt backup-check-line | sed "s:/usr/bin/keva:$KEVA_BIN:g" >host1/crontab
+    backups_that_stop_are_told
+}
+
+three_nodes() {
+    local host
+    hosts host1
+    start_first_node host1
+    serve_application
+    grow
+    serve_application
+    for host in host2 host3; do cp host1/root.access "$host"; done
+}
+
+# Prints the name of the host that answers at the floating address.
+holder() { on app curl -sf --max-time 1 192.0.2.100/name; }
+has_moved_from() { [[ $(holder) == @(host1|host2|host3) && $(holder) != "$1" ]]; }
+
+case_the_address_floats() {
+    local line host first second
+    three_nodes
+    line=$(excerpt floating-address)
+    for host in host1 host2 host3; do
+        mkdir "$host/www"
+        echo "$host" | tee "$host/www/name" >"$host/www/index.html"
+        start_on "$host" busybox httpd -f -h www
+        start_on "$host" env KEVA_ACCESS_FILE=root.access sh -c "exec $line"
+    done
+    wait_until holder
+    first=$(holder)
+    rm "$first/www/index.html"
+    wait_until has_moved_from "$first"
+    [[ $(on "$first" ip address) != *192.0.2.100* ]]
+
+    second=$(holder)
+    unplug "$second"
+    wait_until has_moved_from "$second"
+}
+
+# README has the line of `keva pull` in its text. A stub stands for nginx, and prints the error that README shows.
+case_a_rollout_stops_a_typo() {
+    local host sample printed
+    three_nodes
+    sample=$(excerpt stopped-typo)
+    sed -n 's/^    //p' <<<"$sample" >error
+    mkdir bin
+    printf '%s\n' '#!/bin/sh' 'if grep -q lisen conf.d/site.conf; then cat ../error >&2; exit 1; fi' | install /dev/stdin bin/nginx
+    printf '%s\n' '#!/bin/sh' 'cat conf.d/site.conf >>loaded' | install /dev/stdin bin/reload-nginx
+    PATH=$PWD/bin:$PATH
+    ask put nginx/site.conf 'server { listen 80; }'
+    for host in host1 host2 host3; do
+        start_on "$host" env KEVA_ACCESS_FILE=root.access \
+            keva pull nginx/ conf.d --watch --rollout --validate 'nginx -tq' -- reload-nginx
+    done
+    ask rollout nginx/ --hosts 3
+
+    printed=$(type_on host1 "export KEVA_ACCESS_FILE=root.access; $(sed -n 's/^\$ //p' <<<"$sample")" 2>&1 || true)
+    echo "$printed"
+    # Any host may be the first.
+    [[ ${printed//host[123]/host} == "$(sed '1d; s/host[123]/host/g' <<<"$sample")" ]]
+    [[ $(cat host[123]/{loaded,conf.d/site.conf}) != *lisen* ]]
 }
 
 case_the_first_node_loses_its_disk() {
