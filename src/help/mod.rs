@@ -126,7 +126,7 @@ pages! {
         "scripting-details": "retries, exit codes, and the rules of the key commands",
         "apps-details": "the rules of env, push and pull; templates",
         "rollout-details": "trials, the way back, and hosts that fail",
-        "locks-details": "the line, lost locks, health checks, signals, periods",
+        "locks-details": "the queue, lost locks, health checks, signals, periods",
         "history-details": "what is kept, and the rules of undo",
         "import-details": "file formats, and what an import leaves out",
         "backup-details": "the backup file, which backups stay, what is restored",

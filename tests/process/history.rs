@@ -15,7 +15,6 @@ use serde_json::{Value, json};
 
 use crate::commands::Shell;
 use crate::program::{outcome, write};
-use crate::readme::matches;
 use crate::secrets::create;
 use crate::stored::unpack_sample;
 use support::cluster::{Cluster, ClusterOptions};
@@ -371,4 +370,20 @@ fn the_first_overwrite_after_an_upgrade_can_be_undone() {
     shell.run(&["undo", "plan"]);
     let answer = read(&cluster, "plan");
     assert_eq!((&*answer.text(), answer.header("content-type")), ("a,b", Some("text/csv")));
+}
+
+/// Whether `line` is `pattern`, in which every `...` stands for anything.
+fn matches(pattern: &str, line: &str) -> bool {
+    let Some((start, rest)) = pattern.split_once("...") else { return pattern == line };
+    let Some(line) = line.strip_prefix(start) else { return false };
+    line.char_indices().map(|(at, _)| at).chain([line.len()]).any(|at| matches(rest, &line[at..]))
+}
+
+#[test]
+fn the_pattern_matcher_can_fail() {
+    assert!(
+        matches("a...c...e...", "abcde") && !matches("a...c...e", "abced") && !matches("a...b...b", "ab")
+    );
+    assert!(matches("host...", "host3") && matches("a...c", "abc") && matches("x", "x"));
+    assert!(!matches("host...", "hos") && !matches("ab...bc", "abc") && !matches("x", "y"));
 }

@@ -54,6 +54,7 @@ mod program;
 mod readme;
 mod recipes;
 mod renewals;
+mod samples;
 mod scripts;
 mod secrets;
 mod services;

@@ -2,7 +2,7 @@
 //! Each page gets a new cluster, because a reader may begin there.
 //!
 //! A block marked `console` is a list of commands, each behind `$ `, with its further lines behind `> `, followed by
-//! the lines that it prints. `...` in an expected line stands for any text. The nodes of the examples listen on ports
+//! its real output, in which `samples.rs` masks times, IDs and revisions. The nodes of the examples listen on ports
 //! 8380 to 8382; the test puts its own nodes' addresses in their place, and `keva` is the program that was built with
 //! it. Blocks marked `console secured` are for a cluster with a secret, `console hosts` for several hosts, each named in
 //! front of `$ `, and `console busybox` for a system that has only BusyBox. A block marked `sh` that calls a script of the
@@ -22,6 +22,8 @@ use support::http_message::Answer;
 use support::loopback::LoopbackAddress;
 use support::node_process::NodeProcess;
 use support::relay::Relays;
+
+use crate::samples::mask;
 
 /// README and all pages of the manual.
 fn texts() -> impl Iterator<Item = &'static str> {
@@ -88,13 +90,6 @@ fn examples_in(lines: &[&str]) -> Vec<Example> {
     examples
 }
 
-/// Whether `line` is `pattern`, in which every `...` stands for anything.
-pub(crate) fn matches(pattern: &str, line: &str) -> bool {
-    let Some((start, rest)) = pattern.split_once("...") else { return pattern == line };
-    let Some(line) = line.strip_prefix(start) else { return false };
-    line.char_indices().map(|(at, _)| at).chain([line.len()]).any(|at| matches(rest, &line[at..]))
-}
-
 fn shell(shell: &[&str], script: &str, directory: &Path) -> Output {
     let mut command = Command::new(shell[0]);
     command.args(&shell[1..]).arg("-c").arg(script).current_dir(directory).output().expect("the shell runs")
@@ -159,13 +154,12 @@ fn execute(
     for (number, example) in examples.iter().enumerate() {
         let printed = part(&text, number);
         let printed: Vec<&str> = printed.lines().filter(|line| !line.is_empty()).collect();
-        let as_promised = printed.len() == example.expected.len()
-            && example.expected.iter().zip(&printed).all(|(pattern, line)| matches(pattern, line));
         let (command, errors) = (&example.command, part(&errors, number));
-        assert!(
-            as_promised,
-            "$ {command}\nwith {addresses:?}\nexpected {:?}\nprinted  {printed:?}\n{errors}",
-            example.expected
+        assert_eq!(
+            Vec::from_iter(example.expected.iter().map(|line| mask(line))),
+            Vec::from_iter(printed.iter().map(|line| mask(line))),
+            "$ {command}\nwith {addresses:?} printed\n{}\n{errors}",
+            printed.join("\n")
         );
     }
 }
@@ -490,13 +484,4 @@ fn the_demo_runs() {
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{text}\n{}", String::from_utf8_lossy(&output.stderr));
     assert!(text.contains(r#"{"done":"true"}"#), "the demo shows a write:\n{text}");
-}
-
-#[test]
-fn the_pattern_matcher_can_fail() {
-    assert!(
-        matches("a...c...e...", "abcde") && !matches("a...c...e", "abced") && !matches("a...b...b", "ab")
-    );
-    assert!(matches("host...", "host3") && matches("a...c", "abc") && matches("x", "x"));
-    assert!(!matches("host...", "hos") && !matches("ab...bc", "abc") && !matches("x", "y"));
 }
