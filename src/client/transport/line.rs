@@ -4,7 +4,8 @@
 //! on its way. So the client reads the line from time to time, on another connection to the same node. Each sign that
 //! the wait goes on restarts its time: it is in the list, the node refuses only the read, or one of its attempts has
 //! taken the place over from another. Otherwise the retry loop goes on as for any write: it sends the write to the
-//! next node, where the idempotency key takes over the place, or fetches the grant.
+//! next node, where the idempotency key takes over the place, or fetches the grant. A client that gets no
+//! second connection can show no place, and loses its own after about 4 minutes.
 //!
 //! The client leaves a frozen or cut-off node within about 2 seconds. It joins at the end of the line if
 //! `wait_time` is shorter, or if that node was the leader and one of its waiters is due for the lock
