@@ -45,6 +45,7 @@ pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 64;
 /// below evicts it first. Clients must stop retrying before then.
 pub const IDEMPOTENCY_MS_MIN: u64 = 10 * 60 * 1000;
 /// Most stored outcomes, to bound memory and snapshots. Above this, the oldest is evicted.
+/// So outcomes last their ten minutes at up to 109 such writes per second.
 pub const IDEMPOTENCY_RECORDS_MAX: usize = 64 << 10;
 /// Most bytes of all stored outcomes. Above this, the oldest is evicted.
 pub const IDEMPOTENCY_BYTES_MAX: usize = 16 << 20;

@@ -55,6 +55,7 @@ impl Task {
 }
 
 /// What the write of this line would do to the key's value. It is empty for a key that is skipped.
+/// Each existing key costs a request of its own.
 pub(super) fn diff_of(client: &mut Client, line: &Operation, decision: &Decision) -> Result<String, Failure> {
     let old = match decision {
         Decision::Skip(_) => return Ok(String::new()),

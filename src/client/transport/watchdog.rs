@@ -5,6 +5,8 @@
 //! nodes: the *rivals*. One takes over when it has passed several checks while the attempt's node has passed none.
 //!
 //! While the attempt is still connecting, it has sent nothing, so a rival only needs to connect first (RFC 8305).
+//!
+//! With the times below, a silent node costs a request about 0.15 seconds.
 
 use std::time::Duration;
 

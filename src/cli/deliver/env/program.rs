@@ -81,6 +81,7 @@ impl<'a> Program<'a> {
 
     fn start(&mut self, variables: Variables) -> Result<(), Setback> {
         self.signals.end_at_once(false);
+        // The program inherits the output, so a rollout's report never has a copy of it.
         match RunningCommand::start(self.options.command, |process| process.envs(&variables)) {
             Ok(command) => {
                 self.run = Some(Run { _kill_switch: command.kill_switch(), command, variables });
