@@ -50,7 +50,8 @@ Stages, in the order in which they run. Where a script is named, it has --help a
            api            /v1/openapi.json: generated requests, and a generated client (api.sh)
            browser        the console in Chromium, and axe-core
            alerts         the rules for Prometheus, while nodes are killed
-           doors          Terraform, OpenTofu, Prometheus, Caddy, nginx and HAProxy, set up as the help says (tests/doors)
+           doors          Terraform, OpenTofu, Prometheus, Caddy, nginx, HAProxy, dnsmasq, certbot, Ansible, age and restic,
+                          set up as the help says (tests/doors)
            upgrade        nodes and commands of each earlier release, mixed with these
   night:   simulator      whole clusters in virtual time, with faults of disks, links, clocks and processes (sim.sh)
            semver         no public Rust item of the last release is gone or changed (cargo-semver-checks, tests/signatures)
@@ -538,6 +539,26 @@ check_doors() {
     else
         skip "nginx, haproxy or python3 is missing: the templates were NOT tried; install them (apt-get install nginx haproxy python3)"
     fi
+    if get dnsmasq && get busybox; then
+        tests/doors/dnsmasq.sh
+    else
+        skip "dnsmasq or busybox is missing: DNS names were NOT tried; install them (apt-get install dnsmasq-base busybox)"
+    fi
+    if unpack_certbot && unpack pebble pebble && get openssl; then
+        tests/doors/certbot.sh
+    else
+        skip "certbot, pebble or openssl is missing: the hook was NOT tried; install them (apt-get install certbot pebble openssl)"
+    fi
+    if get ansible-playbook; then
+        tests/doors/ansible.sh
+    else
+        skip "Ansible is missing, and was NOT tried with Keva; install it (apt-get install ansible-core)"
+    fi
+    if unpack age age && unpack age-keygen age && unpack restic restic; then
+        tests/doors/backups.sh
+    else
+        skip "age or restic is missing: encrypted backups were NOT tried; install them (apt-get install age restic)"
+    fi
 }
 
 # unpack PROGRAM PACKAGE: takes a missing program out of Debian's package. Installing that would start a server.
@@ -559,6 +580,11 @@ unpack_haproxy() {
     unpack haproxy haproxy || return 1
     mapfile -t libraries < <(dpkg-deb --field "$FETCHED"/haproxy_*.deb Depends | grep -oE '\blib[a-z0-9.+-]+')
     install_packages "${libraries[@]}" </dev/null
+}
+
+# The package certbot has only the command, and a timer that renews this machine's certificates. The code is in another.
+unpack_certbot() {
+    has certbot || { install_packages python3-certbot </dev/null && unpack certbot certbot; }
 }
 
 # from_conda PROGRAM PACKAGE: installs a missing program that Debian does not have.

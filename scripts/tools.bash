@@ -69,6 +69,7 @@ packages_of() {
     *:aardvark-dns) echo netavark aardvark-dns ;;
     # The package dnsmasq would start a server.
     apt-get:dnsmasq) echo dnsmasq-base ;;
+    *:ansible-playbook) echo ansible-core ;;
     *:ip) echo iproute2 ;;
     *:nft) echo nftables ;;
     *:node) echo nodejs ;;

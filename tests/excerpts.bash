@@ -35,7 +35,6 @@ start-service        src/help/members.md       sh       keva.toml keva.secret /e
 start-node           src/help/members.md       line     keva --config-file ./keva.toml --node-identity host1
 reload-service       src/help/scripting.md     sh       /etc/app.conf && systemctl reload app
 check-files          src/help/disks.md         sh       keva check --working-directory /var/lib/keva
-nginx-web-server     src/help/integrations.md  sh       keva hold web/host1 192.0.2.11:8080
 nginx-template       src/help/integrations.md  jinja    /etc/keva/web.conf.j2
 nginx-proxy          src/help/integrations.md  sh       keva pull web/ /etc/nginx
 haproxy-template     src/help/integrations.md  jinja    /etc/keva/web.cfg.j2
@@ -67,6 +66,15 @@ prometheus-targets   src/help/integrations.md  console  keva access add promethe
 prometheus-settings  src/help/integrations.md  yaml     http_sd_configs
 caddy-configuration  src/help/integrations.md  console  keva access add caddy
 caddy-loader         src/help/integrations.md  json     /caddy/config
+dnsmasq-server       src/help/integrations.md  sh       keva hold dns/host1
+dnsmasq-names        src/help/integrations.md  sh       keva pull dns/
+certbot-hook         src/help/integrations.md  sh       certbot certonly
+certbot-pull         src/help/integrations.md  sh       keva pull tls/
+ansible-token        src/help/integrations.md  sh       ansible.access
+ansible-playbook     src/help/integrations.md  yaml     changed_when
+age-backup           src/help/integrations.md  sh       age -R backup.pub
+restic-backup        src/help/integrations.md  sh       restic backup --stdin
+encrypted-restore    src/help/integrations.md  sh       restic dump latest
 python-hello         src/help/clients.md       python   # hello.py
 python-flags         src/help/clients.md       python   # flags.py
 python-leader        src/help/clients.md       python   # leader.py

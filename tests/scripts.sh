@@ -75,9 +75,7 @@ case_a_test_that_skips_itself_fails_on_the_build_machine() {
 case_the_build_machine_may_lack_what_is_listed() {
     commit_tier_is doors
     mkdir tests/doors
-    ln -s /bin/true tests/doors/prometheus.sh
-    ln -s /bin/true tests/doors/caddy.sh
-    ln -s /bin/true tests/doors/upstreams.sh
+    for program in prometheus caddy upstreams dnsmasq certbot ansible backups; do ln -s /bin/true "tests/doors/$program.sh"; done
     # shellcheck disable=SC2016
     echo 'has() { [[ " $MISSING " != *" $1 "* ]]; }' >>scripts/tools.bash
     MISSING='terraform tofu micromamba' ends_with 0 .ci/run

@@ -109,7 +109,7 @@ pages! {
         "services": "systemd units: a floating address, one active service, a nightly job",
         "recipes": "locks, counters and watches with curl or BusyBox",
         "clients": "Python and Node.js: feature flags, locks, leader election, watches",
-        "integrations": "Terraform, OpenTofu, Prometheus targets, Caddy, nginx and HAProxy",
+        "integrations": "Terraform, Ansible, Prometheus, proxies, DNS, certbot, restic",
         "patroni": "PostgreSQL that survives the loss of a host",
     }
     Reference {

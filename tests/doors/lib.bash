@@ -40,6 +40,19 @@ export HOME=$SCRATCH XDG_CONFIG_HOME=$SCRATCH XDG_DATA_HOME=$SCRATCH
 
 keva() { "$KEVA_BIN" "$@"; }
 
+# For commands that another program starts: puts keva into the directory bin, and that first in PATH.
+install_keva() {
+    mkdir bin
+    ln -s "$KEVA_BIN" bin/keva
+    PATH=$SCRATCH/bin:$PATH
+}
+
+# add_token NAME OPTION...: creates NAME.access.
+add_token() { keva access add "$@" --access-file root.access >>commands.log 2>&1; }
+
+# fails COMMAND...: unlike `!`, this ends the test if the command succeeds. The output is in the file failed.log.
+fails() { ! "$@" >failed.log 2>&1; }
+
 # Repeats a command until it succeeds.
 wait_until() {
     local deadline=$((SECONDS + PATIENCE))

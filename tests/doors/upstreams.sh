@@ -4,11 +4,11 @@
 source "$(dirname -- "${BASH_SOURCE[0]}")/lib.bash"
 
 start_web_server() {
-    local command
-    command=$(excerpt nginx-web-server | sed "s/host1/host$1/; s/192.0.2.11/$NETWORK.$1/g")
+    local address=$NETWORK.$1:8080
     mkdir "www$1"
     echo "$1" >"www$1/index.html"
-    NUMBER=$1 ADDRESS=$NETWORK.$1 setsid sh -c "exec $command" >>web.log 2>&1 &
+    NUMBER=$1 ADDRESS=$NETWORK.$1 setsid keva hold "web/host$1" "$address" --ttl 5s --check "curl -sf $address" \
+        -- ./web-server >>web.log 2>&1 &
     holders[$1]=$!
 }
 
@@ -68,8 +68,7 @@ expect_servers() {
     wait_until answers 10 "$1"
 }
 
-mkdir bin
-ln -s "$KEVA_BIN" bin/keva
+install_keva
 printf '#!/bin/sh\nexec %s -p %s/nginx -c nginx.conf -e error.log "$@"\n' "$(command -v nginx)" "$SCRATCH" >bin/nginx
 cat >web-server <<'END'
 #!/bin/sh
@@ -77,7 +76,6 @@ echo $$ >"web$NUMBER.pid"
 exec python3 -m http.server --bind "$ADDRESS" --directory "www$NUMBER" 8080
 END
 chmod +x bin/nginx web-server
-PATH=$SCRATCH/bin:$PATH
 hash -r
 export KEVA_ENDPOINT=$NETWORK.1:8380,$NETWORK.2:8380,$NETWORK.3:8380
 
