@@ -48,7 +48,7 @@ pub(crate) fn not_applied(reason: NotApplied) -> Problem {
         ),
         NotApplied::LostPlace => unavailable(
             "lost-place",
-            "this node was out of contact or too slow, so the request lost its place in line and had no \
+            "this node was out of contact or too slow, so the request lost its place in the queue and had no \
              effect; try again, or use another node",
         ),
         NotApplied::NotReady => unavailable(
@@ -193,15 +193,15 @@ pub(crate) fn refused(refusal: &Refusal) -> Problem {
         }
         Refusal::LineFull => {
             let detail = format!(
-                "this line has {LINE_WAITERS_MAX} waiters, or this client has its share of the {} MiB for all \
-                 lines; try again later, or with a shorter value",
+                "this queue has {LINE_WAITERS_MAX} waiters already, or this client cannot have more of the \
+                 {} MiB for all queues; try again later, or with a shorter value",
                 LINES_BYTES_MAX >> 20
             );
             (Status::CONFLICT, "line-full", detail)
         }
         Refusal::TakenOver => {
-            let detail = "a later request with the same Idempotency-Key has taken this one's place in line; \
-                          that request gets the outcome";
+            let detail = "a later request with the same Idempotency-Key has taken this one's place in the \
+                          queue; that request gets the outcome";
             (Status::CONFLICT, "taken-over", detail.into())
         }
     };

@@ -42,7 +42,7 @@ fn find_in(text: &str, is_path: bool) -> Option<ShellSyntax> {
     }
 
     if trimmed != text {
-        let problem = "has a space or a line end before or after the path";
+        let problem = "has a space or a newline before or after the path";
         return Some(ShellSyntax { problem, meant: Some(trimmed.into()) });
     }
     if let Some((path, _)) = text.split_once(" # ") {

@@ -7,7 +7,7 @@ pub enum UnitError {
     #[error("is not a number with a known unit")]
     Malformed,
     /// Finer than a millisecond or a byte.
-    #[error("is finer than this setting can be")]
+    #[error("is finer than a millisecond or a byte")]
     TooFine,
     /// More than fits in 64 bits.
     #[error("is too large")]

@@ -157,7 +157,9 @@ fn advice_for(reason: Option<&Error>, pins: &[Pin]) -> Option<&'static str> {
         }
         Error::InvalidCertificate(_) if !pins.is_empty() => Some(UPDATE_PINS),
         Error::InvalidCertificate(reason) => match reason {
-            NotValidForNameContext { .. } => Some("name the node in --endpoint as its certificate does"),
+            NotValidForNameContext { .. } => {
+                Some("name the node in --endpoint with a host name from its certificate")
+            }
             ExpiredContext { .. } => Some("give the node a new certificate, or correct this host's clock"),
             _ => Some(NAME_AUTHORITY),
         },

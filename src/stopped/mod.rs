@@ -48,7 +48,7 @@ impl StoppedNodes for Files {
         for doubt in doubts {
             notes.push(format!("there may be newer writes elsewhere: {doubt}"));
         }
-        let effect = if is_whole { "nothing is lost with this" } else { "newer writes are lost" };
+        let effect = if is_whole { "this damage loses no data" } else { "newer writes are lost" };
         for damage in damage {
             notes.push(format!("{effect}: {damage}"));
         }
@@ -74,7 +74,7 @@ impl StoppedNodes for Files {
             .map_err(|problem| Failure::usage(format!("{problem} (--node-identity)")))?;
         if revision > COUNTER_MAX / 2 {
             return Err(Failure::usage(format!(
-                "the file names revision {revision}, which no cluster can have reached"
+                "the file names revision {revision}, which no cluster can have reached; use another backup"
             )));
         }
 
@@ -121,9 +121,11 @@ fn salvage_failure(error: StorageError, allow_loss: bool) -> Failure {
     match &error {
         StorageError::Damaged { .. } if !allow_loss => Failure::failed(format!(
             "{error}. Newer writes are lost because of this: save another node's data, or add --stale to \
-             save what was there before them"
+             save the older data"
         )),
-        StorageError::Damaged { .. } => Failure::failed(format!("{error}. No undamaged data is left")),
+        StorageError::Damaged { .. } => Failure::failed(format!(
+            "{error}. No undamaged data is left: save another node's data, or use a backup"
+        )),
         StorageError::Io { source, .. } if source.kind() == ErrorKind::PermissionDenied => {
             Failure::usage(format!("{error}; use sudo, or run as the node's user"))
         }

@@ -395,7 +395,7 @@ fn a_token_takes_no_rights_away_and_adds_its_own() {
     );
     let mut client = self::client(&[(&token, Rights::default())], None);
     let said = client.tell("GET", "/v1/storage/keys", &headers, "").member("detail");
-    assert!(said.contains("may not read all keys; it may write nothing and also read nothing"), "{said}");
+    assert!(said.contains("may not read all keys; it can use no keys"), "{said}");
 }
 
 /// No request leads to a command that only leaders propose. If one ever does, it needs all rights.

@@ -90,7 +90,7 @@ fn a_host_without_a_carrier_neither_holds_nor_waits() {
     lan.switch.run("ip link set users1 up");
     lan.await_waiter("host1");
     first.run("ip link set eth0 down");
-    holder.await_line("left the line");
+    holder.await_line("left the queue");
     assert_eq!(lan.line(), "");
     assert!(!standby.text().contains("giving up"), "nothing fails back");
 }
@@ -214,7 +214,7 @@ fn a_sick_host_neither_holds_nor_waits() {
     let arguments = format!("{BOTH} --check 'test ! -e sick-$(hostname)' --check-interval 100ms");
     let [(first, holder), (second, standby)] = start_pair(&lan, &arguments);
     lan.switch.run("touch sick-host2");
-    standby.await_line("left the line");
+    standby.await_line("left the queue");
     assert!(standby.text().contains("must work without the address"), "{}", standby.text());
 
     lan.switch.run("touch sick-host1");

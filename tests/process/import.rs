@@ -195,7 +195,7 @@ fn a_refused_file_changes_no_key() {
             1,
             "cannot write B: its value has 4097 bytes",
         ),
-        (after_good(b"Z=new"), 1, "has 1 key (Z) of the file already; add --overwrite"),
+        (after_good(b"Z=new"), 1, "1 key (Z) exists already; add --overwrite"),
         (ETCD.as_bytes()[..200].to_vec(), 2, "it ends in the middle"),
         (b"\x1f\x8b\x08".to_vec(), 2, "gunzip"),
         (b"[]\n".to_vec(), 2, "it has no keys"),

@@ -189,6 +189,10 @@ fn strangers_get_nothing_as_the_readme_says() {
     let in_order: Vec<_> = texts.iter().flat_map(|text| blocks_in(text, "console secured")).collect();
     assert_eq!(in_order.len(), blocks("console secured").len(), "another page has such examples");
     for block in in_order {
+        // The page access begins without the file, which the page members has created in another way.
+        if block[0].starts_with("$ keva access add root --secret-file") {
+            let _ = std::fs::remove_file(scratch.path().join("root.access"));
+        }
         execute(&examples_in(&block), &["bash"], "", scratch.path(), &meant);
         for node in &mut nodes {
             if node.is_running() {

@@ -92,7 +92,7 @@ fn a_hanging_one_is_killed_and_repeated() {
     let stop = "if test -e hangs; then rm hangs; echo $$ > pid; exec sleep 600; fi; rm -f running";
     let lock = start_lock(&caller, "--ttl 15s", stop, "echo x > running; touch hangs");
     assert_eq!(exit_code(lock), Some(0));
-    await_log(&caller, "the stop command failed (no end within 5.0s); keeping the lock");
+    await_log(&caller, "the stop command failed (it did not end within 5.0s); keeping the lock");
     assert!(!runs(&caller.wait_file("pid")) && caller.file("running").is_none() && !is_held(&caller));
 }
 

@@ -186,11 +186,8 @@ impl Grant {
         let what = if prefix.is_empty() { "all keys" } else { prefix };
         let is_stored = matches!(self.source(), Some(Source::Cluster(_)));
         let source = if is_stored { "keva access list" } else { "[[token]] in keva.toml" };
-        let detail = format!(
-            "the token {token} may not {verb} {what}; it may write {} and also read {} (see {source})",
-            list_prefixes(&rights.write),
-            list_prefixes(&rights.read)
-        );
+        let detail =
+            format!("the token {token} may not {verb} {what}; {} (see {source})", describe_rights(rights));
         Err(Problem::new(Status::FORBIDDEN, NOT_ALLOWED, detail))
     }
 
@@ -207,6 +204,15 @@ impl Grant {
     }
 }
 
-fn list_prefixes(prefixes: &[String]) -> String {
-    if prefixes.is_empty() { "nothing".to_owned() } else { prefixes.join(", ") }
+fn describe_rights(rights: &Rights) -> String {
+    let (write, read) = (rights.write.join(", "), rights.read.join(", "));
+    let reads_all = rights.read.iter().any(String::is_empty);
+    match (rights.write.is_empty(), rights.read.is_empty()) {
+        (true, true) => String::from("it can use no keys"),
+        (false, true) => format!("it can use only keys below {write}"),
+        (true, false) if reads_all => String::from("it can only read"),
+        (true, false) => format!("it can only read keys below {read}"),
+        (false, false) if reads_all => format!("it may write {write} and also read all keys"),
+        (false, false) => format!("it may write {write} and also read {read}"),
+    }
 }

@@ -138,7 +138,7 @@ impl Responder for AcquisitionResponder {
             && self.awaited.is_some()
         {
             problem.detail =
-                format!("the wait is over, and the request has left the line: {}", problem.detail).into();
+                format!("the wait is over, and the request has left the queue: {}", problem.detail).into();
         }
         answer
     }

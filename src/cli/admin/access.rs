@@ -242,6 +242,10 @@ impl Add {
         warn_of_readers(path, !had_file);
 
         let description = describe(name, rights.read, rights.write);
+        // Root's first token comes from the secret. It was there before, but the user has never seen it.
+        if verb == "kept" && !had_file {
+            return print_line(format!("wrote {}, which {description}", path.display()));
+        }
         print_line(format!("{verb} the token {name}, which {description}; wrote {}", path.display()))
     }
 
@@ -253,7 +257,8 @@ impl Add {
         let name = &self.name;
         if name.starts_with(['.', '-']) {
             return Err(Failure::usage(format!(
-                "{name}.access would be hidden or look like an option; name a file after the token's name"
+                "{name}.access would be hidden or look like an option; give a file name too: keva access add \
+                 NAME FILE"
             )));
         }
         Ok(format!("{name}.access").into())

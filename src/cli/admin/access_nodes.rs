@@ -15,7 +15,9 @@ pub(super) fn fetch_nodes(client: &mut Client, credentials: &Credentials) -> Vec
     match client.call().cluster() {
         Ok(view) => node_list(client.endpoint(), &view.members, credentials),
         Err(error) => {
-            warn(&format!("the access file does not get the current nodes: {error}"));
+            warn(&format!(
+                "the access file does not get the current nodes: {error}; run the command again later"
+            ));
             Vec::new()
         }
     }

@@ -177,7 +177,9 @@ fn open_trusted(path: &Path, name: &Path, existing: Option<&Metadata>) -> Result
     let metadata = file.metadata().map_err(cannot_write)?;
     let is_trusted = is_new || is_trusted_owner(metadata.uid(), path, existing);
     if !metadata.is_file() || !is_trusted {
-        return Err(Failure::failed(format!("{shown} is not a file of this user; name another file")));
+        return Err(Failure::failed(format!(
+            "{shown} belongs to another user, or is not a regular file; name another file"
+        )));
     }
     Ok(file)
 }

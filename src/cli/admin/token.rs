@@ -158,7 +158,7 @@ impl TokenArguments {
     fn write_root(&self, config: &Config, old: Option<&AccessFile>) -> Result<(), Failure> {
         let Some(secret) = config.secrets.iter().next() else {
             return Err(Failure::usage(
-                "there is no secret_file in keva.toml, and the root token needs a secret",
+                "there is no secret_file in keva.toml, and the root token needs a secret; add --secret-file",
             ));
         };
         if let Some(old) = old

@@ -17,7 +17,7 @@ Run it when all nodes have the new release, and you want to keep it. keva status
 After the upgrade:
   - No node can go back to an older release. Older keva commands and scripts keep working.
   - Keys can be renewed without writing to the disk: keva renew, lock and hold, and Patroni.
-  - Clients can wait in line and share slots: keva lock, and keva put with --wait or --slots.
+  - Clients can queue for locks and share slots: keva lock, and keva put with --wait or --slots.
   - Each change has a writer and a time, and the value that it replaces is kept: keva history and keva undo.
     To delete a secret with its earlier values, use keva rm --forget.
   - From level 4 on, a node that was removed while it was joining stays removed, and a write that changes

@@ -101,7 +101,10 @@ impl Difference {
 pub(crate) fn next_path(directory: &Path) -> Result<PathBuf, Failure> {
     let highest = highest_number(directory)?.unwrap_or(0);
     let number = highest.checked_add(1).ok_or_else(|| {
-        Failure::failed(format!("no number follows {highest}; rename that backup in {}", directory.display()))
+        Failure::failed(format!(
+            "a backup has the highest possible number, {highest}; rename that backup in {}",
+            directory.display()
+        ))
     })?;
     Ok(directory.join(name(number, SystemTime::now())))
 }

@@ -125,7 +125,7 @@ impl Report {
         let unnamed = self.revived.saturating_sub(EXPIRING_NAMES_MAX)
             + self.overwritten_expiring.saturating_sub(EXPIRING_NAMES_MAX);
         if unnamed > 0 {
-            warn(&format!("{unnamed} more keys with a time to live are not named"));
+            warn(&format!("{unnamed} more keys with a time to live are affected in the same way"));
         }
         self.written
     }

@@ -86,8 +86,9 @@ impl SavedTokens {
         // Only a stored root token keeps the one from the secret invalid.
         if self.tokens.iter().any(|token| token.name == ROOT) {
             warn(
-                "root's token had been replaced, but a new cluster with the same secret accepts the first \
-                 one again. To revoke it, run keva access add root --replace --secret-file keva.secret",
+                "root's token had been replaced, but a new cluster with the same secret accepts the original \
+                 root token again. To revoke it, run keva access add root --replace --secret-file \
+                 keva.secret",
             );
         }
     }

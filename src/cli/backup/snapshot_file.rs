@@ -123,7 +123,10 @@ impl<R: BufRead> SnapshotFile<R> {
             line.push(b'\n');
         }
         if !line.ends_with(b"\n") {
-            return Err(format!("it is incomplete: it ends after {} of {keys} keys", self.read));
+            return Err(format!(
+                "it is incomplete: it ends after {} of {keys} keys; use another backup",
+                self.read
+            ));
         }
 
         if self.read < keys {
@@ -135,7 +138,7 @@ impl<R: BufRead> SnapshotFile<R> {
 
         let checksum_line = format!("{{\"crc32c\":\"{:08x}\"}}\n", self.checksum);
         if line.as_slice() != checksum_line.as_bytes() {
-            return Err(String::from("it is damaged: its checksum does not match"));
+            return Err(String::from("it is damaged: its checksum does not match; use another backup"));
         }
         Ok(Line::Last)
     }

@@ -82,7 +82,7 @@ impl<'a, T: Target> Delivery<'a, T> {
         if let Err(setback) = self.await_first_success(&Unsupervised) {
             let fault = setback.into_fault()?;
             let message =
-                format!("the service is sick before any change, or the check is wrong: {}", fault.reason);
+                format!("the service is unhealthy before any change, or --check is wrong: {}", fault.reason);
             warn(&with_output(&message, &fault.output));
         }
         Ok(())

@@ -314,9 +314,10 @@ impl Directory {
     }
 
     fn saving_failure(&self, path: &Path, error: &io::Error) -> Failure {
-        let mut failure = self.failure("keep a way back to", path, error);
+        let mut failure = self.failure("save the old content of", path, error);
         if error.kind() == ErrorKind::CrossesDevices {
-            failure.reason += "; give a mounted folder a pull of its own, or pull once without a trial";
+            failure.reason += "; use a separate keva pull for a mounted folder, or pull once without \
+                               --validate and --check";
         }
         failure
     }

@@ -139,7 +139,10 @@ impl Fallback<'_> {
                 }
                 if warn_at.has_passed() {
                     warn_at = BootTime::NEVER;
-                    warn(&format!("there are no earlier values; still trying, as {}", findings.cause()));
+                    warn(&format!(
+                        "there are no earlier values to start with; still trying, because {}",
+                        findings.cause()
+                    ));
                 }
                 time_left = warn_at.time_left().min(IDLE_WAIT);
             }

@@ -228,8 +228,8 @@ impl Files {
 
         if let Some(keys) = self.describe_changed(&self.confidential, set) {
             warn(&format!(
-                "every reader of the prefix gets the tokens or the data of a node in {keys}; --exclude \
-                 leaves files out"
+                "the tokens or the data of a node are in {keys}, and every reader of the prefix gets them; \
+                 leave such files out with --exclude"
             ));
         }
         if let Some(keys) = self.describe_changed(&self.private, set) {

@@ -181,7 +181,7 @@ enum Unprintable {
          or add | safe if every writer of the keys may put any text into this file"
     )]
     NotPlain(String),
-    #[error("a printed value has a line end at its end, as a file of one line does; add | trim")]
+    #[error("a printed value ends with a newline, as most files do; add | trim")]
     FinalLineEnd(String),
     #[error("a printed value is not UTF-8 text; correct the key, or skip it in the template")]
     NotText(String),

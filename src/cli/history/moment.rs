@@ -30,7 +30,7 @@ impl Moment {
         // Read as a revision, 10 for 10m would take back nearly all that was ever written.
         if text.trim().parse::<f64>().is_ok() {
             return Err(format!(
-                "it has no unit; write {text}m for minutes, or --to-rev {text} for a revision"
+                "it has no unit; write how long ago, as in 10m or 2h, or use --to-rev {text} for a revision"
             ));
         }
         if let Ok(time) = text.parse() {
@@ -47,7 +47,9 @@ impl Moment {
     /// For `--since`, which takes a revision in `keva watch`.
     pub(super) fn parse_start(text: &str) -> Result<Moment, String> {
         if text.trim().parse::<f64>().is_ok() {
-            return Err(format!("it is a time, not a revision, and needs a unit; write {text}m for minutes"));
+            return Err(String::from(
+                "it must be a time, not a revision; write how long ago, as in 10m or 2h",
+            ));
         }
         Moment::parse(text)
     }

@@ -39,7 +39,9 @@ pub(super) fn select(client: &mut Client, scope: Scope<'_>, target: Target) -> R
         Scope::Key(key) => (key, Watched::Key(key)),
         Scope::Prefix(prefix) => (prefix, Watched::Prefix(prefix)),
         Scope::All => {
-            return Err(Failure::usage("this would take all keys back; name a prefix, such as app/"));
+            return Err(Failure::usage(
+                "this would undo the changes of all keys in the cluster; name a prefix, such as app/",
+            ));
         }
     };
     let query = Query { scope, revision: None, limit: None, with_values: true };

@@ -153,8 +153,8 @@ impl Undo {
             );
         } else if let Some(earlier) = undone_by(client, change)? {
             remarks += &format!(
-                "note: revision {revision} had itself taken back revision {earlier}. Undoing it again and \
-                 again only switches between these two\n"
+                "note: revision {revision} had itself taken back revision {earlier}. Another undo only \
+                 switches between these two values\n"
             );
         }
 

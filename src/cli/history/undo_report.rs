@@ -127,7 +127,7 @@ pub(super) fn explain(step: &Step, obstacle: &Obstacle) -> String {
         }
         Obstacle::PastUnknown => {
             let command = next_command::history(&step.change.key);
-            format!("the history does not show what it was then; for what is left: {command}")
+            format!("the history does not show what it was then; to see its remaining changes: {command}")
         }
         Obstacle::ValueGone => return explain_gone(&step.change.previous),
     };
@@ -143,8 +143,8 @@ pub(super) fn explain(step: &Step, obstacle: &Obstacle) -> String {
 fn explain_gone(previous: &Previous) -> String {
     match previous {
         Previous::NotKept { revision } => format!(
-            "its value of revision {revision} is not kept: it was forgotten, was too large for the history, \
-             or had a time to live"
+            "its value of revision {revision} is not kept: it was forgotten (--forget), was too large for \
+             the history, or had a time to live"
         ),
         _ => String::from(
             "the history has no record of that change: the key has a time to live, the change is too old, or \

@@ -91,7 +91,8 @@ impl ReadOptions {
         }
         if let Some(names) = names.describe("name") {
             warn(&format!(
-                "{names} had small letters: keva env turns those into capitals, unless it gets --keep-case"
+                "{names} had lowercase letters: keva env turns those into capitals, unless you give it \
+                 --keep-case"
             ));
         }
         Ok(entries)

@@ -191,7 +191,7 @@ impl ObjectJson {
             return Err("it is a backup; use keva restore".into());
         }
         if self.more == Some(true) {
-            return Err("etcd has more keys than it holds; export them without --limit".into());
+            return Err("it has only a part of etcd's keys; export them without --limit".into());
         }
         if self.next.is_some() {
             return Err("it is only one page of the keys; export them with keva get --prefix".into());

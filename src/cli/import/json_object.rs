@@ -96,7 +96,10 @@ fn add_object(text: &str, folder: &str, depth: usize, entries: &mut Vec<Entry>) 
 
         if json.starts_with('"') {
             let value: String = serde_json::from_str(json).map_err(|_| {
-                format!("the value of {} has half of a character; correct its \\u", quoted(&entry.key))
+                format!(
+                    "the value of {} has an incomplete Unicode character; correct its \\u escape",
+                    quoted(&entry.key)
+                )
             })?;
             entry.value = value.into_bytes();
         } else if json == "null" {

@@ -222,17 +222,20 @@ impl Import {
     fn refuse_existing(&self, client: &mut Client, in_use: &InUse, plan: &Plan) -> Result<(), Failure> {
         let keys = plan.writes.keys().map(String::as_str).collect();
         let mut existing = NameList::default();
-        for key in in_use.existing(client, &keys)?.keys() {
+        let found = in_use.existing(client, &keys)?;
+        for key in found.keys() {
             existing.add(key);
         }
+        let verb = if found.len() == 1 { "exists" } else { "exist" };
         let Some(existing) = existing.describe("key") else { return Ok(()) };
 
-        let problem = format!("the cluster has {existing} of the file already");
+        let problem = format!("{existing} {verb} already");
         if self.dry_run {
             warn(&format!("dry run: {problem}; a real run needs --overwrite"));
             return Ok(());
         }
-        Err(Failure::no(format!("nothing was imported: {problem}; add --overwrite, or use --prefix")))
+        let alternative = if self.plan.prefix.is_empty() { ", or use --prefix" } else { "" };
+        Err(Failure::no(format!("nothing was imported: {problem}; add --overwrite{alternative}")))
     }
 }
 

@@ -89,7 +89,9 @@ impl Edit {
         }
 
         let mut failure = match outcome {
-            Ok(_) => Failure::no("another client changed the key meanwhile, so nothing was written"),
+            Ok(_) => {
+                Failure::no("another client changed the key meanwhile, so nothing was written; edit it again")
+            }
             Err(failure) => failure,
         };
 

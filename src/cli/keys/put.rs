@@ -71,7 +71,7 @@ pub struct Put {
     #[arg(conflicts_with_all = ["if_rev", "add", "append"])]
     slots: Option<u32>,
 
-    /// With --if-absent or --slots: wait in line for up to this time, until the key can be written
+    /// With --if-absent or --slots: wait in the queue for up to this time, until the key can be written
     #[arg(long, value_name = "TIME", value_parser = duration_or_zero)]
     #[arg(requires = "turn", conflicts_with_all = ["if_rev", "add", "append"])]
     wait: Option<Duration>,
@@ -154,7 +154,7 @@ impl Put {
         if let Some(credential) = CredentialFinder::new(client).recognize(name, value) {
             let key = quoted(&self.key);
             warn(&format!(
-                "the value is {}, and every reader of {key} gets it; to take it back: keva rm {key} --forget",
+                "the value is {}, and every reader of {key} gets it; to delete it: keva rm {key} --forget",
                 credential.text()
             ));
         }

@@ -28,7 +28,8 @@ pub(super) struct CheckOptions {
     #[arg(id = "check", long, value_name = "COMMAND", value_parser = shell_script)]
     script: Option<String>,
 
-    /// Time between two checks; at most 1s while the command starts or is sick [default: a third of --ttl]
+    /// Time between two checks; at most 1s while the command starts or is unhealthy
+    /// [default: a third of --ttl]
     #[arg(id = "check_interval", long = "check-interval", value_name = "TIME")]
     #[arg(value_parser = duration, requires = "check")]
     interval: Option<Duration>,

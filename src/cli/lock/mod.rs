@@ -43,25 +43,25 @@ const ADDRESS_CHECK_TIME_MIN: Duration = Duration::from_secs(1);
 const CLEAN_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 const HELP: &str = "\
-The lock is a key. keva waits in line until it can create the key, renews it while the command runs, and \
+The lock is a key. keva waits in a queue until it can create the key, renews it while the command runs, and \
 deletes it at the end. Its value is unique for each run. The command gets these environment variables:
   KEVA_LOCK_KEY       the key; with --slots, that is KEY, a slash and the value
   KEVA_LOCK_VALUE     the value; a transaction that requires it succeeds only while the lock is held
   KEVA_LOCK_REVISION  a fencing number: each later holder gets a higher one
 
-Clients get the lock in the order in which they have asked. A cluster from an older release has no lines and \
-no slots until you run keva upgrade: there, the fastest client gets the lock.
+Clients get the lock in the order in which they have asked. A cluster from an older release has no queues \
+and no slots until you run keva upgrade: there, the fastest client gets the lock.
 
 If the lock cannot be renewed, keva stops the command and its child processes (SIGTERM, then SIGKILL) before \
 the lock expires. If the host was suspended for too long, keva stops them when it wakes up. If the key is \
 deleted, they get SIGTERM within a second.
 
-With --check, keva stops a command that is sick, releases the lock, and exits with 125. For systemd units, see \
+With --check, keva stops an unhealthy command, releases the lock, and exits with 125. For systemd units, see \
 keva help services.
 
 With --address, the holder has that IP address. It needs root, or the capabilities CAP_NET_ADMIN and CAP_NET_RAW. \
 A host without a carrier gives way. The command is optional: without one, keva runs until a signal stops it, and \
-a host waits in line only while its --check succeeds. Checks get at least a second by default.
+a host waits in the queue only while its --check succeeds. Checks get at least a second by default.
 
 A container or a systemd unit is not a child process. Give --stop a command that stops it, and that also succeeds \
 if it is not running. keva runs that at its start, and before each release. It keeps the lock until that succeeds.
@@ -255,7 +255,7 @@ impl Lock {
         }
         if signals.is_pending() || renewer.time_left().is_none() {
             return Err(Failure::failed(format!(
-                "the lock \"{key}\" came too late, so the command was not started"
+                "the lock \"{key}\" came too late, so the command was not started; try again, or raise --ttl"
             )));
         }
         Ok(())

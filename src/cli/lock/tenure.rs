@@ -164,7 +164,8 @@ impl Tenure<'_> {
             cleaned = stop_command.finish(self.signals).map(|()| true);
             if cleaned.is_ok() && self.command.was_killed() {
                 warn_unless_blocked(
-                    "the command has ended only by SIGKILL; check that the stop command names the right service",
+                    "the command did not stop, and had to be killed with SIGKILL; check that the stop \
+                     command names the right service",
                 );
             }
         }

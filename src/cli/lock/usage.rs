@@ -36,7 +36,7 @@ impl Usage {
 impl fmt::Display for Usage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Usage::Awaited => f.write_str("clients wait in line for it"),
+            Usage::Awaited => f.write_str("clients wait in its queue"),
             Usage::Renewed => f.write_str("a client renews it"),
             Usage::Locked => f.write_str("it is the key of a keva lock or keva once"),
             Usage::Expiring(left) => write!(f, "it expires in {} s, so it may be a lock", left.as_secs()),

@@ -156,7 +156,7 @@ impl StopCommand {
         self.schedule.on_end(BootTime::now(), result.is_ok());
         self.failure = result.err().map(|failure| match failure {
             RunFailure::ExitCode(code) => format!("exit code {code}"),
-            RunFailure::Timeout(timeout) => format!("no end within {timeout:.1?}"),
+            RunFailure::Timeout(timeout) => format!("it did not end within {timeout:.1?}"),
             failure => format!("it {failure}"),
         });
     }
@@ -169,8 +169,8 @@ impl StopCommand {
         warn_unless_blocked(&format!("the stop command failed ({failure}); {outlook}"));
         if is_held && !self.has_warned {
             warn_unless_blocked(&format!(
-                "no other host takes over meanwhile; if it cannot succeed, make sure that the service has stopped, \
-                 and then run kill -9 {}",
+                "no other host takes over meanwhile; if the stop command cannot succeed, make sure that the \
+                 service has stopped, and then run kill -9 {}",
                 getpid()
             ));
         }

@@ -113,7 +113,7 @@ impl HeldKey {
         {
             return Err(Error::new(
                 ErrorKind::Unknown,
-                "it is too late to learn which client has written the key",
+                "a write got no answer in time, so keva cannot tell whether the key is its own",
             ));
         }
         self.has_lost_track = false;

@@ -22,8 +22,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 const SICK_PAUSE_MIN: Duration = Duration::from_secs(10);
 const SICK_PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
 
-const UNFINISHED: &str =
-    "its trial has failed or was interrupted, as by a reboot; it has gone back, and its log says why";
+const UNFINISHED: &str = "its trial has failed or was interrupted, for example by a reboot; the host has \
+                          undone the change, and its log says why";
 
 /// What a host does to its files or its program.
 #[derive(Clone, Debug)]
@@ -182,7 +182,7 @@ impl<S: Service> Participant<S> {
             Ok(Ok(())) => (self.finish(Step::Keep), Ok(())),
             Ok(Err(fault)) => (Err(fault), Ok(())),
             Err(error) => {
-                let fault = Fault::new("the host lost the cluster during its trial");
+                let fault = Fault::new("the host lost contact with the cluster during its trial");
                 (self.finish(Step::GoBack(fault)), Err(error))
             }
         };

@@ -101,6 +101,7 @@ fn require_turn(is_held: bool) -> Result<(), Error> {
     if is_held {
         return Ok(());
     }
-    let reason = "the turn has expired, or another client has changed the keys of the rollout";
+    let reason =
+        "this host's lock of the rollout has expired, or another client has changed the keys of the rollout";
     Err(Error::new(ErrorKind::Refused(Refusal::ConditionFailed), reason))
 }

@@ -152,7 +152,7 @@ impl Endpoint {
     /// Begins to connect to one of the addresses that were looked up.
     pub(super) fn dial(&self, host: &dyn Host, address_index: usize) -> io::Result<Box<dyn Socket>> {
         let Some(address) = self.address(address_index) else {
-            return Err(io::Error::new(ErrorKind::NotFound, "the host has no address"));
+            return Err(io::Error::new(ErrorKind::NotFound, "the host name has no IP address"));
         };
         if !matches!(self.source, EndpointSource::Learned { .. }) {
             return host.dial(address, self.identity());
@@ -161,7 +161,9 @@ impl Endpoint {
         // Any host can get a certificate from a CA that the system trusts.
         let pins = self.access.as_ref().map(AccessFile::node_keys).unwrap_or_default();
         if pins.is_empty() {
-            return Err(io::Error::other("the access file has no key to verify this node"));
+            return Err(io::Error::other(
+                "the access file has no pinned key to verify this node; name the node with --endpoint",
+            ));
         }
         host.dial(address, Some(NodeIdentity { name: &self.host, pins: &pins }))
     }

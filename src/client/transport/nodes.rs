@@ -243,8 +243,8 @@ impl Nodes {
             return None;
         }
         Some(format!(
-            "keva uses the cluster at {}, although it has no host of the access file; if it is only a copy, \
-             stop it, or move it to another port",
+            "keva uses the cluster at {}, although the access file names none of its hosts; if that cluster \
+             is only a copy, stop it, or move it to another port",
             self.current()
         ))
     }

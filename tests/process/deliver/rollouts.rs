@@ -205,12 +205,12 @@ fn a_host_that_is_cut_off_goes_back_and_stops_the_others() {
     let cut_off = fleet.hold_trial();
     relays.isolate(cut_off);
     fleet.release();
-    skip_to_warning(&mut followers[cut_off], "the host lost the cluster during its trial");
+    skip_to_warning(&mut followers[cut_off], "the host lost contact with the cluster during its trial");
     wait_until("the old files", || fleet.trials_of("good").len() == 4);
 
     relays.heal();
     wait_until("its report", || {
-        fleet.caller.start(&["rollout", "app/"]).end().1.contains("lost the cluster")
+        fleet.caller.start(&["rollout", "app/"]).end().1.contains("lost contact with the cluster")
     });
     fleet.expect(1, &["failed", "stopped", "stopped"]);
     assert_eq!(fleet.trials_of("held"), [cut_off]);
@@ -224,7 +224,7 @@ fn a_sick_host_stops_no_other_and_tries_again_when_it_is_well() {
     write(&sickness, "");
     set(&fleet.caller, "app/site", "better");
     let shown = fleet.expect(1, &["current", "current", "failed"]);
-    assert!(shown.contains("was sick before"), "{shown}");
+    assert!(shown.contains("was already unhealthy"), "{shown}");
 
     fs::remove_file(sickness).expect("it exists");
     wait_until("its second trial", || fleet.trials_of("better").len() == 4);

@@ -125,7 +125,7 @@ fn a_mistyped_check_is_named_at_the_start() {
     set(&caller, "app/site", "1\n");
     assert_eq!(caller.start(&["pull", "app/", "out"]).end().0, Some(0));
     let mut pull = pull(&caller, &["--check=no-such-program", "--check-start=1ms"]);
-    expect_warning(&mut pull, "or the check is wrong: --check failed with exit code 127");
+    expect_warning(&mut pull, "or --check is wrong: --check failed with exit code 127");
 }
 
 #[test]

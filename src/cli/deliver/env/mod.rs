@@ -182,7 +182,8 @@ impl Env {
     fn check_trial_options(&self) -> Result<Option<Rollout>, Failure> {
         if !self.restart {
             return Err(Failure::usage(
-                "--validate, --check and --rollout need --restart: keva must keep running to go back",
+                "--validate, --check and --rollout need --restart: keva must keep running to undo a change \
+                 that fails",
             ));
         }
         if !self.trial.rollout {
@@ -190,7 +191,7 @@ impl Env {
         }
         if self.cache.is_none() {
             return Err(Failure::usage(
-                "--rollout needs --cache FILE: after a restart, it has the last good values",
+                "--rollout needs --cache FILE: that file keeps the last good values for a restart",
             ));
         }
         Ok(Some(Rollout::new(&self.prefix.0)?))

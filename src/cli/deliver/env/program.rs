@@ -119,7 +119,7 @@ impl<'a> Program<'a> {
         if is_on_trial && !was_asked_to_exit && self.wanted.as_ref() == Some(&run.variables) {
             let end = run.command.describe_exit();
             return Err(Setback::Fault(Fault::new(format!(
-                "the command {end}, and the log of its host has its output"
+                "the command {end}; see its output in the log of its host"
             ))));
         }
 
@@ -203,7 +203,8 @@ impl Target for Program<'_> {
             self.stop();
         }
         if self.placed.take().is_some() && self.kept.is_none() {
-            let reason = "there are no earlier values to go back to; correct the keys, or the validation and the check";
+            let reason = "there are no earlier values to go back to; correct the keys, or the commands of \
+                          --validate and --check";
             return Err(Setback::Exit(Failure::failed(reason)));
         }
 

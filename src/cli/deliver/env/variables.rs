@@ -87,7 +87,7 @@ pub(super) struct VariableRules {
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     allow: Vec<String>,
 
-    /// Remove the final line end from each value that has only one line
+    /// Remove the final newline from each value that has only one line
     #[arg(long)]
     trim: bool,
 
@@ -153,7 +153,7 @@ impl VariableRules {
             }
         }
         let keys = untrimmed.describe("key")?;
-        Some(format!("the command gets a final line end in the value of {keys}; --trim removes it"))
+        Some(format!("the command gets a final newline in the value of {keys}; --trim removes it"))
     }
 }
 

@@ -69,8 +69,8 @@ pub(super) fn check_plan(
 
     if let Some(files) = possible_secrets.describe("private file") {
         warn(&format!(
-            "--delete takes {files} in the form of a cluster's secret; if a node needs such a file, copy it \
-             from another node"
+            "--delete removes {files} with content that looks like a cluster's secret; if a node needs such \
+             a file, copy it from another node"
         ));
     }
     Ok(())

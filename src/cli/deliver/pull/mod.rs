@@ -111,7 +111,10 @@ impl Pull {
     fn check_options(&self, client: &Client) -> Result<(), Failure> {
         let FileOptions { directory, delete, force, watch, templates, .. } = &self.files;
         if self.trial.rollout && !watch {
-            return Err(Failure::usage("--rollout needs --watch: a host waits for its turn"));
+            return Err(Failure::usage(
+                "--rollout needs --watch: keva must keep running, because the hosts take a change one at a \
+                 time",
+            ));
         }
         if *delete {
             if let Some(access_file) = client.access_path() {

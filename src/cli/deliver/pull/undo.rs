@@ -178,7 +178,9 @@ fn read_list(directory: &Directory) -> Result<Option<UndoList>, Failure> {
     let list = rmp_serde::from_slice(&directory.read(&in_folder(LIST), SET_BYTES_MAX)?).ok();
     match list.filter(UndoList::stays_inside) {
         Some(list) => Ok(Some(list)),
-        None => Err(refuse("its list is damaged; take what you need from it, and delete it")),
+        None => {
+            Err(refuse("its list is damaged; copy the files that you need from that folder, then delete it"))
+        }
     }
 }
 

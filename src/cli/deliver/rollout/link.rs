@@ -193,7 +193,9 @@ impl Supervisor for RolloutLink {
         match self.lock().next_step.as_ref()? {
             Step::Keep => None,
             Step::GoBack(fault) => Some(fault.clone()),
-            Step::Adopt(_) | Step::Examine | Step::Try(_) => Some(Fault::new("the turn is lost")),
+            Step::Adopt(_) | Step::Examine | Step::Try(_) => {
+                Some(Fault::new("this host has lost the lock of the rollout"))
+            }
         }
     }
 

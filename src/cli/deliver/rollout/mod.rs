@@ -142,8 +142,9 @@ impl AwaitRollout {
             }
             Some(None) => format!("the rollout is paused; continue it with: {retry}"),
             None => String::from(
-                "the change has failed on a host that was sick before it; correct the keys, the host, or its --validate \
-                 and --check; it tries again within 5 minutes, or when you restart keva there",
+                "the change has failed on a host that was already unhealthy; correct the keys, the host, or \
+                 its --validate and --check. The host tries again within 5 minutes, or when you restart keva \
+                 there",
             ),
         }))
     }

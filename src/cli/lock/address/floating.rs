@@ -192,7 +192,7 @@ impl Candidate for Waiter<'_> {
                 warn_unless_blocked("this is the preferred host; asking the holder to give way");
             }
             StandbyEvent::Joins { has_claim: false } => self.holders.borrow_mut().forget_position(),
-            StandbyEvent::Left => warn_unless_blocked(&format!("left the line for the lock \"{key}\"")),
+            StandbyEvent::Left => warn_unless_blocked(&format!("left the queue for the lock \"{key}\"")),
             StandbyEvent::Phase(WaitPhase::Blocked(position)) => {
                 self.holders.borrow_mut().announce(position, true);
             }

@@ -88,7 +88,8 @@ impl PeriodRun {
             return Ok(());
         }
         Err(Failure::failed(format!(
-            "the cluster answered long after the period {} had ended, so the command was not run",
+            "the cluster answered long after the period {} had ended, so the command was not run; see keva \
+             status",
             self.name
         )))
     }

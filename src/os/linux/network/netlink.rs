@@ -62,7 +62,7 @@ impl Netlink {
                 return Ok(list.bodies.iter().filter_map(|body| parse_address(body)).collect());
             }
         }
-        Err(io::Error::other("they keep changing"))
+        Err(io::Error::other("they changed during each attempt to read them"))
     }
 
     pub(super) fn interface(&mut self, index: u32) -> io::Result<Option<Interface>> {
