@@ -33,6 +33,9 @@ fn the_index_comes_before_a_search_of_the_text() {
     assert!(help_text("size").starts_with("## Maximum sizes and counts\n"));
     assert!(help_text("get").contains("In the manual:\n  keva help scripting 'Read, write, list and delete"));
 
+    assert!(help_text("lost secret").starts_with("## If the secret is lost\n"));
+    assert!(help_text("leader election").contains("keva help clients 'Locks and leader election'"));
+
     let choice = help_text("lost");
     assert!(choice.starts_with("Choose a section:\n  keva help access 'If a token is lost"), "{choice}");
     assert_eq!(choice.matches("'Recover from a lost majority'").count(), 1, "{choice}");

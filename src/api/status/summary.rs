@@ -100,7 +100,7 @@ fn full_outage(view: &NodeView<'_>) -> String {
         let up = view.voters().filter(|voter| voter.is_up()).count();
         let voters = view.voters().count();
         let quorum = view.quorum();
-        format!("reads and writes do not work: {up} of {voters} nodes answer, and {quorum} are needed")
+        format!("reads and writes do not work: {up} of {voters} voters answer, and a majority needs {quorum}")
     } else if !status.awaits.is_empty() {
         let missing = status.awaits.join(", ");
         format!("reads and writes do not work yet: the first start waits up to 30 seconds for {missing}")

@@ -37,7 +37,7 @@ use crate::util::files::{has_name, replace, sync, with_suffix};
 
 const HELP: &str = "\
 Regular backups (--keep), as a line of a crontab:
-  17 3 * * * /usr/bin/keva backup --access-file /root/root.access --keep 14 /var/backups/keva
+  17 3 * * * /usr/bin/keva backup --access-file /root/backup.access --keep 14 /var/backups/keva
 
   The directory must exist. Old backups are removed only after the new one is safely on disk. Without a \
 terminal, only problems are printed. keva restore DIRECTORY takes the newest intact backup. More: keva help \

@@ -62,6 +62,9 @@ impl Report {
         }
 
         let total = self.actions.len() + self.unchanged;
+        if total == 0 {
+            return counted(0, noun);
+        }
         format!("{}: {}", counted(total as u64, noun), parts.join(", "))
     }
 }

@@ -62,6 +62,13 @@ fn the_last_file_goes_with_its_key_on_request() {
     wait_until("an empty directory", || sorted_names(&caller, "out").is_empty());
 }
 
+#[test]
+fn an_empty_prefix_names_the_option_that_allows_it() {
+    let (_cluster, caller) = start();
+    caller.check(&["pull", "app/", "out"], 1, "", "or add --allow-empty");
+    caller.check(&["pull", "app/", "out", "--allow-empty"], 0, "0 files\n", "");
+}
+
 fn save_template(caller: &Caller, text: &str) {
     write(caller.directory.join("web.conf.j2"), text);
 }

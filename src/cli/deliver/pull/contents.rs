@@ -35,8 +35,14 @@ impl<'a> Contents<'a> {
         take: impl FnOnce(&[Entry<'_>]) -> Result<R, Failure>,
     ) -> Result<R, Failure> {
         let prefix = &self.options.prefix;
-        let keys =
-            if self.options.allow_empty { prefix.entries(set) } else { prefix.required_entries(set)? };
+        let keys = if self.options.allow_empty {
+            prefix.entries(set)
+        } else {
+            prefix.required_entries(set).map_err(|mut failure| {
+                failure.reason += ", or add --allow-empty";
+                failure
+            })?
+        };
         let mut rendered = Vec::new();
         for template in &self.templates {
             rendered.push((template.file_name(), template.render(&keys)?));
