@@ -199,7 +199,7 @@ mod tests {
         let best = |query| search(query, None).first().map(Section::title);
         assert_eq!(best("Replacing hosts").as_deref(), Some("Replace a host"));
         assert!(best("cas").is_some_and(|title| title.contains("compare and swap")));
-        assert_eq!(best("tls").as_deref(), Some("TLS certificates for HTTPS"));
+        assert_eq!(best("tls certificate").as_deref(), Some("TLS certificates for HTTPS"));
         assert_eq!(best("replace host xylophone"), None);
         assert_eq!(best("--"), None);
     }

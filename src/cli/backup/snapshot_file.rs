@@ -123,10 +123,7 @@ impl<R: BufRead> SnapshotFile<R> {
             line.push(b'\n');
         }
         if !line.ends_with(b"\n") {
-            return Err(format!(
-                "it is incomplete: it ends after {} of {keys} keys; use another backup",
-                self.read
-            ));
+            return Err(format!("it is incomplete: it ends after {} of {keys} keys", self.read));
         }
 
         if self.read < keys {
@@ -138,7 +135,7 @@ impl<R: BufRead> SnapshotFile<R> {
 
         let checksum_line = format!("{{\"crc32c\":\"{:08x}\"}}\n", self.checksum);
         if line.as_slice() != checksum_line.as_bytes() {
-            return Err(String::from("it is damaged: its checksum does not match; use another backup"));
+            return Err(String::from("it is damaged: its checksum does not match"));
         }
         Ok(Line::Last)
     }

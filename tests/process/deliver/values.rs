@@ -66,7 +66,7 @@ fn the_last_file_goes_with_its_key_on_request() {
 fn an_empty_prefix_names_the_option_that_allows_it() {
     let (_cluster, caller) = start();
     caller.check(&["pull", "app/", "out"], 1, "", "or add --allow-empty");
-    caller.check(&["pull", "app/", "out", "--allow-empty"], 0, "0 files\n", "");
+    caller.check(&["pull", "app/", "out", "--allow-empty"], 0, "0 files\n", "going on without keys");
 }
 
 fn save_template(caller: &Caller, text: &str) {
