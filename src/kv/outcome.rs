@@ -236,6 +236,8 @@ impl OperationResult {
 /// What the field `found` of [`OperationResult::Got`] means.
 pub(crate) enum ReadResult<'a> {
     Missing,
+    /// The value was erased after the first answer. A retry with the same idempotency key gets this in its
+    /// place, and the transaction is not executed again.
     Forgotten,
     Found { revision: Index, value: &'a [u8] },
 }
