@@ -26,6 +26,7 @@ const TEMPLATE_BYTES_MAX: usize = 128 << 10;
 /// Longest result.
 const OUTPUT_BYTES_MAX: usize = 16 << 20;
 /// Each instruction takes one unit, and so do 64 bytes of data. So this bounds both time and memory.
+/// It is enough for a list of 5,000 servers.
 const FUEL: u64 = 1_000_000;
 /// Most loops and `with` blocks inside each other, also by recursion.
 const DEPTH_MAX: usize = 100;

@@ -264,6 +264,7 @@ impl RunningCommand {
             let Some(time_left) = watch() else { return false };
 
             // Without a list, any process that is left may be cleaning up.
+            // So in a chroot without /proc, only `--grace` ends one that ignores the signal.
             if has_process_list() {
                 let children = self.process_tree();
                 self.forwarded.stopping.retain(|pid| children.contains(pid));

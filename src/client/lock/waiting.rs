@@ -94,6 +94,8 @@ impl LockKey {
     }
 
     /// One wait in line, or one race if there is no line. Returns whether the key was written.
+    ///
+    /// If the line, the disk or the memory is full, clients race too, and a wait for a slot fails.
     fn wait_for_turn(
         &mut self,
         call: &mut Call<'_>,
