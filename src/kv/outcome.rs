@@ -239,7 +239,10 @@ pub(crate) enum ReadResult<'a> {
     /// The value was erased after the first answer. A retry with the same idempotency key gets this in its
     /// place, and the transaction is not executed again.
     Forgotten,
-    Found { revision: Index, value: &'a [u8] },
+    Found {
+        revision: Index,
+        value: &'a [u8],
+    },
 }
 
 impl ReadResult<'_> {
