@@ -154,7 +154,8 @@ fn execute(
     for (number, example) in examples.iter().enumerate() {
         let printed = part(&text, number);
         let printed: Vec<&str> = printed.lines().filter(|line| !line.is_empty()).collect();
-        let (command, errors) = (&example.command, part(&errors, number));
+        let command = &example.command;
+        let errors = part(&errors, number);
         assert_eq!(
             Vec::from_iter(example.expected.iter().map(|line| mask(line))),
             Vec::from_iter(printed.iter().map(|line| mask(line))),

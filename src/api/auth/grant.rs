@@ -205,7 +205,8 @@ impl Grant {
 }
 
 fn describe_rights(rights: &Rights) -> String {
-    let (write, read) = (rights.write.join(", "), rights.read.join(", "));
+    let write = rights.write.join(", ");
+    let read = rights.read.join(", ");
     let reads_all = rights.read.iter().any(String::is_empty);
     match (rights.write.is_empty(), rights.read.is_empty()) {
         (true, true) => String::from("it can use no keys"),

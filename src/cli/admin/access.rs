@@ -114,6 +114,14 @@ impl Access {
     }
 }
 
+/// What `keva access add` has done with the token.
+#[derive(Clone, Copy)]
+enum TokenChange {
+    Added,
+    Kept,
+    Replaced,
+}
+
 impl Add {
     fn run(&self, mut credentials: Credentials, options: &ClientOptions) -> Result<(), Failure> {
         check_token_name(&self.name).map_err(Failure::usage)?;
@@ -171,13 +179,13 @@ impl Add {
             }
             let file = AccessFile { token, pins: credentials.pins, notes: credentials.notes };
             file.write(path, has_file).map_err(Failure::failed)?;
-            return self.report("kept", path, has_file, known, rights);
+            return self.report(TokenChange::Kept, path, has_file, known, rights);
         }
 
         self.create_token(&mut session.client, pending, credentials, rights)?;
         let is_replaced = known.is_some() && (self.replace || has_file);
-        let verb = if is_replaced { "replaced" } else { "added" };
-        self.report(verb, path, has_file, known, rights)
+        let change = if is_replaced { TokenChange::Replaced } else { TokenChange::Added };
+        self.report(change, path, has_file, known, rights)
     }
 
     fn warn_unless_known(&self, tokens: &[KnownToken]) {
@@ -227,7 +235,7 @@ impl Add {
     /// `had_file` and `known` describe the access file and the token before this run.
     fn report(
         &self,
-        verb: &str,
+        change: TokenChange,
         path: &Path,
         had_file: bool,
         known: Option<&KnownToken>,
@@ -242,10 +250,13 @@ impl Add {
         warn_of_readers(path, !had_file);
 
         let description = describe(name, rights.read, rights.write);
-        // Root's first token comes from the secret. It was there before, but the user has never seen it.
-        if verb == "kept" && !had_file {
-            return print_line(format!("wrote {}, which {description}", path.display()));
-        }
+        let verb = match change {
+            TokenChange::Added => "added",
+            TokenChange::Replaced => "replaced",
+            TokenChange::Kept if had_file => "kept",
+            // Root's first token comes from the secret. It was there before, but the user has never seen it.
+            TokenChange::Kept => return print_line(format!("wrote {}, which {description}", path.display())),
+        };
         print_line(format!("{verb} the token {name}, which {description}; wrote {}", path.display()))
     }
 
