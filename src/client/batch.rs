@@ -212,7 +212,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::client::transport::connection::fake_node::{FakeNode, client_of};
+    use crate::client::transport::fake_node::{FakeNode, client_of};
 
     fn creation(key: &str, value_bytes: usize) -> Write {
         let operation =

@@ -147,7 +147,7 @@ fn with_value_last(mut fields: Map<String, Value>) -> String {
 mod tests {
     use super::*;
     use crate::client::error::{ErrorKind, Refusal};
-    use crate::client::transport::connection::fake_node::{FakeNode, client_of};
+    use crate::client::transport::fake_node::{FakeNode, client_of};
 
     const A: &str = r#"{"key":"a\n","revision":2,"size":1,"writer":"w","value":"1"}"#;
     const B: &str = r#"{"key":"b","revision":3,"size":1,"ttl":5,"written":"now","value_base64":"/w=="}"#;

@@ -47,6 +47,14 @@ fn silent_nodes_cost_less_than_a_quarter_second() {
     }
 }
 
+/// The first node still answers checks, so only its share of the timeout moves the client on.
+#[test]
+fn a_silent_node_leaves_time_for_the_next_even_with_a_short_timeout() {
+    let host = cluster([Step { reply_after: HOUR, ..PROMPT }, PROMPT, PROMPT], DONE);
+    let mut client = host.client(&[A, B]);
+    client.call().within(Duration::from_secs(1)).put(Put::new("k", "v")).expect("the second node works");
+}
+
 /// With multicast DNS, a host answers for its own name.
 #[test]
 fn a_name_that_hangs_costs_as_little() {

@@ -194,7 +194,7 @@ mod tests {
 
     use super::*;
     use crate::cli::backup::restore_report::RESTORE;
-    use crate::client::transport::connection::fake_node::client_of;
+    use crate::client::transport::fake_node::client_of;
 
     fn line(key: &str, value_bytes: usize) -> Operation {
         Operation::put(key, &vec![b'v'; value_bytes], None, None)

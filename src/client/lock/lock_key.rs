@@ -268,7 +268,7 @@ mod tests {
 
     use super::*;
     use crate::client::system::System;
-    use crate::client::transport::connection::fake_node::client_of;
+    use crate::client::transport::fake_node::client_of;
 
     /// Answers one request with 200, and returns when it arrived.
     fn answer_once(node: &TcpListener) -> BootTime {

@@ -357,102 +357,10 @@ fn ended() -> io::Error {
 }
 
 #[cfg(test)]
-pub(crate) mod fake_node {
-    use std::io::{Read as _, Write as _};
-    use std::net::{TcpListener, TcpStream};
-    use std::sync::{Arc, Mutex, PoisonError};
-    use std::thread;
-    use std::time::Duration;
-
-    use crate::client::call::{Client, ClientSetup};
-    use crate::client::system::System;
-    use crate::client::transport::endpoint::Endpoint;
-
-    /// A client on the real host.
-    pub(crate) fn client_of(endpoints: &[String], timeout_ms: u64) -> Client {
-        let timeout = Duration::from_millis(timeout_ms);
-        let setup = ClientSetup { endpoints: endpoints.to_vec(), timeout, ..ClientSetup::default() };
-        Client::new(Arc::new(System::default()), setup).expect("addresses")
-    }
-
-    /// A server that sends prepared responses.
-    pub(crate) struct FakeNode {
-        address: String,
-        requests: Arc<Mutex<Vec<String>>>,
-    }
-
-    impl FakeNode {
-        /// On each connection, reads one request without a body, sends the next response and closes. Stops
-        /// listening after the last response.
-        pub(crate) fn start(answers: &[&str]) -> FakeNode {
-            let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-            let address = listener.local_addr().expect("it listens").to_string();
-            let requests = Arc::new(Mutex::new(Vec::new()));
-            let answers: Vec<String> = answers.iter().map(ToString::to_string).collect();
-            let heard = Arc::clone(&requests);
-            thread::spawn(move || {
-                for reply in answers {
-                    let Some((mut stream, request)) = next_request(&listener) else { return };
-                    heard.lock().unwrap_or_else(PoisonError::into_inner).push(request);
-                    // The client may have closed the connection already.
-                    let _ = stream.write_all(reply.as_bytes());
-                }
-            });
-            FakeNode { address, requests }
-        }
-
-        /// Refuses every connection.
-        pub(crate) fn absent() -> FakeNode {
-            let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-            let address = listener.local_addr().expect("it listens").to_string();
-            FakeNode { address, requests: Arc::default() }
-        }
-
-        /// Its host and port.
-        pub(crate) fn address(&self) -> &str {
-            &self.address
-        }
-
-        /// Its address as an endpoint.
-        pub(crate) fn endpoint(&self) -> Endpoint {
-            Endpoint::parse(&self.address, None).expect("an address with a port")
-        }
-
-        /// The heads of the requests that it received.
-        pub(crate) fn requests(&self) -> Vec<String> {
-            self.requests.lock().unwrap_or_else(PoisonError::into_inner).clone()
-        }
-    }
-
-    /// Leaves out the checks and the unused connections of a client that finds this machine slow.
-    fn next_request(listener: &TcpListener) -> Option<(TcpStream, String)> {
-        loop {
-            let (mut stream, _) = listener.accept().ok()?;
-            let request = read_head(&mut stream);
-            if !request.is_empty() && !request.starts_with("GET /readyz") {
-                return Some((stream, request));
-            }
-        }
-    }
-
-    fn read_head(stream: &mut TcpStream) -> String {
-        let mut bytes = Vec::new();
-        let mut buffer = [0; 4096];
-        while !bytes.windows(4).any(|window| window == b"\r\n\r\n") {
-            match stream.read(&mut buffer) {
-                Ok(0) | Err(_) => break,
-                Ok(count) => bytes.extend_from_slice(&buffer[..count]),
-            }
-        }
-        String::from_utf8_lossy(&bytes).into_owned()
-    }
-}
-
-#[cfg(test)]
 mod tests {
     use super::*;
     use crate::client::system::System;
-    use crate::client::transport::connection::fake_node::FakeNode;
+    use crate::client::transport::fake_node::FakeNode;
 
     /// The status and body of a response, or the error.
     fn receive(reply: &str) -> Result<(u16, String), String> {

@@ -277,7 +277,7 @@ mod tests {
     use std::thread::{self, JoinHandle};
 
     use super::*;
-    use crate::client::transport::connection::fake_node::client_of;
+    use crate::client::transport::fake_node::client_of;
 
     const LISTED: &str =
         r#"{"waiters":[{"place":1,"key":"k","value":"x"},{"place":2,"key":"k","value":""}]}"#;

@@ -32,6 +32,8 @@ pub(crate) mod request;
 pub(super) mod retry;
 mod watchdog;
 
+#[cfg(test)]
+pub(crate) mod fake_node;
 #[cfg(all(test, feature = "tls"))]
 mod following_tests;
 #[cfg(all(test, feature = "tls"))]

@@ -480,7 +480,7 @@ mod tests {
     use super::*;
     use crate::client::system::System;
     use crate::client::transport::connection::Connection;
-    use crate::client::transport::connection::fake_node::FakeNode;
+    use crate::client::transport::fake_node::FakeNode;
     use crate::limits::IDEMPOTENCY_MS_MIN;
 
     /// Otherwise the write could be applied twice.

@@ -9,8 +9,8 @@ use crate::client::call::Client;
 use crate::client::error::{Error, ErrorKind, Refusal};
 use crate::client::fake_host::{FakeHost, Step};
 use crate::client::host::BootTime;
-use crate::client::transport::connection::fake_node::{FakeNode, client_of};
 use crate::client::transport::endpoint::Endpoint;
+use crate::client::transport::fake_node::{FakeNode, client_of, patient_client_of};
 use crate::client::transport::nodes::Nodes;
 use crate::client::transport::request::Request;
 
@@ -20,7 +20,7 @@ const LOST: &str = "HTTP/1.1 504 x\r\nContent-Length: 0\r\n\r\n";
 
 fn client(nodes: &[&FakeNode], timeout_ms: u64) -> Client {
     let endpoints: Vec<String> = nodes.iter().map(|node| node.address().to_owned()).collect();
-    client_of(&endpoints, timeout_ms)
+    patient_client_of(&endpoints, timeout_ms)
 }
 
 fn refusal(status: u16, detail: &str) -> String {
@@ -181,16 +181,36 @@ fn a_failure_says_whether_anything_was_changed() {
     let reply = refusal(409, "\\u001b[2J");
     let reply = client(&[&FakeNode::start(&[&reply])], 500).call().fetch(write()).expect("an answer");
     assert_eq!(reply.into_error().reason, " [2J");
-    #[cfg(feature = "tls")]
-    {
-        let nodes = [FakeNode::absent(), FakeNode::start(&[DONE; 9])];
-        let endpoints = nodes.map(|node| format!("https://{}", node.address()));
-        let mut client = client_of(&endpoints, 500);
-        let failure = client.call().fetch(write()).expect_err("it speaks no TLS").to_string();
-        assert!(!failure.contains("refused"), "a TLS error is more useful: {failure}");
-    }
     let read = reason(&FakeNode::start(&[""]), &Request::get("/"));
     assert!(!read.contains("done"), "a read has no effect: {read}");
+}
+
+/// The TLS error is more useful than the closed port, whichever came last.
+#[cfg(feature = "tls")]
+#[test]
+fn a_node_without_tls_is_named_as_such() {
+    for plain in [0, 1] {
+        let mut nodes = [FakeNode::absent(), FakeNode::absent()];
+        nodes[plain] = FakeNode::start(&[DONE; 9]);
+        let endpoints = nodes.map(|node| format!("https://{}", node.address()));
+        let failure = patient_client_of(&endpoints, 500).call().fetch(write()).expect_err("it speaks no TLS");
+        assert!(failure.reason.contains("it may speak http:// only"), "{failure}");
+    }
+}
+
+#[test]
+fn the_status_of_a_web_server_is_named() {
+    for (status, is_no_proxy) in
+        [(200, true), (204, true), (302, true), (404, true), (500, false), (503, false)]
+    {
+        let reply = format!("HTTP/1.1 {status} x\r\nConnection: close\r\nContent-Length: 0\r\n\r\n");
+        for request in [Request::get("/x"), write()] {
+            let server = FakeNode::start(&[reply.as_str(); 9]);
+            let failure = client(&[&server], 1).call().execute(request).expect_err("it is not Keva");
+            assert!(failure.reason.contains(&format!("status {status}")), "{failure}");
+            assert_eq!(failure.reason.contains("is not Keva"), is_no_proxy, "{failure}");
+        }
+    }
 }
 
 /// A long wait is split into short requests, so that a dead node is noticed.
@@ -228,7 +248,7 @@ fn a_connection_that_was_closed_is_replaced() {
 fn a_refusal_after_a_broken_connection_settles_nothing() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("it listens").to_string();
-    let mut client = client_of(&[address], 1000);
+    let mut client = patient_client_of(&[address], 1000);
     thread::spawn(move || {
         let (mut first, _) = listener.accept().expect("a client");
         assert!(first.read(&mut [0; 4096]).expect("a request") > 0);
@@ -327,16 +347,6 @@ fn a_connection_that_was_idle_for_long_is_replaced() {
     }
     let last_read = node.join().expect("it was asked twice");
     assert_eq!(last_read.expect("the client has closed it"), 0);
-}
-
-/// Even with a short timeout, a silent node leaves time for the other nodes.
-#[test]
-fn a_silent_node_does_not_take_all_the_time() {
-    let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let node = FakeNode::start(&[DONE]);
-    let endpoint = vec![silent.local_addr().expect("it listens").to_string(), node.address().to_owned()];
-    let mut client = client_of(&endpoint, 4000);
-    assert!(client.call().fetch(write()).is_ok_and(|reply| reply.is_success()));
 }
 
 /// The nodes of the second call know nothing about the first.
