@@ -898,6 +898,8 @@ if is_chosen tests || is_chosen short || is_chosen posix || is_chosen old-tests;
     if [[ -n $strict ]]; then needed+=(ip nft openssl); fi
 fi
 need "${needed[@]}"
+# The quick tier runs again after each edit.
+is_chosen units || choose_fastest_first_build
 stage=
 trap '[[ -z $stage ]] || printf "check.sh: FAILED: %s\n" "$stage" >&2' EXIT
 for stage in "${stages[@]}"; do

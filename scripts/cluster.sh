@@ -306,6 +306,7 @@ find_program() {
     fi
 
     [[ -e $keva ]] || printf 'Building Keva, which takes %s\n' "$duration" >&2
+    choose_fastest_first_build
     (cd -- "$ROOT" && cargo build --locked --bin keva "$option") || die "the build failed"
 }
 

@@ -15,6 +15,12 @@ MANAGER=$(type -P apt-get dnf apk pacman | head -n 1) || true
 MANAGER=${MANAGER##*/}
 readonly ROOT RUST_VERSION MANAGER
 
+# Incremental compilation and line numbers for backtraces help while editing, but Keva takes 40 % longer to compile with them.
+# A plain cargo command still uses both, in a build of its own. To share that one, set these variables yourself.
+choose_fastest_first_build() {
+    export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG:-false}
+}
+
 # Installs whatever is missing, and exits if that fails. Each argument is a command, `certificates` or `rust`.
 need() {
     local tool packages=() rust=''
