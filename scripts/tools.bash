@@ -16,7 +16,7 @@ MANAGER=${MANAGER##*/}
 readonly ROOT RUST_VERSION MANAGER
 
 # Incremental compilation and line numbers for backtraces help while editing, but Keva takes 40 % longer to compile with them.
-# A plain cargo command still uses both, in a build of its own. To share that one, set these variables yourself.
+# A plain cargo command still uses both, in a build of its own. .github/CONTRIBUTING.md says how to share that one.
 choose_fastest_first_build() {
     export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG:-false}
 }

@@ -69,9 +69,6 @@ jobs:
       image: rust:1.95-bookworm
       # The stage "powercut" creates loop devices, which appear only in the host's /dev.
       options: --privileged --init --volume /dev:/dev
-    env:
-      CARGO_INCREMENTAL: 0
-      CARGO_PROFILE_DEV_DEBUG: "false"
     steps:
       - uses: actions/checkout@v6
         with:

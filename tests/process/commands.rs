@@ -204,9 +204,10 @@ fn defaults(shell: &Shell) {
         read_head(&mut client);
         client.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").expect("it reads");
     });
-    for endpoint in ["127.0.0.1:1", &stranger] {
+    // On a busy machine, the stranger's reply may come too late to be named.
+    for (endpoint, reason) in [("127.0.0.1:1", "Connection refused"), (&stranger, &stranger)] {
         let words = ["get", "absent", "--default", "x", "--timeout", "1s", "--endpoint", endpoint];
-        assert_eq!(shell.fail(&words, 1, &format!("in time; {endpoint}: ")), "");
+        assert_eq!(shell.fail(&words, 1, reason), "");
     }
 }
 

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::client::call::{Client, ClientSetup};
 use crate::client::host::{BootTime, Host, NodeIdentity, Socket};
@@ -15,6 +15,8 @@ use crate::secrets::AccessFile;
 
 /// The first byte that a TLS client sends.
 const TLS_HANDSHAKE: u8 = 0x16;
+/// The real time after which a test on a [`PatientHost`] fails, instead of hanging.
+const PATIENCE: Duration = Duration::from_secs(240);
 
 /// A client on the real clock, for tests that never reach its timeout.
 pub(crate) fn client_of(endpoints: &[String], timeout_ms: u64) -> Client {
@@ -23,7 +25,8 @@ pub(crate) fn client_of(endpoints: &[String], timeout_ms: u64) -> Client {
 
 /// A client on a [`PatientHost`]. For a node that is slow or silent, use `FakeHost` instead.
 pub(super) fn patient_client_of(endpoints: &[String], timeout_ms: u64) -> Client {
-    client_on(Arc::new(PatientHost::default()), endpoints, timeout_ms)
+    let host = PatientHost { system: System::default(), now: Mutex::default(), created: Instant::now() };
+    client_on(Arc::new(host), endpoints, timeout_ms)
 }
 
 fn client_on(host: Arc<dyn Host>, endpoints: &[String], timeout_ms: u64) -> Client {
@@ -34,10 +37,11 @@ fn client_on(host: Arc<dyn Host>, endpoints: &[String], timeout_ms: u64) -> Clie
 
 /// The real host, except that its time passes only while the client waits for no socket. So every server is prompt,
 /// however busy the machine is.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct PatientHost {
     system: System,
     now: Mutex<BootTime>,
+    created: Instant,
 }
 
 impl Host for PatientHost {
@@ -66,6 +70,7 @@ impl Host for PatientHost {
     }
 
     fn wait_for_input(&self, sockets: &[&dyn Socket], timeout: Duration) {
+        assert!(self.created.elapsed() < PATIENCE, "the client waits for a server that stays silent");
         if sockets.is_empty() {
             self.sleep(timeout);
         } else {
