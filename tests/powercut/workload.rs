@@ -18,6 +18,9 @@ use crate::note::Note;
 
 /// Bytes in front of the first record of a segment.
 const SEGMENT_HEADER_BYTES: usize = 4096;
+/// A process that dies while it finishes a snapshot does so after a power of two of polls, with at most this many bits.
+/// That reaches every stage on fast and on slow disks.
+const POLL_BITS: u64 = 16;
 
 /// What a step of the workload does.
 #[derive(Clone, Copy)]
@@ -252,11 +255,14 @@ impl Workload {
         let keeps_log = draft.is_of(node);
         let covered = draft.covered().to_vec();
         say(&Note::Publish { keeps_log, is_own: draft.expected().is_none(), covered });
-        loop {
+        // One draw for each snapshot: with one for each poll, no snapshot would outlast a slow disk.
+        let may_die = self.rng.range(0, 4) == 0;
+        let fatal_poll = 1_u64 << self.rng.range(0, POLL_BITS);
+        for poll in 1.. {
             match node.finish_snapshot(draft.expected())? {
                 SnapshotProgress::Done(_) => break,
                 SnapshotProgress::Damaged => panic!("the snapshot up to {} was not read back", draft.last()),
-                SnapshotProgress::More if self.rng.range(0, 12) == 0 => {
+                SnapshotProgress::More if may_die && poll == fatal_poll => {
                     self.node = None;
                     return self.open();
                 }
