@@ -181,9 +181,9 @@ fn values(shell: &Shell, directory: &std::path::Path) {
     shell.fail(&["get", &"k".repeat(1025)], 2, "at most 1024");
     shell.fail(&["get", &"k".repeat(14_000)], 2, "longer than");
     // The nodes have no secret, so they have no certificate.
-    let node = shell.endpoint.split(',').next().expect("there is a node");
-    let encrypted = format!("https://{node}");
-    let (code, reason) = if cfg!(feature = "tls") { (1, node) } else { (2, "without TLS") };
+    let encrypted = format!("https://{}", shell.endpoint.split(',').next().expect("there is a node"));
+    let (code, reason) =
+        if cfg!(feature = "tls") { (1, "may speak http:// only") } else { (2, "without TLS") };
     shell.fail(&["get", "a", "--timeout", "1s", "--endpoint", &encrypted], code, reason);
     let dead = "127.0.0.1:1";
     let first_is_dead = format!("{dead},{}", shell.endpoint);
@@ -204,8 +204,7 @@ fn defaults(shell: &Shell) {
         read_head(&mut client);
         client.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").expect("it reads");
     });
-    // On a busy machine, the stranger's reply may come too late to be named.
-    for (endpoint, reason) in [("127.0.0.1:1", "Connection refused"), (&stranger, &stranger)] {
+    for (endpoint, reason) in [("127.0.0.1:1", "Connection refused"), (&stranger, "is not Keva")] {
         let words = ["get", "absent", "--default", "x", "--timeout", "1s", "--endpoint", endpoint];
         assert_eq!(shell.fail(&words, 1, reason), "");
     }
