@@ -57,8 +57,7 @@ const PRINTING_WORDS: &[&str] = &["print!", "println!", "eprint!", "eprintln!", 
 /// The broken rules of a file, each with its line.
 pub(crate) fn check(file: &str, source: &str, module: &[String]) -> Vec<(usize, String)> {
     let is_command = file.starts_with("src/cli/") && !WITH_BARE_CONNECTIONS.contains(&file);
-    let is_for_tests = file.ends_with("tests.rs") || file.ends_with("/fake_node.rs");
-    let is_client = file.starts_with("src/client/") && !is_for_tests;
+    let is_client = file.starts_with("src/client/");
     if !is_command && !is_client {
         return Vec::new();
     }

@@ -51,7 +51,11 @@ fn show(violations: &[Violation]) -> String {
 fn the_source_tree_keeps_the_rules() {
     let files = rust_files("src");
     assert!(files.len() > 10, "the source files were not found");
-    let checker = checker();
+    let mut checker = checker();
+    for (name, text) in &files {
+        checker.learn_test_modules(name, text);
+    }
+
     let mut violations = rules::check_names(files.iter().map(|(name, _)| name.as_str()));
     for (name, text) in &files {
         violations.extend(checker.check_source(name, text));
@@ -164,6 +168,23 @@ fn planted_violations_are_reported() {
         assert!(found.contains(part), "not reported for {name}\n  {source}\nlacks\n  {part}\nfound{found}");
     }
     assert!(rules::check_head("src/a.rs", "// A comment.\n").is_some());
+}
+
+#[test]
+fn only_its_declaration_makes_a_module_a_test() {
+    let rows = [
+        ("#[cfg(test)]\npub(crate) mod tests;", true),
+        ("#[cfg(all(test, feature = \"tls\"))]\nmod tests;", true),
+        ("#[cfg(any(test, feature = \"tls\"))]\nmod tests;", false),
+        ("#[cfg(test)]\nmod other;\nmod tests;", false),
+        ("#[cfg(test)]\n// mod tests;", false),
+    ];
+    for (declaration, is_exempt) in rows {
+        let mut checker = checker();
+        checker.learn_test_modules("src/client/mod.rs", declaration);
+        let violations = checker.check_source("src/client/tests.rs", "//! Doc.\nuse std::net::TcpStream;");
+        assert_eq!(violations.is_empty(), is_exempt, "{declaration}");
+    }
 }
 
 /// The circles of a tree with these files, `a.rs` and so on.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::paths::{Mention, mentions};
+use crate::tokens::test_module_names;
 use crate::{client, os};
 
 /// The maximum number of lines in a source file, without the tests at its end.
@@ -203,6 +204,8 @@ impl fmt::Display for Violation {
 pub(crate) struct Checker {
     /// Packages that the core must not use.
     banned_packages: BTreeSet<String>,
+    /// The paths of the modules that are compiled only for tests.
+    test_modules: Vec<Vec<String>>,
 }
 
 impl Checker {
@@ -210,7 +213,16 @@ impl Checker {
     pub(crate) fn new(dependencies: impl Iterator<Item = String>) -> Checker {
         let foreign = FOREIGN_PACKAGES.iter().map(|name| (*name).to_owned());
         let banned = dependencies.chain(foreign).filter(|name| !CORE_PACKAGES.contains(&name.as_str()));
-        Checker { banned_packages: banned.collect() }
+        Checker { banned_packages: banned.collect(), test_modules: Vec::new() }
+    }
+
+    /// Learns which modules a file below `src` declares only for tests.
+    pub(crate) fn learn_test_modules(&mut self, file: &str, source: &str) {
+        for name in test_module_names(source) {
+            let mut module = module_path(file);
+            module.push(name.to_owned());
+            self.test_modules.push(module);
+        }
     }
 
     /// All broken rules of one file below `src`.
@@ -235,7 +247,10 @@ impl Checker {
                 .or_else(|| if CORE.contains(&top) { self.core_rule(&mention) } else { None });
             rules.extend(rule.map(|rule| (line, rule)));
         }
-        rules.extend(client::check(file, source, &module));
+        let is_for_tests = self.test_modules.iter().any(|test_module| module.starts_with(test_module));
+        if !is_for_tests {
+            rules.extend(client::check(file, source, &module));
+        }
         rules.extend(os::check(file, source));
         let form = check_head(file, source).into_iter().chain(check_length(file, source));
         let violation = |(line, rule)| Violation::new(file, line, rule);

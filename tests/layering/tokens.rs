@@ -21,6 +21,22 @@ pub(crate) fn without_tests(source: &str) -> &str {
     source.match_indices("\n#[cfg(test)]\n").find(is_module).map_or(source, |(at, _)| &source[..at])
 }
 
+/// The modules that the source declares only for tests, and that have files of their own.
+pub(crate) fn test_module_names(source: &str) -> Vec<&str> {
+    let mut names = Vec::new();
+    for (attribute, item) in source.lines().zip(source.lines().skip(1)) {
+        let is_for_tests = attribute == "#[cfg(test)]" || attribute.starts_with("#[cfg(all(test,");
+        let item = item.strip_prefix("pub(crate) ").unwrap_or(item);
+        if is_for_tests
+            && let Some(declared) = item.strip_prefix("mod ")
+            && let Some(name) = declared.strip_suffix(';')
+        {
+            names.push(name);
+        }
+    }
+    names
+}
+
 /// Splits source text, and leaves out its literals.
 pub(crate) fn tokens(source: &str) -> Vec<Token> {
     let mut tokens = tokens_with_literals(source);
