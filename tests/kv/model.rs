@@ -134,10 +134,12 @@ impl Model {
             }
             Command::KeepVersions { bytes } => {
                 self.versions.keep_bytes = *bytes;
+                self.trim_versions();
                 Applied::Written
             }
             Command::LimitVersions(limits) => {
                 self.versions.limits = *limits;
+                self.trim_versions();
                 Applied::Written
             }
             Command::Append { key, value, content_type, ttl_ms, .. } => {

@@ -7,6 +7,7 @@ use keva::kv::outcome::Applied;
 use keva::kv::payload::Payload;
 use keva::kv::range::KeyRange;
 use keva::kv::store::Store;
+use keva::kv::version::VersionLimits;
 use keva::limits::IDEMPOTENCY_MS_MIN;
 use keva::raft::types::Index;
 use keva::util::time::LogicalTime;
@@ -18,7 +19,7 @@ use super::{Keys, Model, keys_of, without_reason};
 use crate::snapshots::{HEADER_BYTES, SESSION_BYTES};
 use crate::strategies::{Inputs, command};
 use crate::writes::id;
-use support::commands::{acquire, delete, expire, expire_leases, takes_idempotency_key};
+use support::commands::{acquire, delete, expire, expire_leases, put, slot, takes_idempotency_key};
 
 #[derive(Clone, Debug)]
 pub(super) enum Step {
@@ -291,6 +292,23 @@ fn run(steps: Vec<Step>) {
         run.step(step, n);
     }
     assert!(run.draft.is_none(), "every run ends with a whole snapshot");
+}
+
+/// The grant frees the waiter's memory, but too late for the versions.
+#[test]
+fn a_new_limit_drops_versions_before_the_same_entry_grants_a_slot() {
+    let mut run = Run::new();
+    run.apply(1, put("slots/holder", "v").into());
+    run.apply(2, acquire(slot("slots/waiter", "v", 1)).into());
+    // The waiter may overwrite its own key, from the next entry on.
+    run.apply(3, put("slots/waiter", "v").into());
+    assert_eq!(run.store.lines().waiter_count(), 1);
+
+    let limits = VersionLimits { memory_bytes: Some(run.store.memory_bytes()), disk_bytes: None };
+    run.apply(4, Command::LimitVersions(limits).into());
+    assert_eq!(run.store.lines().waiter_count(), 0);
+    let kept: Vec<Index> = run.store.versions().iter().map(|version| version.position.revision).collect();
+    assert_eq!(kept, [Index(4)]);
 }
 
 proptest! {
