@@ -71,8 +71,18 @@ impl World {
     /// Copies a disk now and then while its process runs.
     pub(crate) fn keep_recent_copy(&mut self, node: usize) {
         let is_due = self.env.plan.classes.has(Class::RollBack) && self.env.checks.harms.is_sound(node);
-        if is_due && self.faults.rng(Class::RollBack).u32(..100) == 0 {
+        if is_due && self.faults.rng(Class::RollBack).u32(..100) == 0 && !self.would_serve_alone(node) {
             self.recent[node] = Some(self.disks[node].fork());
+        }
+    }
+
+    /// Whether a copy of the running node's disk would serve clients before a peer can tell it that there are other voters
+    /// now. No protocol can prevent that, so only [`Class::OldCopy`] brings such a copy back.
+    fn would_serve_alone(&self, node: usize) -> bool {
+        match self.replica(node).raft().configuration().voters().count() {
+            // It has not founded the cluster yet.
+            0 => self.env.plan.is_only_founder(node),
+            voters => voters == 1,
         }
     }
 
@@ -217,9 +227,8 @@ impl World {
     /// [`Class::Movement`]. Only one host changes its address, and never the only one that new hosts know.
     fn maybe_move(&mut self, node: usize) {
         let plan = &self.env.plan;
-        let is_only_one = (0..plan.founders).all(|other| other == node || plan.read_only == Some(other));
         // A node that was removed meanwhile would dial the old address, and no peer dials a removed node.
-        let can_lose = is_only_one || plan.classes.has(Class::Removals);
+        let can_lose = plan.is_only_founder(node) || plan.classes.has(Class::Removals);
         // Hosts whose lists differ found no cluster.
         let can_lose = can_lose || plan.classes.has(Class::OneLine) && self.env.checks.record.len() == 0;
         let may_move = plan.classes.has(Class::Movement) && !can_lose && !self.env.checks.is_calm;
@@ -302,9 +311,8 @@ impl World {
     }
 
     fn keep_copy(&mut self, node: usize, copy: Option<SimDisk>) {
+        let copy = if self.would_serve_alone(node) { None } else { copy };
         let raft = self.nodes[node].process.as_ref().expect("just started").node.replica.raft();
-        // A single voter serves clients before a peer can tell it that there are other voters now.
-        let copy = copy.filter(|_| raft.configuration().voters().count() != 1);
         let copies = &mut self.copies[node];
         // Incarnations of different IDs are not comparable. The start that changed the ID may have crashed before its
         // report.

@@ -309,6 +309,11 @@ impl Plan {
         plan
     }
 
+    /// Whether no other founder votes.
+    pub(crate) fn is_only_founder(&self, node: usize) -> bool {
+        (0..self.founders).all(|other| other == node || self.read_only == Some(other))
+    }
+
     fn draw_members(&mut self) {
         let mut rng = stream(self.seed, 10);
         let (founders, read_only) = (rng.usize(1..self.nodes.max(2)), rng.usize(..self.nodes));
