@@ -66,6 +66,7 @@ impl Node {
             }
         }
         if self.busy_until > env.now {
+            env.checks.record.late.on_pause(self.index, env.now..self.busy_until);
             self.wake(env, self.busy_until);
             return true;
         }

@@ -1,12 +1,14 @@
 //! A write must not be applied after one that was sent later than its own timeout. Its client may have given up by
 //! then, and other clients may have written newer values.
 //!
-//! A node cannot know how long a request was in transit, and does not notice a pause shorter than [`STANDSTILL_MS`].
-//! The check allows that much. It is off in runs where requests are slow for other reasons.
+//! A node cannot know how long a request was in transit, and the leader takes a forwarded write until [`STANDSTILL_MS`]
+//! after its deadline. The check allows that much. A node also notices no pause shorter than that, and a request can wait
+//! through several in a row, so the check adds those. It is off in runs where requests are slow for other reasons.
 //!
 //! The timeout of a pipelined write begins when the requests before it are answered, or when its user gives up.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use keva::limits::STANDSTILL_MS;
 
@@ -23,6 +25,8 @@ pub(crate) struct LateWrites {
     queued: BTreeSet<u64>,
     /// The time and tag of the most recently sent write in the log.
     newest: (u64, u64),
+    /// By node: the pauses that were too short to be noticed.
+    short_pauses: BTreeMap<usize, Vec<Range<u64>>>,
 }
 
 impl LateWrites {
@@ -45,6 +49,20 @@ impl LateWrites {
         self.queued.insert(tag);
     }
 
+    pub(crate) fn on_pause(&mut self, node: usize, pause: Range<u64>) {
+        if pause.end - pause.start <= STANDSTILL_MS * 1000 {
+            self.short_pauses.entry(node).or_default().push(pause);
+        }
+    }
+
+    /// The most time that one node has spent in short pauses during `span`.
+    fn unnoticed_during(&self, span: &Range<u64>) -> u64 {
+        let overlap =
+            |pause: &Range<u64>| pause.end.min(span.end).saturating_sub(pause.start.max(span.start));
+        let totals = self.short_pauses.values().map(|pauses| pauses.iter().map(overlap).sum());
+        totals.max().unwrap_or(0)
+    }
+
     /// The next log entry applies the write. `leapt`: the total error of the clocks.
     pub(crate) fn on_executed(&mut self, tag: u64, leapt: u64) {
         let (first, last) = self.awaited[&tag];
@@ -52,8 +70,9 @@ impl LateWrites {
             && !self.queued.contains(&tag)
         {
             let (asked, newer) = self.newest;
+            let unnoticed = self.unnoticed_during(&(last..asked));
             assert!(
-                asked <= last + granted + leapt,
+                asked <= last + granted + leapt + unnoticed,
                 "write {tag} was given up at {last} us, and is applied after {newer}, which was sent at {asked} us"
             );
         }
