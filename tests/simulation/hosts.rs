@@ -77,7 +77,7 @@ impl World {
     }
 
     /// Whether a copy of the running node's disk would serve clients before a peer can tell it that there are other voters
-    /// now. No protocol can prevent that, so only [`Class::OldCopy`] brings such a copy back.
+    /// now. The checks of one cluster do not hold then. [`Class::OldCopy`] has its own, for copies from after the founding.
     fn would_serve_alone(&self, node: usize) -> bool {
         match self.replica(node).raft().configuration().voters().count() {
             // It has not founded the cluster yet.

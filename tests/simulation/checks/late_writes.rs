@@ -25,7 +25,7 @@ pub(crate) struct LateWrites {
     queued: BTreeSet<u64>,
     /// The time and tag of the most recently sent write in the log.
     newest: (u64, u64),
-    /// By node: the pauses that were too short to be noticed.
+    /// By node: the pauses and the waits for the disk that were too short to be noticed.
     short_pauses: BTreeMap<usize, Vec<Range<u64>>>,
 }
 
