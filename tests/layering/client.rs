@@ -14,6 +14,8 @@ const URL_PATHS: &[&str] = &["/v1", "/readyz", "/livez", "/metrics"];
 
 /// The only file of the client that calls the operating system.
 const SYSTEM_FILE: &str = "src/client/system.rs";
+/// It is compiled only for tests, but keeps the rules: a clock or a thread in it would make those tests flaky.
+pub(crate) const FAKE_HOST_FILE: &str = "src/client/fake_host.rs";
 const SYSTEM_PATHS: &[&str] = &[
     "std::*",
     "std::env",

@@ -187,6 +187,14 @@ fn only_its_declaration_makes_a_module_a_test() {
     }
 }
 
+#[test]
+fn the_fake_host_keeps_the_rules_of_the_client() {
+    let mut checker = checker();
+    checker.learn_test_modules("src/client/mod.rs", "#[cfg(test)]\npub(crate) mod fake_host;");
+    let violations = checker.check_source("src/client/fake_host.rs", "//! Doc.\nuse std::time::Instant;");
+    assert!(show(&violations).contains("ask the Host"), "{}", show(&violations));
+}
+
 /// The circles of a tree with these files, `a.rs` and so on.
 fn circles(sources: &[&str]) -> String {
     let names = ["src/raft/a.rs", "src/raft/b.rs", "src/raft/c.rs", "src/raft/mod.rs"];

@@ -248,7 +248,7 @@ impl Checker {
             rules.extend(rule.map(|rule| (line, rule)));
         }
         let is_for_tests = self.test_modules.iter().any(|test_module| module.starts_with(test_module));
-        if !is_for_tests {
+        if !is_for_tests || file == client::FAKE_HOST_FILE {
             rules.extend(client::check(file, source, &module));
         }
         rules.extend(os::check(file, source));
