@@ -312,12 +312,13 @@ impl World {
 
     fn keep_copy(&mut self, node: usize, copy: Option<SimDisk>) {
         let copy = if self.would_serve_alone(node) { None } else { copy };
-        let raft = self.nodes[node].process.as_ref().expect("just started").node.replica.raft();
+        let raft = self.replica(node).raft();
+        let (id, incarnation) = (raft.id(), raft.storage().process_id().incarnation);
         let copies = &mut self.copies[node];
         // Incarnations of different IDs are not comparable. The start that changed the ID may have crashed before its
         // report.
-        copies.retain(|(number, ..)| *number == raft.id());
-        copies.extend(copy.map(|copy| (raft.id(), raft.storage().process_id().incarnation, copy)));
+        copies.retain(|(number, ..)| *number == id);
+        copies.extend(copy.map(|copy| (id, incarnation, copy)));
         if copies.len() > 4 {
             copies.remove(0);
         }

@@ -325,8 +325,7 @@ impl Plan {
         self.read_only = Some(read_only).filter(|read_only| *read_only > 0 && self.classes.has(Class::Copy));
 
         // A node that founds a cluster alone meets no node of an earlier release.
-        let voters = (0..self.founders).filter(|node| self.read_only != Some(*node));
-        if voters.count() < 2 {
+        if self.is_only_founder(0) {
             self.classes = self.classes.without(Class::Upgrade).without(Class::Level3);
         }
         if self.classes.has(Class::Upgrade) {
