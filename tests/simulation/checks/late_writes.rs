@@ -2,8 +2,8 @@
 //! then, and other clients may have written newer values.
 //!
 //! A node cannot know how long a request was in transit, and the leader takes a forwarded write until [`STANDSTILL_MS`]
-//! after its deadline. The check allows that much. A node also notices no pause shorter than that, and a request can wait
-//! through several in a row, so the check adds those. It is off in runs where requests are slow for other reasons.
+//! after its deadline. The check allows that much. A node also notices no pause shorter than that, so the check adds the
+//! longest such pauses of the node that got the write. It is off in runs where requests are slow for other reasons.
 //!
 //! The timeout of a pipelined write begins when the requests before it are answered, or when its user gives up.
 
@@ -13,6 +13,9 @@ use std::ops::Range;
 use keva::limits::STANDSTILL_MS;
 
 use crate::plan::{Class, Plan};
+
+/// A request can wait through this many pauses: one before its connection is accepted, and one before it is read.
+const PAUSES_PER_REQUEST: usize = 2;
 
 /// See the module documentation. Times are in microseconds.
 #[derive(Debug, Default)]
@@ -55,24 +58,26 @@ impl LateWrites {
         }
     }
 
-    /// The most time that one node has spent in short pauses during `span`.
-    fn unnoticed_during(&self, span: &Range<u64>) -> u64 {
+    /// How long a request may have waited for `node` during `span`, without the node noticing.
+    fn unnoticed_during(&self, node: usize, span: &Range<u64>) -> u64 {
         let overlap =
             |pause: &Range<u64>| pause.end.min(span.end).saturating_sub(pause.start.max(span.start));
-        let totals = self.short_pauses.values().map(|pauses| pauses.iter().map(overlap).sum());
-        totals.max().unwrap_or(0)
+        let mut lengths: Vec<u64> = self.short_pauses.get(&node).into_iter().flatten().map(overlap).collect();
+        lengths.sort_unstable();
+        lengths.iter().rev().take(PAUSES_PER_REQUEST).sum()
     }
 
-    /// The next log entry applies the write. `leapt`: the total error of the clocks.
-    pub(crate) fn on_executed(&mut self, tag: u64, leapt: u64) {
+    /// The next log entry applies the write, which the node `origin` got from its user. `leapt`: the total error of
+    /// the clocks.
+    pub(crate) fn on_executed(&mut self, tag: u64, origin: usize, leapt: u64) {
         let (first, last) = self.awaited[&tag];
         if let Some(granted) = self.granted
             && !self.queued.contains(&tag)
         {
             let (asked, newer) = self.newest;
-            let unnoticed = self.unnoticed_during(&(last..asked));
+            let excess = asked.saturating_sub(last + granted + leapt);
             assert!(
-                asked <= last + granted + leapt + unnoticed,
+                excess == 0 || excess <= self.unnoticed_during(origin, &(last..asked)),
                 "write {tag} was given up at {last} us, and is applied after {newer}, which was sent at {asked} us"
             );
         }

@@ -16,6 +16,7 @@ use super::model::{Content, Model};
 use super::renewals::Promise;
 use super::ttl::Ttls;
 use super::writers::{Caller, Writers};
+use crate::node::host_index;
 use crate::plan::Plan;
 use support::history::{Action, History, Outcome};
 
@@ -185,7 +186,7 @@ impl Record {
         let decision = self.model.apply(index, id, &payload.write);
         if let Some(tag) = tag_of(&payload.write.command) {
             self.writers.check_writer(index, tag, payload);
-            self.note_tag(index, tag, &payload.write, &decision);
+            self.note_tag(index, tag, payload, &decision);
         }
         // Leases are checked against what their clients were told.
         for gone in self.model.expired.iter().filter(|gone| gone.lease.is_none()) {
@@ -196,7 +197,8 @@ impl Record {
         decision
     }
 
-    fn note_tag(&mut self, index: u64, tag: u64, write: &Write, decision: &Decision) {
+    fn note_tag(&mut self, index: u64, tag: u64, payload: &Payload, decision: &Decision) {
+        let Payload { id, write, .. } = payload;
         self.arrivals.entry(tag).or_insert(index);
         if !matches!(decision, Decision::Written | Decision::Counted(_) | Decision::Transaction(..)) {
             return;
@@ -210,7 +212,7 @@ impl Record {
             let earlier = self.executed.insert(tag, index);
             assert_eq!(earlier, None, "the write of {tag} took effect twice, the second time at {index}");
         }
-        self.late.on_executed(tag, self.ttls.leapt);
+        self.late.on_executed(tag, host_index(id.origin), self.ttls.leapt);
     }
 
     /// A reply reports only a committed revision. Another leader may put another change at any later index, and a watch
