@@ -33,6 +33,7 @@ Options:
                    Movement Suspend LongPause LongCut OneLine Memory Upgrade Level3 Tiebreakers,
                    Suspicion (early elections, as without wait_time), OldCopy (a disk from before the growth returns),
                    FewAnswers (tiny limits for the answers to idempotency keys),
+                   Resend (followers send their writes to a new leader at once, as the first release does),
                    Strangers (a second cluster and a web server among the endpoints of RealClients);
                    or a kind of load: Rich (counters, appends, transactions, prefixes), Lives (keys that
                    expire), Repeats (idempotency keys), Lists (listings), Follow (watches, long polls),

@@ -13,6 +13,7 @@ pub(crate) struct Call {
     /// Until the connection is open, this is earlier than `answer_by`.
     pub(crate) give_up_at: u64,
     answer_by: u64,
+    timeout_us: u64,
 }
 
 /// How far a call has come.
@@ -28,7 +29,13 @@ impl Call {
     pub(crate) fn begin(env: &Env, host: usize, node: usize, request: Vec<u8>, timeout_us: u64) -> Call {
         let socket = env.network.borrow_mut().dial(host, node);
         let give_up_at = env.now + env.plan.unit();
-        Call { socket, output: request, input: Vec::new(), give_up_at, answer_by: env.now + timeout_us }
+        let answer_by = env.now + timeout_us;
+        Call { socket, output: request, input: Vec::new(), give_up_at, answer_by, timeout_us }
+    }
+
+    /// For a client that has not read for a while.
+    pub(crate) fn restart_timeout(&mut self, env: &Env) {
+        self.answer_by = env.now + self.timeout_us;
     }
 
     pub(crate) fn node(&self, env: &Env) -> usize {

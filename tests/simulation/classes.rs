@@ -151,13 +151,15 @@ pub(crate) enum Class {
     Failover,
     /// Load: real clients roll out good and bad changes of configuration. Only `--with` selects it, too.
     Rollout,
+    /// Followers send their waiting writes to a new leader at once, as nodes of the first release do.
+    Resend,
 }
 
 /// What operators do.
 pub(crate) const DUTIES: [Class; 4] = [Class::Backups, Class::HandOvers, Class::Removals, Class::Level3];
 
 /// All kinds, in the order of their bits.
-pub(crate) const CLASSES: [Class; 70] = [
+pub(crate) const CLASSES: [Class; 71] = [
     Class::Delay,
     Class::Loss,
     Class::Reset,
@@ -228,6 +230,7 @@ pub(crate) const CLASSES: [Class; 70] = [
     Class::FewAnswers,
     Class::Failover,
     Class::Rollout,
+    Class::Resend,
 ];
 
 impl Class {
@@ -246,7 +249,7 @@ impl Class {
             class if LONG.contains(&class) => 14,
             Class::Stop | Class::CrashAll | Class::Leap | Class::Freeze | Class::Copy | Class::Memory => 20,
             Class::Leases | Class::Lines | Class::History | Class::Tiebreakers => 25,
-            Class::RealClients => 20,
+            Class::RealClients | Class::Resend => 20,
             Class::LostReplies | Class::Secrets | Class::CloseRenewals | Class::LongDeletion => 20,
             Class::Torn => 70,
             Class::Rich | Class::Lives | Class::Repeats | Class::Lists | Class::Follow => 50,

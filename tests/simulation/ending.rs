@@ -38,6 +38,7 @@ impl World {
         self.try_long_deletion(&core);
         self.try_secrets(&core);
         self.fill_all_disks(&core);
+        self.try_stalled_backup(&core);
         self.check_history();
     }
 

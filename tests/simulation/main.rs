@@ -15,6 +15,7 @@
 //! | `node`, `turn`, `hosts` | a host and its clocks; one turn of its process; starts, crashes and replaced disks |
 //! | `network`, `sockets` | TCP connections, and the sockets that the nodes get |
 //! | `faults`, `storms`, `damage`, `visits` | random faults; faults aimed at elections; disk damage; foreign directories |
+//! | `resends` | a fault: followers send their writes to a new leader before it can tell that it has them |
 //! | `users`, `requests`, `retries`, `listings`, `answer` | clients that read and write, and the checks of their responses |
 //! | `watchers`, `operators` | watches and long polls; backups, leadership transfers and removals |
 //! | `holders`, `claims`, `call` | clients that renew keys and wait in line, and the checks of their responses |
@@ -27,7 +28,8 @@
 //! | `close_renewals` | a final phase: a key stays if its renewal has reached the leader in time |
 //! | `long_deletion` | a final phase: responses that pass a long deletion are true at their revisions |
 //! | `secrets` | a final phase: forgotten values leave all files of all disks |
-//! | `all_disks_full` | the last of them: the versions must shrink while no node has space |
+//! | `all_disks_full` | a final phase: the versions must shrink while no node has space |
+//! | `stalled_backup` | the last of them: a node installs a snapshot while its client does not read a backup |
 //! | `old_copy`, `unchecked` | instead of `survivor`: a disk from before the growth returns; both run without clients |
 //! | `cuts` | no seeds: under every pattern of cut links, the cluster survives the losses that its status promises |
 //! | `marks` | counters of rare events, which show what the runs have covered |
@@ -114,12 +116,14 @@ mod plan;
 mod quiet_lines;
 mod real_clients;
 mod requests;
+mod resends;
 mod retries;
 mod runner;
 mod script;
 mod secrets;
 mod shrink;
 mod sockets;
+mod stalled_backup;
 mod storms;
 mod survivor;
 mod troubles;

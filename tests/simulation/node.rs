@@ -21,6 +21,7 @@ use keva::util::time::Millis;
 use crate::checks::writers::{ADMINISTRATOR, OWNERS, PUBLIC_PREFIXES};
 use crate::env::Env;
 use crate::plan::{Class, Plan, stream};
+use crate::resends::Forwarded;
 use crate::sockets::HostNetwork;
 use support::memory_storage::memory_use;
 use support::sim_disk::SimDisk;
@@ -108,6 +109,7 @@ pub(crate) struct Process {
     /// In this turn it received a message that asks for a vote or an acknowledgement.
     pub(crate) has_promised: bool,
     pub(crate) spins: u32,
+    pub(crate) forwarded: Forwarded,
 }
 
 /// A host's memory, in bytes.
@@ -253,8 +255,15 @@ impl Node {
         if plan.may_suspect(self.index) {
             node.replica.enable_suspicion();
         }
-        self.process =
-            Some(Process { node, process_id, now, asked: BTreeMap::new(), has_promised: false, spins: 0 });
+        self.process = Some(Process {
+            node,
+            process_id,
+            now,
+            asked: BTreeMap::new(),
+            has_promised: false,
+            spins: 0,
+            forwarded: Forwarded::default(),
+        });
         (self.pause, self.die_at_send, self.busy_until) = (None, None, env.now);
         if self.memory != Memory::PLENTY {
             self.set_memory(self.memory);

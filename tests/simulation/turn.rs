@@ -85,7 +85,11 @@ impl Node {
                 self.pretend_earlier_release(env);
                 self.look_at_input(env);
             }
-            Step::Send | Step::Write => return self.look_at_messages(env, disks),
+            Step::Send | Step::Write => {
+                let now = self.clock.read(env.now);
+                self.process().resend_early(env, now);
+                return self.look_at_messages(env, disks);
+            }
             Step::Answer => self.look_at_replies(env),
             Step::Collect => self.process().now = self.clock.read(env.now),
             Step::Deadlines | Step::Sync | Step::Background => {}
