@@ -36,7 +36,7 @@ thread_local! {
     static LINES: Cell<u64> = const { Cell::new(0) };
     /// Streams to clients that a node has aborted.
     pub(crate) static STREAMS_BROKEN_OFF: Cell<u64> = const { Cell::new(0) };
-    /// Those of them that were backups for clients that read too slowly.
+    /// Those of them that were backups.
     pub(crate) static BACKUPS_BROKEN_OFF: Cell<u64> = const { Cell::new(0) };
 }
 

@@ -15,7 +15,7 @@
 //! | `node`, `turn`, `hosts` | a host and its clocks; one turn of its process; starts, crashes and replaced disks |
 //! | `network`, `sockets` | TCP connections, and the sockets that the nodes get |
 //! | `faults`, `storms`, `damage`, `visits` | random faults; faults aimed at elections; disk damage; foreign directories |
-//! | `resends` | a fault: followers send their writes to a new leader before it can tell that it has them |
+//! | `resends` | a fault: followers resend their writes to a new leader at once, so a log may hold a write twice |
 //! | `users`, `requests`, `retries`, `listings`, `answer` | clients that read and write, and the checks of their responses |
 //! | `watchers`, `operators` | watches and long polls; backups, leadership transfers and removals |
 //! | `holders`, `claims`, `call` | clients that renew keys and wait in line, and the checks of their responses |

@@ -14,7 +14,7 @@ use keva::server::node::{Node, Step};
 
 use crate::faults::Death;
 use crate::marks::Mark;
-use crate::plan::{Class, stream};
+use crate::plan::{Class, NO_SNAPSHOT_LOG_BYTES, stream};
 use crate::unchecked::is_served;
 use crate::world::World;
 use support::commands::put;
@@ -223,7 +223,7 @@ impl World {
             self.cut_between(host, other);
         }
         let plan = &mut self.env.plan;
-        plan.snapshot_log_bytes = if wants_snapshot { 1 << 10 } else { 1 << 40 };
+        plan.snapshot_log_bytes = if wants_snapshot { 1 << 10 } else { NO_SNAPSHOT_LOG_BYTES };
         plan.log_margin_bytes = 0;
         if rng.bool() {
             plan.classes = plan.classes.with(Class::Contacts);

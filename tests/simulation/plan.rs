@@ -18,6 +18,8 @@ use crate::faults::{LONG, LONG_RUN_US};
 const FAILOVER_RUN_US: u64 = 15_000_000;
 /// Time for several turns that expire.
 const ROLLOUT_RUN_US: u64 = 40_000_000;
+/// No run writes this much, so its nodes take no snapshot for the size of their logs.
+pub(crate) const NO_SNAPSHOT_LOG_BYTES: u64 = 1 << 40;
 
 /// What the command line changes in a plan.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -474,11 +476,14 @@ impl Plan {
         };
     }
 
+    pub(crate) fn takes_snapshots(&self) -> bool {
+        self.snapshot_log_bytes < NO_SNAPSHOT_LOG_BYTES
+    }
+
     fn draw_snapshots(&mut self) {
         let mut rng = stream(self.seed, 6);
         self.snapshot_log_bytes = match rng.u32(..8) {
-            // No snapshots.
-            0 => 1 << 40,
+            0 => NO_SNAPSHOT_LOG_BYTES,
             1..=4 => rng.u64(1 << 10..8 << 10),
             _ => rng.u64(8 << 10..64 << 10),
         };

@@ -19,8 +19,8 @@ use crate::plan::Class;
 pub(crate) struct Forwarded {
     /// The term of the leader that got them.
     term: Term,
-    /// By sequence number.
-    payloads: BTreeMap<u64, Vec<u8>>,
+    /// By sequence number, each with its deadline on the node's own clock. A new leader may set logical time back.
+    payloads: BTreeMap<u64, (Millis, Vec<u8>)>,
 }
 
 impl Process {
@@ -31,7 +31,7 @@ impl Process {
         }
 
         let resends = self.take_resends(now);
-        self.remember_forwards();
+        self.remember_forwards(now);
         self.node.messages.splice(..0, resends);
     }
 
@@ -42,11 +42,10 @@ impl Process {
             return Vec::new();
         }
 
-        let time = self.node.replica.logical_now(now);
         let mut resends = Vec::new();
-        for payload in std::mem::take(&mut self.forwarded.payloads).into_values() {
+        for (deadline, payload) in std::mem::take(&mut self.forwarded.payloads).into_values() {
             // No release sends a write after its deadline.
-            if deadline_of(&payload).is_some_and(|deadline| time < deadline) {
+            if now < deadline {
                 let message = Message::Forward { payloads: vec![payload] };
                 resends.push(Envelope { from: raft.id(), to: leader, term: raft.term(), message });
             }
@@ -54,13 +53,15 @@ impl Process {
         resends
     }
 
-    fn remember_forwards(&mut self) {
+    fn remember_forwards(&mut self, now: Millis) {
+        let time = self.node.replica.logical_now(now);
         let forwarded = &mut self.forwarded;
         for envelope in &self.node.messages {
             let Message::Forward { payloads } = &envelope.message else { continue };
             forwarded.term = envelope.term;
             for payload in payloads {
-                forwarded.payloads.insert(id_of(payload).seq, payload.clone());
+                let left_ms = deadline_of(payload).expect("a forwarded write has a deadline") - time;
+                forwarded.payloads.insert(id_of(payload).seq, (now.after(left_ms), payload.clone()));
             }
         }
 

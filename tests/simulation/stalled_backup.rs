@@ -17,9 +17,12 @@ impl World {
     /// See the module documentation. The nodes of `core` are healthy and up to date.
     pub(crate) fn try_stalled_backup(&mut self, core: &[usize]) {
         let plan = &self.env.plan;
+        let is_chosen = plan.classes.has(Class::Bulk) && plan.classes.has(Class::Backups);
         let has_errand_host = plan.holders + plan.auditors > 0;
-        let is_chosen = plan.classes.has(Class::Bulk) && plan.classes.has(Class::Backups) && has_errand_host;
-        if !is_chosen || !self.can_lose_one(core) || !self.is_quiet_at_level_3(core) {
+        if !is_chosen || !has_errand_host || !plan.takes_snapshots() {
+            return;
+        }
+        if !self.can_lose_one(core) || !self.is_quiet_at_level_3(core) {
             return;
         }
 
@@ -56,7 +59,7 @@ impl World {
         let leader = self.leader();
         let value = word.repeat(self.env.plan.value_bytes_max / word.len());
         let call =
-            self.begin_request_at(leader, "PUT", &format!("/v1/storage/key/r/large/{key}"), "", &value);
+            self.begin_request_at(leader, "PUT", &format!("/v1/storage/key/r/large/{key:02}"), "", &value);
         self.await_answer(call);
     }
 
@@ -78,7 +81,8 @@ impl World {
         }
 
         let needed = self.replica(node).raft().last_index().next();
-        for key in (0..keys).cycle().take(OVERWRITES_MAX) {
+        // The backup has yet to send the last keys.
+        for key in (0..keys).rev().cycle().take(OVERWRITES_MAX) {
             self.put_large(key, "new");
             let leader = self.leader();
             if self.replica(leader).raft().storage().log_start().index >= needed {

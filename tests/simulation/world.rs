@@ -306,7 +306,7 @@ impl World {
     fn check_space(&mut self, node: usize) {
         let Env { plan, checks, .. } = &mut self.env;
         let process = self.nodes[node].process.as_ref().expect("it has just finished a turn");
-        if process.node.step() != Step::Read || plan.snapshot_log_bytes > 1 << 30 {
+        if process.node.step() != Step::Read || !plan.takes_snapshots() {
             return;
         }
         checks.snapshots.check_space(plan, node, &process.node.replica, &self.disks[node]);

@@ -3,7 +3,7 @@
 //!
 //! A node cannot know how long a request was in transit, and the leader takes a forwarded write until [`STANDSTILL_MS`]
 //! after its deadline. The check allows that much. A node also notices no pause shorter than that, so the check adds the
-//! longest such pauses of the node that got the write. It is off in runs where requests are slow for other reasons.
+//! two longest such pauses of the node that got the write. The check is off in runs where requests are slow for other reasons.
 //!
 //! The timeout of a pipelined write begins when the requests before it are answered, or when its user gives up.
 
@@ -28,6 +28,8 @@ pub(crate) struct LateWrites {
     queued: BTreeSet<u64>,
     /// The time and tag of the most recently sent write in the log.
     newest: (u64, u64),
+    /// The longest pause that a node may not notice.
+    short_pause_max: u64,
     /// By node: the pauses and the waits for the disk that were too short to be noticed.
     short_pauses: BTreeMap<usize, Vec<Range<u64>>>,
 }
@@ -37,8 +39,12 @@ impl LateWrites {
         let is_slow = [Class::Narrow, Class::Large, Class::Bulk].iter().any(|class| plan.classes.has(*class));
         let granted = (plan.timeout_ms + STANDSTILL_MS) * 1000 + 20 * plan.delay_mean + 100_000;
         // One clock may run at four fifths of true time.
-        let granted = if plan.classes.has(Class::Drift) { granted * 5 / 4 } else { granted };
-        LateWrites { granted: (!is_slow).then_some(granted), ..LateWrites::default() }
+        let in_true_time = |micros: u64| if plan.classes.has(Class::Drift) { micros * 5 / 4 } else { micros };
+        LateWrites {
+            granted: (!is_slow).then_some(in_true_time(granted)),
+            short_pause_max: in_true_time(STANDSTILL_MS * 1000),
+            ..LateWrites::default()
+        }
     }
 
     /// A user sends a write, or has waited for it until now.
@@ -53,7 +59,7 @@ impl LateWrites {
     }
 
     pub(crate) fn on_pause(&mut self, node: usize, pause: Range<u64>) {
-        if pause.end - pause.start <= STANDSTILL_MS * 1000 {
+        if pause.end - pause.start <= self.short_pause_max {
             self.short_pauses.entry(node).or_default().push(pause);
         }
     }
