@@ -1,16 +1,17 @@
-//! A node that is removed before it learns that it was a member keeps asking to join.
+//! Nodes that learn late of their removal. One that never knew that it was a member keeps asking to join.
 
 use std::cell::Cell;
 use std::rc::Rc;
 
 use keva::kv::command::Command;
+use keva::raft::entry::Entries;
 use keva::raft::members::Member;
 use keva::raft::message::{Envelope, JoinError, Message};
 use keva::raft::storage::Storage as _;
-use keva::raft::types::{NodeId, Term};
-use keva::replica::io::{Outcome, Request};
+use keva::raft::types::{Index, NodeId, Term};
+use keva::replica::io::{NotApplied, Outcome, Request};
 
-use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, WRITTEN, node, write_of};
+use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, WRITTEN, node, not_applied, put, write_of};
 use support::members::member;
 
 const NAME: &str = "late";
@@ -85,4 +86,34 @@ fn only_the_last_128_removals_are_remembered() {
     }
     assert!(!joins(&mut cluster, node(999)));
     assert!(joins(&mut cluster, node(1_000)));
+}
+
+/// Sends a node all entries of the leader that it lacks, in one message.
+fn send_missing_entries(cluster: &mut Cluster, leader: NodeId, id: NodeId) {
+    let raft = cluster.replica(leader).raft();
+    let last_index = cluster.status(id).last_index;
+    let prev = raft.storage().entry(last_index).expect("memory works").id();
+    let mut entries = Entries::default();
+    for index in last_index.next().0..=raft.last_index().0 {
+        entries.push(raft.storage().entry(Index(index)).expect("memory works"));
+    }
+
+    let message = Message::AppendEntries { prev, entries, commit_index: raft.commit_index() };
+    cluster.inject(Envelope { from: leader, to: id, term: raft.term(), message });
+}
+
+#[test]
+fn a_removed_node_answers_its_earlier_write_and_takes_no_new_one() {
+    let (mut cluster, [leader, removed, _]) = Cluster::upgraded(4, |_| {});
+    cluster.settle();
+    cluster.lose(move |envelope| envelope.to == removed);
+    let ticket = cluster.start_write(removed, "k", "v");
+    cluster.run_until("the write is in the log", |cluster| cluster.copies_in_log(leader, "k") == 1);
+    assert_eq!(cluster.ask(leader, Request::Remove { name: removed.to_string() }), Outcome::Removed);
+    assert_eq!(cluster.outcome(ticket), None);
+
+    send_missing_entries(&mut cluster, leader, removed);
+    assert_eq!(cluster.await_reply(ticket).outcome, WRITTEN);
+    assert!(!cluster.replica(removed).raft().is_member());
+    assert_eq!(cluster.ask(removed, write_of(put("k", "w"))), not_applied(NotApplied::NotReady));
 }

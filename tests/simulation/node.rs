@@ -104,12 +104,23 @@ pub(crate) struct Process {
     pub(crate) process_id: ProcessId,
     /// The time that the second half of the turn works with.
     pub(crate) now: Millis,
-    /// For each request: the term in which it arrived, and its deadline.
-    pub(crate) asked: BTreeMap<Ticket, (Term, Millis)>,
+    pub(crate) asked: BTreeMap<Ticket, Arrival>,
+    /// When it was last seen in its own configuration, in true time.
+    pub(crate) last_member_at: Option<u64>,
     /// In this turn it received a message that asks for a vote or an acknowledgement.
     pub(crate) has_promised: bool,
     pub(crate) spins: u32,
     pub(crate) forwarded: Forwarded,
+}
+
+/// When a request has reached its node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Arrival {
+    /// In true time.
+    pub(crate) at: u64,
+    pub(crate) term: Term,
+    /// When the answer is due.
+    pub(crate) deadline: Millis,
 }
 
 /// A host's memory, in bytes.
@@ -260,6 +271,7 @@ impl Node {
             process_id,
             now,
             asked: BTreeMap::new(),
+            last_member_at: None,
             has_promised: false,
             spins: 0,
             forwarded: Forwarded::default(),
@@ -367,7 +379,7 @@ impl Process {
     /// When the next answer is due.
     pub(crate) fn earliest_answer(&self) -> Millis {
         let open = self.node.clients.waiting().filter_map(|(ticket, _)| self.asked.get(&ticket));
-        open.map(|(_, by)| *by).min().unwrap_or(Millis::NEVER)
+        open.map(|arrival| arrival.deadline).min().unwrap_or(Millis::NEVER)
     }
 }
 

@@ -15,7 +15,7 @@ use keva::util::time::Millis;
 use crate::env::{Env, Event};
 use crate::full_disk::{BACKUPS_BROKEN_OFF, STREAMS_BROKEN_OFF};
 use crate::marks::Mark;
-use crate::node::{Halt, Node, Process, host_index};
+use crate::node::{Arrival, Halt, Node, Process, host_index};
 use crate::plan::{Class, exponential};
 use crate::real_clients::timeout_ms_max;
 use crate::sockets::HostNetwork;
@@ -28,6 +28,7 @@ impl Node {
     pub(crate) fn turn(&mut self, env: &mut Env, disks: &[SimDisk]) -> Result<(), Halt> {
         loop {
             let step = self.process().node.step();
+            self.note_membership(env);
             let dies = self.look_ahead(env, disks, step);
             let (clock, now, syncs) = (self.clock, env.now, disks[self.index].syncs());
             self.process().node.do_step(&|| clock.read(now))?;
@@ -71,6 +72,13 @@ impl Node {
             return true;
         }
         false
+    }
+
+    fn note_membership(&mut self, env: &Env) {
+        let process = self.process();
+        if process.node.replica.raft().is_member() {
+            process.last_member_at = Some(env.now);
+        }
     }
 
     fn process(&mut self) -> &mut Process {
@@ -229,7 +237,8 @@ impl Node {
                 let follows = matches!(pending.delivery, Some(Delivery::Stream(_) | Delivery::Wait(_)));
                 let may_wait = follows || pending.effect == Effect::Wait;
                 let timeout_ms = timeout_ms_max(&env.plan, pending.writer());
-                (term, if may_wait { Millis::NEVER } else { now.after(timeout_ms) })
+                let deadline = if may_wait { Millis::NEVER } else { now.after(timeout_ms) };
+                Arrival { at: env.now, term, deadline }
             });
         }
     }
@@ -311,7 +320,8 @@ impl Node {
         let raft = process.node.replica.raft();
         for reply in &process.node.replies {
             env.trace(|| format!("node{} answers {:?}: {:?}", index + 1, reply.ticket, reply.outcome));
-            let is_later_term = process.asked.get(&reply.ticket).is_some_and(|(term, _)| *term < raft.term());
+            let arrival = process.asked.get(&reply.ticket);
+            let is_later_term = arrival.is_some_and(|arrival| arrival.term < raft.term());
             note_reply(env, &reply.outcome, is_later_term, raft.is_leader());
             env.checks.record.check_reported(index, reply);
             if matches!(reply.outcome, Outcome::Value(_))
@@ -319,12 +329,10 @@ impl Node {
             {
                 env.mark(Mark::ReadAhead);
             }
-            // The leader may decide a renewal while this node installs a snapshot from before it joined.
-            let mut requests = process.node.clients.waiting();
-            let is_renewal =
-                requests.any(|(ticket, request)| ticket == reply.ticket && request.effect == Effect::Renewal);
-            let is_write_done = matches!(reply.outcome, Outcome::Applied(_)) && !is_renewal;
-            let serves = raft.is_member() || !is_write_done;
+            // A member's write may end after its removal, or while it installs a snapshot from before it joined.
+            let asked_at = arrival.map_or(env.now, |arrival| arrival.at);
+            let was_member = process.last_member_at.is_some_and(|member_at| member_at >= asked_at);
+            let serves = was_member || !matches!(reply.outcome, Outcome::Applied(_));
             assert!(serves, "node{} carries out a write and belongs to no cluster: {reply:?}", index + 1);
         }
     }
