@@ -5,7 +5,7 @@
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use keva::limits::REFUSED_BYTES_PER_SECOND;
+use keva::limits::{IN_FLIGHT_BYTES_MAX, REFUSED_BYTES_PER_SECOND};
 use keva::raft::raft::Raft;
 
 use crate::marks::Mark;
@@ -19,6 +19,8 @@ const SILENCE_US: u64 = 10_000_000;
 const HEARTBEAT_BYTES: u64 = 600;
 /// Bytes that may still be in transit when the writes stop.
 const SLACK_BYTES: u64 = 4 << 20;
+/// Bytes that a node may cost by storing more entries: the leader sends it a whole window, before it is full again.
+const CATCH_UP_BYTES: u64 = IN_FLIGHT_BYTES_MAX as u64;
 /// Lines that a node may log in that time. Expiring keys can trigger a snapshot, which frees space.
 const LINES_PER_NODE_MAX: u64 = 5;
 /// Lines for each snapshot with which the full node catches up: it is full, has space and installs it, and the leader
@@ -92,7 +94,7 @@ impl World {
         self.disks[full].update_faults(|faults| faults.free_bytes = Some(free));
         self.load.targets = core.iter().copied().filter(|node| *node != full).collect();
         self.write_without(full);
-        self.listen_to_silence(core);
+        self.listen_to_silence(core, full);
         self.ask_the_full_node(full);
         self.env.trace(|| format!("there is space on the disk of node{} again", full + 1));
         self.nodes[full].is_disk_full = false;
@@ -150,7 +152,7 @@ impl World {
         }
     }
 
-    fn listen_to_silence(&mut self, core: &[usize]) {
+    fn listen_to_silence(&mut self, core: &[usize], full: usize) {
         let (start, sent, lines) =
             (self.env.now, self.env.network.borrow_mut().bytes_between_nodes, LINES.get());
         let heartbeats = SILENCE_US / (self.env.plan.heartbeat_ms * 1000) * core.len() as u64;
@@ -162,9 +164,14 @@ impl World {
             LINES_PER_NODE_MAX * self.nodes.len() as u64 + LINES_PER_UNREACHABLE_MAX * unreachable;
         let installs = |world: &World| world.env.marks.0[Mark::SnapshotInstalled as usize];
         let earlier_installs = installs(self);
+        let last_index =
+            |world: &World| world.is_running(full).then(|| world.replica(full).raft().last_index());
+        let earlier_last_index = last_index(self);
         while self.env.now < start + SILENCE_US {
             self.do_next();
             let lines_max = lines_max + LINES_PER_INSTALL_MAX * (installs(self) - earlier_installs);
+            let bytes_max =
+                bytes_max + if last_index(self) > earlier_last_index { CATCH_UP_BYTES } else { 0 };
             let (bytes, lines) =
                 (self.env.network.borrow_mut().bytes_between_nodes - sent, LINES.get() - lines);
             let millis = (self.env.now - start) / 1000;
