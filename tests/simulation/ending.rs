@@ -183,6 +183,9 @@ impl World {
             let Some(process) = &self.nodes[*node].process else {
                 return Some(format!("node{} is down", node + 1));
             };
+            if process.node.is_stopping() {
+                return Some(format!("node{} is still stopping", node + 1));
+            }
             let status = process.node.replica.status();
             let members = process.node.replica.raft().configuration();
             if !env.plan.has_final_role(*node, status.member_status, members) {

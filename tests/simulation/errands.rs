@@ -27,7 +27,7 @@ impl World {
         self.nodes.iter().all(|node| {
             let Some(process) = &node.process else { return false };
             let has_level = process.node.replica.cluster_level() >= COORDINATION_LEVEL;
-            has_level && !process.node.is_stopping() && self.env.checks.harms.is_sound(node.index)
+            has_level && self.env.checks.harms.is_sound(node.index)
         })
     }
 

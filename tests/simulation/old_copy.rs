@@ -169,11 +169,7 @@ impl World {
             let has_grown = !configuration.voters().eq([copy.id]);
             has_grown && configuration.level >= 4 && self.env.checks.harms.is_sound(*node)
         };
-        // This phase would never end such a process.
-        let is_stopping = |node: &usize| {
-            self.nodes[*node].process.as_ref().is_some_and(|process| process.node.is_stopping())
-        };
-        if !inside.iter().all(is_settled) || inside.iter().any(is_stopping) {
+        if !inside.iter().all(is_settled) {
             return None;
         }
 

@@ -68,13 +68,10 @@ impl World {
 
     /// A node sets its logical clock from the first message of a new leader, however long that was in transit. A
     /// restarted node knows only the time in its log. So the hosts go to sleep only when one leader has led for a
-    /// while, and no node is stopping.
+    /// while.
     fn sleep(&mut self) {
         let mut seen = None;
-        let stays = |node: &Node| node.process.as_ref().is_some_and(|process| !process.node.is_stopping());
-        while seen.replace((self.term(), self.nodes.iter().all(stays))) != seen
-            || !self.nodes.iter().all(stays)
-        {
+        while seen.replace(self.term()) != seen {
             self.run_for(self.env.plan.unit());
         }
         let (before, until) = (self.time(), self.env.now + SLEEP_MS * 1000);
