@@ -6,7 +6,6 @@ use keva::raft::raft::Raft;
 use keva::raft::storage::Storage;
 use serde_json::{Value, json};
 
-use crate::checks::writers::ADMINISTRATOR;
 use crate::marks::Mark;
 use crate::plan::Class;
 use crate::world::World;
@@ -26,7 +25,7 @@ impl World {
         }
 
         self.await_fresh_input(core);
-        let token = if classes.has(Class::Scripts) { ADMINISTRATOR } else { "" };
+        let token = self.administrator_token();
         assert_eq!(self.post("/v1/cluster/history?keep=1MiB", token, ""), Some(200), "in a healthy cluster");
         for round in 0..=VERSIONS_BYTES_ON_FULL_DISK / VERSION_OVERHEAD_BYTES / PUTS {
             let status = self.put_many(|number| format!("r/many/{round}/{number}"));

@@ -5,9 +5,10 @@ use keva::limits::STANDSTILL_ECHO_MS;
 
 use crate::answer::Answer;
 use crate::call::{Call, Progress};
+use crate::checks::writers::ADMINISTRATOR;
 use crate::claims::{Attempt, Claim, Told};
 use crate::node::CLOCK_RATE_MIN;
-use crate::plan::stream;
+use crate::plan::{Class, stream};
 use crate::requests::Request;
 use crate::world::World;
 
@@ -36,6 +37,11 @@ impl World {
         let echo_us = STANDSTILL_ECHO_MS * 1000 * 1000 / CLOCK_RATE_MIN;
         self.run_for(echo_us + self.env.plan.unit());
         self.await_recovery(core);
+    }
+
+    /// Empty if the nodes have no tokens.
+    pub(crate) fn administrator_token(&self) -> &'static str {
+        if self.env.plan.classes.has(Class::Scripts) { ADMINISTRATOR } else { "" }
     }
 
     /// Sends a request to any node. `token` may be empty.

@@ -6,7 +6,6 @@ use keva::raft::storage::Storage;
 
 use crate::call::Call;
 use crate::checks::backup;
-use crate::checks::writers::ADMINISTRATOR;
 use crate::plan::{Class, stream};
 use crate::world::World;
 
@@ -65,7 +64,7 @@ impl World {
 
     /// Gives the node time to begin, and reads nothing.
     fn begin_backup(&mut self, node: usize) -> Call {
-        let token = if self.env.plan.classes.has(Class::Scripts) { ADMINISTRATOR } else { "" };
+        let token = self.administrator_token();
         let mut call = self.begin_request_at(node, "GET", "/v1/snapshot", token, "");
         self.send_now(&mut call);
         self.run_for(self.env.plan.unit());
@@ -75,10 +74,7 @@ impl World {
     /// Cuts the node off until the leader's log no longer has the entries that it needs.
     fn leave_behind(&mut self, node: usize, keys: usize) {
         self.env.trace(|| format!("node{} is cut off during a backup", node + 1));
-        for other in (0..self.nodes.len()).filter(|other| *other != node) {
-            self.env.network.borrow_mut().block(node, other);
-            self.env.network.borrow_mut().block(other, node);
-        }
+        self.cut_off(node, 0..self.nodes.len());
 
         let needed = self.replica(node).raft().last_index().next();
         // The backup has yet to send the last keys.

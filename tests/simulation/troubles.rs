@@ -117,7 +117,7 @@ impl World {
         self.lose_host(node);
     }
 
-    fn cut_off(&mut self, node: usize, others: std::ops::Range<usize>) {
+    pub(crate) fn cut_off(&mut self, node: usize, others: std::ops::Range<usize>) {
         for other in others.filter(|other| *other != node) {
             self.env.network.borrow_mut().block(node, other);
             self.env.network.borrow_mut().block(other, node);
