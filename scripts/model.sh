@@ -75,16 +75,16 @@ while (($# > 0)); do
 done
 
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
-build=(cargo build --locked --quiet --example model)
+target=$(realpath -m -- "${CARGO_TARGET_DIR:-target}")
+build=(cargo build --locked --quiet --profile model --package keva-model --example model)
 if $short; then
     # Without planted bugs, no copy of the source is needed.
-    target=$(realpath -m -- "${CARGO_TARGET_DIR:-target}")
-    "${build[@]}" --manifest-path tests/model/Cargo.toml --target-dir "$target"
-    exec "$target/debug/examples/model" --short
+    "${build[@]}" --target-dir "$target"
+    exec "$target/model/examples/model" --short
 fi
 copy=$(scripts/mutants.sh --copy)
-"${build[@]}" --manifest-path "$copy/tests/model/Cargo.toml" --target-dir target/model
-model=target/model/debug/examples/model
+"${build[@]}" --manifest-path "$copy/Cargo.toml" --target-dir "$target/mutants"
+model=$target/mutants/model/examples/model
 if $proofs; then
     "$model" --seconds "$seconds" "${scenarios[@]}"
 fi

@@ -43,4 +43,4 @@ while (($# > 0)); do
 done
 
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
-exec cargo test --locked --manifest-path tests/oracle/Cargo.toml --target-dir target/oracle -- --nocapture
+exec cargo test --locked --profile sim --package keva-oracle -- --nocapture

@@ -66,7 +66,7 @@ if ((${#mutants[@]} > 0)); then
     names=$(scripts/mutants.sh --list "${mutants[@]}")
     mapfile -t mutants <<<"$names"
 fi
-target=$(realpath -m -- "${CARGO_TARGET_DIR:-target}")/powercut
+target=$(realpath -m -- "${CARGO_TARGET_DIR:-target}")
 
 skip() {
     printf '\n!!!! SKIPPED scripts/powercut.sh: %s !!!!\n\n' "$1"
@@ -149,11 +149,13 @@ if ((${#mutants[@]} > 0)); then
     source=$(scripts/mutants.sh --copy)
     target+=/mutants
 fi
-cargo build --locked --quiet --example powercut --manifest-path "$source/tests/powercut/Cargo.toml" --target-dir "$target"
+cargo build --locked --quiet --profile sim --package keva-powercut --example powercut \
+    --manifest-path "$source/Cargo.toml" --target-dir "$target"
+mkdir -p -- "$target/powercut"
 
 # Runs in the background, because only then does this script handle a signal immediately.
 run() {
-    "$target/debug/examples/powercut" run --scratch "$scratch/memory" --keep "$target/failed.img" \
+    "$target/sim/examples/powercut" run --scratch "$scratch/memory" --keep "$target/powercut/failed.img" \
         --images "$images" --seed "$seed" </dev/null &
     worker=$!
     local status=0
