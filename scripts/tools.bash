@@ -16,10 +16,12 @@ MANAGER=${MANAGER##*/}
 readonly ROOT RUST_VERSION MANAGER
 
 # Incremental compilation and line numbers for backtraces help while editing, but Keva takes 40 % longer to compile with them.
-# A plain cargo command still uses both, in a build of its own. .github/CONTRIBUTING.md says how to share that one.
+# A plain cargo command still uses both, in a build of its own. So this is for README's first commands and .ci/run.
 choose_fastest_first_build() {
     export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG:-false}
 }
+
+may_install() { [[ -n $install ]]; }
 
 # Installs whatever is missing, and exits if that fails. Each argument is a command, `certificates` or `rust`.
 need() {
@@ -76,6 +78,8 @@ packages_of() {
     # The package dnsmasq would start a server.
     apt-get:dnsmasq) echo dnsmasq-base ;;
     *:ansible-playbook) echo ansible-core ;;
+    *:age-keygen) echo age ;;
+    *:promtool) echo prometheus ;;
     *:ip) echo iproute2 ;;
     *:nft) echo nftables ;;
     *:node) echo nodejs ;;
@@ -106,7 +110,7 @@ install_command() {
 # Installs packages on Debian and Ubuntu. Fails where the user does not want that, or cannot type a password.
 install_packages() {
     local root=''
-    [[ -n $install && $MANAGER == apt-get ]] || return 1
+    may_install && [[ $MANAGER == apt-get ]] || return 1
     if ((EUID != 0)); then
         [[ -n $(type -P sudo) ]] && { [[ -t 0 ]] || sudo -n true 2>/dev/null; } || return 1
         root=sudo

@@ -2,7 +2,7 @@
 # Tests the logic of the scripts: in a copy of them, with a `cargo` that only records how it is called.
 # The stage "scripts" of scripts/check.sh runs this. tests/process/scripts.rs has the tests that need the program.
 set -Eeuo pipefail
-unset CDPATH CARGO_TARGET_DIR KEVA_BIN
+unset CDPATH CARGO_TARGET_DIR CARGO_INCREMENTAL KEVA_BIN
 # Git hooks set variables that point to their own repository.
 # shellcheck disable=SC2046 # names of variables
 unset $(compgen -e | grep '^GIT_')
@@ -36,9 +36,10 @@ enter_new_copy() {
     cp "$ROOT/tests/excerpts.bash" tests
     touch calls output
     PATH=$PWD/bin:$PATH
+    export XDG_CACHE_HOME=$PWD/cache
     stub_cargo
     # The scripts must find what they need, and install nothing.
-    for program in busybox curl ip kill nft node openssl python3 strace wget; do stub "$program" ''; done
+    for program in busybox curl ip jq kill nft node openssl python3 strace wget; do stub "$program" ''; done
     stub apt-get 'exit 1'
 }
 
@@ -54,107 +55,8 @@ said() { grep -qF -- "$1" output; }
 # Makes the tier --commit consist of these stages.
 commit_tier_is() { sed -i "s/^readonly COMMIT=.*/readonly COMMIT=($*)/" scripts/check.sh; }
 
-case_a_stage_that_cannot_run_fails_on_the_build_machine() {
-    commit_tier_is upgrade
-    ends_with 1 .ci/run
-    said 'a check could not run: this copy lacks the release c0db91e'
-    ends_with 1 scripts/check.sh upgrade
-    ends_with 0 scripts/check.sh --commit
-    said 'but some checks were skipped'
-}
-
-case_a_test_that_skips_itself_fails_on_the_build_machine() {
-    commit_tier_is tests
-    stub_cargo "echo '  Executable tests/a/main.rs (deps/a-1)'; echo '!!!! SKIPPED some_test: it may not mount a tmpfs !!!!' >&2"
-    ends_with 1 .ci/run
-    said 'a check could not run: some_test: it may not mount a tmpfs'
-    ends_with 0 scripts/check.sh
-    said 'WARNING: some_test: it may not mount a tmpfs'
-}
-
-case_the_build_machine_may_lack_what_is_listed() {
-    commit_tier_is doors
-    mkdir tests/doors
-    for program in prometheus caddy upstreams dnsmasq certbot ansible backups; do ln -s /bin/true "tests/doors/$program.sh"; done
-    # shellcheck disable=SC2016
-    echo 'has() { [[ " $MISSING " != *" $1 "* ]]; }' >>scripts/tools.bash
-    MISSING='terraform tofu micromamba' ends_with 0 .ci/run
-    said 'Debian has neither Terraform nor OpenTofu'
-
-    stub micromamba 'exit 1'
-    MISSING='terraform tofu' ends_with 1 .ci/run
-    said 'a check could not run: terraform is missing'
-}
-
-case_upgrade_tries_each_release_and_leaves_the_program_alone() {
-    # shellcheck disable=SC2016
-    stub git 'if [[ $1 == archive ]]; then mkdir -p archive; echo "# $2" >archive/Cargo.toml; tar -c -C archive .; fi'
-    # shellcheck disable=SC2016
-    stub_cargo '
-        if [[ $1 == build ]]; then
-            [[ $* =~ --target-dir\ ([^ ]+) ]] && directory=${BASH_REMATCH[1]} || directory=$CARGO_TARGET_DIR
-            install -D target/upgrade/source/Cargo.toml "$directory/debug/keva"
-        else
-            grep -q "^# $KEVA_OLDER_RELEASE" "$KEVA_OLDER_BIN"
-        fi'
-    ends_with 0 scripts/check.sh upgrade
-    grep -qx 'c0db91e: test --locked --test process upgrade -- --ignored --skip at_level_3 --skip from_level_3' calls
-    grep -qx 'ecee644: test --locked --test process upgrade -- --ignored --skip at_level_3 --skip from_level_3' calls
-    grep -qx '0d3dfb8: test --locked --test process upgrade -- --ignored --skip below_level_3' calls
-    grep -qx 'ebea0d0: test --locked --test process upgrade -- --ignored --skip below_level_3 --skip at_level_3' calls
-    [[ ! -e target/debug/keva ]]
-}
-
-# The tests end only after their first line has arrived. Debian's own awk would hold it back.
-case_tests_show_their_progress_and_name_the_failures() {
-    if type -P mawk >/dev/null; then ln -s "$(type -P mawk)" bin/awk; fi
-    stub_cargo "$(
-        cat <<TEXT
-if [[ \$* == *--no-run* ]]; then echo '  Executable tests/kv/main.rs (deps/kv-1)'; exit; fi
-[[ \$* == *--test=kv* ]] || exit 0
-printf '%s\n' '     Running tests/kv/main.rs' 'test first ... ok'
-timeout $PATIENCE sh -c 'until grep -q "^test first" output; do sleep 0.1; done' || exit 9
-printf '%s\n' 'test keys::second ... FAILED' 'error: test failed, to rerun pass \`--test kv\`'
-printf '%s\n' '     Running tests/raft/main.rs' 'error: test failed, to rerun pass \`--test raft\`'
-exit 101
-TEXT
-    )"
-    ends_with 101 scripts/check.sh
-    said '-- test program 1 of 1'
-    grep -qx 'cargo test --locked --test kv -- --exact keys::second' output
-    grep -qx 'cargo test --locked --test raft' output
-}
-
-# Each slow group ends only after another one has started. A program that check.sh does not know runs, too.
-case_quick_tests_run_first_and_slow_ones_side_by_side() {
-    local failing
-    stub_cargo "$(
-        cat <<TEXT
-if [[ \$* == *--no-run* ]]; then
-    echo '  Executable unittests src/lib.rs (deps/keva-1f)'
-    for name in kv process simulation storage unknown; do echo "  Executable tests/\$name/main.rs (deps/\$name-1f)"; done
-    exit
-fi
-case \$* in
-*--test=process*) other=storage ;;
-*--test=storage*) other=simulation ;;
-*--test=simulation*) other=process ;;
-*) other=kv ;;
-esac
-timeout $PATIENCE sh -c "until grep -q -e --test=\$other calls; do sleep 0.1; done" || exit 9
-[[ \$* != *--test=\$FAILING* ]] || exit 101
-TEXT
-    )"
-    FAILING=none ends_with 0 scripts/check.sh
-    [[ $(grep -v simulation calls | grep -m 1 -e --no-fail-fast) == *' --lib '*--test=kv* ]]
-    grep -qx 'test --locked --no-fail-fast --test=storage --test=unknown' calls
-
-    for failing in kv process simulation storage; do
-        : >calls
-        FAILING=$failing ends_with 101 scripts/check.sh
-        (($(grep -c -e --no-fail-fast calls) == 4))
-    done
-}
+# shellcheck source=tests/check_cases.bash
+source "$ROOT/tests/check_cases.bash"
 
 case_a_cluster_runs_the_quick_build_unless_it_was_made_with_release() {
     local cluster=(scripts/cluster.sh --dir cluster --address "127.$((RANDOM % 254 + 1)).$((RANDOM % 256)).1")
@@ -184,7 +86,8 @@ bench --slow-link-keys 1 --steady-seconds 1 --conditions loss --holders 1
 chaos --minutes 1 --nodes 3 --seed 1 --faults kill --wait-time 500 --directory .
 check --quick --commit --night --all --no-install format scripts lints units documentation short tests api browser alerts doors
 check upgrade simulator mutants model states oracle chaos hosts patroni powercut fuzz release demo package container fresh
-check arm
+check arm --strict references python javascript night-lints packages semver posix package-faults manifests compare old-tests
+check macos memory drill
 cluster --dir . --address 127.0.0.1 --base-port 9000 --wait-time 1 --keep --no-install
 fuzz --executions 1 --seed 1
 model --short --mutants --seconds 1
@@ -210,7 +113,7 @@ case_names_of_earlier_releases_exist() {
     ends_with 0 scripts/mutants.sh --list "${names[@]}"
     said a-vote-is-durable-before-it-is-sent
 
-    install -D /bin/echo target/model/debug/examples/model
+    install -D /bin/echo target/mutants/model/examples/model
     ends_with 0 scripts/model.sh elections-{1,2,2a,2b,3} pre-votes longer-log figure-8 snapshot{,-2} one-to-three \
         three-{four-three,two-three,to-five} a-spare-for-the-dead four-to-three successor reads{,-again,-new,-follower} \
         founding{,-crash,-election,-five}
@@ -256,13 +159,6 @@ case_a_test_that_always_fails_finds_no_bug() {
     # shellcheck disable=SC2016
     stub kv '[[ -z $KEVA_MUTANT ]]'
     ends_with 0 scripts/mutants.sh
-}
-
-case_a_stage_whose_filter_matches_no_test_fails() {
-    stub promtool ''
-    stub_cargo 'echo running 0 tests'
-    ends_with 1 scripts/check.sh alerts
-    said 'no test matches'
 }
 
 case_the_bugs_for_the_model_and_the_power_cuts_exist() {

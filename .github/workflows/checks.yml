@@ -23,7 +23,19 @@ jobs:
   commit:
     if: github.event_name == 'push' || github.event_name == 'pull_request'
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      # Together, these are the commit tier: tests/scripts.sh checks that.
+      matrix:
+        include:
+          - job: lints
+            stages: format references scripts python javascript lints night-lints documentation
+          - job: tests
+            stages: tests
+          - job: integrations
+            stages: packages api browser alerts doors upgrade-ends
+    name: ${{ matrix.job }}
     container:
       image: rust:1.95-bookworm
       # --init collects the processes whose parents the tests kill.
@@ -31,11 +43,21 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with:
-          # The stage "upgrade" builds earlier releases from the history.
+          # The stage "upgrade-ends" builds earlier releases from the history.
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/prepare
-      - run: .ci/run
+      - name: Keep the compiled dependencies and the earlier releases
+        uses: actions/cache@v5
+        with:
+          key: ${{ matrix.job }}-${{ hashFiles('Cargo.*', 'scripts/check/releases.bash') }}
+          path: |
+            /usr/local/cargo/registry
+            ~/.cache/keva-releases
+            target/debug
+            target/lints
+            target/sim
+      - run: .ci/run ${{ matrix.stages }}
 
   # The scripts need Linux, so this uses only cargo.
   macos:
@@ -57,7 +79,9 @@ jobs:
           keva --working-directory "$RUNNER_TEMP/node" &
           keva status --wait 1m
           keva put app/greeting hello
-          [[ $(keva lock deploy -- keva env app/ -- printenv GREETING) == hello ]]
+          greeting=$(keva lock deploy -- keva env app/ -- printenv GREETING)
+          # Bash 3.2 would go on after a false [[ ]].
+          test "$greeting" = hello
           kill "$!"
           wait "$!"
 
@@ -77,4 +101,4 @@ jobs:
       - uses: ./.github/actions/prepare
       - name: Install Patroni and PostgreSQL
         run: apt-get -qq -y --no-install-recommends install patroni python3-etcd python3-idna postgresql-15
-      - run: scripts/check.sh --night --strict
+      - run: .ci/run --night

@@ -1,0 +1,70 @@
+# shellcheck shell=bash
+# The stages that use Keva together with other programs.
+
+# Cases for each operation and kind of test: see scripts/api.sh.
+readonly API_EXAMPLES=15
+
+check_packages() {
+    require 'the packages for Python and Node.js' git openssl python-tools javascript-tools
+    use_test_program
+    tests/packages/run.sh "$FETCHED/python" "$FETCHED/javascript"
+}
+
+check_package-faults() {
+    require 'the packages under faults' network-namespace python3 node
+    use_test_program
+    python3 -B tests/packages/faults/run.py --planted
+    python3 -B tests/packages/faults/run.py
+}
+
+check_api() {
+    use_test_program
+    skip_on_code_3 'Schemathesis or the client generator cannot be installed: answers were NOT compared with the OpenAPI document' \
+        scripts/api.sh --examples "$API_EXAMPLES"
+}
+
+check_browser() {
+    require 'the console in a browser' chromium certutil ip javascript-tools
+    KEVA_AXE=$FETCHED/javascript/node_modules/axe-core/axe.min.js cargo_test --test process browser -- --ignored
+}
+
+check_alerts() {
+    require 'the rules for Prometheus' promtool
+    cargo_test --test process alerts -- --ignored
+}
+
+check_doors() {
+    local row script code=0
+    use_test_program
+    # A script in tests/doors, and the programs that it needs.
+    for row in 'terraform.sh terraform:terraform' 'terraform.sh tofu:tofu' prometheus.sh:prometheus caddy.sh:caddy \
+        'upstreams.sh:nginx haproxy python3' 'dnsmasq.sh:dnsmasq busybox' 'certbot.sh:certbot pebble openssl' \
+        ansible.sh:ansible-playbook 'backups.sh:age age-keygen restic'; do
+        script=tests/doors/${row%:*}
+        # shellcheck disable=SC2086 # words
+        if can_check "$script" ${row#*:} && ! $script; then
+            echo "$script" >>"$STAGE_RESULTS/reruns"
+            code=1
+        fi
+    done
+    return "$code"
+}
+
+check_manifests() {
+    require 'the files for Kubernetes and Compose' network-namespace dnsmasq openssl
+    use_test_program
+    tests/hosts/pods.sh
+    require 'the syntax of these files' kube-apiserver etcd docker-compose
+    tests/hosts/manifests.sh
+}
+
+# Its packages are not installed here, because that would start a database server.
+check_patroni() {
+    local packages=(patroni python3-etcd python3-idna postgresql-15)
+    if ! dpkg -s "${packages[@]}" >/dev/null 2>&1; then
+        skip_stage "Patroni was NOT tried; install it: $(install_command "${packages[@]}")"
+    fi
+    require Patroni network-namespace kill openssl
+    use_test_program
+    tests/doors/patroni.sh
+}

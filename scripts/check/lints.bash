@@ -1,0 +1,90 @@
+# shellcheck shell=bash
+# The stages that read the source, and do not run Keva.
+
+# Cargo locks a target directory while it builds. In the usual one, the lints would keep tests from starting.
+readonly LINT_BUILD=(--locked --target-dir "$TARGET/lints")
+
+check_format() {
+    cargo fmt --check --all
+    # A macro declares these modules, so cargo does not find them.
+    rustfmt --check --edition 2024 src/api/tools/*.rs
+}
+
+# The slow stages quote other files. This notices at once when those have changed.
+check_references() {
+    require 'the references' python3
+    if python3 -c 'import tomllib' 2>/dev/null; then
+        scripts/mutants.sh --check
+        python3 -B tests/packages/faults/run.py --check
+    else
+        skip "Python 3.11 or later is missing: the planted bugs were NOT compared with the source; install it"
+    fi
+    check_excerpts
+}
+
+check_scripts() {
+    local files
+    if can_check 'the logic of the scripts' git; then tests/scripts.sh; fi
+    mapfile -t files < <(find scripts src tests -name target -prune -o \( -name '*.sh' -o -name '*.bash' \) -print)
+    if can_check 'the shell scripts' shellcheck; then
+        shellcheck "${files[@]}" .ci/run scripts/package/{floating-address,reload-nginx}
+    fi
+    if can_check 'the workflows' actionlint; then actionlint .github/workflows/*.yml; fi
+}
+
+check_python() {
+    local tools=$FETCHED/python files
+    require 'the Python files' python-tools
+
+    extract_examples "$tools/clients"
+    mapfile -t files < <(find "$tools/clients" scripts src tests -name target -prune -o -name '*.py' -print)
+    "$tools/bin/ruff" format --config tests/pyproject.toml --no-cache --check "${files[@]}"
+    "$tools/bin/ruff" check --config tests/pyproject.toml --no-cache "${files[@]}"
+    "$tools/bin/mypy" --config-file tests/pyproject.toml --cache-dir "$tools/cache" "${files[@]}"
+    "$tools/bin/python" -B tests/compare/test_reasons.py
+}
+
+check_javascript() {
+    local tools=$FETCHED/javascript
+    require 'the JavaScript files' javascript-tools
+
+    extract_examples "$tools/clients"
+    cp src/packages/node/keva.mjs tests/process/clients/*.mjs tests/packages/{,faults/}*.mjs "$tools/clients"
+    rm -rf -- "$tools/console" "$tools/browser"
+    mkdir -- "$tools/console" "$tools/browser"
+    cp -R src/api/page/. "$tools/console"
+    rm -r -- "$tools/console/html"
+    cp tests/process/browser/*.js "$tools/browser"
+    cp tests/javascript/{biome,tsconfig,tsconfig.console}.json "$tools"
+    (
+        cd -- "$tools" || exit
+        node_modules/.bin/biome ci --colors off --error-on-warnings clients console browser
+        node_modules/.bin/tsc
+        node_modules/.bin/tsc --project tsconfig.console.json
+    )
+}
+
+# extract_examples DIRECTORY: writes the programs that "keva help clients" shows.
+extract_examples() {
+    rm -rf -- "$1"
+    tests/packages/examples.sh "$1"
+}
+
+# Warnings are denied after `--` and not in RUSTFLAGS, which would recompile every dependency.
+check_lints() {
+    cargo clippy "${LINT_BUILD[@]}" --package keva --package support --all-targets -- --deny warnings
+}
+
+check_night-lints() {
+    local planted
+    cargo clippy "${LINT_BUILD[@]}" --workspace --no-default-features --features posix --all-targets -- --deny warnings
+
+    # A bug can fit the source and still not compile, which would stop three stages of the night tier.
+    planted=$(scripts/mutants.sh --copy)
+    # With the same settings, cargo would take the copy for Keva itself. This one does not affect a check.
+    cargo check "${LINT_BUILD[@]}" --manifest-path "$planted/Cargo.toml" --lib --config profile.dev.package.keva.codegen-units=7
+}
+
+check_documentation() {
+    RUSTDOCFLAGS='--deny warnings' cargo doc "${LINT_BUILD[@]}" --no-deps --document-private-items
+}

@@ -1,0 +1,85 @@
+# shellcheck shell=bash
+# Fetches the other programs that stages run.
+
+# For those that are not installed in the system.
+readonly FETCHED=$TARGET/programs
+# It must know the JSON format of the installed rustdoc.
+readonly SEMVER_CHECKS_VERSION=0.51.0
+# The programs that Debian does not have, and their packages at conda-forge.
+declare -rA CONDA_PACKAGES=(
+    [actionlint]=actionlint [docker-compose]=docker-compose [etcd]=etcd [kube-apiserver]=kubernetes [terraform]=terraform [tofu]=opentofu
+)
+
+# can_check SUBJECT NEED...: fetches what is missing. If that fails, it reports the check as skipped, and fails.
+can_check() {
+    local need package lack=other
+    PATH=$PATH:/usr/sbin:$FETCHED/usr/bin:$FETCHED/usr/sbin:$FETCHED/semver/bin
+    mkdir -p -- "$FETCHED"
+    for need in "${@:2}"; do
+        package=${CONDA_PACKAGES[$need]:-}
+        if [[ -n $package ]]; then PATH=$PATH:$FETCHED/$package/bin; fi
+        # Stages run side by side, and the package managers do not. Their daemons must not inherit the lock.
+        if { flock 8 && { has "$need" || fetch "$need" 8>&-; }; } 8>"$FETCHED/lock"; then continue; fi
+
+        if [[ -n $package ]] && ! has micromamba; then lack=micromamba; fi
+        skip "$need is missing, so this was NOT checked: $1; $(advice_for "$need")" "$lack"
+        return 1
+    done
+}
+
+# Like can_check, but ends the stage.
+require() { can_check "$@" || exit 0; }
+
+fetch() {
+    if [[ -n ${CONDA_PACKAGES[$1]:-} ]]; then
+        may_install && has micromamba && micromamba create --yes --quiet --prefix "$FETCHED/${CONDA_PACKAGES[$1]}" \
+            --override-channels -c conda-forge "${CONDA_PACKAGES[$1]}" >/dev/null
+        return
+    fi
+
+    case $1 in
+    network-namespace) get ip && has_namespaces ;;
+    python-tools) install_python_tools tests/requirements.txt "$FETCHED/python" ;;
+    javascript-tools) get npm && install_javascript_tools tests/javascript/package.json "$FETCHED/javascript" ;;
+    cargo-semver-checks) may_install && build_semver_checks ;;
+    age | age-keygen | caddy | nginx | pebble | prometheus | promtool | restic) unpack "$1" ;;
+    haproxy) unpack haproxy && install_libraries_of haproxy ;;
+    # That package has only the command, and a timer that renews this machine's certificates. The code is in another.
+    certbot) install_packages python3-certbot && unpack certbot ;;
+    *) get "$1" ;;
+    esac
+}
+
+advice_for() {
+    case $1:${CONDA_PACKAGES[$1]:-} in
+    *:?*) echo 'install it, or micromamba' ;;
+    network-namespace:) echo 'that needs root and iproute2' ;;
+    python-tools:) echo 'that needs python3-venv and PyPI' ;;
+    javascript-tools:) echo 'that needs npm and its registry' ;;
+    cargo-semver-checks:) echo 'install it: cargo install --locked cargo-semver-checks' ;;
+    *) echo "install it: $(install_command "$(packages_of "$1")")" ;;
+    esac
+}
+
+# Takes a program out of Debian's package. Installing that would start a server.
+unpack() (
+    package=$(packages_of "$1")
+    may_install && has apt-get && cd -- "$FETCHED" || return 1
+    rm -f -- ./*.deb
+    { apt-get download "$package" || { apt-get update && apt-get download "$package"; }; } >/dev/null 2>&1 &&
+        dpkg-deb --fsys-tarfile "$package"_*.deb | tar -x --wildcards "./usr/*bin/$1"
+)
+
+# For a package that was just unpacked.
+install_libraries_of() {
+    local libraries
+    mapfile -t libraries < <(dpkg-deb --field "$FETCHED/$1"_*.deb Depends | grep -oE '\blib[a-z0-9.+-]+')
+    install_packages "${libraries[@]}"
+}
+
+# Optimizing it would take much longer than it saves.
+build_semver_checks() {
+    cargo install --locked --debug --config 'profile.dev.package."*".opt-level=0' --config profile.dev.debug=false \
+        --root "$FETCHED/semver" --target-dir "$FETCHED/semver/build" "cargo-semver-checks@$SEMVER_CHECKS_VERSION" &&
+        rm -rf -- "$FETCHED/semver/build"
+}

@@ -1,0 +1,141 @@
+# shellcheck shell=bash
+# Runs stages side by side, and reports how they ended. Each leaves its results in $RESULTS/STAGE:
+#   log      all that it printed
+#   skipped  the checks that could not run; those that MAY_LACK does not excuse are also in `unexcused`
+#   reruns   a command for each test that failed
+#   end      its exit code, and its seconds
+
+# How many waiting stages run at a time, and how many computing ones.
+readonly WAITING_JOBS=3 COMPUTING_JOBS=2
+# The report repeats this many lines of a failed stage.
+readonly LAST_LINES=30
+# What a machine may lack even with --strict, and why.
+declare -rA MAY_LACK=(
+    [micromamba]='Debian has neither Terraform nor OpenTofu nor actionlint nor kube-apiserver nor Rust for macOS, nor the micromamba that installs them'
+)
+
+is_chosen() { [[ " ${STAGES[*]} " == *" $1 "* ]]; }
+
+# skip MESSAGE [LACK]: reports a check that cannot run, at once and again at the end. LACK names what the machine lacks.
+skip() {
+    local reason=${MAY_LACK[${2:-other}]:-}
+    local message=$1${reason:+ ($reason)}
+    printf 'SKIPPED: %s\n' "$message" >&2
+    printf '%s\n' "$message" >>"$STAGE_RESULTS/skipped"
+    if [[ -z $reason ]]; then printf '%s\n' "$message" >>"$STAGE_RESULTS/unexcused"; fi
+}
+
+# Like skip, and ends the stage.
+skip_stage() {
+    skip "$@"
+    exit 0
+}
+
+# skip_on_code_3 MESSAGE COMMAND...: for the scripts that exit with 3 if this machine cannot run them.
+skip_on_code_3() {
+    local code=0
+    "${@:2}" || code=$?
+    if ((code == 3)); then skip_stage "$1"; fi
+    return "$code"
+}
+
+run_stages() {
+    local stage
+    run_side_by_side "$WAITING_JOBS" "${WAITING[@]}" &
+    (
+        # They get only the processor time that is left, so that they delay no node.
+        renice -n 10 -p "$BASHPID" >/dev/null || true
+        run_side_by_side "$COMPUTING_JOBS" "${COMPUTING[@]}"
+    ) &
+    wait
+
+    for stage in "${STAGES[@]}"; do
+        if [[ " ${WAITING[*]} ${COMPUTING[*]} " != *" $stage "* ]]; then run_side_by_side 1 "$stage"; fi
+    done
+}
+
+# run_side_by_side JOBS STAGE...: starts the chosen ones in this order.
+run_side_by_side() {
+    local stage
+    # Bash lets background commands ignore Ctrl-C, and the tests would inherit that.
+    trap - INT QUIT
+    for stage in "${@:2}"; do
+        is_chosen "$stage" || continue
+        while (($(jobs -rp | wc -l) >= $1)); do wait -n || true; done
+        # Start nothing more if the script was killed.
+        kill -0 $$ 2>/dev/null || break
+        run_stage "$stage" </dev/null &
+    done
+    wait
+}
+
+run_stage() {
+    local STAGE_RESULTS=$RESULTS/$1 started=$SECONDS inputs code
+    trap - INT QUIT
+    rm -rf -- "$STAGE_RESULTS"
+    mkdir -p -- "$STAGE_RESULTS"
+    inputs=$(hash_inputs "$1")
+    touch -- "$STAGE_RESULTS"/{skipped,reruns}
+    printf '== %s\n' "$1"
+
+    # The stage must not be part of a condition: there, bash would go on after a command that fails inside.
+    set +e
+    (
+        set -e
+        "check_$1"
+    ) 2>&1 | show_and_log "$1"
+    code=$?
+    set -e
+
+    if [[ -n $STRICT && -e $STAGE_RESULTS/unexcused ]]; then
+        sed 's/^/a check could not run: /' "$STAGE_RESULTS/unexcused" | show_and_log "$1"
+        code=1
+    fi
+    echo "$code $((SECONDS - started))" >"$STAGE_RESULTS/end"
+    if ((code == 0)); then
+        record_pass "$1" "$inputs"
+        printf '== %s has passed\n' "$1"
+    else
+        printf '== %s has FAILED\n' "$1"
+    fi
+}
+
+# show_and_log STAGE: passes each line on at once, after the name of the stage.
+show_and_log() {
+    # After Ctrl-C, the stage may still print while it cleans up.
+    trap '' INT
+    tee --append -- "$STAGE_RESULTS/log" | while IFS= read -r line || [[ -n $line ]]; do
+        printf '%s: %s\n' "$1" "$line"
+    done
+}
+
+# report UNCHANGED_STAGE...: exits with the code of the first stage that has failed.
+report() {
+    local stage code seconds first_code=0 failed=() times=() skipped=()
+    for stage in "${STAGES[@]}"; do
+        read -r code seconds <"$RESULTS/$stage/end"
+        times+=("$(printf '%-16s %4d s' "$stage" "$seconds")")
+        if ((code != 0)); then
+            printf '\n== the end of %s\n' "$RESULTS/$stage/log"
+            tail -n "$LAST_LINES" -- "$RESULTS/$stage/log"
+            failed+=("$stage")
+        fi
+        if ((first_code == 0)); then first_code=$code; fi
+    done
+    for stage in "$@"; do times+=("$(printf '%-16s unchanged' "$stage")"); done
+    printf '%s\n' '' "${times[@]}"
+
+    for stage in "${STAGES[@]}" "$@"; do mapfile -t -O "${#skipped[@]}" skipped <"$RESULTS/$stage/skipped"; done
+    if ((${#skipped[@]} > 0)); then printf 'WARNING: %s\n' "${skipped[@]}" >&2; fi
+    if ((first_code == 0)); then
+        printf '== passed in %d s%s\n' "$SECONDS" "${skipped[0]:+, but some checks were skipped}"
+        exit
+    fi
+
+    for stage in "${failed[@]}"; do
+        printf 'check.sh: FAILED: %s\n' "$stage"
+        cat -- "$RESULTS/$stage/reruns"
+    done >&2
+    echo 'To resume, run the same stages with --changed.' >&2
+    exit "$first_code"
+}

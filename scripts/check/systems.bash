@@ -1,0 +1,185 @@
+# shellcheck shell=bash
+# The stages that try the program as users get it: optimized, packaged, and on other hosts and systems.
+
+# The size of the optimized program for amd64: 12.5 MiB. Small hosts have little flash memory.
+readonly PROGRAM_BYTES_MAX=$((25 * 1024 * 1024 / 2))
+
+build_optimized() { cargo build --locked --release --bin keva; }
+
+check_release() {
+    local bytes
+    build_optimized
+
+    bytes=$(wc -c <"$TARGET/release/keva")
+    printf 'the program has %d bytes\n' "$bytes"
+    if [[ $(uname -m) == x86_64 ]] && ((bytes > PROGRAM_BYTES_MAX)); then
+        printf 'the program may have at most %d bytes; see "A small program" in src/README.md\n' "$PROGRAM_BYTES_MAX" >&2
+        return 1
+    fi
+}
+
+check_hosts() {
+    require 'a cluster on bare hosts' network-namespace dnsmasq busybox
+    use_test_program
+    tests/hosts/first_hour.sh
+    tests/hosts/founding.sh
+    tests/hosts/following.sh
+}
+
+check_arm() {
+    local arm64 armhf
+    if ! { [[ $(uname -m) == x86_64 ]] && unshare --mount true 2>/dev/null && get debootstrap && get qemu-aarch64 && get qemu-arm; }; then
+        skip_stage "the programs for ARM were NOT tried: that needs root on amd64, mount namespaces, debootstrap and qemu-user"
+    fi
+    build_optimized
+    arm64=$(scripts/package.sh --static --architecture arm64 --no-package)
+    armhf=$(scripts/package.sh --static --architecture armhf --no-package)
+    KEVA_BIN=$TARGET/release/keva KEVA_ARM64_BIN=$arm64 KEVA_ARMHF_BIN=$armhf \
+        cargo_test --test chaos architectures -- --ignored
+}
+
+check_macos() {
+    local program
+    if ! has micromamba; then
+        skip_stage "the program for macOS was NOT linked; install micromamba" micromamba
+    fi
+    scripts/macos.sh --lint
+    program=$(scripts/macos.sh)
+    # The header of a Mach-O executable with 64 bits, for arm64.
+    [[ $(od -An -tx1 -N16 -- "$program" | tr -d ' ') == cffaedfe0c0000010000000002000000 ]]
+    printf 'the program for macOS has %d bytes\n' "$(wc -c <"$program")"
+}
+
+check_memory() {
+    local mebibytes code=0
+    build_optimized
+    for mebibytes in 64 256; do
+        KEVA_BIN=$TARGET/release/keva skip_on_code_3 'no node ran under a memory limit: that needs root and control groups' \
+            python3 -B tests/memory/full_nodes.py --mebibytes "$mebibytes" || code=$?
+    done
+    return "$code"
+}
+
+check_demo() {
+    # An address of its own, so that it does not collide with a running cluster or another check.
+    local address=127.$((RANDOM % 254 + 1)).$((RANDOM % 256)).$((RANDOM % 254 + 1))
+    build_optimized
+    KEVA_BIN=$TARGET/release/keva scripts/cluster.sh --address "$address" demo
+}
+
+check_drill() { skip_on_code_3 'the units for services were NOT tried under faults; see above' scripts/drill.sh; }
+
+# Everything that tests/installed.sh does.
+check_package() {
+    local root group init result=0
+    if ! has_namespaces || ! group=$(new_control_group) || ! make_debian "$TARGET/package/debian"; then
+        skip_stage "the package was NOT installed in a clean Debian: that needs root, debootstrap, iproute2, Debian's packages, namespaces and control groups of version 2"
+    fi
+    build_optimized
+    root=$TARGET/package/root
+    rm -rf -- "$root"
+    cp -a --reflink=auto -- "$TARGET/package/debian" "$root"
+    printf '%s\n' '127.0.0.1 localhost' '192.0.2.11 host1' '192.0.2.12 host2' '192.0.2.13 host3' >"$root/etc/hosts"
+    echo host1 >"$root/etc/hostname"
+    scripts/package.sh --program "$TARGET/release/keva" --out "$root/root"
+    cp -r --parents Cargo.toml README.md src/help tests/{excerpts.bash,installed.sh} "$root/srv"
+    unshare --net tests/boot.sh "$root" "$group" >"$root.log" 2>&1 &
+    # shellcheck disable=SC2016
+    if init=$(timeout 30 sh -c 'until grep -qx unshare "/proc/$1/comm" && grep -o "[0-9]*" "/proc/$1/task/$1/children"; do sleep 0.1; done' - "$!") &&
+        timeout 60 sh -c 'until [ "$(nsenter -t "$1" -m -p -r -w systemctl is-system-running --wait)" = running ]; do sleep 0.1; done' - "$init" 2>/dev/null; then
+        nsenter -t "$init" -m -u -i -n -p -r -w env -i HOME=/root PATH=/usr/sbin:/usr/bin:/sbin:/bin /srv/tests/installed.sh || result=$?
+    else
+        cat "$root.log" >&2
+        skip "the package was NOT installed: a Debian does not boot in namespaces here; see above"
+    fi
+    kill -KILL "$!" || true
+    wait "$!" || true
+    remove_control_group "$group"
+    rm -rf -- "$root"
+    return "$result"
+}
+
+# Runs the commands for containers in src/help/containers.md.
+check_container() {
+    local directory=$TARGET/package/container lines health_check
+    require 'the image for containers' network-namespace podman runc podman-compose aardvark-dns iptables
+    build_optimized
+    rm -rf -- "$directory"
+    scripts/package.sh --program "$TARGET/release/keva" --out "$directory"
+    # What also works inside of another container.
+    cat >"$directory/containers.conf" <<'TEXT'
+[engine]
+runtime = "runc"
+cgroup_manager = "cgroupfs"
+events_logger = "none"
+[containers]
+default_ulimits = ["nofile=1024:1024", "nproc=1024:1024"]
+TEXT
+    printf '[network]\nnetwork_backend = "netavark"\nnetwork_config_dir = "%s/networks"\n' "$directory" >>"$directory/containers.conf"
+    printf '[storage]\ndriver = "vfs"\ngraphroot = "%s/images"\nrunroot = "%s/run"\n' "$directory" "$directory" >"$directory/storage.conf"
+    lines=$(excerpt container | sed "s:target/package/::; s/amd64/$(dpkg --print-architecture)/")
+    health_check=$(sed -n 's/^ *test: \[CMD,\(.*\)\]$/\1/p' scripts/package/compose.yml | tr -d , | grep .)
+    # The node is alone on its network, and ends with the shell. Health checks get no timers in the systemd of this host.
+    DISABLE_HC_SYSTEMD=true CONTAINERS_CONF=$directory/containers.conf CONTAINERS_STORAGE_CONF=$directory/storage.conf \
+        unshare --net --pid --fork --mount-proc bash -ec "
+            ip link set lo up
+            cd -- '$directory'
+            trap 'podman rm --all --force --time 3 >/dev/null' EXIT
+            $lines
+            [[ \$($(tail -n 1 <<<"$lines" | sed 's/ put greeting hello/ get greeting/')) == hello ]]
+            podman rm --all --force --time 3
+            podman-compose -f '$PWD/scripts/package/compose.yml' up -d
+            '$TARGET/release/keva' put greeting 'hello, three'
+            [[ \$('$TARGET/release/keva' get greeting --endpoint localhost:8382) == 'hello, three' ]]
+            podman exec \$(podman ps --quiet --last 1) $health_check"
+    rm -rf -- "$directory"
+}
+
+# Everything that tests/fresh.sh does, in a new Debian for each user.
+check_fresh() {
+    local root=$TARGET/package/fresh user rust settings
+    rust=$(rustc --print sysroot)
+    if [[ $rust == /usr ]] || ! has_namespaces || ! make_debian "$TARGET/package/debian"; then
+        skip_stage "README.md's first commands were NOT tried in a clean Debian: that needs root, debootstrap, iproute2, Debian's packages and Rust from rustup"
+    fi
+    mapfile -d '' -t settings < <(env -0 | grep -z -i -E '^(CARGO_(HTTP|NET|REGISTR|SOURCE)[^=]*|[a-z]+_proxy)=')
+    local users=(newcomer) commands
+    commands=("$(excerpt demo)")
+    if [[ -z $IS_ALL ]]; then
+        users+=(root)
+        commands+=("$(excerpt all-tests)")
+    fi
+    commands+=("$(excerpt cargo-install)")
+    for user in "${users[@]}"; do
+        rm -rf -- "$root"
+        cp -a --reflink=auto -- "$TARGET/package/debian" "$root"
+        git clone --quiet . "$root/srv/keva"
+        lend_settings "$root"
+        # It has this machine's network and devices, and its own processes.
+        # shellcheck disable=SC2016
+        unshare --kill-child --mount --pid --fork --propagation private sh -ec '
+            cd -- "$1"
+            mkdir opt/rust
+            mount --bind -o ro "$2" opt/rust
+            mount -t proc proc proc
+            mount -t sysfs -o ro sysfs sys
+            mount --rbind /dev dev
+            shift 2
+            exec env -i PATH=/opt/rust/bin:/usr/sbin:/usr/bin:/sbin:/bin "$@"
+        ' - "$root" "$rust" ${settings[@]+"${settings[@]}"} chroot . /srv/keva/tests/fresh.sh "$user" "${commands[@]}"
+        rm -rf -- "$root"
+    done
+}
+
+# How this machine reaches the hosts that packages come from.
+lend_settings() {
+    local file
+    cp -L /etc/hosts /etc/resolv.conf "$1/etc"
+    cp -a /etc/apt/apt.conf.d "$1/etc/apt"
+    # This Debian need not survive a power cut.
+    echo force-unsafe-io >"$1/etc/dpkg/dpkg.cfg.d/fast"
+    [[ ! -d /usr/local/share/ca-certificates ]] || cp -a /usr/local/share/ca-certificates "$1/usr/local/share"
+    for file in "${CARGO_HOME:-$HOME/.cargo}"/config{,.toml}; do
+        if [[ -e $file ]]; then cp -L -- "$file" "$1/etc/cargo.toml"; fi
+    done
+}

@@ -1,0 +1,113 @@
+# shellcheck shell=bash
+# The stages that run the tests of cargo, and the longer runs of the same kinds.
+
+# The test programs that take seconds, with the tests inside src.
+readonly QUICK_TESTS=(--lib --test=config --test=http --test=kv --test=layering --test=raft --test=watch)
+# The test programs that use real sockets and clocks, and wait much of the time.
+readonly WAITING_TESTS=(--test=chaos --test=peers --test=process)
+# The tests with processes that README's command runs.
+readonly EXAMPLES=(basic:: readme:: help::)
+# The tests with processes that depend most on the operating system.
+readonly POSIX_TESTS=(posix:: lock:: jobs:: once:: signals:: stop_command:: wrappers:: deliver::)
+# Enough for the simulator to meet each of the rare events that it counts.
+readonly NIGHT_SEEDS=10000
+
+# follow COMMAND...: runs tests. Notes those that say SKIPPED, and those that fail.
+follow() {
+    # The names of programs and tests are read from what cargo prints.
+    local -x CARGO_TERM_COLOR=never CARGO_TERM_QUIET=false
+    local line test code=0 failed_tests=() ignored=''
+    if [[ $* == *-ignored* ]]; then ignored=' --include-ignored'; fi
+    "$@" 2>&1 | while IFS= read -r line || [[ -n $line ]]; do
+        printf '%s\n' "$line"
+        if [[ $line =~ SKIPPED:?\ ([^!]*[^!\ ]) ]]; then
+            skip "${BASH_REMATCH[1]}" 2>/dev/null
+        elif [[ $line == 'running 0 tests' && -n $ignored ]]; then
+            # Cargo passes if a filter matches nothing.
+            echo "no test matches: $*; correct the name in scripts/check" >&2
+            code=1
+        elif [[ $line =~ ^test\ ([^\ ]+)\ .*\ FAILED$ ]]; then
+            failed_tests+=(" --$ignored --exact ${BASH_REMATCH[1]}")
+        elif [[ $line =~ ^error:\ test\ failed,\ to\ rerun\ pass\ \`(.*)\` ]]; then
+            # A program that crashed has named no test.
+            for test in "${failed_tests[@]:-}"; do echo "cargo test --locked ${BASH_REMATCH[1]}$test"; done >>"$STAGE_RESULTS/reruns"
+            failed_tests=()
+        fi
+    done || code=$?
+    return "$code"
+}
+
+cargo_test() { follow cargo test --locked --no-fail-fast "$@"; }
+
+# Tests of whole clusters wait most of the time, so they get more threads than there are processors.
+cargo_test_waiting() {
+    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(getconf _NPROCESSORS_ONLN) + 1))} cargo_test "$@"
+}
+
+# Prints the options for the test programs that no other stage has. So a new program cannot be forgotten.
+component_tests() {
+    local name
+    find tests -maxdepth 2 \( -name main.rs -o -regex 'tests/[^/]*\.rs' \) | sort | while IFS=/. read -r _ name _; do
+        if [[ " ${QUICK_TESTS[*]} ${WAITING_TESTS[*]} --test=simulation " != *" --test=$name "* ]]; then echo "--test=$name"; fi
+    done
+}
+
+# Builds the tests of all chosen stages with one command, which fills the processors and locks the directory only once.
+build_tests() {
+    local programs=()
+    if is_chosen components; then mapfile -t programs < <(component_tests); fi
+    if is_chosen units; then programs+=("${QUICK_TESTS[@]}"); fi
+    if is_chosen processes; then programs+=("${WAITING_TESTS[@]}"); fi
+    if is_chosen examples; then programs+=(--test=process); fi
+    cargo test --locked --no-run "${programs[@]:---test=process}"
+}
+
+# Lets the scripts of this stage run the program of the tests, which has all assertions.
+use_test_program() {
+    build_tests
+    export KEVA_BIN=$TARGET/debug/keva
+}
+
+check_units() { build_tests && cargo_test "${QUICK_TESTS[@]}"; }
+check_examples() { build_tests && cargo_test_waiting --test=process -- "${EXAMPLES[@]}"; }
+check_processes() { build_tests && cargo_test_waiting "${WAITING_TESTS[@]}" -- "${EXAMPLES[@]/#/--skip=}"; }
+check_seeds() { cargo_test --profile=sim --test=simulation -- --include-ignored; }
+
+check_components() {
+    local programs
+    mapfile -t programs < <(component_tests)
+    build_tests
+    cargo_test "${programs[@]}"
+}
+
+# A test that needs Linux is marked with `cfg_attr(posix_back_end, ignore = "REASON")`, and cargo prints the reason.
+check_posix() {
+    local code=0
+    require 'the back end of macOS' ps
+    cargo_test --features posix "${QUICK_TESTS[@]}" || code=$?
+    cargo_test_waiting --features posix --test=process -- "${EXAMPLES[@]}" "${POSIX_TESTS[@]}"
+    return "$code"
+}
+
+check_simulator() {
+    scripts/sim.sh --seeds "$NIGHT_SEEDS" --marks
+    scripts/sim.sh --seeds 1000 --marks --with Failover --nodes 3 --election-ms 300
+    scripts/sim.sh --seeds 1000 --marks --with Rollout --nodes 3 --election-ms 300
+}
+
+check_model() { scripts/model.sh --short; }
+check_mutants() { scripts/mutants.sh; }
+check_states() { scripts/model.sh; }
+check_oracle() { scripts/oracle.sh; }
+check_chaos() { scripts/chaos.sh --minutes 2.5 && scripts/chaos.sh --minutes 2.5 --wait-time unset; }
+check_fuzz() { scripts/fuzz.sh; }
+
+check_powercut() {
+    follow scripts/powercut.sh
+    follow scripts/powercut.sh --mutants
+    if ((EUID == 0)) && [[ -w /dev/loop-control ]] && get strace; then
+        cargo_test --test process interruptions -- --ignored
+    else
+        skip "the power was NOT cut under keva pull: that needs root, loop devices and strace"
+    fi
+}

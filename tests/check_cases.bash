@@ -1,0 +1,217 @@
+# shellcheck shell=bash disable=SC2016 # code for the stubs
+# The cases of tests/scripts.sh that test how scripts/check.sh chooses and runs its stages.
+
+case_a_stage_that_cannot_run_fails_on_the_build_machine() {
+    commit_tier_is upgrade
+    ends_with 1 .ci/run
+    said 'a check could not run: this copy lacks the release c0db91e'
+    ends_with 1 scripts/check.sh upgrade
+    ends_with 0 scripts/check.sh --commit
+    said 'but some checks were skipped'
+}
+
+case_a_test_that_skips_itself_fails_on_the_build_machine() {
+    commit_tier_is tests
+    stub_cargo "echo '!!!! SKIPPED some_test: it may not mount a tmpfs !!!!' >&2"
+    ends_with 1 .ci/run
+    said 'a check could not run: some_test: it may not mount a tmpfs'
+    ends_with 0 scripts/check.sh
+    said 'WARNING: some_test: it may not mount a tmpfs'
+}
+
+case_the_build_machine_may_lack_what_is_listed() {
+    commit_tier_is doors
+    mkdir tests/doors
+    for program in prometheus caddy upstreams dnsmasq certbot ansible backups; do ln -s /bin/true "tests/doors/$program.sh"; done
+    echo 'has() { [[ " $MISSING " != *" $1 "* ]]; }' >>scripts/tools.bash
+    MISSING='terraform tofu micromamba' ends_with 0 .ci/run
+    said 'Debian has neither Terraform nor OpenTofu'
+
+    stub micromamba 'exit 1'
+    MISSING='terraform tofu' ends_with 1 .ci/run
+    said 'a check could not run: terraform is missing'
+}
+
+case_a_stage_whose_filter_matches_no_test_fails() {
+    stub promtool ''
+    stub_cargo 'echo running 0 tests'
+    ends_with 1 scripts/check.sh alerts
+    said 'no test matches'
+}
+
+case_upgrade_tries_each_release_and_builds_it_once() {
+    stub git 'if [[ $1 == archive ]]; then mkdir -p archive; echo "# $2" >archive/Cargo.toml; tar -c -C archive .; fi'
+    stub_cargo '
+        if [[ $1 == build ]]; then
+            [[ $* =~ --target-dir\ ([^ ]+) ]] && directory=${BASH_REMATCH[1]} || directory=$CARGO_TARGET_DIR
+            install -D target/upgrade/source/Cargo.toml "$directory/debug/keva"
+        else
+            grep -q "^# $KEVA_OLDER_RELEASE" "$KEVA_OLDER_BIN"
+        fi'
+    ends_with 0 scripts/check.sh upgrade
+    diff - <(sed -n 's/ test .* upgrade -- --ignored//p' calls) >output <<'TEXT'
+c0db91e: --skip at_level_3 --skip from_level_3
+ae888d8: --skip below_level_3 --skip at_level_3
+ecee644: --skip at_level_3 --skip from_level_3
+0d3dfb8: --skip below_level_3
+ebea0d0: --skip below_level_3 --skip at_level_3
+TEXT
+    [[ ! -e target/debug/keva ]]
+
+    rm -r target calls
+    ends_with 0 scripts/check.sh upgrade-ends
+    [[ $(cut -d : -f 1 calls | xargs) == 'c0db91e ae888d8' ]]
+}
+
+# The tests end only after their first line has arrived.
+case_tests_show_their_progress_and_name_the_failures() {
+    stub_cargo "$(
+        cat <<TEXT
+[[ \$* == *--no-fail-fast*--test=kv* ]] || exit 0
+echo 'test first ... ok'
+timeout $PATIENCE sh -c 'until grep -q "^units: test first" output; do sleep 0.1; done' || exit 9
+printf '%s\n' 'test keys::second ... FAILED' 'error: test failed, to rerun pass \`--test kv\`'
+echo 'error: test failed, to rerun pass \`--test raft\`'
+exit 101
+TEXT
+    )"
+    ends_with 101 scripts/check.sh
+    grep -qx 'cargo test --locked --test kv -- --exact keys::second' output
+    grep -qx 'cargo test --locked --test raft' output
+}
+
+# Each slow group ends only after another one has started. A program that check.sh does not know runs, too.
+case_tests_run_side_by_side_and_each_only_once() {
+    local name
+    for name in kv/main process/main simulation/main storage/main unknown; do install -D /dev/null "tests/$name.rs"; done
+    stub_cargo "$(
+        cat <<TEXT
+case \$* in
+*--no-run*) exit ;;
+*--test=chaos*) other=storage ;;
+*--test=storage*) other=simulation ;;
+*) other=chaos ;;
+esac
+timeout $PATIENCE sh -c "until grep -q fail-fast.*--test=\$other calls; do sleep 0.1; done" || exit 9
+[[ \$* != *--test=\$FAILING* ]] || exit 101
+TEXT
+    )"
+    FAILING=none ends_with 0 scripts/check.sh short tests
+    grep -qx 'test --locked --no-fail-fast --test=storage --test=unknown' calls
+    grep -q -e '--test=chaos.* --skip=readme::' calls
+
+    for name in kv process simulation storage; do
+        : >calls
+        FAILING=$name ends_with 101 scripts/check.sh short tests
+        (($(grep -c -e --no-fail-fast calls) == 5))
+    done
+}
+
+case_only_the_first_commands_build_without_incremental_compilation() {
+    commit_tier_is units
+    stub_cargo 'echo "incremental: ${CARGO_INCREMENTAL:-usual}"'
+    ends_with 0 .ci/run
+    said 'incremental: 0'
+    ends_with 0 scripts/check.sh short
+    said 'incremental: 0'
+    ends_with 0 scripts/check.sh --commit
+    said 'incremental: usual'
+}
+
+# stub_stages CODE: in a new repository, each stage only writes its name into `calls`, and runs CODE with that in $stage.
+stub_stages() {
+    git init --quiet
+    printf '/%s\n' bin calls output target >.gitignore
+    cat >>scripts/check/systems.bash <<TEXT
+stubbed() { echo "\$stage" >>calls; $1; }
+for name in \$(compgen -A function check_); do eval "\$name() { stage=\${name#check_} stubbed; }"; done
+TEXT
+}
+
+# repeats STAGES ARGUMENT...: with --changed, check.sh passes, and runs exactly these stages.
+repeats() {
+    : >calls
+    ends_with 0 scripts/check.sh --changed "${@:2}"
+    [[ $(sort calls | xargs) == "$1" ]]
+}
+
+case_a_failed_run_lists_all_failures_and_resumes() {
+    stub_stages '[[ " ${FAILING:-} " != *" $stage "* ]]; echo "$stage went on"'
+    FAILING='format doors fuzz' ends_with 1 scripts/check.sh format lints doors fuzz oracle
+    [[ $(sed -n 's/^check.sh: FAILED: //p' output | xargs) == 'format doors fuzz' ]]
+    repeats 'doors format fuzz' format lints doors fuzz oracle
+    repeats '' format lints doors fuzz oracle
+
+    FAILING=lints ends_with 1 scripts/check.sh lints
+    repeats lints lints
+}
+
+case_an_edit_repeats_the_stages_that_read_the_file() {
+    local file expected chosen=(components doors examples scripts seeds)
+    stub_stages true
+    repeats "${chosen[*]}" "${chosen[@]}"
+    while read -r file expected; do
+        install -D -m 644 <(echo "$expected") "$file"
+        repeats "$expected" "${chosen[@]}"
+    done <<'TEXT'
+.github/CONTRIBUTING.md
+.github/workflows/checks.yml  scripts
+src/help/locks.md             components doors examples scripts
+src/cli/keys/get.rs           doors examples
+src/raft/raft.rs              components doors examples seeds
+tests/simulation/corpus       scripts seeds
+tests/process/stored/sample   doors examples scripts
+scripts/cluster.sh            components doors examples scripts seeds
+unknown                       components doors examples scripts seeds
+TEXT
+}
+
+case_a_pass_holds_only_for_the_same_files_programs_and_variables() {
+    stub_stages 'if [[ -n ${EDITED:-} ]]; then touch "$EDITED"; fi'
+    EDITED=meanwhile repeats lints lints
+    rm meanwhile
+    repeats lints lints
+    git add .
+    stub newly-installed ''
+    repeats '' lints
+
+    chmod -x scripts/sim.sh
+    repeats lints lints
+    rm scripts/sim.sh
+    repeats lints lints
+    stub strace '# upgraded'
+    repeats lints lints
+    KEVA_BIN=other repeats lints lints
+
+    rm -rf .git
+    repeats lints lints
+    repeats lints lints
+}
+
+case_a_skipped_check_is_remembered_as_skipped() {
+    commit_tier_is browser
+    stub_stages 'skip "no browser"'
+    repeats browser
+    repeats ''
+    said 'WARNING: no browser'
+    stub newly-installed ''
+    repeats browser
+    ends_with 1 scripts/check.sh --changed --strict
+}
+
+case_ctrl_c_ends_the_stages_and_starts_no_more() {
+    stub_stages "sh -c 'kill -INT 0; echo ignored >>calls'"
+    # The pipe stays open until the last process has ended.
+    ends_with 0 sh -c 'setsid env --default-signal scripts/check.sh doors fuzz | cat'
+    [[ $(<calls) == doors ]]
+}
+
+case_the_jobs_of_the_workflow_are_the_commit_tier() {
+    stub_stages true
+    rm -rf .git
+    ends_with 0 .ci/run
+    sort calls >expected
+    : >calls
+    sed -n 's/^ *stages: //p' "$ROOT/.github/workflows/checks.yml" | xargs -L 1 .ci/run >output
+    sort calls | diff expected - >output
+}
