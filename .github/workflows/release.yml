@@ -4,6 +4,8 @@ name: Release
 on:
   push:
     tags: ['v[0-9]*']
+  # A rehearsal: it keeps the files as an artifact, and creates no draft.
+  workflow_dispatch:
 
 permissions: {}
 
@@ -29,6 +31,7 @@ jobs:
           persist-credentials: false
 
       - name: Check that the tag names the version in Cargo.toml
+        if: github.ref_type == 'tag'
         run: |
           version=$(src/version.sh)
           if [[ $GITHUB_REF_NAME != "v${version%%+*}" ]]; then
@@ -50,6 +53,7 @@ jobs:
 
   # Only this job may write, and it runs no code of the repository or its dependencies.
   draft:
+    if: github.event_name == 'push'
     needs: build
     runs-on: ubuntu-24.04
     timeout-minutes: 10

@@ -15,7 +15,7 @@ runs:
 
     # For Terraform, OpenTofu, actionlint and Rust for macOS, which Debian does not have.
     - name: Install micromamba
-      uses: mamba-org/setup-micromamba@v2
+      uses: mamba-org/setup-micromamba@v3
       with:
         micromamba-binary-path: /usr/local/bin/micromamba
         init-shell: none
