@@ -14,7 +14,6 @@ source "$ROOT/scripts/debian.bash"
 source "$ROOT/tests/excerpts.bash"
 
 readonly TARGET=$CARGO_TARGET_DIR
-readonly RESULTS=$TARGET/check
 # shellcheck source=scripts/check/runner.bash
 source "$ROOT/scripts/check/runner.bash"
 # shellcheck source=scripts/check/changes.bash
@@ -37,7 +36,7 @@ usage() {
 Usage: scripts/check.sh [OPTIONS] [STAGE...]
 
 Runs "tests", or else the tier or the stages that you name. Goes on after a failure, and lists all failures at the end.
-The stages of the commit tier run side by side, and the others one after another. Each writes target/check/STAGE/log.
+The stages of the commit tier run side by side, and the others one after another. Their logs are in target/check.
 If this machine cannot run a check, a tier or the default run skips it with a warning. A stage that you name fails
 instead, except "tests" and "short".
 
@@ -126,9 +125,6 @@ declare -rA PARTS=(
 readonly WAITING=(processes upgrade-ends doors packages api browser examples alerts)
 readonly COMPUTING=(format references lints units seeds scripts python javascript night-lints components documentation)
 
-# README's command shares the build of its demo.
-if [[ $* =~ ^(--no-install )?short( --no-install)?$ ]]; then choose_fastest_first_build; fi
-
 names=()
 default=(tests)
 only_changed=
@@ -161,7 +157,10 @@ while (($# > 0)); do
 done
 
 cd -- "$ROOT"
-installed=$(list_programs)
+# README's command shares the build of its demo.
+if [[ ${names[*]} == short ]]; then choose_fastest_first_build; fi
+
+installed=${only_changed:+$(list_programs)}
 STAGES=()
 unchanged=()
 for name in "${names[@]:-${default[@]}}"; do
@@ -179,7 +178,7 @@ done
 needed=(curl cc certificates rust)
 # What the tests and the commands in the help run, too.
 if is_chosen examples || is_chosen processes || is_chosen posix || is_chosen old-tests; then
-    needed+=(wget python3 node kill busybox strace jq)
+    needed+=(wget python3 node kill ps busybox strace jq)
     # A few tests skip themselves without these.
     if [[ -n $STRICT ]]; then needed+=(ip nft openssl); fi
 fi

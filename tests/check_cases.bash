@@ -199,6 +199,20 @@ case_a_skipped_check_is_remembered_as_skipped() {
     ends_with 1 scripts/check.sh --changed --strict
 }
 
+case_a_stage_that_does_not_end_has_failed() {
+    stub_stages true
+    ends_with 0 scripts/check.sh lints
+    echo 'run_stage() { exit; }' >>scripts/check/systems.bash
+    ends_with 1 scripts/check.sh lints
+    said 'FAILED: lints'
+}
+
+case_a_process_that_is_left_behind_does_not_hold_up_its_stage() {
+    stub_stages "sleep $((2 * PATIENCE)) & echo \$! >left"
+    ends_with 0 timeout "$PATIENCE" scripts/check.sh doors
+    kill "$(<left)"
+}
+
 case_ctrl_c_ends_the_stages_and_starts_no_more() {
     stub_stages "sh -c 'kill -INT 0; echo ignored >>calls'"
     # The pipe stays open until the last process has ended.

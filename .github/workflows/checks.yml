@@ -47,10 +47,12 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/prepare
+      - id: rust
+        run: echo "version=$(rustc --version | cut -d ' ' -f 2)" >>"$GITHUB_OUTPUT"
       - name: Keep the compiled dependencies and the earlier releases
         uses: actions/cache@v5
         with:
-          key: ${{ matrix.job }}-${{ hashFiles('Cargo.*', 'scripts/check/releases.bash') }}
+          key: ${{ matrix.job }}-${{ steps.rust.outputs.version }}-${{ hashFiles('Cargo.*', 'scripts/check/releases.bash') }}
           path: |
             /usr/local/cargo/registry
             ~/.cache/keva-releases

@@ -1,8 +1,10 @@
 # shellcheck shell=bash
-# Decides for --changed whether a stage has passed with the same files and programs. A pass leaves in $RESULTS/STAGE:
+# Decides for --changed whether a stage has passed with the same files and programs. A pass leaves its results in
+# $PASSES/STAGE, and also:
 #   inputs    a hash of the files that the stage reads, and of the variables that affect it
 #   programs  the programs that were installed
 
+readonly PASSES=$TARGET/check/passed
 # Patterns as git takes them: a folder includes its files, and * also matches a slash.
 readonly FOR_CONTRIBUTORS='.github tests/*.md'
 readonly MANUAL='README.md src/help/*.md'
@@ -25,8 +27,8 @@ declare -rA IGNORES=(
     [examples]="$FOR_CONTRIBUTORS $CORE_TESTS"
     [processes]="$FOR_CONTRIBUTORS $CORE_TESTS"
     [components]="$FOR_CONTRIBUTORS $OUTER_TESTS *README.md tests/simulation src/cli/admin src/cli/history src/cli/import src/cli/keys src/cli/lock"
-    [seeds]="$FOR_CONTRIBUTORS $OUTER_TESTS *.md src/cli"
-    [simulator]="$FOR_CONTRIBUTORS $OUTER_TESTS *.md src/cli"
+    [seeds]="$FOR_CONTRIBUTORS $OUTER_TESTS *.md src/cli/*/*"
+    [simulator]="$FOR_CONTRIBUTORS $OUTER_TESTS *.md src/cli/*/*"
     [packages]="$FOR_CONTRIBUTORS $RUST_TESTS"
     [api]="$FOR_CONTRIBUTORS $RUST_TESTS *README.md"
     [doors]="$FOR_CONTRIBUTORS $RUST_TESTS"
@@ -54,13 +56,14 @@ describe_inputs() {
 
     if (($# == 0)); then echo "$IS_ALL $(git rev-parse HEAD)"; fi
     echo "$EUID"
-    env | sed -nE '/^(KEVA_|PROPTEST_|UPDATE_|RUSTFLAGS=)/p' | LC_ALL=C sort
+    env | sed -nE '/^(KEVA_|PROPTEST_|UPDATE_|[A-Z_]*RUSTFLAGS=)/p' | LC_ALL=C sort
     stat --format=%a -- "${files[@]}" && sha256sum -- "${files[@]}"
 }
 
 list_programs() {
     local folders program
-    IFS=: read -ra folders <<<"$PATH"
+    IFS=: read -ra folders <<<"$PATH:/usr/sbin"
+    mapfile -t folders < <(realpath -qe -- "${folders[@]}" "$FETCHED"/*/*bin | sort -u)
     {
         find -L "${folders[@]}" -maxdepth 1 -type f -executable ! -name keva -printf '%p %s %T@\n' || true
         # A version manager changes these without a change in PATH.
@@ -68,17 +71,20 @@ list_programs() {
     } 2>/dev/null | sort -u
 }
 
+forget_pass() { rm -rf -- "${PASSES:?}/$1"; }
+
 # record_pass STAGE HASH_AT_THE_START: a run proves nothing if a file was edited meanwhile.
 record_pass() {
     if [[ -n $2 && $2 == "$(hash_inputs "$1")" ]]; then
-        list_programs >"$RESULTS/$1/programs"
-        echo "$2" >"$RESULTS/$1/inputs"
+        install -D -m 644 -t "$PASSES/$1" -- "$STAGE_RESULTS"/*
+        list_programs >"$PASSES/$1/programs"
+        echo "$2" >"$PASSES/$1/inputs"
     fi
 }
 
 # has_passed STAGE PROGRAMS
 has_passed() {
-    local record=$RESULTS/$1
+    local record=$PASSES/$1
     [[ -s $record/inputs && $(<"$record/inputs") == "$(hash_inputs "$1")" ]] || return 1
     if [[ -n $STRICT && -e $record/unexcused ]]; then return 1; fi
 

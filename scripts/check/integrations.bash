@@ -43,7 +43,7 @@ check_doors() {
         script=tests/doors/${row%:*}
         # shellcheck disable=SC2086 # words
         if can_check "$script" ${row#*:} && ! $script; then
-            echo "$script" >>"$STAGE_RESULTS/reruns"
+            echo "$script" >>"$STAGE_RESULTS/failed"
             code=1
         fi
     done

@@ -12,8 +12,7 @@ check_format() {
 
 # The slow stages quote other files. This notices at once when those have changed.
 check_references() {
-    require 'the references' python3
-    if python3 -c 'import tomllib' 2>/dev/null; then
+    if can_check 'the planted bugs' python3 && python3 -c 'import tomllib' 2>/dev/null; then
         scripts/mutants.sh --check
         python3 -B tests/packages/faults/run.py --check
     else

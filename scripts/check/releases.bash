@@ -37,7 +37,7 @@ compare_answers() { scripts/compare.sh "$2" "$TARGET/release/keva"; }
 # A comparison of answers knows only its own cases. The tests of a release know all that it was meant to do.
 check_old-tests() {
     local commit=${RELEASES[-1]} directory=$TARGET/old-tests program=$TARGET/release/keva
-    local known=tests/compare/known/${commit:0:7}.tests options names name skips=()
+    local known=tests/compare/known/${commit:0:7}.tests options names listed name skips=()
     has_release "$commit" || return 0
     build_optimized
     if [[ ! -d $directory/$commit ]]; then extract_release "$commit" "$directory/$commit"; fi
@@ -48,13 +48,14 @@ check_old-tests() {
     options=(--test process --manifest-path "$directory/$commit/Cargo.toml" --target-dir "$directory/build"
         --config "target.'cfg(unix)'.runner = ['env', 'KEVA_BIN=$program', 'CARGO_BIN_EXE_keva=$program']")
     names=$(cargo test --locked "${options[@]}" -- --list --format terse)
-    while read -r name; do
+    listed=$(sed '/^#/d' "$known")
+    for name in $listed; do
         if ! grep -qxF "$name: test" <<<"$names"; then
             echo "the release has no test $name; correct $known" >&2
             return 1
         fi
         skips+=(--skip "$name")
-    done < <(sed -E '/^(#|$)/d' "$known")
+    done
     cargo_test_waiting "${options[@]}" -- --exact "${skips[@]}"
 }
 

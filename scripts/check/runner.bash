@@ -1,14 +1,16 @@
 # shellcheck shell=bash
-# Runs stages side by side, and reports how they ended. Each leaves its results in $RESULTS/STAGE:
+# Runs stages side by side, and reports how they ended. Each leaves its results in $RESULTS/STAGE, which is new for each run:
 #   log      all that it printed
 #   skipped  the checks that could not run; those that MAY_LACK does not excuse are also in `unexcused`
-#   reruns   a command for each test that failed
+#   failed   the tests that failed, as commands where cargo alone can repeat them
 #   end      its exit code, and its seconds
 
 # How many waiting stages run at a time, and how many computing ones.
 readonly WAITING_JOBS=3 COMPUTING_JOBS=2
 # The report repeats this many lines of a failed stage.
 readonly LAST_LINES=30
+# The logs of a failed run stay this long.
+readonly LOG_DAYS=7
 # What a machine may lack even with --strict, and why.
 declare -rA MAY_LACK=(
     [micromamba]='Debian has neither Terraform nor OpenTofu nor actionlint nor kube-apiserver nor Rust for macOS, nor the micromamba that installs them'
@@ -41,6 +43,17 @@ skip_on_code_3() {
 
 run_stages() {
     local stage
+    mkdir -p -- "$TARGET/check"
+    find "$TARGET/check" -maxdepth 1 -name 'run.*' -user "$EUID" -mtime "+$LOG_DAYS" -exec rm -rf -- {} +
+    RESULTS=$(mktemp -d -- "$TARGET/check/run.XXXX")
+    for stage in "${STAGES[@]}"; do
+        forget_pass "$stage"
+        mkdir -- "$RESULTS/$stage"
+        touch -- "$RESULTS/$stage"/{log,skipped,failed}
+        # A stage that never reaches its end has failed.
+        echo 1 0 >"$RESULTS/$stage/end"
+    done
+
     run_side_by_side "$WAITING_JOBS" "${WAITING[@]}" &
     (
         # They get only the processor time that is left, so that they delay no node.
@@ -70,25 +83,22 @@ run_side_by_side() {
 }
 
 run_stage() {
-    local STAGE_RESULTS=$RESULTS/$1 started=$SECONDS inputs code
+    local STAGE_RESULTS=$RESULTS/$1 started=$SECONDS inputs code=0
     trap - INT QUIT
-    rm -rf -- "$STAGE_RESULTS"
-    mkdir -p -- "$STAGE_RESULTS"
     inputs=$(hash_inputs "$1")
-    touch -- "$STAGE_RESULTS"/{skipped,reruns}
     printf '== %s\n' "$1"
 
     # The stage must not be part of a condition: there, bash would go on after a command that fails inside.
-    set +e
+    # It writes to a file, because a pipe would wait for any process that it leaves behind.
     (
-        set -e
+        trap - INT QUIT
         "check_$1"
-    ) 2>&1 | show_and_log "$1"
-    code=$?
-    set -e
+    ) >>"$STAGE_RESULTS/log" 2>&1 &
+    tail --follow --lines=+1 --sleep-interval=0.1 --pid=$! -- "$STAGE_RESULTS/log" | stdbuf --output=L sed "s/^/$1: /"
+    wait $! || code=$?
 
     if [[ -n $STRICT && -e $STAGE_RESULTS/unexcused ]]; then
-        sed 's/^/a check could not run: /' "$STAGE_RESULTS/unexcused" | show_and_log "$1"
+        sed 's/^/a check could not run: /' "$STAGE_RESULTS/unexcused" >>"$STAGE_RESULTS/failed"
         code=1
     fi
     echo "$code $((SECONDS - started))" >"$STAGE_RESULTS/end"
@@ -100,21 +110,13 @@ run_stage() {
     fi
 }
 
-# show_and_log STAGE: passes each line on at once, after the name of the stage.
-show_and_log() {
-    # After Ctrl-C, the stage may still print while it cleans up.
-    trap '' INT
-    tee --append -- "$STAGE_RESULTS/log" | while IFS= read -r line || [[ -n $line ]]; do
-        printf '%s: %s\n' "$1" "$line"
-    done
-}
-
 # report UNCHANGED_STAGE...: exits with the code of the first stage that has failed.
 report() {
     local stage code seconds first_code=0 failed=() times=() skipped=()
     for stage in "${STAGES[@]}"; do
         read -r code seconds <"$RESULTS/$stage/end"
         times+=("$(printf '%-16s %4d s' "$stage" "$seconds")")
+        mapfile -t -O "${#skipped[@]}" skipped <"$RESULTS/$stage/skipped"
         if ((code != 0)); then
             printf '\n== the end of %s\n' "$RESULTS/$stage/log"
             tail -n "$LAST_LINES" -- "$RESULTS/$stage/log"
@@ -122,19 +124,22 @@ report() {
         fi
         if ((first_code == 0)); then first_code=$code; fi
     done
-    for stage in "$@"; do times+=("$(printf '%-16s unchanged' "$stage")"); done
-    printf '%s\n' '' "${times[@]}"
+    for stage in "$@"; do
+        times+=("$(printf '%-16s unchanged' "$stage")")
+        mapfile -t -O "${#skipped[@]}" skipped <"$PASSES/$stage/skipped"
+    done
 
-    for stage in "${STAGES[@]}" "$@"; do mapfile -t -O "${#skipped[@]}" skipped <"$RESULTS/$stage/skipped"; done
+    printf '%s\n' '' "${times[@]}"
     if ((${#skipped[@]} > 0)); then printf 'WARNING: %s\n' "${skipped[@]}" >&2; fi
     if ((first_code == 0)); then
         printf '== passed in %d s%s\n' "$SECONDS" "${skipped[0]:+, but some checks were skipped}"
+        rm -r -- "$RESULTS"
         exit
     fi
 
     for stage in "${failed[@]}"; do
         printf 'check.sh: FAILED: %s\n' "$stage"
-        cat -- "$RESULTS/$stage/reruns"
+        cat -- "$RESULTS/$stage/failed"
     done >&2
     echo 'To resume, run the same stages with --changed.' >&2
     exit "$first_code"

@@ -51,13 +51,12 @@ check_macos() {
 }
 
 check_memory() {
-    local mebibytes code=0
+    local mebibytes
     build_optimized
     for mebibytes in 64 256; do
         KEVA_BIN=$TARGET/release/keva skip_on_code_3 'no node ran under a memory limit: that needs root and control groups' \
-            python3 -B tests/memory/full_nodes.py --mebibytes "$mebibytes" || code=$?
+            python3 -B tests/memory/full_nodes.py --mebibytes "$mebibytes"
     done
-    return "$code"
 }
 
 check_demo() {

@@ -16,25 +16,34 @@ readonly NIGHT_SEEDS=10000
 follow() {
     # The names of programs and tests are read from what cargo prints.
     local -x CARGO_TERM_COLOR=never CARGO_TERM_QUIET=false
-    local line test code=0 failed_tests=() ignored=''
-    if [[ $* == *-ignored* ]]; then ignored=' --include-ignored'; fi
+    local line test program code=0 failed_tests=()
     "$@" 2>&1 | while IFS= read -r line || [[ -n $line ]]; do
         printf '%s\n' "$line"
         if [[ $line =~ SKIPPED:?\ ([^!]*[^!\ ]) ]]; then
             skip "${BASH_REMATCH[1]}" 2>/dev/null
-        elif [[ $line == 'running 0 tests' && -n $ignored ]]; then
+        elif [[ $line == 'running 0 tests' && $* == *-ignored* ]]; then
             # Cargo passes if a filter matches nothing.
             echo "no test matches: $*; correct the name in scripts/check" >&2
             code=1
         elif [[ $line =~ ^test\ ([^\ ]+)\ .*\ FAILED$ ]]; then
-            failed_tests+=(" --$ignored --exact ${BASH_REMATCH[1]}")
+            failed_tests+=("${BASH_REMATCH[1]}")
         elif [[ $line =~ ^error:\ test\ failed,\ to\ rerun\ pass\ \`(.*)\` ]]; then
+            program=${BASH_REMATCH[1]}
             # A program that crashed has named no test.
-            for test in "${failed_tests[@]:-}"; do echo "cargo test --locked ${BASH_REMATCH[1]}$test"; done >>"$STAGE_RESULTS/reruns"
+            for test in "${failed_tests[@]:-}"; do describe_failure "$*" "$program" "$test"; done >>"$STAGE_RESULTS/failed"
             failed_tests=()
         fi
     done || code=$?
     return "$code"
+}
+
+# describe_failure COMMAND PROGRAM TEST
+describe_failure() {
+    case $1 in
+    # These need what their stage has set up.
+    *-ignored* | *--manifest-path* | *--features*) echo "${3:-$2}" ;;
+    *) echo "cargo test --locked $2${3:+ -- --exact $3}" ;;
+    esac
 }
 
 cargo_test() { follow cargo test --locked --no-fail-fast "$@"; }
@@ -83,9 +92,8 @@ check_components() {
 # A test that needs Linux is marked with `cfg_attr(posix_back_end, ignore = "REASON")`, and cargo prints the reason.
 check_posix() {
     local code=0
-    require 'the back end of macOS' ps
-    cargo_test --features posix "${QUICK_TESTS[@]}" || code=$?
-    cargo_test_waiting --features posix --test=process -- "${EXAMPLES[@]}" "${POSIX_TESTS[@]}"
+    cargo_test --features=posix "${QUICK_TESTS[@]}" || code=$?
+    cargo_test_waiting --features=posix --test=process -- "${EXAMPLES[@]}" "${POSIX_TESTS[@]}"
     return "$code"
 }
 
