@@ -1,9 +1,11 @@
 //! `--diff` of `keva history`, `push` and `import`: what a change does to a value, as a unified diff.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::builder::styling::{AnsiColor, Style};
-use similar::{ChangeTag, TextDiff};
+use similar::algorithms::{Capture, Compact, IdentifyDistinct, Replace, myers};
+use similar::udiff::UnifiedHunkHeader;
+use similar::{ChangeTag, DiffOp, group_diff_ops};
 
 use crate::cli::failure::Failure;
 use crate::cli::process::table::{BOLD, PLAIN, counted, painted, quoted};
@@ -13,6 +15,9 @@ use crate::client::{Call, Refusal};
 /// How long the search for the shortest diff of two values may take. After that, the diff is still correct,
 /// but longer.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// How many unchanged lines stand before and after a change.
+const CONTEXT_LINES: usize = 3;
 
 pub(crate) const SAME_VALUE: &str = "(the value is the same)\n";
 
@@ -80,13 +85,12 @@ fn unified_diff(old: &str, new: &str, has_colours: bool) -> String {
 
     let old_lines: Vec<&str> = old.split_inclusive('\n').collect();
     let new_lines: Vec<&str> = new.split_inclusive('\n').collect();
-    let diff = TextDiff::configure().timeout(SEARCH_TIME_MAX).diff_slices(&old_lines, &new_lines);
 
     let mut text = String::new();
-    for hunk in diff.unified_diff().iter_hunks() {
-        text += &painted(&hunk.header().to_string(), POSITION, has_colours);
+    for hunk in hunks(&old_lines, &new_lines) {
+        text += &painted(&UnifiedHunkHeader::new(&hunk).to_string(), POSITION, has_colours);
         text.push('\n');
-        for line in hunk.iter_changes() {
+        for line in hunk.iter().flat_map(|operation| operation.iter_changes(&old_lines, &new_lines)) {
             let (sign, style) = match line.tag() {
                 ChangeTag::Delete => ('-', REMOVED),
                 ChangeTag::Insert => ('+', ADDED),
@@ -101,6 +105,20 @@ fn unified_diff(old: &str, new: &str, has_colours: bool) -> String {
         }
     }
     text
+}
+
+/// Calls one algorithm directly. `similar::TextDiff` would compile all of them, each for several types.
+fn hunks(old: &[&str], new: &[&str]) -> Vec<Vec<DiffOp>> {
+    let deadline = Some(Instant::now() + SEARCH_TIME_MAX);
+    // Numbers are quicker to compare than lines.
+    let numbered = IdentifyDistinct::<u32>::new(old, 0..old.len(), new, 0..new.len());
+    let old = numbered.old_lookup();
+    let new = numbered.new_lookup();
+
+    let mut found = Compact::new(Replace::new(Capture::new()), old, new);
+    let Ok(()) =
+        myers::diff_deadline(&mut found, old, numbered.old_range(), new, numbered.new_range(), deadline);
+    group_diff_ops(found.into_inner().into_inner().into_ops(), CONTEXT_LINES)
 }
 
 /// A line without its end, and with control characters escaped. Carriage returns are among them, because they
