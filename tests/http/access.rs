@@ -5,7 +5,7 @@ use std::rc::Rc;
 use keva::api::HostNames;
 use keva::server::client::ClientContext;
 
-use support::http::{self, Client};
+use support::http::{self, Client, FreshClients};
 
 const K: &str = "/v1/storage/key/k";
 
@@ -88,6 +88,7 @@ fn an_unknown_host_gets_only_probes() {
             .map(|query| format!("{path}{query}"))
     });
     let probes = ["/livez", "/readyz", "/v1/version", "/v1/openapi.json", "/help", "/help/api", "/"];
+    let mut clients = FreshClients::new(client);
     for target in targets.chain(["/nowhere".into(), format!("http://evil.example{K}")]) {
         for method in ["GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "OPTIONS"] {
             for headers in
@@ -96,7 +97,7 @@ fn an_unknown_host_gets_only_probes() {
                 let is_probe = probes.contains(&target.as_str())
                     && matches!(method, "GET" | "HEAD")
                     && !(target == "/" && headers.contains("html"));
-                let mut client = client();
+                let client = clients.connect();
                 client.feed(format!("{method} {target} HTTP/1.1\r\nHost: evil.example\r\n{headers}\r\n"));
                 let status = String::from_utf8_lossy(&client.sent[9..12]).into_owned();
                 let expected = if is_probe { "200" } else { "421" };

@@ -7,7 +7,7 @@ use keva::server::client::ClientConnection;
 use serde_json::Value;
 
 use crate::rights;
-use support::http::{self, Client, request};
+use support::http::{self, Client, FreshClients, request};
 use support::http_connection::BareConnection;
 
 /// The document.
@@ -208,6 +208,11 @@ fn every_response_forbids_caching() {
         let lines: Vec<&str> = head.lines().filter(|line| line.starts_with("Cache-Control:")).collect();
         assert_eq!(lines, ["Cache-Control: no-store, no-transform"], "{what}: {sent}");
     };
+    let mut clients = FreshClients::new(|| {
+        let mut client = Client::new();
+        client.feed(http::put("k", "1"));
+        client
+    });
     for path in Document::get().0["paths"].as_object().unwrap().keys().map(String::as_str).chain(["/nowhere"])
     {
         for method in ["GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "OPTIONS"] {
@@ -217,9 +222,7 @@ fn every_response_forbids_caching() {
                 for headers in
                     ["", "Accept: text/html\r\n", "If-None-Match: *\r\n", "Sec-Fetch-Site: cross-site\r\n"]
                 {
-                    let mut client = Client::new();
-                    client.feed(http::put("k", "1"));
-                    client.sent.clear();
+                    let client = clients.connect();
                     let target = format!("{}{query}", path.replace("{key}", "k").replace("{topic}", "api"));
                     client.feed(request(method, &target, headers, "")).await_output();
                     check(&client.sent, &format!("{method} {target} {headers}"));

@@ -13,7 +13,7 @@ use keva::secrets::{AccessFile, Token};
 use keva::server::client::{Call, ClientConnection, ClientContext};
 use keva::util::time::Millis;
 
-use support::http::{Client, request};
+use support::http::{Client, FreshClients, request};
 use support::http_connection::{BareConnection, understood};
 
 pub(crate) fn rights(read: &[&str], write: &[&str]) -> Rights {
@@ -435,20 +435,21 @@ fn plaintext_is_never_asked_for_a_token() {
     let token = Token::random();
     let page = "Accept: text/html,*/*;q=0.8\r\n";
     let others = ["/nowhere", "/help/nothing", "/v1/storage/key/%zz", "/metrics?bogus", "*"];
-    for (target, body) in ROWS.iter().map(|row| (row.2, row.3)).chain(others.map(|target| (target, ""))) {
-        for method in ["GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "OPTIONS", "CONNECT"] {
-            for (headers, version, anonymous) in [
-                ("", "HTTP/1.1", None),
-                ("", "HTTP/1.0", Some(rights(&["app/"], &[]))),
-                (page, "HTTP/1.0", None),
-                (page, "HTTP/1.1", Some(rights(&["app/"], &[]))),
-            ] {
+    for (headers, version, anonymous) in [
+        ("", "HTTP/1.1", None),
+        ("", "HTTP/1.0", Some(rights(&["app/"], &[]))),
+        (page, "HTTP/1.0", None),
+        (page, "HTTP/1.1", Some(rights(&["app/"], &[]))),
+    ] {
+        let mut clients = FreshClients::new(|| client(&[(&token, Rights::all())], anonymous.clone()));
+        for (target, body) in ROWS.iter().map(|row| (row.2, row.3)).chain(others.map(|target| (target, ""))) {
+            for method in ["GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "OPTIONS", "CONNECT"] {
                 let bytes = request(method, target, headers, body).replace("HTTP/1.1", version);
                 let [private, plaintext] = [false, true].map(|is_plaintext| {
-                    let mut client = client(&[(&token, Rights::all())], anonymous.clone());
+                    let client = clients.connect();
                     client.pipe.state().is_plaintext = is_plaintext;
                     client.feed(&bytes).await_output();
-                    String::from_utf8(client.sent).unwrap()
+                    String::from_utf8(client.sent.clone()).unwrap()
                 });
                 let is_page = !headers.is_empty() && matches!(method, "GET" | "HEAD");
                 let expected = match &private[9..12] {

@@ -19,7 +19,7 @@ struct Use<'a> {
 
 /// For every use that is part of a cycle, the shortest such cycle, each once. `files` are names with their sources.
 pub(crate) fn check_circles(files: &[(&str, &str)]) -> Vec<Violation> {
-    let uses = uses(files);
+    let uses = without_dead_ends(uses(files));
     let mut known = BTreeSet::new();
     let mut violations = Vec::new();
     for first in &uses {
@@ -34,6 +34,18 @@ pub(crate) fn check_circles(files: &[(&str, &str)]) -> Vec<Violation> {
         violations.push(Violation::new(first.from, first.line, rule));
     }
     violations
+}
+
+/// Removes the uses of files that use nothing themselves, again and again. Without a cycle, no use is left.
+fn without_dead_ends(mut uses: Vec<Use<'_>>) -> Vec<Use<'_>> {
+    loop {
+        let users: BTreeSet<&str> = uses.iter().map(|one| one.from).collect();
+        let count = uses.len();
+        uses.retain(|one| users.contains(one.to));
+        if uses.len() == count {
+            return uses;
+        }
+    }
 }
 
 /// All mentions of items of other files.

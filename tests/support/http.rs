@@ -291,6 +291,33 @@ impl Client {
     }
 }
 
+/// Gives each request of a long table a node in the same state. Starting a node costs much more than a request, so
+/// a node is replaced only after a request has reached its replica.
+pub struct FreshClients<F> {
+    start: F,
+    used: Option<Client>,
+}
+
+impl<F: Fn() -> Client> FreshClients<F> {
+    pub fn new(start: F) -> FreshClients<F> {
+        FreshClients { start, used: None }
+    }
+
+    /// A client on a new connection.
+    pub fn connect(&mut self) -> &mut Client {
+        let mut client = match self.used.take() {
+            Some(client) if client.calls.is_empty() => client,
+            _ => (self.start)(),
+        };
+        client.end();
+        assert!(!client.pipe.is_open(), "connections would pile up, and the node would refuse new ones");
+        client.sent.clear();
+        client.calls.clear();
+        client.reconnect();
+        self.used.insert(client)
+    }
+}
+
 /// A response as a client sees it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Answer {

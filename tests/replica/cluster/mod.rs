@@ -264,10 +264,11 @@ impl Cluster {
 
     // ---- time -----------------------------------------------------------------------------------
 
-    /// Lets this many milliseconds pass, one by one.
+    /// Lets this many milliseconds pass. Skips those in which no node has work.
     pub(crate) fn run(&mut self, millis: u64) {
-        for _ in 0..millis {
-            self.now = self.now.after(1);
+        let until = self.now.after(millis);
+        while self.now < until {
+            self.now = self.next_work(until);
             for id in self.up() {
                 // Work that is left over is done without waiting, as the loop does.
                 let mut turns = 0;
@@ -278,6 +279,25 @@ impl Cluster {
                 self.maintain(id);
             }
         }
+    }
+
+    /// The next millisecond in which a node may have work, or `until` if that is earlier.
+    fn next_work(&self, until: Millis) -> Millis {
+        let soonest = self.now.after(1);
+        let has_messages = self.links.values().any(|link| !link.is_empty());
+        if soonest == until || has_messages || self.maintenance_budget.is_some() {
+            return soonest;
+        }
+
+        let mut next = until;
+        for node in self.nodes.values() {
+            let Some(replica) = &node.replica else { continue };
+            if node.woken {
+                return soonest;
+            }
+            next = next.min(node.started_at.after(replica.next_deadline().0));
+        }
+        next.max(soonest)
     }
 
     /// Runs until the condition holds.
