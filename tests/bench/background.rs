@@ -10,7 +10,7 @@ use super::store::{Links, Store};
 use super::table::Table;
 use super::threads::side_by_side;
 use super::usage::{Usage, peer_total};
-use support::node_process::NodeProcess;
+use support::launch;
 
 /// It includes the first renewal of a lock, which is always logged.
 const WARM_UP: Duration = Duration::from_secs(20);
@@ -37,7 +37,7 @@ impl Totals {
 }
 
 pub fn background(options: &Options) {
-    let mut programs = vec![("Keva", NodeProcess::program())];
+    let mut programs = vec![("Keva", launch::program())];
     if let Some(program) = &options.beside_keva {
         programs.push(("the other Keva", program.clone()));
     }

@@ -8,7 +8,7 @@ use super::protocol::ETCD_VALUE_BYTES_MAX;
 use super::store::{Links, Other, Store};
 use super::table::{Table, microseconds};
 use super::usage::Usage;
-use support::node_process::NodeProcess;
+use support::launch;
 
 /// Turns of each store for each load. An odd number has a median.
 pub const ROUNDS: usize = 7;
@@ -28,7 +28,7 @@ struct Turn {
 pub fn throughput(options: &Options, links: Links) {
     let is_too_long = options.beside.contains(&Other::Etcd) && options.value_bytes > ETCD_VALUE_BYTES_MAX;
     assert!(!is_too_long, "beside etcd, --value-bytes is {ETCD_VALUE_BYTES_MAX} at most");
-    let mut stores = vec![Store::start_keva(&NodeProcess::program(), links, options)];
+    let mut stores = vec![Store::start_keva(&launch::program(), links, options)];
     if let Some(program) = &options.beside_keva {
         let mut other = Store::start_keva(program, links, options);
         other.name = "the other Keva";

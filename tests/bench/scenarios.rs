@@ -10,7 +10,7 @@ use super::setup::{Cost, addresses, measure, role, usages, used_since, warm_up};
 use super::table::{Table, mebibytes, microseconds, milliseconds};
 use super::usage::peer_total;
 use support::failover::{StopMethod, describe, run_round};
-use support::node_process::NodeProcess;
+use support::launch;
 
 /// The latency is measured in this many slices, each with its own measurement of the disk.
 const LATENCY_SLICES: u32 = 5;
@@ -199,7 +199,7 @@ pub fn failover(options: &Options) {
 }
 
 pub fn size(options: &Options) {
-    let program = NodeProcess::program();
+    let program = launch::program();
     let bytes = std::fs::metadata(program).map_or(0, |metadata| metadata.len());
     let mut cluster = options.cluster(3, "");
     std::thread::sleep(Duration::from_secs(2));

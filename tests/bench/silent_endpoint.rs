@@ -9,7 +9,7 @@ use super::silence::{Outage, Silence, stagger, wait_at_random};
 use super::store::{Links, Store};
 use super::table::{Table, milliseconds};
 use super::threads::side_by_side;
-use support::node_process::NodeProcess;
+use support::launch;
 
 const WATCHED_KEY: &str = "bench/files/watched";
 const COMMANDS: [&[&str]; 3] =
@@ -49,7 +49,7 @@ pub fn silent_endpoint(options: &Options) {
         }
     }
     let results = side_by_side(&cases, |case| {
-        let mut store = Store::start_keva(&NodeProcess::program(), case.links, options);
+        let mut store = Store::start_keva(&launch::program(), case.links, options);
         stagger();
         Vec::from_iter((0..options.rounds).map(|_| round(&mut store, *case)))
     });

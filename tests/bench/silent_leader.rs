@@ -10,7 +10,7 @@ use super::store::{Links, Other, Store};
 use super::table::{Table, milliseconds};
 use super::threads::{Repeater, side_by_side};
 use super::writer::RETRY_INTERVAL;
-use support::node_process::NodeProcess;
+use support::launch;
 
 /// Of all followers of a cluster together. More would make the clusters compete for the processors.
 const WRITES_PER_SECOND: u32 = 30;
@@ -67,7 +67,7 @@ pub fn silent_leader(options: &Options) {
 /// The program under test comes first.
 fn start_stores(case: Case, options: &Options) -> Vec<Store> {
     let start_keva = |program: &Path| Store::start_keva_nodes(case.nodes, program, case.links, options);
-    let mut stores = vec![start_keva(&NodeProcess::program())];
+    let mut stores = vec![start_keva(&launch::program())];
     if let Some(program) = &options.beside_keva {
         let mut other = start_keva(program);
         other.name = "the other Keva";

@@ -9,7 +9,7 @@ use super::store::{Links, Store};
 use super::table::{Table, milliseconds};
 use super::threads::side_by_side;
 use support::cluster::wait_until;
-use support::node_process::NodeProcess;
+use support::launch;
 
 /// Shorter than an outage, so the return of the node saves no lock.
 const TTL: &str = "3s";
@@ -57,7 +57,7 @@ pub fn silent_locks(options: &Options) {
 
 /// The renewals are the only requests for keys.
 fn measure(silence: Silence, links: Links, options: &Options) -> Vec<Round> {
-    let mut store = Store::start_keva(&NodeProcess::program(), links, options);
+    let mut store = Store::start_keva(&launch::program(), links, options);
     stagger();
     let mut holders = Vec::new();
     let mut rounds = Vec::new();

@@ -14,7 +14,7 @@ use super::report::wait_while_making;
 use super::store::{Links, Other, Store};
 use super::table::{Table, milliseconds};
 use support::http_client::HttpClient;
-use support::node_process::NodeProcess;
+use support::launch;
 
 const ROUND_TRIP: Duration = Duration::from_millis(30);
 const LINKS: Links = Links::Slow(Delay { round_trip: ROUND_TRIP, jitter: Duration::ZERO });
@@ -104,7 +104,7 @@ fn follower_of(store: &mut Store) -> SocketAddr {
 }
 
 fn start_keva(options: &Options) -> (Store, SocketAddr) {
-    let mut store = Store::start_keva(&NodeProcess::program(), LINKS, options);
+    let mut store = Store::start_keva(&launch::program(), LINKS, options);
     let follower = follower_of(&mut store);
     assert_far(|| {
         HttpClient::new(follower).ask("GET", "/v1/storage/key/none", &[], b"");
@@ -127,7 +127,7 @@ fn keva_turn(options: &Options, backup: &Path) -> Turn {
     }
 
     let list = |words: &[&str]| {
-        let (output, took) = run_keva(follower, Command::new(NodeProcess::program()).args(words));
+        let (output, took) = run_keva(follower, launch::keva().args(words));
         assert_eq!(output.lines().count(), key_count, "{words:?}");
         took
     };
@@ -135,14 +135,14 @@ fn keva_turn(options: &Options, backup: &Path) -> Turn {
 }
 
 fn restore(node: SocketAddr, backup: &Path, key_count: usize) -> Duration {
-    let (output, took) = run_keva(node, Command::new(NodeProcess::program()).arg("restore").arg(backup));
+    let (output, took) = run_keva(node, launch::keva().arg("restore").arg(backup));
     assert_eq!(output, format!("{key_count}\n"));
     took
 }
 
 /// Runs a client command. Returns its output, and how long it took.
 fn run_keva(node: SocketAddr, command: &mut Command) -> (String, Duration) {
-    command.env("KEVA_ENDPOINT", node.to_string()).env_remove("KEVA_ACCESS_FILE");
+    command.env("KEVA_ENDPOINT", node.to_string());
     let start = Instant::now();
     let output = command.output().expect("keva starts");
     let took = start.elapsed();

@@ -17,7 +17,7 @@ use super::table::{Table, milliseconds};
 use super::threads::{Repeater, side_by_side};
 use support::cluster::Cluster;
 use support::http_client::HttpClient;
-use support::node_process::NodeProcess;
+use support::launch;
 
 const LONG_DELAY: Delay =
     Delay { round_trip: Duration::from_millis(300), jitter: Duration::from_millis(100) };
@@ -134,7 +134,7 @@ fn start(condition: Condition, options: &Options) -> Store {
         return Store::keva(cluster);
     }
     let links = if condition == Condition::Delay { Links::Slow(LONG_DELAY) } else { Links::Plain };
-    Store::start_keva(&NodeProcess::program(), links, options)
+    Store::start_keva(&launch::program(), links, options)
 }
 
 /// What keeps a condition up until it is dropped.

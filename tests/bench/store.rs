@@ -24,8 +24,8 @@ use super::setup::addresses;
 use super::transport::Credentials;
 use super::writer::Writer;
 use support::cluster::{Cluster, wait_for};
+use support::launch;
 use support::loopback::LoopbackAddress;
-use support::node_process::NodeProcess;
 
 /// The secret of Keva's nodes. The certificate of etcd is derived from it too, so both stores have the same one.
 const SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
@@ -113,7 +113,7 @@ impl Store {
             nodes: addresses(&cluster),
             peers: (0..cluster.len()).map(|position| cluster.peer_address(position)).collect(),
             pids,
-            program: NodeProcess::program(),
+            program: launch::program(),
             children: Vec::new(),
             launchers: Vec::new(),
             _resources: None,
@@ -305,12 +305,10 @@ impl Store {
     pub fn command(&self, first: usize) -> Command {
         let mut endpoints: Vec<String> = self.nodes.iter().map(ToString::to_string).collect();
         endpoints.rotate_left(first);
-        let mut command = Command::new(&self.program);
+        let mut command = launch::command(&self.program);
         command.current_dir(self.directory()).env("KEVA_ENDPOINT", endpoints.join(","));
         if self.credentials.is_some() {
             command.env("KEVA_ACCESS_FILE", "bench.access");
-        } else {
-            command.env_remove("KEVA_ACCESS_FILE");
         }
         command
     }
@@ -370,10 +368,9 @@ fn write_certificate(directory: &Path, address: &LoopbackAddress) {
 
 /// Stores a token that may write the keys of the load generator, and returns it.
 fn add_token(cluster: &Cluster) -> String {
-    let output = Command::new(NodeProcess::program())
+    let output = launch::keva()
         .args(["access", "add", "bench", "--write", "bench/", "--secret-file", "keva.secret", "--endpoint"])
         .arg(cluster.client_address(0).to_string())
-        .env_remove("KEVA_ACCESS_FILE")
         .current_dir(cluster.directory())
         .output()
         .expect("keva starts");

@@ -2,7 +2,6 @@
 //! names them in `KEVA_ARM64_BIN` and `KEVA_ARMHF_BIN`. qemu-user runs them.
 
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::Duration;
 
 use super::fault::FaultKind;
@@ -12,6 +11,7 @@ use super::tally::Tally;
 use support::cluster::{Cluster, ClusterOptions, report, wait_until};
 use support::disks::{SMALL_FILES, get, stop, write_some};
 use support::failover::make_leader;
+use support::launch;
 use support::node_process::NodeProcess;
 use support::states::{state_hashes, take_snapshots};
 use support::workload::Acknowledged;
@@ -36,7 +36,7 @@ struct Program {
 impl Program {
     fn all() -> [Program; 3] {
         [
-            Program { architecture: "amd64", emulator: None, path: NodeProcess::program() },
+            Program { architecture: "amd64", emulator: None, path: launch::program() },
             Program::emulated("arm64", "qemu-aarch64", "KEVA_ARM64_BIN"),
             Program::emulated("armhf", "qemu-arm", "KEVA_ARMHF_BIN"),
         ]
@@ -55,7 +55,7 @@ impl Program {
 
     /// Runs a command that must succeed in the cluster's directory, and returns its output.
     fn run(&self, cluster: &Cluster, line: &str) -> String {
-        let mut command = Command::new("env");
+        let mut command = launch::command("env");
         command.args(self.emulator).arg(&self.path).args(line.split(' '));
         let output = command.current_dir(cluster.directory()).output().expect("it starts");
         assert!(output.status.success(), "keva {line}, on {}: {output:?}", self.architecture);

@@ -425,7 +425,9 @@ fn a_cluster_without_a_secret_is_managed_with_a_token_from_its_file() {
 
     // Both files name the node with http://, because it has no certificate.
     for file in ["admin", "web.access"] {
-        let (_, value, errors) = outcome(keva(cluster.directory()).args(["get", "a", "--access-file", file]));
+        let mut get = keva(cluster.directory());
+        get.args(["get", "a", "--access-file", file]).env_remove("KEVA_ENDPOINT");
+        let (_, value, errors) = outcome(&mut get);
         assert_eq!(value, "1", "{file}: {errors}");
     }
 }

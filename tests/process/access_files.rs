@@ -10,6 +10,7 @@ use crate::access::{assert_fails, succeed};
 use crate::program::{keva, outcome, read, read_request, write};
 use crate::secrets::create;
 use support::cluster::{Cluster, ClusterOptions};
+use support::launch;
 
 const TLS_HANDSHAKE: u8 = 22;
 
@@ -22,7 +23,7 @@ fn start() -> Cluster {
 }
 
 fn curl(cluster: &Cluster, url: &str) -> Command {
-    let mut command = Command::new("curl");
+    let mut command = launch::command("curl");
     command.args(["-q", "-fsS", "--noproxy", "*", "-K", "web.access", url]).current_dir(cluster.directory());
     command
 }

@@ -12,11 +12,12 @@ use crate::secrets::create;
 use support::caller::Running;
 use support::cluster::{Cluster, ClusterOptions, wait_until};
 use support::disks::stop;
+use support::launch;
 
 /// `keva` on the application's host, which is a directory with `web.access`.
 fn on_host(host: &Path, words: &str) -> Command {
     let mut command = keva(host);
-    command.args(words.split(' ')).env("KEVA_ACCESS_FILE", "web.access");
+    command.args(words.split(' ')).env("KEVA_ACCESS_FILE", "web.access").env_remove("KEVA_ENDPOINT");
     command
 }
 
@@ -123,7 +124,7 @@ fn a_node_gives_the_file_that_keva_access_writes() {
     let written = AccessFile::read(&cluster.directory().join("root.access")).expect("it was written");
     let token_line = format!("header = \"Authorization: {}\"\n", bearer(&cluster, "root.access"));
     let curl = |file: &str, path: &str| {
-        let mut curl = Command::new("curl");
+        let mut curl = launch::command("curl");
         curl.args([
             "-q",
             "-fsS",
@@ -176,7 +177,7 @@ fn a_running_command_needs_only_the_updated_file_for_a_new_secret() {
     // The CA from before the restart verifies the node's new certificate.
     write(host.join("ca.pem"), authorities);
     let token = run(host, "access show web.access --token");
-    let mut curl = Command::new("curl");
+    let mut curl = launch::command("curl");
     curl.args(["-q", "-fsS", "--noproxy", "*", "--cacert", "ca.pem", "--oauth2-bearer", token.trim_end()]);
     curl.arg(format!("https://{}/v1/storage/key/app/a", cluster.client_address(0)));
     assert_eq!(outcome(curl.current_dir(host)), (0, "new".into(), String::new()));

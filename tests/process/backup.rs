@@ -10,12 +10,12 @@ use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::{FileTypeExt as _, symlink};
 use std::os::unix::net::UnixListener;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use crate::program::{outcome, read, write};
 use support::cluster::{Cluster, ClusterOptions, wait_until};
 use support::http_client::{Connection, HttpClient};
-use support::node_process::NodeProcess;
+use support::launch;
 
 /// This many values are more than the buffers of two sockets hold.
 const FILLING: usize = 20_000;
@@ -130,7 +130,7 @@ fn backup_destinations(directory: &Path, node: SocketAddr, saved: &str) {
     let (code, stdout, stderr) = keva(directory, node, &["backup", "/proc/self/fd/1"]);
     assert_eq!((code, stdout.lines().count(), stderr.as_str()), (0, saved.lines().count(), ""));
     // The reader closes the pipe before the end.
-    let mut child = Command::new(NodeProcess::program());
+    let mut child = launch::keva();
     child.args(["backup", "--endpoint", &node.to_string()]).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut child = child.spawn().expect("the program starts");
     drop(child.stdout.take());

@@ -8,7 +8,7 @@ use crate::access::{bearer, start, succeed};
 use crate::program::{outcome, read, write};
 use crate::readme::{block_with, blocks};
 use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, report, wait_until};
-use support::node_process::NodeProcess;
+use support::launch;
 
 /// Additions before the leader is killed, and as many after that.
 const ADDITIONS: u64 = 5;
@@ -51,11 +51,9 @@ fn check_client(language: &Language) {
 fn prepare_directory(cluster: &Cluster) {
     succeed(cluster, "access add web --write app/");
     let directory = cluster.directory();
-    let program = NodeProcess::program();
-    let programs = program.parent().expect("a file has a directory");
-    let script = format!("PATH=$1:$PATH\n{}", blocks("sh clients").concat().join("\n"));
-    let mut shell = Command::new("sh");
-    shell.args(["-ec", &script, "sh"]).arg(programs).current_dir(directory);
+    let script = blocks("sh clients").concat().join("\n");
+    let mut shell = launch::command("sh");
+    shell.args(["-ec", &script]).current_dir(directory);
     assert_eq!(outcome(&mut shell), (0, String::new(), String::new()));
 
     assert!(read(directory.join("keva.py")) == include_str!("../../src/packages/python/keva/__init__.py"));
@@ -66,8 +64,8 @@ fn prepare_directory(cluster: &Cluster) {
 fn program(directory: &Path, language: &Language, name: &str, source: &str) -> Command {
     let file = format!("{name}.{}", language.extension);
     write(directory.join(&file), source);
-    let mut command = Command::new(language.interpreter);
-    command.arg(file).current_dir(directory);
+    let mut command = launch::command(language.interpreter);
+    command.arg(file).current_dir(directory).env_remove("KEVA_ENDPOINT");
     command
 }
 

@@ -2,14 +2,14 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::thread;
 
 use serde_json::Value;
 
 use crate::program::write;
 use support::cluster::{Cluster, wait_for, wait_until};
-use support::node_process::NodeProcess;
+use support::launch;
 
 /// Runs client commands with `KEVA_ENDPOINT` set.
 pub(crate) struct Shell {
@@ -31,7 +31,7 @@ impl Shell {
     }
 
     pub(crate) fn spawn(&self, words: &[&str]) -> Child {
-        let mut command = Command::new(NodeProcess::program());
+        let mut command = launch::keva();
         command.args(words).env("KEVA_ENDPOINT", &self.endpoint);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command.spawn().expect("the program starts")
@@ -74,13 +74,13 @@ impl Shell {
 
     /// What a command shows in a terminal that has colours, unless `variables` say otherwise.
     pub(crate) fn in_terminal(&self, words: &str, variables: &[(&str, &str)]) -> String {
-        let command = format!("'{}' {words}", NodeProcess::program().display());
-        let mut terminal = Command::new("script");
+        let command = format!("keva {words}");
+        let mut terminal = launch::command("script");
         terminal
             .args(["-qec", &command, "/dev/null"])
             .env("KEVA_ENDPOINT", &self.endpoint)
             .stdin(Stdio::null());
-        terminal.env("TERM", "xterm").env_remove("NO_COLOR").envs(variables.iter().copied());
+        terminal.env("TERM", "xterm").envs(variables.iter().copied());
         String::from_utf8(terminal.output().expect("it is there").stdout).expect("text").replace("\r\n", "\n")
     }
 

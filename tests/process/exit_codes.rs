@@ -16,7 +16,7 @@ use crate::access::succeed;
 use crate::program::{outcome, read_request};
 use crate::secrets::create;
 use support::cluster::{Cluster, ClusterOptions};
-use support::node_process::NodeProcess;
+use support::launch;
 
 const RUNNERS: [&str; 4] = ["lock", "hold", "once", "env"];
 const FUNCTION: &str = r#"keva() { "$KEVA" --timeout "$TIMEOUT" "$@"; }"#;
@@ -122,11 +122,11 @@ fn prepare(cluster: &Cluster, script: &str) {
 }
 
 fn shell(cluster: &Cluster, script: &str) -> Command {
-    let mut command = Command::new("sh");
+    let mut command = launch::command("sh");
     command.args(["-ec", &format!("{FUNCTION}\n{script}")]);
-    command.current_dir(cluster.directory()).stdin(Stdio::null()).env_clear();
-    command.env("PATH", std::env::var_os("PATH").expect("it is set")).env("TMPDIR", cluster.directory());
-    command.env("KEVA", NodeProcess::program()).env("TIMEOUT", "4m");
+    command.current_dir(cluster.directory()).stdin(Stdio::null());
+    command.env("TMPDIR", cluster.directory());
+    command.env("TIMEOUT", "4m");
     command.env("KEVA_ENDPOINT", url(cluster.client_address(0))).env("KEVA_ACCESS_FILE", "root.access");
     command
 }

@@ -9,7 +9,7 @@ use crate::program::{outcome, read, write};
 use crate::secrets::create;
 use support::cluster::{Cluster, ClusterOptions, report};
 use support::disks::{file_names, put};
-use support::node_process::NodeProcess;
+use support::launch;
 
 /// No permissions, owners, locks, syncs or reserved space.
 const LACKS: [&str; 3] =
@@ -30,14 +30,14 @@ fn start() -> Cluster {
 /// Runs a command that must succeed although these system calls fail. Returns its standard error.
 #[track_caller]
 fn run(cluster: &Cluster, faults: &[&str], line: &str) -> String {
-    let mut command = Command::new("strace");
+    let mut command = launch::command("strace");
     command.args(["-f", "-o", "/dev/null"]).args(faults.iter().map(|fault| format!("--inject={fault}")));
-    command.arg(NodeProcess::program()).args(line.split(' ')).current_dir(cluster.directory());
+    command.arg(launch::program()).args(line.split(' ')).current_dir(cluster.directory());
     command
         .env("KEVA_ENDPOINT", cluster.client_address(0).to_string())
         .env("KEVA_SECRET_FILE", "keva.secret");
 
-    let (code, _, errors) = outcome(command.env_remove("KEVA_ACCESS_FILE"));
+    let (code, _, errors) = outcome(&mut command);
     assert_eq!(code, 0, "{line}: {errors}");
     errors
 }
@@ -116,10 +116,10 @@ fn run_on_small_share(value_bytes: usize, script: &str) -> Option<(String, Strin
     let cluster = Cluster::start(1);
     assert_eq!(put(&mut cluster.client(0), "a", "v".repeat(value_bytes).as_str()).status, 200);
 
-    let mut command = Command::new("unshare");
-    command.args(["-m", "sh", "-c", &format!("{SMALL_SHARE}{script}")]).arg(NodeProcess::program());
+    let mut command = launch::command("unshare");
+    command.args(["-m", "sh", "-c", &format!("{SMALL_SHARE}{script}")]).arg(launch::program());
     command.current_dir(cluster.directory()).env("KEVA_ENDPOINT", cluster.client_address(0).to_string());
-    let (_, output, errors) = outcome(command.env_remove("KEVA_ACCESS_FILE"));
+    let (_, output, errors) = outcome(&mut command);
 
     assert_eq!(file_names(&cluster.directory().join("temp")), [""; 0], "{errors}");
     Some((output, errors))

@@ -9,8 +9,6 @@ mod tokens;
 mod undo;
 mod undo_interrupted;
 
-use std::process::Command;
-
 use serde_json::{Value, json};
 
 use crate::commands::Shell;
@@ -20,7 +18,7 @@ use crate::stored::unpack_sample;
 use support::cluster::{Cluster, ClusterOptions};
 use support::disks::{SMALL_FILES, empty_directory, file_names, get, put};
 use support::http_message::Answer;
-use support::node_process::NodeProcess;
+use support::launch;
 
 /// The writer of a test's requests without a token.
 const LOCAL: &str = "127.0.0.1";
@@ -73,8 +71,8 @@ fn assert_lines(text: &str, patterns: &[&str]) {
 fn paste(cluster: &Cluster, text: &str, purpose: &str) -> String {
     let (_, rest) = text.split_once(purpose).unwrap_or_else(|| panic!("{text} lacks {purpose}"));
     let line = rest.lines().next().expect("a command follows");
-    let mut bash = Command::new("bash");
-    bash.arg("-ec").arg(format!("keva() {{ \"$0\" \"$@\"; }}; {line}")).arg(NodeProcess::program());
+    let mut bash = launch::command("bash");
+    bash.args(["-ec", line]);
     let (code, output, errors) = outcome(bash.env("KEVA_ENDPOINT", cluster.client_address(0).to_string()));
     assert_eq!(code, 0, "{line}: {output}{errors}");
     output

@@ -1,14 +1,13 @@
 //! `keva import`: files of Keva, Consul and etcd, and `.env` files.
 
 use std::fs::File;
-use std::process::Command;
 
 use serde_json::{Value, json};
 
 use crate::program::{outcome, write};
 use support::caller::{Caller, Running, check_end};
 use support::cluster::{Cluster, ClusterOptions};
-use support::node_process::NodeProcess;
+use support::launch;
 
 const CONSUL: &str = r#"[
 	{"key": "app/", "flags": 0, "value": ""},
@@ -110,12 +109,9 @@ fn many_batches_fit_into_a_small_address_space() {
         (0..100_000).map(|number| format!("KEY_{number}=value number {number:08}")).collect();
     write(caller.directory.join("file"), lines.join("\n"));
 
-    let mut command = Command::new("sh");
-    command.args(["-c", "ulimit -c 0; ulimit -v 262144; exec \"$0\" import file --timeout 4m"]);
-    command
-        .arg(NodeProcess::program())
-        .current_dir(&caller.directory)
-        .env("KEVA_ENDPOINT", &caller.endpoints);
+    let mut command = launch::command("sh");
+    command.args(["-c", "ulimit -c 0; ulimit -v 262144; exec keva import file --timeout 4m"]);
+    command.current_dir(&caller.directory).env("KEVA_ENDPOINT", &caller.endpoints);
     let output = command.output().expect("there is a shell");
     assert!(output.status.success() && output.stdout == b"100000\n", "{output:?}");
 }

@@ -13,6 +13,8 @@ use keva::secrets::certificate::server_certificate;
 use crate::program::{read, write};
 use support::cluster::{Cluster, ClusterOptions, report};
 use support::disks::stop;
+use support::launch;
+use support::loopback::LoopbackAddress;
 
 const CONFIG: &str = "secret_file = 'keva.secret'\n[[node]]\nidentity = 'host1'\naddress = '127.0.0.1'\nkeva_port = 8370\n\
                       user_port = 8380\n[access]\ncertificate_file = 'own.pem'\nkey_file = 'own.key'\n\
@@ -36,13 +38,10 @@ fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
 
 /// Standard output if the program succeeds, and standard error if it fails.
 fn keva(directory: &Path, words: &str) -> Result<String, String> {
-    run(Command::new(env!("CARGO_BIN_EXE_keva")).args(words.split(' ')), directory)
+    run(launch::keva().args(words.split(' ')), directory)
 }
 
 fn run(command: &mut Command, directory: &Path) -> Result<String, String> {
-    for (variable, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("KEVA_")) {
-        command.env_remove(variable);
-    }
     let output = command.current_dir(directory).output().expect("the program starts");
     let [text, errors] = [output.stdout, output.stderr].map(|text| String::from_utf8(text).expect("text"));
     if output.status.success() { Ok(text) } else { Err(errors) }
@@ -73,7 +72,7 @@ fn check_forms(directory: &Path, name: &str, words: &str) {
         let result = keva(directory, words).or_else(|message| {
             let command = advised(&message, "with ").unwrap_or_else(|| panic!("{name}, {form}: {message}"));
             let command = format!("{command} < {name} > changed && mv changed {name}");
-            run(Command::new("sh").args(["-c", &command]), directory).expect("the advice can be followed");
+            run(launch::command("sh").args(["-c", &command]), directory).expect("the advice can be followed");
             keva(directory, words)
         });
         let result = result.map(|text| text.replace(|sign: char| sign.is_ascii_digit(), ""));
@@ -118,8 +117,8 @@ fn patterns_in_rights_get_a_hint() {
     let scratch = scratch();
     let (directory, hint) = (scratch.path(), "write 'app/' for all keys that begin with it");
     // The hint goes to standard error.
-    let script = "\"$0\" token --config-file keva.toml web web.access --read 'app/*' 2>&1";
-    let said = run(Command::new("sh").args(["-c", script, env!("CARGO_BIN_EXE_keva")]), directory);
+    let script = "keva token --config-file keva.toml web web.access --read 'app/*' 2>&1";
+    let said = run(launch::command("sh").args(["-c", script]), directory);
     assert!(said.as_ref().is_ok_and(|text| text.contains(hint)), "{said:?}");
     write(directory.join("keva.toml"), format!("{CONFIG}[anonymous]\nread = ['app/*']\n"));
     let said = keva(directory, CHECK_CONFIG);
@@ -180,6 +179,9 @@ fn advice_for_a_line_works() {
 fn certificates_and_keys_are_checked_before_the_start() {
     let scratch = scratch();
     let directory = scratch.path();
+    // The node binds its ports before it finds some of these faults.
+    let address = LoopbackAddress::take();
+    write(directory.join("keva.toml"), CONFIG.replace("127.0.0.1", &address.ip().to_string()));
     let [certificate, key] = ["own.pem", "own.key"].map(|name| read(directory.join(name)));
     let der = |pem: &str| {
         let lines = pem.lines().filter(|line| !line.starts_with('-'));
@@ -216,7 +218,7 @@ fn certificates_and_keys_are_checked_before_the_start() {
         assert_eq!(keva(directory, NODE), Err(message.clone()), "the node says the same");
         if message.contains("binary") && has_openssl {
             let command = advised(&message, "run ").expect("it names a command");
-            run(Command::new("sh").args(["-c", command]), directory).expect("the advice can be followed");
+            run(launch::command("sh").args(["-c", command]), directory).expect("the advice can be followed");
             fs::rename(directory.join(format!("{name}.pem")), directory.join(name)).expect("it was made");
             keva(directory, CHECK_CONFIG).expect("the advice works");
         }
@@ -260,12 +262,8 @@ fn shell_syntax_in_variables_is_explained() {
     let scratch = scratch();
     let directory = scratch.path();
     let check = |variable: &str, value: &str| {
-        let mut command = Command::new("env");
-        command.args([
-            "KEVA_NODE_IDENTITY=host1",
-            &format!("{variable}={value}"),
-            env!("CARGO_BIN_EXE_keva"),
-        ]);
+        let mut command = launch::keva();
+        command.env("KEVA_NODE_IDENTITY", "host1").env(variable, value);
         command.args(["check-config", "--config-file", "keva.toml"]);
         run(command.env("HOME", directory), directory)
     };

@@ -124,8 +124,8 @@ fn edits_apply_to_the_current_value() {
     write(caller.directory.join("go"), "");
     assert_eq!(shell.run(&["get", "n"]), "new\n");
     // Another client always writes first.
-    let overtaken = "\"$0\" put n \"$$\"; echo mine";
-    let words = ["edit", "n", "--timeout", "3s", "--", "sh", "-c", overtaken, env!("CARGO_BIN_EXE_keva")];
+    let overtaken = "keva put n \"$$\"; echo mine";
+    let words = ["edit", "n", "--timeout", "3s", "--", "sh", "-c", overtaken];
     caller.check(&words, 1, "", "other clients keep changing the key");
     // After a failure, the typed text is kept in a file. No file is left if the editor could not start.
     let caller = Caller::new(&cluster, "drafts");

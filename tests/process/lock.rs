@@ -18,6 +18,7 @@ use crate::signals::has_handlers;
 use support::caller::{Caller, Running, check_end, runs};
 use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, report, wait_until};
 use support::http_message::take_answer;
+use support::launch;
 
 /// Short enough that a test can wait for a renewal, and long enough to survive a stall of the machine for some seconds.
 const TTL: &str = "15s";
@@ -166,15 +167,9 @@ fn daemons_outlive_later_commands() {
 #[test]
 fn ignored_signals_stay_ignored() {
     let (_cluster, caller) = start();
-    let keva = env!("CARGO_BIN_EXE_keva");
-    let script = format!(
-        "trap '' HUP; exec {keva} lock nohup -- sh -c 'echo x > ready; until test -e go; do sleep 0.01; done; echo done'"
-    );
-    let mut command = Command::new("setsid");
-    command
-        .args(["sh", "-c", &script])
-        .env("KEVA_ENDPOINT", &caller.endpoints)
-        .current_dir(&caller.directory);
+    let script = "trap '' HUP; exec keva lock nohup -- sh -c 'echo x > ready; until test -e go; do sleep 0.01; done; echo done'";
+    let mut command = launch::command("setsid");
+    command.args(["sh", "-c", script]).env("KEVA_ENDPOINT", &caller.endpoints).current_dir(&caller.directory);
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let child = Running(command.spawn().expect("it starts"));
     caller.wait_file("ready");
@@ -198,7 +193,7 @@ fn a_lost_lock_ends_the_command() {
     assert_eq!(caller.ask("GET", "/v1/storage/key/lost", "").1, "thief");
 
     // If the command exits before the loss is noticed, the release notices it.
-    let delete = ["lock", "short", "--ttl", "10m", "--", env!("CARGO_BIN_EXE_keva"), "delete", "short"];
+    let delete = ["lock", "short", "--ttl", "10m", "--", "keva", "delete", "short"];
     let (code, _, errors) = caller.start(&delete).end();
     assert_eq!(code, Some(125));
     assert!(
@@ -374,8 +369,8 @@ fn processes_that_cannot_be_killed_are_reported() {
         );
     }
     let script = "echo x > begun; exec setpriv --reuid 65534 sh -c 'until test -e go; do sleep 0.01; done'";
-    let mut command = Command::new("setpriv");
-    command.args(without).args(["setsid", env!("CARGO_BIN_EXE_keva")]);
+    let mut command = launch::command("setpriv");
+    command.args(without).args(["setsid", "keva"]);
     command.args(["lock", "foreign", "--ttl", TTL, "--", "sh", "-c", script]);
     command.env("KEVA_ENDPOINT", &caller.endpoints).current_dir(&caller.directory);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());

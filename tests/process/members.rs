@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Command;
 
 use serde_json::json;
 
@@ -10,6 +9,7 @@ use crate::program::{append_config, change_config, read, save_directory, write};
 use support::cluster::{Cluster, ClusterOptions, wait_for, wait_until};
 use support::disks::{empty_directory, file_names, flip_bit, get, put, stop, wait_said, write_some};
 use support::http_client::HttpClient;
+use support::launch;
 use support::loopback::LoopbackAddress;
 use support::node_process::NodeProcess;
 use support::workload::{Writer, assert_all_there};
@@ -48,7 +48,7 @@ fn remove(endpoint: SocketAddr, name: &str) -> (Option<i32>, String) {
 }
 
 fn run(arguments: &[&str]) -> (Option<i32>, String) {
-    let output = Command::new(NodeProcess::program()).args(arguments).output().expect("the program starts");
+    let output = launch::keva().args(arguments).output().expect("the program starts");
     let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");
     (output.status.code(), text)
 }

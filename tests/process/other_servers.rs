@@ -14,6 +14,7 @@ use crate::program::{outcome, read, read_request, write};
 use support::caller::Running;
 use support::cluster::{Cluster, ClusterOptions, wait_until};
 use support::disks::stop;
+use support::launch;
 use support::node_process::NodeProcess;
 
 const FUNCTION: &str = r#"keva() { "$KEVA" --timeout "$TIMEOUT" "$@"; }"#;
@@ -83,11 +84,11 @@ impl Site {
 
     /// Without `KEVA_ENDPOINT`, it takes the nodes of root.access, and the cluster of the cache.
     fn shell(&self, script: &str) -> Command {
-        let mut command = Command::new("sh");
+        let mut command = launch::command("sh");
         command.args(["-ec", &format!("{FUNCTION}\n{script}")]);
-        command.current_dir(self.cluster.directory()).stdin(Stdio::null()).env_clear();
-        command.env("PATH", std::env::var_os("PATH").expect("it is set")).env("TMPDIR", self.path(""));
-        command.env("KEVA", NodeProcess::program()).env("TIMEOUT", "4m");
+        command.current_dir(self.cluster.directory()).stdin(Stdio::null());
+        command.env("TMPDIR", self.path(""));
+        command.env("TIMEOUT", "4m").env_remove("KEVA_ENDPOINT");
         command.env("KEVA_ACCESS_FILE", "root.access").env("XDG_CACHE_HOME", self.path("cache"));
         command.env("DIRECT", format!("--endpoint {}", self.node()));
         command

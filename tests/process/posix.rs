@@ -8,6 +8,7 @@ use crate::program::write;
 use crate::signals::{at_a_terminal, send};
 use support::caller::{Caller, Running, runs};
 use support::cluster::{Cluster, report, wait_until};
+use support::launch;
 
 /// It outlives SIGTERM, so that only a search for it can end it.
 const WORKER: &str = "trap '' TERM HUP; echo $$ > worker; exec sleep 600 > /dev/null 2>&1";
@@ -85,8 +86,8 @@ fn a_hanging_list_does_not_keep_known_processes_alive() {
     write(caller.directory.join("ps"), ps.replace("DIRECTORY", &caller.directory.to_string_lossy()));
     let script = "cp /bin/ps real-ps && chmod +x ps && mount --bind ps /bin/ps && exec setsid \"$0\" \"$@\"";
     write(caller.directory.join("job"), "trap '' TERM; setsid sh work & echo $$ > command; exec sleep 600");
-    let mut command = Command::new("unshare");
-    command.args(["--mount", "sh", "-c", script]).arg(support::built::program()).args(LOCK);
+    let mut command = launch::command("unshare");
+    command.args(["--mount", "sh", "-c", script]).arg(launch::program()).args(LOCK);
     command.env("KEVA_ENDPOINT", &caller.endpoints).current_dir(&caller.directory).stderr(Stdio::null());
     let running = Running(command.spawn().expect("it starts"));
 

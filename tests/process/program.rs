@@ -8,15 +8,12 @@ use std::process::{Command, Stdio};
 use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 
 use support::cluster::Cluster;
-use support::node_process::NodeProcess;
+use support::launch;
 
-/// The program in `directory`, without the `KEVA_` variables and the cache of the user who runs the tests.
+/// The program in `directory`, without a cache, so that no call depends on an earlier one.
 pub(crate) fn keva(directory: &Path) -> Command {
-    let mut command = Command::new(NodeProcess::program());
+    let mut command = launch::keva();
     command.current_dir(directory).stdin(Stdio::null()).env("XDG_CACHE_HOME", "/dev/null");
-    for (variable, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("KEVA_")) {
-        command.env_remove(variable);
-    }
     command
 }
 

@@ -19,6 +19,7 @@ use keva::help;
 use support::cluster::{Cluster, report, wait_for};
 use support::http_client::HttpClient;
 use support::http_message::Answer;
+use support::launch;
 use support::loopback::LoopbackAddress;
 use support::node_process::NodeProcess;
 use support::relay::Relays;
@@ -91,7 +92,7 @@ fn examples_in(lines: &[&str]) -> Vec<Example> {
 }
 
 fn shell(shell: &[&str], script: &str, directory: &Path) -> Output {
-    let mut command = Command::new(shell[0]);
+    let mut command = launch::command(shell[0]);
     command.args(&shell[1..]).arg("-c").arg(script).current_dir(directory).output().expect("the shell runs")
 }
 
@@ -136,8 +137,7 @@ fn execute(
     directory: &Path,
     addresses: &[(String, String)],
 ) {
-    let programs = Path::new(env!("CARGO_BIN_EXE_keva")).parent().expect("a file has a directory");
-    let mut script = format!("exec 2>errors\nPATH='{}':$PATH\n{preamble}\n", programs.display());
+    let mut script = format!("exec 2>errors\n{preamble}\n");
     for (number, example) in examples.iter().enumerate() {
         script.push_str(&format!("echo '#{number}'\necho '#{number}' >&2\n{}\necho\n", example.command));
     }
@@ -194,7 +194,7 @@ fn strangers_get_nothing_as_the_readme_says() {
         if block[0].starts_with("$ keva access add root --secret-file") {
             let _ = std::fs::remove_file(scratch.path().join("root.access"));
         }
-        execute(&examples_in(&block), &["bash"], "", scratch.path(), &meant);
+        execute(&examples_in(&block), &["bash"], "unset KEVA_ENDPOINT", scratch.path(), &meant);
         for node in &mut nodes {
             if node.is_running() {
                 node.terminate();
@@ -483,8 +483,7 @@ fn the_demo_runs() {
     assert!(commands.contains(&"scripts/cluster.sh demo"), "the README shows the demo");
     assert!(commands.contains(&"scripts/check.sh short"), "the README shows the check");
     let address = LoopbackAddress::take();
-    let keva = env!("CARGO_BIN_EXE_keva");
-    let script = format!("KEVA_BIN='{keva}' scripts/cluster.sh demo --address {}", address.ip());
+    let script = format!("KEVA_BIN=$KEVA scripts/cluster.sh demo --address {}", address.ip());
     let output = shell(&["bash"], &script, Path::new(env!("CARGO_MANIFEST_DIR")));
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{text}\n{}", String::from_utf8_lossy(&output.stderr));

@@ -5,7 +5,7 @@
 
 use std::io::Write as _;
 use std::net::SocketAddr;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use rustix::process::Signal;
 
@@ -13,7 +13,7 @@ use crate::metrics::metrics;
 use crate::readme::{block_with, command_with};
 use support::caller::{Caller, Running, check_end};
 use support::cluster::{Cluster, wait_for, wait_until};
-use support::node_process::NodeProcess;
+use support::launch;
 
 const KEYS: &str = "/v1/storage/key";
 
@@ -37,11 +37,11 @@ fn replaced(text: &str, from: &str, to: &str) -> String {
     text.replace(from, to)
 }
 
-/// Starts a script in the caller's directory. `$keva` is the program.
+/// Starts a script in the caller's directory.
 fn spawn(caller: &Caller, script: &str) -> Running {
-    let mut command = Command::new("setsid");
+    let mut command = launch::command("setsid");
     command.args(["sh", "-c", script]).current_dir(&caller.directory);
-    command.env("keva", NodeProcess::program()).env("KEVA_ENDPOINT", &caller.endpoints);
+    command.env("KEVA_ENDPOINT", &caller.endpoints);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     Running(command.spawn().expect("the shell starts"))
 }
@@ -208,7 +208,7 @@ fn a_frozen_server_leaves_the_list_and_returns() {
     let (_cluster, caller) = start(1);
     let mut server = Cluster::start(1);
     let command = block_with("sh", "keva hold web/host1 192.0.2.7:80 --check").join("\n");
-    let command = replaced(&command, "keva hold", "exec \"$keva\" hold");
+    let command = replaced(&command, "keva hold", "exec keva hold");
     let command = replaced(&command, "--check", "--ttl 1s --check");
     let command = replaced(&command, "localhost", &format!("{}/livez", server.client_address(0)));
     let command = replaced(&command, "nginx -g 'daemon off;'", "cat");

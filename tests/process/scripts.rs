@@ -5,14 +5,15 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use crate::program::{read, write};
+use support::launch;
 use support::loopback::LoopbackAddress;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
 fn script(name: &str) -> Command {
-    let mut command = Command::new("bash");
+    let mut command = launch::command("bash");
     command.arg(format!("{ROOT}/scripts/{name}")).stdin(Stdio::null());
-    command.env("KEVA_BIN", env!("CARGO_BIN_EXE_keva"));
+    command.env("KEVA_BIN", launch::program());
     command
 }
 
@@ -92,7 +93,9 @@ fn cluster_leaves_other_directories_alone() {
     let scratch = tempfile::tempdir().expect("a scratch directory");
     let file = scratch.path().join("precious");
     write(&file, "mine");
-    assert_fails(cluster(scratch.path()).arg("up"), 1, "is not empty and has no cluster");
+    let address = LoopbackAddress::take();
+    let up = ["--address", &address.ip().to_string(), "up"];
+    assert_fails(cluster(scratch.path()).args(up), 1, "is not empty and has no cluster");
     assert_fails(cluster(scratch.path()).arg("down"), 1, "no cluster in");
     assert!(file.exists());
 }

@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::PermissionsExt as _;
-use std::process::{Command, Output};
+use std::process::Output;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -13,13 +13,13 @@ use crate::metrics::metrics;
 use crate::program::{change_config, read, write};
 use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, PATIENCE, report, wait_for, wait_until};
 use support::disks::{stop, wait_said};
-use support::node_process::NodeProcess;
+use support::launch;
 use support::workload::Writer;
 
 pub(crate) const SETTINGS: &str = "secret_file = 'keva.secret'\n";
 
 fn keva(cluster: &Cluster, words: &[&str]) -> Output {
-    let mut command = Command::new(NodeProcess::program());
+    let mut command = launch::keva();
     command.args(words).current_dir(cluster.directory()).output().expect("start the program")
 }
 
@@ -300,10 +300,9 @@ fn browse(cluster: &Cluster, credentials: &str, home: &str, trusts: bool) -> Str
         fi
         timeout 60 chromium --headless --no-sandbox --disable-gpu --dump-dom "$URL""#;
     let directory = cluster.directory();
-    let output = Command::new("sh")
+    let output = launch::command("sh")
         .args(["-c", script])
         .env("HOME", directory.join(home))
-        .env("KEVA", NodeProcess::program())
         .env("CERTUTIL", "timeout 20 certutil")
         .env("TRUSTS", trusts.to_string())
         .env("URL", format!("https://{credentials}{}/v1/storage/key/page", cluster.client_address(0)))

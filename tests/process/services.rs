@@ -10,6 +10,7 @@ use crate::signals::{at_a_terminal, send};
 use crate::wrappers::{idle_family, signal_each};
 use support::caller::{Caller, Running, check_end, runs};
 use support::cluster::{Cluster, ClusterOptions, report, wait_until};
+use support::launch;
 
 /// After SIGTERM, it runs until the file `go` exists.
 const SLOW_STOP: &str = "exec 2> /dev/null; trap 'echo x > stopping' TERM; echo $$ > pid; \
@@ -83,9 +84,8 @@ fn an_outer_lock_adds_no_signal_to_that_of_an_inner_one() {
     let (_cluster, caller) = start();
     write(caller.directory.join("slow"), SLOW_STOP.replace("x > stopping", "x >> stopping"));
     write(caller.directory.join("other"), SERVER.replace("pid", "other.pid"));
-    let keva = env!("CARGO_BIN_EXE_keva");
-    let script = format!("((sh other; true); true) & '{keva}' lock inner --ttl 10h -- sh slow; true");
-    let outer = start_logged(&caller, "lock seat --ttl 10h", &script);
+    let script = "((sh other; true); true) & keva lock inner --ttl 10h -- sh slow; true";
+    let outer = start_logged(&caller, "lock seat --ttl 10h", script);
     let other = caller.wait_file("other.pid");
     caller.wait_file("pid");
     caller.ask("DELETE", "/v1/storage/key/inner", "");
@@ -101,9 +101,8 @@ fn an_outer_lock_adds_no_signal_to_that_of_an_inner_one() {
 #[test]
 fn a_daemon_that_an_inner_keva_leaves_behind_gets_its_signal() {
     let (_cluster, caller) = start();
-    let keva = env!("CARGO_BIN_EXE_keva");
-    let script = format!("sh slow & exec '{keva}' hold inner x -- sh -c 'echo x > started; exec sleep 600'");
-    let lock = start_logged(&caller, "lock seat", &script);
+    let script = "sh slow & exec keva hold inner x -- sh -c 'echo x > started; exec sleep 600'";
+    let lock = start_logged(&caller, "lock seat", script);
     caller.wait_file("pid");
     caller.wait_file("started");
     idle_family(&lock);
@@ -193,9 +192,8 @@ fn a_signal_ends_the_wait_for_a_release() {
 #[test]
 fn a_daemon_outlives_a_normal_exit_but_not_an_outer_lock() {
     let (_cluster, caller) = start();
-    let keva = env!("CARGO_BIN_EXE_keva");
-    let script = format!("'{keva}' lock inner -- setsid -f sh slow; echo x > done; exec sleep 600");
-    let outer = start_logged(&caller, "lock seat", &script);
+    let script = "keva lock inner -- setsid -f sh slow; echo x > done; exec sleep 600";
+    let outer = start_logged(&caller, "lock seat", script);
     let pid = caller.wait_file("pid");
     caller.wait_file("done");
     send(&pid, Signal::TERM);
@@ -320,11 +318,10 @@ fn holders_do_not_use_up_the_connections_of_a_node() {
 /// A wrapper that finds no `/proc`, and has no terminal. `None` if this host has no mount namespaces.
 fn without_proc(caller: &Caller, script: &str) -> Option<Command> {
     let unshare = |script: &str| {
-        let mut command = Command::new("setsid");
+        let mut command = launch::command("setsid");
         command.args(["unshare", "--map-root-user", "--mount", "sh", "-c"]);
         command.arg(format!("mount -t tmpfs none /proc && {script}")).current_dir(&caller.directory);
-        command.env("KEVA", support::built::program()).env("KEVA_ENDPOINT", &caller.endpoints);
-        command.env_remove("KEVA_ACCESS_FILE");
+        command.env("KEVA_ENDPOINT", &caller.endpoints);
         command
     };
     if !unshare("true").status().is_ok_and(|status| status.success()) {

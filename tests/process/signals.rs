@@ -12,6 +12,7 @@ use crate::program::write;
 use support::caller::{Caller, Running, check_end, runs};
 use support::cluster::{Cluster, ClusterOptions, report, wait_for, wait_until};
 use support::disks::wait_said;
+use support::launch;
 
 pub(crate) fn send(pid: &str, signal: Signal) {
     let pid = pid.trim().parse().ok().and_then(Pid::from_raw).expect("a number");
@@ -20,8 +21,8 @@ pub(crate) fn send(pid: &str, signal: Signal) {
 
 /// Runs a shell script with the program as `$KEVA`, at a terminal of its own.
 pub(crate) fn at_a_terminal(caller: &Caller, script: &str) -> Running {
-    let mut command = Command::new("script");
-    command.args(["-qec", script, "/dev/null"]).env("KEVA", env!("CARGO_BIN_EXE_keva"));
+    let mut command = launch::command("script");
+    command.args(["-qec", script, "/dev/null"]);
     command.env("KEVA_ENDPOINT", &caller.endpoints).env("SHELL", "/bin/sh").current_dir(&caller.directory);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     Running(command.spawn().expect("util-linux is there"))
@@ -94,8 +95,8 @@ fn as_process_1_of_a_container() {
     let caller = Caller::new(&cluster, "container");
     assert_eq!(caller.ask("PUT", "/v1/storage/key/busy", "me").0, 200);
     let start = |words: &[&str]| {
-        let mut command = Command::new("unshare");
-        command.args(container).args(["--kill-child", env!("CARGO_BIN_EXE_keva")]).args(words);
+        let mut command = launch::command("unshare");
+        command.args(container).args(["--kill-child", "keva"]).args(words);
         command.env("KEVA_ENDPOINT", &caller.endpoints).current_dir(&caller.directory);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let child = Running(command.spawn().expect("it starts"));

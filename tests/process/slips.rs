@@ -14,7 +14,7 @@ use crate::access::{bearer, succeed};
 use crate::program::outcome;
 use crate::secrets::create;
 use support::cluster::{Cluster, ClusterOptions, report};
-use support::node_process::NodeProcess;
+use support::launch;
 
 const SETTINGS: &str = "secret_file = 'keva.secret'\n[anonymous]\nread = ['site/']\n";
 /// Each row begins with these keys. Their value is `precious`.
@@ -122,11 +122,9 @@ fn reset_keys(cluster: &Cluster) {
 }
 
 fn shell(cluster: &Cluster, directory: &Path, script: &str) -> Command {
-    let mut command = Command::new("setsid");
+    let mut command = launch::command("setsid");
     command.args(["sh", "-ec", &format!("{}\n{script}", include_str!("slips/helpers.sh"))]);
-    command.current_dir(directory).stdin(Stdio::null()).env_clear();
-    command.env("PATH", std::env::var_os("PATH").expect("it is set"));
-    command.env("KEVA", NodeProcess::program());
+    command.current_dir(directory).stdin(Stdio::null());
     command.env("KEVA_ENDPOINT", cluster.client_address(0).to_string());
     command.env("KEVA_ACCESS_FILE", cluster.directory().join("root.access"));
     command

@@ -11,6 +11,7 @@ use crate::services::{exit_code, is_held};
 use crate::signals::{at_a_terminal, send};
 use support::caller::{Caller, Running, runs};
 use support::cluster::{Cluster, report, wait_until};
+use support::launch;
 
 const START: &str = "echo x > running; exec sleep 600";
 /// It fails while the file `broken` exists.
@@ -201,15 +202,8 @@ fn a_sick_process_of_another_user_needs_the_capability() {
         return report("SKIPPED: a sick process of another user, which needs root");
     }
     let start_with = |capability: &str| {
-        let mut command = Command::new("setpriv");
-        command.args([
-            "--bounding-set",
-            capability,
-            "--inh-caps",
-            capability,
-            "setsid",
-            env!("CARGO_BIN_EXE_keva"),
-        ]);
+        let mut command = launch::command("setpriv");
+        command.args(["--bounding-set", capability, "--inh-caps", capability, "setsid", "keva"]);
         command
             .args("lock seat --ttl 10h --grace 0s --check-start 0s --check-interval 50ms --check".split(' '));
         command.args(["test ! -s pid || test $(stat -c %u /proc/$(cat pid)) = 0", "--", "sh", "-c"]);

@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use keva::raft::members::LEVEL;
 use keva::replica::recover::read_state;
@@ -15,8 +14,9 @@ use keva::storage::{DataDir, salvage};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
+use crate::program::outcome;
 use support::cluster::{Cluster, ClusterOptions};
-use support::node_process::NodeProcess;
+use support::launch;
 
 /// So many zeros in a row are not kept.
 const ZEROS: usize = 64;
@@ -107,12 +107,8 @@ fn assert_same(old: &str, new: &str, more_ms: u64) {
     }
 }
 
-/// Runs a command without any variable of Keva's. Returns its exit code, and what it says on both outputs.
 fn keva(words: &[&str]) -> (i32, String, String) {
-    let mut command = Command::new(NodeProcess::program());
-    let output = command.args(words).env_remove("KEVA_ENDPOINT").output().expect("the program starts");
-    let text = |bytes| String::from_utf8(bytes).expect("text");
-    (output.status.code().expect("no signal ends it"), text(output.stdout), text(output.stderr))
+    outcome(launch::keva().args(words))
 }
 
 fn text(path: &Path) -> &str {

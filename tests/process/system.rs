@@ -12,6 +12,7 @@ use crate::program::write;
 use crate::secrets::{SETTINGS, create};
 use support::cluster::{Cluster, ClusterOptions, report, wait_for, wait_until};
 use support::failover::wait_acknowledged;
+use support::launch;
 use support::workload::{Writer, assert_all_there, assert_none_there, write_once};
 
 /// Set for the copy of this program that runs inside a network namespace.
@@ -19,14 +20,14 @@ const INSIDE: &str = "NETWORK_TEST_INSIDE";
 
 /// Runs a command and says whether it succeeded.
 fn succeeds(words: &[&str]) -> bool {
-    let mut command = Command::new(words[0]);
+    let mut command = launch::command(words[0]);
     command.args(&words[1..]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command.status().is_ok_and(|status| status.success())
 }
 
 /// Runs a command that must succeed.
 fn run(words: &[&str]) {
-    let output = Command::new(words[0]).args(&words[1..]).stdin(Stdio::null()).output();
+    let output = launch::command(words[0]).args(&words[1..]).stdin(Stdio::null()).output();
     let output = output.unwrap_or_else(|error| panic!("{words:?}: {error}"));
     assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
 }
@@ -144,7 +145,7 @@ fn new_files_have_durable_names() {
         let watch = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC).expect("a watch");
         let names = WatchFlags::CREATE | WatchFlags::MOVED_TO;
         inotify::add_watch(&watch, &directory, names | WatchFlags::OPEN).expect("the directory is there");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_keva"));
+        let mut command = launch::keva();
         command.args(words).env("KEVA_ENDPOINT", &endpoint).current_dir(&directory);
         assert!(command.output().expect("it runs").status.success(), "{words:?}");
         let (mut buffer, mut is_synced) = ([MaybeUninit::uninit(); 4096], false);
@@ -176,7 +177,7 @@ fn the_wildcard_of_ipv6_takes_ipv4() {
              curl -sS -o /dev/null http://127.0.0.1:8380/livez; code=$?
          kill $node; exit $code",
         scratch.path().display(),
-        env!("CARGO_BIN_EXE_keva")
+        "keva"
     );
     run(&[&inside[..], &[&script]].concat());
 }

@@ -14,7 +14,7 @@ use keva::secrets::certificate::{authority_pem, server_certificate};
 use crate::program::{read, write};
 use support::cluster::{Cluster, ClusterOptions};
 use support::http_client::Connection;
-use support::node_process::NodeProcess;
+use support::launch;
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef\n";
 /// The public key pin of every node that has this secret.
@@ -34,7 +34,7 @@ fn start(limits: &str, access: &str, files: &[(&str, &str)]) -> Cluster {
     let file = directory.join("keva.toml");
     let text = read(&file);
     write(&file, text.replace("[access]", &format!("[access]\n{access}")));
-    let authority = Command::new(NodeProcess::program()).arg("ca").arg("--config-file").arg(&file).output();
+    let authority = launch::keva().arg("ca").arg("--config-file").arg(&file).output();
     write(directory.join("ca.pem"), authority.expect("it runs").stdout);
     cluster.start_node(0);
     cluster
@@ -42,7 +42,7 @@ fn start(limits: &str, access: &str, files: &[(&str, &str)]) -> Cluster {
 
 /// A curl command that trusts the certificate authority in the cluster's `ca.pem`.
 fn curl(cluster: &Cluster, words: &[&str]) -> Command {
-    let mut command = Command::new("curl");
+    let mut command = launch::command("curl");
     command
         .current_dir(cluster.directory())
         .args(["-sS", "--max-time", "240", "--cacert", "ca.pem"])
@@ -106,7 +106,7 @@ fn client_commands_verify_the_certificate() {
     cluster.client(0).ask("PUT", "/v1/storage/key/a", &[], b"hello");
     let endpoint = format!("https://{}", cluster.client_address(0));
     let get = |authorities: &Path| {
-        let mut command = Command::new(NodeProcess::program());
+        let mut command = launch::keva();
         command.args(["get", "a", "--timeout", "5s", "--endpoint", &endpoint]);
         command.env("SSL_CERT_FILE", authorities).output().expect("it runs")
     };
@@ -122,7 +122,7 @@ fn client_commands_verify_the_certificate() {
 fn a_token_goes_only_to_the_node() {
     let cluster = start("", "", &[]);
     let keva = |words: &[&str]| {
-        let mut command = Command::new(NodeProcess::program());
+        let mut command = launch::keva();
         command.current_dir(cluster.directory()).args(words).env("SSL_CERT_FILE", "ca.pem");
         command.output().expect("it runs")
     };

@@ -13,7 +13,7 @@ use std::fs::File;
 use std::os::unix::fs::symlink;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
@@ -22,7 +22,7 @@ use crate::commands::Shell;
 use crate::history::assert_history_needs_upgrade;
 use support::cluster::{Cluster, ClusterOptions, wait_for};
 use support::disks::stop;
-use support::node_process::NodeProcess;
+use support::launch;
 use support::workload::{Writer, assert_all_there};
 
 /// The nodes share a secret, and clients need not show one.
@@ -122,7 +122,7 @@ fn start(cluster: &Cluster, program: &Path, name: &str, first: usize, script: &s
     symlink(program, directory.join("keva")).expect("a new link");
     let nodes =
         (0..cluster.len()).map(|node| cluster.client_address((first + node) % cluster.len()).to_string());
-    let mut command = Command::new("sh");
+    let mut command = launch::command("sh");
     command.process_group(0);
     command.args(["-euc", &format!("{EXPECT}\n{script}"), name]).current_dir(&directory);
     command.env("PATH", format!("{}:{}", directory.display(), std::env::var("PATH").expect("there is one")));
@@ -174,7 +174,7 @@ fn older_program() -> PathBuf {
 /// Whether the older program stores tokens in the cluster. c0db91e does not.
 #[cfg(feature = "tls")]
 fn older_has_tokens() -> bool {
-    Command::new(older_program()).args(["access", "--help"]).output().expect("it starts").status.success()
+    launch::command(older_program()).args(["access", "--help"]).output().expect("it starts").status.success()
 }
 
 #[cfg(feature = "tls")]
@@ -189,7 +189,9 @@ fn switch(cluster: &mut Cluster, nodes: &[usize], program: &Path) {
 fn start_older_nodes(settings: &str) -> Cluster {
     let mut cluster = Cluster::create(&ClusterOptions::new(3).settings(settings));
     let secret = cluster.directory().join("keva.secret");
-    assert!(Command::new(older_program()).arg("secret").arg(secret).status().expect("it starts").success());
+    assert!(
+        launch::command(older_program()).arg("secret").arg(secret).status().expect("it starts").success()
+    );
     (0..3).for_each(|node| cluster.node(node).set_program(&older_program()));
     cluster.start_all();
     cluster
@@ -200,7 +202,7 @@ fn start_older_nodes(settings: &str) -> Cluster {
 #[test]
 #[ignore = "scripts/check.sh upgrade builds the older program"]
 fn nodes_are_upgraded_one_by_one_and_go_back() {
-    let (older, today) = (older_program(), NodeProcess::program());
+    let (older, today) = (older_program(), launch::program());
     let mut cluster = start_older_nodes(SETTINGS);
     #[cfg(feature = "tls")]
     if older_has_tokens() {
@@ -299,7 +301,7 @@ fn tokens_work_in_a_mixed_cluster() {
     use support::disks::{SMALL_FILES, empty_directory, file_names, put};
     use support::failover::make_leader;
 
-    let programs = [older_program(), NodeProcess::program()];
+    let programs = [older_program(), launch::program()];
     let mut cluster = start_older_nodes(&format!("{SETTINGS}{SMALL_FILES}"));
     switch(&mut cluster, &[1], &programs[1]);
 
@@ -357,7 +359,7 @@ fn nodes_can_go_back_until_the_first_token_is_added() {
     use crate::access::{assert_fails, succeed};
     use support::disks::{SMALL_FILES, file_names, wait_said, write_some};
 
-    let (older, today) = (older_program(), NodeProcess::program());
+    let (older, today) = (older_program(), launch::program());
     let mut cluster = start_older_nodes(&format!("{SETTINGS}{SMALL_FILES}"));
     assert_fails(&cluster, "access add web", 1, "update the nodes");
     switch(&mut cluster, &[2], &today);

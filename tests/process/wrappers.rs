@@ -108,7 +108,6 @@ impl Case {
         write(caller.directory.join("program"), PROGRAM);
         write(caller.directory.join("service"), script);
         make_pipe(caller.directory.join("silent"));
-        std::os::unix::fs::symlink(support::built::program(), caller.directory.join("keva")).expect("a link");
 
         // The long TTL has no renewal before the test times out.
         let ttl = if ending == Ending::Outage { "30s" } else { "10h" };
@@ -121,7 +120,7 @@ impl Case {
                 Wrapper::EnvRestart => String::from("env app/ --restart"),
                 Wrapper::Env => String::from("env app/"),
             };
-            line += &format!("./keva {words} -- ");
+            line += &format!("keva {words} -- ");
         }
         line += "sh service";
 

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::cluster::wait_until;
+use super::launch;
 
 /// A browser with one page. Dropping it ends the process.
 #[derive(Debug)]
@@ -30,7 +31,7 @@ impl Browser {
         let script = "exec chromium --headless --no-sandbox --disable-gpu --remote-debugging-pipe \
                       --window-size=1400,900 --ignore-certificate-errors \
                       --user-data-dir=\"$HOME\" about:blank 3<&0 4>&1 >/dev/null 2>&1";
-        let mut process = Command::new("sh")
+        let mut process = launch::command("sh")
             .args(["-c", script])
             .env("HOME", home.path())
             .stdin(Stdio::piped())

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 /// The `keva` program that was built with the tests.
-pub fn program() -> PathBuf {
+pub(crate) fn program() -> PathBuf {
     // Cargo sets the variable when it runs a test. Scripts that run one directly find it in PROFILE/deps.
     let beside_deps = || {
         let test = std::env::current_exe().expect("a test knows its own path");

@@ -9,6 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::cluster::{Cluster, wait_for, wait_until};
 use super::http_client::HttpClient;
+use super::launch;
 
 /// Calls client commands: it knows the nodes of a cluster, and has a directory of its own.
 pub struct Caller {
@@ -28,8 +29,8 @@ impl Caller {
 
     /// The program with these arguments. It has no terminal, even if the tests have one.
     pub fn keva(&self, words: &[&str]) -> Command {
-        let mut command = Command::new("setsid");
-        command.arg(crate::built::program()).args(words);
+        let mut command = launch::command("setsid");
+        command.arg(launch::program()).args(words);
         command.env("KEVA_ENDPOINT", &self.endpoints).current_dir(&self.directory);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command

@@ -1,13 +1,13 @@
 //! Helpers that change and inspect the working directories of real nodes.
 
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 use std::time::Instant;
 
 use super::cluster::{Cluster, wait_for};
 use super::http_client::HttpClient;
 use super::http_message::Answer;
-use super::node_process::NodeProcess;
+use super::launch;
 use super::workload::{Acknowledged, write_once};
 
 /// Small files, so that little data makes many of them.
@@ -85,7 +85,7 @@ pub fn flip_bit(directory: &Path, needle: &str) -> (String, usize) {
 
 /// What `keva check` says of a directory, and its exit code.
 pub fn check(directory: &Path) -> (Option<i32>, String) {
-    let output: Output = Command::new(NodeProcess::program())
+    let output: Output = launch::keva()
         .args(["check", "--verbose", "--working-directory"])
         .arg(directory)
         .output()

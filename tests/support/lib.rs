@@ -19,6 +19,7 @@ pub mod http;
 pub mod http_client;
 pub mod http_connection;
 pub mod http_message;
+pub mod launch;
 pub mod level_1;
 pub mod linearizability;
 pub mod lone_node;

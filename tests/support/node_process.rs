@@ -5,7 +5,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, ExitStatus, Stdio};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Once};
 use std::time::Instant;
@@ -15,6 +15,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT};
 use signal_hook::flag::register_conditional_default;
 
 use super::cluster::wait_for;
+use super::launch;
 
 /// Bytes from the end of a log that are shown when a test fails.
 const LOG_TAIL_BYTES: u64 = 6_000;
@@ -45,17 +46,12 @@ impl NodeProcess {
             config_file: config_file.to_owned(),
             working_directory: working_directory.to_owned(),
             log_file: log_file.to_owned(),
-            program: NodeProcess::program(),
+            program: launch::program(),
             launcher: Vec::new(),
             child: None,
             created: Instant::now(),
             starts: 0,
         }
-    }
-
-    /// The program under test: the one in `KEVA_BIN`, or the one that was built with the tests.
-    pub fn program() -> PathBuf {
-        std::env::var_os("KEVA_BIN").map_or_else(crate::built::program, PathBuf::from)
     }
 
     /// Starts the process. It may still refuse to run: see [`NodeProcess::wait_exit`].
@@ -65,11 +61,8 @@ impl NodeProcess {
         let log =
             OpenOptions::new().create(true).append(true).open(&self.log_file).expect("open the log file");
         let mut words = self.launcher.iter().map(OsString::from).chain([self.program.as_os_str().into()]);
-        let mut command = Command::new(words.next().expect("the program itself at least"));
+        let mut command = launch::command(words.next().expect("the program itself at least"));
         command.args(words);
-        for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("KEVA_")) {
-            command.env_remove(name);
-        }
         let child = command
             .arg("--config-file")
             .arg(&self.config_file)

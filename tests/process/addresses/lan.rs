@@ -10,6 +10,7 @@ use tempfile::TempDir;
 use crate::program::write;
 use support::caller::Running;
 use support::cluster::{report, wait_until};
+use support::launch;
 
 const CONFIG: &str = "trusted_network = true\n[[node]]\nidentity = 'node'\naddress = '198.51.100.1'\n\
                       keva_port = 8370\nuser_port = 8380\n";
@@ -100,10 +101,10 @@ impl Machine {
     }
 
     fn command(&self, program: &str) -> Command {
-        let mut command = Command::new("nsenter");
+        let mut command = launch::command("nsenter");
         command.args(["--user", "--net", "--uts", "--preserve-credentials"]);
         command.arg(format!("--target={}", self.holder.0.id())).args(["setsid", program]);
-        command.env("KEVA", env!("CARGO_BIN_EXE_keva")).env("KEVA_ENDPOINT", "198.51.100.1:8380");
+        command.env("KEVA_ENDPOINT", "198.51.100.1:8380");
         command.current_dir(&self.directory).stdin(Stdio::null());
         command
     }

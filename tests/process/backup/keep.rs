@@ -12,7 +12,7 @@ use crate::disks::SmallDisk;
 use crate::program::{keva, outcome, read, write};
 use support::cluster::{Cluster, wait_for, wait_until};
 use support::disks::put;
-use support::node_process::NodeProcess;
+use support::launch;
 
 const TEMP: &str = "keva-backup.part";
 
@@ -266,8 +266,8 @@ fn a_terminal_shows_the_progress_of_a_long_backup() {
     let host = Host::start();
     let screen = host.cluster.directory().join("screen");
     let (mut terminal, mut node) = host.start_backup(|line| {
-        let mut command = Command::new("script");
-        command.arg("-qfec").arg(format!("'{}' {line}", NodeProcess::program().display())).arg(&screen);
+        let mut command = launch::command("script");
+        command.arg("-qfec").arg(format!("keva {line}")).arg(&screen);
         command.current_dir(host.cluster.directory()).stdin(Stdio::null());
         command
     });

@@ -1,23 +1,14 @@
 //! `keva restore` from standard input and from other pipes.
 
-use std::process::Command;
-
 use crate::program::outcome;
 use support::caller::Caller;
 use support::cluster::Cluster;
-use support::node_process::NodeProcess;
+use support::launch;
 
 /// Runs a line of bash, in which `keva` is the program.
 fn shell(caller: &Caller, line: &str) -> (i32, String, String) {
-    let keva = caller.keva(&[]);
-    let mut bash = Command::new("bash");
-    bash.arg("-c").arg(format!("keva() {{ \"$0\" \"$@\"; }}; {line}")).arg(NodeProcess::program());
-    for (name, value) in keva.get_envs() {
-        match value {
-            Some(value) => bash.env(name, value),
-            None => bash.env_remove(name),
-        };
-    }
+    let mut bash = launch::command("bash");
+    bash.args(["-c", line]).env("KEVA_ENDPOINT", &caller.endpoints);
     outcome(bash.current_dir(&caller.directory))
 }
 

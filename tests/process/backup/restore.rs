@@ -2,13 +2,13 @@
 
 use std::io::{BufReader, Write as _};
 use std::net::TcpListener;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use crate::program::{keva, outcome, read_request, write};
 use support::cluster::{Cluster, ClusterOptions};
 use support::disks::put;
 use support::http_client::Connection;
-use support::node_process::NodeProcess;
+use support::launch;
 
 /// Writes the backup `saved`, as an earlier release would have.
 fn write_backup(cluster: &Cluster, revision: u64, lines: &[&str]) {
@@ -273,9 +273,9 @@ fn a_new_cluster_is_made_with_little_more_memory_than_its_data() {
 
     let limit_kib = (DATA_MIB * 3 / 2 + 8) << 10;
     let script =
-        format!("ulimit -d {limit_kib}; exec \"$0\" restore --working-directory new --node-identity a saved");
-    let mut command = Command::new("sh");
-    command.args(["-c", &script]).arg(NodeProcess::program()).current_dir(cluster.directory());
+        format!("ulimit -d {limit_kib}; exec keva restore --working-directory new --node-identity a saved");
+    let mut command = launch::command("sh");
+    command.args(["-c", &script]).current_dir(cluster.directory());
     let output = command.output().expect("there is a shell");
     assert!(output.status.success(), "{output:?}");
 }

@@ -201,8 +201,8 @@ fn a_pull_that_fails_leaves_the_old_files() {
 
     // As on a disk that fills up in the middle of the file.
     set(&caller, "full/large", &"x".repeat(100_000));
-    let limited = ["env", "git/", "--", "sh", "-c", "ulimit -f 20; exec \"$0\" pull full/ out"];
-    caller.check(&[&limited[..], &[env!("CARGO_BIN_EXE_keva")]].concat(), 1, "", "cannot write out/large");
+    let limited = ["env", "git/", "--", "sh", "-c", "ulimit -f 20; exec keva pull full/ out"];
+    caller.check(&limited, 1, "", "cannot write out/large");
     assert_eq!(files(&caller, "out"), before);
 }
 

@@ -8,7 +8,7 @@ use crate::disks::SmallDisk;
 use crate::program::{outcome, read};
 use support::caller::Caller;
 use support::cluster::{Cluster, report};
-use support::node_process::NodeProcess;
+use support::launch;
 
 /// Each call that changes the directory, or makes that durable.
 const CALLS: [&str; 7] = ["mkdirat", "linkat", "/^renameat", "unlinkat", "fsync", "setxattr", "fchown"];
@@ -64,12 +64,12 @@ impl Bench {
 
     #[track_caller]
     fn run(&self, shell: &[&str], script: &str, validate: &str, fault: &str) -> String {
-        let mut command = Command::new(shell[0]);
+        let mut command = launch::command(shell[0]);
         command
             .args(&shell[1..])
             .args(["-c", &format!("{FUNCTIONS}{script}")])
             .current_dir(&self.caller.directory);
-        command.env("KEVA", NodeProcess::program()).env("KEVA_ENDPOINT", &self.caller.endpoints);
+        command.env("KEVA_ENDPOINT", &self.caller.endpoints);
         command
             .env("VALIDATE", validate)
             .env("FAULT", fault)

@@ -25,8 +25,7 @@ fn a_final_line_end_is_named_at_a_terminal_and_trimmed_on_request() {
 fn a_lock_with_slots_below_the_prefix_is_no_variable() {
     let (_cluster, caller) = start();
     set(&caller, "app/n", "1");
-    let program = env!("CARGO_BIN_EXE_keva");
-    let words = ["lock", "app/deploy", "--slots=2", "--", program, "env", "app/", "--", "printenv", "N"];
+    let words = ["lock", "app/deploy", "--slots=2", "--", "keva", "env", "app/", "--", "printenv", "N"];
     caller.check(&words, 0, "1\n", "");
 }
 

@@ -4,8 +4,6 @@
 umask 022
 PATH=$PATH:/usr/sbin
 
-keva() { "$KEVA" "$@"; }
-
 # Creates files with the content "mine".
 files() {
     for file; do

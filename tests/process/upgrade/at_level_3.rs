@@ -9,14 +9,14 @@ use support::caller::Caller;
 use support::cluster::{ClusterOptions, wait_until};
 use support::disks::{SMALL_FILES, get, stop, wait_said};
 use support::failover::make_leader;
-use support::node_process::NodeProcess;
+use support::launch;
 use support::states::take_snapshots;
 
 #[test]
 #[ignore = "scripts/check.sh upgrade builds the older program"]
 fn all_nodes_can_go_back_until_the_upgrade() {
     let older = older_program();
-    let today = NodeProcess::program();
+    let today = launch::program();
     let mut cluster = start_older_nodes(&format!("{SETTINGS}{SMALL_FILES}"));
     start(&cluster, &today, "token", 0, "keva token --secret-file ../keva.secret root root.access")
         .finish(&cluster);

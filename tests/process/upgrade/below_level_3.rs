@@ -8,7 +8,7 @@ use crate::program::write;
 use crate::renewals::{key_revision, renewals};
 use support::caller::{Caller, check_end};
 use support::cluster::{Cluster, wait_until};
-use support::node_process::NodeProcess;
+use support::launch;
 
 /// What a holder does. It fails if there is a second one.
 const WORK: &str = "mkdir ../inside; sleep 0.01; rmdir ../inside; echo x >> turns";
@@ -59,7 +59,7 @@ fn assert_needs_upgrade(caller: &Caller) {
 #[ignore = "scripts/check.sh upgrade builds the older program"]
 fn old_and_new_clients_share_a_lock_before_and_after_the_upgrade() {
     let older = older_program();
-    let today = NodeProcess::program();
+    let today = launch::program();
     let mut cluster = start_older_nodes(SETTINGS);
     let caller = Caller::new(&cluster, "operator");
     start(&cluster, &today, "token", 0, "keva token --secret-file ../keva.secret root root.access")
@@ -113,7 +113,7 @@ fn old_and_new_clients_share_a_lock_before_and_after_the_upgrade() {
 #[test]
 #[ignore = "scripts/check.sh upgrade builds the older program"]
 fn running_commands_change_their_way_at_the_upgrade() {
-    let today = NodeProcess::program();
+    let today = launch::program();
     let mut cluster = start_older_nodes(SETTINGS);
     switch(&mut cluster, &[0, 1, 2], &today);
     let caller = Caller::new(&cluster, "operator");

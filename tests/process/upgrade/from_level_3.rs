@@ -7,7 +7,7 @@ use support::cluster::{Cluster, wait_until};
 use support::disks::{SMALL_FILES, get};
 use support::failover::make_leader;
 use support::http_client::{HttpClient, Request};
-use support::node_process::NodeProcess;
+use support::launch;
 use support::states::{state_hashes, take_snapshots};
 
 /// Sends a request for a path below `/v1/storage/`, and returns the revision of its answer.
@@ -82,7 +82,7 @@ pub(super) fn pass_lock(cluster: &Cluster, node: usize, lock: &str) -> HttpClien
 fn both_programs_compute_the_same_state() {
     let mut cluster = start_older_nodes(&format!("{SETTINGS}{SMALL_FILES}"));
     let first_levels = levels(&cluster);
-    switch(&mut cluster, &[1], &NodeProcess::program());
+    switch(&mut cluster, &[1], &launch::program());
     let mut waiters = Vec::new();
     for (leader, node) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
         make_leader(&cluster, leader);
