@@ -191,7 +191,7 @@ fn main() {
     let options = Options::parse();
     let parts = parts(&options);
     if parts.iter().any(|part| NAMESPACE_PARTS.contains(part)) {
-        network::enter_namespace();
+        support::network::isolate_program();
     }
     println!("{}", machine());
     if let Some(program) = std::env::var_os("KEVA_BIN") {

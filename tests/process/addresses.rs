@@ -169,12 +169,12 @@ fn the_kernel_removes_the_addresses_of_a_suspended_process() {
 
 #[test]
 fn a_host_that_is_cut_off_has_no_address_until_it_returns() {
-    let Some(lan) = Lan::start() else { return };
+    let Some(mut lan) = Lan::start() else { return };
     let host = lan.add_host(1);
-    lan.node.process.send(Signal::STOP);
+    lan.cluster.node(0).pause();
     let holder = host.keva("first", &format!("{SHORT} --timeout 1s"));
     holder.await_line("no node answers");
-    lan.node.process.send(Signal::CONT);
+    lan.cluster.node(0).resume();
     await_both(&host);
 
     lan.switch.run("ip link set nodes1 nomaster");

@@ -10,7 +10,6 @@ mod locks_and_changes;
 use std::fs::OpenOptions;
 use std::io::Write as _;
 use std::net::Ipv4Addr;
-use std::process::Command;
 
 use keva::secrets::{Secret, Token};
 use serde_json::json;
@@ -19,6 +18,7 @@ use crate::program::{read, write};
 use support::browser::Browser;
 use support::cluster::{Cluster, ClusterOptions, report, wait_for, wait_until};
 use support::http_client::HttpClient;
+use support::network::{self, Host};
 
 const HOSTILE: &str = "<img src=x onerror='document.title = \"run\"'>";
 /// More presses of Tab than any view has controls.
@@ -139,33 +139,20 @@ fn get(client: &mut HttpClient, key: &str) -> String {
     client.ask("GET", &format!("/v1/storage/key/{key}"), &[], b"").text()
 }
 
-const INSIDE: &str = "BROWSER_TEST_INSIDE";
-/// Sets up a network namespace in which connections to the first address come from the second, as if from another host.
-const TWO_HOSTS: &str = "ip link set lo up && ip addr add 10.99.0.1/32 dev lo && ip addr add 10.99.0.2/32 dev lo && \
-                         ip route replace local 10.99.0.1 dev lo table local src 10.99.0.2 && exec \"$0\" \"$@\"";
+/// Connections to the first address come from the second, as if from another host.
+const TWO_HOSTS: &str = "ip address add 10.99.0.1/32 dev lo; ip address add 10.99.0.2/32 dev lo
+    ip route replace local 10.99.0.1 dev lo table local src 10.99.0.2";
 
 /// The browser never asks for a password that it would send in plaintext.
 #[test]
 #[ignore = "needs a browser: apt-get install chromium"]
 fn a_browser_on_another_host_is_redirected_to_https() {
-    let name = "browser::a_browser_on_another_host_is_redirected_to_https";
-    if std::env::var_os(INSIDE).is_none() {
-        let inside = |program: &str, words: &[&str]| {
-            let mut command = Command::new("unshare");
-            command.args(["--user", "--map-root-user", "--net", "sh", "-c", TWO_HOSTS, program]).args(words);
-            command.env(INSIDE, "1").status().is_ok_and(|status| status.success())
-        };
-        if !inside("true", &[]) {
-            return report(&format!(
-                "SKIPPED {name}: it may not make a network namespace, or ip (iproute2) is missing"
-            ));
-        }
-        let program = std::env::current_exe().expect("this program has a path");
-        let words = ["--ignored", "--exact", name, "--nocapture"];
-        return assert!(inside(program.to_str().expect("a path as text"), &words), "see above");
+    if !network::isolate_test(&[]) {
+        return;
     }
+    Host::local().run(TWO_HOSTS);
     let Some(mut browser) = Browser::start() else {
-        return report(&format!("SKIPPED {name}: there is no chromium"));
+        return report("SKIPPED: there is no chromium, so the redirection to HTTPS was NOT tried");
     };
     let mut options = ClusterOptions::new(1).settings("secret_file = 'keva.secret'\n");
     options.ips = vec![Ipv4Addr::new(10, 99, 0, 1)];

@@ -4,10 +4,9 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
 use crate::program::{keva, outcome, write};
-use support::cluster::wait_for;
+use support::cluster::{Cluster, ClusterOptions, wait_for};
 use support::disks::put;
-use support::http_client::HttpClient;
-use support::loopback::LoopbackAddress;
+use support::network;
 
 const CONFIG: &str = "\
 [[node]]
@@ -146,20 +145,13 @@ fn a_failure_ends_the_program_although_standard_error_is_full() {
 /// A node serves requests and stops cleanly even if it cannot write its log.
 #[test]
 fn a_node_works_although_standard_error_is_full() {
-    let directory = scratch();
-    let address = LoopbackAddress::take();
-    let (ip, keva_port, user_port) = (address.ip(), address.keva_port(0), address.user_port(0));
-    let node = format!(
-        "[[node]]\nidentity = 'one'\naddress = '{ip}'\nkeva_port = {keva_port}\nuser_port = {user_port}\n\
-         wait_time = '0.1'\n"
-    );
-    write(directory.path().join("one.toml"), node);
+    let cluster = Cluster::create(&ClusterOptions::new(1).wait_time("0.1"));
     let (_reader, writer) = full_pipe();
-    let mut command = keva(directory.path());
+    let mut command = keva(cluster.directory());
     // At this level, every turn logs a line.
-    command.args(["--config-file", "one.toml", "--node-identity", "one", "--log-level", "trace"]);
+    command.args(["--config-file", "keva.toml", "--node-identity", "host1", "--log-level", "trace"]);
     let mut child = Running(command.stderr(writer).spawn().expect("it starts"));
-    let mut client = HttpClient::new((ip, user_port).into());
+    let mut client = cluster.client(0);
     wait_for("the node to live", || client.request("GET", "/livez", &[], b"").ok());
     for number in 0..50 {
         assert_eq!(put(&mut client, &format!("k{number}"), "x").text(), r#"{"done":"true"}"#);
@@ -323,6 +315,10 @@ fn flags_and_variables_choose_the_node() {
 
 #[test]
 fn without_a_file_one_node_starts_and_a_file_nearby_is_pointed_out() {
+    // The node takes the default ports.
+    if !network::isolate_test(&[]) {
+        return;
+    }
     let directory = scratch();
     let lines = first_lines(&mut keva(directory.path()), 1);
     for part in ["node host1,", "clients on 127.0.0.1:8380", "data in ./keva-data"] {

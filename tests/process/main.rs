@@ -35,6 +35,7 @@ mod import;
 mod init;
 #[cfg(feature = "tls")]
 mod input;
+mod isolation;
 mod jobs;
 mod lines;
 mod listing;

@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::json;
 
 use crate::program::{append_config, change_config, read, save_directory, write};
-use support::cluster::{Cluster, ClusterOptions, wait_for, wait_until};
+use support::cluster::{Cluster, ClusterOptions, node_table, wait_for, wait_until};
 use support::disks::{empty_directory, file_names, flip_bit, get, put, stop, wait_said, write_some};
 use support::http_client::HttpClient;
 use support::launch;
@@ -264,10 +264,7 @@ fn hosts_get_new_addresses() {
     let start = |slots: [usize; 3], host: usize, is_told_all: bool| {
         let (name, path) = (format!("host{host}"), scratch.path());
         let table = |host: usize| {
-            format!(
-                "[[node]]\nidentity = 'host{host}'\naddress = '{}'\nkeva_port = 8370\nuser_port = 8380\nwait_time = 0.5\n",
-                ip(slots[host])
-            )
+            node_table(&format!("host{host}"), addresses[slots[host]].ip(), 8370, 8380) + "wait_time = 0.5\n"
         };
         let hosts = if is_told_all { 0..3 } else { host..host + 1 };
         let file = path.join(format!("{name}.toml"));

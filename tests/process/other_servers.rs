@@ -12,7 +12,7 @@ use crate::access::{GUARDED, bearer, start, succeed};
 use crate::exit_codes::client_commands;
 use crate::program::{outcome, read, read_request, write};
 use support::caller::Running;
-use support::cluster::{Cluster, ClusterOptions, wait_until};
+use support::cluster::{Cluster, ClusterOptions, node_table, wait_until};
 use support::disks::stop;
 use support::launch;
 use support::node_process::NodeProcess;
@@ -121,10 +121,7 @@ impl Site {
         let ip = self.cluster.ip();
         let keva_port = self.cluster.peer_address(0).port() + 1;
         let user_port = self.cluster.client_address(0).port() + 1;
-        let table = format!(
-            "[[node]]\nidentity = 'extra'\naddress = '{ip}'\nkeva_port = {keva_port}\nuser_port = {user_port}\n\
-             votes = false\n"
-        );
+        let table = node_table("extra", ip, keva_port, user_port) + "votes = false\n";
         write(self.path("extra.toml"), read(self.path("keva.toml")) + &table);
         self.directly("rm -rf extra");
 

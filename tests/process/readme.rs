@@ -16,7 +16,7 @@ use std::process::{Command, Output};
 
 use keva::help;
 
-use support::cluster::{Cluster, report, wait_for};
+use support::cluster::{Cluster, node_table, report, wait_for};
 use support::http_client::HttpClient;
 use support::http_message::Answer;
 use support::launch;
@@ -217,16 +217,13 @@ fn hosts_come_and_go_as_the_readme_says() {
     let addresses = ["host1", "host2", "host3", "newbox"].map(|host| (host, LoopbackAddress::take()));
     let ip = |host: &str| {
         let (_, address) = addresses.iter().find(|(name, _)| *name == host).expect("it is one of them");
-        address.ip().to_string()
+        address.ip()
     };
     let client = |host: &str| HttpClient::new(format!("{}:8380", ip(host)).parse().expect("an address"));
     let node = |host: &str, identity: &str| {
         let path = scratch.path().join(host);
         let file = path.with_extension("toml");
-        let table = format!(
-            "[[node]]\nidentity = '{identity}'\naddress = '{}'\nkeva_port = 8370\nuser_port = 8380\nwait_time = 0.5\n",
-            ip(host)
-        );
+        let table = node_table(identity, ip(host), 8370, 8380) + "wait_time = 0.5\n";
         std::fs::write(&file, table).expect("there is space");
         NodeProcess::new(identity, &file, &path, &path.with_extension("log"))
     };
@@ -245,7 +242,7 @@ fn hosts_come_and_go_as_the_readme_says() {
             // The node that ran alone starts from scratch, and a destroyed host is gone.
             nodes.retain(|_, node| node.identity() != identity);
             let names = options.split(' ').next().expect("there is a first part");
-            let contacts: Vec<String> = names.split(',').map(ip).collect();
+            let contacts: Vec<String> = names.split(',').map(|name| ip(name).to_string()).collect();
             let mut node = node(host, identity);
             let join = format!("exec \"$0\" --join {} \"$@\"", contacts.join(","));
             node.set_launcher(vec!["sh".into(), "-c".into(), join]);

@@ -2,34 +2,26 @@
 //! some tools, and report that they were skipped otherwise.
 
 use std::mem::MaybeUninit;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 
-use crate::program::write;
+use crate::program::{change_config, write};
 use crate::secrets::{SETTINGS, create};
 use support::cluster::{Cluster, ClusterOptions, report, wait_for, wait_until};
 use support::failover::wait_acknowledged;
+use support::http_client::HttpClient;
 use support::launch;
+use support::network::{self, BRIDGES, Host};
 use support::workload::{Writer, assert_all_there, assert_none_there, write_once};
-
-/// Set for the copy of this program that runs inside a network namespace.
-const INSIDE: &str = "NETWORK_TEST_INSIDE";
 
 /// Runs a command and says whether it succeeded.
 fn succeeds(words: &[&str]) -> bool {
     let mut command = launch::command(words[0]);
     command.args(&words[1..]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command.status().is_ok_and(|status| status.success())
-}
-
-/// Runs a command that must succeed.
-fn run(words: &[&str]) {
-    let output = launch::command(words[0]).args(&words[1..]).stdin(Stdio::null()).output();
-    let output = output.unwrap_or_else(|error| panic!("{words:?}: {error}"));
-    assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
 fn skip(test: &str, why: &str) {
@@ -161,25 +153,19 @@ fn new_files_have_durable_names() {
 /// A node that listens on `::` accepts IPv4, even on a host that has `bindv6only` set.
 #[test]
 fn the_wildcard_of_ipv6_takes_ipv4() {
-    let name = "the_wildcard_of_ipv6_takes_ipv4";
-    let inside = ["unshare", "--user", "--map-root-user", "--net", "sh", "-c"];
-    let set = "ip link set lo up && echo 1 > /proc/sys/net/ipv6/bindv6only";
-    if !succeeds(&[&inside[..], &[set]].concat()) {
-        return skip(name, "it may not make a network namespace, or ip (iproute2) is missing");
+    let only_ipv6 = "echo 1 > /proc/sys/net/ipv6/bindv6only";
+    if !network::isolate_test(&[only_ipv6]) {
+        return;
     }
-    let scratch = tempfile::tempdir().expect("a scratch directory");
-    let config = "trusted_network = true\n[[node]]\nidentity = 'host1'\naddress = '::1'\nbind_address = '::'\n\
-                  keva_port = 8370\nuser_port = 8380\n";
-    write(scratch.path().join("keva.toml"), config);
-    let script = format!(
-        "{set}; cd {}; {} --config-file keva.toml --node-identity host1 2> log & node=$!
-         curl -sS --retry 60 --retry-delay 1 --retry-connrefused -o /dev/null 'http://[::1]:8380/livez' &&
-             curl -sS -o /dev/null http://127.0.0.1:8380/livez; code=$?
-         kill $node; exit $code",
-        scratch.path().display(),
-        "keva"
-    );
-    run(&[&inside[..], &[&script]].concat());
+    Host::local().run(only_ipv6);
+    let mut cluster = Cluster::create(&ClusterOptions::new(1).settings("trusted_network = true\n"));
+    let ipv4 = format!("'{}'", cluster.ip());
+    change_config(&mut cluster, 0, &ipv4, "'::1'\nbind_address = '::'");
+    cluster.start_node(0);
+    for ip in [IpAddr::from(Ipv6Addr::LOCALHOST), IpAddr::from(Ipv4Addr::LOCALHOST)] {
+        let mut client = HttpClient::new((ip, cluster.client_address(0).port()).into());
+        assert_eq!(client.ask("GET", "/livez", &[], b"").status, 200, "{ip}");
+    }
 }
 
 // ---- a network that loses packets ---------------------------------------------------------------------------------
@@ -189,91 +175,60 @@ fn ip(node: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 99, 0, 1 + u8::try_from(node).expect("few nodes"))
 }
 
-/// This runs in a network namespace that ends with its processes, so the network of this machine is not changed.
 #[test]
 fn lost_packets_and_one_way_links_lose_no_write() {
-    let name = "lost_packets_and_one_way_links_lose_no_write";
-    if !succeeds(&["unshare", "--net", "--mount", "nft", "list", "ruleset"]) {
-        return skip(name, "it may not make network namespaces, or nft is missing");
-    }
-    let bridge = "ip link add br0 type bridge && ip link add v0 type veth peer name v1";
-    if !succeeds(&["unshare", "--net", "--mount", "sh", "-c", bridge]) {
-        return skip(name, "this kernel has no bridges or virtual links, or ip (iproute2) is missing");
-    }
-    let program = std::env::current_exe().expect("this program has a path");
-    // ip keeps files for named namespaces in /run. This /run is seen by these processes only.
-    let status = Command::new("unshare")
-        .args(["--net", "--mount", "sh", "-c", "mount -t tmpfs tmpfs /run && exec \"$0\" \"$@\""])
-        .arg(program)
-        .args(["--ignored", "--exact", "system::inside_a_network_of_its_own", "--nocapture"])
-        .env(INSIDE, "1")
-        .status()
-        .expect("unshare starts");
-    assert!(status.success(), "see above: {status}");
-}
-
-#[test]
-#[ignore = "the test above runs it where it can do no harm"]
-fn inside_a_network_of_its_own() {
-    if std::env::var_os(INSIDE).is_none() {
+    if !network::isolate_test(&[BRIDGES, "nft list ruleset"]) {
         return;
     }
-    let mut cluster = network_cluster();
-    lose_packets(&mut cluster);
+    Host::local().run("ip link add nodes up type bridge; ip address add 10.99.0.254/24 dev nodes");
+    let hosts = [0, 1, 2].map(start_host);
+    let mut cluster = start_cluster(&hosts);
+    lose_packets(&mut cluster, &hosts);
     for leader_is_deaf in [true, false] {
-        cut_one_way(&mut cluster, leader_is_deaf);
+        cut_one_way(&mut cluster, &hosts, leader_is_deaf);
     }
 }
 
-/// Three nodes in namespaces n1 to n3, joined by a bridge in the namespace of this process.
-fn network_cluster() -> Cluster {
-    let script = "ip link set lo up && ip link add br0 type bridge && ip addr add 10.99.0.254/24 dev br0 \
-                  && ip link set br0 up";
-    run(&["sh", "-ec", script]);
-    for node in 1..=3 {
-        let script = format!(
-            "ip netns add n{node}; ip link add v{node} type veth peer name eth0 netns n{node}
-             ip link set v{node} master br0 up; ip -n n{node} link set lo up
-             ip -n n{node} addr add 10.99.0.{node}/24 dev eth0; ip -n n{node} link set eth0 up
-             ip netns exec n{node} nft add table inet t
-             ip netns exec n{node} nft 'add chain inet t c {{ type filter hook input priority 0; }}'"
-        );
-        run(&["sh", "-ec", &script]);
-    }
+fn start_host(node: usize) -> Host {
+    let host = Host::start(&format!("host{}", node + 1));
+    host.connect("eth0", "nodes", &format!("cable{node}"));
+    host.run(&format!("ip link set eth0 up; ip address add {}/24 dev eth0", ip(node)));
+    host.run("nft 'add table inet t; add chain inet t c { type filter hook input priority 0; }'");
+    host
+}
+
+fn start_cluster(hosts: &[Host]) -> Cluster {
     let settings = format!("{SETTINGS}[anonymous]\nread = ['']\nwrite = ['']\n");
     let mut options = ClusterOptions::new(3).wait_time("0.5").settings(&settings);
     options.ips = (0..3).map(ip).collect();
     let mut cluster = create(&options);
-    for node in 0..3 {
-        let words = ["ip", "netns", "exec", &format!("n{}", node + 1)];
-        cluster.node(node).set_launcher(words.iter().map(ToString::to_string).collect());
-        cluster.node(node).start();
+    for (node, host) in hosts.iter().enumerate() {
+        cluster.node(node).set_launcher(host.launcher());
     }
-    cluster.wait_all_ready();
+    cluster.start_all();
     cluster
 }
 
-/// Adds a firewall rule for packets that arrive at a node.
-fn add_rule(node: usize, rule: &str) {
-    run(&["sh", "-ec", &format!("ip netns exec n{} nft 'add rule inet t c {rule}'", node + 1)]);
+/// Adds a firewall rule for packets that arrive at a host.
+fn add_rule(host: &Host, rule: &str) {
+    host.run(&format!("nft 'add rule inet t c {rule}'"));
 }
 
-fn remove_rules() {
-    for node in 1..=3 {
-        run(&["ip", "netns", "exec", &format!("n{node}"), "nft", "flush", "chain", "inet", "t", "c"]);
+fn remove_rules(hosts: &[Host]) {
+    for host in hosts {
+        host.run("nft flush chain inet t c");
     }
 }
 
 /// One packet in ten between nodes is lost.
-fn lose_packets(cluster: &mut Cluster) {
-    for node in 0..3 {
-        add_rule(node, "ip saddr 10.99.0.1-10.99.0.3 numgen random mod 100 < 10 counter drop");
+fn lose_packets(cluster: &mut Cluster, hosts: &[Host]) {
+    for host in hosts {
+        add_rule(host, "ip saddr 10.99.0.1-10.99.0.3 numgen random mod 100 < 10 counter drop");
     }
     let writers = start_writers(cluster, "loss");
-    let rules = Command::new("ip").args(["netns", "exec", "n1", "nft", "list", "ruleset"]).output();
-    let rules = String::from_utf8_lossy(&rules.expect("nft runs").stdout).into_owned();
+    let rules = hosts[0].run("nft list ruleset");
     assert!(!rules.contains("packets 0 "), "no packet was lost: {rules}");
-    remove_rules();
+    remove_rules(hosts);
     cluster.wait_all_ready();
     let so_far: Vec<usize> = writers.iter().map(Writer::acknowledged).collect();
     wait_acknowledged(&writers, &so_far);
@@ -281,16 +236,16 @@ fn lose_packets(cluster: &mut Cluster) {
 }
 
 /// Drops all packets from the other nodes to the leader, or all in the opposite direction.
-fn cut_one_way(cluster: &mut Cluster, leader_is_deaf: bool) {
+fn cut_one_way(cluster: &mut Cluster, hosts: &[Host], leader_is_deaf: bool) {
     let leader = cluster.leader();
     let others = cluster.others(leader);
     write_once(&mut cluster.client(leader), "one-way", "old").expect("the cluster is whole");
     let writers = start_writers(cluster, &format!("one-way-{leader_is_deaf}"));
     for other in &others {
         if leader_is_deaf {
-            add_rule(leader, &format!("ip saddr {} drop", ip(*other)));
+            add_rule(&hosts[leader], &format!("ip saddr {} drop", ip(*other)));
         } else {
-            add_rule(*other, &format!("ip saddr {} drop", ip(leader)));
+            add_rule(&hosts[*other], &format!("ip saddr {} drop", ip(leader)));
         }
     }
     wait_until("another leader", || {
@@ -307,7 +262,7 @@ fn cut_one_way(cluster: &mut Cluster, leader_is_deaf: bool) {
         let answer = cut_off.ask("GET", "/v1/storage/key/one-way?timeout=100ms", &[], b"");
         assert!(matches!(answer.status, 503 | 504), "a read without a majority: {answer:?}");
     }
-    remove_rules();
+    remove_rules(hosts);
     cluster.wait_all_ready();
     let answer = cut_off.ask("GET", "/v1/storage/key/one-way", &[], b"");
     assert_eq!(answer.text(), new);
@@ -336,7 +291,7 @@ fn check_all(cluster: &Cluster, writers: [Writer; 3]) {
 fn lines_for_the_journal_have_their_priority() {
     let mut cluster = create(&ClusterOptions::new(1).settings(SETTINGS));
     // This causes a warning.
-    run(&["chmod", "644", cluster.directory().join("keva.secret").to_str().expect("text")]);
+    launch::output_of(Command::new("chmod").arg("644").arg(cluster.directory().join("keva.secret")));
     let script = "export JOURNAL_STREAM=$(stat -L -c %d:%i /proc/$$/fd/2); exec \"$@\"";
     cluster.node(0).set_launcher(["sh", "-c", script, "sh"].map(String::from).into());
     cluster.start_node(0);

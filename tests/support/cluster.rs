@@ -163,9 +163,8 @@ impl Cluster {
             } else {
                 address.keva_port(position)
             };
-            let (number, user_port) = (position + 1, address.user_port(position));
-            text += &format!("\n[[node]]\nidentity = 'host{number}'\naddress = '{ip}'\n");
-            text += &format!("keva_port = '{keva_port}'\nuser_port = {user_port}\n");
+            text +=
+                &node_table(&format!("host{}", position + 1), *ip, keva_port, address.user_port(position));
             if let Some(wait_time) = &options.wait_time {
                 text += &format!("wait_time = {wait_time}\n");
             }
@@ -302,6 +301,13 @@ impl Drop for Cluster {
             let _ = writeln!(out, "---- the files are kept in {} ----", directory.keep().display());
         }
     }
+}
+
+/// The table of a node in keva.toml. More of its settings can be appended.
+pub fn node_table(identity: &str, ip: Ipv4Addr, keva_port: u16, user_port: u16) -> String {
+    format!(
+        "\n[[node]]\nidentity = '{identity}'\naddress = '{ip}'\nkeva_port = '{keva_port}'\nuser_port = {user_port}\n"
+    )
 }
 
 /// Polls until `question` returns a value. Fails with `what` after [`PATIENCE`].

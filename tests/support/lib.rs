@@ -28,6 +28,7 @@ pub mod members;
 pub mod memory_node;
 pub mod memory_storage;
 pub mod metrics;
+pub mod network;
 pub mod node_process;
 pub mod parallel;
 pub mod pipe;

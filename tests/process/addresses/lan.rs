@@ -1,26 +1,24 @@
 //! Hosts in network namespaces. `eth0` has the users and the floating addresses, and `eth1` leads to the only node.
 
 use std::fs::{self, File};
-use std::io::{BufRead as _, BufReader};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use tempfile::TempDir;
-
-use crate::program::write;
 use support::caller::Running;
-use support::cluster::{report, wait_until};
+use support::cluster::{Cluster, ClusterOptions, wait_until};
+use support::disks::get;
 use support::launch;
+use support::network::{self, BRIDGES, Host};
 
-const CONFIG: &str = "trusted_network = true\n[[node]]\nidentity = 'node'\naddress = '198.51.100.1'\n\
-                      keva_port = 8370\nuser_port = 8380\n";
-const SWITCH: &str = "ip link set lo up; ip link add users up type bridge mcast_snooping 0
+const SWITCH: &str = "ip link add users up type bridge mcast_snooping 0
     ip address add 192.0.2.1/24 dev users; ip address add 2001:db8::1/64 dev users nodad
     ip link add nodes up type bridge; ip address add 198.51.100.1/24 dev nodes";
 
-/// Namespaces that last as long as this value.
+/// A host whose commands ask the node, and share one directory with those of all others.
 pub(super) struct Machine {
-    holder: Running,
+    host: Host,
+    node: SocketAddr,
     directory: PathBuf,
 }
 
@@ -31,59 +29,45 @@ pub(super) struct Logged {
 }
 
 pub(super) struct Lan {
-    pub(super) node: Logged,
+    pub(super) cluster: Cluster,
     /// It is also the users' host.
     pub(super) switch: Machine,
-    directory: TempDir,
 }
 
 impl Lan {
-    /// `None` if this machine cannot have one.
+    /// `None` outside the test's own network: see [`network::isolate_test`].
     pub(super) fn start() -> Option<Lan> {
-        let namespaces = ["--map-root-user", "--net", "--uts"];
-        let trial =
-            "ip link add br0 type bridge; ip link add v0 type veth peer v1; ip address add ::2 dev v0";
-        let tried = Command::new("unshare").args(namespaces).args(["sh", "-ec", trial]).output();
-        if !tried.is_ok_and(|output| output.status.success()) {
-            report("SKIPPED: a test of floating addresses, which needs namespaces, IPv6 and ip (iproute2)");
+        if !network::isolate_test(&[BRIDGES, "ip address add ::2 dev lo"]) {
             return None;
         }
-
-        let directory = tempfile::tempdir().expect("a scratch directory");
-        write(directory.path().join("keva.toml"), CONFIG);
-        let switch = Machine::start(Command::new("unshare").args(namespaces), directory.path().to_owned());
-        switch.run(SWITCH);
-        let node =
-            switch.keva("node", "--config-file keva.toml --node-identity node --working-directory data");
-        switch.run("$KEVA put ready yes --timeout 4m");
-        Some(Lan { node, switch, directory })
+        Host::local().run(SWITCH);
+        let mut options = ClusterOptions::new(1).settings("trusted_network = true\n");
+        options.ips = vec![Ipv4Addr::new(198, 51, 100, 1)];
+        let cluster = Cluster::start_with(&options);
+        Some(Lan { switch: Machine::new(Host::local(), &cluster), cluster })
     }
 
     /// Connects `hostN` with the cables `usersN` and `nodesN`.
     pub(super) fn add_host(&self, number: u8) -> Machine {
-        let mut unshare = self.switch.command("unshare");
-        let host = Machine::start(unshare.args(["--net", "--uts"]), self.directory.path().to_owned());
-        let pid = host.holder.0.id();
-        self.switch.run(&format!(
-            "ip link add users{number} up master users type veth peer eth0 address 02:00:00:00:00:0{number} netns {pid}
-             ip link add nodes{number} up master nodes type veth peer eth1 netns {pid}"
-        ));
+        let host = Host::start(&format!("host{number}"));
+        host.connect("eth0", "users", &format!("users{number}"));
+        host.connect("eth1", "nodes", &format!("nodes{number}"));
         host.run(&format!(
-            "hostname host{number}; for name in lo eth0 eth1; do ip link set $name up; done
+            "ip link set eth0 address 02:00:00:00:00:0{number} up; ip link set eth1 up
              ip address add 192.0.2.1{number}/24 dev eth0; ip address add 2001:db8::1{number}/64 dev eth0 nodad
              ip address add 198.51.100.1{number}/24 dev eth1"
         ));
-        host
+        Machine::new(host, &self.cluster)
     }
 
     /// The value of the key `seat`, or nothing.
     pub(super) fn holder(&self) -> String {
-        self.switch.run("curl -sSf --noproxy '*' $KEVA_ENDPOINT/v1/storage/key/seat")
+        get(&mut self.cluster.client(0), "/v1/storage/key/seat").text()
     }
 
     /// The line of the key `seat`, as text.
     pub(super) fn line(&self) -> String {
-        self.switch.run("curl -sSf --noproxy '*' $KEVA_ENDPOINT/v1/storage/key/seat?waiters")
+        get(&mut self.cluster.client(0), "/v1/storage/key/seat?waiters").text()
     }
 
     pub(super) fn await_waiter(&self, name: &str) {
@@ -92,35 +76,26 @@ impl Lan {
 }
 
 impl Machine {
-    fn start(unshare: &mut Command, directory: PathBuf) -> Machine {
-        unshare.args(["sh", "-c", "echo; exec cat"]).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut holder = Running(unshare.spawn().expect("util-linux is there"));
-        let output = holder.0.stdout.as_mut().expect("it is piped");
-        BufReader::new(output).read_line(&mut String::new()).expect("the namespaces exist");
-        Machine { holder, directory }
+    fn new(host: Host, cluster: &Cluster) -> Machine {
+        Machine { host, node: cluster.client_address(0), directory: cluster.directory().to_owned() }
     }
 
-    fn command(&self, program: &str) -> Command {
-        let mut command = launch::command("nsenter");
-        command.args(["--user", "--net", "--uts", "--preserve-credentials"]);
-        command.arg(format!("--target={}", self.holder.0.id())).args(["setsid", program]);
-        command.env("KEVA_ENDPOINT", "198.51.100.1:8380");
+    fn shell(&self, script: &str) -> Command {
+        let mut command = self.host.command("setsid");
+        command.args(["sh", "-ec", script]).env("KEVA_ENDPOINT", self.node.to_string());
         command.current_dir(&self.directory).stdin(Stdio::null());
         command
     }
 
     /// The output of a script that must succeed.
     pub(super) fn run(&self, script: &str) -> String {
-        let output = self.command("sh").args(["-ec", script]).output().expect("it starts");
-        assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8(output.stdout).expect("text")
+        launch::output_of(&mut self.shell(script))
     }
 
     /// A shell splits the arguments.
     pub(super) fn keva(&self, name: &str, arguments: &str) -> Logged {
-        let log = self.directory.join(format!("{name}.log"));
-        let mut command = self.command("sh");
-        command.args(["-c", &format!("exec \"$KEVA\" {arguments}")]);
+        let log = self.directory.join(format!("{name}.errors"));
+        let mut command = self.shell(&format!("exec keva {arguments}"));
         command.stderr(File::create(&log).expect("a file"));
         Logged { process: Running(command.spawn().expect("it starts")), log }
     }

@@ -42,6 +42,9 @@ mounted() {
 # Runs keva without the privileges of root.
 unprivileged() { unshare -U "$KEVA" "$@"; }
 
+# Runs keva in an empty network, where a broken guard can add no address. Every row with --address must use this.
+offline() { unshare -Urn "$KEVA" "$@"; }
+
 # Prints how many requests of this keva command succeed.
 requests() {
     before=$(successes)
