@@ -1,7 +1,6 @@
 //! The time of a renewal, compared with that of a linearizable read.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use super::Options;
@@ -10,6 +9,7 @@ use super::lock_client::LockClient;
 use super::store::{Links, Other, Store};
 use super::table::{Table, microseconds};
 use support::cluster::{Cluster, ClusterOptions};
+use support::preload::build_library;
 
 /// How long each row is measured.
 const DURATION: Duration = Duration::from_secs(2);
@@ -66,12 +66,7 @@ pub fn renewals(options: &Options) {
 
 /// From their next start on, the nodes sync slowly while the file `switch` exists.
 pub fn preload_slow_syncs(cluster: &mut Cluster, switch: &Path) {
-    let source = cluster.directory().join("slow.c");
-    let library = cluster.directory().join("slow.so");
-    std::fs::write(&source, SLOW_SYNCS).expect("a file in the scratch directory");
-    let built = Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).status();
-    assert!(built.is_ok_and(|status| status.success()), "cc cannot build {}", source.display());
-
+    let library = build_library(cluster.directory(), SLOW_SYNCS);
     let launcher = vec![
         "env".to_owned(),
         format!("LD_PRELOAD={}", library.display()),

@@ -1,7 +1,6 @@
 //! Real processes that are killed, stopped or paused, and hosts that sleep. When the leader goes, clients of the other
 //! nodes notice only a pause; `scripts/bench.sh` measures it. Random faults are in tests/chaos.
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use keva::limits::STANDSTILL_MS;
@@ -10,6 +9,7 @@ use crate::program::write;
 use support::cluster::{Cluster, ClusterOptions, wait_for, wait_until};
 use support::failover::{StopMethod, run_round};
 use support::http_client::Request;
+use support::preload::build_library;
 use support::workload::{assert_all_there, assert_none_there};
 
 /// Ends the leader under load, several times. Clients of the other nodes must not see an error.
@@ -72,10 +72,8 @@ fn a_ttl_runs_while_the_host_sleeps() {
         if (clock != CLOCK_MONOTONIC && access(getenv(\"SLEPT\"), F_OK) == 0) time->tv_sec += 3600;\n\
         return result; }\n";
     let mut cluster = Cluster::create(&ClusterOptions::new(1));
-    let [source, library, slept] = ["clock.c", "clock.so", "slept"].map(|it| cluster.directory().join(it));
-    write(&source, CLOCK);
-    let built = Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).status();
-    assert!(built.is_ok_and(|status| status.success()), "Rust's own linker is cc");
+    let library = build_library(cluster.directory(), CLOCK);
+    let slept = cluster.directory().join("slept");
     let variables = [format!("LD_PRELOAD={}", library.display()), format!("SLEPT={}", slept.display())];
     cluster.node(0).set_launcher([String::from("env")].into_iter().chain(variables).collect());
     cluster.start_node(0);

@@ -16,6 +16,7 @@ use support::cluster::{Cluster, ClusterOptions, node_table, wait_until};
 use support::disks::stop;
 use support::launch;
 use support::node_process::NodeProcess;
+use support::preload::build_library;
 
 const FUNCTION: &str = r#"keva() { "$KEVA" --timeout "$TIMEOUT" "$@"; }"#;
 const WARNING: &str = "so keva now uses the cluster";
@@ -60,6 +61,21 @@ const ROWS: [(&str, &str); 25] = [
     ("keva once new/once -- sh -c 'echo 1 > out'", "keva get new/once && [ -s out ]"),
     ("keva bench --seconds 1 --connections 2 > out", "grep 'reads: [1-9]' out"),
 ];
+
+/// A request counts as sent only when its reply is there. So the reply is in time, however busy the machine is.
+const INSTANT_REPLIES: &str = "
+    #include <poll.h>
+    #include <sys/socket.h>
+    ssize_t send(int socket, const void *bytes, size_t length, int flags) {
+        ssize_t sent = sendto(socket, bytes, length, flags, 0, 0);
+        struct sockaddr peer;
+        socklen_t size = sizeof peer;
+        if (sent > 0 && getpeername(socket, &peer, &size) == 0 && peer.sa_family == AF_INET) {
+            struct pollfd reply = {socket, POLLIN};
+            poll(&reply, 1, -1);
+        }
+        return sent;
+    }";
 
 /// One node, and a directory with the files of the rows.
 struct Site {
@@ -176,12 +192,13 @@ fn listen(serve: impl Fn(TcpStream) -> io::Result<()> + Copy + Send + 'static) -
     format!("http://{address}")
 }
 
-/// Answers every request alike.
+/// Answers every request alike, and in one piece.
 fn web_server(status: u16) -> String {
     listen(move |mut client| {
         let mut requests = BufReader::new(client.try_clone()?);
+        let reply = format!("HTTP/1.1 {status} x\r\nLocation: /login\r\nContent-Length: 0\r\n\r\n");
         while read_request(&mut requests).is_some() {
-            write!(client, "HTTP/1.1 {status} x\r\nLocation: /login\r\nContent-Length: 0\r\n\r\n")?;
+            client.write_all(reply.as_bytes())?;
         }
         Ok(())
     })
@@ -221,6 +238,7 @@ fn every_client_command_has_a_row() {
 #[test]
 fn a_web_server_completes_no_command_and_hides_no_node() {
     let site = Site::start();
+    let instant_replies = build_library(site.cluster.directory(), INSTANT_REPLIES);
     for status in [200, 302, 404, 500, 503] {
         let server = web_server(status);
         for row in ROWS {
@@ -229,17 +247,14 @@ fn a_web_server_completes_no_command_and_hides_no_node() {
             site.directly(RESET);
             let (run, _) = row;
             let mut alone = site.shell(&run.replace("keva rm app/a $DIRECT; ", ""));
-            // Only a refusal ends the command before its timeout. Otherwise the reply may come too late to be named, so
-            // the transport's tests check those texts, on a clock of their own.
-            let is_refusal = status == 404;
-            if !is_refusal {
-                alone.env("TIMEOUT", "1ms");
+            // A refusal ends a command at once, and the benchmark ends by itself. All else is retried until the timeout.
+            if status != 404 && !run.starts_with("keva bench") {
+                alone.env("TIMEOUT", "1ms").env("LD_PRELOAD", &instant_replies);
             }
             let (code, output, errors) = outcome(alone.env("KEVA_ENDPOINT", &server));
             let result = std::fs::read(site.path("out")).unwrap_or_default();
             assert!(code != 0 && output.is_empty() && result.is_empty(), "{run}, {status}: {code} {errors}");
-            let cause = if is_refusal { "status 404" } else { server.trim_start_matches("http://") };
-            assert!(errors.contains(cause), "{run}, {status}: {errors}");
+            assert!(errors.contains(&format!("status {status}")), "{run}, {status}: {errors}");
         }
     }
 }

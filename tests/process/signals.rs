@@ -13,6 +13,7 @@ use support::caller::{Caller, Running, check_end, runs};
 use support::cluster::{Cluster, ClusterOptions, report, wait_for, wait_until};
 use support::disks::wait_said;
 use support::launch;
+use support::preload::build_library;
 
 pub(crate) fn send(pid: &str, signal: Signal) {
     let pid = pid.trim().parse().ok().and_then(Pid::from_raw).expect("a number");
@@ -209,16 +210,10 @@ fn a_lock_does_not_last_longer_on_a_host_that_sleeps() {
         time->tv_sec = 1000000; time->tv_nsec = 0; return 0; }\n";
     let mut cluster = Cluster::start(1);
     let caller = Caller::new(&cluster, "sleep");
-    write(caller.directory.join("clock.c"), CLOCK);
-    let built = Command::new("cc")
-        .args(["-shared", "-fPIC", "-o", "clock.so", "clock.c"])
-        .current_dir(&caller.directory)
-        .status();
-    assert!(built.is_ok_and(|status| status.success()), "Rust's own linker is cc");
+    let library = build_library(&caller.directory, CLOCK);
     let mut command =
         caller.keva(&["lock", "k", "--ttl", "6s", "--", "sh", "-c", "echo $$ > pid; exec sleep 600"]);
-    let child =
-        Running(command.env("LD_PRELOAD", caller.directory.join("clock.so")).spawn().expect("it starts"));
+    let child = Running(command.env("LD_PRELOAD", library).spawn().expect("it starts"));
     let pid = caller.wait_file("pid");
     cluster.node(0).pause();
     check_end(child, 125, "", "lost the lock \"k\", and stopped the command");

@@ -32,6 +32,7 @@ pub mod network;
 pub mod node_process;
 pub mod parallel;
 pub mod pipe;
+pub mod preload;
 pub mod raft_checks;
 pub mod raft_cluster;
 pub mod raft_story;
