@@ -25,10 +25,6 @@ const FILES: &str = r#"
     keva put app/a 1; keva backup saved
     mkdir in; printf 2 > in/a; echo a=2 > a.env
     echo '{"then":[{"put":"app/a","value":"2"}]}' > txn.json"#;
-/// Runs before each row.
-const RESET: &str = "
-    keva rm --prefix new/; keva put app/a 0; keva put app/a 1; keva put new/lease 1 --ttl 1m
-    keva access remove new 2> /dev/null || true; rm -rf out new.access";
 const REMOVAL: &str = "keva remove extra";
 const IS_CHANGED: &str = r#"[ "$(keva get app/a)" = 2 ]"#;
 const HAS_READ: &str = r#"[ "$(cat out)" = 1 ]"#;
@@ -117,10 +113,27 @@ impl Site {
         output
     }
 
+    /// Runs before each row.
+    fn reset(&self) {
+        let token = bearer(&self.cluster, "root.access");
+        let mut client = self.cluster.client(0);
+        for (method, target, body) in [
+            ("DELETE", "keys?prefix=new/", ""),
+            ("PUT", "key/app/a", "0"),
+            ("PUT", "key/app/a", "1"),
+            ("PUT", "key/new/lease?ttl=1m", "1"),
+        ] {
+            let target = format!("/v1/storage/{target}");
+            let answer = client.ask(method, &target, &[("Authorization", &token)], body.as_bytes());
+            assert_eq!(answer.status, 200, "{method} {target}: {answer:?}");
+        }
+        self.directly("if [ -e new.access ]; then keva access remove new; fi; rm -rf out new.access");
+    }
+
     /// Asserts that a row succeeds and has its effect at the node. Returns its standard error.
     #[track_caller]
     fn assert_done(&self, (run, effect): (&str, &str), endpoints: &str) -> String {
-        self.directly(RESET);
+        self.reset();
         let _member = if run == REMOVAL { Some(self.add_member()) } else { None };
         let mut command = self.shell(run);
         if !endpoints.is_empty() {
@@ -244,7 +257,7 @@ fn a_web_server_completes_no_command_and_hides_no_node() {
         for row in ROWS {
             site.assert_done(row, &format!("{server},{}", site.node()));
 
-            site.directly(RESET);
+            site.reset();
             let (run, _) = row;
             let mut alone = site.shell(&run.replace("keva rm app/a $DIRECT; ", ""));
             // A refusal ends a command at once, and the benchmark ends by itself. All else is retried until the timeout.

@@ -8,6 +8,7 @@
 //! front of `$ `, and `console busybox` for a system that has only BusyBox. A block marked `sh` that calls a script of the
 //! repository is executed as it is.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener};
@@ -22,6 +23,7 @@ use support::http_message::Answer;
 use support::launch;
 use support::loopback::LoopbackAddress;
 use support::node_process::NodeProcess;
+use support::parallel;
 use support::relay::Relays;
 
 use crate::samples::mask;
@@ -285,12 +287,11 @@ fn hosts_come_and_go_as_the_readme_says() {
 fn run_for_curl(between: Between) {
     let examples = examples("console");
     assert!(examples.len() >= 60, "the README has lost its examples, or this test no longer finds them");
-    for text in texts() {
-        let examples = examples_in(&blocks_in(text, "console").concat());
-        if !examples.is_empty() {
-            run(&examples, &["bash"], "", between);
-        }
-    }
+    let mut pages = Vec::from_iter(texts().map(|text| examples_in(&blocks_in(text, "console").concat())));
+    pages.retain(|examples| !examples.is_empty());
+    // The longest page mostly waits, and the others run meanwhile.
+    pages.sort_by_key(|examples| Reverse(examples.len()));
+    parallel::for_each(&pages, |examples| run(examples, &["bash"], "", between));
 }
 
 /// It starts its own nodes, here on an address of their own.

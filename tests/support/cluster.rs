@@ -19,8 +19,9 @@ pub const PATIENCE: Duration = Duration::from_secs(240);
 /// A `wait_time` so long that a stalled machine causes no election.
 pub const LONG_WAIT_TIME: &str = "20";
 
-/// Between two polls.
-const PAUSE: Duration = Duration::from_millis(3);
+/// The limits of the pause between two polls.
+const PAUSE_MIN: Duration = Duration::from_millis(3);
+const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// The default timeout of requests. It is longer than [`PATIENCE`], so a request that ends only by its timeout fails
 /// the test.
@@ -233,7 +234,7 @@ impl Cluster {
     /// Waits until the node with this position says that it is ready.
     pub fn wait_ready(&mut self, position: usize) {
         let mut client = self.client(position);
-        let deadline = Instant::now() + PATIENCE;
+        let start = Instant::now();
         loop {
             self.nodes[position].assert_running();
             let last = match client.request("GET", "/readyz?verbose", &[], b"") {
@@ -241,8 +242,8 @@ impl Cluster {
                 Ok(answer) => format!("{} {}", answer.status, answer.text()),
                 Err(failure) => failure.to_string(),
             };
-            assert!(Instant::now() < deadline, "host{} is not ready: {last}", position + 1);
-            std::thread::sleep(PAUSE);
+            assert!(start.elapsed() < PATIENCE, "host{} is not ready: {last}", position + 1);
+            pause_after(start.elapsed());
         }
     }
 
@@ -310,15 +311,20 @@ pub fn node_table(identity: &str, ip: Ipv4Addr, keva_port: u16, user_port: u16) 
     )
 }
 
+/// A poll can cost a request or a process, so a long wait polls less often.
+fn pause_after(waited: Duration) {
+    std::thread::sleep((waited / 10).clamp(PAUSE_MIN, PAUSE_MAX));
+}
+
 /// Polls until `question` returns a value. Fails with `what` after [`PATIENCE`].
 pub fn wait_for<T>(what: &str, mut question: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let start = Instant::now();
     loop {
         if let Some(answer) = question() {
             return answer;
         }
-        assert!(Instant::now() < deadline, "waited {PATIENCE:?} for this: {what}");
-        std::thread::sleep(PAUSE);
+        assert!(start.elapsed() < PATIENCE, "waited {PATIENCE:?} for this: {what}");
+        pause_after(start.elapsed());
     }
 }
 

@@ -6,11 +6,11 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
-/// How often a relay looks whether it still holds, and whether it is to end.
+/// How often a relay looks whether it still holds.
 const PAUSE: Duration = Duration::from_millis(2);
 /// The pause after each small piece.
 const PIECE_PAUSE: Duration = Duration::from_micros(500);
@@ -26,7 +26,10 @@ pub struct Relays {
 struct Link {
     from: usize,
     to: usize,
+    listener: TcpListener,
     target: SocketAddr,
+    /// Both ends of each connection, to wake the threads that read them.
+    sockets: Mutex<Vec<Weak<TcpStream>>>,
     /// What the one that dialled sends.
     forth: Direction,
     /// What it is sent.
@@ -52,12 +55,12 @@ impl Relays {
     /// Relays what `from` dials at `listen` to the node `to` at `target`.
     pub fn add(&mut self, from: usize, to: usize, listen: SocketAddr, target: SocketAddr) {
         let listener = TcpListener::bind(listen).expect("the address is this cluster's own");
-        listener.set_nonblocking(true).expect("a socket option");
         let (forth, back) = (Direction::default(), Direction::default());
         let (breaks, ended) = (AtomicU32::new(0), AtomicBool::new(false));
-        let link = Arc::new(Link { from, to, target, forth, back, breaks, ended });
+        let sockets = Mutex::default();
+        let link = Arc::new(Link { from, to, listener, target, sockets, forth, back, breaks, ended });
         self.links.push(Arc::clone(&link));
-        std::thread::spawn(move || link.accept(&listener));
+        std::thread::spawn(move || link.accept());
     }
 
     /// Lets nothing through between this node and all others.
@@ -80,7 +83,7 @@ impl Relays {
         let is_between = |from, to| [from, to] == [one, other] || [from, to] == [other, one];
         self.hold(is_between);
         for link in self.links.iter().filter(|link| is_between(link.from, link.to)) {
-            link.breaks.fetch_add(1, Ordering::SeqCst);
+            link.break_connections();
         }
     }
 
@@ -135,7 +138,7 @@ impl Relays {
     /// Breaks all connections of this node. They may be dialled again.
     pub fn break_links(&self, node: usize) {
         for link in self.links.iter().filter(|link| link.from == node || link.to == node) {
-            link.breaks.fetch_add(1, Ordering::SeqCst);
+            link.break_connections();
         }
     }
 }
@@ -144,6 +147,9 @@ impl Drop for Relays {
     fn drop(&mut self) {
         for link in &self.links {
             link.ended.store(true, Ordering::SeqCst);
+            link.break_connections();
+            // This wakes the thread that accepts.
+            rustix::net::shutdown(&link.listener, rustix::net::Shutdown::Both).expect("it listens");
         }
     }
 }
@@ -158,9 +164,24 @@ impl Link {
         self.has_ended() || self.breaks.load(Ordering::SeqCst) != breaks
     }
 
-    fn accept(self: &Arc<Link>, listener: &TcpListener) {
+    fn break_connections(&self) {
+        let mut sockets = self.sockets.lock().expect("no relay panics");
+        self.breaks.fetch_add(1, Ordering::SeqCst);
+        for socket in sockets.drain(..).filter_map(|socket| socket.upgrade()) {
+            // The other side may have closed it.
+            let _ = socket.shutdown(Shutdown::Both);
+        }
+    }
+
+    fn register(&self, socket: TcpStream) -> Arc<TcpStream> {
+        let socket = Arc::new(socket);
+        self.sockets.lock().expect("no relay panics").push(Arc::downgrade(&socket));
+        socket
+    }
+
+    fn accept(self: &Arc<Link>) {
         while !self.has_ended() {
-            match listener.accept() {
+            match self.listener.accept() {
                 Ok((incoming, _)) => {
                     let link = Arc::clone(self);
                     std::thread::spawn(move || link.connect(incoming));
@@ -171,39 +192,36 @@ impl Link {
     }
 
     /// Joins an accepted connection with one to the node. If that cannot be had, dropping the first one tells so.
-    fn connect(self: &Arc<Link>, incoming: TcpStream) {
+    fn connect(&self, incoming: TcpStream) {
         let breaks = self.breaks.load(Ordering::SeqCst);
         // Both directions have a part in a connection's first packets.
         while (self.forth.is_held() || self.back.is_held()) && !self.is_broken(breaks) {
             std::thread::sleep(PAUSE);
         }
         let Ok(outgoing) = TcpStream::connect_timeout(&self.target, Duration::from_secs(1)) else { return };
-        let copy = |stream: &TcpStream| stream.try_clone().expect("another handle of the socket");
-        let (back_in, back_out) = (copy(&outgoing), copy(&incoming));
-        let link = Arc::clone(self);
-        std::thread::spawn(move || link.pump(&link.back, back_in, back_out, breaks));
-        self.pump(&self.forth, incoming, outgoing, breaks);
+        let incoming = self.register(incoming);
+        let outgoing = self.register(outgoing);
+        std::thread::scope(|scope| {
+            scope.spawn(|| self.pump(&self.back, &outgoing, &incoming, breaks));
+            self.pump(&self.forth, &incoming, &outgoing, breaks);
+        });
     }
 
     /// Carries bytes in one direction until either side or the relay ends the connection.
-    fn pump(&self, direction: &Direction, mut source: TcpStream, mut sink: TcpStream, breaks: u32) {
-        source.set_nonblocking(false).expect("a socket option");
-        source.set_read_timeout(Some(PAUSE)).expect("a socket option");
+    fn pump(&self, direction: &Direction, mut source: &TcpStream, sink: &TcpStream, breaks: u32) {
         sink.set_nodelay(true).expect("a socket option");
         let mut buffer = vec![0; 64 << 10];
         while !self.is_broken(breaks) {
             let count = match source.read(&mut buffer) {
                 Ok(0) => break,
                 Ok(count) => count,
-                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
-                    continue;
-                }
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 Err(_) => break,
             };
             if direction.lowers_names.load(Ordering::SeqCst) {
                 lower_names(&mut buffer[..count]);
             }
-            let delivered = self.deliver(direction, &buffer[..count], &mut sink, breaks);
+            let delivered = self.deliver(direction, &buffer[..count], sink, breaks);
             if !matches!(delivered, Ok(true)) {
                 break;
             }
@@ -217,7 +235,7 @@ impl Link {
         &self,
         direction: &Direction,
         bytes: &[u8],
-        sink: &mut TcpStream,
+        mut sink: &TcpStream,
         breaks: u32,
     ) -> std::io::Result<bool> {
         let read_at = Instant::now();
