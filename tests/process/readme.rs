@@ -8,6 +8,9 @@
 //! front of `$ `, and `console busybox` for a system that has only BusyBox. A block marked `sh` that calls a script of the
 //! repository is executed as it is.
 
+#[cfg(feature = "tls")]
+mod secured;
+
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -167,49 +170,10 @@ fn execute(
     }
 }
 
-/// The cluster of the README's first configuration, with a secret. Each block of commands finds its nodes restarted,
-/// with what the block before it has written.
 #[cfg(feature = "tls")]
 #[test]
 fn strangers_get_nothing_as_the_readme_says() {
-    let addresses = [(); 3].map(|()| LoopbackAddress::take());
-    let scratch = tempfile::tempdir().expect("a scratch directory");
-    let mut configuration = block_with("toml", "secret_file=").join("\n") + "\n";
-    for (number, address) in addresses.iter().enumerate() {
-        configuration = configuration.replace(&format!("192.0.2.1{}", number + 1), &address.ip().to_string());
-    }
-    let file = scratch.path().join("keva.toml");
-    // Nodes that only this host reaches ask for tokens, too, when there is such a table.
-    std::fs::write(&file, configuration + "[anonymous]\n").expect("there is space");
-    let mut nodes = [1, 2, 3].map(|number| {
-        let (name, path) = (format!("host{number}"), scratch.path());
-        NodeProcess::new(&name, &file, &path.join(&name), &path.join(format!("{name}.log")))
-    });
-    let meant = |number: usize| format!("{}:8380", addresses[number - 1].ip());
-    let meant: Vec<_> = (1..=3).map(|number| (format!("host{number}:8380"), meant(number))).collect();
-    let pages = ["members", "access", "security", "integrations", "rotation"];
-    let texts = pages.map(|page| keva::help::text(page).expect("a page"));
-    let in_order: Vec<_> = texts.iter().flat_map(|text| blocks_in(text, "console secured")).collect();
-    assert_eq!(in_order.len(), blocks("console secured").len(), "another page has such examples");
-    for block in in_order {
-        // The page access begins without the file, which the page members has created in another way.
-        if block[0].starts_with("$ keva access add root --secret-file") {
-            let _ = std::fs::remove_file(scratch.path().join("root.access"));
-        }
-        execute(&examples_in(&block), &["bash"], "unset KEVA_ENDPOINT", scratch.path(), &meant);
-        for node in &mut nodes {
-            if node.is_running() {
-                node.terminate();
-                assert!(node.wait_exit().success());
-            }
-            node.start();
-        }
-        for address in &addresses {
-            let mut client = HttpClient::new(SocketAddr::from((address.ip(), 8380)));
-            let is_ready = |answer: &Answer| answer.status == 200;
-            wait_for("the nodes", || client.request("GET", "/readyz", &[], b"").ok().filter(is_ready));
-        }
-    }
+    secured::read_all_pages();
 }
 
 /// What is typed on several hosts, each of which has an address of its own. The first one has run alone before.
