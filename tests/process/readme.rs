@@ -29,7 +29,7 @@ use support::node_process::NodeProcess;
 use support::parallel;
 use support::relay::Relays;
 
-use crate::samples::mask;
+use crate::samples::{Revisions, mask};
 
 /// README and all pages of the manual.
 fn texts() -> impl Iterator<Item = &'static str> {
@@ -156,6 +156,7 @@ fn execute(
         let after = text.split_once(&format!("#{number}\n")).expect("every command was reached").1;
         after.split_once(&format!("#{}\n", number + 1)).map_or(after, |(part, _)| part).to_owned()
     };
+    let mut revisions = Revisions::default();
     for (number, example) in examples.iter().enumerate() {
         let printed = part(&text, number);
         let printed: Vec<&str> = printed.lines().filter(|line| !line.is_empty()).collect();
@@ -167,6 +168,9 @@ fn execute(
             "$ {command}\nwith {addresses:?} printed\n{}\n{errors}",
             printed.join("\n")
         );
+        for (sample, line) in example.expected.iter().zip(printed) {
+            assert_eq!(revisions.compare(sample, line), Ok(()), "$ {command}\n{sample}\n{line}");
+        }
     }
 }
 

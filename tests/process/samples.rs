@@ -1,23 +1,20 @@
 //! Compares the manual's sample output with what a command prints.
 //!
 //! A sample is real output. The fields that differ from run to run are masked on both sides, and all other text must
-//! be equal.
+//! be equal. Revisions differ too, because an election takes one, but those of one page must fit together.
 
 use std::sync::LazyLock;
 
-use regex::Regex;
+use regex::{Captures, Regex};
 
 /// Each pattern with its replacement. They are applied to a line in this order.
-const MASKS: [(&str, &str); 17] = [
+const MASKS: [(&str, &str); 15] = [
     // The widths of a table's columns depend on the other fields.
     (r" {2,}", "  "),
     // Times.
     (r"\d{4}-\d\d-\d\dT\d\d:?\d\d:?\d\dZ", "TIME"),
     (r#""ttl":\d+"#, r#""ttl":SECONDS"#),
     (r"^\d+ seconds left$", "SECONDS seconds left"),
-    // Revisions.
-    (r#"("revision":|"joined":|\brevision |--at |--rev |^id: )\d+"#, "${1}REVISION"),
-    (r"^\d+( +TIME )", "REVISION$1"),
     // The IDs of a cluster, of its key, and of a process that holds a slot.
     (r#""cluster":"[0-9a-f]{16}""#, r#""cluster":"ID""#),
     (r"sha256//[A-Za-z0-9+/]{43}=", "sha256//ID"),
@@ -38,9 +35,64 @@ const MASKS: [(&str, &str); 17] = [
 static PATTERNS: LazyLock<[Regex; MASKS.len()]> =
     LazyLock::new(|| MASKS.map(|(pattern, _)| Regex::new(pattern).expect("a valid pattern")));
 
+/// The revision of the whole store or of a write, after its label, or before the time in a row of the history.
+static REVISION: LazyLock<Regex> = LazyLock::new(|| {
+    let store = r#"(\{|"reset",|"sync",|"keva_snapshot":1,)"revision":|(after |\()revision |--at |^id: "#;
+    let write = r#""revision":|"joined":|revision |--rev "#;
+    let labelled = format!("((?<store>{store})|(?<write>{write}))(?<number>[0-9]+)");
+    Regex::new(&format!("{labelled}|^(?<row>[0-9]+)(?<time> +[0-9]{{4}}-)")).expect("a valid pattern")
+});
+
+/// A revision in a sample, and the one that was printed in its place.
+#[derive(Clone, Copy)]
+struct Revision {
+    sample: u64,
+    printed: u64,
+    /// The revision of the store can rise without a write.
+    is_of_store: bool,
+}
+
+impl Revision {
+    fn fits(self, other: Revision) -> bool {
+        if self.sample == other.sample && (self.is_of_store || other.is_of_store) {
+            return true;
+        }
+        self.sample.cmp(&other.sample) == self.printed.cmp(&other.printed)
+    }
+}
+
+/// The revisions of one page. They must have the same order in the samples as in the output.
+#[derive(Default)]
+pub(crate) struct Revisions {
+    seen: Vec<Revision>,
+}
+
+impl Revisions {
+    /// Takes two lines that are equal after [`mask`].
+    pub(crate) fn compare(&mut self, sample: &str, printed: &str) -> Result<(), String> {
+        for (sample, printed) in REVISION.captures_iter(sample).zip(REVISION.captures_iter(printed)) {
+            let is_of_store = sample.name("store").is_some();
+            let new = Revision { sample: number_in(&sample), printed: number_in(&printed), is_of_store };
+            if let Some(old) = self.seen.iter().find(|old| !old.fits(new)) {
+                return Err(format!(
+                    "revision {} was printed as {}, but {} as {}",
+                    old.sample, old.printed, new.sample, new.printed
+                ));
+            }
+            self.seen.push(new);
+        }
+        Ok(())
+    }
+}
+
+fn number_in(revision: &Captures<'_>) -> u64 {
+    let digits = revision.name("number").or(revision.name("row")).expect("the pattern has one of them");
+    digits.as_str().parse().expect("a revision")
+}
+
 /// The line without the fields that differ from run to run.
 pub(crate) fn mask(line: &str) -> String {
-    let mut masked = line.to_owned();
+    let mut masked = REVISION.replace_all(line, "${store}${write}REVISION${time}").into_owned();
     for (pattern, (_, replacement)) in PATTERNS.iter().zip(MASKS) {
         masked = pattern.replace_all(&masked, replacement).into_owned();
     }
@@ -77,5 +129,21 @@ fn values_sizes_and_states_must_be_equal() {
     ];
     for (sample, printed) in pairs {
         assert_ne!(mask(sample), mask(printed));
+    }
+}
+
+#[test]
+fn the_revisions_of_a_page_must_fit_together() {
+    for (sample, printed, fits) in [
+        ("undo --rev 3", "undo --rev 5", true),
+        ("undo --rev 3", "undo --rev 6", false),
+        ("undo --rev 4", "undo --rev 5", false),
+        ("get --at 2", "get --at 4", true),
+        ("get --at 4", "get --at 4", false),
+        (r#"{"revision":3}"#, r#"{"revision":6}"#, true),
+    ] {
+        let mut revisions = Revisions::default();
+        assert_eq!(revisions.compare("3  2026-12-30T18:24:57Z", "5  2026-12-30T18:24:57Z"), Ok(()));
+        assert_eq!(revisions.compare(sample, printed).is_ok(), fits, "{sample}, {printed}");
     }
 }
