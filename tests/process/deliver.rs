@@ -6,6 +6,7 @@ mod interruptions;
 mod outages;
 mod reloads;
 mod rollouts;
+mod stored;
 mod trials;
 mod values;
 
