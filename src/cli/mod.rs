@@ -50,6 +50,8 @@ pub use self::backup::restore_tokens::warn_of_recovered_tokens;
 pub use self::backup::stopped_node::{Founded, SavedKey, SavedToken, StoppedNodes, StoredKeys};
 #[doc(hidden)]
 pub use self::command_groups::COMMAND_GROUPS;
+#[doc(hidden)]
+pub use self::deliver::pull::undo::UndoList;
 pub use self::failure::Failure;
 pub(crate) use self::help::print_help;
 pub use self::manual::{print_completions, print_manual};

@@ -18,6 +18,8 @@ mod frame;
 mod greeting;
 mod http_connection;
 mod payload;
+mod rollout;
 mod seal;
 mod snapshot;
 mod storage;
+mod undo_list;

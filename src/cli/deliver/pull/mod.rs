@@ -15,7 +15,7 @@ mod guard;
 mod options;
 mod plan;
 mod revision;
-mod undo;
+pub(in crate::cli) mod undo;
 mod writer;
 
 use std::fs;

@@ -22,8 +22,9 @@ const LIST: &str = "list";
 const UNFINISHED_LIST: &str = "list.part";
 
 /// The paths that a pull changes.
+#[doc(hidden)]
 #[derive(Serialize, Deserialize, Default)]
-struct UndoList {
+pub struct UndoList {
     /// What must go before the new files come.
     obstacles: Vec<OsString>,
     replaced: Vec<OsString>,
@@ -36,6 +37,12 @@ struct UndoList {
 type Saved<'a> = (&'a Path, PathBuf);
 
 impl UndoList {
+    /// `None` if the list is damaged, or names a path outside the directory.
+    #[must_use]
+    pub fn parse(bytes: &[u8]) -> Option<UndoList> {
+        rmp_serde::from_slice(bytes).ok().filter(UndoList::stays_inside)
+    }
+
     fn of(plan: &PullPlan<'_>) -> UndoList {
         let mut list = UndoList {
             obstacles: tops(&plan.obstacles),
@@ -175,8 +182,7 @@ fn read_list(directory: &Directory) -> Result<Option<UndoList>, Failure> {
         return Ok(None);
     }
 
-    let list = rmp_serde::from_slice(&directory.read(&in_folder(LIST), SET_BYTES_MAX)?).ok();
-    match list.filter(UndoList::stays_inside) {
+    match UndoList::parse(&directory.read(&in_folder(LIST), SET_BYTES_MAX)?) {
         Some(list) => Ok(Some(list)),
         None => {
             Err(refuse("its list is damaged; copy the files that you need from that folder, then delete it"))
