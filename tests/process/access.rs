@@ -19,6 +19,7 @@ use crate::secrets::create;
 use support::cluster::{Cluster, ClusterOptions, wait_for, wait_until};
 use support::disks::{empty_directory, file_names, stop};
 use support::http_client::Connection;
+use support::network;
 
 /// The empty table makes nodes on a loopback address ask for tokens.
 pub(crate) const GUARDED: &str = "secret_file = 'keva.secret'\n[anonymous]\n";
@@ -403,6 +404,9 @@ fn a_file_for_an_own_certificate_has_no_pins() {
 
 #[test]
 fn a_cluster_without_a_secret_is_managed_with_a_token_from_its_file() {
+    if !network::avoid_default_node() {
+        return;
+    }
     let mut cluster = Cluster::start_with(&ClusterOptions::new(1).settings("trusted_network = true\n"));
     let run = |cluster: &Cluster, words: &str| {
         let endpoint = format!("http://{}", cluster.client_address(0));

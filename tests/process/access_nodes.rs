@@ -13,6 +13,7 @@ use support::caller::Running;
 use support::cluster::{Cluster, ClusterOptions, wait_until};
 use support::disks::stop;
 use support::launch;
+use support::network;
 
 /// `keva` on the application's host, which is a directory with `web.access`.
 fn on_host(host: &Path, words: &str) -> Command {
@@ -55,6 +56,9 @@ fn all_nodes(cluster: &Cluster) -> String {
 
 #[test]
 fn the_file_is_enough_while_a_node_is_down() {
+    if !network::avoid_default_node() {
+        return;
+    }
     let mut cluster = start(ClusterOptions::new(3));
     let first = cluster.client_address(0).to_string();
     succeed(&cluster, &format!("access add web --write app/ --endpoint {first}"));
@@ -88,6 +92,9 @@ fn the_file_is_enough_while_a_node_is_down() {
 /// tests/hosts/following.sh also gives the hosts new addresses.
 #[test]
 fn clients_follow_a_cluster_that_leaves_the_node_of_their_file() {
+    if !network::avoid_default_node() {
+        return;
+    }
     let mut cluster = create(&ClusterOptions::new(3).settings(GUARDED));
     let text = read(cluster.directory().join("keva.toml"));
     let second = text.match_indices("[[node]]").nth(1).expect("there are three").0;
@@ -119,6 +126,9 @@ fn clients_follow_a_cluster_that_leaves_the_node_of_their_file() {
 
 #[test]
 fn a_node_gives_the_file_that_keva_access_writes() {
+    if !network::avoid_default_node() {
+        return;
+    }
     let cluster = start(ClusterOptions::new(3));
     succeed(&cluster, "access add root");
     let written = AccessFile::read(&cluster.directory().join("root.access")).expect("it was written");
@@ -153,6 +163,9 @@ fn a_node_gives_the_file_that_keva_access_writes() {
 
 #[test]
 fn a_running_command_needs_only_the_updated_file_for_a_new_secret() {
+    if !network::avoid_default_node() {
+        return;
+    }
     let mut cluster = start(ClusterOptions::new(1));
     let directory = cluster.directory().to_owned();
     succeed(&cluster, "access add web --write app/");
@@ -185,6 +198,9 @@ fn a_running_command_needs_only_the_updated_file_for_a_new_secret() {
 
 #[test]
 fn a_file_of_an_older_release_gets_the_nodes_and_the_ca_with_an_update() {
+    if !network::avoid_default_node() {
+        return;
+    }
     let cluster = start(ClusterOptions::new(1));
     let directory = cluster.directory();
     let path = directory.join("web.access");
@@ -217,6 +233,9 @@ fn a_file_of_an_older_release_gets_the_nodes_and_the_ca_with_an_update() {
 
 #[test]
 fn the_secret_is_not_sent_to_the_nodes_of_another_cluster() {
+    if !network::avoid_default_node() {
+        return;
+    }
     let cluster = start(ClusterOptions::new(1));
     let directory = cluster.directory();
     succeed(&cluster, "access add web");
@@ -235,6 +254,9 @@ fn the_secret_is_not_sent_to_the_nodes_of_another_cluster() {
 
 #[test]
 fn an_update_names_the_proxy_that_it_drops() {
+    if !network::avoid_default_node() {
+        return;
+    }
     let cluster = start(ClusterOptions::new(1));
     let directory = cluster.directory();
     succeed(&cluster, "access add web");

@@ -15,6 +15,7 @@ use support::caller::Running;
 use support::cluster::{Cluster, ClusterOptions, node_table, wait_until};
 use support::disks::stop;
 use support::launch;
+use support::network;
 use support::node_process::NodeProcess;
 use support::preload::build_library;
 
@@ -312,6 +313,9 @@ fn a_proxy_may_remove_the_headers() {
 
 #[test]
 fn a_restored_copy_before_the_cluster_gets_no_request() {
+    if !network::avoid_default_node() {
+        return;
+    }
     let site = Site::start();
     let mut copy = Cluster::create(&ClusterOptions::new(1).settings(GUARDED));
     std::fs::copy(site.path("keva.secret"), copy.directory().join("keva.secret")).expect("a secret");
@@ -337,6 +341,9 @@ fn a_restored_copy_before_the_cluster_gets_no_request() {
 
 #[test]
 fn a_restored_cluster_is_taken_with_one_warning() {
+    if !network::avoid_default_node() {
+        return;
+    }
     let mut site = Site::start();
     site.learn_cluster();
     site.restore_in_place();
@@ -351,6 +358,9 @@ fn a_restored_cluster_is_taken_with_one_warning() {
 /// The lock is valid for an hour, so only the other cluster can end it.
 #[test]
 fn after_a_restore_the_holder_stops_and_all_others_follow() {
+    if !network::avoid_default_node() {
+        return;
+    }
     let mut site = Site::start();
     let holder = site.spawn("holder", "lock job --ttl 1h -- sh -c 'echo held; exec sleep 1000'");
     site.wait_text("holder.out", "held");
@@ -386,6 +396,9 @@ fn is_in_line(site: &Site) -> bool {
 
 #[test]
 fn a_recovered_cluster_is_the_same_one() {
+    if !network::avoid_default_node() {
+        return;
+    }
     let mut site = Site { cluster: start(ClusterOptions::new(3)) };
     succeed(&site.cluster, "access add root");
     site.directly("keva put app/a 1");

@@ -51,7 +51,7 @@ pub fn keva() -> Command {
 /// A command with the test's own home and variables. It finds the program under test as `keva` and as `$KEVA`.
 ///
 /// `KEVA_ENDPOINT` names a closed port, so that no request goes to the default address. Set it to reach a cluster, or
-/// remove it to use the nodes of an access file.
+/// remove it to use the nodes of an access file, after [`crate::network::avoid_default_node`].
 pub fn command(executable: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(executable);
     command.env_clear().env("KEVA", program());

@@ -3,6 +3,7 @@
 
 use std::env;
 use std::io::{BufRead as _, BufReader};
+use std::net::TcpStream;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 
@@ -56,22 +57,45 @@ pub fn isolate_test(needs: &[&str]) -> bool {
     if is_isolated() {
         return true;
     }
-    let thread = std::thread::current();
-    let test = thread.name().expect("the thread of a test has its name");
-    let trial = in_new_namespace().args(["sh", "-ec", &needs.join("\n")]).output().expect("there is unshare");
-    if !trial.status.success() {
-        let cause = String::from_utf8_lossy(&trial.stderr);
-        report(&format!("SKIPPED {test}: it cannot build a network of its own: {}", cause.trim_end()));
-        return false;
+    match try_namespace(needs) {
+        Ok(()) => run_test_in_new_namespace(),
+        Err(cause) => {
+            report(&format!("SKIPPED {}: it cannot build a network of its own: {cause}", test_name()))
+        }
     }
+    false
+}
 
+/// Like [`isolate_test`], for a test whose commands use the nodes of an access file: they also try the default address.
+/// On a machine without namespaces, the test runs in place, unless something listens there.
+#[must_use]
+pub fn avoid_default_node() -> bool {
+    if try_namespace(&[]).is_err() && TcpStream::connect("127.0.0.1:8380").is_err() {
+        return true;
+    }
+    isolate_test(&[])
+}
+
+fn test_name() -> String {
+    std::thread::current().name().expect("the thread of a test has its name").to_owned()
+}
+
+fn try_namespace(scripts: &[&str]) -> Result<(), String> {
+    let trial = in_new_namespace().args(["sh", "-ec", &scripts.join("\n")]).output();
+    let trial = trial.map_err(|error| format!("unshare: {error}"))?;
+    if !trial.status.success() {
+        return Err(String::from_utf8_lossy(&trial.stderr).trim_end().to_owned());
+    }
+    Ok(())
+}
+
+fn run_test_in_new_namespace() {
     let mut copy = in_new_namespace();
     copy.arg(env::current_exe().expect("a program knows its own path"));
-    copy.args(["--include-ignored", "--exact", test]).stderr(Stdio::inherit());
+    copy.args(["--include-ignored", "--exact", &test_name()]).stderr(Stdio::inherit());
     let output = copy.output().expect("there is unshare");
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && printed.contains(" 1 passed;"), "{printed}");
-    false
 }
 
 /// A machine in the network of a test.

@@ -10,6 +10,7 @@ use support::cluster::wait_until;
 use support::http_client::HttpClient;
 use support::launch;
 use support::loopback::LoopbackAddress;
+use support::network;
 use support::node_process::NodeProcess;
 
 const SECRET: &str = "keva secret keva.secret";
@@ -97,6 +98,9 @@ impl Site {
 }
 
 pub(super) fn read_all_pages() {
+    if !network::avoid_default_node() {
+        return;
+    }
     let mut block_count = 0;
     for (page, preparations) in PAGES {
         let mut site = Site::create();
