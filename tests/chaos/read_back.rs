@@ -36,8 +36,10 @@ impl Writes {
         let count = clients.len();
         for (number, report) in self.reports.iter().enumerate() {
             let client = &mut clients[(number + 1) % count];
-            for write in &report.acknowledged {
-                check_acknowledged(write, client, tally);
+            let answers = client.get_each(report.acknowledged.iter().map(|write| write.key.as_str()));
+            for (write, answer) in report.acknowledged.iter().zip(answers.expect("a healthy cluster answers"))
+            {
+                check_acknowledged(write, &answer, tally);
             }
             for failed_write in &report.failed_writes {
                 check_failed_write(failed_write, client, tally);
@@ -51,21 +53,21 @@ fn read(client: &mut HttpClient, key: &str) -> Result<Answer, String> {
     client.request("GET", &target, &[], b"").map_err(|failure| failure.to_string())
 }
 
-fn check_acknowledged(write: &Acknowledged, client: &mut HttpClient, tally: &mut Tally) {
+fn check_acknowledged(write: &Acknowledged, answer: &Answer, tally: &mut Tally) {
     tally.kept += 1;
-    match read(client, &write.key) {
-        Ok(answer) if answer.status == 200 && answer.text() == write.value => {
+    match answer.status {
+        200 if answer.text() == write.value => {
             if answer.etag() != Some(write.revision) {
                 tally.doubled += 1;
                 let (key, revision, found) = (&write.key, write.revision, answer.etag());
                 tally.add_violation(format!("doubled: {key} was written at {revision}, is at {found:?}"));
             }
         }
-        Ok(answer) if answer.status == 200 || answer.status == 204 => {
+        200 | 204 => {
             tally.lost += 1;
             tally.add_violation(format!("lost: {} of revision {}: {answer:?}", write.key, write.revision));
         }
-        other => tally.add_violation(format!("{} cannot be read in a healthy cluster: {other:?}", write.key)),
+        _ => tally.add_violation(format!("{} cannot be read in a healthy cluster: {answer:?}", write.key)),
     }
 }
 

@@ -17,6 +17,7 @@ use support::disks::stop;
 use support::launch;
 use support::network;
 use support::node_process::NodeProcess;
+use support::parallel;
 use support::preload::build_library;
 
 const FUNCTION: &str = r#"keva() { "$KEVA" --timeout "$TIMEOUT" "$@"; }"#;
@@ -251,9 +252,9 @@ fn every_client_command_has_a_row() {
 
 #[test]
 fn a_web_server_completes_no_command_and_hides_no_node() {
-    let site = Site::start();
-    let instant_replies = build_library(site.cluster.directory(), INSTANT_REPLIES);
-    for status in [200, 302, 404, 500, 503] {
+    parallel::for_each(&[200, 302, 404, 500, 503], |&status| {
+        let site = Site::start();
+        let instant_replies = build_library(site.cluster.directory(), INSTANT_REPLIES);
         let server = web_server(status);
         for row in ROWS {
             site.assert_done(row, &format!("{server},{}", site.node()));
@@ -270,7 +271,7 @@ fn a_web_server_completes_no_command_and_hides_no_node() {
             assert!(code != 0 && output.is_empty() && result.is_empty(), "{run}, {status}: {code} {errors}");
             assert!(errors.contains(&format!("status {status}")), "{run}, {status}: {errors}");
         }
-    }
+    });
 }
 
 /// Keva is behind this address, but only for the path that would prove it.

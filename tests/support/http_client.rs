@@ -8,6 +8,9 @@ use std::time::{Duration, Instant};
 use super::cluster::PATIENCE;
 use super::http_message::{Answer, take_answer};
 
+/// So few requests fit into the buffers of a socket, even while their answers are not read.
+const PIPELINE_DEPTH: usize = 64;
+
 /// Why there is no answer.
 #[derive(Debug)]
 pub enum Failure {
@@ -107,6 +110,21 @@ impl HttpClient {
     pub fn ask(&mut self, method: &str, target: &str, headers: &[(&str, &str)], body: &[u8]) -> Answer {
         let answer = self.request(method, target, headers, body);
         answer.unwrap_or_else(|failure| panic!("{method} {target} at {}: {failure}", self.address()))
+    }
+
+    /// Reads many keys, each with a request of its own. They are pipelined, so that they share the leader's confirmations.
+    pub fn get_each<'a>(&mut self, keys: impl Iterator<Item = &'a str>) -> Result<Vec<Answer>, Failure> {
+        let request = |key| Request::new("GET", &format!("/v1/storage/key/{key}?timeout=5m"), &[], b"").bytes;
+        let requests = Vec::from_iter(keys.map(request));
+        let mut answers = Vec::new();
+        for batch in requests.chunks(PIPELINE_DEPTH) {
+            let pipeline = Request { bytes: batch.concat(), is_head: false };
+            self.start(&pipeline)?;
+            for _ in batch {
+                answers.push(self.finish(&pipeline)?);
+            }
+        }
+        Ok(answers)
     }
 
     /// Sends a request and waits for its answer.

@@ -169,8 +169,8 @@ fn kind_of_refusal(answer: &Answer) -> FailureKind {
 /// Reads every acknowledged write back and panics unless it is there exactly once: its value unchanged, its revision
 /// the one that was promised. A write that took effect twice would have a later one.
 pub fn assert_all_there(client: &mut HttpClient, acknowledged: &[Acknowledged]) {
-    for write in acknowledged {
-        let answer = client.ask("GET", &format!("/v1/storage/key/{}", write.key), &[], b"");
+    let answers = client.get_each(acknowledged.iter().map(|write| write.key.as_str()));
+    for (write, answer) in acknowledged.iter().zip(answers.expect("the node answers")) {
         assert_eq!(answer.status, 200, "acknowledged write of {} is gone: {}", write.key, answer.text());
         assert_eq!(answer.text(), write.value, "value of {}", write.key);
         assert_eq!(answer.etag(), Some(write.revision), "revision of {}: was it written twice?", write.key);
