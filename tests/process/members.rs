@@ -11,6 +11,7 @@ use support::disks::{empty_directory, file_names, flip_bit, get, put, stop, wait
 use support::http_client::HttpClient;
 use support::launch;
 use support::loopback::LoopbackAddress;
+use support::network;
 use support::node_process::NodeProcess;
 use support::workload::{Writer, assert_all_there};
 
@@ -258,6 +259,9 @@ fn every_cluster_has_its_own_id() {
 // First one host moves, then two hosts swap addresses, and then all move at once.
 #[test]
 fn hosts_get_new_addresses() {
+    if !network::avoid_default_node() {
+        return;
+    }
     let addresses: Vec<LoopbackAddress> = (0..6).map(|_| LoopbackAddress::take()).collect();
     let ip = |slot: usize| addresses[slot].ip().to_string();
     let scratch = tempfile::tempdir().expect("a scratch directory");

@@ -25,6 +25,7 @@ use support::http_client::HttpClient;
 use support::http_message::Answer;
 use support::launch;
 use support::loopback::LoopbackAddress;
+use support::network;
 use support::node_process::NodeProcess;
 use support::parallel;
 use support::relay::Relays;
@@ -183,6 +184,9 @@ fn strangers_get_nothing_as_the_readme_says() {
 /// What is typed on several hosts, each of which has an address of its own. The first one has run alone before.
 #[test]
 fn hosts_come_and_go_as_the_readme_says() {
+    if !network::avoid_default_node() {
+        return;
+    }
     let scratch = tempfile::tempdir().expect("a scratch directory");
     let addresses = ["host1", "host2", "host3", "newbox"].map(|host| (host, LoopbackAddress::take()));
     let ip = |host: &str| {

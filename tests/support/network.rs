@@ -66,8 +66,9 @@ pub fn isolate_test(needs: &[&str]) -> bool {
     false
 }
 
-/// Like [`isolate_test`], for a test whose commands use the nodes of an access file: they also try the default address.
-/// On a machine without namespaces, the test runs in place, unless something listens there.
+/// Like [`isolate_test`], for a test in which the program itself can try the default ports of 127.0.0.1: commands that use
+/// the nodes of an access file do, and so do nodes that join or move with the default `keva_port`. On a machine without
+/// namespaces, the test runs in place, unless a node listens there.
 #[must_use]
 pub fn avoid_default_node() -> bool {
     if try_namespace(&[]).is_err() && TcpStream::connect("127.0.0.1:8380").is_err() {
