@@ -60,7 +60,7 @@ pub fn isolate_test(needs: &[&str]) -> bool {
     match try_namespace(needs) {
         Ok(()) => run_test_in_new_namespace(),
         Err(cause) => {
-            report(&format!("SKIPPED {}: it cannot build a network of its own: {cause}", test_name()))
+            report(&format!("SKIPPED {}: it cannot build a network of its own: {cause}", test_name()));
         }
     }
     false
