@@ -95,7 +95,7 @@ fn three_architectures_form_one_cluster() {
 
     report(&format!("total: {total}"));
     assert!(total.kills > 0, "there were no faults: {total}");
-    assert!(total.operations > 500, "a history in which hardly anything happens proves nothing: {total}");
+    assert!(total.operations > super::run::OPERATIONS_MIN, "hardly anything has happened: {total}");
 }
 
 fn start_cluster(programs: &[Program; 3]) -> Cluster {

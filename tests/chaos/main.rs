@@ -51,7 +51,7 @@ fn short_chaos(wait_time_ms: Option<u64>, faults: &[FaultKind]) {
     let total = run::run(&options);
     report(&format!("chaos: {total}"));
     assert!(total.kills > 0 && total.other_faults > 0, "there were no faults: {total}");
-    assert!(total.operations > 500, "a history in which hardly anything happens proves nothing: {total}");
+    assert!(total.operations > run::OPERATIONS_MIN, "hardly anything has happened: {total}");
     assert!(total.patroni > 0 && total.terraform_states > 0, "a door was not used: {total}");
     assert!(total.lock_holds > 0 && total.slot_holds > 0, "no client waited in line: {total}");
     assert_eq!(total.violations, 0);

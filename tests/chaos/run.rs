@@ -33,6 +33,8 @@ const FAULTS_PER_ROUND: usize = 8;
 /// Rounds with the same nodes and data. Then all nodes are killed, every key is read again, and a new cluster starts.
 /// This bounds the data, which every start has to read.
 const ROUNDS_PER_CLUSTER: u64 = 12;
+/// A history must be longer than this to prove anything.
+pub const OPERATIONS_MIN: u64 = 500;
 
 /// Runs until the time is over, a signal arrives, or a check fails.
 pub fn run(options: &Options) -> Tally {
@@ -41,14 +43,19 @@ pub fn run(options: &Options) -> Tally {
         signal_hook::flag::register(signal, Arc::clone(&is_over)).expect("a handler can be set");
     }
     let start = Instant::now();
-    let goes_on = || start.elapsed() < options.duration && !is_over.load(Ordering::Relaxed);
+    let goes_on = |total: &Tally| {
+        // A busy machine needs more rounds for the same number of operations.
+        let has_too_few = total.operations <= OPERATIONS_MIN && total.rounds < ROUNDS_PER_CLUSTER;
+        let wants_more = has_too_few || start.elapsed() < options.duration;
+        total.rounds < options.rounds_min || (wants_more && !is_over.load(Ordering::Relaxed))
+    };
     let mut total = Tally::default();
     let rounds = std::panic::catch_unwind(AssertUnwindSafe(|| {
-        while total.rounds < options.rounds_min || goes_on() {
+        while goes_on(&total) {
             let mut series = Series::start(options);
             for _ in 0..ROUNDS_PER_CLUSTER {
                 series.round(total.rounds, &mut total);
-                if total.rounds >= options.rounds_min && !goes_on() {
+                if !goes_on(&total) {
                     break;
                 }
             }
