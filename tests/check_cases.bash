@@ -160,7 +160,8 @@ src/help/locks.md             components doors examples scripts
 src/cli/keys/get.rs           doors examples
 src/raft/raft.rs              components doors examples seeds
 tests/simulation/corpus       scripts seeds
-tests/process/stored/sample   doors examples scripts
+tests/process/lock.rs         examples scripts
+tests/process/stored/sample   components doors examples scripts seeds
 scripts/cluster.sh            components doors examples scripts seeds
 unknown                       components doors examples scripts seeds
 TEXT

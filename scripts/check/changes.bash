@@ -10,7 +10,7 @@ readonly FOR_CONTRIBUTORS='.github tests/*.md'
 readonly MANUAL='README.md src/help/*.md'
 readonly RUST_TESTS='tests/*.rs tests/raft tests/simulation tests/mutants'
 readonly CORE_TESTS='tests/config tests/http tests/kv tests/layering tests/raft tests/replica tests/simulation tests/storage tests/watch tests/mutants'
-readonly OUTER_TESTS='tests/api tests/bench tests/chaos tests/compare tests/doors tests/drill tests/hosts tests/packages tests/process'
+readonly OUTER_TESTS='tests/api tests/bench tests/chaos tests/compare tests/doors tests/drill tests/hosts tests/packages tests/process/*.rs'
 
 # A stage depends on every file except these. To compile a file is not to depend on it: the stage "units" finds a file
 # that breaks the build. A stage without a row also depends on the commit, which is in the version of a release build.
