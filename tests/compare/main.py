@@ -10,14 +10,17 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
 import one_node
 import three_nodes
-from cluster import Cluster
 from completeness import untried
+from harness.commands import Failure
 from notation import HERE
 from reasons import read_changes, read_known, without_answer, write_changes
 from report import report_differences, report_wrong_answers
 from session import Record, Session
+from setups import new_cluster
 
 FILES = ("routes", "keys", "listings", "transactions", "terraform", "terraform-locks", "patroni")
 CLIENTS = ("none", "anonymous", "unknown", "reader", "prefix", "file", "writer", "root")
@@ -55,14 +58,14 @@ KNOWN = HERE / "known"
 
 
 def version_of(program: Path) -> str:
-    return subprocess.check_output([program, "--version"], text=True).split()[-1]
+    return subprocess.check_output([program, "--version"], env={}, text=True).split()[-1]
 
 
 def play(name: str, program: Path, directory: Path, secret: bytes, old: Path) -> Record:
-    session = Session(name, Cluster(program, directory), version_of(program), secret, old)
+    session = Session(name, new_cluster(program, directory), version_of(program), secret, old)
     try:
         SCENARIOS[name](session)
-    except (OSError, ValueError, LookupError, subprocess.SubprocessError) as error:
+    except (Failure, OSError, ValueError, LookupError, subprocess.SubprocessError) as error:
         last = next(reversed(session.record.answers), "its start")
         failure = f"{name} broke off with {program}: {error!r}\n  after {last}"
         for log in sorted(directory.glob("*.log")):
@@ -71,14 +74,14 @@ def play(name: str, program: Path, directory: Path, secret: bytes, old: Path) ->
         session.record.failures.append(failure)
     finally:
         session.disconnect()
-        session.cluster.close()
+        session.cluster.kill_all()
     return session.record
 
 
 def play_all(names: list[str], old: Path, new: Path) -> tuple[Record, Record]:
     with tempfile.TemporaryDirectory(prefix="keva-compare-") as scratch:
         # With one secret, both programs must derive the same root token and key.
-        subprocess.run([old, "secret", "secret"], cwd=scratch, check=True, capture_output=True)
+        subprocess.run([old, "secret", "secret"], cwd=scratch, env={}, check=True, capture_output=True)
         secret = Path(scratch, "secret").read_bytes()
 
         pool = ThreadPoolExecutor(SESSIONS_AT_ONCE)

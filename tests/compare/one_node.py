@@ -8,9 +8,8 @@ import subprocess
 import masks
 import notation
 import setups
-from cluster import LIMITS, wait_until
 from completeness import subcommands
-from session import Pending, Session
+from session import Pending, Session, wait_until
 
 KEY = "/v1/storage/key"
 UPLOADS = (f"PUT {KEY}/a", "POST /v1/terraform/a", "PUT /v2/keys/a")
@@ -36,14 +35,14 @@ def framing(session: Session) -> None:
 
 
 def slow_clients(session: Session) -> None:
-    setups.single(session, limits=f"{LIMITS}\nhead_timeout = '2s'\nstall_timeout = '300ms'")
+    setups.single(session, limits=f"{setups.LIMITS}\nhead_timeout = '2s'\nstall_timeout = '300ms'")
     session.send_bytes(r"GET /livez HTTP/1.1\r\nHo", closes=False)
     for upload in (*UPLOADS, "PUT /nothing"):
         session.send_bytes(rf"{upload} HTTP/1.1\r\nHost: n1\r\nContent-Length: 9\r\n\r\nv", closes=False)
 
 
 def too_many_clients(session: Session) -> None:
-    setups.single(session, limits=f"{LIMITS}\nclient_connections = 2")
+    setups.single(session, limits=f"{setups.LIMITS}\nclient_connections = 2")
     watches = []
 
     # The connection that has asked for readiness may still count. With only one watch, a third would not end.

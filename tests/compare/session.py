@@ -6,13 +6,25 @@ import signal
 import socket
 import ssl
 import subprocess
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
 import masks
 import notation
-from cluster import Cluster, port, wait_until
+from harness.cluster import Cluster, port
+from harness.commands import wait_for
 from wire import PATIENCE, Connection, Response, decode
+
+
+def wait_until(what: str, condition: Callable[[], bool]) -> None:
+    def is_true() -> bool:
+        try:
+            return condition()
+        except ConnectionError:
+            return False
+
+    wait_for(what, is_true, pause=0.03)
 
 
 @dataclass

@@ -5,11 +5,13 @@ import json
 import re
 import ssl
 from functools import partial
+from pathlib import Path
 
 import masks
-from cluster import LIMITS, wait_until
-from session import Session
+from harness.cluster import Cluster, port
+from session import Session, wait_until
 
+LIMITS = "max_value_size = '32KiB'\nrequest_timeout = '20s'"
 # The rights of the tokens that a guarded cluster stores. Each token is its own name.
 STORED_TOKENS = {
     "reader": {"read": [""]},
@@ -24,8 +26,24 @@ def sha256(token: str) -> str:
     return hashlib.sha256(token.encode()).hexdigest()
 
 
+def new_cluster(program: Path, directory: Path) -> Cluster:
+    # Messages contain the name of the program.
+    (directory / "bin").mkdir(parents=True)
+    (directory / "bin/keva").symlink_to(program)
+
+    cluster = Cluster(directory / "bin/keva", directory)
+    cluster.environment["PATH"] = f"{directory}/bin:/usr/bin:/bin"
+    cluster.environment["ADDRESS"] = cluster.address
+    cluster.environment["KEVA_ENDPOINT"] = f"{cluster.address}:{port(1)}"
+    return cluster
+
+
+def configure(session: Session, nodes: int, settings: str = "", limits: str = LIMITS) -> None:
+    session.cluster.configure(range(1, nodes + 1), f"{settings}\n[limits]\n{limits}\n", "wait_time = 8\n")
+
+
 def single(session: Session, settings: str = "", limits: str = LIMITS) -> None:
-    session.cluster.configure(1, settings, limits)
+    configure(session, 1, settings, limits)
     session.cluster.start(1)
     session.wait_for("/readyz", "^ok")
 
@@ -33,7 +51,7 @@ def single(session: Session, settings: str = "", limits: str = LIMITS) -> None:
 def three(session: Session, settings: str = "") -> None:
     """Three voters, of which n1 leads."""
     session.masks += masks.SEVERAL_NODES
-    session.cluster.configure(3, settings)
+    configure(session, 3, settings)
     for node in (1, 2, 3):
         session.cluster.start(node)
     session.wait_for("/v1/cluster", '"summary": "healthy')

@@ -1,7 +1,5 @@
 """Scenarios with three nodes, some of which are missing."""
 
-import signal
-
 import masks
 import setups
 from session import Session
@@ -34,7 +32,7 @@ def unknown_outcome(session: Session) -> None:
     """The leader takes writes that no other node confirms."""
     setups.three(session)
     for node in (2, 3):
-        session.cluster.nodes[node].send_signal(signal.SIGSTOP)
+        session.cluster.freeze(node)
     session.ask_all("unconfirmed")
 
 
@@ -85,7 +83,7 @@ def lone_with_tokens(session: Session) -> None:
 
 def not_founded(session: Session) -> None:
     session.masks += masks.SEVERAL_NODES
-    session.cluster.configure(3, limits=SHORT_TIMEOUT)
+    setups.configure(session, 3, limits=SHORT_TIMEOUT)
     session.cluster.start(1)
     session.wait_for("/livez", "ok")
     session.ask_all("cluster")

@@ -5,7 +5,9 @@ import subprocess
 import time
 
 from faults import Fault
-from hosts import Host, ip, wait_for
+from harness.commands import wait_for
+from harness.network import ip
+from hosts import Host
 from observer import clock_time
 from services import SLOW_POLL_SECONDS
 from subjects import ADDRESS, ADDRESSES, FAMILIES, PREFERRED

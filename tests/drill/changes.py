@@ -7,7 +7,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 from faults import Fault
-from hosts import Failure, Host, wait_for
+from harness.commands import Failure, wait_for
+from hosts import Host
 from observer import clock_time
 from services import (
     BLOG,

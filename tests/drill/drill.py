@@ -8,9 +8,12 @@ from collections import defaultdict
 from pathlib import Path
 from subprocess import TimeoutExpired
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
 from catalogue import DEFAULT, FAULTS, RANDOM, REPEATS, SCENARIOS
 from faults import Fault
-from hosts import Failure, Host, make_switches
+from harness.commands import Failure
+from hosts import Host, make_switches
 from observer import Observer, clock_time
 from services import Services
 from subjects import EXCLUSIVE, KEEPALIVED, KEYS, PREFERRED

@@ -5,7 +5,9 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from hosts import Failure, Host, ip, wait_for
+from harness.commands import Failure, wait_for
+from harness.network import ip
+from hosts import Host
 from services import BLOG_PORT, NGINX_PORT, Services
 from subjects import ADDRESS, ADDRESSES, FAMILIES, KEEPALIVED, KEYS, WORKER
 

@@ -3,19 +3,15 @@
 import itertools
 import json
 import subprocess
-import time
-from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
+from harness.commands import run, wait_for
+from harness.network import add_cable, add_host, ip, make_network
 from observer import Observer
 from subjects import ADDRESSES
 
 SETUP = "/srv/tests/drill/setup.sh"
 PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
-COMMAND_SECONDS_MAX = 120
-WAIT_SECONDS_MAX = 60
-POLL_SECONDS = 0.1
 # Each boot gets new interfaces, with indexes that no other namespace has.
 INTERFACE_INDEXES = itertools.count(100_000)
 # The switches, and the interface of a host at each.
@@ -23,43 +19,9 @@ USERS = "users"
 NODES = "nodes"
 INTERFACES = {USERS: "eth0", NODES: "eth1"}
 
-T = TypeVar("T")
-
-
-class Failure(Exception):
-    """The drill cannot go on."""
-
-
-def attempt(*words: str | Path, lines: str = "") -> subprocess.CompletedProcess[str]:
-    return subprocess.run(words, input=lines, capture_output=True, text=True, timeout=COMMAND_SECONDS_MAX)
-
-
-def run(*words: str | Path, check: bool = True, lines: str = "") -> str:
-    done = attempt(*words, lines=lines)
-    if check and done.returncode != 0:
-        command = " ".join(map(str, words))
-        raise Failure(f"exit code {done.returncode} from {command}\n{done.stdout}{done.stderr}")
-    return done.stdout.strip()
-
-
-def ip(arguments: str) -> str:
-    return run("ip", *arguments.split())
-
-
-def wait_for(what: str, look: Callable[[], T | None], pause: float = POLL_SECONDS) -> T:
-    deadline = time.monotonic() + WAIT_SECONDS_MAX
-    while time.monotonic() < deadline:
-        found = look()
-        if found:
-            return found
-        time.sleep(pause)
-    raise Failure(f"not true within {WAIT_SECONDS_MAX} seconds: {what}")
-
 
 def make_switches() -> None:
-    # For the names of the network namespaces.
-    run("mount", "-t", "tmpfs", "tmpfs", "/run")
-    ip("link set lo up")
+    make_network()
     for number, switch in enumerate(INTERFACES):
         ip(f"link add {switch} address 02:00:00:00:0{number}:04 up type bridge mcast_snooping 0")
     ip(f"address add 192.0.2.14/24 dev {USERS}")
@@ -105,14 +67,13 @@ class Host:
             self.indexes.append(index)
             self.observer.interfaces[index] = self.name
             interface = f"{name} index {index} address 02:00:00:00:0{number}:0{self.number}"
-            ip(f"-netns {self.name} link add {interface} type veth peer name {self.name}-{switch} netns 1")
+            add_cable(self.name, interface, f"{self.name}-{switch}")
 
     def power_on(self) -> None:
-        ip(f"netns add {self.name}")
-        ip(f"netns set {self.name} auto")
+        launcher = add_host(self.name)
         self.add_interfaces()
         self.connect()
-        boot = ["nsenter", f"--net=/run/netns/{self.name}", "tests/boot.sh", str(self.root), str(self.group)]
+        boot = [*launcher, "tests/boot.sh", str(self.root), str(self.group)]
         self.process = subprocess.Popen(boot, stdin=subprocess.DEVNULL, start_new_session=True)
         children = Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children")
 

@@ -8,7 +8,8 @@ from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
-from hosts import Failure, Host, attempt, run, start_monitor, wait_for
+from harness.commands import Failure, attempt, run, wait_for
+from hosts import Host, start_monitor
 from observer import Event, Kind, Observer
 from subjects import ADDRESS, ADDRESS_6, ADDRESSES, EXCLUSIVE, KEYS
 from verdict import current_holders

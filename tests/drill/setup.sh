@@ -190,5 +190,9 @@ step_plant() {
     esac
 }
 
+if [[ ! -S /srv/observer ]]; then
+    echo 'setup.sh changes the network and the firewall, so it runs only on a host of the drill; see scripts/drill.sh' >&2
+    exit 2
+fi
 cd
 "step_$1" "${@:2}"

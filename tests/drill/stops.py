@@ -3,7 +3,7 @@
 import time
 
 from faults import Fault
-from hosts import wait_for
+from harness.commands import wait_for
 from subjects import CONTAINER, PACKAGED
 
 # Longer than the TTL in setup.sh, so that a lock without renewals expires.

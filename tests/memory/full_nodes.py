@@ -23,11 +23,15 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
+from harness.cluster import Cluster, own_address, port
+from harness.commands import enter_home, run, wait_for
 from neighbours import KEY, KEYS, LARGE, LARGE_KEYS, TXN, all_neighbours, request, sessions
 
 PROGRAM = os.path.abspath(os.environ["KEVA_BIN"])
 NODES = (1, 2, 3)
-ADDRESS = "127." + ".".join(str(random.randint(1, 254)) for _ in range(3))
+ADDRESS = own_address()
 TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 TLS.check_hostname = False
 TLS.verify_mode = ssl.CERT_NONE
@@ -55,27 +59,21 @@ def make_group(name: str, mebibytes: int, stack: contextlib.ExitStack) -> Path:
 
 def start(mebibytes: int, stack: contextlib.ExitStack) -> list[subprocess.Popen[bytes]]:
     # The files of a tmpfs would count as memory.
-    os.chdir(stack.enter_context(tempfile.TemporaryDirectory(dir="/var/tmp")))
-    for command in ("secret keva.secret", "token --secret-file keva.secret root root.access"):
-        subprocess.run([PROGRAM, *command.split()], check=True, capture_output=True)
-    text = "secret_file = 'keva.secret'\n[anonymous]\n"
-    for node in NODES:
-        text += f"[[node]]\nidentity = 'n{node}'\naddress = '{ADDRESS}'\n"
-        text += f"keva_port = {9370 + node}\nuser_port = {9380 + node}\n"
-    Path("keva.toml").write_text(text)
+    enter_home(Path(stack.enter_context(tempfile.TemporaryDirectory(dir="/var/tmp"))))
+    run(PROGRAM, "secret", "keva.secret")
+    run(PROGRAM, "token", "--secret-file", "keva.secret", "root", "root.access")
+    cluster = Cluster(PROGRAM, Path.cwd(), ADDRESS)
+    cluster.configure(NODES, "secret_file = 'keva.secret'\n[anonymous]\n")
 
-    nodes = []
     for node in NODES:
         group = make_group(f"keva-{os.getpid()}-{node}", mebibytes, stack)
-        options = f"--config-file keva.toml --node-identity n{node} --working-directory data{node}"
-        script = f'echo $$ >"$1/cgroup.procs" && exec "$0" {options} 2>n{node}.log'
-        nodes.append(stack.enter_context(subprocess.Popen(["sh", "-c", script, PROGRAM, group])))
-        stack.callback(nodes[-1].kill)
-    return nodes
+        cluster.start(node, launcher=["sh", "-c", 'echo $$ >"$0/cgroup.procs" && exec "$@"', str(group)])
+        stack.callback(cluster.kill, node)
+    return list(cluster.nodes.values())
 
 
 def connect(node: int, uses_tls: bool = False) -> socket.socket:
-    connection = socket.create_connection((ADDRESS, 9380 + node), timeout=10)
+    connection = socket.create_connection((ADDRESS, port(node)), timeout=10)
     return TLS.wrap_socket(connection) if uses_tls else connection
 
 
@@ -91,10 +89,7 @@ def ask(node: int, token: str, line: str, body: bytes = b"") -> int:
 
 def fill(root: str, mebibytes: int) -> int:
     """Writes keys until the cluster is full. Returns the number of their groups."""
-    deadline = time.monotonic() + 60
-    while ask(1, root, "POST /v1/cluster/leader?to=n1") != 200:
-        assert time.monotonic() < deadline, "the cluster does not start"
-        time.sleep(0.2)
+    wait_for("n1 leads", lambda: ask(1, root, "POST /v1/cluster/leader?to=n1") == 200)
     for name in ("greedy", "modest"):
         rights = {"sha256": hashlib.sha256(name.encode()).hexdigest(), "write": [f"{name[0]}/"]}
         assert ask(1, root, f"PUT /v1/access/{name}", json.dumps(rights).encode()) == 200

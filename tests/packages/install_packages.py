@@ -6,6 +6,7 @@ The arguments are a scratch directory, and the directory of the JavaScript tools
 import contextlib
 import importlib.util
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -15,7 +16,10 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from secured_cluster import ENVIRONMENT, NODES, SecuredCluster, run, wait_until
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
+from harness.commands import enter_home
+from secured_cluster import NODES, SecuredCluster, run, wait_until
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
@@ -99,7 +103,7 @@ def install_for_node() -> Path:
     assert is_current, f"keva.d.mts is stale; run tests/packages/declarations.sh {JAVASCRIPT_TOOLS}"
 
     package = CLONE / "src/packages/node"
-    npm = ["npm", "--offline", "--no-audit", "--no-fund", "--cache", str(SCRATCH / "npm-cache")]
+    npm = ["npm", "--offline", "--no-audit", "--no-fund"]
     run([*npm, "pack", "--pack-destination", str(SCRATCH)], package)
     sources = {"clone": ["--install-links", str(package)], "built": [f"../keva-client-{VERSION}.tgz"]}
     for name, source in sources.items():
@@ -153,7 +157,7 @@ class Project:
     def start(self, name: str) -> Iterator[Path]:
         """Runs an example that never ends. Gives the file with its output."""
         command = [self.interpreter, f"{name}.{self.extension}"]
-        variables = {**ENVIRONMENT, "KEVA_ACCESS_FILE": "web.access"}
+        variables = {**os.environ, "KEVA_ACCESS_FILE": "web.access"}
         output = self.directory / f"{name}.out"
         with open(output, "w") as file:
             process = subprocess.Popen(command, cwd=self.directory, env=variables, stdout=file)
@@ -198,6 +202,7 @@ def check_election(first: Project, second: Project, cluster: SecuredCluster) -> 
 
 
 def main() -> None:
+    enter_home(SCRATCH)
     check_sources()
     make_clone()
     run([str(HERE / "examples.sh"), "examples"], SCRATCH)
@@ -218,7 +223,7 @@ def main() -> None:
         check_election(python, node, cluster)
         check_election(node, python, cluster)
     finally:
-        cluster.stop()
+        cluster.kill_all()
     print("all examples run against a secured cluster")
 
 

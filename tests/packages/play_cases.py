@@ -18,8 +18,11 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
+from harness.commands import enter_home
 from mock_servers import MockServer, Relay
-from secured_cluster import ENVIRONMENT, NODES, PATIENCE_SECONDS, PROGRAM, SecuredCluster, run, wait_until
+from secured_cluster import NODES, PATIENCE_SECONDS, PROGRAM, SecuredCluster, run, wait_until
 
 HERE = Path(__file__).resolve().parent
 PACKAGES = HERE.parent.parent / "src/packages"
@@ -66,7 +69,7 @@ class Play:
         for file in ("python/keva/__init__.py", "node/keva.mjs"):
             shutil.copy(PACKAGES / file, self.directory / f"keva{Path(file).suffix}")
         shutil.copy(HERE / DRIVERS[language][-1], self.directory)
-        variables = {**ENVIRONMENT, "NODE_NO_WARNINGS": "1", **case.get("variables", {})}
+        variables = {**os.environ, "NODE_NO_WARNINGS": "1", **case.get("variables", {})}
         with open(self.directory / "errors", "w") as errors:
             self.driver = self.spawn(DRIVERS[language], env=variables, stdout=subprocess.PIPE, stderr=errors)
         threading.Thread(target=self.read_replies, daemon=True).start()
@@ -183,8 +186,7 @@ class Play:
 
     def world_keva_lock(self, name: str) -> None:
         """Holds the lock until `keva_unlock`."""
-        variables = {**ENVIRONMENT, **self.cluster.variables()}
-        self.commands[name] = self.spawn([PROGRAM, "lock", name, "--", "cat"], env=variables)
+        self.commands[name] = self.spawn([PROGRAM, "lock", name, "--", "cat"], env=self.cluster.variables())
 
     def world_keva_unlock(self, name: str) -> int:
         self.commands[name].communicate(timeout=PATIENCE_SECONDS)
@@ -195,7 +197,7 @@ class Play:
 
         def is_reached(line: Any) -> bool:
             nodes = [waiter.get("node") for waiter in line["waiters"]]
-            return len(nodes) == length and (at is None or nodes[0] == f"host{at}")
+            return len(nodes) == length and (at is None or nodes[0] == f"n{at}")
 
         self.cluster.wait_for(NODES[-1], f"/v1/storage/key/{name}?waiters", is_reached)
 
@@ -214,13 +216,13 @@ class Play:
             self.cluster.kill(node)
 
     def world_restart(self, empty: bool = False, new_secret: bool = False) -> None:
-        self.cluster.stop()
+        self.cluster.kill_all()
         if new_secret:
             (self.cluster.directory / "keva.secret").unlink()
             run([PROGRAM, "secret", "keva.secret"], self.cluster.directory)
         for node in NODES:
             if empty:
-                shutil.rmtree(self.cluster.directory / f"host{node}")
+                shutil.rmtree(self.cluster.directory / f"data{node}")
             self.cluster.start(node)
         if new_secret:
             self.cluster.access_file.unlink()
@@ -235,9 +237,9 @@ def play_case(directory: Path, shared: SecuredCluster, language: str, case: dict
             cluster = shared
             if case.get("own_cluster"):
                 cluster = SecuredCluster(directory / "cluster")
-                stack.callback(cluster.stop)
+                stack.callback(cluster.kill_all)
                 cluster.create()
-                cluster.wait_for(0, f"/v1/cluster/leader?to=host{NODES[-1]}", lambda _: True, "POST")
+                cluster.wait_for(0, f"/v1/cluster/leader?to=n{NODES[-1]}", lambda _: True, "POST")
             Play(directory, cluster, stack).play(language, case)
     except Exception as error:
         reason = str(error) if isinstance(error, AssertionError) else traceback.format_exc()
@@ -249,6 +251,7 @@ def play_case(directory: Path, shared: SecuredCluster, language: str, case: dict
 
 def main() -> None:
     scratch = Path(sys.argv[1]).resolve()
+    enter_home(scratch)
     part = sys.argv[2] if len(sys.argv) > 2 else ""
     cases = tomllib.loads((HERE / "cases.toml").read_text())["case"]
     plays = [(language, case) for case in cases for language in case.get("languages", DRIVERS)]
@@ -265,7 +268,7 @@ def main() -> None:
         passed = sum(future.result() for future in futures)
     finally:
         pool.shutdown(cancel_futures=True)
-        shared.stop()
+        shared.kill_all()
     print(f"{passed} of {len(plays)} passed")
     sys.exit(passed != len(plays))
 

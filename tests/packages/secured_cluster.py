@@ -2,40 +2,34 @@
 
 import json
 import os
-import random
 import signal
 import subprocess
-import time
 from collections.abc import Callable
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
+from harness.cluster import Cluster, port
+from harness.commands import wait_for
+
 PATIENCE_SECONDS = 60
 POLL_SECONDS = 0.02
 NODES = range(3)
-# Below the ports that the kernel gives to connections. Each cluster has its own loopback address.
-PEER_PORT = 18370
-CLIENT_PORT = 18380
 PROGRAM = os.path.abspath(os.environ["KEVA_BIN"])
-ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("KEVA_")}
 
 # The nodes must be stopped even if the test is.
 signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
 def wait_until(subject: str, condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, f"waited in vain for {subject}"
-        time.sleep(POLL_SECONDS)
+    wait_for(subject, condition, POLL_SECONDS)
 
 
 def run(command: list[str], directory: Path, **variables: str) -> str:
     result = subprocess.run(
         command,
         cwd=directory,
-        env={**ENVIRONMENT, **variables},
+        env={**os.environ, **variables},
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
@@ -45,22 +39,18 @@ def run(command: list[str], directory: Path, **variables: str) -> str:
     return result.stdout
 
 
-class SecuredCluster:
+class SecuredCluster(Cluster):
     def __init__(self, directory: Path) -> None:
-        self.directory = directory
-        self.host = f"127.{random.randint(1, 254)}.{random.randint(0, 255)}.{random.randint(2, 254)}"
-        self.addresses = [f"{self.host}:{CLIENT_PORT + node}" for node in NODES]
+        super().__init__(PROGRAM, directory)
+        self.addresses = [f"{self.address}:{port(node)}" for node in NODES]
+        # With only an access file, a command would also try the default address of this machine.
+        self.environment["KEVA_ENDPOINT"] = ",".join(self.addresses)
         self.access_file = directory / "root.access"
-        self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self.token = ""
 
     def create(self) -> None:
         self.directory.mkdir()
-        settings = "secret_file = 'keva.secret'\n[anonymous]\n"
-        for node in NODES:
-            settings += f"[[node]]\nidentity = 'host{node}'\naddress = '{self.host}'\n"
-            settings += f"keva_port = {PEER_PORT + node}\nuser_port = {CLIENT_PORT + node}\n"
-        (self.directory / "keva.toml").write_text(settings)
+        self.configure(NODES, "secret_file = 'keva.secret'\n[anonymous]\n")
         run([PROGRAM, "secret", "keva.secret"], self.directory)
         for node in NODES:
             self.start(node)
@@ -69,30 +59,11 @@ class SecuredCluster:
         self.wait_until_healthy()
 
     def update_access_file(self) -> None:
-        options = ["--secret-file", "keva.secret", "--endpoint", ",".join(self.addresses)]
-        run([PROGRAM, "access", "add", "root", *options], self.directory)
-
-    def start(self, node: int) -> None:
-        options = ["--config-file", "keva.toml", "--node-identity", f"host{node}"]
-        command = [PROGRAM, *options, "--working-directory", f"host{node}"]
-        with open(self.directory / f"host{node}.log", "ab") as log:
-            self.processes[node] = subprocess.Popen(command, cwd=self.directory, env=ENVIRONMENT, stderr=log)
-
-    def kill(self, node: int) -> None:
-        process = self.processes.pop(node)
-        process.kill()
-        process.wait()
-
-    def freeze(self, node: int) -> None:
-        self.processes[node].send_signal(signal.SIGSTOP)
-        os.waitpid(self.processes[node].pid, os.WUNTRACED)
-
-    def stop(self) -> None:
-        for node in list(self.processes):
-            self.kill(node)
+        command = [PROGRAM, "access", "add", "root", "--secret-file", "keva.secret"]
+        run(command, self.directory, **self.environment)
 
     def variables(self) -> dict[str, str]:
-        return {"KEVA_ACCESS_FILE": str(self.access_file), "XDG_CACHE_HOME": str(self.directory)}
+        return {**self.environment, "KEVA_ACCESS_FILE": str(self.access_file)}
 
     def keva(self, *arguments: str, directory: Path | None = None) -> str:
         return run([PROGRAM, *arguments], directory or self.directory, **self.variables())

@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from hosts import wait_for
+from harness.commands import wait_for
 from network import Host, both_ways, set_drops
 from testbed import Testbed
 from workload import LOCK, LOCK_TTL_SECONDS, keep_file

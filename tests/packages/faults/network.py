@@ -6,21 +6,24 @@ import signal
 import subprocess
 from pathlib import Path
 
-from hosts import ip, run, wait_for
+from harness.commands import run, wait_for
+from harness.network import add_cable, add_host, ip, make_network
 from records import Recorder
 
 
 class Host:
     def __init__(self, name: str, number: int, recorder: Recorder) -> None:
         self.name = name
+        self.number = number
         self.address = f"10.0.{number}.2"
         self.recorder = recorder
         self.command: list[str] = []
         self.process: subprocess.Popen[bytes] | None = None
 
         router = f"10.0.{number}.1"
-        ip(f"netns add {name}")
-        ip(f"link add host{number} up type veth peer name uplink netns {name}")
+        self.launcher = add_host(name)
+        add_cable(name, "uplink", f"host{number}")
+        ip(f"link set host{number} up")
         ip(f"address add {router}/24 dev host{number}")
         ip(f"-netns {name} address add {self.address}/24 dev uplink")
         ip(f"-netns {name} link set lo up")
@@ -30,7 +33,7 @@ class Host:
     def start(self) -> None:
         with open(f"{self.name}.log", "ab") as log:
             self.process = subprocess.Popen(
-                ["nsenter", f"--net=/run/netns/{self.name}", *self.command],
+                [*self.launcher, *self.command],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -73,9 +76,7 @@ class Host:
 
 
 def become_router() -> None:
-    # For the names of the network namespaces, and for the nodes' data.
-    run("mount", "-t", "tmpfs", "tmpfs", "/run")
-    ip("link set lo up")
+    make_network()
     Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
 
 

@@ -59,13 +59,7 @@ CHECKS: dict[str, Callable[[Records], Iterator[Finding]]] = {
 
 
 def run_trial(directory: Path, schedule: str, seed: int = 0, minutes: float = 0) -> Records:
-    environment = os.environ | {
-        "KEVA_BIN": os.path.abspath(os.environ["KEVA_BIN"]),
-        # For the drill's functions that run commands and wait.
-        "PYTHONPATH": str(HERE.parents[1] / "drill"),
-    }
-    for name in ("KEVA_ENDPOINT", "KEVA_ACCESS_FILE"):
-        environment.pop(name, None)
+    environment = os.environ | {"KEVA_BIN": os.path.abspath(os.environ["KEVA_BIN"])}
     trial = [sys.executable, "-B", str(HERE / "trial.py"), schedule, str(seed), str(minutes)]
     if subprocess.run([*ISOLATE, *trial], cwd=directory, env=environment).returncode != 0:
         sys.exit(f"FAILED: the trial has not reached its end; see {directory}")

@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 
-from hosts import wait_for
+from harness.commands import wait_for
 from injector import Fault, Injector, dropped, killed, paused
 from network import Host, both_ways
 from workload import KINDS, LANGUAGES, kind_of

@@ -6,7 +6,8 @@ import sys
 import time
 from pathlib import Path
 
-from hosts import attempt, run, wait_for
+from harness.cluster import Cluster, port
+from harness.commands import attempt, run, wait_for
 from network import Host
 from records import Recorder, Records
 from workload import (
@@ -42,25 +43,22 @@ class Testbed:
     def __init__(self) -> None:
         self.recorder = Recorder("trial")
         self.records = Records(Path())
-        names = ["node1", "node2", "node3", *sorted(os.listdir("workers"))]
-        hosts = [Host(name, number, self.recorder) for number, name in enumerate(names)]
+        names = ["n1", "n2", "n3", *sorted(os.listdir("workers"))]
+        hosts = [Host(name, number, self.recorder) for number, name in enumerate(names, 1)]
         self.nodes = hosts[:3]
         self.workers = hosts[3:]
         # The workers that also watch, map and count.
         self.clients = [worker for worker in self.workers if kind_of(worker.name) != KEVA_LOCK]
 
     def start_nodes(self) -> None:
-        configuration = f"secret_file = 'keva.secret'\n{LIMITS}"
-        for node in self.nodes:
-            configuration += f"[[node]]\nidentity = '{node.name}'\naddress = '{node.address}'\n"
-            configuration += "keva_port = 8370\nuser_port = 8380\n"
-        Path("keva.toml").write_text(configuration)
+        cluster = Cluster(KEVA, Path.cwd())
+        cluster.remote_addresses = {node.number: node.address for node in self.nodes}
+        cluster.configure(cluster.remote_addresses.keys(), f"secret_file = 'keva.secret'\n{LIMITS}")
         run(KEVA, "secret", "keva.secret")
         run(KEVA, "token", "--config-file", "keva.toml", "root", "root.access")
 
         for node in self.nodes:
-            node.command = [KEVA, "--config-file", "keva.toml", "--node-identity", node.name]
-            node.command += ["--working-directory", f"/run/{node.name}"]
+            node.command = cluster.command(node.number, disk=Path("/run"))
             node.start()
         self.await_health()
         rights = ["--read", PREFIX, "--write", COUNTERS, "--write", LOCK]
@@ -72,7 +70,7 @@ class Testbed:
             worker.start()
 
     def ask(self, node: Host, path: str, method: str = "GET") -> str | None:
-        url = f"https://{node.address}:8380{path}"
+        url = f"https://{node.address}:{port(node.number)}{path}"
         done = attempt("curl", "-sf", "--max-time", "10", "-K", "root.access", "-X", method, url)
         if done.returncode != 0:
             return None

@@ -5,8 +5,11 @@ run.py starts it as process 1 of new namespaces, so all hosts, links and process
 
 import sys
 import time
+from pathlib import Path
 
-from hosts import Failure, wait_for
+sys.path.append(str(Path(__file__).resolve().parents[2]))
+
+from harness.commands import Failure, enter_home, wait_for
 from injector import Injector
 from network import become_router
 from records import Record
@@ -52,6 +55,7 @@ def await_last_write(testbed: Testbed, writer: Writer) -> None:
 
 
 def run_trial(schedule: str, seed: int, minutes: float) -> None:
+    enter_home(Path.cwd())
     become_router()
     testbed = Testbed()
     testbed.start_nodes()
