@@ -74,28 +74,15 @@ done
 ((nodes <= 9)) || die "--nodes takes 1 to 9, not '$nodes'; see scripts/api.sh --help" 2
 
 cd -- "$ROOT"
-readonly target=$CARGO_TARGET_DIR
-readonly venv=$target/api/venv
-
-# Stops the nodes through cluster.sh, and deletes their data.
-clean_up() {
-    local code=$?
-    if [[ -f $scratch/cluster/cluster ]]; then
-        scripts/cluster.sh --dir "$scratch/cluster" down >/dev/null || true
-    fi
-    if ((code == 0)); then
-        rm -rf -- "$scratch"
-    else
-        printf 'api.sh: the output is in %s\n' "$scratch" >&2
-    fi
-}
+readonly venv=$CARGO_TARGET_DIR/api/venv
+# shellcheck source=tests/harness/cluster.bash
+source "$ROOT/tests/harness/cluster.bash"
 
 # One half of a run. Arguments: the seed, and `all` or `apart` for the parameters to use (see hooks.py).
 run() {
-    local log=$scratch/seed-$1-$2.log code=0 unchecked=()
+    local log=$SCRATCH/seed-$1-$2.log code=0 unchecked=()
     if [[ $2 == all ]]; then unchecked=(--exclude-checks positive_data_acceptance); fi
     (
-        cd -- "$scratch"
         export KEVA_SEED=$1 KEVA_PARAMETERS=$2 SCHEMATHESIS_HOOKS=$ROOT/tests/api/hooks.py
         timeout --signal INT --kill-after 30 "${minutes}m" "$venv/bin/schemathesis" \
             --config-file "$ROOT/tests/api/schemathesis.toml" --no-color run "$url/v1/openapi.json" \
@@ -115,26 +102,24 @@ run() {
 }
 
 try_generated_client() {
-    local log=$scratch/generator.log
+    local log=$SCRATCH/generator.log
     # The generator formats its code with a program that it looks for in PATH.
-    PATH=$venv/bin:$PATH NO_PROXY='*' openapi-python-client generate --url "$url/v1/openapi.json" --meta none \
-        --output-path "$scratch/keva_client" >"$log" 2>&1 || die "no client can be generated; see $log"
-    PYTHONPATH=$scratch NO_PROXY='*' "$venv/bin/python" tests/api/generated_client.py "$url" ||
+    PATH=$venv/bin:$PATH openapi-python-client generate --url "$url/v1/openapi.json" --meta none \
+        --output-path "$SCRATCH/keva_client" >"$log" 2>&1 || die "no client can be generated; see $log"
+    PYTHONPATH=$SCRATCH "$venv/bin/python" "$ROOT/tests/api/generated_client.py" "$url" ||
         die "the generated client does not work; see $log"
     echo 'the generated client works'
 }
 
 install_python_tools tests/api/requirements.txt "$venv" || exit 3
-scratch=$(mktemp -d -- "$target/api/run-XXXXXX")
-trap clean_up EXIT
+need curl
+find_program
+enter_scratch
 trap 'exit 130' INT TERM
-# A random loopback address avoids conflicts with other clusters on this host.
-address=127.$((RANDOM % 254 + 1)).$((RANDOM % 256)).$((RANDOM % 254 + 1))
-scripts/cluster.sh --dir "$scratch/cluster" --address "$address" up "$nodes" >"$scratch/cluster.log" 2>&1 || {
-    cat -- "$scratch/cluster.log" >&2
-    die "the cluster does not start"
-}
-url=http://$address:8380
+# Otherwise Python leaves a compiled hooks.py in the source tree.
+export PYTHONDONTWRITEBYTECODE=1
+start_nodes "$nodes" "cluster = 'api'"
+url=http://$NETWORK.1:8380
 try_generated_client
 for ((one = seed; one < seed + seeds; one++)); do
     run "$one" all

@@ -10,7 +10,6 @@ run_alone() { bash -c "$1" >>commands.log 2>&1; }
 restore() { run_excerpt encrypted-restore "/^$1 /!d; ${2:-}" >>commands.log 2>&1; }
 
 install_keva
-unset "${!RESTIC_@}"
 export KEVA_ACCESS_FILE=root.access RESTIC_REPOSITORY=repository RESTIC_PASSWORD_FILE=password RESTIC_CACHE_DIR=cache
 start_cluster
 age-keygen -o backup.key 2>>commands.log

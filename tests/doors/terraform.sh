@@ -39,8 +39,6 @@ settled() {
 # The holder's ID in the last refusal. Under "Lock Info", Terraform 1.11 shows the refused run instead of the holder.
 named_id() { sed -n 's/.*ID=//p' refused.log; }
 
-leader() { curl -sSf -K root.access "https://$NETWORK.1:8380/v1/cluster/leader" | grep -o '[123]'; }
-
 case_apply() {
     tool init
     apply first
@@ -67,20 +65,12 @@ case_force_unlock() {
 
 # The tool knows only host1, so another node must lead.
 case_leader_is_killed() {
-    local node
     begin_apply fourth
-    node=$(leader)
-    while ((node == 1)); do
-        crash_node 1
-        wait_until keva put elected yes --endpoint "$NETWORK.2:8380"
-        start_node 1
-        wait_for_nodes
-        node=$(leader)
-    done
-    crash_node "$node"
+    wait_until curl -sSf -K root.access -X POST "https://$NETWORK.1:8380/v1/cluster/leader?to=host2"
+    crash_node 2
     finish_apply
     settled fourth
-    start_node "$node"
+    start_node 2
     wait_for_nodes
 }
 

@@ -77,7 +77,6 @@ exec python3 -m http.server --bind "$ADDRESS" --directory "www$NUMBER" 8080
 END
 chmod +x bin/nginx web-server
 hash -r
-export KEVA_ENDPOINT=$NETWORK.1:8380,$NETWORK.2:8380,$NETWORK.3:8380
 
 start_cluster
 export KEVA_ACCESS_FILE=$SCRATCH/root.access
