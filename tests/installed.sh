@@ -4,11 +4,14 @@
 set -eEuo pipefail
 # shellcheck source=tests/excerpts.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/excerpts.bash"
+# shellcheck source=tests/harness/network.bash
+source "$(dirname -- "${BASH_SOURCE[0]}")/harness/network.bash"
 
 sudo() {
     DEBIAN_FRONTEND=noninteractive "$@"
 }
 
+make_network
 trap 'journalctl --no-pager --unit keva' ERR
 cd
 # The last line of the block is the expected output.
@@ -25,19 +28,12 @@ systemd-analyze security --offline=true --threshold=15 /usr/lib/systemd/system/k
 excerpt cluster-settings >keva.toml
 run_excerpt cluster-secret
 run_excerpt start-service
-# The other hosts are network namespaces.
-ip link add lan type bridge
 ip address add 192.0.2.11/24 dev lan
-ip link set lan up
-for number in 2 3; do
-    host=host$number
-    ip netns add "$host"
-    ip link add "$host" type veth peer name lan netns "$host"
-    ip link set "$host" master lan up
-    ip -netns "$host" address add "192.0.2.1$number/24" dev lan
-    ip -netns "$host" link set lan up
-    line=$(excerpt start-node)
-    eval "ip netns exec $host ${line//host1/$host} --working-directory $host-data &"
+line=$(excerpt start-node)
+for host in host2 host3; do
+    make_host "$host" "1${host#host}"
+    cp keva.toml keva.secret "$host"
+    start_on "$host" sh -c "exec ${line//host1/$host}"
 done
 export KEVA_ENDPOINT=host1:8380 KEVA_ACCESS_FILE=$HOME/root.access
 keva put greeting hello
@@ -49,6 +45,7 @@ printf '[Service]\nExecStart=sleep infinity\nExecReload=cp /etc/app.conf /run/ap
 systemctl start app
 line=$(excerpt reload-service)
 eval "$line &"
+watcher=$!
 keva put app/config new
 timeout 30 sh -c 'until grep -qx new /run/app.conf; do sleep 0.1; done' 2>/dev/null
 echo 'a service got its configuration'
@@ -114,9 +111,9 @@ echo 'an upgrade obeyed policy-rc.d'
 systemctl stop keva
 run_excerpt check-files | tail -n 1
 
-mapfile -t other_nodes < <(jobs -p)
-kill "${other_nodes[@]}"
-wait
+kill "$watcher"
+stop_on host2
+stop_on host3
 unset KEVA_ENDPOINT
 rm -r /var/lib/keva
 keva init --working-directory /var/lib/keva

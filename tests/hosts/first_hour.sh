@@ -28,7 +28,7 @@ hosts() {
 # type_on HOST COMMANDS: the host's crontab is the file "crontab" in its home.
 type_on() {
     # shellcheck disable=SC2016
-    on "$1" bash -ec 'HOME=$PWD; export HOME
+    on "$1" bash -ec '
         crontab() { if [[ $1 == - ]]; then cat >new && mv new crontab; else cat crontab 2>/dev/null || true; fi; }
         eval "$0"' "$2"
 }

@@ -26,7 +26,7 @@ start_control_plane() {
         --service-cluster-ip-range 10.0.0.0/24 --service-account-issuer https://localhost \
         --service-account-key-file accounts.key --service-account-signing-key-file accounts.key >apiserver.log 2>&1 &
 
-    export HOME=$PWD KUBECONFIG=$PWD/kubeconfig
+    export KUBECONFIG=$PWD/kubeconfig
     wait_until test -s certificates/apiserver.crt
     kubectl config set-cluster test --server https://127.0.0.1:6443 --certificate-authority certificates/apiserver.crt
     kubectl config set-credentials admin --token "$token"
