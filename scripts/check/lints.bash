@@ -29,6 +29,8 @@ check_scripts() {
         shellcheck "${files[@]}" .ci/run scripts/package/{floating-address,reload-nginx}
     fi
     if can_check 'the workflows' actionlint; then actionlint .github/workflows/*.yml; fi
+    require 'the guard of test networks' ip python3
+    skip_on_code_3 'the guard of test networks was NOT tried: that needs network namespaces' tests/harness/test_network.sh
 }
 
 check_python() {

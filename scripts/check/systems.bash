@@ -81,7 +81,7 @@ check_package() {
     printf '%s\n' '127.0.0.1 localhost' '192.0.2.11 host1' '192.0.2.12 host2' '192.0.2.13 host3' >"$root/etc/hosts"
     echo host1 >"$root/etc/hostname"
     scripts/package.sh --program "$TARGET/release/keva" --out "$root/root"
-    cp -r --parents Cargo.toml README.md src/help tests/{excerpts.bash,installed.sh} "$root/srv"
+    cp -r --parents Cargo.toml README.md src/help tests/{excerpts.bash,harness,installed.sh} "$root/srv"
     unshare --net tests/boot.sh "$root" "$group" >"$root.log" 2>&1 &
     # shellcheck disable=SC2016
     if init=$(timeout 30 sh -c 'until grep -qx unshare "/proc/$1/comm" && grep -o "[0-9]*" "/proc/$1/task/$1/children"; do sleep 0.1; done' - "$!") &&
