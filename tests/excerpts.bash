@@ -6,11 +6,13 @@ EXCERPTS_ROOT=$(realpath -- "$(dirname -- "${BASH_SOURCE[0]}")/..")
 readonly EXCERPTS_ROOT
 
 # The columns: name, page, language, text. Exactly one block of that language must contain the text. With "line" as the
-# language, exactly one line in all blocks must be the text. VERSION stands for the version in Cargo.toml.
+# language, exactly one line in all blocks must be the text. With "inline", exactly one piece of code within a sentence must
+# contain it. VERSION stands for the version in Cargo.toml.
 readonly EXCERPTS="\
 demo                 README.md                 line     scripts/cluster.sh demo
 all-tests            README.md                 line     scripts/check.sh short
 floating-address     README.md                 sh       keva lock address/lock
+rollout-pull         README.md                 inline   keva pull nginx/
 stopped-typo         README.md                 text     keva rollout nginx/
 first-node           README.md                 sh       keva init
 first-tokens         README.md                 sh       keva access add monitor
@@ -35,6 +37,7 @@ start-service        src/help/members.md       sh       keva.toml keva.secret /e
 start-node           src/help/members.md       line     keva --config-file ./keva.toml --node-identity host1
 reload-service       src/help/scripting.md     sh       /etc/app.conf && systemctl reload app
 check-files          src/help/disks.md         sh       keva check --working-directory /var/lib/keva
+checked-server       src/help/locks.md         sh       keva hold web/host1
 nginx-template       src/help/integrations.md  jinja    /etc/keva/web.conf.j2
 nginx-proxy          src/help/integrations.md  sh       keva pull web/ /etc/nginx
 haproxy-template     src/help/integrations.md  jinja    /etc/keva/web.cfg.j2
@@ -106,6 +109,10 @@ excerpt() {
         }
         fence { block = block $0 "\n" }
         fence && language == "line" && $0 == text { count++; found = $0 "\n" }
+        !fence && language == "inline" {
+            pieces = split($0, piece, "`")
+            for (at = 2; at < pieces; at += 2) if (index(piece[at], text)) { count++; found = piece[at] "\n" }
+        }
         END {
             if (count == 1) { printf "%s", found; exit }
             printf "%s: %s has %d matches (%s) for: %s\n", name, page, count, language, text > "/dev/stderr"

@@ -4,11 +4,11 @@
 source "$(dirname -- "${BASH_SOURCE[0]}")/lib.bash"
 
 start_web_server() {
-    local address=$NETWORK.$1:8080
+    local address=$NETWORK.$1:8080 hold
     mkdir "www$1"
     echo "$1" >"www$1/index.html"
-    NUMBER=$1 ADDRESS=$NETWORK.$1 setsid keva hold "web/host$1" "$address" --ttl 5s --check "curl -sf $address" \
-        -- ./web-server >>web.log 2>&1 &
+    hold=$(excerpt checked-server | sed -E "s/host1/host$1/; s/192.0.2.7:80|localhost/$address/g; s/ -- .*//")
+    NUMBER=$1 ADDRESS=$NETWORK.$1 setsid sh -c "exec $hold --ttl 5s -- ./web-server" >>web.log 2>&1 &
     holders[$1]=$!
 }
 

@@ -208,10 +208,11 @@ case_the_address_floats() {
     wait_until has_moved_from "$second"
 }
 
-# README has the line of `keva pull` in its text. A stub stands for nginx, and prints the error that README shows.
+# A stub stands for nginx, and prints the error that README shows.
 case_a_rollout_stops_a_typo() {
-    local host sample printed
+    local host pull sample printed
     three_nodes
+    pull=$(excerpt rollout-pull)
     sample=$(excerpt stopped-typo)
     sed -n 's/^    //p' <<<"$sample" >error
     mkdir bin
@@ -220,8 +221,7 @@ case_a_rollout_stops_a_typo() {
     PATH=$PWD/bin:$PATH
     ask put nginx/site.conf 'server { listen 80; }'
     for host in host1 host2 host3; do
-        start_on "$host" env KEVA_ACCESS_FILE=root.access \
-            keva pull nginx/ conf.d --watch --rollout --validate 'nginx -tq' -- reload-nginx
+        start_on "$host" env KEVA_ACCESS_FILE=root.access sh -c "exec ${pull/\/etc\/nginx\//}"
     done
     ask rollout nginx/ --hosts 3
 
