@@ -65,6 +65,11 @@ impl Call {
         self.output.is_empty()
     }
 
+    /// Whether the connection is open, and has nothing to read.
+    pub(crate) fn awaits_input(&self, env: &Env) -> bool {
+        env.network.borrow().awaits_input(self.socket)
+    }
+
     /// Whether the head of a response has arrived, ahead of its body.
     pub(crate) fn has_head(&self) -> bool {
         Head::parse(&self.input).is_some()

@@ -141,6 +141,22 @@ impl World {
         }
     }
 
+    /// `None`: the request may have had no effect. Even a healthy node says so if a snapshot overtakes its write.
+    pub(crate) fn confirm(
+        &mut self,
+        node: usize,
+        method: &'static str,
+        target: &str,
+        body: &str,
+    ) -> Option<()> {
+        let call = self.begin_request_at(node, method, target, "", body);
+        match self.await_answer(call)?.head.status {
+            200 => Some(()),
+            408 | 503 | 504 | 507 => None,
+            status => panic!("{method} {target} must not be answered by {status}"),
+        }
+    }
+
     /// Waits for the response, and checks it.
     pub(crate) fn finish_claim(&mut self, call: Call, attempt: &Attempt) -> Told {
         let answer = self.await_answer(call);

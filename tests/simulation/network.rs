@@ -192,6 +192,11 @@ impl Network {
         self.ends[socket].status
     }
 
+    pub(crate) fn awaits_input(&self, socket: Socket) -> bool {
+        let end = &self.ends[socket];
+        end.status == Status::Open && !end.is_ended && end.received.is_empty()
+    }
+
     pub(crate) fn host_of(&self, socket: Socket) -> usize {
         self.ends[socket].host
     }

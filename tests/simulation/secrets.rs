@@ -69,16 +69,6 @@ impl World {
         Some(secret)
     }
 
-    /// `None`: the request may have had no effect. Even a healthy node says so if a snapshot overtakes its write.
-    fn confirm(&mut self, node: usize, method: &'static str, target: &str, body: &str) -> Option<()> {
-        let call = self.begin_request_at(node, method, target, "", body);
-        match self.await_answer(call)?.head.status {
-            200 => Some(()),
-            408 | 503 | 504 | 507 => None,
-            status => panic!("{method} {target} must not be answered by {status}"),
-        }
-    }
-
     /// Deletions of missing keys make the log longer, and leave the state as it is.
     fn fill_log(&mut self, bytes: usize) {
         let deletion = |number| json!({"delete": format!("r/{number:0FILLER_KEY_BYTES$}")});

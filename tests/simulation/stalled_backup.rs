@@ -37,6 +37,9 @@ impl World {
         let followers: Vec<usize> = core.iter().copied().filter(|node| *node != leader).collect();
         let node = followers[stream(self.env.plan.seed, 73).usize(..followers.len())];
         let mut call = self.begin_backup(node);
+        let begun_at = self.env.checks.record.ttls.now;
+        // The node fills its buffers.
+        self.run_for(self.env.plan.unit());
         self.leave_behind(node, keys);
         self.await_recovery(core);
 
@@ -49,25 +52,25 @@ impl World {
         }
         assert!(backup::looks_whole(&answer.body), "a stalled backup ended cleanly but is incomplete");
         let revision = answer.head.revision.expect("a backup has a revision");
-        let record = &self.env.checks.record;
-        backup::check(record, &answer.body, revision, record.ttls.now);
+        backup::check(&self.env.checks.record, &answer.body, revision, begun_at);
     }
 
     /// The write may time out, which at worst makes the phase miss its aim.
     fn put_large(&mut self, key: usize, word: &str) {
         let leader = self.leader();
         let value = word.repeat(self.env.plan.value_bytes_max / word.len());
-        let call =
-            self.begin_request_at(leader, "PUT", &format!("/v1/storage/key/r/large/{key:02}"), "", &value);
-        self.await_answer(call);
+        self.confirm(leader, "PUT", &format!("/v1/storage/key/r/large/{key:02}"), &value);
     }
 
-    /// Gives the node time to begin, and reads nothing.
+    /// Runs until the first bytes of the response have arrived, and does not read them.
     fn begin_backup(&mut self, node: usize) -> Call {
         let token = self.administrator_token();
         let mut call = self.begin_request_at(node, "GET", "/v1/snapshot", token, "");
         self.send_now(&mut call);
-        self.run_for(self.env.plan.unit());
+        while call.awaits_input(&self.env) {
+            assert!(self.env.now < call.give_up_at, "a healthy node neither begins nor refuses a backup");
+            self.do_next();
+        }
         call
     }
 
