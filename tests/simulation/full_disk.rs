@@ -5,7 +5,10 @@
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use keva::limits::{IN_FLIGHT_BYTES_MAX, REFUSED_BYTES_PER_SECOND};
+use keva::limits::{
+    APPEND_ENTRIES_BYTES_MAX, IN_FLIGHT_BYTES_MAX, REFUSAL_PAUSE_MS_MAX, REFUSED_BYTES_PER_SECOND,
+    SNAPSHOT_IN_FLIGHT_BYTES_MAX,
+};
 use keva::raft::raft::Raft;
 
 use crate::marks::Mark;
@@ -13,12 +16,14 @@ use crate::plan::{Class, stream};
 use crate::users::User;
 use crate::world::World;
 
-/// How long the writes stop, in microseconds.
-const SILENCE_US: u64 = 10_000_000;
+/// How long the writes stop, in microseconds. A loop repeats in that time, even at the longest backoff.
+const SILENCE_US: u64 = 2 * REFUSAL_PAUSE_MS_MAX * 1000;
 /// Bytes of a heartbeat and its response, plus other small messages.
 const HEARTBEAT_BYTES: u64 = 600;
-/// Bytes that may still be in transit when the writes stop.
-const SLACK_BYTES: u64 = 4 << 20;
+/// The followers in the largest cluster that a seed has.
+const FOLLOWERS_MAX: u64 = 6;
+/// Bytes that may still be due when the writes stop: a window of the snapshot, and a message for each follower.
+const SLACK_BYTES: u64 = SNAPSHOT_IN_FLIGHT_BYTES_MAX + FOLLOWERS_MAX * APPEND_ENTRIES_BYTES_MAX as u64;
 /// Bytes that a node may cost by storing more entries: the leader sends it a whole window, before it is full again.
 const CATCH_UP_BYTES: u64 = IN_FLIGHT_BYTES_MAX as u64;
 /// Lines that a node may log in that time. Expiring keys can trigger a snapshot, which frees space.
