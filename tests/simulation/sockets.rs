@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use keva::net::socket::{self, Readiness};
 use keva::net::source::Source;
+use keva::peer::greeting::Greeting;
 
 use crate::network::{Network, ReadEnd, Socket, Status};
 
@@ -46,7 +47,7 @@ pub(crate) struct HostNetwork {
 impl HostNetwork {
     /// One of the host's sockets, for a process.
     pub(crate) fn connection(&self, socket: Socket) -> Box<dyn socket::Socket> {
-        Box::new(Connection { network: Rc::clone(&self.network), socket })
+        Box::new(Connection { network: Rc::clone(&self.network), socket, has_written: false, greeting: None })
     }
 }
 
@@ -63,6 +64,49 @@ impl socket::Network for HostNetwork {
 struct Connection {
     network: Rc<RefCell<Network>>,
     socket: Socket,
+    has_written: bool,
+    greeting: Option<NeutralGreeting>,
+}
+
+/// A greeting without the program's version. The length of the version would shift the faults of the network, so
+/// that a seed would mean another run in the next release.
+#[derive(Debug)]
+struct NeutralGreeting {
+    unsent: Vec<u8>,
+    /// By how much the node's own greeting is longer.
+    removed_bytes: usize,
+}
+
+impl NeutralGreeting {
+    fn from_start_of(bytes: &[u8]) -> Option<NeutralGreeting> {
+        let Ok(Some((mut greeting, len))) = Greeting::decode(bytes) else { return None };
+        let (Greeting::Hello(hello) | Greeting::Welcome(hello)) = &mut greeting else { return None };
+        hello.version.clear();
+        let mut unsent = Vec::new();
+        greeting.encode(&mut unsent);
+        Some(NeutralGreeting { removed_bytes: len - unsent.len(), unsent })
+    }
+}
+
+impl Connection {
+    /// Returns how many of the node's bytes are done.
+    fn send(&mut self, bytes: &[u8]) -> usize {
+        if !self.has_written {
+            self.has_written = true;
+            self.greeting = NeutralGreeting::from_start_of(bytes);
+        }
+        let mut network = self.network.borrow_mut();
+        let Some(mut greeting) = self.greeting.take() else { return network.write(self.socket, bytes) };
+
+        let following = &bytes[greeting.unsent.len() + greeting.removed_bytes..];
+        let count = network.write(self.socket, &[&greeting.unsent, following].concat());
+        if count >= greeting.unsent.len() {
+            return count + greeting.removed_bytes;
+        }
+        greeting.unsent.drain(..count);
+        self.greeting = Some(greeting);
+        count
+    }
 }
 
 impl Drop for Connection {
@@ -101,9 +145,9 @@ impl socket::Socket for Connection {
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let mut network = self.network.borrow_mut();
-        match network.status(self.socket) {
-            Status::Open => match network.write(self.socket, bytes) {
+        let status = self.network.borrow().status(self.socket);
+        match status {
+            Status::Open => match self.send(bytes) {
                 0 => Err(ErrorKind::WouldBlock.into()),
                 count => Ok(count),
             },
