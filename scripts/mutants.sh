@@ -25,7 +25,7 @@ Options:
   --seed N     run this seed only, with one bug
   --trace      with --seed: print all that happens
   --shrink     with --seed: look for fewer faults, operations, users, keys and nodes that fail too
-  --with KIND, --without KIND, --nodes N, --users N, --keys N, --operations N, --election-ms N
+  --with KIND, --without KIND, --only KINDS, --nodes N, --users N, --keys N, --operations N, --election-ms N
                as for scripts/sim.sh, instead of the bug's options in rules.toml
   -h, --help   print this
 TEXT
@@ -73,7 +73,7 @@ while (($# > 0)); do
     --check) only_check=1 ;;
     --copy) only_copy=1 ;;
     --trace | --shrink) showing+=("$1") ;;
-    --with | --without)
+    --with | --without | --only)
         (($# > 1)) || usage_error "$1 takes a value"
         plan+=("$1" "$2")
         shift
@@ -172,15 +172,16 @@ for bug in "${bugs[@]}"; do tests_for "$bug"; done | sed '/^$/d' | sort -u | whi
 done
 
 look_for() {
-    local advice=("${plan[@]}") test
+    local advice=("${plan[@]}") test command status=0
     read -ra test < <(tests_for "$1" && echo)
     if ((${#test[@]} > 0)); then
-        KEVA_MUTANT=$1 "${programs[${test[0]}]}" "${test[@]:1}" >"$results/$1" 2>&1 ||
-            printf 'found by: %s\n' "${test[0]}" >>"$results/$1"
-        return 0
+        command=("${programs[${test[0]}]}" "${test[@]:1}")
+    else
+        ((${#advice[@]} > 0)) || read -ra advice < <(advice_for "$1" && echo)
+        command=("$simulation" --porcelain --start "$start" --seeds "$seeds" "${advice[@]}")
     fi
-    ((${#advice[@]} > 0)) || read -ra advice < <(advice_for "$1" && echo)
-    KEVA_MUTANT=$1 "$simulation" --start "$start" --seeds "$seeds" "${advice[@]}" >"$results/$1" 2>&1
+    KEVA_MUTANT=$1 "${command[@]}" >"$results/$1" 2>&1 || status=$?
+    echo "$status" >"$results/$1.status"
 }
 for bug in "${bugs[@]}"; do
     while (($(jobs -rp | wc -l) >= jobs)); do
@@ -193,22 +194,23 @@ wait || true
 missed=()
 printf '%-56s %6s  %s\n' bug seeds 'what was noticed'
 for bug in "${bugs[@]}"; do
-    if [[ -n $(tests_for "$bug") ]]; then
-        found=$(sed -nE 's/^found by: (.*)$/\1/p' "$results/$bug")
-        printf '%-56s %6s  %.110s\n' "$bug" "$([[ -n $found ]] && echo - || echo none)" "${found:+test $found: }$(grep -m 1 -A 1 ' panicked at ' "$results/$bug" | tail -n 1)"
-        [[ -n $found ]] || missed+=("$bug")
-        continue
-    fi
-    # The simulator prints this line last, whether or not a seed failed.
-    if ! grep -q '^per core: ' "$results/$bug"; then
+    status=$(<"$results/$bug.status")
+    read -r test _ < <(tests_for "$bug" && echo)
+    if ((status == 0)); then
+        count=none
+        notice=''
+        missed+=("$bug")
+    elif [[ -n $test ]]; then
+        count=-
+        notice="test $test: $(sed -n '/ panicked at /{n;p;q}' "$results/$bug")"
+    elif ((status == 1)) && read -r failed_seed notice <"$results/$bug" && [[ $failed_seed =~ ^[0-9]+$ ]]; then
+        count=$((failed_seed - 10#$start + 1))
+    else
         printf 'mutants.sh: with %s the simulator crashed:\n' "$bug" >&2
         tail -n 20 "$results/$bug" >&2
         exit 1
     fi
-    count=$(sed -nE 's/^caught after ([0-9]+) seeds$/\1/p' "$results/$bug")
-    notice=$(sed -n '/^FAILED/{n;s/^ *//;p;q}' "$results/$bug")
-    printf '%-56s %6s  %.110s\n' "$bug" "${count:-none}" "$notice"
-    [[ -n $count ]] || missed+=("$bug")
+    printf '%-56s %6s  %.110s\n' "$bug" "$count" "$notice"
 done
 if ((${#missed[@]} > 0)); then
     printf 'mutants.sh: not found in %d seeds: %s\n' "$seeds" "${missed[*]}" >&2

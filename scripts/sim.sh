@@ -19,12 +19,16 @@ Options:
   --seeds N        how many seeds to run [default: 2000]
   --start N        the first of them [default: from the clock]
   --jobs N         how many at a time [default: 2]
+  --keep-going     finish the range despite failures, and list the failed seeds by check
   --marks          fail if one of the counted rare events never happened; needs a few thousand seeds
+  --reach MARK,... find the first seed with these rare events, and print its line for tests/simulation/corpus;
+                   with --seed: fail unless that run has them. tests/simulation/marks.rs has the names
   --twice          run each seed twice, and fail if the runs differ
   --cuts           instead of seeds: compare the status with the cluster, for every pattern of cut links
   --seed N         run this seed only
   --trace          with --seed: print all that happens
   --shrink         with --seed: look for fewer faults, operations, users, keys and nodes that fail too
+  --only KIND,...  these kinds of faults and load, instead of those that the seed chooses
   --with KIND, --without KIND
                    switch a kind of fault on or off: Delay Loss Reset Cut Narrow Partition OneWay Drift Leap
                    Pause Kill PowerCut CrashPoint CrashAll RecoveryCrash Torn SyncError DiskFull Rot SlowDisk
@@ -53,8 +57,10 @@ Options:
   -h, --help       print this
 
 Examples:
-  scripts/sim.sh --seeds 20000 --marks
+  scripts/sim.sh --keep-going --start 1             the same seeds each time: checks a change
+  scripts/sim.sh --keep-going --seeds 20000         new seeds each time: searches for unknown failures
   scripts/sim.sh --seed 4711 --without Rot --trace
+  scripts/sim.sh --reach TornTailCut --only PowerCut,Torn
 TEXT
 }
 

@@ -1,23 +1,25 @@
 //! The command line. `scripts/sim.sh --help` explains the options.
 
+use std::fmt::Debug;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Parser};
 
+use crate::marks::Mark;
 use crate::plan::{Class, Overrides};
+use crate::runner::Run;
 
-/// The simulator. Without options it runs the seeds of `cargo test`. scripts/sim.sh --help explains the options.
+/// The simulator. It runs its named tests, unless it gets one of the options that scripts/sim.sh --help explains.
 #[derive(Parser, Debug)]
 #[command(name = "simulation", no_binary_name = true, args_override_self = true)]
-pub(crate) struct Arguments {
+#[command(mut_arg("nocapture", |option| option.alias("no-capture")))]
+pub(crate) struct CommandLine {
     #[command(flatten)]
     pub(crate) options: Option<Options>,
-    /// An option of the standard test harness, which cargo passes on. It has no effect.
-    #[arg(long, short, aliases = ["nocapture", "show-output"], hide = true)]
-    quiet: bool,
-    /// Names of tests, which cargo passes on. They have no effect.
+    #[command(flatten)]
+    pub(crate) harness: libtest_mimic::Arguments,
     #[arg(hide = true)]
-    filters: Vec<String>,
+    pub(crate) more_names: Vec<String>,
 }
 
 /// Which seeds to run, and how.
@@ -41,6 +43,16 @@ pub(crate) struct Options {
     pub(crate) tries_cuts: bool,
     #[arg(long = "twice")]
     pub(crate) runs_twice: bool,
+    #[arg(long = "keep-going")]
+    pub(crate) keeps_going: bool,
+    /// For scripts: a range prints only a line for each failure, with the seed and the message.
+    #[arg(long = "porcelain", conflicts_with_all = ["wants_marks", "reach"])]
+    pub(crate) is_porcelain: bool,
+    #[arg(long, value_name = "MARKS", value_delimiter = ',', value_parser = parse_mark)]
+    #[arg(conflicts_with = "wants_marks")]
+    pub(crate) reach: Vec<Mark>,
+    #[arg(long, value_name = "KINDS", value_delimiter = ',', value_parser = parse_class)]
+    pub(crate) only: Vec<Class>,
     #[arg(long, value_name = "KIND", value_parser = parse_class)]
     with: Vec<Class>,
     #[arg(long, value_name = "KIND", value_parser = parse_class)]
@@ -58,8 +70,9 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    pub(crate) fn overrides(&self) -> Overrides {
-        Overrides {
+    pub(crate) fn run(&self, seed: u64) -> Run {
+        let overrides = Overrides {
+            only: self.only.clone(),
             with: self.with.clone(),
             without: self.without.clone(),
             nodes: self.nodes,
@@ -67,14 +80,25 @@ impl Options {
             keys: self.keys,
             operations: self.operations,
             election_ms: self.election_ms,
-        }
+        };
+        Run { seed, overrides, is_repeated: self.runs_twice, goals: self.reach.clone() }
     }
 }
 
 /// A seed that earlier runs have probably not tried.
-pub(crate) fn seed_from_clock() -> u64 {
+fn seed_from_clock() -> u64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     since_epoch.as_nanos() as u64 % 1_000_000_000_000
+}
+
+/// The value of `--only` or `--reach`.
+pub(crate) fn comma_list(variants: &[impl Debug]) -> String {
+    let names: Vec<String> = variants.iter().map(|variant| format!("{variant:?}")).collect();
+    names.join(",")
+}
+
+fn parse_mark(name: &str) -> Result<Mark, &'static str> {
+    Mark::parse(name).ok_or("there is no such mark; see tests/simulation/marks.rs")
 }
 
 fn parse_class(name: &str) -> Result<Class, &'static str> {

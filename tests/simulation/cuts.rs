@@ -2,15 +2,14 @@
 //! promises to survive some losses, the cluster must take a write after each choice of that many.
 
 use std::collections::BTreeSet;
-use std::panic::catch_unwind;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use keva::api::{NodeState as _, StatusPage, describe};
 use keva::replica::io::{Outcome, Request};
 use keva::server::node::Step;
 
+use crate::failure::catch;
 use crate::plan::{CLASSES, Overrides, Plan};
-use crate::runner::last_panic;
 use crate::world::World;
 use support::commands::put;
 use support::parallel::for_each;
@@ -38,12 +37,15 @@ pub(crate) fn try_all_cuts() -> bool {
         if !is_good.load(Ordering::Relaxed) {
             return;
         }
-        let Ok(losses) = catch_unwind(|| try_pattern(*size, pattern)) else {
-            println!("FAILED: {size} nodes, of which 0 leads, with the cuts {pattern:?}\n  {}", last_panic());
-            println!("  again: scripts/sim.sh --cuts");
-            return is_good.store(false, Ordering::Relaxed);
-        };
-        losses_tried.fetch_add(losses, Ordering::Relaxed);
+        match catch(|| try_pattern(*size, pattern)) {
+            Ok(losses) => {
+                losses_tried.fetch_add(losses, Ordering::Relaxed);
+            }
+            Err(failure) => {
+                println!("FAILED: {size} nodes, of which 0 leads, with the cuts {pattern:?}\n  {failure}");
+                is_good.store(false, Ordering::Relaxed);
+            }
+        }
     });
     println!(
         "simulation: {} patterns of cuts, and {} promised losses",

@@ -4,6 +4,7 @@ use keva::raft::entry::Entry;
 
 use crate::checks::durable::has_prefix;
 use crate::faults::Faults;
+use crate::marks::{Mark, Marks};
 use crate::plan::{Class, Plan};
 use support::sim_disk::{BLOCK_BYTES, SimDisk};
 
@@ -78,7 +79,7 @@ impl Faults {
     }
 
     /// Copies blocks to wrong offsets. It overwrites only what [`Faults::rot_disk`] may change.
-    pub(crate) fn misdirect(&mut self, disk: &SimDisk) {
+    pub(crate) fn misdirect(&mut self, disk: &SimDisk, marks: &mut Marks) {
         let names = names_in_use(disk);
         let rng = self.rng(Class::Misdirect);
         for _ in 0..rng.usize(1..4) {
@@ -101,6 +102,9 @@ impl Faults {
             let count = whole.min(from_blocks - from_block).min(sure / BLOCK_BYTES - to_block);
             let blocks = disk.bytes(from)[from_block * BLOCK_BYTES..][..count * BLOCK_BYTES].to_vec();
             disk.overwrite(to, to_block * BLOCK_BYTES, &blocks);
+            if from != to && from_block == 0 && to_block == 0 {
+                marks.hit(Mark::MisplacedOverHeader);
+            }
         }
     }
 }

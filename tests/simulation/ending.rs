@@ -184,6 +184,7 @@ impl World {
                 return Some(format!("node{} is down", node + 1));
             };
             if process.node.is_stopping() {
+                self.env.mark(Mark::StopOutlastedFaults);
                 return Some(format!("node{} is still stopping", node + 1));
             }
             let status = process.node.replica.status();

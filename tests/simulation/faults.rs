@@ -129,6 +129,10 @@ impl Faults {
         }
         let has_visitor = env.network.borrow().closed_to_users.is_some();
         env.trace(|| format!("fault: {class} on node{}", node + 1));
+        let rots_in_use = class == Class::Rot && rng.bool();
+        if rots_in_use && has_visitor {
+            env.mark(Mark::DiskInUseSparedDuringVisit);
+        }
         match class {
             Class::Partition => {
                 self.partition(env, Class::Partition, leader);
@@ -218,7 +222,7 @@ impl Faults {
                 disks[node].update_faults(|faults| faults.free_bytes = free);
             }
             // Without its data, the node would join the visitor's cluster.
-            Class::Rot if rng.bool() && !has_visitor && env.checks.may_harm(node, disks) => {
+            Class::Rot if rots_in_use && !has_visitor && env.checks.may_harm(node, disks) => {
                 // Observe the node first: what it wrote in a paused turn may be unreadable afterwards.
                 if let Some(process) = &nodes[node].process {
                     env.checks.observe(&mut env.marks, node, &process.node.replica, disks);

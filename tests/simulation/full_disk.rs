@@ -129,6 +129,7 @@ impl World {
         self.settle_network();
     }
 
+    #[track_caller]
     fn run_until(&mut self, micros: u64, what: &str, is_over: impl Fn(&World) -> bool) {
         let until = self.env.now + micros;
         while !is_over(self) {
@@ -167,7 +168,7 @@ impl World {
         let unreachable = pairs(self.nodes.len()) - pairs(core.len());
         let lines_max =
             LINES_PER_NODE_MAX * self.nodes.len() as u64 + LINES_PER_UNREACHABLE_MAX * unreachable;
-        let installs = |world: &World| world.env.marks.0[Mark::SnapshotInstalled as usize];
+        let installs = |world: &World| world.env.marks.count(Mark::SnapshotInstalled);
         let earlier_installs = installs(self);
         let last_index =
             |world: &World| world.is_running(full).then(|| world.replica(full).raft().last_index());
@@ -182,6 +183,11 @@ impl World {
             let millis = (self.env.now - start) / 1000;
             assert!(bytes <= bytes_max, "without writes, the nodes send {bytes} bytes in {millis} ms");
             assert!(lines <= lines_max, "without writes, the nodes log {lines} lines in {millis} ms");
+        }
+        match installs(self) - earlier_installs {
+            0 if last_index(self) > earlier_last_index => self.env.mark(Mark::FullNodeStoredInSilence),
+            0 | 1 => {}
+            _ => self.env.mark(Mark::FullNodeInstalledTwice),
         }
     }
 

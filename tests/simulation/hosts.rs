@@ -118,6 +118,9 @@ impl World {
             return;
         }
         let Some(met) = self.env.checks.harms.noticed_before(node) else { return };
+        if self.env.plan.is_only_founder(node) && !self.nodes[node].was_emptied {
+            self.env.mark(Mark::OnlyFounderDueForRollback);
+        }
         let copies = std::mem::take(&mut self.copies[node]);
         let old: Vec<_> = copies.iter().filter(|(_, incarnation, _)| *incarnation <= met).collect();
         if old.is_empty() {
@@ -136,6 +139,9 @@ impl World {
         self.nodes[node].rot = None;
         // The copy is from before the first start. The operator makes the node join, as after any loss of a disk.
         self.nodes[node].was_emptied |= self.disks[node].names().is_empty();
+        if node == 0 && self.disks[node].names().is_empty() {
+            self.env.mark(Mark::FirstNodeRolledBackToEmpty);
+        }
     }
 
     pub(crate) fn die(&mut self, node: usize, death: Death) {
@@ -195,7 +201,7 @@ impl World {
         self.name(node);
         self.recent[node] = None;
         self.mount(node);
-        self.maybe_move(node);
+        let has_moved = self.maybe_move(node);
         self.wake_disk(node);
         let (host, disk) = (&mut self.nodes[node], &self.disks[node]);
         let keeps_copies = self.env.plan.classes.has(Class::RollBack) && self.env.checks.harms.is_sound(node);
@@ -219,13 +225,17 @@ impl World {
             Ok(report) => {
                 self.started(node, &report);
                 self.keep_copy(node, copy);
+                if has_moved {
+                    self.observe_move(node);
+                }
             }
             Err(error) => self.not_started(node, &error),
         }
     }
 
     /// [`Class::Movement`]. Only one host changes its address, and never the only one that new hosts know.
-    fn maybe_move(&mut self, node: usize) {
+    /// Returns whether this one did.
+    fn maybe_move(&mut self, node: usize) -> bool {
         let plan = &self.env.plan;
         // A node that was removed meanwhile would dial the old address, and no peer dials a removed node.
         let can_lose = plan.is_only_founder(node) || plan.classes.has(Class::Removals);
@@ -233,10 +243,12 @@ impl World {
         let can_lose = can_lose || plan.classes.has(Class::OneLine) && self.env.checks.record.len() == 0;
         let may_move = plan.classes.has(Class::Movement) && !can_lose && !self.env.checks.is_calm;
         let is_mover = node as u64 == plan.seed % plan.nodes as u64;
-        if may_move && is_mover && self.faults.rng(Class::Movement).bool() {
+        let moves = may_move && is_mover && self.faults.rng(Class::Movement).bool();
+        if moves {
             self.env.network.borrow_mut().change_address(node);
             self.env.mark(Mark::AddressChanged);
         }
+        moves
     }
 
     /// A disk that was missing at the last start is mounted again. It hides what the node has written without it.
@@ -287,6 +299,10 @@ impl World {
             self.faults.crash_disk(&self.env.plan, disk);
             host.has_power = true;
         }
+        let is_visitor = self.env.network.borrow().closed_to_users == Some(node);
+        if is_visitor && host.rot.is_some() {
+            self.env.mark(Mark::VisitorSparedDamage);
+        }
         // A node that loses its data while another cluster's directory is here would join that cluster, and the reverse.
         let has_visitor = self.env.network.borrow().closed_to_users.is_some();
         let Some(kind) = host.rot.take_if(|_| !has_visitor) else { return };
@@ -296,7 +312,7 @@ impl World {
         self.env.checks.on_harm(node, Harm::Rotten, disk);
         host.rotted_by = Some(kind);
         match kind {
-            Class::Misdirect => self.faults.misdirect(disk),
+            Class::Misdirect => self.faults.misdirect(disk, &mut self.env.marks),
             _ => self.faults.rot_disk(disk),
         }
         self.env.trace(|| format!("node{}'s disk is damaged: {kind}", node + 1));
@@ -315,6 +331,9 @@ impl World {
         let raft = self.replica(node).raft();
         let (id, incarnation) = (raft.id(), raft.storage().process_id().incarnation);
         let copies = &mut self.copies[node];
+        if copies.iter().any(|(number, ..)| *number != id) {
+            self.env.mark(Mark::CopiesOutlivedNodeId);
+        }
         // Incarnations of different IDs are not comparable. The start that changed the ID may have crashed before its
         // report.
         copies.retain(|(number, ..)| *number == id);
@@ -346,6 +365,7 @@ impl World {
             (report.clean, Mark::RecoveryClean),
             (report.first_start && self.nodes[node].starts > 1, Mark::StartCutShort),
             (self.nodes[node].is_disk_full && !report.first_start, Mark::FullRestart),
+            (report.started_over.is_some(), Mark::InstallFinishedAtStart),
             (was_rotten && !is_set_aside && !is_misplaced, Mark::RotHarmless),
             (was_rotten && !is_set_aside && is_misplaced, Mark::MisplacedHarmless),
             (was_rotten && is_set_aside && !is_misplaced, Mark::DamageSetAside),
@@ -383,6 +403,9 @@ impl World {
             node + 1
         );
         self.env.mark(Mark::RotRefused);
+        if text.contains("keva.id") {
+            self.env.mark(Mark::IdentityDamaged);
+        }
         self.nodes[node].has_refused = true;
         let after = exponential(self.faults.rng(Class::Rot), self.env.plan.unit() * 4);
         self.env.schedule(self.env.now + 1 + after, Event::Start { node });

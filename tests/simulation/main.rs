@@ -9,7 +9,8 @@
 //!
 //! | files | what they do |
 //! |---|---|
-//! | `runner`, `arguments`, `shrink`, `corpus` | run seeds, reduce a failing one, repeat those that once found a bug |
+//! | `arguments`, `runner`, `range`, `failure`, `shrink` | run one seed or many, report a failure, and reduce it |
+//! | `suite`, `corpus` | the named tests of `cargo test`; a seed for each situation that once showed a bug |
 //! | `plan`, `classes` | what a seed decides: nodes, load, kinds of faults |
 //! | `world`, `env`, `ending` | the event loop of one run, its event queue, and its end; **start reading here** |
 //! | `node`, `turn`, `hosts` | a host and its clocks; one turn of its process; starts, crashes and replaced disks |
@@ -32,7 +33,7 @@
 //! | `stalled_backup` | the last of them: a node installs a snapshot while its client does not read a backup |
 //! | `old_copy`, `unchecked` | instead of `survivor`: a disk from before the growth returns; both run without clients |
 //! | `cuts` | no seeds: under every pattern of cut links, the cluster survives the losses that its status promises |
-//! | `marks` | counters of rare events, which show what the runs have covered |
+//! | `marks`, `situations` | counters of rare events, which show what the runs have covered; those for the corpus |
 //!
 //! # What is checked
 //!
@@ -74,7 +75,6 @@
 //!    class. Ask `Checks::may_harm` before you destroy data.
 //! 3. End any lasting effect in `World::calm_down`.
 //! 4. Add a `Mark` for the situation that it should cause. `scripts/sim.sh --marks` fails if that never happens.
-//! 5. Add `--without NAME` to each line of `corpus` whose seed now has the fault.
 //!
 //! # How to add an operation
 //!
@@ -99,6 +99,7 @@ mod damage;
 mod ending;
 mod env;
 mod errands;
+mod failure;
 mod faults;
 mod full_disk;
 mod holders;
@@ -114,6 +115,7 @@ mod operators;
 mod outages;
 mod plan;
 mod quiet_lines;
+mod range;
 mod real_clients;
 mod requests;
 mod resends;
@@ -122,9 +124,11 @@ mod runner;
 mod script;
 mod secrets;
 mod shrink;
+mod situations;
 mod sockets;
 mod stalled_backup;
 mod storms;
+mod suite;
 mod survivor;
 mod troubles;
 mod turn;
@@ -138,17 +142,30 @@ use std::process::ExitCode;
 
 use clap::Parser as _;
 
-use crate::arguments::Arguments;
+use crate::arguments::{CommandLine, Options};
 
 fn main() -> ExitCode {
-    let options = Arguments::parse_from(std::env::args().skip(1)).options;
-
-    runner::catch_quietly();
+    let CommandLine { options, mut harness, more_names } = CommandLine::parse_from(std::env::args().skip(1));
     full_disk::count_lines(options.as_ref().is_some_and(|options| options.is_tracing));
 
-    let is_good = match options {
-        Some(options) => runner::run_chosen_seeds(&options),
-        None => runner::run_test_seeds(),
-    };
-    if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if let Some(options) = options {
+        failure::record_panics();
+        return if run_chosen_seeds(&options) { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+    }
+    let mut tests = suite::tests();
+    suite::select(&mut tests, &mut harness, more_names);
+    failure::record_panics();
+    libtest_mimic::run(&harness, tests).exit_code()
+}
+
+/// Returns whether all checks passed.
+fn run_chosen_seeds(options: &Options) -> bool {
+    if options.tries_cuts {
+        return cuts::try_all_cuts();
+    }
+    match options.seed {
+        Some(seed) if options.is_shrinking => shrink::shrink(&options.run(seed)),
+        Some(seed) => options.run(seed).test_and_print(options.is_tracing),
+        None => range::run_range(options),
+    }
 }

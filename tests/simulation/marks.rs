@@ -1,5 +1,7 @@
 //! Marks count rare events. A long run must see each of them: otherwise the simulator does not test that case.
 
+use crate::plan::{Class, Classes};
+
 macro_rules! marks {
     ($($name:ident: $text:literal,)*) => {
         /// A rare event.
@@ -7,8 +9,9 @@ macro_rules! marks {
         #[repr(usize)]
         pub(crate) enum Mark { $($name,)* }
 
-        /// The description of each mark, in the order of the enum.
-        pub(crate) const MARKS: &[&str] = &[$($text,)*];
+        /// All marks, in the order of the enum.
+        pub(crate) const MARKS: &[Mark] = &[$(Mark::$name,)*];
+        const TEXTS: &[&str] = &[$($text,)*];
     };
 }
 
@@ -306,12 +309,84 @@ marks! {
     OperatorDeletedStop: "operator deleted stop",
     ChangeUndone: "author undid a change",
     SurveyComplete: "survey of a rollout was complete",
+
+    // Situations of the corpus. Some need particular faults, so `--marks` does not expect them.
+    CampaignOvertaken: "candidate got entries of its term before it had asked for votes",
+    DamagedNodeAskedItsLeader: "damaged node asked to join a leader that had its acknowledgements",
+    MarginKeptTruncations: "margin below a snapshot kept a log that was truncated repeatedly",
+    IdentityDamaged: "start refused because keva.id was damaged",
+    AcknowledgedOnRottenDisk: "entries acknowledged while the disk was being corrupted",
+    RemovedWithStartOfLog: "removed node had only the start of the log, with members that were gone",
+    RemovalAskedAgainBeforeCommit: "leader asked to remove a member whose removal was not committed",
+    LastVoterFullAfterRemoval: "only voter full after the removal of the other one",
+    RemovalAnsweredAtDeadline: "removal answered at its deadline",
+    MembershipLearnedAfterRemoval: "node learned of its membership after its removal",
+    ConfigurationHadOlderAddress: "new configuration had an older address than the link to that member",
+    MovedBeforeKnowingMembership: "member changed its address before it knew of its membership",
+    JoinOfRemovedNode: "request to join read after its node had joined and been removed",
+    RolledBackAtNewAddress: "rolled-back disk started at a new address",
+    InstallFinishedAtStart: "interrupted installation of a snapshot finished at the next start",
+    LargeEntryAtFullDisk: "entry larger than a segment reached a full node",
+    RemovedKnowingNoMember: "removed node had only a configuration whose members were all gone",
+    FirstNodeRolledBackToEmpty: "first node got its disk from before its first start",
+    MoveReportedWithOlderLog: "new address reported by a pre-candidate with a shorter log",
+    LargeValuesAtStalledOnlyVoter: "large values waited for the stalled disk of an only voter",
+    MovedWithoutKnowingLeader: "member changed its address while a node led that it did not know",
+    NewNodeGreetedByEarlierProcess: "new node greeted by a process that had been restarted since",
+    LogOutgrewSnapshots: "follower received entries faster than it compacted them",
+    MisplacedOverHeader: "block of another file written over the start of a file",
+    VisitorSparedDamage: "damage withheld from the directory of another cluster",
+    SetBackCaughtUpUntold: "rolled-back disk caught up before a peer had noticed",
+    ReplacedNodeCameBack: "node came back with its old disk, and was told of its replacement",
+    PausedRightAfterSleep: "process paused for seconds in the first turn after its host slept",
+    AbandonedWriteReachedLeader: "abandoned write reached the leader after much newer ones",
+    HeartbeatFromBeforeSleep: "heartbeat from before a sleep of minutes",
+    MovedPeerCutOff: "link to a peer at a new address ended during a cut",
+    MovedPeerCutOffWithOpenLink: "such a link ended while the link from that peer was open",
+    CopiesOutlivedNodeId: "copies of a disk dropped after an interrupted start had changed its ID",
+    RollbackExposedByLatestProcess: "rollback exposed by the latest process that a peer had met",
+    VoterLostMemoryLimit: "voter that had reported a memory limit reported none",
+    TransferAskedBeforeMembers: "transfer to an unknown node refused before the members were recorded",
+    SnapshotUnlistedItsNode: "member installed a snapshot from before it had joined",
+    NewNodeMetHigherForeignLevel: "new node greeted from another cluster with a higher format level",
+    SpaceCheckedWhileLoading: "files too large for the data in memory while a snapshot was being loaded",
+    FounderKnownByTwoIds: "founder greeted with a new ID while its old one was known",
+    QueuedWriteAppliedLate: "pipelined write applied late while its user waited for an earlier answer",
+    RepeatedAnswerLostValue: "repeated answer lacked a forgotten value",
+    StopOutlastedFaults: "node still stopping when all clients had recovered",
+    DiskInUseSparedDuringVisit: "damage withheld from a disk in use during a visit",
+    FullNodeInstalledTwice: "full node installed two snapshots after the writes had stopped",
+    WriterRanBesideLeftover: "process that only writes keys ran beside the address of a killed one",
+    WidestPrefixDeletedDuringStop: "user deleted the widest prefix while a rollout was stopped",
+    OnlyFounderDueForRollback: "rollback aimed at an only founder, whose first disk must not return",
+    WriteWaitedThroughTwoPauses: "overtaken write waited through two pauses that were too short to notice",
+    WriteAnsweredAfterRemoval: "write answered by a node whose log had its removal",
+    FullNodeStoredInSilence: "full node stored more entries after the writes had stopped",
 }
 
-/// The marks from this one on need `--with Failover`.
-pub(crate) const FIRST_FAILOVER_MARK: usize = Mark::AddressAdded as usize;
-/// Those from this one on need `--with Rollout` instead.
-pub(crate) const FIRST_ROLLOUT_MARK: usize = Mark::GoodChangeTried as usize;
+impl Mark {
+    pub(crate) fn parse(name: &str) -> Option<Mark> {
+        MARKS.iter().copied().find(|mark| format!("{mark:?}").eq_ignore_ascii_case(name))
+    }
+
+    pub(crate) fn text(self) -> &'static str {
+        TEXTS[self as usize]
+    }
+}
+
+/// The marks that `--marks` expects from a long range of such runs.
+pub(crate) fn expected_with(classes: Classes) -> &'static [Mark] {
+    let first_of_failover = Mark::AddressAdded as usize;
+    let first_of_rollout = Mark::GoodChangeTried as usize;
+    let first_of_corpus = Mark::CampaignOvertaken as usize;
+    if classes.has(Class::Rollout) {
+        &MARKS[first_of_rollout..first_of_corpus]
+    } else if classes.has(Class::Failover) {
+        &MARKS[first_of_failover..first_of_rollout]
+    } else {
+        &MARKS[..first_of_failover]
+    }
+}
 
 /// How often each was seen.
 #[derive(Clone, Debug)]
@@ -324,6 +399,10 @@ impl Default for Marks {
 }
 
 impl Marks {
+    pub(crate) fn count(&self, mark: Mark) -> u64 {
+        self.0[mark as usize]
+    }
+
     pub(crate) fn hit(&mut self, mark: Mark) {
         self.0[mark as usize] += 1;
     }

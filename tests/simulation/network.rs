@@ -326,6 +326,11 @@ impl Network {
         assert!(answered.len() <= peers, "node{} keeps links that were replaced", host + 1);
     }
 
+    /// As of the last [`Network::check_links`].
+    pub(crate) fn has_incoming_link(&self, host: usize, from: usize) -> bool {
+        self.hosts[host].answered.iter().any(|socket| self.host_of(socket ^ 1) == from)
+    }
+
     /// Connections that have come in, with the host that dialled.
     pub(crate) fn take_accepted(&mut self, host: usize) -> Vec<(Socket, usize)> {
         let accepted = std::mem::take(&mut self.hosts[host].accepted);

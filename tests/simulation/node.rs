@@ -22,6 +22,7 @@ use crate::checks::writers::{ADMINISTRATOR, OWNERS, PUBLIC_PREFIXES};
 use crate::env::Env;
 use crate::plan::{Class, Plan, stream};
 use crate::resends::Forwarded;
+use crate::situations::Observations;
 use crate::sockets::HostNetwork;
 use support::memory_storage::memory_use;
 use support::sim_disk::SimDisk;
@@ -111,6 +112,7 @@ pub(crate) struct Process {
     pub(crate) has_promised: bool,
     pub(crate) spins: u32,
     pub(crate) forwarded: Forwarded,
+    pub(crate) observations: Observations,
 }
 
 /// When a request has reached its node.
@@ -275,6 +277,7 @@ impl Node {
             has_promised: false,
             spins: 0,
             forwarded: Forwarded::default(),
+            observations: Observations::default(),
         });
         (self.pause, self.die_at_send, self.busy_until) = (None, None, env.now);
         if self.memory != Memory::PLENTY {

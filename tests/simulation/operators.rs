@@ -332,6 +332,9 @@ impl Operator {
         env.trace(|| format!("operator{} is told {answer:?} for a transfer to {to:?}", self.index));
         match answer.head.status {
             200 => {}
+            503 if env.checks.record.len() == 0 && to.is_some_and(|to| to >= env.plan.founders) => {
+                return env.mark(Mark::TransferAskedBeforeMembers);
+            }
             408 | 503 | 504 => return,
             // The node that was asked may be ahead of the committed configuration, or lag it.
             400 if to.is_some_and(|to| env.checks.members.may_be_unknown(&name_of(to))) => return,

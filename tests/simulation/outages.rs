@@ -18,7 +18,7 @@ const RETURN_US: u64 = 1_000_000;
 /// No longer pause is measured.
 const PAUSE_US_MAX: u64 = 60_000_000;
 /// How long all hosts sleep. It is short enough that retries still find their idempotency keys.
-const SLEEP_MS: u64 = IDEMPOTENCY_MS_MIN / 4;
+pub(crate) const SLEEP_MS: u64 = IDEMPOTENCY_MS_MIN / 4;
 
 impl World {
     /// See the module documentation. All nodes are healthy and up to date.

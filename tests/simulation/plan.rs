@@ -11,6 +11,7 @@ use keva::limits::{
     LONE_PAUSE_MS, SNAPSHOT_SLICE_BYTES, VALUE_BYTES_DEFAULT,
 };
 
+use crate::arguments::comma_list;
 pub(crate) use crate::classes::{CLASSES, Class, Classes, DUTIES};
 use crate::faults::{LONG, LONG_RUN_US};
 
@@ -24,6 +25,8 @@ pub(crate) const NO_SNAPSHOT_LOG_BYTES: u64 = 1 << 40;
 /// What the command line changes in a plan.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Overrides {
+    /// Unless it is empty, it replaces the kinds that the seed draws.
+    pub(crate) only: Vec<Class>,
     pub(crate) without: Vec<Class>,
     pub(crate) with: Vec<Class>,
     pub(crate) nodes: Option<usize>,
@@ -55,6 +58,9 @@ impl fmt::Display for Overrides {
         }
         if let Some(election_ms) = self.election_ms {
             write!(f, " --election-ms {election_ms}")?;
+        }
+        if !self.only.is_empty() {
+            write!(f, " --only {}", comma_list(&self.only))?;
         }
         Ok(())
     }
@@ -190,6 +196,9 @@ impl Plan {
                 classes = classes.with(class);
             }
         }
+        if !overrides.only.is_empty() {
+            classes = overrides.only.iter().copied().fold(Classes::default(), Classes::with);
+        }
         for class in &overrides.with {
             classes = classes.with(*class);
         }
@@ -211,7 +220,8 @@ impl Plan {
         }
         // These two exclude other kinds, which may have been asked for.
         for class in [Class::OldCopy, Class::FewAnswers] {
-            if !overrides.with.is_empty() && !overrides.with.contains(&class) {
+            let is_named = overrides.with.contains(&class) || overrides.only.contains(&class);
+            if !overrides.with.is_empty() && !is_named {
                 classes = classes.without(class);
             }
         }

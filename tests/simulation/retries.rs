@@ -195,7 +195,12 @@ impl User {
             // Every refusal is an entry of its own.
             _ if is_reused => load.spans.push(Span { call, end, revision, is_logged: true }),
             Some(_) if may_differ => {}
-            Some(first) => assert_same_answer(first, &told, &tracked.ask),
+            Some(first) => {
+                assert_same_answer(first, &told, &tracked.ask);
+                if *first != told {
+                    env.mark(Mark::RepeatedAnswerLostValue);
+                }
+            }
             None => {
                 let is_logged = tracked.ask.is_write();
                 load.spans.push(Span { call: tracked.call, end, revision, is_logged });

@@ -1,17 +1,19 @@
 //! Makes a failing run smaller: fewer kinds of faults, operations, users, keys and nodes, as long as it still fails.
 
 use crate::plan::{CLASSES, Overrides, Plan};
-use crate::runner::{command, run_seed};
+use crate::runner::Run;
 
 /// Prints every successful reduction, and finally the smallest command. Returns whether the original run passed.
-pub(crate) fn shrink(seed: u64, overrides: &Overrides) -> bool {
-    let Err(mut error) = run_seed(seed, overrides, false) else {
+pub(crate) fn shrink(original: &Run) -> bool {
+    let seed = original.seed;
+    let run_with = |overrides: &Overrides| Run { overrides: overrides.clone(), ..original.clone() };
+    let Err(mut error) = original.execute(false) else {
         println!("seed {seed} passes");
         return true;
     };
-    let mut best = overrides.clone();
+    let mut best = original.overrides.clone();
     let mut attempt = |best: &mut Overrides, candidate: Overrides| {
-        let Err(found) = run_seed(seed, &candidate, false) else { return false };
+        let Err(found) = run_with(&candidate).execute(false) else { return false };
         println!("fails too:{candidate}");
         error = found;
         *best = candidate;
@@ -38,7 +40,7 @@ pub(crate) fn shrink(seed: u64, overrides: &Overrides) -> bool {
             break;
         }
     }
-    println!("{error}\n{}\n{} --trace", Plan::new(seed, &best), command(seed, &best));
+    println!("{error}\n{}\n{} --trace", Plan::new(seed, &best), run_with(&best).command());
     false
 }
 

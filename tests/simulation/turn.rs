@@ -3,6 +3,7 @@
 
 use keva::api::Delivery;
 use keva::api::action::Effect;
+use keva::limits::STANDSTILL_MS;
 use keva::net::source::Source;
 use keva::peer::PeerEvent;
 use keva::raft::message::{AppendOutcome, Envelope, Message, SnapshotOutcome};
@@ -12,6 +13,7 @@ use keva::replica::io::{Applied, NotApplied, Outcome, TOKENS_LEVEL, TransferErro
 use keva::server::node::Step;
 use keva::util::time::Millis;
 
+use crate::checks::Harm;
 use crate::env::{Env, Event};
 use crate::full_disk::{BACKUPS_BROKEN_OFF, STREAMS_BROKEN_OFF};
 use crate::marks::Mark;
@@ -62,6 +64,10 @@ impl Node {
                     env.mark(Mark::LongPauseOfLeader);
                 }
                 let index = self.index;
+                let has_just_woken = env.network.borrow().has_just_woken(index);
+                if has_just_woken && duration > STANDSTILL_MS * 1000 {
+                    env.mark(Mark::PausedRightAfterSleep);
+                }
                 env.trace(|| format!("node{} stands still before {step:?} for {duration} us", index + 1));
                 self.busy_until = env.now + duration;
             }
@@ -92,6 +98,8 @@ impl Node {
             Step::Input => {
                 self.pretend_earlier_release(env);
                 self.look_at_input(env);
+                let now = self.clock.read(env.now);
+                self.process().observe_input(env, now);
             }
             Step::Send | Step::Write => {
                 let now = self.clock.read(env.now);
@@ -114,7 +122,11 @@ impl Node {
                 self.check_transfer(env);
                 self.check_answers(env);
             }
-            Step::Background => self.check_work_left(env, disks),
+            Step::Background => {
+                self.check_work_left(env, disks);
+                let is_disk_stalled = env.now < self.disk_stalls_until;
+                self.process().observe_turn(env, is_disk_stalled);
+            }
             Step::Read | Step::Deadlines | Step::Send | Step::Sync | Step::Write => {}
         }
         if matches!(step, Step::Collect | Step::Sync | Step::Answer | Step::Background) {
@@ -323,6 +335,7 @@ impl Node {
             let arrival = process.asked.get(&reply.ticket);
             let is_later_term = arrival.is_some_and(|arrival| arrival.term < raft.term());
             note_reply(env, &reply.outcome, is_later_term, raft.is_leader());
+            process.observe_reply(env, reply);
             env.checks.record.check_reported(index, reply);
             if matches!(reply.outcome, Outcome::Value(_))
                 && reply.revision > process.node.replica.store().applied_index()
@@ -431,6 +444,11 @@ fn note_sent(env: &mut Env, node: usize, envelope: &Envelope, raft: &Raft<SimSto
                     env.marks.hit(Mark::WriteResent);
                 }
             }
+        }
+        Message::AppendEntriesResponse { outcome: AppendOutcome::Accepted { .. } }
+            if env.checks.harms.harm(node) == Some(Harm::Rotten) =>
+        {
+            env.mark(Mark::AcknowledgedOnRottenDisk);
         }
         Message::AppendAbridged { .. } => env.mark(Mark::EntryAbridged),
         Message::InstallSnapshot { offset: 1.., .. } => env.mark(Mark::SnapshotSentInParts),

@@ -274,7 +274,8 @@ impl World {
             Some(Harm::Wiped) => self.env.mark(Mark::EmptiedAdmitted),
             Some(Harm::SetAside) => self.env.mark(Mark::DamageRepaired),
             Some(Harm::StartedOver) => self.env.mark(Mark::RolledBackAdmitted),
-            Some(Harm::Rotten | Harm::RolledBack | Harm::SetBack) | None => {}
+            Some(Harm::SetBack) => self.env.mark(Mark::SetBackCaughtUpUntold),
+            Some(Harm::Rotten | Harm::RolledBack) | None => {}
         }
         self.check_space(node);
         if self.env.network.borrow_mut().closed_to_users != Some(node) {
@@ -304,12 +305,12 @@ impl World {
 
     /// The disk never holds much more than the data.
     fn check_space(&mut self, node: usize) {
-        let Env { plan, checks, .. } = &mut self.env;
+        let Env { plan, checks, marks, .. } = &mut self.env;
         let process = self.nodes[node].process.as_ref().expect("it has just finished a turn");
         if process.node.step() != Step::Read || !plan.takes_snapshots() {
             return;
         }
-        checks.snapshots.check_space(plan, node, &process.node.replica, &self.disks[node]);
+        checks.snapshots.check_space(marks, plan, node, &process.node.replica, &self.disks[node]);
     }
 
     /// A node that was asked to stop is done.

@@ -78,6 +78,12 @@ impl HarmTracker {
         self.disks.get(node)?.process_id.map(|(number, _)| number)
     }
 
+    /// Whether the node has started a later process than this one.
+    pub(crate) fn has_restarted(&self, id: NodeId, process_id: ProcessId) -> bool {
+        let Some((latest_id, latest)) = self.disks[host_index(id)].process_id else { return false };
+        latest_id == id && latest.incarnation > process_id.incarnation
+    }
+
     pub(crate) fn lost(&self, node: usize) -> impl Iterator<Item = &DurableView> {
         self.disks[node].lost.iter().chain(&self.disks[node].before_rot)
     }

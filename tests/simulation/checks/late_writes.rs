@@ -12,6 +12,7 @@ use std::ops::Range;
 
 use keva::limits::STANDSTILL_MS;
 
+use crate::marks::Mark;
 use crate::plan::{Class, Plan};
 
 /// A request can wait through this many pauses: one before its connection is accepted, and one before it is read.
@@ -22,6 +23,8 @@ const PAUSES_PER_REQUEST: usize = 2;
 pub(crate) struct LateWrites {
     /// How long after its user has given up a write may still be applied. `None` disables the check.
     granted: Option<u64>,
+    /// The timeout of requests.
+    timeout: u64,
     /// By tag: when each write was first sent, and until when its user waited for it.
     awaited: BTreeMap<u64, (u64, u64)>,
     /// The writes whose users still wait for an earlier answer on the same connection.
@@ -42,6 +45,7 @@ impl LateWrites {
         let in_true_time = |micros: u64| if plan.classes.has(Class::Drift) { micros * 5 / 4 } else { micros };
         LateWrites {
             granted: (!is_slow).then_some(in_true_time(granted)),
+            timeout: plan.timeout_ms * 1000,
             short_pause_max: in_true_time(STANDSTILL_MS * 1000),
             ..LateWrites::default()
         }
@@ -73,9 +77,18 @@ impl LateWrites {
         lengths.iter().rev().take(PAUSES_PER_REQUEST).sum()
     }
 
+    /// Whether the log has a write that was sent after this one's timeout was over.
+    pub(crate) fn is_overtaken(&self, tag: u64) -> bool {
+        self.awaited.get(&tag).is_some_and(|(_, last)| last + self.timeout < self.newest.0)
+    }
+
     /// The next log entry applies the write, which the node `origin` got from its user. `leapt`: the total error of
     /// the clocks.
-    pub(crate) fn on_executed(&mut self, tag: u64, origin: usize, leapt: u64) {
+    pub(crate) fn on_executed(&mut self, tag: u64, origin: usize, leapt: u64, marks: &mut Vec<Mark>) {
+        if self.queued.contains(&tag) && self.is_overtaken(tag) {
+            marks.push(Mark::QueuedWriteAppliedLate);
+        }
+
         let (first, last) = self.awaited[&tag];
         if let Some(granted) = self.granted
             && !self.queued.contains(&tag)
@@ -86,6 +99,11 @@ impl LateWrites {
                 excess == 0 || excess <= self.unnoticed_during(origin, &(last..asked)),
                 "write {tag} was given up at {last} us, and is applied after {newer}, which was sent at {asked} us"
             );
+            if last + self.short_pause_max < asked
+                && self.unnoticed_during(origin, &(last..asked)) > self.short_pause_max
+            {
+                marks.push(Mark::WriteWaitedThroughTwoPauses);
+            }
         }
         self.newest = self.newest.max((first, tag));
     }

@@ -105,6 +105,23 @@ impl Members {
         });
     }
 
+    pub(crate) fn committed(&self) -> &[Member] {
+        match self.configurations.last() {
+            Some(last) => last.members.members(),
+            None => &[],
+        }
+    }
+
+    /// Whether the latest committed change has removed a voter.
+    pub(crate) fn has_just_lost_voter(&self) -> bool {
+        let [.., before, last] = &self.configurations[..] else { return false };
+        last.members.voters().count() < before.members.voters().count()
+    }
+
+    pub(crate) fn is_member(&self, id: NodeId) -> bool {
+        self.committed().iter().any(|member| member.id == id)
+    }
+
     pub(super) fn is_voter(&self, id: NodeId) -> bool {
         self.configurations.last().is_some_and(|list| list.members.is_voter(id))
     }

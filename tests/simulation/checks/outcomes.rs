@@ -5,6 +5,7 @@ use keva::kv::command::{Command, Operation};
 use super::model::Decision;
 use super::record::Record;
 use crate::marks::{Mark, Marks};
+use crate::real_clients::rollout;
 
 /// Notes what the newest entry did.
 pub(crate) fn note(marks: &mut Marks, record: &mut Record) {
@@ -18,6 +19,13 @@ pub(crate) fn note(marks: &mut Marks, record: &mut Record) {
         && placeholder.operations().map(Operation::key).eq(["retry"])
     {
         marks.hit(Mark::RetryRejected);
+    }
+    if let Some(write) = &entry.write
+        && let Command::DeletePrefix { prefix } = &write.command
+        && prefix == "r/"
+        && record.model.at(&rollout().stop_key(), u64::MAX).is_some()
+    {
+        marks.hit(Mark::WidestPrefixDeletedDuringStop);
     }
     if std::mem::take(&mut record.model.overtaken) > 0 {
         marks.hit(Mark::ExpiryOvertaken);

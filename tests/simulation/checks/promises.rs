@@ -71,6 +71,11 @@ impl Checks {
         }
     }
 
+    /// A candidate sends its own vote by asking for the others.
+    pub(crate) fn has_sent_vote(&self, voter: NodeId, term: Term) -> bool {
+        self.votes.contains_key(&(voter, term))
+    }
+
     fn check_vote(&mut self, node: usize, term: Term, candidate: NodeId) {
         let view = &self.durable[node];
         let voter = view.owner.expect("a directory with a vote has a node ID");

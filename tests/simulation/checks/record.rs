@@ -212,7 +212,7 @@ impl Record {
             let earlier = self.executed.insert(tag, index);
             assert_eq!(earlier, None, "the write of {tag} took effect twice, the second time at {index}");
         }
-        self.late.on_executed(tag, host_index(id.origin), self.ttls.leapt);
+        self.late.on_executed(tag, host_index(id.origin), self.ttls.leapt, &mut self.model.marks);
     }
 
     /// A reply reports only a committed revision. Another leader may put another change at any later index, and a watch

@@ -160,6 +160,7 @@ impl Checks {
             let leads_on = seen.is_leader && raft.is_leader() && seen.term == raft.term();
             assert!(!leads_on, "the leader {node} removed entries after {kept} from its own log");
             marks.hit(Mark::SuffixTruncated);
+            self.snapshots.on_truncated(node, kept);
             if seen.log.len() - common > 2 {
                 marks.hit(Mark::SuffixTruncatedDeep);
             }

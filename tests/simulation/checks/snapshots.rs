@@ -25,6 +25,8 @@ struct Seen {
     is_full: bool,
     is_erasing: bool,
     last: Index,
+    /// The last entry that each truncation of the log has kept.
+    truncations: Vec<Index>,
     /// For how many turns the files have exceeded their long-term limit.
     oversized_turns: u32,
 }
@@ -59,6 +61,10 @@ impl Snapshots {
         self.seen[node] = Seen::default();
     }
 
+    pub(crate) fn on_truncated(&mut self, node: usize, kept: Index) {
+        self.seen[node].truncations.push(kept);
+    }
+
     pub(crate) fn observe(
         &mut self,
         marks: &mut Marks,
@@ -74,6 +80,10 @@ impl Snapshots {
             marks.hit(Mark::LogCompacted);
             if start.index < snapshot_id(storage).index {
                 marks.hit(Mark::CompactedWithMargin);
+                let margin = start.index..snapshot_id(storage).index;
+                if seen.truncations.iter().filter(|kept| margin.contains(kept)).count() > 1 {
+                    marks.hit(Mark::MarginKeptTruncations);
+                }
             }
         }
         seen.log_start = start;
@@ -128,6 +138,7 @@ impl Snapshots {
     /// Checks the size of a node's files against the size of its data.
     pub(crate) fn check_space(
         &mut self,
+        marks: &mut Marks,
         plan: &Plan,
         node: usize,
         replica: &Replica<SimStorage>,
@@ -140,7 +151,15 @@ impl Snapshots {
             named.map(|name| disk.len_of(name) as u64).sum::<u64>()
         };
         let (used, aside) = (bytes_of(false), bytes_of(true));
-        let most = self.bytes_max(plan, live);
+        let settled = self.settled_bytes_max(plan, live);
+        let most = settled + arriving_bytes_max(plan);
+        if used > settled && !replica.raft().is_leader() && !replica.raft().is_receiving_snapshot() {
+            marks.hit(Mark::LogOutgrewSnapshots);
+        }
+        let in_memory = replica.store().snapshot_bytes();
+        if live > in_memory && used > self.settled_bytes_max(plan, in_memory) {
+            marks.hit(Mark::SpaceCheckedWhileLoading);
+        }
         let oversized_turns = &mut self.seen[node].oversized_turns;
         *oversized_turns = if used > most { *oversized_turns + 1 } else { 0 };
         assert!(
@@ -156,21 +175,24 @@ impl Snapshots {
 
     /// The most bytes that a node's directory may hold, without files that were set aside: three times the data, plus
     /// overhead that is large only because the simulator's files are small.
-    fn bytes_max(&self, plan: &Plan, live: u64) -> u64 {
+    fn settled_bytes_max(&self, plan: &Plan, live: u64) -> u64 {
         let segment = self.segment_bytes as u64;
         // Two neighbouring segments together hold at least one segment's capacity.
         let files = |records: u64| (2 * records / (segment - 4096) + 2) * segment;
         let log = plan.snapshot_log_bytes.max(live / 2);
-        // Entries that arrive during a snapshot, and records larger than a segment. No snapshot is made while a disk
-        // stalls.
-        let on_their_way = match (plan.classes.has(Class::Bulk), plan.classes.has(Class::Large)) {
-            (true, _) if plan.classes.has(Class::SlowDisk) => UNCOMMITTED_BYTES_MAX as u64,
-            // A lagging node receives this much at once.
-            (true, _) => IN_FLIGHT_BYTES_MAX as u64,
-            (false, true) => 512 << 10,
-            (false, false) => 64 << 10,
-        };
-        3 * live + files(2 * log + plan.log_margin_bytes) + 6 * segment + on_their_way
+        3 * live + files(2 * log + plan.log_margin_bytes) + 6 * segment
+    }
+}
+
+/// Entries that arrive during a snapshot, and records larger than a segment. No snapshot is made while a disk
+/// stalls.
+fn arriving_bytes_max(plan: &Plan) -> u64 {
+    match (plan.classes.has(Class::Bulk), plan.classes.has(Class::Large)) {
+        (true, _) if plan.classes.has(Class::SlowDisk) => UNCOMMITTED_BYTES_MAX as u64,
+        // A lagging node receives this much at once.
+        (true, _) => IN_FLIGHT_BYTES_MAX as u64,
+        (false, true) => 512 << 10,
+        (false, false) => 64 << 10,
     }
 }
 

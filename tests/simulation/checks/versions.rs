@@ -89,7 +89,7 @@ impl State {
 #[derive(Debug)]
 pub(crate) struct Versions {
     /// The format level of the last configuration in the log.
-    pub(super) level: u16,
+    pub(crate) level: u16,
     state: State,
     /// The state after each entry that has changed it.
     states: Vec<(u64, State)>,

@@ -28,8 +28,15 @@ impl Network {
     pub(super) fn is_blocked(&self, pipe: usize) -> bool {
         let (from, to) = (self.ends[pipe].host, self.ends[pipe ^ 1].host);
         let sleeps = |host: usize| self.now < self.hosts[host].sleeps_until;
-        let is_cut = from < self.nodes && to < self.nodes && self.blocked[from * self.nodes + to];
-        is_cut || sleeps(from) || sleeps(to)
+        self.is_cut(from, to) || sleeps(from) || sleeps(to)
+    }
+
+    pub(crate) fn is_cut(&self, from: usize, to: usize) -> bool {
+        from < self.nodes && to < self.nodes && self.blocked[from * self.nodes + to]
+    }
+
+    pub(crate) fn has_just_woken(&self, host: usize) -> bool {
+        self.hosts[host].sleeps_until == self.now
     }
 
     pub(super) fn is_between_nodes(&self, pipe: usize) -> bool {

@@ -20,6 +20,7 @@ use super::report::{KeyClaim, Report, WatchReport, WriteResult};
 use super::strangers::{Stranger, StrangerState, names_cluster};
 use super::time_limit::TimeLimit;
 use crate::answer::Head;
+use crate::failure::Failure;
 use crate::marks::Mark;
 
 /// This name has the addresses of all nodes, and every node accepts it as its own.
@@ -66,7 +67,7 @@ pub(super) enum Yield {
     Waits { until: u64, wakeup: Wakeup },
     FallsAsleep,
     Exited,
-    Panicked(String),
+    Panicked(Failure),
 }
 
 /// The state of a process. Times are true microseconds.

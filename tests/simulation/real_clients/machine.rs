@@ -207,7 +207,7 @@ impl Machine {
             Yield::Waits { .. } => {}
             Yield::FallsAsleep => self.fall_asleep(env),
             Yield::Exited => self.end_job(env),
-            Yield::Panicked(message) => panic!("client{}: {message}", self.index),
+            Yield::Panicked(failure) => failure.clone().resume(&format!("client{}", self.index)),
         }
     }
 

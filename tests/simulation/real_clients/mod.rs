@@ -40,8 +40,10 @@ use self::failover::{FailoverChecks, Site};
 use self::lock_checks::{LockChecks, check_held_key};
 use self::machine::Machine;
 use self::rollout::RolloutChecks;
+pub(crate) use self::rollout::rollout;
 use self::write_checks::WriteChecks;
 use crate::env::Env;
+use crate::marks::Mark;
 use crate::plan::{Class, Plan};
 use crate::sockets::client_address;
 
@@ -108,6 +110,10 @@ impl RealClients {
         if let Some(site) = &machine.workload.site {
             let is_awake = machine.is_awake(env) && machine.workload.has_failover_jobs();
             site.check_step(env, is_awake, self.sites());
+            let runs_other_job = machine.is_awake(env) && !machine.workload.has_failover_jobs();
+            if runs_other_job && site.has_address(env.checks.record.ttls.now) {
+                env.mark(Mark::WriterRanBesideLeftover);
+            }
         }
     }
 

@@ -1,12 +1,11 @@
 //! One run of a command, as the simulator sees it: a thread that runs only while the simulator waits for it.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::Duration;
 
 use super::host::{ProcessState, Shared, SimHost, Wakeup, Yield};
-use crate::runner::last_panic;
+use crate::failure::catch;
 
 /// In real time. Only a loop that makes no call to the host can take this long.
 const HANG_TIMEOUT: Duration = Duration::from_secs(300);
@@ -33,9 +32,9 @@ impl ClientProcess {
             SimHost { state: state.clone(), yields: yield_sender, resumes: Shared::new(resume_receiver) };
 
         thread::spawn(move || {
-            let end = match catch_unwind(AssertUnwindSafe(|| program(&host))) {
+            let end = match catch(|| program(&host)) {
                 Ok(()) => Yield::Exited,
-                Err(_) => Yield::Panicked(last_panic()),
+                Err(failure) => Yield::Panicked(failure),
             };
             // The simulator no longer listens if one of its checks has failed.
             let _ = host.yields.send(end);

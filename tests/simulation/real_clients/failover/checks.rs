@@ -160,6 +160,10 @@ impl Site {
         }
     }
 
+    pub(in crate::real_clients) fn has_address(&self, now: u64) -> bool {
+        self.kernel.lock().has_any(now)
+    }
+
     /// A lock may expire while its service runs, but it is never released.
     pub(in crate::real_clients) fn check_releases(&self, record: &Record, locks: &LockChecks) {
         for (tag, busy_until) in &self.daemon.lock().busy_until {

@@ -38,6 +38,12 @@ struct Added {
     late_us: u64,
 }
 
+impl Added {
+    fn removed_at(&self) -> u64 {
+        self.ends_at + self.slept_us + self.late_us
+    }
+}
+
 /// See the module documentation.
 #[derive(Debug)]
 pub(super) struct Kernel {
@@ -116,6 +122,11 @@ impl Kernel {
         self.added.iter().any(|added| added.address == address && time < added.ends_at)
     }
 
+    /// This includes addresses that the kernel removes late.
+    pub(super) fn has_any(&self, now: u64) -> bool {
+        self.added.iter().any(|added| now < added.removed_at())
+    }
+
     /// A process that runs does not rely on lifetimes: it has the addresses exactly while it has the lock.
     pub(super) fn check_running_process(&mut self, now: u64) {
         self.expire(now);
@@ -129,7 +140,7 @@ impl Kernel {
     }
 
     fn expire(&mut self, now: u64) {
-        self.added.retain(|added| now < added.ends_at + added.slept_us + added.late_us);
+        self.added.retain(|added| now < added.removed_at());
         self.foreign.take_if(|(_, until)| *until <= now);
     }
 

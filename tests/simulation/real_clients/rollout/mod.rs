@@ -46,7 +46,7 @@ impl Flaw {
     }
 }
 
-fn rollout() -> Rollout {
+pub(crate) fn rollout() -> Rollout {
     Rollout::new(PREFIX).expect("the prefix is valid")
 }
 

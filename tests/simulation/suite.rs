@@ -1,0 +1,72 @@
+//! The named tests of `cargo test`: the corpus, fixed seeds, and the patterns of cuts.
+//!
+//! A run takes seconds without optimization, so most are ignored. This command runs them all:
+//! `cargo test --profile sim --test simulation -- --include-ignored`.
+
+use std::ops::RangeInclusive;
+
+use clap::Parser as _;
+use libtest_mimic::{Arguments, Trial};
+
+use crate::arguments::CommandLine;
+use crate::cuts::try_all_cuts;
+use crate::runner::Run;
+
+/// It is read at run time, so that a new seed needs no build.
+const CORPUS_PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/simulation/corpus");
+/// These choose their own faults, so they also get the kinds that are added later.
+const SEEDS: RangeInclusive<u64> = 1..=44;
+/// Those of them that run twice, to check determinism.
+const REPEATED_SEEDS: [u64; 6] = [1, 5, 9, 13, 17, 21];
+/// Those of them that are short, and not ignored.
+const QUICK_SEEDS: [u64; 6] = [3, 17, 20, 26, 33, 35];
+
+pub(crate) fn tests() -> Vec<Trial> {
+    let cuts = Trial::test("cuts::the_status_keeps_its_promises", || {
+        if try_all_cuts() { Ok(()) } else { Err("again: scripts/sim.sh --cuts".into()) }
+    });
+    let mut tests = vec![cuts.with_ignored_flag(true)];
+    let corpus = std::fs::read_to_string(CORPUS_PATH).expect("the corpus is readable");
+    for line in corpus.lines() {
+        if !line.starts_with('#') && !line.trim().is_empty() {
+            tests.push(corpus_test(line).with_ignored_flag(true));
+        }
+    }
+    for seed in SEEDS {
+        let run = Run { seed, is_repeated: REPEATED_SEEDS.contains(&seed), ..Run::default() };
+        tests.push(test_of("seeds", run).with_ignored_flag(!QUICK_SEEDS.contains(&seed)));
+    }
+    tests
+}
+
+fn corpus_test(line: &str) -> Trial {
+    let options = CommandLine::parse_from(line.split_whitespace()).options;
+    if let Some(options) = options
+        && let Some(seed) = options.seed
+        && let Some(goal) = options.reach.first()
+        && !options.only.is_empty()
+    {
+        return test_of(&format!("corpus::{goal:?}"), options.run(seed));
+    }
+    panic!("a line of the corpus needs --reach, --seed and --only: {line}");
+}
+
+fn test_of(group: &str, run: Run) -> Trial {
+    Trial::test(format!("{group}::seed_{}", run.seed), move || {
+        run.test(false)?;
+        Ok(())
+    })
+}
+
+/// The standard harness takes several names, but libtest-mimic takes only one.
+pub(crate) fn select(tests: &mut Vec<Trial>, harness: &mut Arguments, mut more_names: Vec<String>) {
+    if more_names.is_empty() {
+        return;
+    }
+    more_names.extend(harness.filter.take());
+    tests.retain(|test| {
+        more_names
+            .iter()
+            .any(|name| if harness.exact { test.name() == name } else { test.name().contains(name) })
+    });
+}
