@@ -1,4 +1,4 @@
-//! Marks count rare events. A long run must see each of them: otherwise the simulator does not test that case.
+//! Marks count rare events. A long run or the corpus must see each: otherwise the simulator does not test that case.
 
 use crate::plan::{Class, Classes};
 

@@ -109,7 +109,7 @@ fn observe_link(env: &mut Env, raft: &Raft<SimStorage>, peer: NodeId, process_id
 fn observe_membership(env: &mut Env, raft: &Raft<SimStorage>, message: &Message) {
     match message {
         Message::Join { member } if env.checks.members.is_gone(member.id) => {
-            env.mark(Mark::JoinOfRemovedNode)
+            env.mark(Mark::JoinOfRemovedNode);
         }
         Message::Join { member } => {
             let host = host_index(member.id);
@@ -129,7 +129,7 @@ fn observe_membership(env: &mut Env, raft: &Raft<SimStorage>, message: &Message)
             env.mark(Mark::MoveReportedWithOlderLog);
         }
         Message::Replaced if env.checks.members.was_replaced(raft.id()) => {
-            env.mark(Mark::ReplacedNodeCameBack)
+            env.mark(Mark::ReplacedNodeCameBack);
         }
         _ => {}
     }
