@@ -120,10 +120,7 @@ impl World {
     fn leave_outside(&mut self, node: usize, stays_up: bool) {
         self.nodes[node].is_outside = true;
         if stays_up {
-            for other in 0..self.nodes.len() {
-                self.env.network.borrow_mut().block(node, other);
-                self.env.network.borrow_mut().block(other, node);
-            }
+            self.env.cut_off(node, 0..self.nodes.len());
             self.nodes[node].wake(&mut self.env, 0);
         } else if self.nodes[node].process.is_some() {
             self.die(node, Death::PowerCut);

@@ -115,6 +115,14 @@ impl Env {
             println!("{:>11.3} {}", self.now as f64 / 1000.0, line());
         }
     }
+
+    /// Blocks both directions between a node and these others.
+    pub(crate) fn cut_off(&self, node: usize, others: std::ops::Range<usize>) {
+        for other in others.filter(|other| *other != node) {
+            self.network.borrow_mut().block(node, other);
+            self.network.borrow_mut().block(other, node);
+        }
+    }
 }
 
 impl fmt::Debug for Env {

@@ -77,7 +77,7 @@ impl World {
     /// Cuts the node off until the leader's log no longer has the entries that it needs.
     fn leave_behind(&mut self, node: usize, keys: usize) {
         self.env.trace(|| format!("node{} is cut off during a backup", node + 1));
-        self.cut_off(node, 0..self.nodes.len());
+        self.env.cut_off(node, 0..self.nodes.len());
 
         let needed = self.replica(node).raft().last_index().next();
         // The backup has yet to send the last keys.

@@ -113,10 +113,7 @@ impl Faults {
         let more = self.rng(Class::Lag).u64(5..120);
         env.trace(|| format!("node{} is cut off until {more} more entries are committed", node + 1));
         self.storms.lags = Some((node, env.checks.record.len() + more));
-        for other in (0..env.plan.nodes).filter(|other| *other != node) {
-            env.network.borrow_mut().block(node, other);
-            env.network.borrow_mut().block(other, node);
-        }
+        env.cut_off(node, 0..env.plan.nodes);
         env.rush_until = env.now + unit * 6;
         self.heal_after(env, unit * 12);
     }

@@ -77,14 +77,14 @@ impl World {
                 self.nodes[node].wake(&mut self.env, 0);
             }
             Trouble::Frozen => self.nodes[node].stand_still(&mut self.env, u64::MAX / 2),
-            Trouble::CutOff => self.cut_off(node, 0..self.nodes.len()),
+            Trouble::CutOff => self.env.cut_off(node, 0..self.nodes.len()),
             Trouble::CutOffFromOne => {
                 let leader = self.leader();
                 let other = if leader == node { (node + 1) % self.nodes.len() } else { leader };
-                self.cut_off(node, other..other + 1);
+                self.env.cut_off(node, other..other + 1);
             }
             Trouble::RestartedAndCutOff | Trouble::NewDiskAndCutOff => {
-                self.cut_off(node, 0..self.nodes.len());
+                self.env.cut_off(node, 0..self.nodes.len());
                 self.die(node, Death::PowerCut);
                 if trouble == Trouble::NewDiskAndCutOff && self.env.checks.may_harm(node, &self.disks) {
                     self.wipe(node);
@@ -115,13 +115,6 @@ impl World {
         self.nodes[node].set_memory(memory);
         self.run_for(self.env.plan.unit());
         self.lose_host(node);
-    }
-
-    pub(crate) fn cut_off(&mut self, node: usize, others: std::ops::Range<usize>) {
-        for other in others.filter(|other| *other != node) {
-            self.env.network.borrow_mut().block(node, other);
-            self.env.network.borrow_mut().block(other, node);
-        }
     }
 
     fn await_round(&mut self, node: usize, trouble: Trouble) {

@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use fastrand::Rng;
-use keva::client::lock::{AssignedAddress, Interface, Network};
+use keva::client::lock::{AssignedAddress, Interface, Network, full_length};
 
 use super::Flapping;
 use crate::marks::Mark;
@@ -61,10 +61,6 @@ pub(super) struct Kernel {
     pub(super) kill_at: u64,
     /// The process has asked for the addresses.
     pub(super) is_serving: bool,
-}
-
-fn full_length(address: IpAddr) -> u8 {
-    if address.is_ipv4() { 32 } else { 128 }
 }
 
 fn permanent(address: IpAddr, prefix_length: u8, interface_index: u32) -> AssignedAddress {
