@@ -142,7 +142,7 @@ case_the_workflows_use_the_oldest_supported_rust() {
 case_quick_mutants_are_those_for_the_simulator() {
     printf '[[%s]]\n' for-the-simulator for-a-test >tests/mutants/rules.toml
     install -D <(printf '%s\n' 'for-the-simulator||' 'for-a-test|kv|') target/tmp/planted.list
-    stub simulation 'printf "%s\n" "caught after 1 seeds" "per core: 1"'
+    stub simulation 'echo "1 a check"; exit 1'
     stub_cargo "echo '\"kind\":[\"test\"],\"name\":\"simulation\",\"executable\":\"$PWD/bin/simulation\"'"
     ends_with 0 scripts/mutants.sh --quick
     said for-the-simulator

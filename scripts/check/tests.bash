@@ -97,10 +97,14 @@ check_posix() {
     return "$code"
 }
 
+# The seeds are fixed, so a failure comes from a change.
 check_simulator() {
-    scripts/sim.sh --seeds "$NIGHT_SEEDS" --marks
-    scripts/sim.sh --seeds 1000 --marks --with Failover --nodes 3 --election-ms 300
-    scripts/sim.sh --seeds 1000 --marks --with Rollout --nodes 3 --election-ms 300
+    local run=(scripts/sim.sh --keep-going --marks --start 1) kind code=0
+    "${run[@]}" --seeds "$NIGHT_SEEDS" || code=$?
+    for kind in Failover Rollout; do
+        "${run[@]}" --seeds 1000 --with "$kind" --nodes 3 --election-ms 300 || code=$?
+    done
+    return "$code"
 }
 
 check_model() { scripts/model.sh --short; }
