@@ -4,6 +4,14 @@
 # KEVA_BIN names the program. The test runs in a new directory, which is kept only if the test fails.
 set -Eeuo pipefail
 unset CDPATH
+# Without KEVA_ENDPOINT, commands also try the default address. So they go without it only in a network of their own.
+has_own_network=false
+if "$(dirname -- "${BASH_SOURCE[0]}")/../harness/require_own_network.sh" 2>/dev/null; then
+    has_own_network=true
+    ip link set lo up
+elif unshare --net ip -brief link &>/dev/null; then
+    exec unshare --net "$BASH" "$0" "$@"
+fi
 # shellcheck source=tests/excerpts.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/../excerpts.bash"
 # shellcheck source=tests/harness/cluster.bash
@@ -30,4 +38,7 @@ add_token() { keva access add "$@" --access-file root.access >>commands.log 2>&1
 fails() { ! "$@" >failed.log 2>&1; }
 
 # With an [anonymous] table, even clients on this host need a token.
-start_cluster() { start_secured_nodes "cluster = 'tools'" '[anonymous]'; }
+start_cluster() {
+    start_secured_nodes "cluster = 'tools'" '[anonymous]'
+    if $has_own_network; then unset KEVA_ENDPOINT; fi
+}

@@ -6,6 +6,7 @@ use std::process::{Child, Command, Stdio};
 use crate::program::{keva, outcome, write};
 use support::cluster::{Cluster, ClusterOptions, wait_for};
 use support::disks::put;
+use support::loopback::LoopbackAddress;
 use support::network;
 
 const CONFIG: &str = "\
@@ -290,6 +291,8 @@ fn unknown_identity_lists_the_known_ones() {
 #[test]
 fn flags_and_variables_choose_the_node() {
     let directory = scratch();
+    let address = LoopbackAddress::take();
+    write(directory.path().join("cluster.toml"), CONFIG.replace("localhost", &address.ip().to_string()));
     let lines = first_lines(
         keva(directory.path())
             .env("KEVA_CONFIG_FILE", "cluster.toml")
@@ -298,7 +301,9 @@ fn flags_and_variables_choose_the_node() {
         // The second line says that the directory was created.
         2,
     );
-    for part in [" INFO  keva: ", "node host2,", "clients on 127.0.0.1:28381", "data in data2"] {
+    for part in
+        [" INFO  keva: ", "node host2,", &format!("clients on {}:28381", address.ip()), "data in data2"]
+    {
         assert!(lines[0].contains(part), "{lines:?} lacks {part}");
     }
     // An empty variable counts as unset, even if the command does not use it.
@@ -316,7 +321,7 @@ fn flags_and_variables_choose_the_node() {
 #[test]
 fn without_a_file_one_node_starts_and_a_file_nearby_is_pointed_out() {
     // The node takes the default ports.
-    if !network::isolate_test(&[]) {
+    if !network::avoid_default_node() {
         return;
     }
     let directory = scratch();
@@ -333,7 +338,8 @@ fn without_a_file_one_node_starts_and_a_file_nearby_is_pointed_out() {
 #[test]
 fn a_loopback_address_among_others_is_pointed_out() {
     let directory = scratch();
-    let mixed = CONFIG.replacen("localhost", "192.0.2.1", 1);
+    let address = LoopbackAddress::take();
+    let mixed = CONFIG.replacen("localhost", "192.0.2.1", 1).replace("localhost", &address.ip().to_string());
     write(directory.path().join("mixed.toml"), mixed);
     let arguments = ["--config-file", "mixed.toml", "--node-identity", "host2"];
     let lines = first_lines(keva(directory.path()).args(arguments), 2);

@@ -19,10 +19,10 @@ fn only_the_own_network_can_be_changed() {
         return;
     }
     for (launcher, result) in [
-        (&["env"][..], " 1 passed;"),
-        (&["env", "-u", NAMESPACE_VARIABLE], " 1 failed;"),
+        (&["env"][..], "allowed: true"),
+        (&["env", "-u", NAMESPACE_VARIABLE], "allowed: false"),
         // The variable is left over from another namespace.
-        (&["unshare", "--net"], " 1 failed;"),
+        (&["unshare", "--net"], "allowed: false"),
     ] {
         let printed = run_through(launcher, "take_the_local_host");
         assert!(printed.contains(result), "{launcher:?}: {printed}");
@@ -32,7 +32,7 @@ fn only_the_own_network_can_be_changed() {
 #[test]
 #[ignore = "the test above runs it"]
 fn take_the_local_host() {
-    Host::local();
+    println!("allowed: {}", std::panic::catch_unwind(Host::local).is_ok());
 }
 
 #[test]

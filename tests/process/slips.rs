@@ -64,9 +64,9 @@ fn no_slip_does_harm_in_silence() {
     succeed(&cluster, "access add root");
     succeed(&cluster, "access add web --read app/");
     let has_namespaces =
-        Command::new("unshare").args(["-Urm", "true"]).status().is_ok_and(|status| status.success());
+        Command::new("unshare").args(["-Urmn", "true"]).status().is_ok_and(|status| status.success());
     if !has_namespaces {
-        report("skipped: the slips that need user namespaces");
+        report("SKIPPED: the slips that need user namespaces");
     }
 
     let mut faults = Vec::new();

@@ -30,7 +30,10 @@ fn assert_isolated() {
 /// Runs its arguments in a new namespace, which has only the loopback interface.
 fn in_new_namespace() -> Command {
     let mut command = Command::new("unshare");
-    if !rustix::process::geteuid().is_root() {
+    // Even root may lack the right, as in most containers.
+    let has_right =
+        Command::new("unshare").args(["--net", "true"]).output().is_ok_and(|it| it.status.success());
+    if !has_right {
         command.arg("--map-root-user");
     }
     let script = format!(
@@ -71,7 +74,8 @@ pub fn isolate_test(needs: &[&str]) -> bool {
 /// namespaces, the test runs in place, unless a node listens there.
 #[must_use]
 pub fn avoid_default_node() -> bool {
-    if try_namespace(&[]).is_err() && TcpStream::connect("127.0.0.1:8380").is_err() {
+    let is_free = |port| TcpStream::connect(("127.0.0.1", port)).is_err();
+    if try_namespace(&[]).is_err() && is_free(8370) && is_free(8380) {
         return true;
     }
     isolate_test(&[])
