@@ -6,6 +6,7 @@ use super::{Console, url};
 use crate::program::{append_config, keva, outcome, write};
 use support::browser::Browser;
 use support::cluster::{Cluster, ClusterOptions, wait_until};
+use support::network;
 
 /// A node with a secret, and root's token.
 fn start(anonymous: &str) -> (Cluster, Token) {
@@ -27,6 +28,9 @@ fn start(anonymous: &str) -> (Cluster, Token) {
 #[test]
 #[ignore = "needs a browser: apt-get install chromium"]
 fn root_adds_a_token_whose_viewer_is_offered_only_its_rights() {
+    if !network::avoid_default_node() {
+        return;
+    }
     let (cluster, root) = start("");
     let address = cluster.client_address(0);
     let Some(mut console) = Console::open(&url(&cluster, 0)) else { return };
@@ -45,7 +49,8 @@ fn root_adds_a_token_whose_viewer_is_offered_only_its_rights() {
     console.click("Keys");
     console.click("Access");
     write(cluster.directory().join("web.access"), console.download("Download web.access"));
-    let run = |words: &str| outcome(keva(cluster.directory()).args(words.split(' ')));
+    let run =
+        |words: &str| outcome(keva(cluster.directory()).env_remove("KEVA_ENDPOINT").args(words.split(' ')));
     assert_eq!(run("get app/a --access-file web.access --timeout 4m"), (0, "1".into(), String::new()));
 
     let (_, token, _) = run("access show web.access --token");
@@ -128,8 +133,12 @@ fn a_viewer_without_a_token_only_reads_what_is_public() {
 #[test]
 #[ignore = "needs a browser: apt-get install chromium"]
 fn root_changes_rights_and_brings_no_removed_token_back() {
+    if !network::avoid_default_node() {
+        return;
+    }
     let (cluster, root) = start("");
-    let run = |words: &str| outcome(keva(cluster.directory()).args(words.split(' ')));
+    let run =
+        |words: &str| outcome(keva(cluster.directory()).env_remove("KEVA_ENDPOINT").args(words.split(' ')));
     let options = format!("--secret-file keva.secret --endpoint {} --timeout 4m", cluster.client_address(0));
     let as_root = |words: &str| run(&format!("access {words} {options}"));
     assert_eq!(as_root("add web --read app/").0, 0);
