@@ -2,9 +2,9 @@
 # Terraform keeps its state and lock in Keva, as src/help/integrations.md says.
 # Usage: tests/doors/terraform.sh terraform|tofu [CASE...]
 readonly TOOL=${1:?name the program: terraform or tofu}
-shift
 # shellcheck source=tests/doors/lib.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/lib.bash"
+shift
 export CHECKPOINT_DISABLE=1 TF_INPUT=0 TF_CLI_ARGS=-no-color
 
 tool() { timeout "$PATIENCE" "$TOOL" "$@"; }
