@@ -127,9 +127,11 @@ build_release() {
     local source=$TARGET/upgrade/source build=$TARGET/upgrade/build
     extract_release "$1" "$source"
 
-    # In the usual target directory, two sources with the same version number would replace each other's program.
-    CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false nice cargo build --locked --bin keva \
-        --manifest-path "$source/Cargo.toml" --target-dir "$build" --config 'profile.dev.package."*".opt-level=0'
+    # It shares the compiled dependencies of the tests: --examples gives them the same features. With a setting and a
+    # target directory of its own, it replaces neither today's library nor today's program.
+    CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false CARGO_BUILD_BUILD_DIR=$TARGET cargo build --locked --bin keva --examples \
+        --manifest-path "$source/Cargo.toml" --target-dir "$build" \
+        --config 'profile.dev.package."*".opt-level=0' --config profile.dev.package.keva.codegen-units=7
     # Another clone must not find half a program.
     install -D -- "$build/debug/keva" "$2.$$"
     mv -- "$2.$$" "$2"
