@@ -12,7 +12,8 @@ pids=()
 find_program() {
     if [[ -z ${KEVA_BIN:-} ]]; then
         need cc certificates rust
-        env -C "$ROOT" cargo build --locked --bin keva
+        # With --examples, the dependencies get the same features as for the tests, and are not compiled again.
+        env -C "$ROOT" cargo build --locked --bin keva --examples
         KEVA_BIN=$CARGO_TARGET_DIR/debug/keva
     fi
 }
