@@ -1,6 +1,7 @@
 //! Disk faults: crashes, flipped bits and misplaced blocks.
 
 use keva::raft::entry::Entry;
+use keva::raft::storage::StorageError;
 
 use crate::checks::durable::has_prefix;
 use crate::faults::Faults;
@@ -107,6 +108,17 @@ impl Faults {
             }
         }
     }
+}
+
+/// Whether a node may refuse to start on a damaged disk. It must repair all other damage.
+pub(crate) fn may_refuse(disk: &SimDisk, damaged_by: Option<Class>, error: &StorageError) -> bool {
+    let text = error.to_string();
+    let has_begun = disk.names().iter().any(|name| name == "hard-state");
+    let is_beyond_repair = ["keva.id", "hard-state"].iter().any(|name| text.contains(name)) || !has_begun;
+    // If a block from an earlier use of the disk overwrites the start of a file, the file looks like another node's.
+    let looks_foreign =
+        damaged_by == Some(Class::Misdirect) && text.contains("belongs to another working directory");
+    is_beyond_repair || looks_foreign
 }
 
 /// The files that the node needs.

@@ -7,6 +7,7 @@ use keva::replica::io::MemberStatus;
 use keva::storage::RecoveryReport;
 
 use crate::checks::Harm;
+use crate::damage::may_refuse;
 use crate::env::{Env, Event};
 use crate::faults::{Death, Order};
 use crate::marks::Mark;
@@ -390,20 +391,13 @@ impl World {
         }
         let is_rotten = self.env.checks.harms.harm(node) == Some(Harm::Rotten);
         assert!(is_rotten, "node{} does not start, on a good disk: {error}", node + 1);
-        // Everything else can be repaired.
-        let text = error.to_string();
-        let has_begun = self.disks[node].names().iter().any(|name| name == "hard-state");
-        let is_beyond_repair = ["keva.id", "hard-state"].iter().any(|name| text.contains(name)) || !has_begun;
-        // If a block from an earlier use of the disk overwrites the start of a file, the file looks like another node's.
-        let looks_foreign = self.nodes[node].rotted_by == Some(Class::Misdirect)
-            && text.contains("belongs to another working directory");
         assert!(
-            is_beyond_repair || looks_foreign,
+            may_refuse(&self.disks[node], self.nodes[node].rotted_by, error),
             "node{} refuses a disk that can be repaired: {error}",
             node + 1
         );
         self.env.mark(Mark::RotRefused);
-        if text.contains("keva.id") {
+        if error.to_string().contains("keva.id") {
             self.env.mark(Mark::IdentityDamaged);
         }
         self.nodes[node].has_refused = true;

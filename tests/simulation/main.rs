@@ -11,6 +11,7 @@
 //! |---|---|
 //! | `arguments`, `runner`, `range`, `failure`, `shrink` | run one seed or many, report a failure, and reduce it |
 //! | `suite`, `corpus` | the named tests of `cargo test`; a seed for each situation that once showed a bug |
+//! | `directed`, `checks/allowances` | tests without a seed, for the situations that seeds reach too rarely |
 //! | `plan`, `classes` | what a seed decides: nodes, load, kinds of faults |
 //! | `world`, `env`, `ending` | the event loop of one run, its event queue, and its end; **start reading here** |
 //! | `node`, `turn`, `hosts` | a host and its clocks; one turn of its process; starts, crashes and replaced disks |
@@ -74,7 +75,8 @@
 //! 2. Give it an interval in `Faults::schedule`, and an effect in `Faults::strike`. Draw only from `Faults::rng` of the new
 //!    class. Ask `Checks::may_harm` before you destroy data.
 //! 3. End any lasting effect in `World::calm_down`.
-//! 4. Add a `Mark` for the situation that it should cause. `scripts/sim.sh --marks` fails if that never happens.
+//! 4. Add a `Mark` for the situation that it should cause, before `AddressAdded`. Then `scripts/sim.sh --marks` fails if
+//!    that never happens.
 //!
 //! # How to add an operation
 //!
@@ -96,6 +98,7 @@ mod classes;
 mod close_renewals;
 mod cuts;
 mod damage;
+mod directed;
 mod ending;
 mod env;
 mod errands;

@@ -1,4 +1,4 @@
-//! The named tests of `cargo test`: the corpus, fixed seeds, and the patterns of cuts.
+//! The named tests of `cargo test`: the corpus, directed tests, fixed seeds, and the patterns of cuts.
 //!
 //! A run takes seconds without optimization, so most are ignored. This command runs them all:
 //! `cargo test --profile sim --test simulation -- --include-ignored`.
@@ -9,7 +9,10 @@ use clap::Parser as _;
 use libtest_mimic::{Arguments, Trial};
 
 use crate::arguments::CommandLine;
+use crate::checks::allowances;
 use crate::cuts::try_all_cuts;
+use crate::directed;
+use crate::failure::catch;
 use crate::runner::Run;
 
 /// It is read at run time, so that a new seed needs no build.
@@ -21,6 +24,14 @@ const REPEATED_SEEDS: [u64; 6] = [1, 5, 9, 13, 17, 21];
 /// Those of them that are short, and not ignored.
 const QUICK_SEEDS: [u64; 6] = [3, 17, 20, 26, 33, 35];
 
+pub(crate) type NamedTest = (&'static str, fn());
+
+/// `#[test]` needs the standard harness.
+macro_rules! named {
+    ($($test:ident,)*) => { &[$((stringify!($test), $test),)*] };
+}
+pub(crate) use named;
+
 pub(crate) fn tests() -> Vec<Trial> {
     let cuts = Trial::test("cuts::the_status_keeps_its_promises", || {
         if try_all_cuts() { Ok(()) } else { Err("again: scripts/sim.sh --cuts".into()) }
@@ -30,6 +41,11 @@ pub(crate) fn tests() -> Vec<Trial> {
     for line in corpus.lines() {
         if !line.starts_with('#') && !line.trim().is_empty() {
             tests.push(corpus_test(line).with_ignored_flag(true));
+        }
+    }
+    for (group, list) in [("directed", directed::TESTS), ("allowances", allowances::TESTS)] {
+        for (name, test) in list {
+            tests.push(Trial::test(format!("{group}::{name}"), move || Ok(catch(test)?)));
         }
     }
     for seed in SEEDS {

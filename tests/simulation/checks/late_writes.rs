@@ -85,7 +85,7 @@ impl LateWrites {
     /// The next log entry applies the write, which the node `origin` got from its user. `leapt`: the total error of
     /// the clocks.
     pub(crate) fn on_executed(&mut self, tag: u64, origin: usize, leapt: u64, marks: &mut Vec<Mark>) {
-        if self.queued.contains(&tag) && self.is_overtaken(tag) {
+        if self.granted.is_some() && self.queued.contains(&tag) && self.is_overtaken(tag) {
             marks.push(Mark::QueuedWriteAppliedLate);
         }
 
@@ -99,9 +99,7 @@ impl LateWrites {
                 excess == 0 || excess <= self.unnoticed_during(origin, &(last..asked)),
                 "write {tag} was given up at {last} us, and is applied after {newer}, which was sent at {asked} us"
             );
-            if last + self.short_pause_max < asked
-                && self.unnoticed_during(origin, &(last..asked)) > self.short_pause_max
-            {
+            if excess > 0 && self.unnoticed_during(origin, &(last..asked)) > self.short_pause_max {
                 marks.push(Mark::WriteWaitedThroughTwoPauses);
             }
         }

@@ -1,5 +1,6 @@
 //! Invariants that must hold despite all faults. They are checked after every step that can affect them.
 
+pub(crate) mod allowances;
 pub(crate) mod backup;
 mod dropped_outcomes;
 pub(crate) mod durable;

@@ -425,6 +425,16 @@ impl Checks {
         std::mem::take(&mut self.durable[node])
     }
 
+    pub(super) fn reason_for_new_id(&self, node: usize, old_id: NodeId) -> Option<Harm> {
+        match self.harms.harm(node) {
+            Some(Harm::Rotten | Harm::SetAside) => Some(Harm::SetAside),
+            Some(Harm::RolledBack | Harm::SetBack | Harm::StartedOver) => Some(Harm::StartedOver),
+            // The node may have caught up before a peer that knew of the loss could tell it.
+            _ if self.members.was_replaced(old_id) || self.harms.went_back(old_id) => Some(Harm::StartedOver),
+            _ => None,
+        }
+    }
+
     /// Checks that a new process has recovered all that was durable.
     pub(crate) fn on_start(
         &mut self,
@@ -435,18 +445,13 @@ impl Checks {
     ) {
         let raft = replica.raft();
         let storage = raft.storage();
-        let (harm, owner) = (self.harms.harm(node), self.seen[node].owner);
-        let was_rotten = harm == Some(Harm::Rotten);
-        if owner.is_some_and(|owner| owner != raft.id()) {
+        let was_rotten = self.harms.harm(node) == Some(Harm::Rotten);
+        if let Some(old_id) = self.seen[node].owner
+            && old_id != raft.id()
+        {
             // The node has a new ID, and has promised nothing under it.
-            let new = match harm {
-                Some(Harm::Rotten | Harm::SetAside) => Harm::SetAside,
-                Some(Harm::RolledBack | Harm::SetBack | Harm::StartedOver) => Harm::StartedOver,
-                // The node may have caught up before a peer that knew of the loss could tell it.
-                _ if owner.is_some_and(|it| self.members.was_replaced(it) || self.harms.went_back(it)) => {
-                    Harm::StartedOver
-                }
-                _ => panic!("node {node} starts over for no reason"),
+            let Some(new) = self.reason_for_new_id(node, old_id) else {
+                panic!("node {node} starts over for no reason");
             };
             let lost = self.forget(node);
             self.harms.set_harm(node, new, lost);

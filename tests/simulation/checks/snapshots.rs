@@ -27,13 +27,31 @@ struct Seen {
     last: Index,
     /// The last entry that each truncation of the log has kept.
     truncations: Vec<Index>,
-    /// For how many turns the files have exceeded their long-term limit.
-    oversized_turns: u32,
+    /// The files exceed their long-term limit.
+    oversized: Excess,
+    /// They would, if a snapshot that is being loaded did not count as data.
+    oversized_for_memory: Excess,
+    /// They would, without the allowance for entries in flight.
+    long_log: Excess,
 }
 
 /// After a pause, a node receives all delayed entries at once. Its next snapshot, which shortens the log again, takes
 /// at most this many turns.
 const OVERSIZED_TURNS_MAX: u32 = 5;
+/// See [`arriving_bytes_max`].
+const LARGE_ARRIVING_BYTES_MAX: u64 = 512 << 10;
+
+/// For how many consecutive turns a limit was exceeded.
+#[derive(Debug, Default)]
+struct Excess(u32);
+
+impl Excess {
+    /// Counts a turn. Returns whether the excess has lasted too long.
+    fn lasts(&mut self, is_exceeded: bool) -> bool {
+        self.0 = if is_exceeded { self.0 + 1 } else { 0 };
+        self.0 > OVERSIZED_TURNS_MAX
+    }
+}
 
 /// See the module documentation.
 #[derive(Debug)]
@@ -153,17 +171,22 @@ impl Snapshots {
         let (used, aside) = (bytes_of(false), bytes_of(true));
         let settled = self.settled_bytes_max(plan, live);
         let most = settled + arriving_bytes_max(plan);
-        if used > settled && !replica.raft().is_leader() && !replica.raft().is_receiving_snapshot() {
+        let in_memory = replica.store().snapshot_bytes();
+        let most_for_memory = self.settled_bytes_max(plan, in_memory) + arriving_bytes_max(plan);
+        let seen = &mut self.seen[node];
+
+        let follows_log = !replica.raft().is_leader() && !replica.raft().is_receiving_snapshot();
+        let is_log_long = follows_log && used > settled + LARGE_ARRIVING_BYTES_MAX;
+        if seen.long_log.lasts(is_log_long) && !plan.classes.has(Class::SlowDisk) {
             marks.hit(Mark::LogOutgrewSnapshots);
         }
-        let in_memory = replica.store().snapshot_bytes();
-        if live > in_memory && used > self.settled_bytes_max(plan, in_memory) {
+        if seen.oversized_for_memory.lasts(used > most_for_memory) {
             marks.hit(Mark::SpaceCheckedWhileLoading);
         }
-        let oversized_turns = &mut self.seen[node].oversized_turns;
-        *oversized_turns = if used > most { *oversized_turns + 1 } else { 0 };
+
+        let stays_oversized = seen.oversized.lasts(used > most);
         assert!(
-            *oversized_turns <= OVERSIZED_TURNS_MAX && used <= most + IN_FLIGHT_BYTES_MAX as u64,
+            !stays_oversized && used <= most + IN_FLIGHT_BYTES_MAX as u64,
             "node {node} uses {used} bytes for {live} bytes of data, more than {most}: {:?}",
             names.iter().map(|name| (name, disk.len_of(name))).collect::<Vec<_>>()
         );
@@ -191,7 +214,7 @@ fn arriving_bytes_max(plan: &Plan) -> u64 {
         (true, _) if plan.classes.has(Class::SlowDisk) => UNCOMMITTED_BYTES_MAX as u64,
         // A lagging node receives this much at once.
         (true, _) => IN_FLIGHT_BYTES_MAX as u64,
-        (false, true) => 512 << 10,
+        (false, true) => LARGE_ARRIVING_BYTES_MAX,
         (false, false) => 64 << 10,
     }
 }

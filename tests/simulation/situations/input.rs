@@ -2,6 +2,7 @@
 
 use keva::kv::payload::Payload;
 use keva::peer::PeerEvent;
+use keva::raft::members::Member;
 use keva::raft::message::{Envelope, Message};
 use keva::raft::raft::Raft;
 use keva::raft::storage::Storage as _;
@@ -125,8 +126,15 @@ fn observe_membership(env: &mut Env, raft: &Raft<SimStorage>, message: &Message)
                 env.mark(Mark::RemovalAskedAgainBeforeCommit);
             }
         }
-        Message::PreVote { last, moved, .. } if !moved.is_empty() && last.index < raft.last_index() => {
-            env.mark(Mark::MoveReportedWithOlderLog);
+        Message::PreVote { last, moved, .. } if last.index < raft.last_index() => {
+            let is_news = |member: &Member| {
+                let Some(known) = raft.last_met(member.id) else { return false };
+                let is_later = member.process_id.incarnation > known.process_id.incarnation;
+                member.id != raft.id() && is_later && member.address != known.address
+            };
+            if moved.iter().any(is_news) {
+                env.mark(Mark::MoveReportedWithOlderLog);
+            }
         }
         Message::Replaced if env.checks.members.was_replaced(raft.id()) => {
             env.mark(Mark::ReplacedNodeCameBack);

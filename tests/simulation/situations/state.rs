@@ -62,6 +62,11 @@ impl Process {
         if is_unlisted && env.checks.members.is_member(raft.id()) {
             env.mark(Mark::SnapshotUnlistedItsNode);
         }
+        let clients = &self.node.clients;
+        let is_founding = raft.is_leader() && self.node.replica.membership().is_none();
+        if is_founding && clients.pending_count() > clients.waiting().count() {
+            env.mark(Mark::BarrierAtFoundingLeader);
+        }
         self.observations.configuration_index = raft.configuration_index();
         self.observations.is_member = Some(raft.is_member());
     }

@@ -1,0 +1,86 @@
+//! Tests of the checks: correct behaviour that they must allow, and that seeds reach too rarely. Each test also shows
+//! that the check objects without the reason for its allowance.
+
+use keva::raft::entry::{Entry, EntryKind, encode_entry};
+use keva::raft::members::{Configuration, Member};
+use keva::raft::types::{ClusterId, EntryId, Index, NodeId, ProcessId, Term};
+
+use super::durable::DurableView;
+use super::late_writes::LateWrites;
+use super::{Checks, Harm};
+use crate::damage::may_refuse;
+use crate::failure::catch;
+use crate::plan::{Class, Overrides, Plan};
+use crate::suite::{NamedTest, named};
+use support::members::member;
+use support::sim_disk::{BLOCK_BYTES, SimDisk};
+use support::storage_fixture::{append_synced, must_open, open, set_term};
+
+pub(crate) const TESTS: &[NamedTest] = named![
+    a_misplaced_block_may_make_a_file_foreign,
+    a_node_may_hear_of_its_rollback_after_catching_up,
+    a_node_may_hear_of_its_replacement_after_rejoining,
+    a_queued_write_may_be_late,
+];
+
+fn plan() -> Plan {
+    Plan::new(1, &Overrides { only: vec![Class::Pause], nodes: Some(3), ..Overrides::default() })
+}
+
+fn a_misplaced_block_may_make_a_file_foreign() {
+    let [disk, earlier] = [1, 2].map(|seed| {
+        let disk = SimDisk::default();
+        let mut storage = must_open(&disk, seed);
+        set_term(&mut storage, 1);
+        append_synced(&mut storage, 1, &[b"entry"]);
+        disk
+    });
+    let name = "seg-0000000001.log";
+    disk.overwrite(name, 0, &earlier.bytes(name)[..BLOCK_BYTES]);
+
+    let Err(error) = open(&disk, 3) else { panic!("the node starts with a foreign file") };
+    assert!(may_refuse(&disk, Some(Class::Misdirect), &error), "{error}");
+    assert!(!may_refuse(&disk, Some(Class::Rot), &error), "{error}");
+}
+
+fn a_node_may_hear_of_its_rollback_after_catching_up() {
+    let (mut checks, id) = (Checks::new(&plan()), NodeId(1));
+    checks.harms.on_start(0, id, ProcessId::default());
+    assert_eq!(checks.reason_for_new_id(0, id), None);
+
+    checks.harms.set_harm(0, Harm::SetBack, DurableView::default());
+    checks.harms.on_start(0, id, ProcessId::default());
+    let repaired = checks.harms.after_turn(0, (true, true), true);
+    assert_eq!(repaired, Some(Harm::SetBack));
+    checks.harms.on_told_of_rollback(id);
+    assert_eq!(checks.reason_for_new_id(0, id), Some(Harm::StartedOver));
+}
+
+fn a_node_may_hear_of_its_replacement_after_rejoining() {
+    let mut checks = Checks::new(&plan());
+    let (old, new) = (NodeId(2), NodeId(3));
+    let started_over = Some(Harm::StartedOver);
+    for (index, id, reason) in [(1, old, None), (2, new, started_over), (3, old, started_over)] {
+        let learner = Member { id, votes: false, ..member(old, 1000) };
+        let members = Configuration::new(ClusterId(7), None, vec![member(NodeId(1), 1000), learner]);
+        let (entry_id, mut bytes) = (EntryId::new(Term(1), Index(index)), Vec::new());
+        encode_entry(entry_id, EntryKind::Configuration, &members.encode(), &mut bytes);
+        checks.members.on_committed(&Entry::decode(&bytes).expect("it was just encoded"), index, |_| true);
+        assert_eq!(checks.reason_for_new_id(1, old), reason, "configuration {index}");
+    }
+}
+
+fn a_queued_write_may_be_late() {
+    let (older, newer, minute_us) = (1, 2, 60_000_000);
+    for is_queued in [false, true] {
+        let mut late = LateWrites::new(&plan());
+        late.on_awaited(older, 0);
+        if is_queued {
+            late.on_queued(older);
+        }
+        late.on_awaited(newer, minute_us);
+        late.on_executed(newer, 0, 0, &mut Vec::new());
+        let result = catch(|| late.on_executed(older, 0, 0, &mut Vec::new()));
+        assert_eq!(result.is_ok(), is_queued, "{result:?}");
+    }
+}
