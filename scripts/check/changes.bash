@@ -8,6 +8,7 @@ readonly PASSES=$TARGET/check/passed
 # Patterns as git takes them: a folder includes its files, and * also matches a slash.
 readonly FOR_CONTRIBUTORS='.github tests/*.md'
 readonly MANUAL='README.md src/help/*.md'
+readonly KEY_COMMANDS='src/cli/history src/cli/import src/cli/keys src/cli/lock'
 readonly RUST_TESTS='tests/*.rs tests/raft tests/simulation tests/mutants'
 readonly CORE_TESTS='tests/config tests/http tests/kv tests/layering tests/raft tests/replica tests/simulation tests/storage tests/watch tests/mutants'
 readonly OUTER_TESTS='tests/api tests/bench tests/chaos tests/compare tests/doors tests/drill tests/hosts tests/packages tests/process/*.rs'
@@ -26,14 +27,14 @@ declare -rA IGNORES=(
     [units]=$FOR_CONTRIBUTORS
     [examples]="$FOR_CONTRIBUTORS $CORE_TESTS"
     [processes]="$FOR_CONTRIBUTORS $CORE_TESTS"
-    [components]="$FOR_CONTRIBUTORS $OUTER_TESTS *README.md tests/simulation src/cli/admin src/cli/history src/cli/import src/cli/keys src/cli/lock"
+    [components]="$FOR_CONTRIBUTORS $OUTER_TESTS $KEY_COMMANDS *README.md tests/simulation src/cli/admin"
     [seeds]="$FOR_CONTRIBUTORS $OUTER_TESTS *.md src/cli/*/*"
     [simulator]="$FOR_CONTRIBUTORS $OUTER_TESTS *.md src/cli/*/*"
     [packages]="$FOR_CONTRIBUTORS $RUST_TESTS"
-    [api]="$FOR_CONTRIBUTORS $RUST_TESTS *README.md"
+    [api]="$FOR_CONTRIBUTORS $RUST_TESTS $KEY_COMMANDS *README.md src/cli/deliver"
     [doors]="$FOR_CONTRIBUTORS $RUST_TESTS"
     [browser]="$FOR_CONTRIBUTORS $CORE_TESTS *README.md"
-    [alerts]="$FOR_CONTRIBUTORS $CORE_TESTS *.md"
+    [alerts]="$FOR_CONTRIBUTORS $CORE_TESTS $KEY_COMMANDS *.md src/cli/deliver"
     [upgrade-ends]="$FOR_CONTRIBUTORS $CORE_TESTS *.md"
     [upgrade-between]="$FOR_CONTRIBUTORS $CORE_TESTS *.md"
 )
