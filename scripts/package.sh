@@ -20,8 +20,8 @@ Prints where both are. The same commit gives the same bytes, with the same compi
 Options:
   --all                a whole release, in one directory with SHA256SUMS: package, image and program for each
                        architecture that --static knows, the program for macOS, the packages for Python and Node.js,
-                       the source, and example configurations. All changes must be committed. Whatever cannot be
-                       built here is listed at the end
+                       the source, and example configurations. All changes must be committed. At its end, it
+                       lists the files that it could not build
   --strict             with --all: fail if something cannot be built
   --program FILE       the program to put in [default: built now, for this machine]
   --static             build one that needs no library of the system, for --architecture amd64, arm64 or armhf. As

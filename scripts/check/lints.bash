@@ -5,9 +5,11 @@
 readonly LINT_BUILD=(--locked --target-dir "$TARGET/lints")
 
 check_format() {
-    cargo fmt --check --all
-    # A macro declares these modules, so cargo does not find them.
-    rustfmt --check --edition 2024 src/api/tools/*.rs
+    # A macro declares the modules in src/api/tools, so cargo does not find them.
+    if ! cargo fmt --check --all || ! rustfmt --check --edition 2024 src/api/tools/*.rs; then
+        echo 'to format: cargo fmt --all && rustfmt --edition 2024 src/api/tools/*.rs' >>"$STAGE_RESULTS/failed"
+        return 1
+    fi
 }
 
 # The slow stages quote other files. This notices at once when those have changed.

@@ -120,6 +120,7 @@ report() {
         if ((code != 0)); then
             printf '\n== the end of %s\n' "$RESULTS/$stage/log"
             tail -n "$LAST_LINES" -- "$RESULTS/$stage/log"
+            times[-1]+='  FAILED'
             failed+=("$stage")
         fi
         if ((first_code == 0)); then first_code=$code; fi

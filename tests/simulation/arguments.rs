@@ -1,6 +1,7 @@
 //! The command line. `scripts/sim.sh --help` explains the options.
 
 use std::fmt::Debug;
+use std::num::NonZero;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Parser};
@@ -9,9 +10,10 @@ use crate::marks::Mark;
 use crate::plan::{Class, Overrides};
 use crate::runner::Run;
 
-/// The simulator. It runs its named tests, unless it gets one of the options that scripts/sim.sh --help explains.
+/// The simulator runs its named tests, unless it gets one of the [`Options`].
 #[derive(Parser, Debug)]
 #[command(name = "simulation", no_binary_name = true, args_override_self = true)]
+#[command(after_help = "scripts/sim.sh --help describes the options for seeds.")]
 #[command(mut_arg("nocapture", |option| option.alias("no-capture")))]
 pub(crate) struct CommandLine {
     #[command(flatten)]
@@ -53,16 +55,16 @@ pub(crate) struct Options {
     pub(crate) reach: Vec<Mark>,
     #[arg(long, value_name = "KINDS", value_delimiter = ',', value_parser = parse_class)]
     pub(crate) only: Vec<Class>,
-    #[arg(long, value_name = "KIND", value_parser = parse_class)]
+    #[arg(long, value_name = "KINDS", value_delimiter = ',', value_parser = parse_class)]
     with: Vec<Class>,
-    #[arg(long, value_name = "KIND", value_parser = parse_class)]
+    #[arg(long, value_name = "KINDS", value_delimiter = ',', value_parser = parse_class)]
     without: Vec<Class>,
     #[arg(long)]
-    nodes: Option<usize>,
+    nodes: Option<NonZero<usize>>,
     #[arg(long)]
     users: Option<usize>,
     #[arg(long)]
-    keys: Option<u32>,
+    keys: Option<NonZero<u32>>,
     #[arg(long)]
     operations: Option<u32>,
     #[arg(long, value_parser = clap::value_parser!(u64).range(50..=400))]
@@ -75,9 +77,9 @@ impl Options {
             only: self.only.clone(),
             with: self.with.clone(),
             without: self.without.clone(),
-            nodes: self.nodes,
+            nodes: self.nodes.map(NonZero::get),
             users: self.users,
-            keys: self.keys,
+            keys: self.keys.map(NonZero::get),
             operations: self.operations,
             election_ms: self.election_ms,
         };

@@ -152,8 +152,16 @@ fn main() -> ExitCode {
     full_disk::count_lines(options.as_ref().is_some_and(|options| options.is_tracing));
 
     if let Some(options) = options {
+        if let Some(name) = harness.filter {
+            eprintln!("warning: the options choose the seeds, so {name} is ignored; use --seed N");
+        }
         failure::record_panics();
-        return if run_chosen_seeds(&options) { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+        match failure::catch(|| run_chosen_seeds(&options)) {
+            Ok(true) => return ExitCode::SUCCESS,
+            Ok(false) => {}
+            Err(failure) => eprintln!("FAILED: {failure}"),
+        }
+        return ExitCode::FAILURE;
     }
     let mut tests = suite::tests();
     suite::select(&mut tests, &mut harness, more_names);

@@ -154,7 +154,7 @@ def main() -> None:
         for bug in BUGS:
             planted_source(bug)
     if arguments.check:
-        print(f"all {len(BUGS)} bugs fit the source")
+        print(f"all {len(BUGS)} planted bugs of the packages fit the source")
         return
     if subprocess.run([*ISOLATE, "true"]).returncode != 0:
         print("cannot make namespaces; that needs root", file=sys.stderr)
