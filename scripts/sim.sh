@@ -29,7 +29,7 @@ Options:
   --trace          with --seed: print all that happens
   --shrink         with --seed: look for fewer faults, operations, users, keys and nodes that fail too
   --only KIND,...  these kinds of faults and load, instead of those that the seed chooses
-  --with KINDS, --without KINDS
+  --with KIND,..., --without KIND,...
                    switch a kind of fault on or off: Delay Loss Reset Cut Narrow Partition OneWay Drift Leap
                    Pause Kill PowerCut CrashPoint CrashAll RecoveryCrash Torn SyncError DiskFull Rot SlowDisk
                    Stop HangUp Large Storm Wipe Echo Falter Freeze Misdirect RollBack Bulk Lag

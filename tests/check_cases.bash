@@ -42,11 +42,11 @@ case_a_stage_whose_filter_matches_no_test_fails() {
 case_upgrade_tries_each_release_and_builds_it_once() {
     stub git 'if [[ $1 == archive ]]; then mkdir -p archive; echo "# $2" >archive/Cargo.toml; tar -c -C archive .; fi'
     stub_cargo '
-        if [[ $1 == build ]]; then
+        if [[ $* == *--manifest-path* ]]; then
             [[ $* =~ --target-dir\ ([^ ]+) ]] && directory=${BASH_REMATCH[1]} || directory=$CARGO_TARGET_DIR
             install -D target/upgrade/source/Cargo.toml "$directory/debug/keva"
-        else
-            grep -q "^# $KEVA_OLDER_RELEASE" "$KEVA_OLDER_BIN"
+        elif [[ $1 == test ]]; then
+            [[ $KEVA_BIN == */sim/keva ]] && grep -q "^# $KEVA_OLDER_RELEASE" "$KEVA_OLDER_BIN"
         fi'
     ends_with 0 scripts/check.sh upgrade
     diff - <(sed -n 's/ test .* upgrade -- --ignored//p' calls) >output <<'TEXT'
@@ -60,7 +60,7 @@ TEXT
 
     rm -r target calls
     ends_with 0 scripts/check.sh upgrade-ends
-    [[ $(cut -d : -f 1 calls | xargs) == 'c0db91e ae888d8' ]]
+    [[ $(grep -v profile=sim calls | cut -d : -f 1 | xargs) == 'c0db91e ae888d8' ]]
 }
 
 # The tests end only after their first line has arrived.
@@ -87,7 +87,7 @@ case_tests_run_side_by_side_and_each_only_once() {
     stub_cargo "$(
         cat <<TEXT
 case \$* in
-*--no-run*) exit ;;
+build* | *--no-run*) exit ;;
 *--test=chaos*) other=storage ;;
 *--test=storage*) other=simulation ;;
 *) other=chaos ;;

@@ -12,8 +12,13 @@ readonly RELEASES=(
 # Their programs never change, so all clones share them, and `cargo clean` keeps them.
 readonly RELEASE_PROGRAMS=${XDG_CACHE_HOME:-${HOME:-$TARGET}/.cache}/keva-releases/$MACHTYPE
 
-check_upgrade-ends() { with_releases try_upgrade "${RELEASES[0]}" "${RELEASES[-1]}"; }
-check_upgrade-between() { with_releases try_upgrade "${RELEASES[@]:1:${#RELEASES[@]}-2}"; }
+check_upgrade-ends() { try_upgrades "${RELEASES[0]}" "${RELEASES[-1]}"; }
+check_upgrade-between() { try_upgrades "${RELEASES[@]:1:${#RELEASES[@]}-2}"; }
+
+try_upgrades() {
+    use_test_program
+    with_releases try_upgrade "$@"
+}
 
 try_upgrade() {
     # Some tests depend on the format level at which the release creates a cluster.

@@ -68,19 +68,27 @@ build_tests() {
     if is_chosen units; then programs+=("${QUICK_TESTS[@]}"); fi
     if is_chosen processes; then programs+=("${WAITING_TESTS[@]}"); fi
     if is_chosen examples; then programs+=(--test=process); fi
-    cargo test --locked --no-run "${programs[@]:---test=process}"
+    cargo test --locked --no-run "${programs[@]}"
 }
 
-# Lets the scripts of this stage run the program of the tests, which has all assertions.
+# Lets this stage run the program of the simulator's build, which is fast and has all assertions, unless KEVA_BIN names
+# another. With --examples, the dependencies have the same features as for the simulator.
 use_test_program() {
-    build_tests
-    export KEVA_BIN=$TARGET/debug/keva
+    if [[ -z ${KEVA_BIN:-} ]]; then
+        cargo build --locked --profile=sim --bin=keva --examples
+        export KEVA_BIN=$TARGET/sim/keva
+    fi
 }
 
 check_units() { build_tests && cargo_test "${QUICK_TESTS[@]}"; }
 check_examples() { build_tests && cargo_test_waiting --test=process -- "${EXAMPLES[@]}"; }
-check_processes() { build_tests && cargo_test_waiting "${WAITING_TESTS[@]}" -- "${EXAMPLES[@]/#/--skip=}"; }
 check_seeds() { cargo_test --profile=sim --test=simulation -- --include-ignored; }
+
+check_processes() {
+    build_tests
+    use_test_program
+    cargo_test_waiting "${WAITING_TESTS[@]}" -- "${EXAMPLES[@]/#/--skip=}"
+}
 
 check_components() {
     local programs
