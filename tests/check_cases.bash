@@ -67,7 +67,7 @@ TEXT
 case_tests_show_their_progress_and_name_the_failures() {
     stub_cargo "$(
         cat <<TEXT
-[[ \$* == *--no-fail-fast*--test=kv* ]] || exit 0
+[[ \$* == *--no-fail-fast*--test=@(kv|peers)* ]] || exit 0
 echo 'test first ... ok'
 timeout $PATIENCE sh -c 'until grep -q "^units: test first" output; do sleep 0.1; done' || exit 9
 printf '%s\n' 'test keys::second ... FAILED' 'error: test failed, to rerun pass \`--test kv\`'
@@ -78,6 +78,7 @@ TEXT
     ends_with 101 scripts/check.sh
     grep -qx 'cargo test --locked --test kv -- --exact keys::second' output
     grep -qx 'cargo test --locked --test raft' output
+    grep -qx 'cargo build .* && KEVA_BIN=.*/sim/keva cargo test --locked --test raft' output
 }
 
 # Each slow group ends only after another one has started. A program that check.sh does not know runs, too.
@@ -182,7 +183,8 @@ case_a_pass_holds_only_for_the_same_files_programs_and_variables() {
     repeats lints lints
     stub strace '# upgraded'
     repeats lints lints
-    KEVA_BIN=other repeats lints lints
+    KEVA_SEED=1 repeats lints lints
+    for _ in first second; do KEVA_BIN=other repeats lints lints; done
 
     rm -rf .git
     repeats lints lints

@@ -39,10 +39,10 @@ declare -rA IGNORES=(
     [upgrade-between]="$FOR_CONTRIBUTORS $CORE_TESTS *.md"
 )
 
-# hash_inputs STAGE: prints nothing if git cannot list the files. The stage then always runs.
+# hash_inputs STAGE: prints nothing if git cannot list the files, or the user names the program. The stage then always runs.
 hash_inputs() {
     local ignored hash
-    [[ -e .git ]] || return 0
+    [[ -e .git && -z ${KEVA_BIN:-} ]] || return 0
     read -ra ignored <<<"${IGNORES[$1]:-}"
     if hash=$(describe_inputs "${ignored[@]}" | sha256sum); then echo "$hash"; fi
 }

@@ -25,7 +25,7 @@ check_api() {
 
 check_browser() {
     require 'the console in a browser' chromium certutil ip javascript-tools
-    use_test_program
+    default_to_test_program
     KEVA_AXE=$FETCHED/javascript/node_modules/axe-core/axe.min.js cargo_test --test process browser -- --ignored
 }
 

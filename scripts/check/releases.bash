@@ -16,7 +16,7 @@ check_upgrade-ends() { try_upgrades "${RELEASES[0]}" "${RELEASES[-1]}"; }
 check_upgrade-between() { try_upgrades "${RELEASES[@]:1:${#RELEASES[@]}-2}"; }
 
 try_upgrades() {
-    use_test_program
+    default_to_test_program
     with_releases try_upgrade "$@"
 }
 

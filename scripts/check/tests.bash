@@ -9,6 +9,8 @@ readonly WAITING_TESTS=(--test=chaos --test=peers --test=process)
 readonly EXAMPLES=(basic:: readme:: help::)
 # The tests with processes that depend most on the operating system.
 readonly POSIX_TESTS=(posix:: lock:: jobs:: once:: signals:: stop_command:: wrappers:: deliver::)
+# With --examples, the dependencies have the same features as for the simulator.
+readonly BUILD_TEST_PROGRAM=(cargo build --locked --profile=sim --bin=keva --examples)
 # Enough for the simulator to meet each of the rare events that it counts.
 readonly NIGHT_SEEDS=10000
 
@@ -42,7 +44,10 @@ describe_failure() {
     case $1 in
     # These need what their stage has set up.
     *-ignored* | *--manifest-path* | *--features*) echo "${3:-$2}" ;;
-    *) echo "cargo test --locked $2${3:+ -- --exact $3}" ;;
+    *)
+        if [[ ${KEVA_BIN:-} == "$TARGET/sim/keva" ]]; then printf '%s && KEVA_BIN=%q ' "${BUILD_TEST_PROGRAM[*]}" "$KEVA_BIN"; fi
+        echo "cargo test --locked $2${3:+ -- --exact $3}"
+        ;;
     esac
 }
 
@@ -71,13 +76,15 @@ build_tests() {
     cargo test --locked --no-run "${programs[@]}"
 }
 
-# Lets this stage run the program of the simulator's build, which is fast and has all assertions, unless KEVA_BIN names
-# another. With --examples, the dependencies have the same features as for the simulator.
+# Lets this stage run the program of the simulator's build, which is fast and has all assertions.
 use_test_program() {
-    if [[ -z ${KEVA_BIN:-} ]]; then
-        cargo build --locked --profile=sim --bin=keva --examples
-        export KEVA_BIN=$TARGET/sim/keva
-    fi
+    "${BUILD_TEST_PROGRAM[@]}"
+    export KEVA_BIN=$TARGET/sim/keva
+}
+
+# For the tests of cargo, the user may name another program.
+default_to_test_program() {
+    if [[ -z ${KEVA_BIN:-} ]]; then use_test_program; fi
 }
 
 check_units() { build_tests && cargo_test "${QUICK_TESTS[@]}"; }
@@ -86,7 +93,7 @@ check_seeds() { cargo_test --profile=sim --test=simulation -- --include-ignored;
 
 check_processes() {
     build_tests
-    use_test_program
+    default_to_test_program
     cargo_test_waiting "${WAITING_TESTS[@]}" -- "${EXAMPLES[@]/#/--skip=}"
 }
 
