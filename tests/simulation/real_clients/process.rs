@@ -1,6 +1,6 @@
 //! One run of a command, as the simulator sees it: a thread that runs only while the simulator waits for it.
 
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread;
 use std::time::Duration;
 
@@ -80,5 +80,12 @@ impl ClientProcess {
 }
 
 fn await_yield(yields: &Receiver<Yield>) -> Yield {
-    yields.recv_timeout(HANG_TIMEOUT).expect("the client spins without a call to its host")
+    // In steps, so that a pause of the whole simulator, as by Ctrl-Z, counts as one second.
+    for _ in 0..HANG_TIMEOUT.as_secs() {
+        match yields.recv_timeout(Duration::from_secs(1)) {
+            Err(RecvTimeoutError::Timeout) => {}
+            result => return result.expect("a client reports its end"),
+        }
+    }
+    panic!("the client spins without a call to its host")
 }
