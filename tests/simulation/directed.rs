@@ -75,7 +75,8 @@ fn an_interrupted_install_ends_on_a_full_disk() {
         }
 
         for seed in 0..32 {
-            let (disk, mut rng) = (disk.fork(), Rng::with_seed(seed));
+            let disk = disk.fork();
+            let mut rng = Rng::with_seed(seed);
             disk.crash(&mut |outcomes| rng.usize(..outcomes));
             disk.set_faults(Faults { free_bytes: Some(0), ..Faults::default() });
             let (_, report) =

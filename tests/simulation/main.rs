@@ -156,10 +156,8 @@ fn main() -> ExitCode {
             eprintln!("warning: the options choose the seeds, so {name} is ignored; use --seed N");
         }
         failure::record_panics();
-        match failure::catch(|| run_chosen_seeds(&options)) {
-            Ok(true) => return ExitCode::SUCCESS,
-            Ok(false) => {}
-            Err(failure) => eprintln!("FAILED: {failure}"),
+        if run_chosen_seeds(&options) {
+            return ExitCode::SUCCESS;
         }
         return ExitCode::FAILURE;
     }

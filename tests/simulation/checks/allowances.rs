@@ -44,7 +44,8 @@ fn a_misplaced_block_may_make_a_file_foreign() {
 }
 
 fn a_node_may_hear_of_its_rollback_after_catching_up() {
-    let (mut checks, id) = (Checks::new(&plan()), NodeId(1));
+    let mut checks = Checks::new(&plan());
+    let id = NodeId(1);
     checks.harms.on_start(0, id, ProcessId::default());
     assert_eq!(checks.reason_for_new_id(0, id), None);
 
@@ -58,12 +59,14 @@ fn a_node_may_hear_of_its_rollback_after_catching_up() {
 
 fn a_node_may_hear_of_its_replacement_after_rejoining() {
     let mut checks = Checks::new(&plan());
-    let (old, new) = (NodeId(2), NodeId(3));
+    let old = NodeId(2);
+    let new = NodeId(3);
     let started_over = Some(Harm::StartedOver);
     for (index, id, reason) in [(1, old, None), (2, new, started_over), (3, old, started_over)] {
         let learner = Member { id, votes: false, ..member(old, 1000) };
         let members = Configuration::new(ClusterId(7), None, vec![member(NodeId(1), 1000), learner]);
-        let (entry_id, mut bytes) = (EntryId::new(Term(1), Index(index)), Vec::new());
+        let entry_id = EntryId::new(Term(1), Index(index));
+        let mut bytes = Vec::new();
         encode_entry(entry_id, EntryKind::Configuration, &members.encode(), &mut bytes);
         checks.members.on_committed(&Entry::decode(&bytes).expect("it was just encoded"), index, |_| true);
         assert_eq!(checks.reason_for_new_id(1, old), reason, "configuration {index}");
@@ -71,7 +74,9 @@ fn a_node_may_hear_of_its_replacement_after_rejoining() {
 }
 
 fn a_queued_write_may_be_late() {
-    let (older, newer, minute_us) = (1, 2, 60_000_000);
+    let older = 1;
+    let newer = 2;
+    let minute_us = 60_000_000;
     for is_queued in [false, true] {
         let mut late = LateWrites::new(&plan());
         late.on_awaited(older, 0);
