@@ -6,7 +6,7 @@
 
 use crate::raft::message::Envelope;
 use crate::raft::storage::{Result, Storage};
-use crate::raft::types::{Index, Term};
+use crate::raft::types::{HardState, Index, Term};
 use crate::util::time::Millis;
 
 /// The durable part of a node's state.
@@ -18,8 +18,8 @@ pub(super) struct Durability {
     /// The log is durable up to this index. Never above the last index; decreases only when the log is
     /// truncated.
     index: Index,
-    /// The hard state's term is durable up to this one. Never above the current term; never decreases.
-    term: Term,
+    /// The hard state that is known to be durable. Its term is never above the current one.
+    hard_state: HardState,
     /// The messages that wait for the next sync to begin.
     deferred: Vec<Envelope>,
     /// The sync in progress. There is at most one.
@@ -31,8 +31,8 @@ pub(super) struct Durability {
 struct RunningSync {
     /// The last index when the sync began, lowered by any truncation since.
     last_index: Index,
-    /// The current term when the sync began.
-    term: Term,
+    /// The hard state when the sync began.
+    hard_state: HardState,
     began: Millis,
     /// The messages that were deferred when the sync began.
     messages: Vec<Envelope>,
@@ -40,8 +40,8 @@ struct RunningSync {
 
 impl Durability {
     /// The state after a start, when everything in the storage is durable.
-    pub(super) fn new(index: Index, term: Term) -> Durability {
-        Durability { index, term, deferred: Vec::new(), running: None }
+    pub(super) fn new(index: Index, hard_state: HardState) -> Durability {
+        Durability { index, hard_state, deferred: Vec::new(), running: None }
     }
 
     pub(super) fn index(&self) -> Index {
@@ -49,7 +49,11 @@ impl Durability {
     }
 
     pub(super) fn term(&self) -> Term {
-        self.term
+        self.hard_state.term
+    }
+
+    pub(super) fn hard_state(&self) -> HardState {
+        self.hard_state
     }
 
     pub(super) fn deferred(&self) -> &[Envelope] {
@@ -67,12 +71,18 @@ impl Durability {
     }
 
     /// Begins a sync unless one is still running, and returns the messages that completed syncs have
-    /// released. `term` is the current term.
-    pub(super) fn sync(&mut self, disk: &mut impl Storage, term: Term, now: Millis) -> Result<Vec<Envelope>> {
+    /// released. `hard_state` is the current one.
+    pub(super) fn sync(
+        &mut self,
+        disk: &mut impl Storage,
+        hard_state: HardState,
+        now: Millis,
+    ) -> Result<Vec<Envelope>> {
         let mut released = self.poll(disk)?;
         if self.running.is_none() {
             let messages = std::mem::take(&mut self.deferred);
-            self.running = Some(RunningSync { last_index: disk.last_index(), term, began: now, messages });
+            self.running =
+                Some(RunningSync { last_index: disk.last_index(), hard_state, began: now, messages });
             if disk.is_dirty() {
                 disk.begin_sync()?;
             }
@@ -94,7 +104,7 @@ impl Durability {
 
         let sync = self.running.take().expect("a sync was running");
         self.index = self.index.max(sync.last_index);
-        self.term = sync.term;
+        self.hard_state = sync.hard_state;
         Ok(sync.messages)
     }
 

@@ -156,7 +156,7 @@ impl<S: Storage> Raft<S> {
                 leader.transfer.as_ref().is_none_or(|transfer| !transfer.timeout_now_sent)
             }
             Role::Follower(follower) => follower.has_ignored_candidate,
-            Role::PreCandidate(_) | Role::Candidate(_) => false,
+            Role::PreCandidate { .. } | Role::Candidate(_) => false,
         }
     }
 

@@ -1,14 +1,12 @@
 //! Leader election with pre-vote, and the leader's quorum check (paper, section 5.2; thesis, sections 4.2.3,
 //! 6.2 and 9.6).
 
-use std::collections::BTreeMap;
-
 use crate::raft::entry::{ENTRY_HEADER_BYTES, EntryKind};
 use crate::raft::message::Message;
 use crate::raft::progress::Progress;
 use crate::raft::quorum::{VoteResult, vote_result};
 use crate::raft::raft::Raft;
-use crate::raft::role::{Follower, Leader, Role};
+use crate::raft::role::{Follower, Leader, Role, Votes};
 use crate::raft::storage::{Purpose, Result, Storage};
 use crate::raft::suspicion::Suspicion;
 use crate::raft::types::{EntryId, Index, NodeId, Term};
@@ -55,10 +53,17 @@ impl<S: Storage> Raft<S> {
     /// until a voter has caught up.
     pub(super) fn may_campaign(&mut self) -> Result<bool> {
         let is_eligible = self.is_member() && self.may_lead(self.config.id, self.last_id());
-        if !is_eligible {
+        if !is_eligible || self.is_vote_pending() {
             return Ok(false);
         }
         self.storage.reserve(ENTRY_HEADER_BYTES, Purpose::Essential)
+    }
+
+    /// Whether this node's vote still waits for the disk. Its election is not decided then, so the node neither
+    /// starts nor supports another one.
+    pub(super) fn is_vote_pending(&self) -> bool {
+        let durable = self.durability.hard_state();
+        self.vote().is_some() && (durable.term != self.term() || durable.vote != self.vote())
     }
 
     /// Whether a candidate whose log ends with `last` would found a cluster, and needs all votes for that.
@@ -80,7 +85,7 @@ impl<S: Storage> Raft<S> {
     pub(super) fn handle_election_deadline(&mut self, now: Millis) -> Result<()> {
         // The vote requests are still waiting for the sync. A new election would drop them, and on a slow
         // disk that would repeat forever.
-        if matches!(self.role, Role::Candidate(_)) && self.durability.term() < self.term() {
+        if matches!(self.role, Role::Candidate(_)) && self.is_vote_pending() {
             self.reset_election_timer(now);
             return Ok(());
         }
@@ -98,13 +103,14 @@ impl<S: Storage> Raft<S> {
     fn become_pre_candidate(&mut self, now: Millis) -> Result<()> {
         assert!(!self.is_leader(), "a leader does not campaign");
         self.reset_election_timer(now);
-        self.role = Role::PreCandidate(BTreeMap::from([(self.config.id, true)]));
+        let votes = self.role.votes_mut().map(std::mem::take);
+        self.role = Role::PreCandidate { pre_votes: Votes::from([(self.config.id, true)]), votes };
 
         let campaign_term = self.term().next();
         let last = self.last_id();
         let moved = self.moved();
         self.broadcast(&Message::PreVote { campaign_term, last, moved });
-        self.maybe_end_election(now)
+        self.count_pre_votes(now)
     }
 
     /// Starts a new term. The vote requests and the node's own vote wait for the sync, because both depend on
@@ -113,39 +119,53 @@ impl<S: Storage> Raft<S> {
         assert!(!self.is_leader(), "a leader does not campaign");
         self.set_hard_state(self.term().next(), Some(self.config.id))?;
         self.reset_election_timer(now);
-        self.role = Role::Candidate(BTreeMap::new());
+        self.role = Role::Candidate(Votes::new());
         self.broadcast(&Message::RequestVote { last: self.last_id(), transfer });
         Ok(())
     }
 
     pub(super) fn count_own_vote(&mut self, now: Millis) -> Result<()> {
         let Role::Candidate(votes) = &mut self.role else { return Ok(()) };
-        let earlier_vote = votes.insert(self.config.id, true);
-        if earlier_vote.is_some() {
-            return Ok(());
-        }
-
+        votes.insert(self.config.id, true);
         // Restart the timer: the requests are sent only now, and the voters need time for their own syncs.
         self.reset_election_timer(now);
-        self.maybe_end_election(now)
+        self.count_votes(now)
     }
 
-    fn maybe_end_election(&mut self, now: Millis) -> Result<()> {
-        let (Role::PreCandidate(votes) | Role::Candidate(votes)) = &self.role else { return Ok(()) };
-        let is_pre_vote = matches!(self.role, Role::PreCandidate(_));
-        let awaits_founders = self.needs_all_votes(self.last_id()) && !self.has_all_votes(votes);
-
-        match vote_result(self.members.latest().voters(), votes) {
-            VoteResult::Won if awaits_founders => Ok(()),
-            VoteResult::Pending => Ok(()),
-            VoteResult::Won if is_pre_vote => self.become_candidate(now, false),
-            VoteResult::Won => self.become_leader(now),
+    fn count_pre_votes(&mut self, now: Millis) -> Result<()> {
+        let Role::PreCandidate { pre_votes, votes } = &self.role else { return Ok(()) };
+        match self.result_of(pre_votes) {
+            VoteResult::Won => self.become_candidate(now, false),
             // The timer keeps running from the start of the election.
-            VoteResult::Lost => self.become_follower(now, self.term(), None),
+            VoteResult::Lost if votes.is_none() => self.become_follower(now, self.term(), None),
+            VoteResult::Lost | VoteResult::Pending => Ok(()),
         }
     }
 
-    fn has_all_votes(&self, votes: &BTreeMap<NodeId, bool>) -> bool {
+    fn count_votes(&mut self, now: Millis) -> Result<()> {
+        let (Role::Candidate(votes) | Role::PreCandidate { votes: Some(votes), .. }) = &self.role else {
+            return Ok(());
+        };
+        match (self.result_of(votes), &mut self.role) {
+            (VoteResult::Pending, _) => Ok(()),
+            (VoteResult::Won, _) => self.become_leader(now),
+            (VoteResult::Lost, Role::PreCandidate { votes, .. }) => {
+                *votes = None;
+                self.count_pre_votes(now)
+            }
+            (VoteResult::Lost, _) => self.become_follower(now, self.term(), None),
+        }
+    }
+
+    fn result_of(&self, votes: &Votes) -> VoteResult {
+        let awaits_founders = self.needs_all_votes(self.last_id()) && !self.has_all_votes(votes);
+        match vote_result(self.members.latest().voters(), votes) {
+            VoteResult::Won if awaits_founders => VoteResult::Pending,
+            result => result,
+        }
+    }
+
+    fn has_all_votes(&self, votes: &Votes) -> bool {
         self.members.latest().members().iter().all(|member| votes.get(&member.id) == Some(&true))
     }
 
@@ -198,7 +218,7 @@ impl<S: Storage> Raft<S> {
         match &self.role {
             Role::Leader(_) => true,
             Role::Follower(Follower { leader: Some(_), .. }) => self.timer.has_leader_contact(now),
-            Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => false,
+            Role::Follower(_) | Role::PreCandidate { .. } | Role::Candidate(_) => false,
         }
     }
 
@@ -222,7 +242,7 @@ impl<S: Storage> Raft<S> {
         // newer configuration.
         let is_eligible = self.is_up_to_date(last) && self.may_lead(from, last);
         let wants_election = !self.has_live_leader(now) || self.supports_early(from);
-        let granted = vote_is_free && is_eligible && wants_election;
+        let granted = vote_is_free && is_eligible && wants_election && !self.is_vote_pending();
         if granted {
             self.note_replacement();
         }
@@ -248,7 +268,7 @@ impl<S: Storage> Raft<S> {
         {
             // The latest response counts: a peer that refused may have lost its leader since.
             votes.insert(from, granted);
-            self.maybe_end_election(now)?;
+            self.count_pre_votes(now)?;
             self.maybe_campaign_early(now)?;
         }
         Ok(())
@@ -267,6 +287,9 @@ impl<S: Storage> Raft<S> {
                 self.set_hard_state(self.term(), Some(from))?;
             }
             // Give the candidate time to win.
+            if matches!(self.role, Role::PreCandidate { .. }) {
+                self.become_follower(now, self.term(), None)?;
+            }
             self.reset_election_timer(now);
         } else if vote_is_free && !self.is_up_to_date(last) {
             self.campaign_soon(now);
@@ -276,9 +299,9 @@ impl<S: Storage> Raft<S> {
     }
 
     pub(super) fn handle_vote_response(&mut self, now: Millis, from: NodeId, granted: bool) -> Result<()> {
-        if let Role::Candidate(votes) = &mut self.role {
+        if let Some(votes) = self.role.votes_mut() {
             votes.entry(from).or_insert(granted);
-            self.maybe_end_election(now)?;
+            self.count_votes(now)?;
         }
         Ok(())
     }

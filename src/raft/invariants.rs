@@ -43,7 +43,7 @@ impl<S: Storage> Raft<S> {
             Role::Follower(follower) => {
                 assert!(follower.leader != Some(self.config.id), "a node must not follow itself");
             }
-            Role::PreCandidate(_) => {}
+            Role::PreCandidate { .. } => {}
             Role::Candidate(_) => {
                 assert_eq!(self.vote(), Some(self.config.id), "a candidate must vote for itself");
             }

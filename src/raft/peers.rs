@@ -33,7 +33,7 @@
 use crate::raft::message::Message;
 use crate::raft::progress::Progress;
 use crate::raft::raft::Raft;
-use crate::raft::role::{Follower, Role};
+use crate::raft::role::Role;
 use crate::raft::storage::{Storage, StorageError};
 use crate::raft::types::{Index, NodeId};
 use crate::util::time::Millis;
@@ -54,7 +54,7 @@ impl<S: Storage> Raft<S> {
 
         // The network may have just recovered, so retry the pre-vote now. Other nodes may do the same, so
         // keep the following timeouts short too.
-        if matches!(self.role, Role::PreCandidate(_)) {
+        if matches!(self.role, Role::PreCandidate { .. }) {
             self.timer.fire_now();
         }
     }
@@ -100,8 +100,14 @@ impl<S: Storage> Raft<S> {
         if let Some(detector) = &mut self.detector {
             detector.on_process_ended(peer);
         }
+        if let Some(progress) = self.role.progress_mut(peer) {
+            progress.has_ended = true;
+        }
+        self.replace_successor(now, peer);
+
+        // A candidate with this node's vote was about to be its leader.
         if let Role::Follower(follower) = &self.role
-            && follower.leader == Some(peer)
+            && follower.leader.or(self.vote()) == Some(peer)
         {
             self.forget_leader(now);
         }
@@ -141,27 +147,16 @@ impl<S: Storage> Raft<S> {
     /// Ignores the peer from now on, and discards its votes and acknowledgements.
     fn mark_rolled_back(&mut self, now: Millis, peer: NodeId) {
         self.rolled_back.insert(peer);
-        let next_index = self.storage.last_index().next();
-        match &mut self.role {
-            Role::PreCandidate(votes) | Role::Candidate(votes) => {
-                votes.remove(&peer);
-            }
-            Role::Leader(leader) => {
-                // The peer could not become leader.
-                if let Some(transfer) = &leader.transfer
-                    && transfer.to == peer
-                {
-                    leader.transfer = None;
-                }
-                if let Some(progress) = leader.progress.get_mut(&peer) {
-                    *progress = Progress::new(next_index, now);
-                }
-            }
-            Role::Follower(Follower { suspicion: Some(suspicion), .. }) => {
-                suspicion.votes.remove(&peer);
-            }
-            Role::Follower(_) => {}
+        if let Some(votes) = self.role.votes_mut() {
+            votes.remove(&peer);
         }
+        if let Some(pre_votes) = self.role.pre_votes_mut() {
+            pre_votes.remove(&peer);
+        }
+        if let Some(progress) = self.role.progress_mut(peer) {
+            *progress = Progress::new(self.storage.last_index().next(), now);
+        }
+        self.replace_successor(now, peer);
     }
 
     /// Handles the report that this node's own disk is an older copy: makes the storage start over, and

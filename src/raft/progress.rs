@@ -56,6 +56,8 @@ pub struct Progress {
     pub(super) round_acked: ReadRound,
     /// When the peer last responded. Until its first response, this is when the leader began to track it.
     pub last_contact: Millis,
+    /// The peer's process appears to have ended, and the peer has neither connected nor answered since.
+    pub(super) has_ended: bool,
     /// Whether the peer's disk is full, according to its latest heartbeat response. `None` before the first
     /// one.
     pub(super) is_full: Option<bool>,
@@ -122,6 +124,7 @@ impl Progress {
             has_waiting_client: false,
             round_acked: ReadRound(0),
             last_contact: now,
+            has_ended: false,
             is_full: None,
             was_active: false,
             needs_probe: false,
@@ -334,6 +337,7 @@ impl Progress {
     /// full disk ignores a probe, it has no space for the entry, and the leader backs off.
     pub(super) fn on_heartbeat_answered(&mut self, now: Millis, is_full: bool) {
         self.is_full = Some(is_full);
+        self.has_ended = false;
         match &mut self.mode {
             ProgressMode::Probe { sent: true } if !self.was_active => {
                 self.mode = ProgressMode::Probe { sent: false };
@@ -435,6 +439,7 @@ impl Progress {
 
         self.needs_probe = false;
         self.is_unconfirmed = true;
+        self.has_ended = false;
         self.commit_sent = Index(0);
     }
 }

@@ -173,7 +173,7 @@ impl<S: Storage> Raft<S> {
             verified_index: Index(0),
             role: Role::Follower(Follower::of(None)),
             members: MemberTracker::default(),
-            durability: Durability::new(last_index, hard_state.term),
+            durability: Durability::new(last_index, hard_state),
             incoming: IncomingSnapshot::default(),
             rolled_back: BTreeSet::new(),
             out_of_space: None,
@@ -410,7 +410,7 @@ impl<S: Storage> Raft<S> {
 
         let mut deadline = leader.heartbeat_deadline;
         if let Some(transfer) = &leader.transfer {
-            deadline = deadline.min(transfer.deadline);
+            deadline = deadline.min(transfer.deadline).min(transfer.overdue_at);
         }
         for progress in leader.progress.values() {
             if let Some(due_at) = progress.commit_due_at(self.commit_index, self.config.commit_delay_ms) {
@@ -443,7 +443,8 @@ impl<S: Storage> Raft<S> {
     /// When the disk fails.
     pub fn sync(&mut self, now: Millis) -> Result<Synced> {
         self.advance_installation()?;
-        let mut messages = self.durability.sync(&mut self.storage, self.hard_state.term, now)?;
+        let was_vote_pending = self.is_vote_pending();
+        let mut messages = self.durability.sync(&mut self.storage, self.hard_state, now)?;
 
         // Drop deferred messages of earlier terms: they may refer to entries that have been truncated since.
         messages.retain(|envelope| envelope.term == self.term());
@@ -453,7 +454,7 @@ impl<S: Storage> Raft<S> {
             messages.retain(|envelope| !matches!(envelope.message, Message::RequestVote { .. }));
         }
 
-        if self.durability.term() == self.term() {
+        if was_vote_pending && !self.is_vote_pending() {
             self.count_own_vote(now)?;
         }
         self.maybe_commit();
@@ -474,12 +475,18 @@ impl<S: Storage> Raft<S> {
         self.storage.sync()
     }
 
+    /// Whether the next start is certain to know that the entry at `index` is committed.
+    pub(crate) fn is_commit_durable(&self, index: Index) -> bool {
+        index <= self.durability.hard_state().commit_index
+    }
+
     /// Like [`checkpoint`](Raft::checkpoint) for the committed entry at `index`, but in the background, once
     /// that entry is durable here.
     ///
     /// # Errors
     /// When the disk fails.
     pub fn keep_committed(&mut self, index: Index) -> Result<()> {
+        let index = index.max(self.commit_index_to_keep);
         self.commit_index_to_keep = index;
         let is_kept = index <= self.hard_state.commit_index;
         let is_durable = index <= self.durability.index();

@@ -15,6 +15,9 @@ use crate::raft::suspicion::Suspicion;
 use crate::raft::types::{Index, NodeId, RoleName};
 use crate::util::time::Millis;
 
+/// Whether each node that has answered has granted its vote.
+pub(super) type Votes = BTreeMap<NodeId, bool>;
+
 /// This node's role in its current term.
 #[derive(Clone, Debug, Hash)]
 #[allow(clippy::large_enum_variant, reason = "a node has only one role")]
@@ -22,10 +25,14 @@ use crate::util::time::Millis;
 #[repr(u8)]
 pub(super) enum Role {
     Follower(Follower),
-    /// Holds the pre-vote responses received so far.
-    PreCandidate(BTreeMap<NodeId, bool>),
+    PreCandidate {
+        /// The responses for the next term.
+        pre_votes: Votes,
+        /// The votes of the current term, while this node can still win it. Slow disks deliver them late.
+        votes: Option<Votes>,
+    },
     /// Holds the votes received so far. The candidate's own vote is added only when it is durable.
-    Candidate(BTreeMap<NodeId, bool>),
+    Candidate(Votes),
     Leader(Leader),
 }
 
@@ -109,11 +116,26 @@ pub(super) struct Removal {
     pub(super) is_refused: bool,
 }
 
+/// The voters to which a transfer may go.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
+pub(super) enum Successor {
+    Named(NodeId),
+    Any,
+    WithSpace,
+    /// One that would keep leadership.
+    Willing,
+}
+
 /// A leadership transfer in progress. Proposals are refused while it lasts.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Transfer {
-    /// The voter that is to become leader.
+    pub(super) wanted: Successor,
+    /// The voter that is to become leader. Until TimeoutNow is sent, another wanted one may overtake it.
     pub(super) to: NodeId,
+    /// The heartbeat round that the successor must have answered.
+    pub(super) round: ReadRound,
+    /// When `to` has been silent for so long that a last choice may overtake it.
+    pub(super) overdue_at: Millis,
     /// When the transfer is abandoned.
     pub(super) deadline: Millis,
     /// Whether TimeoutNow was sent.
@@ -128,18 +150,27 @@ impl Role {
     }
 
     /// The responses to this node's pre-votes, if it asks for any.
-    pub(super) fn pre_votes_mut(&mut self) -> Option<&mut BTreeMap<NodeId, bool>> {
+    pub(super) fn pre_votes_mut(&mut self) -> Option<&mut Votes> {
         match self {
-            Role::PreCandidate(votes) => Some(votes),
+            Role::PreCandidate { pre_votes, .. } => Some(pre_votes),
             Role::Follower(Follower { suspicion: Some(suspicion), .. }) => Some(&mut suspicion.votes),
             _ => None,
+        }
+    }
+
+    /// The votes for this node in the current term, while it can still win.
+    pub(super) fn votes_mut(&mut self) -> Option<&mut Votes> {
+        match self {
+            Role::Candidate(votes) => Some(votes),
+            Role::PreCandidate { votes, .. } => votes.as_mut(),
+            Role::Follower(_) | Role::Leader(_) => None,
         }
     }
 
     pub(super) fn name(&self) -> RoleName {
         match self {
             Role::Follower(_) => RoleName::Follower,
-            Role::PreCandidate(_) => RoleName::PreCandidate,
+            Role::PreCandidate { .. } => RoleName::PreCandidate,
             Role::Candidate(_) => RoleName::Candidate,
             Role::Leader(_) => RoleName::Leader,
         }

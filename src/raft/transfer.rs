@@ -2,13 +2,17 @@
 //! fully up to date, and tells it to campaign at once. Voters grant its request even though they have a live
 //! leader.
 //!
+//! A voter that answered a moment ago may be gone. So a transfer without a named target starts a heartbeat round,
+//! and goes to the first voter that has answered it and has the whole log. After that, only the end of that voter's
+//! process changes the choice: a slow successor and a second one would split the vote.
+//!
 //! A voter with `leads = false` takes part in elections like any other, because it may have the only complete
 //! log. It is the last choice for a transfer, and as the leader it starts one as soon as another voter is ready.
 
-use crate::raft::message::Message;
+use crate::raft::message::{Message, ReadRound};
 use crate::raft::progress::Progress;
 use crate::raft::raft::Raft;
-use crate::raft::role::{Role, Transfer};
+use crate::raft::role::{Leader, Role, Successor, Transfer};
 use crate::raft::storage::{Result, Storage};
 use crate::raft::types::{Index, NodeId};
 use crate::util::time::Millis;
@@ -29,73 +33,92 @@ pub(super) struct Resignation {
 }
 
 impl<S: Storage> Raft<S> {
-    /// Starts a transfer to `to`, or to the most up-to-date follower if `to` is `None`. The target must have
-    /// answered within the election timeout. The transfer is abandoned after one election timeout.
+    /// Starts a transfer to `to`, or to the first follower that is ready if `to` is `None`. The transfer is abandoned
+    /// after one election timeout.
     ///
-    /// Does nothing if this node is not the leader, a transfer is in progress, or there is no suitable
-    /// target. A target with `leads = false` is not suitable while another voter is ready.
+    /// Does nothing if this node is not the leader, a transfer is in progress, or no suitable target has answered
+    /// within the election timeout. A target with `leads = false` is not suitable while another voter is ready.
     pub fn transfer_leadership(&mut self, now: Millis, to: Option<NodeId>) {
         let is_last_choice = to.is_some_and(|target| !self.leads(target));
-        if is_last_choice && self.willing_successor(now).is_some() {
+        if is_last_choice && self.likely_successor(now, Successor::Willing).is_some() {
             return;
         }
+        self.start_transfer(now, to.map_or(Successor::Any, Successor::Named));
+    }
 
-        let timeout = self.config.election_timeout_ms;
-        self.transfer_to_best(now, |id, progress| {
-            // A new leader initializes `last_contact` before any peer has answered, so require an
-            // acknowledgement too. A named target is exempt: there is no alternative, so it gets the time to
-            // answer.
-            let is_wanted = match to {
-                Some(target) => id == target,
-                None => progress.match_index() > Index(0),
-            };
-            let is_alive = now - progress.last_contact < timeout;
-            is_wanted && is_alive
+    fn start_transfer(&mut self, now: Millis, wanted: Successor) {
+        if !self.is_transferring() {
+            self.seek_successor(now, wanted, now.after(self.config.election_timeout_ms));
+        }
+    }
+
+    /// `peer` cannot lead. If it was the successor, looks for another one in the time that is left.
+    pub(super) fn replace_successor(&mut self, now: Millis, peer: NodeId) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        if let Some(ended) = leader.transfer.take_if(|transfer| transfer.to == peer) {
+            self.seek_successor(now, ended.wanted, ended.deadline);
+        }
+    }
+
+    fn seek_successor(&mut self, now: Millis, wanted: Successor, deadline: Millis) {
+        let Some(to) = self.likely_successor(now, wanted) else { return };
+        let Role::Leader(leader) = &mut self.role else { return };
+
+        let is_named = wanted == Successor::Named(to);
+        let round = if is_named { ReadRound(0) } else { leader.reads.next_round() };
+        leader.transfer = Some(Transfer {
+            wanted,
+            to,
+            round,
+            overdue_at: Millis::NEVER,
+            deadline,
+            timeout_now_sent: false,
         });
-    }
-
-    fn transfer_to_best(&mut self, now: Millis, is_suitable: impl Fn(NodeId, &Progress) -> bool) {
-        let Some(mut to) = self.best_successor(is_suitable) else { return };
-        if !self.leads(to) {
-            to = self.willing_successor(now).unwrap_or(to);
-        }
-        self.start_transfer(now, to);
-    }
-
-    fn start_transfer(&mut self, now: Millis, to: NodeId) {
-        let deadline = now.after(self.config.election_timeout_ms);
-        if let Role::Leader(leader) = &mut self.role
-            && leader.transfer.is_none()
-        {
-            leader.transfer = Some(Transfer { to, deadline, timeout_now_sent: false });
+        if !is_named {
+            self.start_round();
         }
     }
 
-    /// On the leader: the suitable voter with the longest log.
-    fn best_successor(&self, is_suitable: impl Fn(NodeId, &Progress) -> bool) -> Option<NodeId> {
-        // Writes are blocked during a transfer, so skip peers that cannot catch up soon: those that are
-        // receiving a snapshot, are out of space, or were rolled back and are about to start over.
-        let can_lead = |id: NodeId, progress: &Progress| {
-            let is_eligible = self.members.latest().is_voter(id) && !self.rolled_back.contains(&id);
-            is_eligible && !progress.is_sending_snapshot() && !progress.is_backing_off()
-        };
-        let peers = self.peers().filter(|(id, peer)| can_lead(*id, peer) && is_suitable(*id, peer));
-        let (best, _) = peers.max_by_key(|(id, peer)| (peer.match_index(), self.leads(*id)))?;
+    /// The best of the [`Raft::successors`]: a willing one, and the one with the longest log.
+    fn likely_successor(&self, now: Millis, wanted: Successor) -> Option<NodeId> {
+        let (best, _) = self.successors(now, wanted).max_by_key(|(id, progress)| {
+            (self.is_willing(now, *id, progress), progress.match_index(), self.leads(*id))
+        })?;
         Some(best)
     }
 
-    /// On the leader: a voter that can take over now, and would keep leadership.
-    fn willing_successor(&self, now: Millis) -> Option<NodeId> {
-        let Role::Leader(leader) = &self.role else { return None };
-        // It must have answered the last heartbeat: the previous leader may have answered once, and exited.
-        let silence_ms_max = self.members.latest().heartbeat_interval_ms() * 3 / 2;
-        self.best_successor(|id, progress| {
-            let Some(member) = self.last_met(id) else { return false };
-            let stays = leader.removals.get(&member.name).is_none_or(|removal| removal.is_refused);
-            let is_alive = now - progress.last_contact <= silence_ms_max;
-            let has_space = progress.is_full == Some(false);
-            member.leads && stays && is_alive && has_space && progress.keeps_up()
+    /// On the leader: the wanted voters that may be able to take over.
+    fn successors(&self, now: Millis, wanted: Successor) -> impl Iterator<Item = (NodeId, &Progress)> {
+        self.peers().filter(move |(id, progress)| {
+            let is_wanted = match wanted {
+                Successor::Named(target) => *id == target,
+                // A new leader initializes `last_contact` before any peer has answered.
+                Successor::Any => progress.match_index() > Index(0),
+                Successor::WithSpace => progress.is_full == Some(false) && progress.keeps_up(),
+                Successor::Willing => self.is_willing(now, *id, progress),
+            };
+            let is_eligible = self.members.latest().is_voter(*id) && !self.rolled_back.contains(id);
+            let may_be_alive = !progress.has_ended && !self.is_silent(now, *id);
+            // Writes are blocked during a transfer.
+            let catches_up_soon = !progress.is_sending_snapshot() && !progress.is_backing_off();
+            is_wanted && is_eligible && may_be_alive && catches_up_soon
         })
+    }
+
+    /// On the leader: whether the peer can take over now, and would keep leadership.
+    fn is_willing(&self, now: Millis, id: NodeId, progress: &Progress) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let Some(member) = self.last_met(id) else { return false };
+        let stays = leader.removals.get(&member.name).is_none_or(|removal| removal.is_refused);
+        // The previous leader may have answered once, and exited.
+        let is_alive = now < self.answer_overdue_at(progress);
+        let has_space = progress.is_full == Some(false);
+        member.leads && stays && is_alive && has_space && progress.keeps_up()
+    }
+
+    /// When the peer has certainly missed a heartbeat, unless it answers before.
+    fn answer_overdue_at(&self, progress: &Progress) -> Millis {
+        progress.last_contact.after(self.members.latest().heartbeat_interval_ms() * 3 / 2 + 1)
     }
 
     /// Whether this member keeps leadership when it gets it.
@@ -122,12 +145,9 @@ impl<S: Storage> Raft<S> {
             return;
         }
 
-        self.transfer_to_best(now, |_, progress| {
-            let is_alive = now - progress.last_contact < timeout;
-            let has_space = progress.is_full == Some(false);
-            let has_whole_log = progress.match_index() == last_index;
-            is_alive && has_space && has_whole_log
-        });
+        if self.successors(now, Successor::WithSpace).any(|(_, peer)| peer.match_index() == last_index) {
+            self.start_transfer(now, Successor::WithSpace);
+        }
         if let Role::Leader(leader) = &mut self.role
             && leader.transfer.is_some()
         {
@@ -147,11 +167,7 @@ impl<S: Storage> Raft<S> {
         }
 
         let timeout = self.config.election_timeout_ms;
-        self.transfer_to_best(now, |_, progress| {
-            let is_alive = now - progress.last_contact < timeout;
-            let has_space = progress.is_full == Some(false);
-            is_alive && has_space && progress.keeps_up()
-        });
+        self.start_transfer(now, Successor::WithSpace);
         if let Role::Leader(leader) = &mut self.role
             && leader.transfer.is_some()
         {
@@ -168,7 +184,10 @@ impl<S: Storage> Raft<S> {
         if self.leads(self.config.id) || is_paused || self.is_transferring() {
             return;
         }
-        let Some(to) = self.willing_successor(now) else { return };
+        self.start_transfer(now, Successor::Willing);
+        if !self.is_transferring() {
+            return;
+        }
 
         let timeout = self.config.election_timeout_ms;
         let pause_ms = match self.resignation {
@@ -176,7 +195,7 @@ impl<S: Storage> Raft<S> {
             None => TRANSFER_PAUSE_TIMEOUTS * timeout,
         };
         self.resignation = Some(Resignation { at: now, pause_ms });
-        self.start_transfer(now, to);
+
         log::info!("this node has leads = false: transferring leadership to another voter");
     }
 
@@ -217,19 +236,30 @@ impl<S: Storage> Raft<S> {
         leader.transfer.as_ref().map(|transfer| transfer.to)
     }
 
-    /// Sends TimeoutNow to the target once it has the whole log.
+    /// Sends TimeoutNow to the first successor that is ready.
     pub(super) fn maybe_finish_transfer(&mut self, now: Millis) {
-        let last_index = self.storage.last_index();
-        let Role::Leader(leader) = &mut self.role else { return };
-        let Some(transfer) = &mut leader.transfer else { return };
-        let Some(progress) = leader.progress.get(&transfer.to) else { return };
+        let Role::Leader(Leader { transfer: Some(transfer), .. }) = &self.role else { return };
+        if transfer.timeout_now_sent || now >= transfer.deadline {
+            return;
+        }
 
-        let has_whole_log = progress.match_index() == last_index;
-        let is_pending = !transfer.timeout_now_sent && now < transfer.deadline;
-        if has_whole_log && is_pending {
-            transfer.timeout_now_sent = true;
-            let to = transfer.to;
-            self.send(to, Message::TimeoutNow);
+        let mut transfer = Transfer { overdue_at: Millis::NEVER, ..*transfer };
+        let is_ready =
+            |peer: &Progress| peer.round_acked >= transfer.round && peer.match_index() == self.last_index();
+        let successors = self.successors(now, transfer.wanted);
+        let best = successors
+            .max_by_key(|(id, peer)| (self.is_willing(now, *id, peer), is_ready(peer), self.leads(*id)));
+        if let Some((id, progress)) = best {
+            transfer.to = id;
+            if is_ready(progress) {
+                transfer.timeout_now_sent = true;
+                self.send(id, Message::TimeoutNow);
+            } else if self.is_willing(now, id, progress) {
+                transfer.overdue_at = self.answer_overdue_at(progress);
+            }
+        }
+        if let Role::Leader(leader) = &mut self.role {
+            leader.transfer = Some(transfer);
         }
     }
 

@@ -94,7 +94,7 @@ impl<S: Storage> Raft<S> {
         match &self.role {
             Role::Follower(follower) => follower.leader,
             Role::Leader(_) => Some(self.config.id),
-            Role::PreCandidate(_) | Role::Candidate(_) => None,
+            Role::PreCandidate { .. } | Role::Candidate(_) => None,
         }
     }
 
@@ -104,7 +104,7 @@ impl<S: Storage> Raft<S> {
         match &self.role {
             Role::Leader(_) => self.storage.is_full(),
             Role::Follower(follower) => follower.is_full,
-            Role::PreCandidate(_) | Role::Candidate(_) => false,
+            Role::PreCandidate { .. } | Role::Candidate(_) => false,
         }
     }
 
@@ -138,6 +138,7 @@ impl<S: Storage> Raft<S> {
     pub fn hash_state(&self, hasher: &mut impl Hasher) {
         (&self.role, self.hard_state, self.commit_index, self.verified_index).hash(hasher);
         (self.durability.index(), self.durability.term(), self.incoming.meta(), self.restored).hash(hasher);
+        self.is_vote_pending().hash(hasher);
         (self.out_of_space, &self.rolled_back, self.members.index(), self.members.latest()).hash(hasher);
         (&self.confirmed_reads, &self.outbox, self.durability.deferred()).hash(hasher);
     }

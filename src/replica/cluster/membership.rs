@@ -21,6 +21,8 @@ pub(crate) struct MembershipState {
     recorded: Option<Membership>,
     /// The index of the committed configuration that `recorded` was taken from. 0: none yet.
     settled: Index,
+    /// The members of that configuration, each with whether it votes.
+    votes: Vec<(NodeId, bool)>,
     /// What each peer has said about its membership. Cleared when handshakes have filled it to twice
     /// [`MEMBERS_MAX`].
     claims: BTreeMap<NodeId, PeerClaim>,
@@ -87,10 +89,7 @@ impl<S: NodeStorage> Replica<S> {
             self.check_process_id(member.process_id)?;
         }
 
-        // With a checkpoint, a later start also knows that this configuration is committed.
-        if self.raft.storage().hard_state().commit_index < index {
-            self.raft.checkpoint()?;
-        }
+        self.keep_configuration(index, &configuration)?;
         let is_sole_voter = configuration.voters().eq([self.raft.id()]);
         self.raft.storage_mut().set_sole_voter(is_sole_voter)?;
         self.membership.settled = index;
@@ -110,6 +109,27 @@ impl<S: NodeStorage> Replica<S> {
         let peers: Vec<NodeId> = self.membership.claims.keys().copied().collect();
         for peer in peers {
             self.notify_if_removed(peer)?;
+        }
+        Ok(())
+    }
+
+    /// Lets a later start know that the configuration at `index` is committed. Most only record the restart of a
+    /// member. No promise depends on those, so the node does not wait for the disk.
+    fn keep_configuration(
+        &mut self,
+        index: Index,
+        configuration: &Configuration,
+    ) -> Result<(), StorageError> {
+        let votes: Vec<_> = configuration.members().iter().map(|member| (member.id, member.votes)).collect();
+        let has_same_level =
+            self.membership.recorded.is_some_and(|earlier| earlier.level == configuration.level);
+        if has_same_level && votes == self.membership.votes {
+            return self.raft.keep_committed(index);
+        }
+
+        self.membership.votes = votes;
+        if !self.raft.is_commit_durable(index) {
+            self.raft.checkpoint()?;
         }
         Ok(())
     }
