@@ -4,13 +4,14 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
 
-#[cfg(feature = "tls")]
 use crate::cli::ClusterFiles;
 use crate::cli::{Command, Failure, Invocation};
 use crate::config::{ConfigFile, IDENTITY_DEFAULT, NodeArguments, Settings};
 use crate::limits::RECOVERY_NOTICE_BYTES_MIN;
 use crate::logging;
 use crate::os;
+#[cfg(feature = "tls")]
+use crate::raft::append::CONFLICT_ADVICE;
 use crate::raft::members::ADDRESS_UNKNOWN;
 use crate::raft::storage::StorageError;
 use crate::replica::recover::look;
@@ -212,6 +213,12 @@ fn run_node(
     let directory = DataDir::open(&settings.working_directory).map_err(Failure::usage)?;
     let listeners = Listeners::bind(&settings.config, &settings.node).map_err(Failure::usage)?;
     let storage = open_storage(settings, directory).map_err(Failure::usage)?;
+    if storage.is_in_conflict() {
+        let directory = settings.working_directory.display();
+        return Err(Failure::removed(format!(
+            "{directory} has committed writes that the leader lacked. {CONFLICT_ADVICE}"
+        )));
+    }
 
     let setup = NodeSetup {
         config: &settings.config,

@@ -3,6 +3,7 @@
 use super::settings::CertificateFiles;
 use crate::limits::ROOT_TOKEN_NAME;
 use crate::secrets::TokenHash;
+use crate::util::pack::pack;
 
 /// The name of the token that is derived from the secret and has all rights.
 pub const ROOT: &str = ROOT_TOKEN_NAME;
@@ -42,6 +43,21 @@ pub struct Rights {
     pub read: Vec<String>,
     /// Prefixes that may be read and written.
     pub write: Vec<String>,
+}
+
+impl AccessSettings {
+    /// The SHA-256 of `[anonymous]` and all `[[token]]` tables. `None` if there are none.
+    pub(crate) fn rights_digest(&self) -> Option<[u8; 32]> {
+        let mut tables = Vec::new();
+        if let Some(rights) = &self.anonymous {
+            tables.push((None, &rights.read, &rights.write));
+        }
+        for token in &self.tokens {
+            tables.push((Some(token.sha256.0), &token.rights.read, &token.rights.write));
+        }
+
+        if tables.is_empty() { None } else { Some(TokenHash::of(&pack(&tables)).0) }
+    }
 }
 
 impl Rights {

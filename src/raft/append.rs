@@ -8,13 +8,20 @@ use crate::raft::message::{AppendOutcome, Message, ReadRound};
 use crate::raft::progress::{Progress, Rejection};
 use crate::raft::raft::Raft;
 use crate::raft::role::Role;
-use crate::raft::storage::{Purpose, Result, Storage, StorageError};
+use crate::raft::storage::{Purpose, Result, Storage};
 use crate::raft::types::{EntryId, Index, NodeId, Term};
 use crate::util::time::{LogicalTime, Millis};
 
 /// Most messages with entries or snapshot chunks that are built for one peer at a time. This happens twice in
 /// a turn, and the peer's replies trigger more turns. A full message can take 3 ms, mostly in page faults.
 pub const MESSAGES_AT_ONCE_MAX: usize = 2;
+
+/// What to do about a node whose committed entries differ from the leader's.
+pub(crate) const CONFLICT_ADVICE: &str = "Most likely, the working directory of the leader or of another node was \
+    replaced by an older copy. This node keeps its data, and stays stopped. First save that data: `keva backup \
+    --working-directory DIRECTORY FILE`. To continue with it: stop the other nodes, run `keva recover \
+    --working-directory DIRECTORY --yes`, start this node, and start the others with empty directories. To \
+    continue with their data instead: empty this node's directory, and start it. See keva help disks";
 
 impl<S: Storage> Raft<S> {
     // ---- follower -------------------------------------------------------------------------------
@@ -147,16 +154,14 @@ impl<S: Storage> Raft<S> {
 
     /// Fails if the entry at `index`, which conflicts with the leader's, is committed. That is possible only
     /// after a disk was rolled back and no node noticed.
-    fn check_uncommitted(&self, index: Index) -> Result<()> {
+    fn check_uncommitted(&mut self, index: Index) -> Result<()> {
         if index > self.commit_index {
             return Ok(());
         }
-        Err(StorageError::Refused(format!(
-            "the leader's entry {index} differs from the one that is committed here. Most likely, the \
-             working directory of the leader or of another node was replaced by an older copy. This node \
-             keeps its data. Restore the newest directory on the replaced node, or stop the other nodes and \
-             make a new cluster from this one with keva recover. See keva help disks"
-        )))
+        let reason = format!(
+            "the leader's entry {index} differs from the one that is committed here. {CONFLICT_ADVICE}"
+        );
+        Err(self.storage.stop_in_conflict(reason))
     }
 
     /// Compares a committed configuration entry with the peer's. `config_index` is its index, and `crc` the

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::raft::entry::{Entry, EntryKind};
-use crate::raft::types::{EntryId, HardState, Index, ProcessId, Term, counter};
+use crate::raft::types::{ClusterId, EntryId, HardState, Index, ProcessId, Term, counter};
 use crate::util::histogram::Histogram;
 
 /// Identifies a snapshot and allows verifying it. Equal on all nodes that took a snapshot at the same entry.
@@ -68,6 +68,16 @@ pub enum ErasureStage {
     Working,
 }
 
+/// Since when a node has had the same rights in its keva.toml.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct FileRights {
+    /// The SHA-256 of those rights and their tokens.
+    pub digest: [u8; 32],
+    pub cluster: ClusterId,
+    pub since: Index,
+}
+
 /// The callback that a background thread calls when it has finished a job.
 pub type Wake = Arc<dyn Fn() + Send + Sync>;
 
@@ -123,6 +133,13 @@ pub trait Storage {
     /// removed.
     fn start_over(&mut self, reason: String) -> StorageError {
         StorageError::StartOver(reason)
+    }
+
+    /// Records durably that this node has committed entries which the leader lacks, so that no later start lets the
+    /// leader replace them. Returns the error that ends this process, with `reason` as its text.
+    #[doc(hidden)]
+    fn stop_in_conflict(&mut self, reason: String) -> StorageError {
+        StorageError::Refused(reason)
     }
 
     /// The entry before the first one in the log, or `0@0` if the log was never compacted.
@@ -321,6 +338,21 @@ pub trait NodeStorage: Storage {
     fn set_removed(&mut self, _is_removed: bool) -> Result<()> {
         Ok(())
     }
+
+    /// Hints that the committed entry at `index` has changed keys. After a power cut, the next start then most likely
+    /// knows that it is committed.
+    #[doc(hidden)]
+    fn hint_committed(&mut self, _index: Index) {}
+
+    /// What the directly preceding process has passed to [`NodeStorage::hint_rights`], unless that was lost.
+    #[doc(hidden)]
+    fn previous_rights(&self) -> Option<FileRights> {
+        None
+    }
+
+    /// See [`NodeStorage::previous_rights`].
+    #[doc(hidden)]
+    fn hint_rights(&mut self, _rights: FileRights) {}
 
     /// The disk space used by the log entries after `covered`, in bytes.
     fn log_bytes_after(&self, covered: Index) -> u64;

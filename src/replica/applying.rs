@@ -93,7 +93,7 @@ impl<S: NodeStorage> Replica<S> {
                 self.look_ahead = None;
             }
         }
-        self.note_caught_up();
+
         self.leadership.advance_to(self.raft.commit_index(), self.store.applied_index());
         Ok(())
     }
@@ -198,6 +198,7 @@ impl<S: NodeStorage> Replica<S> {
         }
         self.after_command(now, entry.term());
         if has_forgotten {
+            self.changed_at = index;
             self.on_forgotten()?;
         }
 
@@ -218,6 +219,9 @@ impl<S: NodeStorage> Replica<S> {
         }
 
         let index = self.store.applied_index();
+        if self.store.changed() > 0 {
+            self.changed_at = index;
+        }
         if let Some(changes) = self.store.take_changes() {
             self.history.push(changes);
         }

@@ -1,12 +1,15 @@
 //! Since when a client may read keys. A watch must not replay a value that was gone before then.
 //!
-//! This need not be stored. The changes for watches begin after the snapshot that the node has loaded, so the node
-//! has applied every change of a token that lies among them.
+//! For stored tokens, this need not be stored. The changes for watches begin after the snapshot that the node has
+//! loaded, so the node has applied every change of a token that lies among them.
+//!
+//! Rights from keva.toml are as new as the process, unless the one directly before it had the same. Any process in
+//! between may have had others, and a watch would then reveal the values of that time.
 
 use std::collections::BTreeMap;
 
 use crate::kv::tokens::{StoredToken, Tokens};
-use crate::raft::storage::NodeStorage;
+use crate::raft::storage::{FileRights, NodeStorage};
 use crate::raft::types::Index;
 use crate::replica::replica::Replica;
 
@@ -16,8 +19,10 @@ pub(super) struct ReadRights {
     /// For the stored tokens that this process has seen change: each prefix, with the entry from which on the
     /// token could read it without a break.
     stored: BTreeMap<String, Vec<(String, Index)>>,
-    /// The applied index when this process had first caught up. Rights from keva.toml may be as new as that.
+    /// The applied index when the first process with today's keva.toml had caught up.
     caught_up_at: Option<Index>,
+    /// See [`FileRights::digest`]. `None`: the file gives no rights.
+    digest: Option<[u8; 32]>,
 }
 
 impl ReadRights {
@@ -45,14 +50,35 @@ impl ReadRights {
 }
 
 impl<S: NodeStorage> Replica<S> {
+    /// Names the rights from keva.toml. Call it before the first turn.
+    pub(crate) fn set_file_rights(&mut self, digest: [u8; 32]) {
+        self.read_rights.digest = Some(digest);
+        if let Some(previous) = self.raft.storage().previous_rights()
+            && self.file_rights(previous.since) == Some(previous)
+        {
+            self.set_caught_up(previous.since);
+        }
+    }
+
+    fn file_rights(&self, since: Index) -> Option<FileRights> {
+        Some(FileRights { digest: self.read_rights.digest?, cluster: self.membership()?.cluster, since })
+    }
+
+    fn set_caught_up(&mut self, index: Index) {
+        self.read_rights.caught_up_at = Some(index);
+        if let Some(rights) = self.file_rights(index) {
+            self.raft.storage_mut().hint_rights(rights);
+        }
+    }
+
     /// Notes when this process has first applied an entry of the present leader, and all that is committed.
     pub(super) fn note_caught_up(&mut self) {
         if self.read_rights.caught_up_at.is_some() || self.raft.leader().is_none() || self.is_catching_up() {
             return;
         }
         let applied = self.store.applied_index();
-        if self.raft.storage().term(applied) == Some(self.raft.term()) {
-            self.read_rights.caught_up_at = Some(applied);
+        if self.raft.storage().term(applied) == Some(self.raft.term()) && self.membership().is_some() {
+            self.set_caught_up(applied);
         }
     }
 

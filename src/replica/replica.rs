@@ -10,7 +10,7 @@ use crate::limits::memory::Shares;
 use crate::raft::message::{Envelope, Message, Trouble};
 use crate::raft::raft::{Config, Raft};
 use crate::raft::storage::{NodeStorage, StorageError};
-use crate::raft::types::{NodeId, Term};
+use crate::raft::types::{Index, NodeId, Term};
 use crate::replica::clock::Clock;
 use crate::replica::cluster::bootstrap::{Bootstrap, BootstrapConfig, check_cluster, has_begun_to_join};
 use crate::replica::cluster::membership::MembershipState;
@@ -63,6 +63,8 @@ pub struct Replica<S: NodeStorage> {
     pub(super) raft: Raft<S>,
     /// The state machine. Its applied index never decreases, and never exceeds Raft's commit index.
     pub(super) store: Store,
+    /// The last applied entry that has changed keys. Renewals and ticks do not count.
+    pub(super) changed_at: Index,
     /// The leader's snapshot while it is being loaded. No entry is applied until this snapshot has replaced
     /// `store`.
     pub(super) restoring: Option<Restoring>,
@@ -195,6 +197,7 @@ impl<S: NodeStorage> Replica<S> {
             stopping: false,
             transferred_in: None,
             store,
+            changed_at: Index(0),
             restoring: None,
             raft,
         };
@@ -413,6 +416,7 @@ impl<S: NodeStorage> Replica<S> {
 
         self.apply_committed(now)?;
         self.record_membership()?;
+        self.note_caught_up();
         self.maybe_start_leading(now);
 
         self.decide_renewals(now);

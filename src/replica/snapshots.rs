@@ -220,6 +220,10 @@ impl<S: NodeStorage> Replica<S> {
             failure.rounds += 1;
         }
 
+        // A hint beyond the durable log would be useless, and replace a useful one.
+        let committed = self.changed_at.min(self.raft.synced_index());
+        self.raft.storage_mut().hint_committed(committed);
+
         let is_caught_up = match self.member_status() {
             MemberStatus::Voter => true,
             // It has caught up once it sees itself in a committed configuration.

@@ -135,7 +135,10 @@ impl<S: NodeStorage> Node<S> {
         members.extend(others);
         let tracker = StatusTracker::new(members);
 
-        let replica = Replica::new(setup.replica_config(), setup.storage, now)?;
+        let mut replica = Replica::new(setup.replica_config(), setup.storage, now)?;
+        if let Some(digest) = setup.config.access.rights_digest() {
+            replica.set_file_rights(digest);
+        }
         context.set_names(&setup.node.identity, None);
         log_recovery(&replica.status());
 

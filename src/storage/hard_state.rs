@@ -19,6 +19,7 @@
 //! | `durable seq`, `durable index` | the segment and index up to which the log was durable at the time |
 //! | `sole voter` | 1 if no other node is certain to have what this node may lose |
 //! | `setting aside` | not 0 while the files are being [set aside](crate::storage::set_aside), or must be |
+//! | `removed` | the [`Exclusion`], or 0; older releases take every other number for a removal |
 //! | `processes` | the random IDs of the last processes that ran here, indexed by incarnation |
 //!
 //! With `processes`, a node can detect that others have met a process that never ran on this directory.
@@ -54,6 +55,15 @@ pub(crate) struct DurableMark {
     pub(crate) index: Index,
 }
 
+/// Why no node may start on a working directory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Exclusion {
+    /// The cluster has removed this node, or continued without this data.
+    Removed = 1,
+    /// It has committed entries that a leader lacked.
+    Conflict = 2,
+}
+
 /// One copy of the hard state, with the storage's own persistent state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Slot {
@@ -71,8 +81,7 @@ pub(crate) struct Slot {
     pub(crate) clean: bool,
     /// No other node votes.
     pub(crate) is_sole_voter: bool,
-    /// The cluster has removed this node, or continued without this data.
-    pub(crate) is_removed: bool,
+    pub(crate) exclusion: Option<Exclusion>,
     /// The number in the names of the files that are being set aside. 0 when none are.
     pub(crate) setting_aside: u64,
     /// The random IDs of the last processes, at incarnation modulo [`PROCESSES`]. 0: unknown.
@@ -112,7 +121,7 @@ impl Slot {
             durable: DurableMark::default(),
             clean: false,
             is_sole_voter: false,
-            is_removed: false,
+            exclusion: None,
             setting_aside: 0,
             processes: [0; PROCESSES],
         }
@@ -142,6 +151,11 @@ impl Slot {
         is_unknown || recorded == process_id.process
     }
 
+    /// Whether the directory may have committed entries that no other node has.
+    pub(crate) fn may_be_only_copy(&self) -> bool {
+        self.is_sole_voter || self.exclusion == Some(Exclusion::Conflict)
+    }
+
     fn encode(&self) -> [u8; SLOT_BYTES] {
         let vote = self.state.vote.map_or(0, |node| node.0);
 
@@ -156,7 +170,7 @@ impl Slot {
         put(&mut block, 104, &u64::from(self.clean).to_le_bytes());
         put(&mut block, 112, &u64::from(self.is_sole_voter).to_le_bytes());
         put(&mut block, 120, &self.setting_aside.to_le_bytes());
-        put(&mut block, 128, &u64::from(self.is_removed).to_le_bytes());
+        put(&mut block, 128, &self.exclusion.map_or(0, |exclusion| exclusion as u64).to_le_bytes());
         for (position, process) in self.processes.iter().enumerate() {
             put(&mut block, 136 + 8 * position, &process.to_le_bytes());
         }
@@ -189,6 +203,11 @@ impl Slot {
             node => Some(NodeId(node)),
         };
 
+        let exclusion = match u64_at(block, 128) {
+            0 => None,
+            2 => Some(Exclusion::Conflict),
+            _ => Some(Exclusion::Removed),
+        };
         // The field `sole voter` had another meaning in the previous format.
         let is_current_format = version_of(block) == FORMAT_VERSION;
         let is_sole_voter = is_current_format && u64_at(block, 112) != 0;
@@ -202,7 +221,7 @@ impl Slot {
             clean: u64_at(block, 104) != 0,
             is_sole_voter,
             setting_aside: u64_at(block, 120),
-            is_removed: u64_at(block, 128) != 0,
+            exclusion,
             processes: std::array::from_fn(|position| u64_at(block, 136 + 8 * position)),
         }))
     }

@@ -3,6 +3,7 @@
 //! ```text
 //!  log_storage/  LogStorage        owns the parts below; `open` builds it from the files
 //!  hard_state    ├─ HardStateFile  term, vote, start counter: two copies in one file
+//!  hints         ├─ Hints          what the next start would like to know; never synced
 //!  log/          ├─ Log
 //!                │  ├─ Segment     a preallocated file of records: entries with a chained checksum
 //!                │  └─ SpareFiles  preallocated files for future segments
@@ -26,6 +27,7 @@
 //! | `LOCK` | locked by the running process; holds its PID |
 //! | `keva.id` | the node's name, as text |
 //! | `hard-state` | the node ID and the hard state, twice |
+//! | `keva.hints` | the last committed change, and the age of the rights; it may be lost |
 //! | `seg-<number>.log` | segments of the log |
 //! | `snap-<index>-<term>.snap` | the newest snapshot: the state up to that entry |
 //! | `snapshot.tmp`, `snapshot-2.tmp` | the next snapshot, or the file reserved for it |
@@ -73,6 +75,7 @@ mod cases;
 mod data_dir;
 pub(crate) mod disk;
 mod hard_state;
+mod hints;
 mod identity;
 pub(crate) mod log;
 mod log_storage;

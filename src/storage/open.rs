@@ -8,6 +8,7 @@ use crate::storage::disk::directory::{Directory, damaged};
 use crate::storage::disk::stamp::{RESTORE_ADVICE, with_advice};
 use crate::storage::disk::write_behind::{OpenFile, WriteBehind};
 use crate::storage::hard_state::{HARD_STATE_NAME, HARD_STATE_TEMPORARY, HardStateFile, Slot};
+use crate::storage::hints::HINTS_NAME;
 use crate::storage::identity::{
     IDENTITY_NAME, IDENTITY_TEMPORARY, check_identity, create_identity, read_identity,
 };
@@ -28,7 +29,7 @@ const TEMPORARIES: [&str; 3] = [IDENTITY_TEMPORARY, HARD_STATE_TEMPORARY, "segme
 
 /// Whether a node may have created a file with this name.
 pub(crate) fn is_known_name(name: &str) -> bool {
-    [IDENTITY_NAME, HARD_STATE_NAME, ERASURE_MARK].contains(&name)
+    [IDENTITY_NAME, HARD_STATE_NAME, HINTS_NAME, ERASURE_MARK].contains(&name)
         || SNAPSHOT_TEMPORARIES.contains(&name)
         || is_temporary(name)
         || parse_segment_name(name).is_some()
@@ -115,7 +116,7 @@ impl<D: Directory> LogStorage<D> {
             Some(damage) => Err(damage),
             None => start.recover(&mut maker, &slot),
         };
-        let may_start_over = may_set_aside && !slot.is_sole_voter;
+        let may_start_over = may_set_aside && !slot.may_be_only_copy();
         if may_start_over
             && let Err(damage @ StorageError::Damaged { .. }) = &recovered
             && let Some(file) = &mut hard_state_file

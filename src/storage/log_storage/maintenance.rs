@@ -2,9 +2,10 @@
 
 use super::LogStorage;
 use crate::limits::SCRUB_BYTES_PER_SECOND;
-use crate::raft::storage::{ErasureStage, NodeStorage, StorageError, StorageUse, Wake};
+use crate::raft::storage::{ErasureStage, FileRights, NodeStorage, StorageError, StorageUse, Wake};
 use crate::raft::types::{Index, ProcessId};
 use crate::storage::disk::directory::Directory;
+use crate::storage::hard_state::Exclusion;
 
 impl<D: Directory> NodeStorage for LogStorage<D> {
     fn start_helper(&mut self, wake: Wake) -> Result<(), StorageError> {
@@ -28,11 +29,23 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
     }
 
     fn is_removed(&self) -> bool {
-        self.hard_state_file.slot.is_removed
+        self.hard_state_file.slot.exclusion.is_some()
     }
 
     fn set_removed(&mut self, is_removed: bool) -> Result<(), StorageError> {
-        self.change_slot(|slot| slot.is_removed = is_removed)
+        self.change_slot(|slot| slot.exclusion = if is_removed { Some(Exclusion::Removed) } else { None })
+    }
+
+    fn hint_committed(&mut self, index: Index) {
+        self.hints.changed_at = index;
+    }
+
+    fn previous_rights(&self) -> Option<FileRights> {
+        self.hints.previous_rights
+    }
+
+    fn hint_rights(&mut self, rights: FileRights) {
+        self.hints.rights = Some(rights);
     }
 
     fn log_bytes_after(&self, covered: Index) -> u64 {
@@ -58,6 +71,7 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
         self.try_write(|storage| {
             storage.log.spare.maintain()?;
             storage.maintain_erasure()?;
+            storage.hints.maintain(&storage.log, &storage.hard_state_file.slot)?;
 
             for segment in &storage.log.segments {
                 segment.file.release();

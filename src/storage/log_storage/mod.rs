@@ -14,7 +14,8 @@ use crate::raft::types::{EntryId, HardState, Index, NodeId, ProcessId, Term};
 use crate::storage::disk::directory::{Directory, damaged};
 use crate::storage::disk::stamp::{HARD_STATE_ADVICE, RESTART_ADVICE, RESTORE_ADVICE, with_advice};
 use crate::storage::disk::write_behind::WriteBehind;
-use crate::storage::hard_state::{HARD_STATE_NAME, HardStateFile, Slot};
+use crate::storage::hard_state::{Exclusion, HARD_STATE_NAME, HardStateFile, Slot};
+use crate::storage::hints::Hints;
 use crate::storage::log::Log;
 use crate::storage::log_storage::erasure::Erasure;
 use crate::storage::scrub::Scrub;
@@ -58,6 +59,7 @@ pub struct LogStorage<D: Directory> {
     hard_state: HardState,
     /// `hard_state` is newer than what was written to the file.
     hard_state_dirty: bool,
+    hints: Hints<D>,
     /// The periodic check of the stored files for damage.
     scrub: Scrub,
     /// The removal of forgotten values from the files.
@@ -104,7 +106,9 @@ impl<D: Directory> LogStorage<D> {
         }
 
         let names = log.spare.directory.list()?;
-        let started = slot.started(process_id);
+        let hints = Hints::open(&log, &slot);
+        let mut started = slot.started(process_id);
+        started.state.commit_index = slot.state.commit_index.max(hints.commit.index);
         let slot = Slot { durable: log.durable_mark(), clean: false, setting_aside: 0, ..started };
         let hard_state_file = match opened {
             Some(mut file) => {
@@ -123,6 +127,7 @@ impl<D: Directory> LogStorage<D> {
             hard_state_file,
             hard_state: slot.state,
             hard_state_dirty: false,
+            hints,
             scrub: Scrub::start(),
             erasure: Erasure::new(&names),
             set_aside: set_aside_names(&names),
@@ -154,6 +159,11 @@ impl<D: Directory> LogStorage<D> {
         !self.set_aside.is_empty()
     }
 
+    /// See [`Storage::stop_in_conflict`].
+    pub(crate) fn is_in_conflict(&self) -> bool {
+        self.hard_state_file.slot.exclusion == Some(Exclusion::Conflict)
+    }
+
     /// Stops cleanly: makes everything durable and records that. The next start then knows that every entry
     /// was durable.
     ///
@@ -163,6 +173,7 @@ impl<D: Directory> LogStorage<D> {
         self.try_write(|storage| {
             storage.write_hard_state()?;
             storage.log.sync()?;
+            storage.hints.write_new_rights(&storage.log, &storage.hard_state_file.slot)?;
             storage.replace_slot(true)?;
             storage.hard_state_file.sync_copy()?;
             storage.settle()
@@ -281,7 +292,7 @@ impl<D: Directory> Storage for LogStorage<D> {
     fn start_over(&mut self, reason: String) -> StorageError {
         if self.is_sole_voter() {
             // Without the record, the next start would serve clients again.
-            if let Err(error) = self.change_slot(|slot| slot.is_removed = true) {
+            if let Err(error) = self.change_slot(|slot| slot.exclusion = Some(Exclusion::Removed)) {
                 return error;
             }
             return StorageError::Refused(format!(
@@ -296,6 +307,16 @@ impl<D: Directory> Storage for LogStorage<D> {
             Ok(()) => StorageError::StartOver(format!(
                 "{reason}. This directory is set aside, and the node gets all data from the other nodes"
             )),
+            Err(error) => error,
+        }
+    }
+
+    fn stop_in_conflict(&mut self, reason: String) -> StorageError {
+        // The operator saves the whole log, so none of it may stay in memory.
+        let recorded =
+            self.sync().and_then(|()| self.change_slot(|slot| slot.exclusion = Some(Exclusion::Conflict)));
+        match recorded {
+            Ok(()) => StorageError::Refused(reason),
             Err(error) => error,
         }
     }

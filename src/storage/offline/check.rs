@@ -98,7 +98,7 @@ pub fn check_files<D: Directory>(directory: D, verbose: bool) -> Result<CheckRep
     };
     report.facts.push(format!("{IDENTITY_NAME}: node \"{identity}\""));
 
-    let mut check = Check { directory, names, owner: NodeId(0), is_sole_voter: false, verbose, report };
+    let mut check = Check { directory, names, owner: NodeId(0), may_be_only_copy: false, verbose, report };
     let can_check_files = check.hard_state();
     if !can_check_files {
         check.report.outcome =
@@ -108,11 +108,11 @@ pub fn check_files<D: Directory>(directory: D, verbose: bool) -> Result<CheckRep
     check.snapshots();
     check.segments();
 
-    let Check { names, is_sole_voter, mut report, .. } = check;
+    let Check { names, may_be_only_copy, mut report, .. } = check;
     for name in names.iter().filter(|name| parse_set_aside_name(name).is_some()) {
         report.facts.push(format!("{name}: set aside because of damage; removed once the node votes again"));
     }
-    try_start(dry_run, is_sole_voter, &mut report)?;
+    try_start(dry_run, may_be_only_copy, &mut report)?;
     Ok(report)
 }
 
@@ -136,7 +136,7 @@ struct Check<D: Directory> {
     directory: WriteBehind<D>,
     names: Vec<String>,
     owner: NodeId,
-    is_sole_voter: bool,
+    may_be_only_copy: bool,
     /// The report lists every record.
     verbose: bool,
     report: CheckReport,
@@ -167,7 +167,7 @@ impl<D: Directory> Check<D> {
         };
 
         self.owner = slot.owner;
-        self.is_sole_voter = slot.is_sole_voter;
+        self.may_be_only_copy = slot.may_be_only_copy();
         self.report.facts.push(format!("{HARD_STATE_NAME}: {}", describe_slot(&slot)));
         if let Some(position) = damaged {
             let copy = if position == 0 { "first" } else { "second" };
@@ -307,13 +307,15 @@ fn describe_segment<D: Directory>(segment: &Segment<D>, leftover_bytes: usize) -
 /// Starts the storage as a dry run, and adds the result to the report.
 fn try_start<D: Directory>(
     dry_run: DryRun<D>,
-    is_sole_voter: bool,
+    may_be_only_copy: bool,
     report: &mut CheckReport,
 ) -> Result<(), StorageError> {
     match LogStorage::open_without_repair(dry_run, Rng::new(0)) {
         Ok((storage, recovery)) => {
             describe_log(&storage, &recovery, report);
-            let outcome = if storage.is_removed() {
+            let outcome = if storage.is_in_conflict() {
+                "no node starts on it: it has committed writes that the leader lacked; see keva help disks"
+            } else if storage.is_removed() {
                 "no node starts on it: the cluster has removed this node, or continued without this data"
             } else if report.is_sound() {
                 "a node can be started on it"
@@ -325,7 +327,7 @@ fn try_start<D: Directory>(
         Err(error) => {
             let is_log_damaged =
                 matches!(&error, StorageError::Damaged { file, .. } if !file.ends_with(HARD_STATE_NAME));
-            let outcome = if is_log_damaged && !is_sole_voter {
+            let outcome = if is_log_damaged && !may_be_only_copy {
                 "a start sets log and snapshots aside and gets the data from the other nodes"
             } else {
                 "a node refuses to start on it"

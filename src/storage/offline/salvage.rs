@@ -19,7 +19,7 @@ use crate::storage::disk::directory::{Directory, damaged};
 use crate::storage::disk::dry_run::DryRun;
 use crate::storage::disk::stamp::owner_of;
 use crate::storage::disk::write_behind::WriteBehind;
-use crate::storage::hard_state::{DurableMark, FoundSlots, HARD_STATE_NAME, Slot};
+use crate::storage::hard_state::{DurableMark, Exclusion, FoundSlots, HARD_STATE_NAME, Slot};
 use crate::storage::identity::{IDENTITY_NAME, render};
 use crate::storage::log::record::Salt;
 use crate::storage::log::segment::{SEGMENT_HEADER_BYTES, SegmentHeader, parse_segment_name, segment_name};
@@ -255,7 +255,7 @@ fn outdated(slot: &Slot, names: &[String]) -> Option<String> {
     if slot.setting_aside != 0 {
         return Some(String::from("the node has found that this data is damaged or out of date"));
     }
-    if slot.is_removed {
+    if slot.exclusion == Some(Exclusion::Removed) {
         return Some(String::from("the cluster has removed this node, or continued without this data"));
     }
     None

@@ -1,0 +1,132 @@
+//! `keva.hints`: what the next start would like to know, but what is not worth a sync.
+//!
+//! ```text
+//!  0                  48             56            64        72        80      88       120
+//!  | stamp (KEVAHINT) | commit index | commit term | process | cluster | since | digest |
+//! ```
+//!
+//! Without the commit, a node that is alone after a power cut would serve the keys of its last election. The other
+//! fields are the [`FileRights`] of one process, or zeros. The file is overwritten in place and never synced, so it
+//! may be old, torn or missing. An old hint is still true, and the other two mean nothing.
+
+use crate::raft::storage::{FileRights, StorageError};
+use crate::raft::types::{ClusterId, EntryId, Index, Term};
+use crate::storage::disk::directory::Directory;
+use crate::storage::disk::stamp::{put, read_header, stamp};
+use crate::storage::disk::write_behind::OpenFile;
+use crate::storage::hard_state::Slot;
+use crate::storage::log::Log;
+use crate::util::bytes::u64_at;
+
+/// Older releases tolerate every name that begins with `keva`.
+pub(crate) const HINTS_NAME: &str = "keva.hints";
+
+const MAGIC: [u8; 8] = *b"KEVAHINT";
+const FILE_BYTES: usize = 120;
+/// Rounds of maintenance from one write to the next, at least. They are a second apart.
+const PAUSE_ROUNDS: u32 = 5;
+
+/// The file, and what it is to say.
+#[derive(Debug)]
+pub(crate) struct Hints<D: Directory> {
+    file: Option<OpenFile<D>>,
+    /// The committed entry that the file names.
+    pub(crate) commit: EntryId,
+    /// The last committed entry that has changed keys.
+    pub(crate) changed_at: Index,
+    /// What the directly preceding process has stored.
+    pub(crate) previous_rights: Option<FileRights>,
+    pub(crate) rights: Option<FileRights>,
+    written_rights: Option<FileRights>,
+    /// Rounds until the next write may follow.
+    pause: u32,
+}
+
+impl<D: Directory> Hints<D> {
+    /// Reads the file. `slot` is from before this start.
+    pub(crate) fn open(log: &Log<D>, slot: &Slot) -> Hints<D> {
+        let file = log.spare.background.try_open(HINTS_NAME).ok().filter(|file| file.size() == FILE_BYTES);
+        let mut commit = EntryId::default();
+        let mut previous_rights = None;
+        if let Some(file) = &file
+            && let Ok(Some(block)) = read_header(file, FILE_BYTES, MAGIC, slot.owner)
+        {
+            let hinted = EntryId::new(Term(u64_at(block, 56)), Index(u64_at(block, 48)));
+            if log.has(hinted) {
+                commit = hinted;
+            }
+            if u64_at(block, 64) == slot.process_id().process {
+                previous_rights = Some(FileRights {
+                    cluster: ClusterId(u64_at(block, 72)),
+                    since: Index(u64_at(block, 80)),
+                    digest: block[88..].try_into().expect("the digest ends the block"),
+                });
+            }
+        }
+        Hints {
+            file,
+            commit,
+            changed_at: Index(0),
+            previous_rights,
+            rights: None,
+            written_rights: None,
+            pause: 0,
+        }
+    }
+
+    /// Queues a write if there is news, and the pause is over. Call it in each round of maintenance.
+    pub(crate) fn maintain(&mut self, log: &Log<D>, slot: &Slot) -> Result<(), StorageError> {
+        self.pause = self.pause.saturating_sub(1);
+        // An only voter commits its whole log by itself.
+        let is_known =
+            slot.is_sole_voter || self.changed_at <= self.commit.index.max(slot.state.commit_index);
+        if self.pause == 0
+            && !is_known
+            && let Some(term) = log.term(self.changed_at)
+        {
+            return self.write(EntryId::new(term, self.changed_at), log, slot);
+        }
+        self.write_new_rights(log, slot)
+    }
+
+    /// Queues a write if the file lacks the rights. That happens once in a process.
+    pub(crate) fn write_new_rights(&mut self, log: &Log<D>, slot: &Slot) -> Result<(), StorageError> {
+        if self.rights == self.written_rights {
+            return Ok(());
+        }
+        self.write(self.commit, log, slot)
+    }
+
+    fn write(&mut self, commit: EntryId, log: &Log<D>, slot: &Slot) -> Result<(), StorageError> {
+        let block = encode(commit, self.rights, slot);
+        let file = match &mut self.file {
+            Some(file) => file,
+            None => match log.spare.background.create(HINTS_NAME, FILE_BYTES) {
+                Ok(file) => self.file.insert(file),
+                Err(error) => {
+                    // A hint is no reason to stop. The next round tries again.
+                    log::debug!("{error}");
+                    return Ok(());
+                }
+            },
+        };
+        self.commit = commit;
+        self.written_rights = self.rights;
+        self.pause = PAUSE_ROUNDS;
+        file.write_at(0, &block)
+    }
+}
+
+fn encode(commit: EntryId, rights: Option<FileRights>, slot: &Slot) -> [u8; FILE_BYTES] {
+    let mut block = [0; FILE_BYTES];
+    put(&mut block, 48, &commit.index.0.to_le_bytes());
+    put(&mut block, 56, &commit.term.0.to_le_bytes());
+    if let Some(rights) = rights {
+        put(&mut block, 64, &slot.process_id().process.to_le_bytes());
+        put(&mut block, 72, &rights.cluster.0.to_le_bytes());
+        put(&mut block, 80, &rights.since.0.to_le_bytes());
+        put(&mut block, 88, &rights.digest);
+    }
+    stamp(&mut block, MAGIC, slot.owner);
+    block
+}
