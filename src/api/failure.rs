@@ -29,9 +29,9 @@ pub(crate) fn not_applied(reason: NotApplied) -> Problem {
             unavailable("stopping", "this node is stopping; send the request to another node")
         }
         NotApplied::DiskFull => {
-            let detail = "the disk of this node or of the leader is full, so nothing was written: make space \
-                          on that disk, or delete keys; reads, deletions and values that do not grow still \
-                          work";
+            let detail = "the disk of this node, of the leader or of a majority is full, or its files were deleted, so \
+                          nothing was written: make space on that disk (keva status names it), or delete keys; \
+                          reads, deletions and values that do not grow still work";
             Problem::new(Status::INSUFFICIENT_STORAGE, DISK_FULL, detail)
         }
         NotApplied::OutOfMemory => {

@@ -37,6 +37,14 @@ impl Peers {
         self.replace_links(now, |peer| !peer.is_wanted() || has_just_joined);
     }
 
+    /// Greets all peers again, to tell them that this node has lost its files.
+    pub(crate) fn announce_lost_files(&mut self, now: Millis) {
+        if !self.has_lost_files {
+            self.has_lost_files = true;
+            self.replace_links(now, |_| true);
+        }
+    }
+
     /// Sets the members of this node's cluster. Closes the links with former members and with nodes of other
     /// clusters, including nodes that were accepted earlier.
     pub fn set_members(&mut self, now: Millis, members: &[Member]) {

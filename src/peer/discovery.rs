@@ -136,7 +136,7 @@ impl Peers {
             Outgoing::Link(_) => None,
         });
         let timeouts = self.links.iter().filter_map(|(_, link)| link.deadline()).map(|(at, _)| at);
-        dials.chain(timeouts).min()
+        dials.chain(timeouts).chain(self.probes.iter().map(|probe| probe.until)).min()
     }
 
     /// Removes unwanted peers, adds contacts, closes links that did not come up in time, and dials the peers
@@ -150,6 +150,7 @@ impl Peers {
         if self.peers.is_empty() && !has_joined(self.identity.membership) {
             self.add_contacts(now);
         }
+        self.expire_probes(now);
         self.expire_related_nodes(now);
         self.expire_foreign_calls(now);
         self.search_for_unmatched(now);
@@ -353,7 +354,8 @@ impl Peers {
     /// If the link was stable or timed out, the peer or the network has failed. A series of brief links has
     /// another cause: two processes that run with this node's identity keep replacing each other's link.
     pub(super) fn outgoing_closed(&mut self, now: Millis, id: NodeId, was_stable: bool, error: LinkError) {
-        let Peer { name, attempts, membership, .. } = self.peer_mut(id);
+        let Peer { name, attempts, membership, link_lost_at, .. } = self.peer_mut(id);
+        *link_lost_at = Some(now);
         let is_silent = matches!(error, LinkError::Silent);
         if is_silent {
             attempts.silences.add(now);

@@ -30,7 +30,9 @@ impl Peers {
     }
 
     /// The recent callers that are not among the configured nodes, each with the reason for its refusal.
-    pub(super) fn foreign_callers(&self) -> Vec<(&str, Option<&str>)> {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn foreign_callers(&self) -> Vec<(&str, Option<&str>)> {
         let mut callers = Vec::new();
         for (name, call) in &self.foreign_calls {
             let is_connected = self.peers.iter().any(|peer| peer.name == *name && self.is_up(peer));

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::{COUNTER_MAX, GREETING_BYTES_MAX, GREETING_TEXT_BYTES_MAX};
 use crate::raft::members::{Member, Membership};
-use crate::raft::types::NodeId;
+use crate::raft::types::{NodeId, ProcessId};
 use crate::replica::bootstrap::PeerInfo;
 use crate::replica::join_list::ListClaim;
 use crate::secrets::Keyring;
@@ -76,6 +76,29 @@ impl Hello {
             has_lost_data: self.has_lost_data,
         }
     }
+}
+
+/// The fields that a hello or welcome has beyond those of [`Hello`], which is released and cannot grow.
+#[derive(Clone, Copy, Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Additions {
+    /// The sender stops if `living` shows that it is a copy: see `succession.rs`.
+    pub(super) yields: bool,
+    /// This welcome is a refusal, because another process with the receiver's ID still answers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) living: Option<ProcessId>,
+    /// The sender's files were deleted while it ran.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) lost_files: bool,
+}
+
+/// The body of a hello or welcome.
+#[derive(Serialize)]
+struct Body<'a> {
+    #[serde(flatten)]
+    hello: &'a Hello,
+    #[serde(flatten)]
+    additions: Option<Additions>,
 }
 
 /// One greeting.
@@ -266,9 +289,13 @@ pub(super) fn went_on_without(node: &str) -> String {
 impl Greeting {
     /// Appends the greeting's bytes to `out`. A refusal's reason is cut to [`GREETING_TEXT_BYTES_MAX`].
     pub fn encode(&self, out: &mut Vec<u8>) {
+        self.encode_with(None, out);
+    }
+
+    pub(super) fn encode_with(&self, additions: Option<Additions>, out: &mut Vec<u8>) {
         let (kind, body) = match self {
-            Greeting::Hello(hello) => (KIND_HELLO, encode_hello(hello)),
-            Greeting::Welcome(hello) => (KIND_WELCOME, encode_hello(hello)),
+            Greeting::Hello(hello) => (KIND_HELLO, encode_hello(hello, additions)),
+            Greeting::Welcome(hello) => (KIND_WELCOME, encode_hello(hello, additions)),
             Greeting::Refusal(reason) => {
                 let end = reason.floor_char_boundary(GREETING_TEXT_BYTES_MAX);
                 (KIND_REFUSAL, reason.as_bytes()[..end].to_vec())
@@ -328,6 +355,16 @@ impl Greeting {
     }
 }
 
+impl Additions {
+    /// Those in the bytes of a valid greeting.
+    pub(super) fn of(greeting: &[u8]) -> Additions {
+        if !matches!(u16_at(greeting, 6), KIND_HELLO | KIND_WELCOME) {
+            return Additions::default();
+        }
+        unpack_first(&greeting[PREFIX_BYTES..]).unwrap_or_default()
+    }
+}
+
 /// The text of a refusal is untrusted, and may be shown on a terminal.
 fn printable(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len() * char::REPLACEMENT_CHARACTER.len_utf8());
@@ -346,8 +383,8 @@ fn greeting_crc(prefix: &[u8], body: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(prefix), body)
 }
 
-fn encode_hello(hello: &Hello) -> Vec<u8> {
-    rmp_serde::to_vec_named(hello).expect("a hello can always be encoded into a Vec")
+fn encode_hello(hello: &Hello, additions: Option<Additions>) -> Vec<u8> {
+    rmp_serde::to_vec_named(&Body { hello, additions }).expect("a hello can always be encoded into a Vec")
 }
 
 fn decode_hello(body: &[u8]) -> Result<Hello, GreetingError> {

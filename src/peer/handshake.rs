@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use crate::limits::levels::REPORTS_LEVEL;
 use crate::net::slab::Key;
 use crate::peer::frame::HeaderForm;
-use crate::peer::greeting::{Greeting, GreetingError, Hello, went_on_without};
+use crate::peer::greeting::{Additions, Greeting, GreetingError, Hello, went_on_without};
 use crate::peer::link::{Direction, Link, LinkError, LinkStage};
 use crate::peer::peer::{Outgoing, Peer, PeerKind, is_contact_name};
 use crate::peer::peers::{PeerEvent, Peers};
@@ -50,19 +50,49 @@ impl Peers {
                 self.flush_link(now, key);
                 Ok(())
             }
-            (Direction::Outgoing(peer), Greeting::Answer(answer)) if !is_sealed => {
-                link.finish_seal(&answer).map_err(|_| LinkError::Seal)?;
-                self.peer_mut(peer).attempts.refused_secrets = 0;
-                self.send_greeting(key, Some(peer), Greeting::Hello);
-                self.flush_link(now, key);
-                Ok(())
+            (Direction::Outgoing(_) | Direction::Probe, Greeting::Answer(answer)) if !is_sealed => {
+                self.handle_answer(now, key, &answer)
             }
             _ if !is_sealed && !self.identity.secrets.is_empty() => Err(self.secret_mismatch(None)),
-            (Direction::Incoming, Greeting::Hello(hello)) => self.handle_hello(now, key, &hello),
-            (Direction::Outgoing(peer), Greeting::Welcome(hello)) => {
-                self.handle_welcome(now, key, peer, hello)
+            (Direction::Incoming, Greeting::Hello(hello))
+            | (Direction::Outgoing(_) | Direction::Probe, Greeting::Welcome(hello)) => {
+                self.handle_introduction(now, key, hello)
             }
             _ => Err(LinkError::Greeting(GreetingError::Malformed)),
+        }
+    }
+
+    /// The node that this node dialled has accepted its secret.
+    fn handle_answer(&mut self, now: Millis, key: Key, answer: &[u8]) -> Result<(), LinkError> {
+        let link = self.link_mut(key);
+        link.finish_seal(answer).map_err(|_| LinkError::Seal)?;
+        let mut receiver = None;
+        if let Direction::Outgoing(peer) = link.direction {
+            let attempts = &mut self.peer_mut(peer).attempts;
+            attempts.accepted_secret = std::mem::take(&mut attempts.refused_secrets);
+            receiver = Some(peer);
+        }
+        self.send_greeting(key, receiver, Greeting::Hello);
+        self.flush_link(now, key);
+        Ok(())
+    }
+
+    /// Handles the hello or welcome of a link that has passed the check of the secret.
+    pub(super) fn handle_introduction(
+        &mut self,
+        now: Millis,
+        key: Key,
+        hello: Hello,
+    ) -> Result<(), LinkError> {
+        self.check_for_rival(key, &hello)?;
+        let direction = self.link_mut(key).direction;
+        match direction {
+            Direction::Probe => self.handle_probe_welcome(now, key, &hello),
+            _ if let Some(predecessor) = self.predecessor(key, &hello) => {
+                self.hold(now, key, hello, predecessor)
+            }
+            Direction::Incoming => self.handle_hello(now, key, &hello),
+            Direction::Outgoing(peer) => self.handle_welcome(now, key, peer, hello),
         }
     }
 
@@ -98,17 +128,19 @@ impl Peers {
         ))
     }
 
-    /// Starts the handshake on a new link to `peer`: with an opening if this node has a secret, otherwise
-    /// with the hello.
+    /// Starts the handshake on a new link to `peer`.
     pub(super) fn start_handshake(&mut self, key: Key, peer: NodeId) {
         self.peer_mut(peer).outgoing = Outgoing::Link(key);
-
         let refused = self.peer_mut(peer).attempts.refused_secrets;
+        self.send_first_greeting(key, Some(peer), refused);
+    }
+
+    /// Queues an opening with the secret at this position if this node has secrets, and otherwise the hello.
+    pub(super) fn send_first_greeting(&mut self, key: Key, peer: Option<NodeId>, position: usize) {
         let secrets = &self.identity.secrets;
-        let secret = secrets.iter().nth(refused).or(secrets.iter().next());
-        match secret {
+        match secrets.iter().nth(position).or(secrets.iter().next()) {
             Some(secret) => self.links.get_mut(key).expect("the link is open").begin_seal(secret),
-            None => self.send_greeting(key, Some(peer), Greeting::Hello),
+            None => self.send_greeting(key, peer, Greeting::Hello),
         }
     }
 
@@ -123,7 +155,8 @@ impl Peers {
         };
         let remote = self.link_mut(key).remote.ip();
         let hello = self.identity.hello(to, remote);
-        greeting(hello).encode(self.link_mut(key).output.tail());
+        let additions = Additions { yields: true, living: None, lost_files: self.has_lost_files };
+        greeting(hello).encode_with(Some(additions), self.link_mut(key).output.tail());
     }
 
     fn is_own_process(&self, member: &Member) -> bool {
@@ -168,6 +201,7 @@ impl Peers {
         self.peer_mut(id).addresses.add_observed(source);
         self.refuse_if_stale(now, id, process_id)?;
         self.peer_mut(id).addresses.handle_hello(source);
+        self.link_mut(key).listener = source;
         self.accept_link(now, key, hello);
         Ok(())
     }
@@ -185,6 +219,7 @@ impl Peers {
 
         self.send_greeting(key, Some(id), Greeting::Welcome);
         self.link_mut(key).handle_greeted(now, id, process_id);
+        self.peer_mut(id).has_lost_files = self.link_mut(key).additions.lost_files;
         let peer = self.peer_mut(id);
         peer.incoming = Some(key);
         peer.version = Some(hello.version.clone());
@@ -278,6 +313,7 @@ impl Peers {
         link.handle_greeted(now, id, process_id);
         link.header_form = HeaderForm::for_level(hello.member.level_max);
         link.reads_reports = hello.member.level_max >= REPORTS_LEVEL;
+        self.peer_mut(id).has_lost_files = link.additions.lost_files;
         self.reported = None;
         self.record_connected(now, hello, remote);
         Ok(())

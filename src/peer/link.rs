@@ -10,7 +10,7 @@ use crate::net::buffer::Buffer;
 use crate::net::socket::Socket;
 use crate::net::source::Source;
 use crate::peer::frame::{FrameError, HeaderForm};
-use crate::peer::greeting::{Greeting, GreetingError};
+use crate::peer::greeting::{Additions, Greeting, GreetingError, Hello};
 use crate::peer::seal::{Seal, SealError};
 use crate::peer::send_queue::SendQueue;
 use crate::raft::message::Report;
@@ -30,6 +30,8 @@ pub const PEER_IDLE_MS_MAX: u64 = 3_600_000;
 pub(super) enum Direction {
     /// This node dialled that peer.
     Outgoing(NodeId),
+    /// This node dialled only to learn whether a process still answers: see `succession.rs`.
+    Probe,
     /// Another node, or an unknown program, dialled this node.
     Incoming,
 }
@@ -110,6 +112,12 @@ pub(super) struct Link {
     pub(super) stage: LinkStage,
     /// When the handshake times out.
     pub(super) greeting_deadline: Millis,
+    /// From the other side's hello or welcome.
+    pub(super) additions: Additions,
+    /// That greeting, while it waits for a probe.
+    pub(super) held: Option<Box<Hello>>,
+    /// Where the other side listens, as far as its greeting shows that.
+    pub(super) listener: SocketAddr,
     /// When the greetings were complete.
     up_since: Option<Millis>,
     /// Received plaintext: greetings, then frames.
@@ -151,6 +159,9 @@ impl Link {
             direction,
             stage: if is_connected { LinkStage::Greeting } else { LinkStage::Connecting },
             greeting_deadline,
+            additions: Additions::default(),
+            held: None,
+            listener: remote,
             up_since: None,
             input: Buffer::new(),
             unreported_since: None,
@@ -195,7 +206,7 @@ impl Link {
     pub(super) fn register(&mut self, source: Source, silence_ms: u64) -> io::Result<()> {
         match self.direction {
             Direction::Incoming => self.socket.register(source, PEER_SILENCE_MS_MAX),
-            Direction::Outgoing(_) => {
+            Direction::Outgoing(_) | Direction::Probe => {
                 self.socket.register(source, PEER_IDLE_MS_MAX)?;
                 self.socket.expect_reader(silence_ms)
             }

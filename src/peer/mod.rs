@@ -16,6 +16,7 @@
 //! | how messages are received and sent | `peers.rs`, `link.rs`, `send_queue.rs` |
 //! | how they are encoded | [`frame`], `short_header.rs` |
 //! | how a link starts, and which nodes are refused | [`greeting`] (format, checks), `handshake.rs` (steps) |
+//! | how a restarted node is told from a clone of a running one | `succession.rs` |
 //! | how each node learns the roles and links of the others | `reports.rs` |
 //! | what happens when `keva recover` has split a cluster | `related_clusters.rs` |
 //! | how the status learns of a second cluster that calls | `foreign_callers.rs` |
@@ -43,6 +44,7 @@ mod send_queue;
 mod shared_names;
 mod short_header;
 mod status;
+mod succession;
 
 pub use peers::{PeerEvent, Peers};
 pub use related_clusters::two_clusters;

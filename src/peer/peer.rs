@@ -71,12 +71,18 @@ pub(super) struct Peer {
     pub(super) membership: Option<Membership>,
     /// The peer's process, from its last greeting.
     pub(super) process_id: Option<ProcessId>,
+    /// The last new process whose predecessor did not answer a probe.
+    pub(super) successor: Option<ProcessId>,
+    /// From its last greeting.
+    pub(super) has_lost_files: bool,
     /// The peer's program version, from its last greeting.
     pub(super) version: Option<String>,
     /// The peer's latest incarnation according to the log or to other nodes.
     pub(super) reported_incarnation: Incarnation,
     /// When the last greeting or message arrived from the peer.
     pub(super) last_contact: Option<Millis>,
+    /// When the last link to the peer that was up has ended.
+    pub(super) link_lost_at: Option<Millis>,
 }
 
 impl Peer {
@@ -98,9 +104,12 @@ impl Peer {
             attempts: Attempts::default(),
             membership: None,
             process_id: None,
+            successor: None,
+            has_lost_files: false,
             version: None,
             reported_incarnation: member.process_id.incarnation,
             last_contact: None,
+            link_lost_at: None,
         }
     }
 
@@ -188,6 +197,8 @@ pub(super) struct Attempts {
     pub(super) failures: u32,
     /// How many of this node's secrets the peer has refused in a row.
     pub(super) refused_secrets: usize,
+    /// The position of the secret that the peer has last accepted.
+    pub(super) accepted_secret: usize,
     /// A link has come up since the peer was last reported as lost.
     pub(super) was_up: bool,
     /// How many links in a row ended soon after they came up.

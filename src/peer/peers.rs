@@ -17,9 +17,10 @@ use crate::net::source::Source;
 use crate::net::throttle::Throttle;
 use crate::peer::debug_log::summary;
 use crate::peer::frame::{decode_frame, queue_frame};
-use crate::peer::greeting::{Greeting, Identity};
+use crate::peer::greeting::{Additions, Greeting, GreetingError, Identity};
 use crate::peer::link::{Direction, Link, LinkError, LinkStage};
 use crate::peer::peer::Peer;
+use crate::peer::succession::Probe;
 use crate::raft::members::Member;
 use crate::raft::message::{Envelope, Message, Report};
 use crate::raft::types::{NodeId, ProcessId, RoleName};
@@ -103,6 +104,11 @@ pub struct Peers {
     pub(super) network: Box<dyn Network>,
     pub(super) peers: Vec<Peer>,
     pub(super) links: Slab<Link>,
+    pub(super) probes: Vec<Probe>,
+    /// The other processes with this node's ID that peers have found alive in this turn.
+    pub(crate) rivals: Vec<ProcessId>,
+    /// See [`Additions::lost_files`].
+    pub(super) has_lost_files: bool,
     /// Links whose sockets may have more to read.
     readable: VecDeque<Key>,
     /// Events for the replica, oldest first.
@@ -164,6 +170,9 @@ impl Peers {
             network,
             peers: Vec::new(),
             links: Slab::default(),
+            probes: Vec::new(),
+            rivals: Vec::new(),
+            has_lost_files: false,
             readable: VecDeque::new(),
             events: VecDeque::new(),
             is_about_to_found: false,
@@ -326,8 +335,12 @@ impl Peers {
         while let Some(link) = self.links.get_mut(key) {
             match link.stage {
                 LinkStage::Connecting => break,
+                LinkStage::Greeting if link.held.is_some() && !link.input.is_empty() => {
+                    return Err(GreetingError::Malformed.into());
+                }
                 LinkStage::Greeting => {
                     let Some((greeting, len)) = Greeting::decode(link.input.as_slice())? else { break };
+                    link.additions = Additions::of(&link.input.as_slice()[..len]);
                     link.input.consume(len);
                     self.handle_greeting(now, key, greeting)?;
                 }
@@ -450,6 +463,7 @@ impl Peers {
             (Direction::Outgoing(peer), _) => self.dial_failed(now, peer, link.remote, error),
             (Direction::Incoming, LinkStage::Up(peer, _)) => self.incoming_closed(now, key, peer, error),
             (Direction::Incoming, _) => self.refuse_unknown_sender(now, link, &error),
+            (Direction::Probe, _) => self.on_probe_closed(now, key),
         }
     }
 

@@ -58,10 +58,24 @@ impl Peers {
     }
 
     /// The name (or address) of each configured node, with the reason if it refused this node or was refused.
-    /// The nodes of other clusters that have called recently follow.
     pub fn named(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
-        let refusal = |name: &str| self.refusals.get(name).map(String::as_str);
-        let configured = self.configured.iter().map(move |other| (other.name.as_str(), refusal(&other.name)));
-        configured.chain(self.foreign_callers())
+        self.configured
+            .iter()
+            .map(|other| (other.name.as_str(), self.refusals.get(&other.name).map(String::as_str)))
+    }
+
+    /// The peers whose last greeting has said that they have lost their files.
+    pub(crate) fn without_files(&self) -> impl Iterator<Item = NodeId> {
+        self.peers.iter().filter(|peer| peer.has_lost_files).map(|peer| peer.id)
+    }
+
+    /// When the last link to the peer was lost. Its last message may be much older: followers exchange none.
+    pub(crate) fn link_lost_at(&self, id: NodeId) -> Option<Millis> {
+        self.peers.iter().find(|peer| peer.id == id)?.link_lost_at
+    }
+
+    /// Whether a node with this name, but without data, is connected.
+    pub(crate) fn has_empty_node(&self, name: &str) -> bool {
+        self.peers.iter().any(|peer| peer.name == name && peer.membership.is_none() && self.is_up(peer))
     }
 }

@@ -306,7 +306,7 @@ impl<S: Storage> Raft<S> {
         let Some(progress) = leader.progress.get_mut(&from) else { return Ok(()) };
 
         progress.last_contact = now;
-        progress.on_heartbeat_answered(now, is_full);
+        progress.on_heartbeat_answered(now, is_full || self.without_files.contains(&from));
         let answered_round = round.min(latest_round);
         progress.round_acked = progress.round_acked.max(answered_round);
 

@@ -8,6 +8,8 @@
 //! outcome of a write. It does not need space for data that was deleted in the meantime: see
 //! [`Raft::maybe_snapshot_full_peer`].
 
+use std::collections::BTreeSet;
+
 use crate::limits::VERSIONS_BYTES_ON_ONE_FULL_DISK;
 use crate::raft::raft::Raft;
 use crate::raft::storage::{Purpose, Result, Storage};
@@ -41,8 +43,29 @@ impl<S: Storage> Raft<S> {
     }
 
     /// Whether this node reports itself as full to the leader.
-    pub(super) fn is_full(&self) -> bool {
-        self.storage.is_full() || self.out_of_space.is_some()
+    pub(crate) fn is_full(&self) -> bool {
+        self.is_disk_full() || self.out_of_space.is_some()
+    }
+
+    /// Whether freeing space would help. Lost files are reported apart, because a leader drops history for a full disk.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.storage.is_full() && !self.storage.has_lost_files()
+    }
+
+    /// Whether this member has lost its files, as far as this node knows.
+    pub(crate) fn has_lost_files(&self, id: NodeId) -> bool {
+        if id == self.config.id { self.storage.has_lost_files() } else { self.without_files.contains(&id) }
+    }
+
+    /// Replaces the peers that have lost their files. The leader treats them as full.
+    pub(crate) fn set_peers_without_files(&mut self, peers: impl Iterator<Item = NodeId>) {
+        let peers: BTreeSet<NodeId> = peers.collect();
+        for id in self.without_files.difference(&peers) {
+            if let Some(progress) = self.role.progress_mut(*id) {
+                progress.is_full = None;
+            }
+        }
+        self.without_files = peers;
     }
 
     /// Reserves space for `bytes` of the leader's entries and records the result. Returns whether they fit.

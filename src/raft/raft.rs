@@ -120,6 +120,8 @@ pub struct Raft<S: Storage> {
     /// The peers whose disks were rolled back, that is, replaced by an older copy. Their messages are ignored
     /// for as long as this process runs.
     pub(super) rolled_back: BTreeSet<NodeId>,
+    /// The peers that say that their files were deleted.
+    pub(super) without_files: BTreeSet<NodeId>,
     /// What the leader last sent, if it did not fit on the disk. Always `None` on a leader.
     pub(super) out_of_space: Option<OutOfSpace>,
     pub(super) resignation: Option<Resignation>,
@@ -176,6 +178,7 @@ impl<S: Storage> Raft<S> {
             durability: Durability::new(last_index, hard_state),
             incoming: IncomingSnapshot::default(),
             rolled_back: BTreeSet::new(),
+            without_files: BTreeSet::new(),
             out_of_space: None,
             resignation: None,
             outbox: Vec::new(),

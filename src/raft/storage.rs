@@ -197,6 +197,12 @@ pub trait Storage {
     /// Whether entries with [`Purpose::Growth`] are known to be refused for lack of space.
     fn is_full(&self) -> bool;
 
+    /// Whether files were deleted while this process ran. The storage then [is full](Storage::is_full) permanently.
+    #[doc(hidden)]
+    fn has_lost_files(&self) -> bool {
+        false
+    }
+
     /// The newest complete snapshot.
     fn snapshot(&self) -> Option<SnapshotMeta>;
 
@@ -323,6 +329,12 @@ pub trait NodeStorage: Storage {
     /// the stored history does not reach back far enough to tell.
     fn may_have_had(&self, _process_id: ProcessId) -> bool {
         true
+    }
+
+    /// Whether `process_id` is on record as an earlier process on this working directory.
+    #[doc(hidden)]
+    fn has_had(&self, _process_id: ProcessId) -> bool {
+        false
     }
 
     /// Whether this node is recorded as removed from the cluster.

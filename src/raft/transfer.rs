@@ -153,7 +153,8 @@ impl<S: Storage> Raft<S> {
         {
             leader.has_refused = false;
             leader.next_transfer_at = now.after(TRANSFER_PAUSE_TIMEOUTS * timeout);
-            log::warn!("the disk is full: transferring leadership to a node that has space");
+            let cause = if self.storage.has_lost_files() { "files are lost" } else { "the disk is full" };
+            log::warn!("{cause}: transferring leadership to a node that has space");
         }
     }
 

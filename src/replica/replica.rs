@@ -312,6 +312,11 @@ impl<S: NodeStorage> Replica<S> {
         self.check_leader_change();
     }
 
+    /// See [`Raft::set_peers_without_files`].
+    pub(crate) fn set_peers_without_files(&mut self, peers: impl Iterator<Item = NodeId>) {
+        self.raft.set_peers_without_files(peers);
+    }
+
     /// Runs the timers that are due. Called after the turn's input, so that a message that has arrived
     /// prevents a timeout.
     ///

@@ -252,7 +252,11 @@ impl<S: NodeStorage> Replica<S> {
         let is_durable = store.applied_index() <= self.raft.synced_index();
         let is_state_ready = store.is_settled() && has_new_entries && is_durable;
         let must_wait = self.snapshots.must_wait(self.raft.storage().log_bytes());
-        if must_wait || self.raft.is_receiving_snapshot() || !is_state_ready {
+        if must_wait
+            || self.raft.is_receiving_snapshot()
+            || !is_state_ready
+            || self.raft.storage().has_lost_files()
+        {
             return Ok(None);
         }
 

@@ -208,7 +208,7 @@ impl<S: NodeStorage> Node<S> {
             Step::Read => {
                 // The time for all input of this turn.
                 self.now = clock();
-                self.read();
+                self.read()?;
                 Step::Input
             }
             Step::Input => {
@@ -252,8 +252,11 @@ impl<S: NodeStorage> Node<S> {
         Ok(())
     }
 
-    fn read(&mut self) {
+    fn read(&mut self) -> Result<(), StorageError> {
         self.peers.read(self.now);
+        while let Some(living) = self.peers.rivals.pop() {
+            self.replica.check_rival(living)?;
+        }
         self.renew_trust();
         self.clients.limit_memory(self.replica.connections_bytes_max());
         self.clients.read(self.now);
@@ -262,6 +265,7 @@ impl<S: NodeStorage> Node<S> {
             self.is_asked_to_stop = false;
             self.start_shutdown();
         }
+        Ok(())
     }
 
     /// Handles one input. Returns whether there was one.
@@ -271,7 +275,10 @@ impl<S: NodeStorage> Node<S> {
             Some(PeerEvent::Connected { peer, process_id }) => {
                 self.replica.handle_peer_connected(self.now, peer, process_id);
             }
-            Some(PeerEvent::Greeted(other)) => self.replica.handle_peer_info(self.now, *other)?,
+            Some(PeerEvent::Greeted(other)) => {
+                self.replica.set_peers_without_files(self.peers.without_files());
+                self.replica.handle_peer_info(self.now, *other)?;
+            }
             Some(PeerEvent::FoundSelf(claim)) => self.replica.handle_own_claim(self.now, claim)?,
             Some(PeerEvent::OtherVersion { name }) => self.replica.handle_other_version(&name),
             Some(PeerEvent::Separated { peer }) => self.replica.handle_separation(self.now, peer)?,
@@ -332,7 +339,10 @@ impl<S: NodeStorage> Node<S> {
             self.peers.set_members(self.now, configuration.members());
         }
 
-        self.peers.send_reports(self.now, raft.role(), raft.storage().is_full());
+        if raft.storage().has_lost_files() {
+            self.peers.announce_lost_files(self.now);
+        }
+        self.peers.send_reports(self.now, raft.role(), raft.is_disk_full());
 
         let leader_changed = self.tracker.update(self.now, &self.replica);
         if leader_changed || members_changed {

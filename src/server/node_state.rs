@@ -52,7 +52,7 @@ impl<S: NodeStorage> NodeState for Node<S> {
         let is_founder = raft.is_member() && raft.configuration_index().0 == 0;
         let nodes = if is_founder { raft.configuration().members() } else { self.tracker.members() };
         let troubles = self.replica.troubles(self.now);
-        let own_report = self.peers.own_report(status.role, status.is_full);
+        let own_report = self.peers.own_report(status.role, raft.is_disk_full());
         let report_of = |id| if id == status.id { Some(&own_report) } else { self.peers.report_of(id) };
         let leader_report = status.leader.and_then(report_of);
 
@@ -62,6 +62,9 @@ impl<S: NodeStorage> NodeState for Node<S> {
             let link = links.find(|link| link.id == node.id);
             let mut member = Member::new(self.now, &status, nodes, node, link).with(&troubles);
             member.host_name = self.member_names.of(node.id);
+            member.down_ms = self.peers.link_lost_at(node.id).map(|at| self.now - at);
+            member.runs_without_data = self.peers.has_empty_node(&node.name);
+            member.has_lost_files = raft.has_lost_files(node.id);
             if node.id == status.id {
                 member.patience = raft.patience();
                 member.cluster_name = raft.configuration().cluster_name.as_deref();
@@ -76,7 +79,7 @@ impl<S: NodeStorage> NodeState for Node<S> {
 
         NodeView {
             members,
-            named: self.peers.named().collect(),
+            named: self.peers.named().chain(self.peers.foreign_callers()).collect(),
             relatives: self.peers.related_nodes().collect(),
             in_flight: self.replica.in_flight(),
             synced_index: raft.synced_index(),

@@ -87,7 +87,11 @@ impl StatusTracker {
         let raft = replica.raft();
         self.log_replay(now, replica.store().applied_index(), raft.commit_index());
         self.log_member_status(replica.member_status());
-        self.log_space(raft.storage().is_full(), raft.leader_is_full());
+        if !raft.storage().has_lost_files()
+            && !raft.leader().is_some_and(|leader| raft.has_lost_files(leader))
+        {
+            self.log_space(raft.storage().is_full(), raft.leader_is_full());
+        }
         self.update_role(raft.role(), raft.term(), raft.leader())
     }
 

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{AtFlags, Dir, Mode, OFlags, openat, renameat, statat, unlinkat};
+use rustix::io::Errno;
 
 use crate::os;
 use crate::raft::storage::{DiskSpace, StorageError, Wake};
@@ -27,7 +28,7 @@ pub(super) const LOCK_NAME: &str = "LOCK";
 #[derive(Clone, Debug)]
 pub struct DataDir {
     path: PathBuf,
-    /// The directory itself, for making names durable.
+    /// The directory itself. All files are reached through it, so it may be renamed while the node runs.
     handle: Arc<File>,
     /// Whether the files may be changed.
     is_writable: bool,
@@ -138,6 +139,11 @@ impl DataDir {
 
     fn assert_writable(&self) {
         assert!(self.is_writable, "a directory that was opened for reading is never changed");
+    }
+
+    fn open_file(&self, name: &str, flags: OFlags) -> io::Result<File> {
+        let access = if self.is_writable { OFlags::RDWR } else { OFlags::RDONLY };
+        Ok(openat(&self.handle, name, access | flags | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR)?.into())
     }
 }
 
@@ -278,10 +284,12 @@ impl Directory for DataDir {
 
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
-        for entry in fs::read_dir(&self.path)? {
+        for entry in Dir::read_from(&self.handle)? {
             // Keva creates no names that are not UTF-8.
-            if let Ok(name) = entry?.file_name().into_string() {
-                names.push(name);
+            if let Ok(name) = entry?.file_name().to_str()
+                && !matches!(name, "." | "..")
+            {
+                names.push(name.to_owned());
             }
         }
         names.sort();
@@ -290,30 +298,40 @@ impl Directory for DataDir {
 
     fn create(&mut self, name: &str, size: usize) -> io::Result<MappedFile> {
         self.assert_writable();
-        let path = self.path.join(name);
-        let file = private_file().truncate(true).open(&path)?;
+        let file = self.open_file(name, OFlags::CREATE | OFlags::TRUNC)?;
 
         let mapped = allocate(&file, 0, size).and_then(|()| MappedFile::map(file));
         if mapped.is_err() {
             // A partly allocated file would waste space. Report the first error, not one from the cleanup.
-            let _ = fs::remove_file(&path);
+            let _ = unlinkat(&self.handle, name, AtFlags::empty());
         }
         mapped
     }
 
     fn open(&mut self, name: &str) -> io::Result<MappedFile> {
-        let file = OpenOptions::new().read(true).write(self.is_writable).open(self.path.join(name))?;
+        let file = self.open_file(name, OFlags::empty())?;
         MappedFile::open(file)
     }
 
     fn open_unread(&mut self, name: &str) -> io::Result<MappedFile> {
-        let file = OpenOptions::new().read(true).write(self.is_writable).open(self.path.join(name))?;
+        let file = self.open_file(name, OFlags::empty())?;
+        MappedFile::map(file)
+    }
+
+    /// The kernel keeps the names of open files in memory, so this does not wait for a local disk.
+    fn lacks(&self, name: &str) -> bool {
+        matches!(statat(&self.handle, name, AtFlags::empty()), Err(Errno::NOENT | Errno::STALE))
+    }
+
+    fn create_unnamed(&mut self, size: usize) -> io::Result<MappedFile> {
+        let file = os::files::create_scratch("segment")?;
+        file.set_len(size as u64)?;
         MappedFile::map(file)
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
         self.assert_writable();
-        fs::rename(self.path.join(from), self.path.join(to))
+        Ok(renameat(&self.handle, from, &self.handle, to)?)
     }
 
     fn remove(&mut self, name: &str) -> io::Result<()> {
@@ -321,12 +339,11 @@ impl Directory for DataDir {
 
         // The thread that unmaps a removed file must free its cached pages, which takes 20 ms for a large
         // snapshot. That would be the event loop, so the disk thread frees them here. It is only a hint.
-        let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        if let Ok(file) = rustix::fs::open(self.path.join(name), flags, Mode::empty()) {
+        if let Ok(file) = self.open_file(name, OFlags::NONBLOCK | OFlags::NOFOLLOW) {
             let _ = os::files::drop_cached_pages(file, 0, None);
         }
 
-        match fs::remove_file(self.path.join(name)) {
+        match unlinkat(&self.handle, name, AtFlags::empty()).map_err(io::Error::from) {
             // An operator may have removed what was set aside.
             Err(error) if error.kind() == NotFound => Ok(()),
             result => result,
@@ -335,7 +352,7 @@ impl Directory for DataDir {
 
     fn resize(&mut self, name: &str, size: usize) -> io::Result<()> {
         self.assert_writable();
-        let file = OpenOptions::new().write(true).open(self.path.join(name))?;
+        let file = self.open_file(name, OFlags::empty())?;
         let metadata = file.metadata()?;
         let before = usize::try_from(metadata.len()).map_err(io::Error::other)?;
         if size <= before {

@@ -29,12 +29,11 @@ use crate::raft::storage::StorageError;
 use crate::raft::types::{HardState, Incarnation, Index, NodeId, ProcessId, Term};
 use crate::storage::cases::{HARD_STATE_CASES, find_case};
 use crate::storage::disk::directory::{Directory, io_error};
+pub(crate) use crate::storage::disk::loss::HARD_STATE_NAME;
 use crate::storage::disk::stamp::{FORMAT_VERSION, put, read_stamp, stamp, version_of};
 use crate::storage::disk::write_behind::{OpenFile, WriteBehind};
 use crate::util::bytes::u64_at;
 
-/// The file's name.
-pub(crate) const HARD_STATE_NAME: &str = "hard-state";
 /// The file's name until it is complete.
 pub(crate) const HARD_STATE_TEMPORARY: &str = "hard-state.tmp";
 const MAGIC: [u8; 8] = *b"KEVAHARD";
@@ -149,6 +148,12 @@ impl Slot {
         let recorded = self.processes[position(process_id.incarnation)];
         let is_unknown = is_old || recorded == 0;
         is_unknown || recorded == process_id.process
+    }
+
+    /// Whether this process is recorded, and is not the last one.
+    pub(crate) fn has_had(&self, process_id: ProcessId) -> bool {
+        let recorded = self.processes[position(process_id.incarnation)];
+        process_id.incarnation < self.incarnation && recorded != 0 && recorded == process_id.process
     }
 
     /// Whether the directory may have committed entries that no other node has.

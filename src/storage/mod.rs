@@ -63,6 +63,7 @@
 //!   takes a new node ID; that new node gets all data from the others. The only voter refuses to start, and
 //!   so does a node whose term and vote are lost.
 //! - After an erasure, no file has an entry or a snapshot from before its beginning, unless it was set aside.
+//! - A node whose files are deleted stays up, and acts as on a full disk: see `disk/loss.rs`.
 //! - An idle node writes nothing.
 //!
 //! # Limits

@@ -483,7 +483,9 @@ fn a_caller_from_another_cluster_is_reported_for_a_while() {
         run_until(&mut nodes, "a refusal", |nodes| {
             nodes[1].peers.named().any(|(_, refusal)| refusal.is_some())
         });
-        let callers = |node: &Node| Vec::from_iter(node.peers.named().map(|(name, _)| name.to_owned()));
+        let callers = |node: &Node| {
+            Vec::from_iter(node.peers.foreign_callers().into_iter().map(|(name, _)| name.to_owned()))
+        };
         assert_eq!(callers(&nodes[0]), Vec::from_iter(expected), "{name}");
 
         let now = nodes[0].now;

@@ -65,8 +65,6 @@ fn an_interrupted_install_ends_on_a_full_disk() {
         let disk = SimDisk::default();
         let mut storage = must_open(&disk, 1);
         set_term(&mut storage, 1);
-        // As in a turn of a node: this syncs a spare file, but not its name.
-        storage.prepare().expect("the disk works");
         disk.set_faults(Faults { crash_at: Some(disk.operations() + operations), ..Faults::default() });
         let result = take_snapshot(&mut storage, EntryId::new(Term(1), Index(9)), b"state", true);
         if !disk.is_dead() {

@@ -176,7 +176,11 @@ pub fn render_remove(name: &str, outcome: Outcome, view: &NodeView<'_>) -> Respo
             Problem { status: Status::NOT_FOUND, code: "no-such-node", ..no_such_node(name, view) }
         }
         Outcome::NotRemoved(RemoveError::VotesAlone) => {
-            Problem::new(Status::CONFLICT, "is-needed", format!("{name} is the only node that votes"))
+            let detail = format!(
+                "{name} is the only node that votes: add nodes until three vote, and remove it then. Or stop all \
+                 nodes, and run keva recover on another one; see keva help recovery"
+            );
+            Problem::new(Status::CONFLICT, "is-needed", detail)
         }
         Outcome::NotRemoved(RemoveError::IsNeeded) => {
             Problem::new(Status::CONFLICT, "is-needed", why_needed(name, view))

@@ -27,6 +27,7 @@ pub(crate) enum ProblemCode {
     DiskFull,
     LeaderDiskFull,
     DiskHangs,
+    FilesLost,
     OutOfMemory,
     CertificateInvalid,
     ClusterReplaced,
@@ -79,20 +80,27 @@ fn absent_members<'a>(view: &NodeView<'a>) -> Vec<ClusterProblem<'a>> {
     for member in &view.members {
         let is_elsewhere = separated.contains(&member.identity) || view.relatives.contains(&member.identity);
         if !member.connected && !member.is_lost && !is_elsewhere {
-            problems.push(absence(member));
+            problems.push(absence(view, member));
         }
     }
     problems
 }
 
-fn absence<'a>(member: &Member<'a>) -> ClusterProblem<'a> {
+fn absence<'a>(view: &NodeView<'_>, member: &Member<'a>) -> ClusterProblem<'a> {
     let name = member.identity;
+    if member.runs_without_data && !view.has_majority() {
+        let text = format!(
+            "{name} runs, but has lost its data, and can join again only through a majority. If too few nodes \
+             have their data: stop all nodes, and run keva recover where the data is; see keva help recovery"
+        );
+        return ClusterProblem::of_node(ProblemCode::NodeDown, name, text);
+    }
     if let Some(refusal) = member.refusal {
         return refused(name, refusal);
     }
 
-    let text = match member.silent_ms {
-        Some(silent_ms) => format!("{name} is down, or cut off, for {}", in_words(silent_ms)),
+    let text = match member.down_ms {
+        Some(down_ms) => format!("{name} is down, or cut off, for {}", in_words(down_ms)),
         None => format!("{name} is down, or cut off, since before this node started"),
     };
     ClusterProblem::of_node(ProblemCode::NodeDown, name, text)
@@ -190,6 +198,9 @@ fn troubled_members<'a>(view: &NodeView<'a>) -> Vec<ClusterProblem<'a>> {
 /// Why a connected member does not count toward fault tolerance.
 fn trouble<'a>(view: &NodeView<'_>, member: &Member<'a>) -> Option<ClusterProblem<'a>> {
     let name = member.identity;
+    if member.has_lost_files {
+        return Some(lost_files(view, name));
+    }
     if let Some(silent_ms) = member.trouble.silent_ms {
         let text = format!("{name} has not answered the leader for {}", in_words(silent_ms));
         return Some(ClusterProblem::of_node(ProblemCode::NodeSilent, name, text));
@@ -219,6 +230,19 @@ fn trouble<'a>(view: &NodeView<'_>, member: &Member<'a>) -> Option<ClusterProble
     Some(ClusterProblem::of_node(ProblemCode::NodeBehind, name, text))
 }
 
+fn lost_files<'a>(view: &NodeView<'_>, name: &'a str) -> ClusterProblem<'a> {
+    let next_step = if view.voters().all(|voter| voter.identity == name) {
+        format!("stop {name}, empty its working directory, and restore that backup")
+    } else {
+        format!("stop {name}, empty its working directory, and start it; repair one node at a time")
+    };
+    let text = format!(
+        "files of {name} were deleted, so it loses its data when it stops. First run keva backup FILE. Then \
+         {next_step}; see keva help disks"
+    );
+    ClusterProblem::of_node(ProblemCode::FilesLost, name, text)
+}
+
 /// What keeps this node from joining, from serving TLS, or from having its writes accepted.
 fn own_problems<'a>(view: &'a NodeView<'_>) -> Vec<ClusterProblem<'a>> {
     let status = &view.status;
@@ -235,7 +259,8 @@ fn own_problems<'a>(view: &'a NodeView<'_>) -> Vec<ClusterProblem<'a>> {
         let text = format!("the certificate of {name} {problem}");
         problems.push(ClusterProblem::of_node(ProblemCode::CertificateInvalid, name, text));
     }
-    if status.leader_is_full && status.leader != Some(status.id) {
+    let has_leader_lost_files = view.without_files().any(|member| status.leader == Some(member.number));
+    if status.leader_is_full && status.leader != Some(status.id) && !has_leader_lost_files {
         let text = String::from("the leader's disk is full");
         problems.push(ClusterProblem { code: ProblemCode::LeaderDiskFull, node: view.leader(), text });
     }

@@ -70,13 +70,17 @@ fn outage(view: &NodeView<'_>) -> Option<String> {
 /// Why writes do not work, although there is a leader and a majority answers. `None`: they work.
 fn write_outage(view: &NodeView<'_>) -> Option<String> {
     let status = &view.status;
-    let writable = || view.voters().filter(|voter| voter.is_up() && !voter.trouble.refuses);
+    let writable = || view.voters().filter(|voter| voter.is_up() && !voter.is_full());
 
     // A leader with a full disk stays the leader if no other node has space.
     let leads_with_full_disk = status.role == RoleName::Leader && status.is_full;
     let is_leader_full = status.leader_is_full || leads_with_full_disk;
     if is_leader_full || writable().count() < view.quorum() {
-        return Some(String::from("reads work, writes do not: the disks of too many nodes are full"));
+        let cause = match view.without_files().next() {
+            Some(member) => format!("files of {} were deleted", member.identity),
+            None => String::from("the disks of too many nodes are full"),
+        };
+        return Some(format!("reads work, writes do not: {cause}"));
     }
 
     let behind = writable().filter(|voter| voter.trouble.lag.is_some());

@@ -108,6 +108,11 @@ impl<'a> NodeView<'a> {
         self.members.iter().filter(|member| member.status == MemberStatus::Spare && member.is_up())
     }
 
+    /// The connected members whose files were deleted.
+    pub(crate) fn without_files(&self) -> impl Iterator<Item = &Member<'a>> {
+        self.members.iter().filter(|member| member.connected && member.has_lost_files)
+    }
+
     /// The names of the members on which `keva recover` has created a new cluster.
     pub(crate) fn separated(&self) -> Vec<&'a str> {
         let members = self.members.iter().filter(|member| self.status.separated.contains(&member.number));
@@ -169,9 +174,15 @@ pub struct Member<'a> {
     /// The reason, if the connection was refused by either side.
     #[serde(skip)]
     pub(crate) refusal: Option<&'a str>,
-    /// The time since the last message from the member.
+    /// For how long the member has not been connected. `None`: it never was.
     #[serde(skip)]
-    pub(crate) silent_ms: Option<u64>,
+    pub(crate) down_ms: Option<u64>,
+    /// A node of this name is connected, and has an empty working directory.
+    #[serde(skip)]
+    pub(crate) runs_without_data: bool,
+    /// Its files were deleted while it ran.
+    #[serde(skip)]
+    pub(crate) has_lost_files: bool,
     /// The problems that the leader reports for the member.
     #[serde(skip)]
     pub(crate) trouble: Trouble,
@@ -241,7 +252,9 @@ impl<'a> Member<'a> {
             status: member_status,
             is_lost,
             refusal: link.and_then(|link| link.refusal),
-            silent_ms: answered_at.max(heard_at).map(|time| now - time),
+            down_ms: answered_at.max(heard_at).map(|time| now - time),
+            runs_without_data: false,
+            has_lost_files: false,
             trouble: Trouble::none(node.id),
             patience: None,
             cluster_name: None,
@@ -302,9 +315,9 @@ impl<'a> Member<'a> {
         self.seen.reaches.as_ref().is_none_or(|reached| reached.contains(&other.identity))
     }
 
-    /// Whether the member's disk is full.
+    /// Whether the member can store no more data.
     pub(crate) fn is_full(&self) -> bool {
-        self.trouble.is_full || self.trouble.refuses
+        self.trouble.is_full || self.trouble.refuses || self.has_lost_files
     }
 
     /// Whether the member counts toward fault tolerance: it answers, has caught up, and has disk space.

@@ -36,6 +36,19 @@ impl<S: NodeStorage> Replica<S> {
         Err(self.raft.handle_rolled_back())
     }
 
+    /// Checks another process with this node's ID, which a peer has found alive: see `peer/succession.rs`.
+    ///
+    /// # Errors
+    /// When that process has run on these files. They are then a copy of its own, and stay as they are.
+    pub(crate) fn check_rival(&mut self, living: ProcessId) -> Result<(), StorageError> {
+        if !self.raft.storage().has_had(living) {
+            return Ok(());
+        }
+        log::error!("this working directory is a copy, and the original node still runs: this node stops");
+        self.raft.storage_mut().set_removed(true)?;
+        Err(StorageError::Removed)
+    }
+
     /// Checks the committed configuration that a peer names in its greeting.
     ///
     /// # Errors

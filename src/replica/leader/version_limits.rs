@@ -86,16 +86,15 @@ impl<S: NodeStorage> Leader<'_, S> {
     }
 
     fn disk_limit_for_versions(&self, logged: Option<u64>) -> Option<u64> {
-        let storage = self.raft.storage();
-        if storage.is_full() && !self.raft.may_transfer_for_space(self.now) {
+        if self.raft.is_disk_full() && !self.raft.may_transfer_for_space(self.now) {
             return Some(VERSIONS_BYTES_ON_FULL_DISK);
         }
 
         let live_peer_reports = |is_full: Option<bool>| {
-            let mut peers = self.raft.peers();
+            let mut peers = self.raft.peers().filter(|(id, _)| !self.raft.has_lost_files(*id));
             peers.any(|(id, progress)| progress.is_full() == is_full && !self.raft.is_silent(self.now, id))
         };
-        if storage.is_full() || live_peer_reports(Some(true)) {
+        if self.raft.is_disk_full() || live_peer_reports(Some(true)) {
             let limit = logged.unwrap_or(u64::MAX);
             return Some(limit.min(VERSIONS_BYTES_ON_ONE_FULL_DISK));
         }
@@ -104,7 +103,7 @@ impl<S: NodeStorage> Leader<'_, S> {
         if live_peer_reports(None) {
             return logged;
         }
-        let free_bytes = storage.usage().space.map_or(u64::MAX, |space| space.free_bytes);
+        let free_bytes = self.raft.storage().usage().space.map_or(u64::MAX, |space| space.free_bytes);
         let spare_bytes = free_bytes.saturating_sub(self.store.snapshot_bytes());
         raised(limit, self.store.versions().keep_bytes(), spare_bytes)
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::raft::storage::{DiskSpace, StorageError, Wake, is_full};
+use crate::storage::disk::loss::is_lost_file;
 use crate::storage::disk::region::{Region, Writer};
 
 /// A flat directory. Creating, renaming and removing are durable only after [`Directory::sync`]; before it, a
@@ -55,6 +56,21 @@ pub trait Directory: Clone + 'static {
     /// too.
     fn is_salvage(&self) -> bool {
         false
+    }
+
+    /// Whether no file has this name. An error of the disk proves nothing.
+    #[doc(hidden)]
+    fn lacks(&self, name: &str) -> bool {
+        self.list().is_ok_and(|names| !names.iter().any(|other| other == name))
+    }
+
+    /// Creates a file of `size` zeros that has no name, and ends with the process.
+    ///
+    /// # Errors
+    /// When a system call fails.
+    #[doc(hidden)]
+    fn create_unnamed(&mut self, _size: usize) -> io::Result<Self::Region> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     /// Renames a file, replacing any file with the new name.
@@ -167,7 +183,11 @@ impl<D: Directory> DiskChange<D> {
                         checks_passed = false;
                     }
                 }
-                DiskChange::Rename(from, to) => directory.rename(from, to)?,
+                DiskChange::Rename(from, to) => match directory.rename(from, to) {
+                    // The node stays up, and notices the loss by itself.
+                    Err(_) if is_lost_file(directory, from) => {}
+                    result => result?,
+                },
                 DiskChange::Remove(name) => directory.remove(name)?,
                 DiskChange::SyncNames => directory.sync()?,
             }

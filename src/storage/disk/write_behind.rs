@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use crate::raft::storage::{DiskSpace, StorageError, Wake};
 use crate::storage::disk::directory::{Directory, DiskChange, Helper, damaged, io_error};
+use crate::storage::disk::loss::{HARD_STATE_NAME, Loss};
 use crate::storage::disk::region::{Region, Unreadable, chunks};
 
 /// Most bytes of writes that are queued while the disk is busy. Above this, the node blocks, so that a
@@ -69,6 +70,7 @@ struct Queue<D: Directory> {
     in_flight: Option<Vec<String>>,
     /// The next result of [`WriteBehind::take_mismatch`].
     has_mismatch: bool,
+    loss: Rc<Loss>,
 }
 
 impl<D: Directory> Queue<D> {
@@ -171,13 +173,17 @@ impl<D: Directory> WriteBehind<D> {
             next: 1,
             in_flight: None,
             has_mismatch: false,
+            loss: Rc::default(),
         })))
     }
 
     /// The same directory with a separate queue, so that neither queue waits for the other's work. The new
     /// queue has no helper until `start_helper` is called on it.
     pub(crate) fn with_own_helper(&self) -> WriteBehind<D> {
-        WriteBehind::new(self.0.borrow().directory.clone())
+        let queue = self.0.borrow();
+        let other = WriteBehind::new(queue.directory.clone());
+        other.0.borrow_mut().loss = Rc::clone(&queue.loss);
+        other
     }
 
     /// Lowers [`DISK_QUEUE_BYTES_MAX`].
@@ -197,10 +203,47 @@ impl<D: Directory> WriteBehind<D> {
         names.map_err(io_error("list the files in", queue.directory.path("")))
     }
 
-    /// Creates a file of zeros: see [`Directory::create`].
+    /// Whether no file has this name, and no queued change of this queue explains that.
+    pub(crate) fn lacks(&self, name: &str) -> bool {
+        let queue = self.0.borrow();
+        !queue.affects(name) && queue.directory.lacks(name)
+    }
+
+    /// Records a [loss](crate::storage::disk::loss) if the directory [lacks](WriteBehind::lacks) this file.
+    pub(crate) fn expect_file(&self, name: &str) {
+        let queue = self.0.borrow();
+        if !queue.affects(name) {
+            queue.loss.expect(&queue.directory, name);
+        }
+    }
+
+    pub(crate) fn has_lost_files(&self) -> bool {
+        self.0.borrow().loss.has_happened.get()
+    }
+
+    /// Creates a file of zeros: see [`Directory::create`]. After a loss of files, the disk seems to be full.
     pub(crate) fn create(&self, name: &str, size: usize) -> Result<OpenFile<D>, StorageError> {
-        let created = self.open_now(name, |directory| directory.create(name, size));
+        self.expect_file(HARD_STATE_NAME);
+        let created = if self.has_lost_files() {
+            Err(io::ErrorKind::StorageFull.into())
+        } else {
+            self.open_now(name, |directory| directory.create(name, size))
+        };
         created.map_err(io_error("create", self.path(name)))
+    }
+
+    /// Opens a spare file of `size`, or a replacement if it was deleted: its space may have been promised.
+    pub(crate) fn open_spare(&self, name: &str, size: usize) -> Result<OpenFile<D>, StorageError> {
+        match self.open_unread(name) {
+            Err(_) if self.lacks(name) => {}
+            opened => return opened,
+        }
+        match self.create(name, size) {
+            Err(_) if self.has_lost_files() => {}
+            created => return created,
+        }
+        self.open_now(name, |directory| directory.create_unnamed(size))
+            .map_err(io_error("replace", self.path(name)))
     }
 
     /// Opens a file for reading. An unreadable part is reported as damage.
@@ -263,6 +306,12 @@ impl<D: Directory> WriteBehind<D> {
     }
 
     fn change(&self, change: DiskChange<D>, action: &str, name: &str) -> Result<(), StorageError> {
+        if let DiskChange::Rename(from, _) = &change
+            && self.has_lost_files()
+            && self.lacks(from)
+        {
+            return Ok(());
+        }
         let changed = self.0.borrow_mut().change(change);
         changed.map_err(io_error(action, self.path(name)))
     }
@@ -307,6 +356,7 @@ impl<D: Directory> WriteBehind<D> {
         let path = queue.directory.path("");
         let helper = helper.map_err(io_error("start the disk thread for", path))?;
         queue.helper = Some(helper);
+        queue.loss.is_possible.set(true);
         Ok(())
     }
 

@@ -339,6 +339,8 @@ impl<D: Directory> SpareFiles<D> {
     /// When the disk fails. A full disk is not an error.
     pub(crate) fn maintain(&mut self) -> Result<(), StorageError> {
         self.remove_large()?;
+        // A program that cleans up temporary files may have taken the reserve.
+        self.files.retain(|file| file.is_filling() || !self.directory.lacks(&file.name));
         // A failure to create a large file is forgotten with that file.
         if !self.is_full() {
             self.no_space = None;
@@ -386,7 +388,7 @@ impl<D: Directory> SpareFiles<D> {
                 SpareStage::Used { end } if must_erase => end,
                 SpareStage::Used { .. } | SpareStage::Filling { .. } | SpareStage::Filled => continue,
             };
-            let mut open = self.background.open_unread(&file.name)?;
+            let mut open = self.background.open_spare(&file.name, self.usual)?;
             open.fill(len)?;
             open.sync()?;
             file.stage = SpareStage::Filling { was_used: file.stage != SpareStage::Allocated };
@@ -399,6 +401,14 @@ impl<D: Directory> SpareFiles<D> {
     /// Whether there is a file of the usual size.
     pub(crate) fn has_any(&self) -> bool {
         !self.files.is_empty()
+    }
+
+    /// Queues a sync of the files that have never had one. A power cut could leave them empty.
+    pub(crate) fn sync_unfilled(&self) -> Result<(), StorageError> {
+        for file in self.files.iter().filter(|file| file.stage == SpareStage::Allocated) {
+            self.directory.open_spare(&file.name, self.usual)?.sync()?;
+        }
+        Ok(())
     }
 
     /// Whether there is one besides the reserve.
@@ -427,7 +437,7 @@ impl<D: Directory> SpareFiles<D> {
         // The large file was created for the coming entries, so all of them fit.
         if self.has_large(size) {
             let large = self.large.take().expect("checked above");
-            let file = self.directory.open_unread(&large.name)?;
+            let file = self.directory.open_spare(&large.name, large.size)?;
             return Ok(NewFile { file, stale_end: 0 });
         }
         if size == self.usual && !self.files.is_empty() {
@@ -463,7 +473,7 @@ impl<D: Directory> SpareFiles<D> {
             SpareStage::Used { .. } | SpareStage::Filling { was_used: true } => self.usual,
             SpareStage::Allocated | SpareStage::Filling { was_used: false } | SpareStage::Filled => 0,
         };
-        let file = self.directory.open_unread(&spare.name)?;
+        let file = self.directory.open_spare(&spare.name, self.usual)?;
         Ok(NewFile { file, stale_end })
     }
 }

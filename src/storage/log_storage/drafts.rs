@@ -116,6 +116,7 @@ impl<D: Directory> LogStorage<D> {
             // The hard state must know the snapshot's term first. The spare file for the new log must be
             // durable too, in case the disk is full at the next start.
             self.write_hard_state()?;
+            self.log.spare.sync_unfilled()?;
             self.directory.sync_names()?;
             self.directory.settle()?;
         }

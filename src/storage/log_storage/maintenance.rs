@@ -2,10 +2,11 @@
 
 use super::LogStorage;
 use crate::limits::SCRUB_BYTES_PER_SECOND;
-use crate::raft::storage::{ErasureStage, FileRights, NodeStorage, StorageError, StorageUse, Wake};
+use crate::raft::storage::{ErasureStage, FileRights, NodeStorage, Storage, StorageError, StorageUse, Wake};
 use crate::raft::types::{Index, ProcessId};
 use crate::storage::disk::directory::Directory;
-use crate::storage::hard_state::Exclusion;
+use crate::storage::hard_state::{Exclusion, HARD_STATE_NAME};
+use crate::storage::identity::IDENTITY_NAME;
 
 impl<D: Directory> NodeStorage for LogStorage<D> {
     fn start_helper(&mut self, wake: Wake) -> Result<(), StorageError> {
@@ -26,6 +27,10 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
 
     fn may_have_had(&self, process_id: ProcessId) -> bool {
         self.hard_state_file.slot.may_have_had(process_id)
+    }
+
+    fn has_had(&self, process_id: ProcessId) -> bool {
+        self.hard_state_file.slot.has_had(process_id)
     }
 
     fn is_removed(&self) -> bool {
@@ -55,7 +60,7 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
     fn prepare(&mut self) -> Result<(), StorageError> {
         self.try_write(|storage| {
             let is_busy = storage.poll_background()?;
-            if is_busy {
+            if is_busy || storage.has_lost_files() {
                 return Ok(());
             }
             let erased = storage.erasure_to_advance();
@@ -69,14 +74,20 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
 
     fn maintain(&mut self, has_all: bool) -> Result<(), StorageError> {
         self.try_write(|storage| {
-            storage.log.spare.maintain()?;
-            storage.maintain_erasure()?;
-            storage.hints.maintain(&storage.log, &storage.hard_state_file.slot)?;
-
             for segment in &storage.log.segments {
                 segment.file.release();
             }
             storage.snapshots.release();
+
+            storage.expect_files();
+            if storage.has_lost_files() {
+                // Damage would end the process, which may have the last copy.
+                return Ok(());
+            }
+
+            storage.log.spare.maintain()?;
+            storage.maintain_erasure()?;
+            storage.hints.maintain(&storage.log, &storage.hard_state_file.slot)?;
 
             if has_all && storage.has_set_aside() {
                 storage.remove_set_aside()?;
@@ -122,6 +133,16 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
 }
 
 impl<D: Directory> LogStorage<D> {
+    /// Checks that the files exist which the next start needs.
+    fn expect_files(&self) {
+        self.directory.expect_file(HARD_STATE_NAME);
+        self.directory.expect_file(IDENTITY_NAME);
+        for segment in &self.log.segments {
+            self.directory.expect_file(&segment.file.name);
+        }
+        self.snapshots.expect_file();
+    }
+
     /// Removes the files that were set aside, and returns whether there were any. Called when the node has
     /// caught up, or when a full disk prevents that. The second case is safe too: only a leader sends it
     /// data, so the cluster works and has every committed entry.

@@ -327,7 +327,7 @@ impl<D: Directory> Storage for LogStorage<D> {
 
     fn reserve(&mut self, bytes: usize, purpose: Purpose) -> Result<bool, StorageError> {
         self.try_write(|storage| {
-            if storage.own_snapshot_failed && purpose == Purpose::Growth {
+            if purpose == Purpose::Growth && (storage.own_snapshot_failed || storage.has_lost_files()) {
                 return Ok(false);
             }
             let is_reserved = storage.log.reserve(bytes, purpose)?;
@@ -353,7 +353,14 @@ impl<D: Directory> Storage for LogStorage<D> {
     }
 
     fn is_full(&self) -> bool {
-        self.log.spare.is_full() || self.own_snapshot_failed || self.received_snapshot_failed
+        self.log.spare.is_full()
+            || self.own_snapshot_failed
+            || self.received_snapshot_failed
+            || self.has_lost_files()
+    }
+
+    fn has_lost_files(&self) -> bool {
+        self.directory.has_lost_files()
     }
 
     fn snapshot(&self) -> Option<SnapshotMeta> {

@@ -104,6 +104,16 @@ impl<D: Directory> Snapshots<D> {
         }
     }
 
+    /// See [`WriteBehind::expect_file`].
+    pub(crate) fn expect_file(&self) {
+        // While a draft gets its name, the newest snapshot gives up its own.
+        if let Some(newest) = &self.newest
+            && !self.is_at(DraftStage::Name)
+        {
+            self.background.expect_file(&newest.file.name);
+        }
+    }
+
     /// The last entry that the newest snapshot covers, `0@0` without one.
     pub(crate) fn last(&self) -> EntryId {
         self.meta().map_or(EntryId::default(), |meta| meta.last)
@@ -154,7 +164,9 @@ impl<D: Directory> Snapshots<D> {
     /// Drops the current draft, and makes the reserve fit a content of `bytes`. Returns `false` if there is no space.
     pub(crate) fn reserve_for(&mut self, bytes: u64) -> Result<bool, StorageError> {
         self.release_draft(bytes)?;
-        if bytes > SNAPSHOT_BYTES_MAX {
+        // Another program may have deleted it.
+        self.reserve.take_if(|reserve| self.background.lacks(&reserve.name));
+        if bytes > SNAPSHOT_BYTES_MAX || self.background.has_lost_files() {
             return Ok(false);
         }
 
@@ -336,8 +348,8 @@ impl<D: Directory> Snapshots<D> {
     }
 }
 
+/// Whether the file for a snapshot cannot be had now, although the disk works.
 fn is_no_space(error: &StorageError) -> bool {
-    let is_too_large =
-        matches!(error, StorageError::Io { source, .. } if source.kind() == ErrorKind::FileTooLarge);
-    error.is_disk_full() || is_too_large
+    let StorageError::Io { source, .. } = error else { return false };
+    error.is_disk_full() || matches!(source.kind(), ErrorKind::FileTooLarge | ErrorKind::NotFound)
 }

@@ -43,6 +43,8 @@ function nextStep({ code: problem, node }) {
         helpLink("disks", "full-disk", "disks"),
         ".",
       ];
+    case "files-lost":
+      return ["Take a backup before you stop any node: see ", helpLink("disks", "deleted-files", "disks"), "."];
     case "out-of-memory":
       return [
         "Find large folders under ",

@@ -1,0 +1,181 @@
+//! A process that still answers is not succeeded.
+//!
+//! A clone of a running host greets with the ID of the original and one start more, exactly as the original would
+//! after a power cut. The links with the original prove nothing, because they outlive a power cut by seconds. So
+//! the greeting is held, and a *probe* dials the known process again:
+//!
+//! | the probe gets | the newcomer |
+//! |---|---|
+//! | a welcome from the known process | is refused, and learns that process; nothing else changes |
+//! | anything else, or nothing for [`PROBE_TIMEOUT_MS`] | continues its handshake |
+//!
+//! The probe begins after the newcomer has greeted, so its welcome proves that both ran at the same time. A newcomer
+//! whose own disk has that process is the copy, and stops. Without that proof it does not, or a group of clones
+//! could stop an original.
+//!
+//! A newcomer of an older release would not stop, and could form a second majority with a node that cannot reach
+//! the original. So it is not held.
+
+use std::net::SocketAddr;
+
+use crate::net::slab::Key;
+use crate::peer::greeting::{Additions, Greeting, Hello};
+use crate::peer::link::{Direction, LinkError, LinkStage};
+use crate::peer::peers::{PEER_GREETINGS_MAX, Peers};
+use crate::raft::types::{NodeId, ProcessId};
+use crate::util::time::Millis;
+
+/// How long a process has to show that it lives, in milliseconds. A restart is delayed by that at most.
+const PROBE_TIMEOUT_MS: u64 = 1_000;
+
+/// The process that has a link under the ID of a newcomer.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Predecessor {
+    process_id: ProcessId,
+    listener: SocketAddr,
+}
+
+/// The question whether the predecessor of one newcomer still runs.
+#[derive(Debug)]
+pub(super) struct Probe {
+    peer: NodeId,
+    newcomer: ProcessId,
+    known: ProcessId,
+    /// `None` if it could not be opened.
+    link: Option<Key>,
+    pub(super) until: Millis,
+}
+
+impl Peers {
+    /// The process that must be asked before `hello` is accepted on the link `key`.
+    pub(super) fn predecessor(&self, key: Key, hello: &Hello) -> Option<Predecessor> {
+        let newcomer = hello.member.process_id;
+        let peer = self.peers.iter().find(|peer| peer.id == hello.member.id)?;
+        // The probe of a node without a cluster would replace its real link.
+        let is_in_cluster = self.identity.membership.is_some() && self.identity.check(hello).is_ok();
+        if !is_in_cluster || !self.links.get(key)?.additions.yields || peer.successor == Some(newcomer) {
+            return None;
+        }
+        if peer.process_id == Some(newcomer) {
+            return None;
+        }
+
+        [peer.outgoing_link(), peer.incoming].into_iter().find_map(|key| {
+            let link = self.links.get(key?)?;
+            let LinkStage::Up(_, process_id) = link.stage else { return None };
+            Some(Predecessor { process_id, listener: link.listener })
+        })
+    }
+
+    /// Keeps `hello` until a probe has decided.
+    pub(super) fn hold(
+        &mut self,
+        now: Millis,
+        key: Key,
+        hello: Hello,
+        known: Predecessor,
+    ) -> Result<(), LinkError> {
+        let peer = hello.member.id;
+        let newcomer = hello.member.process_id;
+        self.link_mut(key).held = Some(Box::new(hello));
+        if self.probes.iter().any(|probe| probe.peer == peer && probe.newcomer == newcomer) {
+            return Ok(());
+        }
+        if self.probes.len() >= PEER_GREETINGS_MAX {
+            return Err(LinkError::Timeout);
+        }
+
+        let socket = self.network.connect(known.listener);
+        let link =
+            socket.and_then(|socket| self.add_link(now, socket, known.listener, Direction::Probe)).ok();
+        let mut until = now;
+        if let Some(link) = link {
+            let secret = self.peer_mut(peer).attempts.accepted_secret;
+            // Every release answers a hello without a receiver, and keeps the link that it has.
+            self.send_first_greeting(link, None, secret);
+            until = now.after(PROBE_TIMEOUT_MS);
+        }
+        self.probes.push(Probe { peer, newcomer, known: known.process_id, link, until });
+        Ok(())
+    }
+
+    /// Some node has answered a probe. The result always closes its link.
+    pub(super) fn handle_probe_welcome(
+        &mut self,
+        now: Millis,
+        key: Key,
+        hello: &Hello,
+    ) -> Result<(), LinkError> {
+        let is_proven = |probe: &Probe| probe.link == Some(key) && probe.known == hello.member.process_id;
+        if let Some(position) = self.probes.iter().position(is_proven) {
+            let probe = self.probes.remove(position);
+            while let Some((held, newcomer)) = self.take_held(&probe) {
+                self.refuse_newcomer(now, held, &newcomer.member.name, probe.known);
+            }
+        }
+        Err(LinkError::Replaced)
+    }
+
+    fn refuse_newcomer(&mut self, now: Millis, key: Key, name: &str, living: ProcessId) {
+        let link = self.links.get_mut(key).expect("the link is open");
+        // A newcomer that was dialled learns of it when it dials back.
+        if link.direction == Direction::Incoming {
+            let welcome = Greeting::Welcome(self.identity.hello(None, link.remote.ip()));
+            let additions = Additions { living: Some(living), ..Additions::default() };
+            welcome.encode_with(Some(additions), link.output.tail());
+        }
+        self.fail(now, key, LinkError::RefusedHere(runs_twice(name)));
+    }
+
+    pub(super) fn on_probe_closed(&mut self, now: Millis, key: Key) {
+        if let Some(probe) = self.probes.iter_mut().find(|probe| probe.link == Some(key)) {
+            probe.until = now;
+        }
+    }
+
+    /// Continues the handshakes of the newcomers whose predecessors have not answered.
+    pub(super) fn expire_probes(&mut self, now: Millis) {
+        while let Some(position) = self.probes.iter().position(|probe| probe.until <= now) {
+            let probe = self.probes.remove(position);
+            if let Some(link) = probe.link {
+                self.fail(now, link, LinkError::Timeout);
+            }
+            // On a slow link, the newcomer may have given up meanwhile. Its next greeting must not wait again.
+            if let Some(peer) = self.find_peer(probe.peer) {
+                peer.successor = Some(probe.newcomer);
+            }
+
+            while let Some((key, hello)) = self.take_held(&probe) {
+                if let Err(error) = self.handle_introduction(now, key, hello) {
+                    self.fail(now, key, error);
+                }
+            }
+        }
+    }
+
+    /// One of the greetings that wait for `probe`, with its link.
+    fn take_held(&mut self, probe: &Probe) -> Option<(Key, Hello)> {
+        let is_of_newcomer =
+            |hello: &Hello| hello.member.id == probe.peer && hello.member.process_id == probe.newcomer;
+        let (key, _) =
+            self.links.iter().find(|(_, link)| link.held.as_deref().is_some_and(is_of_newcomer))?;
+        Some((key, *self.link_mut(key).held.take()?))
+    }
+
+    /// Fails if `hello` refuses this node in favour of another process with its ID.
+    pub(super) fn check_for_rival(&mut self, key: Key, hello: &Hello) -> Result<(), LinkError> {
+        let link = self.link_mut(key);
+        let Some(living) = link.additions.living else { return Ok(()) };
+        if link.direction != Direction::Incoming && self.identity.check(hello).is_ok() {
+            self.rivals.push(living);
+        }
+        Err(LinkError::Refused(runs_twice(&self.identity.own.name)))
+    }
+}
+
+fn runs_twice(name: &str) -> String {
+    format!(
+        "{name} already runs on another copy of the same working directory: stop the cloned host, or empty its \
+         directory and give its node another name"
+    )
+}

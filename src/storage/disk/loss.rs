@@ -1,0 +1,41 @@
+//! Files that another program deletes while the node runs.
+//!
+//! That is not treated as damage. Damage ends the process, and this process may have the last copy of the keys. So the
+//! node goes on with its open files, as on a full disk, until the operator has taken a backup and restarts it. It
+//! creates no file, because the operator may have emptied the directory on purpose.
+
+use std::cell::Cell;
+
+use crate::storage::disk::directory::Directory;
+
+/// The file that every started node has, and that never changes its name.
+pub(crate) const HARD_STATE_NAME: &str = "hard-state";
+
+/// Whether files were lost. Both queues of a directory share it.
+#[derive(Default, Debug)]
+pub(super) struct Loss {
+    /// The start has created all files.
+    pub(super) is_possible: Cell<bool>,
+    /// It stays set: a file that comes back may be a copy, while the node writes to the deleted one.
+    pub(super) has_happened: Cell<bool>,
+}
+
+impl Loss {
+    /// Records a loss if the file `name` is missing.
+    pub(super) fn expect(&self, directory: &impl Directory, name: &str) {
+        if !self.is_possible.get() || self.has_happened.get() || !directory.lacks(name) {
+            return;
+        }
+        self.has_happened.set(true);
+        log::error!(
+            "{} was deleted, so this node loses its data when it stops. Run keva backup now; keva status says \
+             what to do next",
+            directory.path(name)
+        );
+    }
+}
+
+/// Whether the file `name` is missing, and a restart would not repair that. It replaces a temporary file.
+pub(super) fn is_lost_file(directory: &impl Directory, name: &str) -> bool {
+    directory.lacks(name) && (!name.ends_with(".tmp") || directory.lacks(HARD_STATE_NAME))
+}
