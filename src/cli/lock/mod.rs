@@ -7,6 +7,7 @@ mod holders;
 mod mixed_slots;
 pub(crate) mod once;
 pub(crate) mod renewer;
+mod slow_disks;
 mod tenure;
 pub(crate) mod usage;
 

@@ -8,21 +8,25 @@ use std::thread;
 use std::time::Duration;
 
 use crate::cli::failure::Failure;
+use crate::cli::lock::slow_disks;
 use crate::cli::process::boot_time::{BootTime, wait_readable};
 use crate::cli::process::output::warn;
 use crate::cli::process::signals::Signals;
 use crate::cli::process::stop_command::LockStatus;
-use crate::client::lock::{Deadlines, Holder, LockKey};
+use crate::client::lock::{Deadlines, ElectionMargin, Holder, LockKey};
 use crate::client::observer::Silent;
 use crate::client::{Client, Error, Refusal};
 
 /// A signal ends the wait for a release, but not before this time: it may be the one that ended the command.
 const ABORT_AFTER: Duration = Duration::from_secs(1);
+/// This time to live outlasts an election while a sync takes up to 0.7 seconds.
+const SLOW_DISKS_TTL: Duration = Duration::from_secs(10);
 const OVERWRITTEN: &str = "another client deleted or overwrote the key";
 
 /// The main thread's handle to the renewal thread.
 pub(crate) struct Renewer {
     key: String,
+    ttl: Duration,
     state: Arc<Mutex<SharedState>>,
     /// Closing this socket wakes the thread.
     pause: UnixStream,
@@ -72,6 +76,7 @@ impl Renewer {
         let (pause, paused) = socket_pair()?;
 
         let key = lock.key.clone();
+        let ttl = lock.ttl;
         let state = Arc::new(Mutex::new(SharedState {
             deadlines: lock.deadlines(),
             is_gone: false,
@@ -81,7 +86,13 @@ impl Renewer {
             was_overdue: false,
             end: None,
         }));
-        let mut holder = MainThread { state: Arc::clone(&state), paused, is_releasing: false };
+        let mut holder = MainThread {
+            state: Arc::clone(&state),
+            paused,
+            is_releasing: false,
+            client: client.another(),
+            key: key.clone(),
+        };
         thread::spawn(move || {
             let mut end = lock.keep(&mut client, &mut holder);
             holder.on_renewals_ended(&end);
@@ -95,7 +106,7 @@ impl Renewer {
             // The main thread may have stopped listening.
             let _ = waker.write_all(&[0]);
         });
-        Ok(Renewer { key, state, pause })
+        Ok(Renewer { key, ttl, state, pause })
     }
 
     /// Tells `subscriber` the deadlines, now and after each change, and `None` when the key is gone. It must not block.
@@ -126,11 +137,16 @@ impl Renewer {
     /// Why the lock is no longer safe.
     pub(crate) fn cause_of_loss(&self) -> String {
         let state = lock_state(&self.state);
-        match (&state.end, &state.renewal_error) {
-            (Some(Ok(false)), None) if !state.was_overdue => String::from(OVERWRITTEN),
-            (_, Some(error)) => error.reason.clone(),
-            _ => String::from("no node renewed it in time"),
+        let cause = match (&state.end, &state.renewal_error) {
+            (Some(Ok(false)), None) if !state.was_overdue => return String::from(OVERWRITTEN),
+            (_, Some(error)) if !error.is_unanswered() => return error.reason.clone(),
+            (_, Some(error)) => &error.reason,
+            _ => "no node renewed it in time",
+        };
+        if self.ttl >= SLOW_DISKS_TTL {
+            return cause.to_owned();
         }
+        format!("{cause}; if the nodes have slow disks, use --ttl {}s", SLOW_DISKS_TTL.as_secs())
     }
 
     /// Releases the lock. Fails if the lock was already lost.
@@ -209,6 +225,9 @@ struct MainThread {
     state: Arc<Mutex<SharedState>>,
     paused: UnixStream,
     is_releasing: bool,
+    /// For measuring the disks.
+    client: Client,
+    key: String,
 }
 
 impl MainThread {
@@ -238,5 +257,9 @@ impl Holder for MainThread {
         let mut state = lock_state(&self.state);
         state.deadlines = deadlines;
         state.notify();
+    }
+
+    fn on_slow_renewal(&mut self, margin: ElectionMargin) {
+        slow_disks::warn_later(&self.client, &self.key, margin);
     }
 }

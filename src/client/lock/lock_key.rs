@@ -20,6 +20,7 @@ use crate::client::call::{Call, Client};
 use crate::client::error::{Error, ErrorKind, Refusal, if_condition_met};
 use crate::client::host::{BootTime, Host};
 use crate::client::keys::Written;
+use crate::client::lock::margin::ElectionMargin;
 use crate::client::lock::renewal::{Renewal, renew};
 use crate::client::older::success_at_level_3;
 use crate::client::transport::reply::Reply;
@@ -43,12 +44,14 @@ pub struct LockKey {
     pub revision: u64,
     /// The number of holders, if the key is one of several slots.
     pub(crate) slots: Option<u32>,
-    pub(super) ttl: Duration,
+    pub(crate) ttl: Duration,
     /// Its user needs no time to stop, so renewals are tried until `kill_at`.
     pub stops_at_once: bool,
     pub(super) renewal_interval: Duration,
     /// The time just before the last successful write or renewal was first sent.
     pub(super) since: BootTime,
+    /// The longest renewal that the holder has not heard of yet.
+    slowest_renewal: Duration,
     /// A write that has found no line, and is in doubt. The next try sends it again, so that a late copy has no effect.
     pub(super) stray_write: Option<Prepared>,
 }
@@ -71,6 +74,9 @@ pub trait Holder {
     fn pause(&mut self, time: Duration) -> Option<Duration>;
 
     fn on_renewed(&mut self, deadlines: Deadlines);
+
+    /// A renewal took so long that slow disks may be the cause. It must not block.
+    fn on_slow_renewal(&mut self, _margin: ElectionMargin) {}
 }
 
 /// A unique lock value that identifies this process: `name`, the process ID and a random part.
@@ -108,6 +114,7 @@ impl LockKey {
             stops_at_once: false,
             renewal_interval: ttl / 6,
             since: host.now(),
+            slowest_renewal: Duration::ZERO,
             stray_write: None,
         }
     }
@@ -148,7 +155,11 @@ impl LockKey {
     ) -> Result<Option<Duration>, Error> {
         let mut due_at = self.since + self.renewal_interval;
         let mut look_at = self.since + LOOK_INTERVAL;
+        let margin = ElectionMargin { ttl: self.ttl, outage_max: self.deadlines().give_up_at.since(due_at) };
         loop {
+            if margin.ttl_needed(std::mem::take(&mut self.slowest_renewal)).is_some() {
+                holder.on_slow_renewal(margin);
+            }
             if let Some(timeout) = holder.pause(client.host().time_left(due_at.min(look_at))) {
                 return Ok(Some(timeout));
             }
@@ -199,6 +210,7 @@ impl LockKey {
         match renew(call, &self.key, self.ttl, self.revision)? {
             Renewal::Since(since) => {
                 self.since = since;
+                self.slowest_renewal = self.slowest_renewal.max(call.now().since(since));
                 self.renewal_interval = self.ttl / 6;
                 Ok(true)
             }

@@ -19,6 +19,8 @@ const LAST_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A waiter keeps its place in line for its TTL without a heartbeat, but at least for this long. So silent
 /// waiters leave together, instead of getting the lock one by one. `keva put` sends no heartbeats, and stays.
 const SILENCE_MIN: Duration = Duration::from_secs(3);
+/// Renewals that confirm a late grant. The first is logged, so slow disks make it late too. The second needs no disk.
+const CONFIRMATIONS_MAX: usize = 2;
 
 /// What [`LockKey::take`] does next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,12 +69,14 @@ impl LockKey {
     ) -> Result<bool, Error> {
         loop {
             let mut is_held = self.wait_for_turn(call, deadline, report)?;
-            if is_held && call.is_grant_late(self.since, self.renewal_interval) {
-                let switches = call.client.cluster_switches();
-                let renewed = self.renew(call);
-                // In another cluster, the same revision may be another client's.
-                is_held =
-                    self.release_if_failed(call, renewed)? && call.client.cluster_switches() == switches;
+            let switches = call.client.cluster_switches();
+            for _ in 0..CONFIRMATIONS_MAX {
+                if is_held && call.is_grant_late(self.since, self.renewal_interval) {
+                    let renewed = self.renew(call);
+                    // In another cluster, the same revision may be another client's.
+                    is_held =
+                        self.release_if_failed(call, renewed)? && call.client.cluster_switches() == switches;
+                }
             }
             if is_held {
                 return Ok(true);

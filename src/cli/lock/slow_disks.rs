@@ -1,0 +1,64 @@
+//! Warns if the disks of the nodes are so slow that the lock would not outlast an election.
+//!
+//! One slow renewal proves nothing: it may have met an election, a silent node or a slow link. So writes without
+//! an effect are then compared with reads.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::cli::process::output::{is_attended, warn_unless_blocked};
+use crate::cli::process::table::quoted;
+use crate::client::keys::Put;
+use crate::client::lock::ElectionMargin;
+use crate::client::{Client, Error};
+
+/// The fastest of this many writes counts.
+const SAMPLES: usize = 3;
+/// On a slow link every renewal is slow, and the measurements must not wear the disks.
+const MEASUREMENT_PAUSE: Duration = Duration::from_secs(3_600);
+
+/// Set during a measurement and its pause, and permanently after the warning.
+static IS_TAKEN: AtomicBool = AtomicBool::new(false);
+
+/// Measures in a thread of its own, so that no renewal waits.
+pub(super) fn warn_later(client: &Client, key: &str, margin: ElectionMargin) {
+    if !is_attended() || IS_TAKEN.swap(true, Ordering::Relaxed) {
+        return;
+    }
+
+    let mut client = client.another();
+    let key = key.to_owned();
+    // The lock works without this thread.
+    let _ = thread::Builder::new().spawn(move || {
+        if let Ok(sync_time) = measure(&mut client, &key)
+            && let Some(ttl) = margin.ttl_needed(sync_time)
+        {
+            return warn_unless_blocked(&format!(
+                "the disks of the nodes take {} ms for a write, so the lock {} would be lost if the leader \
+                 fails; use --ttl {}s or more",
+                sync_time.as_millis(),
+                quoted(&key),
+                ttl.as_secs()
+            ));
+        }
+        thread::sleep(MEASUREMENT_PAUSE);
+        IS_TAKEN.store(false, Ordering::Relaxed);
+    });
+}
+
+/// By how much a write is slower than a read.
+fn measure(client: &mut Client, key: &str) -> Result<Duration, Error> {
+    let mut read_time = Duration::MAX;
+    let mut write_time = Duration::MAX;
+    for _ in 0..SAMPLES {
+        let begun = Instant::now();
+        client.call().get(key)?;
+        read_time = read_time.min(begun.elapsed());
+
+        let begun = Instant::now();
+        client.call().check_write(Put::new(key, ""))?;
+        write_time = write_time.min(begun.elapsed());
+    }
+    Ok(write_time.saturating_sub(read_time))
+}

@@ -1,0 +1,55 @@
+//! Whether a lock outlasts the election of another leader. That takes longer on slow disks.
+
+use std::time::Duration;
+
+/// How long the followers need to notice that their leader is silent.
+const DETECTION_TIME: Duration = Duration::from_millis(500);
+/// The syncs, one after the other, from then until the next leader has answered a renewal.
+const ELECTION_SYNCS: u32 = 6;
+/// A faster disk is not to blame for a lost lock.
+const SLOW_SYNC_MIN: Duration = Duration::from_millis(50);
+
+/// How long a holder can do without a leader.
+#[derive(Clone, Copy, Debug)]
+pub struct ElectionMargin {
+    pub(super) ttl: Duration,
+    /// From a renewal that is due until the holder gives up.
+    pub(super) outage_max: Duration,
+}
+
+impl ElectionMargin {
+    /// The time to live that outlasts an election if each sync takes `sync_time`. `None` if the present one does.
+    #[must_use]
+    pub fn ttl_needed(self, sync_time: Duration) -> Option<Duration> {
+        let outage = DETECTION_TIME + ELECTION_SYNCS * sync_time;
+        if sync_time < SLOW_SYNC_MIN || outage <= self.outage_max {
+            return None;
+        }
+        let seconds = self.ttl.mul_f64(outage.div_duration_f64(self.outage_max)).as_secs();
+        Some(Duration::from_secs(seconds + 1))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_longer_time_to_live_is_named_only_for_slow_disks() {
+        let ms = Duration::from_millis;
+        for (ttl, outage_max, sync_time, expected) in [
+            (2_500, 1_666, 180, None),
+            (2_500, 1_666, 300, Some(4_000)),
+            (10_000, 5_000, 700, None),
+            (10_000, 5_000, 900, Some(12_000)),
+            (1_000, 500, 10, None),
+        ] {
+            let margin = ElectionMargin { ttl: ms(ttl), outage_max: ms(outage_max) };
+            assert_eq!(
+                margin.ttl_needed(ms(sync_time)),
+                expected.map(ms),
+                "{ttl} ms, syncs of {sync_time} ms"
+            );
+        }
+    }
+}
