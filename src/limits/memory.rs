@@ -28,7 +28,8 @@ pub(crate) enum Share {
     Snapshot,
     /// Replaced values that listings and a backup have yet to send. The stream that holds most is closed.
     Scans,
-    /// Keys above their limit, from writes that make no value longer. Such writes are then judged exactly.
+    /// Keys above their limit, from small locks and from writes that make no value longer. The locks are then
+    /// refused, and the others are judged exactly.
     Overdraft,
 }
 

@@ -233,10 +233,19 @@ impl<S: Storage> Raft<S> {
         self.drop_overtaken_installation()?;
         self.check_space_again(from)?;
 
-        let is_full = self.is_full();
-        let moved = self.moved();
-        self.send(from, Message::HeartbeatResponse { round, is_full, moved, state_max: None });
+        self.respond_to_heartbeat(from, round);
         Ok(())
+    }
+
+    pub(super) fn respond_to_heartbeat(&mut self, leader: NodeId, round: ReadRound) {
+        let is_full = self.is_full();
+        if let Role::Follower(follower) = &mut self.role {
+            follower.has_reported_full = is_full;
+        }
+        self.send(
+            leader,
+            Message::HeartbeatResponse { round, is_full, moved: self.moved(), state_max: None },
+        );
     }
 
     // ---- leader ---------------------------------------------------------------------------------

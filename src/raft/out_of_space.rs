@@ -11,7 +11,9 @@
 use std::collections::BTreeSet;
 
 use crate::limits::VERSIONS_BYTES_ON_ONE_FULL_DISK;
+use crate::raft::message::ReadRound;
 use crate::raft::raft::Raft;
+use crate::raft::role::{Follower, Role};
 use crate::raft::storage::{Purpose, Result, Storage};
 use crate::raft::types::{Index, NodeId};
 
@@ -105,6 +107,16 @@ impl<S: Storage> Raft<S> {
             self.acknowledge(leader, self.verified_index);
         }
         Ok(())
+    }
+
+    /// Tells the leader of a full disk at once. Large writes can use up the reserve between two heartbeats.
+    pub(super) fn maybe_report_full_disk(&mut self) {
+        if let Role::Follower(Follower { leader: Some(leader), has_reported_full: false, .. }) = self.role
+            && self.is_disk_full()
+            && !self.falls_behind()
+        {
+            self.respond_to_heartbeat(leader, ReadRound(0));
+        }
     }
 
     /// On the leader: switches a peer that is out of space to the newest snapshot if that is hardly larger than

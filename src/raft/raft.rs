@@ -429,6 +429,7 @@ impl<S: Storage> Raft<S> {
     /// # Errors
     /// When the log cannot be read.
     pub fn drain_immediate(&mut self, now: Millis, out: &mut Vec<Envelope>) -> Result<()> {
+        self.maybe_report_full_disk();
         self.maybe_start_read_round();
         self.replicate(now)?;
         self.maybe_finish_transfer(now);

@@ -42,6 +42,8 @@ pub(super) struct Follower {
     pub(super) leader: Option<NodeId>,
     /// Whether the leader's disk is full, according to its latest heartbeat.
     pub(super) is_full: bool,
+    /// The last heartbeat response has said that this node is full.
+    pub(super) has_reported_full: bool,
     /// A peer has asked for a pre-vote since the leader was last heard from.
     pub(super) is_asked: bool,
     /// A candidate of a later term has asked for a vote in vain, because the leader seemed alive.
@@ -52,7 +54,14 @@ pub(super) struct Follower {
 impl Follower {
     /// A new follower of `leader`.
     pub(super) fn of(leader: Option<NodeId>) -> Follower {
-        Follower { leader, is_full: false, is_asked: false, has_ignored_candidate: false, suspicion: None }
+        Follower {
+            leader,
+            is_full: false,
+            has_reported_full: false,
+            is_asked: false,
+            has_ignored_candidate: false,
+            suspicion: None,
+        }
     }
 }
 

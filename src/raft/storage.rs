@@ -383,6 +383,17 @@ pub trait NodeStorage: Storage {
         Ok(())
     }
 
+    /// Whether the disk counts as full unless it has a second spare file. A follower needs that one, because the
+    /// leader keeps sending until it has heard of the full disk.
+    #[doc(hidden)]
+    fn keep_second_spare(&mut self, _is_wanted: bool) {}
+
+    /// How many bytes of entries the reserve of a full disk can give to locks. 0 once half of it is gone.
+    #[doc(hidden)]
+    fn reserve_for_locks(&self) -> usize {
+        usize::MAX
+    }
+
     /// Runs periodic maintenance: verifies a part of the stored data, and checks whether a full disk has
     /// space again. Call it every [`MAINTENANCE_PAUSE_MS`](crate::limits::MAINTENANCE_PAUSE_MS). `has_all`
     /// means that this node has caught up with the cluster, so files that were set aside may be deleted.

@@ -83,6 +83,7 @@ impl<S: NodeStorage> Replica<S> {
             self.look_ahead = None;
         } else if before < self.raft.commit_index() {
             self.apply_within_budget(now)?;
+            self.maybe_end_shortage(now);
             self.update_shares();
             // The watchers have yet to get the changes of this turn.
             self.history.shrink_to(self.shares.bytes(Share::Changes), before);
@@ -152,11 +153,10 @@ impl<S: NodeStorage> Replica<S> {
         self.writes.on_committed(entry.payload());
         let payload = match decoded {
             Some(payload) => payload,
-            None => {
-                let own_command = self.writes.take_command(entry.payload());
-                Payload::decode_with(entry.payload(), self.store.writers(), own_command)
-                    .map_err(|error| cannot_apply(entry, &error))?
-            }
+            None => self
+                .writes
+                .decode(entry.payload(), &self.store)
+                .map_err(|error| cannot_apply(entry, &error))?,
         };
         self.raft.storage().release(entry);
         let id = payload.id;
@@ -168,6 +168,7 @@ impl<S: NodeStorage> Replica<S> {
         let Some(applied) = applied else { return Ok(None) };
 
         self.snapshots.on_applied(bytes);
+        self.leadership.shortage.on_applied(bytes);
         let has_forgotten =
             traits.forgotten.is_some() && matches!(applied, Applied::Written | Applied::Deleted(_));
         if let Some(name) = &traits.forgotten

@@ -45,6 +45,7 @@ pub mod replica;
 pub(crate) mod restore;
 mod retries;
 mod shares;
+mod shortage;
 pub(crate) mod snapshots;
 mod status;
 pub(crate) mod submission;

@@ -1,15 +1,33 @@
 //! Whether a write needs more space. With a full disk or memory, only writes that do not grow the data are
-//! accepted.
+//! accepted, and small locks.
 
 use std::collections::BTreeMap;
 
-use crate::kv::command::{Acquisition, Command, Operation, RenewalTarget, Transaction};
+use crate::kv::command::{Acquisition, Command, Condition, Operation, RenewalTarget, Transaction};
 use crate::kv::item::memory_bytes;
 use crate::kv::lines::waiter_memory_bytes;
 use crate::kv::store::Store;
 
 /// Bytes assumed for a new counter: the length of the longest number.
 const NUMBER_BYTES: usize = 20;
+/// Most bytes of key, value and content type of a lock that may use the reserves.
+const SMALL_LOCK_BYTES_MAX: usize = 1 << 10;
+
+/// Whether the command takes a lock or a slot that is small and expires. Such a write may use the reserves.
+pub(super) fn is_small_lock(command: &Command) -> bool {
+    let bytes = match command {
+        Command::Acquire(acquisition) if acquisition.ttl_ms.is_some() => {
+            put_bytes(&acquisition.key, &acquisition.value, acquisition.content_type.as_deref())
+        }
+        Command::Put { key, value, content_type, condition, ttl_ms: Some(_) }
+            if *condition == Condition::if_absent() =>
+        {
+            put_bytes(key, value, content_type.as_deref())
+        }
+        _ => return false,
+    };
+    bytes <= SMALL_LOCK_BYTES_MAX
+}
 
 /// Whether the command would grow the data, as far as that is known before it is applied.
 pub(super) fn command_grows(store: &Store, command: &Command) -> bool {

@@ -30,10 +30,7 @@ impl<S: NodeStorage> Replica<S> {
             if entry.kind() != EntryKind::Command {
                 break;
             }
-            let own_command = self.writes.take_command(entry.payload());
-            let Ok(payload) = Payload::decode_with(entry.payload(), self.store.writers(), own_command) else {
-                break;
-            };
+            let Ok(payload) = self.writes.decode(entry.payload(), &self.store) else { break };
             decoded.push(payload);
         }
         decoded.reverse();

@@ -1,6 +1,5 @@
 //! How writes get into the log: the leader proposes them, and every other node forwards them to the leader.
 
-use crate::kv::command::Write;
 use crate::raft::message::Message;
 use crate::raft::storage::{NodeStorage, StorageError};
 use crate::raft::types::NodeId;
@@ -134,21 +133,5 @@ impl<S: NodeStorage> Replica<S> {
             self.refuse_offer(seq, NotApplied::Behind);
         }
         Ok(())
-    }
-
-    /// Whether the write grows the data while this node's disk is full, or that of a leader without a
-    /// successor. This node's disk matters because the node learns the outcome only by storing and applying
-    /// the entry.
-    pub(super) fn has_no_space_for(&self, now: Millis, write: &Write) -> bool {
-        let is_leader_stuck = self.raft.leader_is_full() && !self.has_successor(now);
-        let is_full = self.raft.storage().is_full() || is_leader_stuck;
-        is_full && self.leadership.grows(&self.store, write)
-    }
-
-    /// Whether a healthy voter can take over from the leader.
-    fn has_successor(&self, now: Millis) -> bool {
-        let troubles = self.troubles(now);
-        let mut others = self.raft.configuration().voters().filter(|id| Some(*id) != self.raft.leader());
-        others.any(|id| troubles.iter().all(|trouble| trouble.id != id))
     }
 }

@@ -26,7 +26,7 @@ pub(super) enum Rejection {
     OutOfMemory,
     /// The client has used up its part of the lines.
     LineFull,
-    /// The leader's disk has no space for the write.
+    /// The disk of the leader, or those of a majority, have no space for the write.
     DiskFull,
 }
 
@@ -60,24 +60,27 @@ impl Rejection {
         ];
         all.into_iter().find(|rejection| rejection.placeholder() == *command)
     }
-}
 
-/// The outcome of a waiting write that can never take effect, because the entry with `payload` was applied.
-/// `has_same_id`: the entry has the ID of the write, and not that of a later one.
-pub(super) fn overtaken_outcome(payload: &[u8], has_same_id: bool) -> Outcome {
-    let Ok(Payload { write, .. }) = Payload::decode(payload) else {
-        return Outcome::NotApplied(NotApplied::TooLate);
-    };
-    match Rejection::from_placeholder(&write.command) {
+    /// Why a waiting write can never take effect, if the applied entry with `payload` says so. `has_same_id`: the
+    /// entry has the ID of the write, and not that of a later one.
+    pub(super) fn of_overtaken(payload: &[u8], has_same_id: bool) -> Option<Rejection> {
+        let rejection = Rejection::from_placeholder(&Payload::decode(payload).ok()?.write.command)?;
         // A lack of space also answers the earlier writes of the origin.
-        Some(Rejection::DiskFull) => Outcome::NotApplied(NotApplied::DiskFull),
-        Some(Rejection::OutOfMemory) => Outcome::NotApplied(NotApplied::OutOfMemory),
-        Some(Rejection::OutcomeDropped) if has_same_id => Outcome::OutcomeUnknown,
-        Some(Rejection::LineFull) if has_same_id => Outcome::Applied(Applied::Refused(Refusal::LineFull)),
-        Some(Rejection::Level { old_nodes }) if has_same_id && !old_nodes.is_empty() => {
-            Outcome::NodesTooOld(old_nodes)
+        let is_for_all = matches!(rejection, Rejection::DiskFull | Rejection::OutOfMemory);
+        if has_same_id || is_for_all { Some(rejection) } else { None }
+    }
+
+    pub(super) fn outcome(self) -> Outcome {
+        match self {
+            Rejection::DiskFull => Outcome::NotApplied(NotApplied::DiskFull),
+            Rejection::OutOfMemory => Outcome::NotApplied(NotApplied::OutOfMemory),
+            Rejection::OutcomeDropped => Outcome::OutcomeUnknown,
+            Rejection::LineFull => Outcome::Applied(Applied::Refused(Refusal::LineFull)),
+            Rejection::Level { old_nodes } if old_nodes.is_empty() => {
+                Outcome::NotApplied(NotApplied::TooLate)
+            }
+            Rejection::Level { old_nodes } => Outcome::NodesTooOld(old_nodes),
         }
-        _ => Outcome::NotApplied(NotApplied::TooLate),
     }
 }
 

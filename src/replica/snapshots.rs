@@ -180,6 +180,10 @@ impl<S: NodeStorage> Replica<S> {
     /// When the storage fails.
     pub fn prepare(&mut self, budget: usize) -> Result<(), StorageError> {
         self.forget_lost_snapshot();
+        // A full node needs the space for other files.
+        let follows = self.raft.leader().is_some() && !self.raft.is_leader();
+        let wants_second_spare = follows && !self.raft.is_full();
+        self.raft.storage_mut().keep_second_spare(wants_second_spare);
         self.raft.storage_mut().prepare()?;
 
         let mut reason = None;

@@ -9,11 +9,13 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::kv::command::{Command, Write};
+use crate::kv::command::Write;
 use crate::kv::payload::{
-    HEADER_BYTES, PAYLOAD_HEAD_BYTES, Payload, id_of, idempotency_key_of, is_same_write, stamp_deadline,
+    HEADER_BYTES, PAYLOAD_HEAD_BYTES, Payload, PayloadError, id_of, idempotency_key_of, is_same_write,
+    stamp_deadline,
 };
 use crate::kv::session::WriteId;
+use crate::kv::store::Store;
 use crate::limits::{
     FORWARD_BYTES_MAX, REQUEST_TIMEOUT_MS_DEFAULT, SMALL_WRITE_BYTES_MAX, WRITES_IN_FLIGHT_BYTES_MAX,
     WRITES_IN_FLIGHT_MAX,
@@ -22,7 +24,7 @@ use crate::raft::entry::Entries;
 use crate::raft::types::{Incarnation, Index, NodeId};
 use crate::replica::encoded_write::{EncodedWrite, LARGE_PAYLOAD_BYTES_MIN, PayloadBytes};
 use crate::replica::io::{NotApplied, Outcome, Reply, Ticket};
-use crate::replica::rejection::overtaken_outcome;
+use crate::replica::rejection::Rejection;
 use crate::replica::unapplied_work::UnappliedWork;
 use crate::replica::write_cache::WriteCache;
 use crate::util::time::{LogicalTime, Millis};
@@ -269,9 +271,10 @@ impl Writes {
         }
     }
 
-    /// The command of an entry, if it is a write of this process that was kept decoded.
-    pub(crate) fn take_command(&mut self, payload: &[u8]) -> Option<Command> {
-        self.cache.take_command(self.seq_of_entry(payload)?)
+    /// Decodes the payload of an entry. The command of one of these writes may have been kept decoded.
+    pub(crate) fn decode(&mut self, payload: &[u8], store: &Store) -> Result<Payload, PayloadError> {
+        let command = self.seq_of_entry(payload).and_then(|seq| self.cache.take_command(seq));
+        Payload::decode_with(payload, store.writers(), command)
     }
 
     /// The waiting write that has this whole payload, which need not be valid.
@@ -311,19 +314,20 @@ impl Writes {
             let is_applied = has_same_id && write.encoded.payload.is_applied_as(payload);
             // The outcome may have megabytes, so it is moved, not cloned.
             let applied_outcome = if is_applied { outcome.take() } else { None };
+            let write = self.remove(oldest);
             let outcome = match applied_outcome {
                 Some(outcome) => outcome,
-                None => overtaken_outcome(payload, has_same_id),
+                None => {
+                    let rejection = Rejection::of_overtaken(payload, has_same_id);
+                    if rejection == Some(Rejection::OutcomeDropped) {
+                        self.rejected_retries.extend(write.ticket);
+                    }
+                    rejection.map_or(Outcome::NotApplied(NotApplied::TooLate), Rejection::outcome)
+                }
             };
 
-            let write = self.remove(oldest);
-            match outcome {
-                Outcome::NotApplied(_) => {
-                    self.note_refusal(write.ticket, idempotency_key_of(&write.encoded.payload));
-                }
-                // No other entry leaves an outcome unknown.
-                Outcome::OutcomeUnknown => self.rejected_retries.extend(write.ticket),
-                _ => {}
+            if matches!(outcome, Outcome::NotApplied(_)) {
+                self.note_refusal(write.ticket, idempotency_key_of(&write.encoded.payload));
             }
             if let Some(ticket) = write.ticket {
                 replies.push(Reply { ticket, revision, outcome });

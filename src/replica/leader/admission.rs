@@ -6,7 +6,7 @@
 //! | deadline | a forwarded write comes long after its client's timeout | it could replace newer values | 504, at that timeout |
 //! | retry | the leader knows that the write took effect, and its outcome was dropped; locks pass | it would be applied twice | 504 |
 //! | level | the write needs a higher format level, and may not raise it: see `level.rs` | an older node would stop at the entry | 409 if members are too old, else 503 |
-//! | memory | a live voter lacks the memory; at its limit, all growth is rejected until some is freed | the kernel would kill that node | 507 |
+//! | memory | a live voter lacks the memory; at its limit, all growth is rejected until some is freed; small locks get an overdraft | the kernel would kill that node | 507 |
 //! | line | the client would take the last room in the lines | other clients must be able to wait | 409 |
 //!
 //! The rules read the applied state. If entries that are not applied yet could change the verdict, the write
@@ -14,7 +14,7 @@
 //! reach its limit.
 //!
 //! A full disk is no verdict, because only the append shows it. A write that [grows](Leadership::grows) the data
-//! is then rejected with 507, unless a voter with space can take over.
+//! is then rejected with 507, unless a voter with space can take over. `shortage.rs` has the details.
 //!
 //! A [`Rejection`] reaches the client's node through the log. That node refuses some writes before it sends them
 //! (`submission.rs`). Conditions are the business of the state machine.
@@ -30,7 +30,7 @@ use crate::replica::encoded_write::{EncodedWrite, WriteKind};
 use crate::replica::io::Outcome;
 use crate::replica::leader::memory::{ROOM_BYTES_MIN, growth_max};
 use crate::replica::leader::{Leader, Leadership};
-use crate::replica::needs_space::{command_grows, memory_growth, net_memory_growth};
+use crate::replica::needs_space::{command_grows, is_small_lock, memory_growth, net_memory_growth};
 use crate::replica::rejection::Rejection;
 
 /// When the lines have less room than this, a client must leave as many bytes free as its own waiters take.
@@ -53,10 +53,11 @@ pub(super) enum Verdict {
 impl Leadership {
     /// Whether an earlier attempt of this write is applied, or proposed by this leader.
     pub(in crate::replica) fn is_retry(&self, store: &Store, write: &Write) -> bool {
-        write
-            .idempotency_key
-            .as_ref()
-            .is_some_and(|key| store.remembers(key) || self.pending_outcomes.contains(key))
+        write.idempotency_key.as_ref().is_some_and(|key| self.knows_attempt(store, key))
+    }
+
+    fn knows_attempt(&self, store: &Store, idempotency_key: &str) -> bool {
+        store.remembers(idempotency_key) || self.pending_outcomes.contains(idempotency_key)
     }
 
     /// Whether the write would grow the data. A retry changes nothing. If it were refused for a lack of space,
@@ -114,9 +115,9 @@ impl<S: NodeStorage> Leader<'_, S> {
             return Verdict::Reject(Rejection::OutcomeDropped);
         }
 
-        let pending = &self.leadership.pending_outcomes;
-        let is_retry = self.store.remembers(key) || pending.contains(key);
-        if is_retry && pending.may_drop(self.store, key) {
+        if self.leadership.knows_attempt(self.store, key)
+            && self.leadership.pending_outcomes.may_drop(self.store, key)
+        {
             return self.append_if_all_applied();
         }
         Verdict::Append
@@ -176,10 +177,12 @@ impl<S: NodeStorage> Leader<'_, S> {
         let write = encoded.decode();
         if self.leadership.is_retry(self.store, &write) {
             Verdict::Append
-        } else if command_grows(self.store, &write.command) {
-            self.judge_growth(&write.command, room)
-        } else {
+        } else if !command_grows(self.store, &write.command) {
             self.judge_replacement(&write.command)
+        } else if is_small_lock(&write.command) {
+            self.judge_lock(&write.command)
+        } else {
+            self.judge_growth(&write.command, room)
         }
     }
 
@@ -196,11 +199,24 @@ impl<S: NodeStorage> Leader<'_, S> {
         if growth + self.pending_growth_max() > room { Verdict::Wait } else { Verdict::Append }
     }
 
+    /// A service must be able to move while the memory is full.
+    fn judge_lock(&self, command: &Command) -> Verdict {
+        let growth = memory_growth(self.store, command);
+        let left = self.overdraft_left().unwrap_or(0);
+        if growth > left {
+            Verdict::Reject(Rejection::OutOfMemory)
+        } else if growth + self.pending_growth_max() > left {
+            Verdict::Wait
+        } else {
+            Verdict::Append
+        }
+    }
+
     /// A command that makes no value longer may need memory all the same: for a time to live, for more keys of
     /// the same total size, or because an entry before it deletes what it seems to replace. The overdraft covers
     /// that for a while.
     fn judge_replacement(&mut self, command: &Command) -> Verdict {
-        if self.is_within_overdraft() {
+        if self.overdraft_left().is_some() {
             return Verdict::Append;
         }
 

@@ -1,6 +1,6 @@
 //! Appends commands to the log: the writes that are admitted, placeholders, and the leader's own entries.
 
-use crate::kv::command::Command;
+use crate::kv::command::{Command, Write};
 use crate::kv::payload::{Payload, stamp, stamp_wall_clock};
 use crate::kv::session::WriteId;
 use crate::limits::memory::Share;
@@ -11,6 +11,7 @@ use crate::replica::encoded_write::{EncodedWrite, LARGE_PAYLOAD_BYTES_MIN, Paylo
 use crate::replica::leader::admission::Verdict;
 use crate::replica::leader::{Leader, Leadership};
 use crate::replica::rejection::Rejection;
+use crate::replica::shortage::is_majority_full;
 use crate::util::time::LogicalTime;
 
 /// Most payload bytes that a leader has proposed but not committed. Above this, proposals wait, so that a
@@ -102,7 +103,7 @@ impl<S: NodeStorage> Leader<'_, S> {
         self.append(write)
     }
 
-    /// Stamps a write with the times, and appends it. A full disk accepts only writes that do not grow the data.
+    /// Stamps a write with the times, and appends it.
     fn append(&mut self, write: &mut EncodedWrite) -> Result<Proposal, StorageError> {
         self.drop_waiters_before(write)?;
         if !self.may_append(write) {
@@ -112,10 +113,12 @@ impl<S: NodeStorage> Leader<'_, S> {
         let time = self.time();
         stamp(write.payload.to_mut(), time);
         stamp_wall_clock(write.payload.to_mut(), self.wall_clock_s);
-        let mut result = self.pass_to_raft(&mut write.payload, Purpose::Growth);
-        if matches!(result, Err(ProposeError::DiskFull))
-            && !self.leadership.grows(self.store, &write.decode())
-        {
+        let mut result = if is_majority_full(self.raft, self.now) {
+            Err(ProposeError::DiskFull)
+        } else {
+            self.pass_to_raft(&mut write.payload, Purpose::Growth)
+        };
+        if matches!(result, Err(ProposeError::DiskFull)) && self.may_use_reserve(&write.decode()) {
             result = self.pass_to_raft(&mut write.payload, Purpose::Essential);
         }
 
@@ -128,6 +131,12 @@ impl<S: NodeStorage> Leader<'_, S> {
             Err(ProposeError::DiskFull) => Ok(Proposal::DiskFull),
             Err(ProposeError::Storage(error)) => Err(error),
         }
+    }
+
+    fn may_use_reserve(&self, write: &Write) -> bool {
+        let pending_bytes = self.leadership.uncommitted.bytes();
+        !self.leadership.grows(self.store, write)
+            || self.leadership.shortage.admits(write, pending_bytes, self.raft.storage())
     }
 
     fn pass_to_raft(

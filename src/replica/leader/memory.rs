@@ -80,11 +80,11 @@ impl<S: NodeStorage> Leader<'_, S> {
         growth_max(entries, self.leadership.uncommitted.bytes() as u64)
     }
 
-    /// Whether the keys exceed no limit by more than [`Share::Overdraft`].
-    pub(super) fn is_within_overdraft(&self) -> bool {
-        let Some(lowest) = self.lowest_limit() else { return true };
+    /// The bytes that are left of [`Share::Overdraft`]. `None`: the keys exceed a limit by more than that.
+    pub(super) fn overdraft_left(&self) -> Option<u64> {
+        let Some(lowest) = self.lowest_limit() else { return Some(u64::MAX) };
         let overdraft = shares_of(self.store, lowest).bytes(Share::Overdraft) as u64;
         let used_bytes = counted_bytes(self.store, self.level()) - self.store.lease_bytes();
-        used_bytes <= lowest.saturating_add(overdraft)
+        lowest.saturating_add(overdraft).checked_sub(used_bytes)
     }
 }

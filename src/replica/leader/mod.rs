@@ -47,6 +47,7 @@ use crate::replica::leader::renewal_inbox::RenewalInbox;
 use crate::replica::leader::transfers::TransferRequest;
 use crate::replica::level::Levels;
 use crate::replica::replica::Replica;
+use crate::replica::shortage::Shortage;
 use crate::util::time::{LogicalTime, Millis};
 
 /// What a leader remembers between turns. It is reset whenever the term or the leader changes. Every node has
@@ -56,6 +57,7 @@ pub(super) struct Leadership {
     forwarded: ForwardedWrites,
     /// The newest write of each node that found no disk space, until it is rejected.
     without_space: BTreeMap<NodeId, WriteId>,
+    pub(super) shortage: Shortage,
     /// The entries that are not committed yet, with their payload bytes.
     uncommitted: InFlight,
     pending_outcomes: PendingOutcomes,

@@ -387,4 +387,9 @@ impl<D: Directory> Log<D> {
         let free_bytes = self.active().free_bytes();
         self.spare.reserve(free_bytes, bytes, purpose)
     }
+
+    /// Whether half a segment of entries fits without a new file.
+    pub(crate) fn has_half_of_reserve(&self) -> bool {
+        self.spare.has_any() || self.active().free_bytes() >= self.maker.segment_bytes / 2
+    }
 }

@@ -67,6 +67,8 @@ pub(crate) struct SpareFiles<D: Directory> {
     large: Option<LargeFile>,
     /// Set during an erasure, which needs another snapshot if a used file becomes a segment.
     pub(crate) avoids_used: bool,
+    /// A follower cannot refuse growth, so it keeps a second file, and is full while its reserve is still whole.
+    pub(crate) keeps_second: bool,
     /// Set while the disk is believed to be full.
     no_space: Option<NoSpace>,
 }
@@ -135,6 +137,7 @@ impl<D: Directory> SpareFiles<D> {
             next: 1,
             large: None,
             avoids_used: false,
+            keeps_second: false,
             no_space: None,
         }
     }
@@ -172,7 +175,8 @@ impl<D: Directory> SpareFiles<D> {
         let log_bytes = longer_log_bytes.max(snapshot_bytes / SNAPSHOT_DATA_BYTES_PER_LOG_BYTE);
         let segments = log_bytes.div_ceil(self.usual as u64);
         let segments = usize::try_from(segments).unwrap_or(usize::MAX);
-        self.files_max = segments.saturating_add(1).max(REUSED_SEGMENTS_MIN);
+        self.files_max =
+            segments.saturating_add(1).max(REUSED_SEGMENTS_MIN).saturating_add(self.keeps_second.into());
         if old.is_empty() && self.files.len() <= self.files_max {
             return Ok(());
         }
@@ -379,7 +383,7 @@ impl<D: Directory> SpareFiles<D> {
     /// When the disk fails. A full disk is not an error.
     pub(crate) fn advance_fill(&mut self, must_erase: bool) -> Result<bool, StorageError> {
         if !self.is_full() {
-            self.ensure_files(1)?;
+            self.ensure_files(if self.keeps_second { FILES_WHEN_NOT_FULL } else { 1 })?;
         }
 
         for file in &mut self.files {

@@ -72,6 +72,15 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
         })
     }
 
+    fn keep_second_spare(&mut self, is_wanted: bool) {
+        self.log.spare.keeps_second = is_wanted;
+    }
+
+    fn reserve_for_locks(&self) -> usize {
+        // Each lock needs another entry to end it.
+        if self.log.has_half_of_reserve() { self.log.maker.segment_bytes / 4 } else { 0 }
+    }
+
     fn maintain(&mut self, has_all: bool) -> Result<(), StorageError> {
         self.try_write(|storage| {
             for segment in &storage.log.segments {
