@@ -153,13 +153,27 @@ pub(crate) enum Class {
     Rollout,
     /// Followers send their waiting writes to a new leader at once, as nodes of the first release do.
     Resend,
+    /// Incident: hosts are cloned while they run, or restart behind half-open links.
+    Clones,
+    /// Incident: a majority is rolled back unnoticed, and the node with the newer data is restarted again and again.
+    Conflict,
+    /// Incident: all hosts lose power, and one returns alone.
+    Blackout,
+    /// Incident: the files of running nodes are deleted.
+    Unlink,
+    /// Incident: a follower stops, freezes or returns just before the leader stops.
+    Succession,
+    /// Incident: the leader is killed while each sync takes 300 ms.
+    SlowVotes,
+    /// Incident: a lock moves while disks or memory are full.
+    Shortage,
 }
 
 /// What operators do.
 pub(crate) const DUTIES: [Class; 4] = [Class::Backups, Class::HandOvers, Class::Removals, Class::Level3];
 
 /// All kinds, in the order of their bits.
-pub(crate) const CLASSES: [Class; 71] = [
+pub(crate) const CLASSES: [Class; 78] = [
     Class::Delay,
     Class::Loss,
     Class::Reset,
@@ -231,6 +245,13 @@ pub(crate) const CLASSES: [Class; 71] = [
     Class::Failover,
     Class::Rollout,
     Class::Resend,
+    Class::Clones,
+    Class::Conflict,
+    Class::Blackout,
+    Class::Unlink,
+    Class::Succession,
+    Class::SlowVotes,
+    Class::Shortage,
 ];
 
 impl Class {
@@ -251,6 +272,8 @@ impl Class {
             Class::Leases | Class::Lines | Class::History | Class::Tiebreakers => 25,
             Class::RealClients | Class::Resend => 20,
             Class::LostReplies | Class::Secrets | Class::CloseRenewals | Class::LongDeletion => 20,
+            Class::Clones | Class::Conflict | Class::Blackout | Class::Unlink => 8,
+            Class::Succession | Class::SlowVotes | Class::Shortage => 8,
             Class::Torn => 70,
             Class::Rich | Class::Lives | Class::Repeats | Class::Lists | Class::Follow => 50,
             Class::Backups | Class::HandOvers | Class::Scripts | Class::Suspicion => 50,

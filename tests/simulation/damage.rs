@@ -123,7 +123,8 @@ pub(crate) fn may_refuse(disk: &SimDisk, damaged_by: Option<Class>, error: &Stor
 
 /// The files that the node needs.
 fn names_in_use(disk: &SimDisk) -> Vec<String> {
-    let is_in_use = |name: &String| !name.ends_with(".tmp") && !name.starts_with("damaged-");
+    let is_in_use =
+        |name: &String| !name.ends_with(".tmp") && !name.starts_with("damaged-") && name != "keva.hints";
     disk.names().into_iter().filter(is_in_use).collect()
 }
 

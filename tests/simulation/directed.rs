@@ -8,7 +8,7 @@ use fastrand::Rng;
 use keva::peer::Peers;
 use keva::peer::greeting::Identity;
 use keva::raft::members::Member;
-use keva::raft::storage::{NodeStorage as _, Storage as _};
+use keva::raft::storage::Storage as _;
 use keva::raft::types::{EntryId, Index, NodeId, RoleName, Term};
 use keva::secrets::Keyring;
 use keva::util::time::Millis;

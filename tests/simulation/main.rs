@@ -107,6 +107,7 @@ mod faults;
 mod full_disk;
 mod holders;
 mod hosts;
+mod incidents;
 mod listings;
 mod long_deletion;
 mod long_leases;

@@ -18,6 +18,7 @@ use keva::server::{BatchSizes, NodeSetup};
 use keva::storage::{LogStorage, RecoveryReport, StorageOptions};
 use keva::util::time::Millis;
 
+use crate::checks::waits::Shape;
 use crate::checks::writers::{ADMINISTRATOR, OWNERS, PUBLIC_PREFIXES};
 use crate::env::Env;
 use crate::plan::{Class, Plan, stream};
@@ -113,6 +114,8 @@ pub(crate) struct Process {
     pub(crate) spins: u32,
     pub(crate) forwarded: Forwarded,
     pub(crate) observations: Observations,
+    /// The configuration for which it has last been allowed to wait for its disk.
+    pub(crate) awaited: Option<Shape>,
 }
 
 /// When a request has reached its node.
@@ -151,6 +154,8 @@ pub(crate) struct Node {
     pub(crate) busy_until: u64,
     /// The disk completes no work before this time.
     pub(crate) disk_stalls_until: u64,
+    /// Each sync takes exactly this long, instead of the plan's random time.
+    pub(crate) sync_us: Option<u64>,
     /// After this many steps, the process pauses for this many microseconds.
     pub(crate) pause: Option<(u32, u64)>,
     /// The process dies after this many messages.
@@ -211,6 +216,7 @@ impl Node {
             wake_at: None,
             busy_until: 0,
             disk_stalls_until: 0,
+            sync_us: None,
             pause: None,
             die_at_send: None,
             disk_batch: 0,
@@ -278,6 +284,7 @@ impl Node {
             spins: 0,
             forwarded: Forwarded::default(),
             observations: Observations::default(),
+            awaited: None,
         });
         (self.pause, self.die_at_send, self.busy_until) = (None, None, env.now);
         if self.memory != Memory::PLENTY {
@@ -306,7 +313,7 @@ impl Node {
         let is_new = self.was_emptied && moves.into_iter().any(|class| classes.has(class));
         let joins = classes.has(Class::OneLine)
             || env.checks.record.len() > 0 && (classes.has(Class::Contacts) || is_new);
-        let others = (0..plan.founders).filter(|node| !joins && *node != self.index);
+        let others = (0..plan.founders).filter(|node| !joins && *node != self.named);
         let network = env.network.borrow();
         let mut nodes: Vec<NodeConfig> =
             others.map(|node| table(plan, node, network.address_of(node))).collect();

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use keva::net::socket::{self, Readiness};
 use keva::net::source::Source;
 use keva::peer::greeting::Greeting;
+use keva::util::pack::pack;
 
 use crate::network::{Network, ReadEnd, Socket, Status};
 
@@ -79,11 +80,19 @@ struct NeutralGreeting {
 
 impl NeutralGreeting {
     fn from_start_of(bytes: &[u8]) -> Option<NeutralGreeting> {
-        let Ok(Some((mut greeting, len))) = Greeting::decode(bytes) else { return None };
-        let (Greeting::Hello(hello) | Greeting::Welcome(hello)) = &mut greeting else { return None };
-        hello.version.clear();
-        let mut unsent = Vec::new();
-        greeting.encode(&mut unsent);
+        let Ok(Some((Greeting::Hello(hello) | Greeting::Welcome(hello), len))) = Greeting::decode(bytes)
+        else {
+            return None;
+        };
+        // Encoding the hello again would drop the fields that only the links know.
+        let field = [pack(&"version"), pack(&hello.version)].concat();
+        let start = bytes.windows(field.len()).position(|window| window == field).expect("it has a version");
+        let body =
+            [&bytes[16..start], &pack(&"version"), &pack(&""), &bytes[start + field.len()..len]].concat();
+
+        let prefix = [&bytes[..8], &(body.len() as u32).to_le_bytes()].concat();
+        let crc = crc32c::crc32c_append(crc32c::crc32c(&prefix), &body);
+        let unsent = [&prefix[..], &crc.to_le_bytes(), &body].concat();
         Some(NeutralGreeting { removed_bytes: len - unsent.len(), unsent })
     }
 }

@@ -14,6 +14,7 @@ use keva::server::node::Step;
 use keva::util::time::Millis;
 
 use crate::checks::Harm;
+use crate::checks::waits::Waits;
 use crate::env::{Env, Event};
 use crate::full_disk::{BACKUPS_BROKEN_OFF, STREAMS_BROKEN_OFF};
 use crate::marks::Mark;
@@ -28,12 +29,15 @@ use support::storage_fixture::SimStorage;
 impl Node {
     /// Continues the turn until it ends or the process pauses.
     pub(crate) fn turn(&mut self, env: &mut Env, disks: &[SimDisk]) -> Result<(), Halt> {
+        let disk = &disks[self.index];
         loop {
             let step = self.process().node.step();
             self.note_membership(env);
             let dies = self.look_ahead(env, disks, step);
             let (clock, now, syncs) = (self.clock, env.now, disks[self.index].syncs());
+            let waits = Waits::before_step(&self.process().node.replica, disk);
             self.process().node.do_step(&|| clock.read(now))?;
+            waits.check(self.process(), disk);
             if dies {
                 env.mark(Mark::CrashAtSend);
                 return Err(Halt::Killed);
@@ -316,6 +320,9 @@ impl Node {
 
     /// The time for some syncs. Occasionally the disk stalls for long, which affects both the log and snapshots.
     fn disk_latency(&mut self, env: &Env, syncs: u64) -> u64 {
+        if let Some(sync_us) = self.sync_us {
+            return sync_us * syncs;
+        }
         let latency = exponential(&mut self.rng, env.plan.sync_mean * syncs);
         if env.checks.is_calm {
             return latency;

@@ -82,6 +82,7 @@ pub(crate) fn run(plan: Plan, is_tracing: bool) -> Report {
     world.end();
     world.recover_from_survivor();
     world.restore_old_copy();
+    world.run_incidents();
     let marks = world.env.marks.clone();
     Report {
         events: world.env.events,

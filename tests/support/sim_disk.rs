@@ -51,6 +51,10 @@ pub(super) struct State {
     pub(super) bytes_written: u64,
     /// Renames of a segment to the name of one that is prepared.
     pub(super) reuses: u64,
+    /// Files that were created, opened or resized.
+    pub(super) opens: u64,
+    /// Another program has deleted files, so the storage may remove one that is gone.
+    pub(super) has_deletions: bool,
     /// Counts how often bytes changed by themselves.
     pub(super) rots: u64,
     pub(super) tears: bool,
@@ -237,6 +241,24 @@ impl SimDisk {
         self.0.borrow().reuses
     }
 
+    /// How often a file was created, opened or resized.
+    pub fn opens(&self) -> u64 {
+        self.0.borrow().opens
+    }
+
+    /// Whether the space can run out.
+    pub fn is_limited(&self) -> bool {
+        self.0.borrow().faults.free_bytes.is_some()
+    }
+
+    /// Makes everything durable, as the kernel does by itself within a minute.
+    pub fn write_back(&self) {
+        let mut state = self.0.borrow_mut();
+        state.unsynced_names.clear();
+        state.durable_names = state.names.clone();
+        state.files.values_mut().for_each(File::sync);
+    }
+
     /// Bytes written so far.
     pub fn bytes_written(&self) -> u64 {
         self.0.borrow().bytes_written
@@ -321,6 +343,7 @@ impl SimDisk {
         let mut state = self.0.borrow_mut();
         state.names.remove(name);
         state.durable_names.remove(name);
+        state.has_deletions = true;
     }
 
     /// A misdirected write: bytes that belong elsewhere, on the disk and in the cache.
@@ -378,6 +401,14 @@ impl State {
             return (self.faults.crash_after, Err(io::Error::other("the power goes")));
         }
         (true, Ok(()))
+    }
+
+    /// Adds a file of zeros without a name, and returns its number.
+    pub(super) fn add_file(&mut self, size: usize) -> u64 {
+        let id = self.next_file;
+        self.next_file += 1;
+        self.files.insert(id, File { cached: vec![0; size], durable: vec![0; size], ..File::default() });
+        id
     }
 
     /// Gives the space of a file that is about to lose its name back.

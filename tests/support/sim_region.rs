@@ -7,7 +7,7 @@ use keva::raft::storage::Wake;
 use keva::storage::region::Writer;
 use keva::storage::{Directory, DiskChange, Helper, Region, Unreadable};
 
-use super::sim_disk::{File, HelperWork, NameChange, SimDisk, State};
+use super::sim_disk::{HelperWork, NameChange, SimDisk, State};
 
 /// What the system says of a sector that the disk cannot read.
 const EIO: i32 = 5;
@@ -81,9 +81,7 @@ impl Directory for SimDirectory {
                 };
                 *free = left;
             }
-            let id = state.next_file;
-            state.next_file += 1;
-            state.files.insert(id, File { cached: vec![0; size], durable: vec![0; size], ..File::default() });
+            let id = state.add_file(size);
             state.names.insert(name.into(), id);
             state.unsynced_names.push(NameChange::Create(name.into(), id));
             Ok(id)
@@ -109,6 +107,15 @@ impl Directory for SimDirectory {
         Ok(SimRegion::new(&self.0, id, bytes))
     }
 
+    fn lacks(&self, name: &str) -> bool {
+        !self.0.state().names.contains_key(name)
+    }
+
+    fn create_unnamed(&mut self, size: usize) -> io::Result<SimRegion> {
+        let id = self.0.state_mut().add_file(size);
+        Ok(SimRegion::new(&self.0, id, vec![0; size]))
+    }
+
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
         self.change(|state| {
             let id = state.names.remove(from).ok_or_else(|| not_found(from))?;
@@ -128,7 +135,9 @@ impl Directory for SimDirectory {
     fn remove(&mut self, name: &str) -> io::Result<()> {
         self.change(|state| {
             state.free(name);
-            state.names.remove(name).ok_or_else(|| not_found(name))?;
+            if state.names.remove(name).is_none() && !state.has_deletions {
+                return Err(not_found(name));
+            }
             state.unsynced_names.push(NameChange::Remove(name.into()));
             Ok(())
         })
@@ -144,6 +153,7 @@ impl Directory for SimDirectory {
                 *free = (*free + file.cached.len()).checked_sub(size).ok_or(io::ErrorKind::StorageFull)?;
             }
             file.resize(size);
+            state.opens += 1;
             Ok(())
         })
     }
@@ -185,6 +195,7 @@ impl SimRegion {
     fn new(disk: &SimDisk, id: u64, bytes: Vec<u8>) -> SimRegion {
         let mut state = disk.state_mut();
         state.descriptors += 1;
+        state.opens += 1;
         state.descriptors_most = state.descriptors_most.max(state.descriptors);
         let seen = state.rots;
         state.files.get_mut(&id).expect("an open file is kept").handles += 1;

@@ -22,6 +22,7 @@ mod snapshots;
 pub(crate) mod stream;
 mod ttl;
 pub(crate) mod versions;
+pub(crate) mod waits;
 pub(crate) mod writers;
 
 pub(crate) use harm::Harm;

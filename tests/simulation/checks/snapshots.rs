@@ -203,7 +203,7 @@ impl Snapshots {
         // Two neighbouring segments together hold at least one segment's capacity.
         let files = |records: u64| (2 * records / (segment - 4096) + 2) * segment;
         let log = plan.snapshot_log_bytes.max(live / 2);
-        3 * live + files(2 * log + plan.log_margin_bytes) + 6 * segment
+        3 * live + files(2 * log + plan.log_margin_bytes) + 7 * segment
     }
 }
 
