@@ -4,13 +4,13 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
 
+#[cfg(feature = "tls")]
 use crate::cli::ClusterFiles;
 use crate::cli::{Command, Failure, Invocation};
 use crate::config::{ConfigFile, IDENTITY_DEFAULT, NodeArguments, Settings};
 use crate::limits::RECOVERY_NOTICE_BYTES_MIN;
 use crate::logging;
 use crate::os;
-#[cfg(feature = "tls")]
 use crate::raft::append::CONFLICT_ADVICE;
 use crate::raft::members::ADDRESS_UNKNOWN;
 use crate::raft::storage::StorageError;

@@ -21,7 +21,7 @@ use crate::peer::greeting::{Additions, Greeting, GreetingError, Identity};
 use crate::peer::link::{Direction, Link, LinkError, LinkStage};
 use crate::peer::peer::Peer;
 use crate::peer::succession::Probe;
-use crate::raft::members::Member;
+use crate::raft::members::{Member, Membership};
 use crate::raft::message::{Envelope, Message, Report};
 use crate::raft::types::{NodeId, ProcessId, RoleName};
 use crate::replica::bootstrap::PeerInfo;
@@ -105,8 +105,9 @@ pub struct Peers {
     pub(super) peers: Vec<Peer>,
     pub(super) links: Slab<Link>,
     pub(super) probes: Vec<Probe>,
-    /// The other processes with this node's ID that peers have found alive in this turn.
-    pub(crate) rivals: Vec<ProcessId>,
+    /// The other processes with this node's ID that peers have found alive in this turn, each with the
+    /// membership of that peer.
+    pub(crate) rivals: Vec<(ProcessId, Membership)>,
     /// See [`Additions::lost_files`].
     pub(super) has_lost_files: bool,
     /// Links whose sockets may have more to read.

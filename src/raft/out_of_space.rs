@@ -46,7 +46,7 @@ impl<S: Storage> Raft<S> {
 
     /// Whether this node reports itself as full to the leader.
     pub(crate) fn is_full(&self) -> bool {
-        self.is_disk_full() || self.out_of_space.is_some()
+        (self.storage.is_full() || self.out_of_space.is_some()) && !self.storage.has_lost_files()
     }
 
     /// Whether freeing space would help. Lost files are reported apart, because a leader drops history for a full disk.
@@ -86,7 +86,7 @@ impl<S: Storage> Raft<S> {
     pub(super) fn set_out_of_space(&mut self, out_of_space: Option<OutOfSpace>) {
         let had_space = self.out_of_space.is_none();
         let has_space = out_of_space.is_none();
-        if had_space && !has_space {
+        if had_space && !has_space && !self.storage.has_lost_files() {
             log::warn!(
                 "the disk is full: this node cannot store what the leader sends, and falls behind until you \
                  free some space"

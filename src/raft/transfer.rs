@@ -43,6 +43,12 @@ impl<S: Storage> Raft<S> {
         if is_last_choice && self.likely_successor(now, Successor::Willing).is_some() {
             return;
         }
+        // A request for the likely successor must not end at another one.
+        if let Role::Leader(Leader { transfer: Some(transfer), .. }) = &mut self.role
+            && to == Some(transfer.to)
+        {
+            transfer.wanted = Successor::Named(transfer.to);
+        }
         self.start_transfer(now, to.map_or(Successor::Any, Successor::Named));
     }
 
@@ -250,17 +256,22 @@ impl<S: Storage> Raft<S> {
         let successors = self.successors(now, transfer.wanted);
         let best = successors
             .max_by_key(|(id, peer)| (self.is_willing(now, *id, peer), is_ready(peer), self.leads(*id)));
-        if let Some((id, progress)) = best {
-            transfer.to = id;
-            if is_ready(progress) {
-                transfer.timeout_now_sent = true;
-                self.send(id, Message::TimeoutNow);
-            } else if self.is_willing(now, id, progress) {
-                transfer.overdue_at = self.answer_overdue_at(progress);
-            }
+        // Writes must not wait if the answers have ruled out every voter.
+        let Some((id, progress)) = best else { return self.set_transfer(None) };
+
+        transfer.to = id;
+        if is_ready(progress) {
+            transfer.timeout_now_sent = true;
+            self.send(id, Message::TimeoutNow);
+        } else if self.is_willing(now, id, progress) {
+            transfer.overdue_at = self.answer_overdue_at(progress);
         }
+        self.set_transfer(Some(transfer));
+    }
+
+    fn set_transfer(&mut self, transfer: Option<Transfer>) {
         if let Role::Leader(leader) = &mut self.role {
-            leader.transfer = Some(transfer);
+            leader.transfer = transfer;
         }
     }
 

@@ -12,6 +12,8 @@ use crate::kv::store::Store;
 const NUMBER_BYTES: usize = 20;
 /// Most bytes of key, value and content type of a lock that may use the reserves.
 const SMALL_LOCK_BYTES_MAX: usize = 1 << 10;
+/// A lock without a wait looks like the marker of a finished job, except that it expires much sooner.
+const PUT_LOCK_TTL_MS_MAX: u64 = 60_000;
 
 /// Whether the command takes a lock or a slot that is small and expires. Such a write may use the reserves.
 pub(super) fn is_small_lock(command: &Command) -> bool {
@@ -19,7 +21,7 @@ pub(super) fn is_small_lock(command: &Command) -> bool {
         Command::Acquire(acquisition) if acquisition.ttl_ms.is_some() => {
             put_bytes(&acquisition.key, &acquisition.value, acquisition.content_type.as_deref())
         }
-        Command::Put { key, value, content_type, condition, ttl_ms: Some(_) }
+        Command::Put { key, value, content_type, condition, ttl_ms: Some(..=PUT_LOCK_TTL_MS_MAX) }
             if *condition == Condition::if_absent() =>
         {
             put_bytes(key, value, content_type.as_deref())

@@ -6,7 +6,7 @@
 //!
 //! Every node applies these rules to its own clients, because a rejection by the leader costs an entry too.
 
-use crate::kv::command::Write;
+use crate::kv::command::{Command, Write};
 use crate::raft::message::Trouble;
 use crate::raft::quorum::majority;
 use crate::raft::raft::Raft;
@@ -60,11 +60,20 @@ fn leaves_no_majority(raft: &Raft<impl NodeStorage>, troubles: &[Trouble]) -> bo
 impl<S: NodeStorage> Replica<S> {
     /// Whether this node refuses the write for lack of disk space.
     pub(super) fn has_no_space_for(&self, now: Millis, write: &Write) -> bool {
-        if !self.is_space_short(now) || !self.leadership.grows(&self.store, write) {
+        if !self.is_space_short(now) {
             return false;
+        }
+        if !self.leadership.grows(&self.store, write) {
+            return self.is_rest_for_repair() && !matches!(write.command, Command::Renew(_));
         }
         let (_, pending_bytes) = self.writes.in_flight();
         !self.leadership.shortage.admits(write, pending_bytes, self.raft.storage())
+    }
+
+    /// Without its files, a node takes no snapshot, and so its log never gets space back. The entries that replace
+    /// the node must still fit.
+    fn is_rest_for_repair(&self) -> bool {
+        self.raft.storage().has_lost_files() && self.raft.storage().reserve_for_locks() == 0
     }
 
     /// Gives locks their whole budget, unless space is short.

@@ -254,8 +254,8 @@ impl<S: NodeStorage> Node<S> {
 
     fn read(&mut self) -> Result<(), StorageError> {
         self.peers.read(self.now);
-        while let Some(living) = self.peers.rivals.pop() {
-            self.replica.check_rival(living)?;
+        while let Some((living, membership)) = self.peers.rivals.pop() {
+            self.replica.check_rival(living, membership)?;
         }
         self.renew_trust();
         self.clients.limit_memory(self.replica.connections_bytes_max());

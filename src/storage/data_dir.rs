@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustix::fs::{AtFlags, Dir, Mode, OFlags, openat, renameat, statat, unlinkat};
+use rustix::fs::{AtFlags, Dir, Mode, OFlags, fstat, openat, renameat, statat, unlinkat};
 use rustix::io::Errno;
 
 use crate::os;
@@ -323,7 +323,12 @@ impl Directory for DataDir {
         matches!(statat(&self.handle, name, AtFlags::empty()), Err(Errno::NOENT | Errno::STALE))
     }
 
-    fn create_unnamed(&mut self, size: usize) -> io::Result<MappedFile> {
+    fn is_replaced(&self, name: &str, file: &Arc<File>) -> bool {
+        let Ok(named) = statat(&self.handle, name, AtFlags::empty()) else { return false };
+        fstat(file).is_ok_and(|open| open.st_ino != named.st_ino)
+    }
+
+    fn create_scratch(&mut self, size: usize) -> io::Result<MappedFile> {
         let file = os::files::create_scratch("segment")?;
         file.set_len(size as u64)?;
         MappedFile::map(file)

@@ -102,7 +102,7 @@ pub(crate) struct FoundSlots {
 /// The open hard state file.
 #[derive(Debug)]
 pub(crate) struct HardStateFile<D: Directory> {
-    file: OpenFile<D>,
+    pub(crate) file: OpenFile<D>,
     /// The newest state written.
     pub(crate) slot: Slot,
     /// The second copy is written and not yet durable.

@@ -385,7 +385,7 @@ fn outcomes_of_a_removal() {
     let rows = [
         (Outcome::Removed, 200, "\"done\":\"true\""),
         (Outcome::NotRemoved(RemoveError::NotFound), 404, "no node is called \\\"host2\\\""),
-        (Outcome::NotRemoved(RemoveError::VotesAlone), 409, "host2 is the only node that votes"),
+        (Outcome::NotRemoved(RemoveError::VotesAlone), 409, "host2 is the only node that votes: add nodes"),
         (Outcome::NotRemoved(RemoveError::IsNeeded), 409, "host2 is needed as long as host3 does not answer"),
         (Outcome::NotApplied(NotApplied::NoLeader), 503, "no-leader"),
         (Outcome::OutcomeUnknown, 504, "\"applied\":\"unknown\""),

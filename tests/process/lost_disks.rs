@@ -1,11 +1,15 @@
-//! Real nodes on disks that are damaged or rolled back. No acknowledged write is lost, the repair is automatic, and the log
-//! tells the operator. The simulator covers the variants.
+//! Real nodes on disks that are damaged, rolled back or emptied. No acknowledged write is lost, and the log or the
+//! status tells the operator. The simulator covers the variants.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::program::save_directory;
+use support::caller::Caller;
 use support::cluster::{Cluster, ClusterOptions, report, wait_for, wait_until};
-use support::disks::{SMALL_FILES, check, file_names, flip_bit, get, put, stop, wait_said, write_some};
+use support::disks::{
+    SMALL_FILES, check, copy_directory, empty_directory, file_names, flip_bit, get, put, stop, wait_said,
+    write_some,
+};
 use support::workload::assert_all_there;
 
 /// The other nodes detect the old copy. The node logs why it starts from scratch, and gets its data and its vote back.
@@ -121,4 +125,100 @@ fn a_damaged_log_without_other_nodes_is_refused() {
     let last = said.lines().last().expect("it says why");
     assert!(last.contains(&file) && last.contains("is damaged at byte"), "{said}");
     assert_eq!(file_names(&directory).len(), before, "nothing was moved");
+}
+
+fn await_status(cluster: &Cluster, node: usize, part: &str) {
+    wait_until(part, || get(&mut cluster.client(node), "/v1/cluster").text().contains(part));
+}
+
+#[test]
+fn nodes_without_files_say_so_and_serve_a_backup() {
+    let mut cluster = Cluster::start(3);
+    let caller = Caller::new(&cluster, "operator");
+    let mut kept = Vec::new();
+    for victim in 0..3 {
+        if victim < 2 {
+            write_some(&mut cluster.client(2), &format!("before{victim}"), 5, &mut kept);
+        }
+        std::fs::remove_dir_all(cluster.node(victim).working_directory()).expect("it can be deleted");
+        for node in 0..3 {
+            await_status(&cluster, node, &format!("files of host{} were deleted", victim + 1));
+        }
+        assert_eq!(get(&mut cluster.client(2), "/readyz?strict").status, 503);
+    }
+    assert_eq!(put(&mut cluster.client(0), "new", "value").status, 507);
+
+    let (code, backup, errors) = caller.start(&["backup", "-"]).end();
+    assert_eq!(code, Some(0), "{errors}");
+    assert!(kept.iter().all(|write| backup.contains(&write.key)), "{backup}");
+    for node in 0..3 {
+        stop(&mut cluster, node);
+        cluster.start_node(node);
+    }
+    assert_all_there(&mut cluster.client(0), &kept);
+}
+
+#[test]
+fn a_node_in_conflict_waits_for_its_operator() {
+    let mut cluster = Cluster::start_with(&ClusterOptions::new(3).wait_time("0.5"));
+    let images = [0, 1].map(|node| cluster.directory().join(format!("image{node}")));
+    for (node, image) in images.iter().enumerate() {
+        cluster.node(node).pause();
+        copy_directory(cluster.node(node).working_directory(), image);
+        cluster.node(node).resume();
+    }
+    write_some(&mut cluster.client(2), "newer", 5, &mut Vec::new());
+    stop(&mut cluster, 2);
+    cluster.kill_at_once(&[0, 1]);
+    for (node, image) in images.iter().enumerate() {
+        cluster.node(node).set_working_directory(image);
+        cluster.node(node).start();
+    }
+    cluster.wait_ready(0);
+    write_some(&mut cluster.client(0), "other", 10, &mut Vec::new());
+
+    for code in [2, 3, 3] {
+        let offset = cluster.node(2).log_length();
+        cluster.node(2).start();
+        assert_eq!(cluster.node(2).wait_exit().code(), Some(code));
+        let log = cluster.node(2).log_since(offset);
+        assert!(log.contains("keva recover") && log.contains("empty this node's directory"), "{log}");
+    }
+    let directory = cluster.node(2).working_directory().to_string_lossy().into_owned();
+    let (code, backup, errors) =
+        Caller::new(&cluster, "operator").start(&["backup", "--working-directory", &directory, "-"]).end();
+    assert!(code == Some(0) && backup.contains("newer"), "{errors}");
+
+    empty_directory(directory.as_ref());
+    cluster.start_node(2);
+}
+
+#[test]
+fn a_running_node_without_data_is_not_called_down() {
+    let mut cluster = Cluster::start(3);
+    cluster.kill_at_once(&[0, 1]);
+    empty_directory(cluster.node(0).working_directory());
+    cluster.node(0).start();
+    await_status(&cluster, 2, "host1 runs, but has lost its data");
+    await_status(&cluster, 2, "host2 is down");
+}
+
+/// Followers exchange no messages.
+#[test]
+fn downtime_counts_from_the_loss_of_the_link() {
+    let mut cluster = Cluster::start(3);
+    let leader = cluster.leader();
+    let [survivor, victim] = cluster.others(leader)[..] else { unreachable!("there are two") };
+    let mut client = cluster.client(survivor);
+    wait_until("the followers have long been silent", || {
+        get(&mut client, "/v1/cluster").json()["members"][victim]["last_contact_ms"].as_u64() > Some(3_000)
+    });
+
+    let killed_at = Instant::now();
+    cluster.node(victim).kill();
+    let seconds: u64 = wait_for("a downtime in seconds", || {
+        let status = get(&mut client, "/v1/cluster").text();
+        status.split_once("or cut off, for ")?.1.split_once(" second")?.0.parse().ok()
+    });
+    assert!(seconds <= killed_at.elapsed().as_secs() + 1, "down for {seconds} seconds");
 }

@@ -63,6 +63,7 @@ mod settings;
 mod signals;
 #[cfg(feature = "tls")]
 mod slips;
+mod slow_disks;
 mod status_wait;
 mod stop_command;
 mod stored;

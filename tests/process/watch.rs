@@ -3,7 +3,10 @@
 use std::io::Read;
 use std::net::{SocketAddr, TcpStream};
 
+use keva::secrets::TokenHash;
+
 use support::cluster::{Cluster, ClusterOptions, wait_for};
+use support::disks::stop;
 use support::http_client::{Connection, HttpClient, Request};
 use support::workload::write_once;
 
@@ -211,4 +214,38 @@ fn an_isolated_node_ends_watches_and_waits() {
     // A request that accepts stale data still gets its response.
     let stale = "/v1/storage/key/k?consistency=stale&wait=50ms";
     assert_eq!(client.ask("GET", stale, &known, b"").status, 304);
+}
+
+/// A reader gets no values from before its rights, and a restart alone does not make those new.
+#[test]
+fn rights_from_the_file_outlast_a_restart() {
+    let token_table = |name: &str, right: &str| {
+        format!(
+            "[[token]]\nname = '{right}'\nsha256 = '{}'\n{right} = ['']\n",
+            TokenHash::of(name.as_bytes())
+        )
+    };
+    let mut cluster = Cluster::create(&ClusterOptions::new(1));
+    let path = cluster.directory().join("keva.toml");
+    let settings = std::fs::read_to_string(&path).expect("it was written") + &token_table("writer", "write");
+    let start_with = |cluster: &mut Cluster, reader| {
+        std::fs::write(&path, settings.clone() + &token_table(reader, "read")).expect("it can be written");
+        cluster.start_node(0);
+    };
+    start_with(&mut cluster, "first");
+    let ask = |method| {
+        cluster.client(0).ask(method, "/v1/storage/key/job", &[("Authorization", "Bearer writer")], b"")
+    };
+    let since = ask("PUT").revision().expect("a revision") - 1;
+    assert_eq!(ask("DELETE").status, 200);
+
+    for (reader, expected) in [("first", "put"), ("first", "put"), ("second", "reset"), ("first", "reset")] {
+        stop(&mut cluster, 0);
+        start_with(&mut cluster, reader);
+        let headers = format!("Authorization: Bearer {reader}\r\nAccept: text/event-stream\r\n");
+        let target = format!("/v1/storage/keys?prefix=job&watch&since={since}");
+        let mut watcher = Watcher::open(cluster.client_address(0), &target, &headers);
+        watcher.read_until("event: ");
+        assert_eq!(watcher.read_until("\n").trim(), expected, "for {reader}");
+    }
 }

@@ -12,6 +12,7 @@ use keva::raft::types::{Index, Term};
 use keva::storage::region::Writer;
 use keva::storage::{DataDir, Directory, LogStorage, Region, StorageOptions};
 
+use support::disks::file_names;
 use support::storage_fixture::{append, append_synced, contents, options, set_term};
 
 fn open(path: &std::path::Path, seed: u64) -> LogStorage<DataDir> {
@@ -212,4 +213,25 @@ fn other_files_are_left_alone() {
     assert!(
         matches!(opened, Err(StorageError::Refused(reason)) if reason.contains("keva.id cannot be read"))
     );
+}
+
+#[test]
+fn a_replaced_file_is_lost_and_a_renamed_directory_is_not() {
+    for prefix in ["hard-state", "seg-"] {
+        let scratch = tempfile::tempdir().unwrap();
+        let mut storage = open(&scratch.path().join("old"), 1);
+        storage.start_helper(std::sync::Arc::new(|| {})).unwrap();
+        let path = scratch.path().join("new");
+        fs::rename(scratch.path().join("old"), &path).unwrap();
+        set_term(&mut storage, 1);
+        append_synced(&mut storage, 1, &[[7; 1_000].as_slice(); 100]);
+        storage.maintain(true).unwrap();
+        assert!(!storage.has_lost_files());
+
+        let name = file_names(&path).into_iter().filter(|name| name.starts_with(prefix)).max().unwrap();
+        fs::copy(path.join(&name), path.join("copy")).unwrap();
+        fs::rename(path.join("copy"), path.join(&name)).unwrap();
+        storage.maintain(true).unwrap();
+        assert!(storage.has_lost_files() && storage.is_full(), "{name}");
+    }
 }

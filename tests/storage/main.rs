@@ -7,6 +7,7 @@ mod directory;
 mod erasure;
 mod full;
 mod helpers;
+mod hints;
 mod model;
 mod recover;
 mod repair;

@@ -111,7 +111,7 @@ impl Directory for SimDirectory {
         !self.0.state().names.contains_key(name)
     }
 
-    fn create_unnamed(&mut self, size: usize) -> io::Result<SimRegion> {
+    fn create_scratch(&mut self, size: usize) -> io::Result<SimRegion> {
         let id = self.0.state_mut().add_file(size);
         Ok(SimRegion::new(&self.0, id, vec![0; size]))
     }

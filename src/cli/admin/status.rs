@@ -36,7 +36,7 @@ Exit codes:
   0  the cluster has a leader, and reads and writes work
   1  they do not work, or the nodes answer too slowly (raise --timeout); with --strict: any problem")]
 pub struct Status {
-    /// Also fail if a node is down, frozen or behind, or if its disk is full or hangs
+    /// Also fail if a node is down, frozen or behind, if its disk is full or hangs, or if its files were deleted
     #[arg(long)]
     strict: bool,
 

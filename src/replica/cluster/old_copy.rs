@@ -36,17 +36,26 @@ impl<S: NodeStorage> Replica<S> {
         Err(self.raft.handle_rolled_back())
     }
 
-    /// Checks another process with this node's ID, which a peer has found alive: see `peer/succession.rs`.
+    /// Checks another process with this node's ID, which a peer with the membership `theirs` has found alive: see
+    /// `peer/succession.rs`.
     ///
     /// # Errors
-    /// When that process has run on these files. They are then a copy of its own, and stay as they are.
-    pub(crate) fn check_rival(&mut self, living: ProcessId) -> Result<(), StorageError> {
-        if !self.raft.storage().has_had(living) {
-            return Ok(());
+    /// When these files are a copy of those of that process. They stay as they are.
+    pub(crate) fn check_rival(&mut self, living: ProcessId, theirs: Membership) -> Result<(), StorageError> {
+        if self.raft.storage().has_had(living) {
+            log::error!(
+                "this working directory is a copy, and the original node still runs: this node stops"
+            );
+            self.raft.storage_mut().set_removed(true)?;
+            return Err(StorageError::Removed);
         }
-        log::error!("this working directory is a copy, and the original node still runs: this node stops");
-        self.raft.storage_mut().set_removed(true)?;
-        Err(StorageError::Removed)
+
+        // An only voter serves although it is refused. So it gets the check that a greeting gives every successor.
+        let seems_successor = self.bootstrap.config.own.process_id.can_follow(living);
+        if seems_successor && self.is_only_voter() && self.lacks_configuration(theirs)? {
+            return Err(self.raft.handle_rolled_back());
+        }
+        Ok(())
     }
 
     /// Checks the committed configuration that a peer names in its greeting.

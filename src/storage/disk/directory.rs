@@ -64,12 +64,18 @@ pub trait Directory: Clone + 'static {
         self.list().is_ok_and(|names| !names.iter().any(|other| other == name))
     }
 
+    /// Whether this name now belongs to another file than `file`.
+    #[doc(hidden)]
+    fn is_replaced(&self, _name: &str, _file: &Self::Writer) -> bool {
+        false
+    }
+
     /// Creates a file of `size` zeros that has no name, and ends with the process.
     ///
     /// # Errors
     /// When a system call fails.
     #[doc(hidden)]
-    fn create_unnamed(&mut self, _size: usize) -> io::Result<Self::Region> {
+    fn create_scratch(&mut self, _size: usize) -> io::Result<Self::Region> {
         Err(io::ErrorKind::Unsupported.into())
     }
 

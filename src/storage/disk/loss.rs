@@ -21,14 +21,18 @@ pub(super) struct Loss {
 }
 
 impl Loss {
-    /// Records a loss if the file `name` is missing.
-    pub(super) fn expect(&self, directory: &impl Directory, name: &str) {
-        if !self.is_possible.get() || self.has_happened.get() || !directory.lacks(name) {
+    /// Records a loss if the file `name` is missing, or is not the one that the node writes to.
+    pub(super) fn expect<D: Directory>(&self, directory: &D, name: &str, writer: Option<D::Writer>) {
+        if !self.is_possible.get() || self.has_happened.get() {
             return;
         }
+        if !directory.lacks(name) && !writer.is_some_and(|writer| directory.is_replaced(name, &writer)) {
+            return;
+        }
+
         self.has_happened.set(true);
         log::error!(
-            "{} was deleted, so this node loses its data when it stops. Run keva backup now; keva status says \
+            "{} was deleted or replaced, so this node loses its data when it stops. Run keva backup now; keva status says \
              what to do next",
             directory.path(name)
         );

@@ -213,7 +213,7 @@ impl<D: Directory> WriteBehind<D> {
     pub(crate) fn expect_file(&self, name: &str) {
         let queue = self.0.borrow();
         if !queue.affects(name) {
-            queue.loss.expect(&queue.directory, name);
+            queue.loss.expect(&queue.directory, name, None);
         }
     }
 
@@ -242,7 +242,7 @@ impl<D: Directory> WriteBehind<D> {
             Err(_) if self.has_lost_files() => {}
             created => return created,
         }
-        self.open_now(name, |directory| directory.create_unnamed(size))
+        self.open_now(name, |directory| directory.create_scratch(size))
             .map_err(io_error("replace", self.path(name)))
     }
 
@@ -444,6 +444,15 @@ impl<D: Directory> OpenFile<D> {
     /// See [`Region::will_read`].
     pub(crate) fn will_read(&self, offset: usize, len: usize) {
         self.region.will_read(offset, len);
+    }
+
+    /// Records a [loss](crate::storage::disk::loss) unless this file still has its name.
+    pub(crate) fn expect_name(&self) {
+        let queue = self.queue.borrow();
+        if !queue.affects(&self.name) {
+            let writer = if self.is_sealed { None } else { Some(D::writer(&self.region)) };
+            queue.loss.expect(&queue.directory, &self.name, writer);
+        }
     }
 
     /// See [`Region::release`].

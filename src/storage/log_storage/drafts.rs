@@ -121,6 +121,8 @@ impl<D: Directory> LogStorage<D> {
             self.directory.settle()?;
         }
 
+        // If the draft was deleted together with other files, its rename must not end the process.
+        self.expect_files();
         let progress = self.snapshots.advance_finish(owner, expected)?;
         if let SnapshotProgress::Done(meta) = progress {
             self.install(meta, is_received)?;

@@ -5,7 +5,7 @@ use crate::limits::SCRUB_BYTES_PER_SECOND;
 use crate::raft::storage::{ErasureStage, FileRights, NodeStorage, Storage, StorageError, StorageUse, Wake};
 use crate::raft::types::{Index, ProcessId};
 use crate::storage::disk::directory::Directory;
-use crate::storage::hard_state::{Exclusion, HARD_STATE_NAME};
+use crate::storage::hard_state::Exclusion;
 use crate::storage::identity::IDENTITY_NAME;
 
 impl<D: Directory> NodeStorage for LogStorage<D> {
@@ -143,11 +143,11 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
 
 impl<D: Directory> LogStorage<D> {
     /// Checks that the files exist which the next start needs.
-    fn expect_files(&self) {
-        self.directory.expect_file(HARD_STATE_NAME);
+    pub(super) fn expect_files(&self) {
+        self.hard_state_file.file.expect_name();
         self.directory.expect_file(IDENTITY_NAME);
         for segment in &self.log.segments {
-            self.directory.expect_file(&segment.file.name);
+            segment.file.expect_name();
         }
         self.snapshots.expect_file();
     }

@@ -1,4 +1,4 @@
-//! The loop waits for the disk only for the reasons that `keva::server::node::Step` lists.
+//! The loop waits for the disk only for the reasons that `src/README.md` lists.
 
 use keva::raft::storage::{SnapshotMeta, Storage as _};
 use keva::raft::types::NodeId;

@@ -10,9 +10,10 @@ use crate::marks::Mark;
 const RESTART_MS_MAX: u64 = 1_100;
 
 pub(super) fn run(site: &mut Site) -> Mark {
-    match site.rng.u32(..4) {
+    match site.rng.u32(..6) {
         0 => restart(site),
         1 => original_returns(site),
+        2 => boot_old_voter(site),
         _ => boot_clones(site),
     }
 }
@@ -56,6 +57,23 @@ fn boot_clones(site: &mut Site) -> Mark {
         assert_eq!(site.get(node, "colour", Consistency::Linearizable).as_deref(), Some("today"));
         assert_eq!(site.raft(node).term(), term, "a clone has caused an election");
     }
+    Mark::CloneStopped
+}
+
+/// The image of an only voter is from before its last restart, and is started more often than the original.
+fn boot_old_voter(site: &mut Site) -> Mark {
+    site.found(&[2]);
+    let clone = take_image(site, 0);
+    site.stop(0);
+    site.start(0);
+    site.await_health();
+
+    site.may_exit.push(clone);
+    site.start(clone);
+    site.cut_power(clone);
+    site.start(clone);
+    site.run_until("an old clone of the only voter stops", |site| site.exits.contains_key(&clone));
+    site.put(1, "colour", "blue");
     Mark::CloneStopped
 }
 

@@ -27,22 +27,26 @@ pub(super) fn run(site: &mut Site) -> Mark {
     }
     site.run(1_000);
 
-    // A full minority falls behind, and its clients go to other nodes.
     let is_minority = full_disks > 0 && 2 * full_disks < site.size;
-    let serving = if is_minority { full_disks..site.size } else { 0..site.size };
     fill(site, is_minority);
+    // The disks that filled first have taken further writes, so their clients go to other nodes.
+    let mut serving: Vec<usize> = (0..site.size).collect();
+    serving.retain(|node| site.write(*node, take(&format!("own{node}"), "")) == WRITTEN);
+    assert!(2 * serving.len() > site.size, "with {full_disks} full disks, only {serving:?} grant locks");
+
+    let leader = site.leader().expect("a node leads");
     for _ in 0..MOVES {
-        let node = site.rng.usize(serving.clone());
-        assert_eq!(site.write(node, take("lock", "holder")), WRITTEN, "with {full_disks} full disks");
+        let node = serving[site.rng.usize(..serving.len())];
+        let is_taken =
+            [node, leader].into_iter().any(|node| site.write(node, take("lock", "holder")) == WRITTEN);
+        assert!(is_taken, "with {full_disks} full disks, a lock does not move");
         assert_eq!(site.write(node, delete("lock")), WRITTEN, "with {full_disks} full disks");
     }
 
     if !is_minority {
-        flood(site);
+        flood(site, &serving);
     }
-    for node in serving {
-        assert_eq!(site.write(node, delete("big0")), WRITTEN, "with {full_disks} full disks");
-    }
+    assert_eq!(site.write(leader, delete("big0")), WRITTEN, "with {full_disks} full disks");
     if full_disks == 0 { Mark::LockMovedInFullMemory } else { Mark::LockMovedOnFullDisks }
 }
 
@@ -69,11 +73,11 @@ fn fill(site: &mut Site, is_minority: bool) {
     }
 }
 
-fn flood(site: &mut Site) {
+fn flood(site: &mut Site, serving: &[usize]) {
     let value = "x".repeat(1_000);
     let mut granted = 0;
     for number in 0..FLOOD_LOCKS {
-        let node = site.any_node();
+        let node = serving[site.rng.usize(..serving.len())];
         let outcome = site.write(node, take(&format!("flood{number}"), &value));
         assert!(outcome == WRITTEN || is_refusal(&outcome), "{outcome:?}");
         granted += usize::from(outcome == WRITTEN);

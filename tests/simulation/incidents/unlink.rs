@@ -6,7 +6,7 @@ use keva::replica::io::{Consistency, NotApplied, Outcome};
 
 use crate::incidents::site::{Site, WRITTEN};
 use crate::marks::Mark;
-use support::commands::put;
+use support::commands::{delete, put};
 use support::sim_disk::SimDisk;
 
 /// Two rounds of maintenance, and a transfer.
@@ -21,18 +21,15 @@ pub(super) fn run(site: &mut Site) -> Mark {
 
     let mut keys = Vec::new();
     write_some(site, &mut keys);
-    // The loss of a file that is just getting its name ends the process, and a restart repairs that.
-    if !pattern.is_empty() {
+    // If only a draft is lost, the process ends, and a restart repairs that. A draft may replace a lost log.
+    if pattern == ".tmp" || pattern == "seg-" {
         site.run(NOTICE_MS);
     }
     for node in &victims {
         let disk = &site.world.disks[*node];
         disk.names().iter().filter(|name| name.contains(pattern)).for_each(|name| disk.delete(name));
     }
-    // A snapshot would soon replace the lost log.
-    if pattern == "seg-" {
-        site.run(NOTICE_MS);
-    }
+
     write_some(site, &mut keys);
     site.run(NOTICE_MS);
 
@@ -87,6 +84,11 @@ fn check_refusals(site: &mut Site, victims: &[usize]) {
         let leader = site.leader().expect("a node leads");
         assert_ne!(leader, victims[0], "a node without files keeps leadership");
         site.put(leader, "new", "value");
+    } else {
+        // These do not grow the data, but must leave the space for the repair.
+        for _ in 0..500 {
+            site.write(victims[0], delete(&"x".repeat(500)));
+        }
     }
 }
 

@@ -1,0 +1,40 @@
+//! `keva lock` on a node whose syncs take longer than the lock is safe.
+
+use support::caller::{Caller, Running};
+use support::cluster::{Cluster, ClusterOptions, wait_until};
+use support::launch;
+use support::preload::build_library;
+
+/// Delays each sync while the file `$SLOW` exists.
+const SLOW_SYNC: &str = r#"
+#include <stdlib.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+int fdatasync(int file) {
+    if (access(getenv("SLOW"), F_OK) == 0) sleep(3);
+    return syscall(SYS_fdatasync, file);
+}
+"#;
+
+#[test]
+fn a_lock_is_granted_and_a_longer_time_to_live_is_named() {
+    let mut cluster = Cluster::create(&ClusterOptions::new(1));
+    let library = build_library(cluster.directory(), SLOW_SYNC);
+    let slow = cluster.directory().join("slow");
+    let launcher =
+        vec!["env".into(), format!("LD_PRELOAD={}", library.display()), format!("SLOW={}", slow.display())];
+    cluster.node(0).set_launcher(launcher);
+    cluster.start_node(0);
+    std::fs::write(slow, "").expect("it can be written");
+
+    let caller = Caller::new(&cluster, "holder");
+    let script =
+        "exec 2> log; export JOURNAL_STREAM=$(stat -c %d:%i log); exec keva lock job --ttl 4s -- sleep 600";
+    let mut shell = launch::command("sh");
+    shell.args(["-c", script]).current_dir(&caller.directory).env("KEVA_ENDPOINT", &caller.endpoints);
+    let mut holder = Running(shell.spawn().expect("it starts"));
+    wait_until("the warning", || {
+        assert!(holder.is_running(), "{:?}", caller.file("log"));
+        caller.file("log").is_some_and(|log| log.contains("would be lost if the leader fails; use --ttl"))
+    });
+}
