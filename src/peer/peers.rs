@@ -20,7 +20,6 @@ use crate::peer::frame::{decode_frame, queue_frame};
 use crate::peer::greeting::{Additions, Greeting, GreetingError, Identity};
 use crate::peer::link::{Direction, Link, LinkError, LinkStage};
 use crate::peer::peer::Peer;
-use crate::peer::succession::Probe;
 use crate::raft::members::{Member, Membership};
 use crate::raft::message::{Envelope, Message, Report};
 use crate::raft::types::{NodeId, ProcessId, RoleName};
@@ -92,6 +91,17 @@ pub(super) struct ForeignCall {
     /// Where it came from, with the caller's `keva_port`.
     pub(super) address: String,
     pub(super) refusal: String,
+}
+
+/// The question whether the predecessor of one newcomer still runs: see `succession.rs`.
+#[derive(Debug)]
+pub(super) struct Probe {
+    pub(super) peer: NodeId,
+    pub(super) newcomer: ProcessId,
+    pub(super) known: ProcessId,
+    /// `None` if it could not be opened.
+    pub(super) link: Option<Key>,
+    pub(super) until: Millis,
 }
 
 /// All other nodes and the links to and from them.

@@ -21,8 +21,8 @@ use std::net::SocketAddr;
 use crate::net::slab::Key;
 use crate::peer::greeting::{Additions, Greeting, Hello};
 use crate::peer::link::{Direction, LinkError, LinkStage};
-use crate::peer::peers::{PEER_GREETINGS_MAX, Peers};
-use crate::raft::types::{NodeId, ProcessId};
+use crate::peer::peers::{PEER_GREETINGS_MAX, Peers, Probe};
+use crate::raft::types::ProcessId;
 use crate::util::time::Millis;
 
 /// How long a process has to show that it lives, in milliseconds. A restart is delayed by that at most.
@@ -33,17 +33,6 @@ const PROBE_TIMEOUT_MS: u64 = 1_000;
 pub(super) struct Predecessor {
     process_id: ProcessId,
     listener: SocketAddr,
-}
-
-/// The question whether the predecessor of one newcomer still runs.
-#[derive(Debug)]
-pub(super) struct Probe {
-    peer: NodeId,
-    newcomer: ProcessId,
-    known: ProcessId,
-    /// `None` if it could not be opened.
-    link: Option<Key>,
-    pub(super) until: Millis,
 }
 
 impl Peers {

@@ -46,6 +46,7 @@ pub(crate) mod restore;
 mod retries;
 mod shares;
 mod shortage;
+mod shutdown;
 pub(crate) mod snapshots;
 mod status;
 pub(crate) mod submission;

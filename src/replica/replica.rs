@@ -129,7 +129,7 @@ pub struct Replica<S: NodeStorage> {
     pub(super) stopping: bool,
     /// The last term in which this node, while stopping, began to transfer its leadership. It tries once per
     /// term.
-    transferred_in: Option<Term>,
+    pub(super) transferred_in: Option<Term>,
 }
 
 impl<S: NodeStorage> Replica<S> {
@@ -445,37 +445,6 @@ impl<S: NodeStorage> Replica<S> {
         Ok(TurnOutput { messages: synced.messages, replies, renewed })
     }
 
-    /// Begins a clean shutdown: transfers leadership, and lets the waiting requests finish. Requests that are
-    /// submitted later are still accepted, except transfers.
-    pub fn start_shutdown(&mut self, now: Millis) {
-        self.stopping = true;
-        self.maybe_transfer(now);
-    }
-
-    /// Whether the shutdown is complete: no client waits, and the transfer of leadership has succeeded or
-    /// failed.
-    #[must_use]
-    pub fn is_shut_down(&self) -> bool {
-        let has_clients = self.writes.has_clients()
-            || self.waits.has_clients()
-            || self.renewals.in_flight() > 0
-            || self.reads.in_flight() > 0
-            || !self.replies.is_empty()
-            || self.cluster_requests.tickets().next().is_some();
-        let has_tried_transfer = self.transferred_in == Some(self.raft.term());
-        let is_transfer_over = has_tried_transfer && !self.raft.is_transferring();
-        let keeps_leadership = self.raft.is_leader() && !is_transfer_over;
-        self.stopping && !has_clients && !keeps_leadership
-    }
-
-    /// The last step of a clean shutdown: makes the commit index durable.
-    ///
-    /// # Errors
-    /// When the storage fails.
-    pub fn close(&mut self) -> Result<(), StorageError> {
-        self.raft.checkpoint()
-    }
-
     /// The current state, without any guarantee of freshness. For status pages and checks.
     #[must_use]
     pub fn store(&self) -> &Store {
@@ -522,18 +491,6 @@ impl<S: NodeStorage> Replica<S> {
     pub(super) fn ask_leader_again(&mut self) {
         self.reads.ask_again();
         self.renewals.send_again();
-    }
-
-    /// Lets a stopping leader transfer leadership, once per term, even if it was elected after the stop
-    /// began. It first waits for a commit in its term, because only then does it know which nodes can take
-    /// over.
-    fn maybe_transfer(&mut self, now: Millis) {
-        let term = self.raft.term();
-        let has_tried = self.transferred_in == Some(term);
-        if self.stopping && self.raft.has_committed_in_term() && !has_tried {
-            self.transferred_in = Some(term);
-            self.raft.transfer_leadership(now, None);
-        }
     }
 
     /// While the disk has no space for the leader's entries, ends the requests that could only time out.

@@ -25,6 +25,8 @@ const MAGIC: [u8; 8] = *b"KEVAHINT";
 const FILE_BYTES: usize = 120;
 /// Rounds of maintenance from one write to the next, at least. They are a second apart.
 const PAUSE_ROUNDS: u32 = 5;
+/// Rounds until a write is sent to the disk. Hosts that spare their SD cards would keep it in memory for minutes.
+const WRITE_BACK_ROUNDS: u32 = 25;
 
 /// The file, and what it is to say.
 #[derive(Debug)]
@@ -40,6 +42,8 @@ pub(crate) struct Hints<D: Directory> {
     written_rights: Option<FileRights>,
     /// Rounds until the next write may follow.
     pause: u32,
+    /// The rounds since the oldest write that may be only in memory.
+    cached_rounds: Option<u32>,
 }
 
 impl<D: Directory> Hints<D> {
@@ -71,11 +75,13 @@ impl<D: Directory> Hints<D> {
             rights: None,
             written_rights: None,
             pause: 0,
+            cached_rounds: None,
         }
     }
 
     /// Queues a write if there is news, and the pause is over. Call it in each round of maintenance.
     pub(crate) fn maintain(&mut self, log: &Log<D>, slot: &Slot) -> Result<(), StorageError> {
+        self.maybe_write_back()?;
         self.pause = self.pause.saturating_sub(1);
         // An only voter commits its whole log by itself.
         let is_known =
@@ -97,6 +103,17 @@ impl<D: Directory> Hints<D> {
         self.write(self.commit, log, slot)
     }
 
+    /// A check drops the cached page, so the kernel begins to write it. Nothing waits for that.
+    fn maybe_write_back(&mut self) -> Result<(), StorageError> {
+        let (Some(rounds), Some(file)) = (&mut self.cached_rounds, &mut self.file) else { return Ok(()) };
+        *rounds += 1;
+        if *rounds < WRITE_BACK_ROUNDS {
+            return Ok(());
+        }
+        self.cached_rounds = None;
+        file.check(0, MAGIC.len(), crc32c::crc32c(&MAGIC))
+    }
+
     fn write(&mut self, commit: EntryId, log: &Log<D>, slot: &Slot) -> Result<(), StorageError> {
         let block = encode(commit, self.rights, slot);
         let file = match &mut self.file {
@@ -113,6 +130,7 @@ impl<D: Directory> Hints<D> {
         self.commit = commit;
         self.written_rights = self.rights;
         self.pause = PAUSE_ROUNDS;
+        self.cached_rounds.get_or_insert(0);
         file.write_at(0, &block)
     }
 }

@@ -77,7 +77,8 @@ fn troubles_are_in_the_summary() {
         (vec![behind(2)], "degraded: ", "b has to catch up on 4 entries"),
         (vec![behind(3), behind(2)], "reads work, writes wait for b and c to catch up", "b has to"),
         (vec![behind(1)], "degraded: ", "the disk of a hangs"),
-        (vec![full(3), full(2)], "degraded: ", "the disk of b is full"),
+        (vec![full(3), full(2)], "reads work, writes do not", "the disk of b is full"),
+        (vec![full(3)], "degraded: ", "the disk of c is full"),
         (vec![refuses(3)], "degraded: ", "the disk of c is full"),
         (vec![refuses(2), refuses(3)], "reads work, writes do not", "the disk of b is full"),
     ] {

@@ -205,6 +205,9 @@ fn waiting_writes_are_definitely_refused() {
     assert!(cluster.replica(writer).raft().is_leader());
     assert_eq!(cluster.await_reply(seen).outcome, not_applied(NotApplied::DiskFull));
     set_full(&cluster, &[writer, other], false);
+    cluster.run_until("the leader knows of the space", |cluster| {
+        cluster.replica(writer).raft().peers().all(|(_, peer)| peer.is_full() != Some(true))
+    });
     cluster.write(writer, "next", "v");
     assert_eq!(cluster.read(other, "seen").or(cluster.read(other, "unseen")), None);
 }

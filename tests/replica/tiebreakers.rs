@@ -7,7 +7,8 @@ use keva::raft::message::{Message, TransferError};
 use keva::raft::types::NodeId;
 use keva::replica::io::{Outcome, Request};
 
-use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, node};
+use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, WRITTEN, node, write_of};
+use support::commands::delete;
 use support::members::peer_info;
 use support::memory_storage::MemoryStorage;
 
@@ -69,7 +70,8 @@ fn assert_rests_at(cluster: &mut Cluster, id: NodeId) {
     let term = cluster.status(id).term;
     let transfers = successors(cluster);
     cluster.run(LONG_MS);
-    cluster.write(id, "at rest", "v");
+    // A deletion, because a majority may have full disks.
+    assert_eq!(cluster.ask(id, write_of(delete("at rest"))), WRITTEN);
     assert_eq!((cluster.leader(), cluster.status(id).term), (Some(id), term));
     assert_eq!(successors(cluster), transfers);
 }

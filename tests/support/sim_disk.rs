@@ -73,6 +73,8 @@ pub(super) struct File {
     pub(super) unsynced: BTreeMap<usize, Vec<Vec<u8>>>,
     /// The size, and with it every byte, is durable.
     pub(super) ever_synced: bool,
+    /// Its cached pages were dropped since the last write, so they are on their way to the disk.
+    pub(super) is_written_back: bool,
     /// Counts what may have changed `durable`.
     pub(super) changes: u64,
     /// [`State::rots`] when this file's bytes last changed by themselves.
@@ -251,12 +253,12 @@ impl SimDisk {
         self.0.borrow().faults.free_bytes.is_some()
     }
 
-    /// Makes everything durable, as the kernel does by itself within a minute.
+    /// Makes durable what a kernel writes within seconds: the names, and the pages that were dropped from its cache.
     pub fn write_back(&self) {
         let mut state = self.0.borrow_mut();
         state.unsynced_names.clear();
         state.durable_names = state.names.clone();
-        state.files.values_mut().for_each(File::sync);
+        state.files.values_mut().filter(|file| file.is_written_back).for_each(File::sync);
     }
 
     /// Bytes written so far.
@@ -430,6 +432,7 @@ impl State {
 impl File {
     pub(super) fn write(&mut self, offset: usize, bytes: &[u8]) {
         self.cached[offset..offset + bytes.len()].copy_from_slice(bytes);
+        self.is_written_back = false;
         if bytes.is_empty() {
             return;
         }

@@ -273,8 +273,9 @@ impl Writer for SimFile {
     }
 
     fn check(&self, offset: usize, len: usize, crc: u32) -> io::Result<bool> {
-        let state = self.disk.state();
-        let file = &state.files[&self.id];
+        let mut state = self.disk.state_mut();
+        let file = state.files.get_mut(&self.id).expect("an open file is kept");
+        file.is_written_back = true;
         let is_inside = |position: &usize| (offset..offset + len).contains(position);
         let mut bytes = file.cached[offset..offset + len].to_vec();
         if let Some(position) = file.bad.filter(is_inside) {

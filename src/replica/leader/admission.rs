@@ -14,7 +14,7 @@
 //! reach its limit.
 //!
 //! A full disk is no verdict, because only the append shows it. A write that [grows](Leadership::grows) the data
-//! is then rejected with 507, unless a voter with space can take over. `shortage.rs` has the details.
+//! is then rejected with 507, unless a voter with space can take over. `reserve.rs` has the details.
 //!
 //! A [`Rejection`] reaches the client's node through the log. That node refuses some writes before it sends them
 //! (`submission.rs`). Conditions are the business of the state machine.

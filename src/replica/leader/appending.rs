@@ -9,9 +9,10 @@ use crate::raft::storage::{NodeStorage, Purpose, StorageError};
 use crate::raft::types::{EntryId, Index};
 use crate::replica::encoded_write::{EncodedWrite, LARGE_PAYLOAD_BYTES_MIN, PayloadBytes, WriteKind};
 use crate::replica::leader::admission::Verdict;
+use crate::replica::leader::reserve::is_majority_full;
 use crate::replica::leader::{Leader, Leadership};
+use crate::replica::needs_space::is_small_lock;
 use crate::replica::rejection::Rejection;
-use crate::replica::shortage::is_majority_full;
 use crate::util::time::LogicalTime;
 
 /// Most payload bytes that a leader has proposed but not committed. Above this, proposals wait, so that a
@@ -134,9 +135,11 @@ impl<S: NodeStorage> Leader<'_, S> {
     }
 
     fn may_use_reserve(&self, write: &Write) -> bool {
-        let pending_bytes = self.leadership.uncommitted.bytes();
-        !self.leadership.grows(self.store, write)
-            || self.leadership.shortage.admits(write, pending_bytes, self.raft.storage())
+        if !self.leadership.grows(self.store, write) {
+            return true;
+        }
+        is_small_lock(&write.command)
+            && self.leadership.has_budget(self.leadership.uncommitted.count(), self.raft.storage())
     }
 
     fn pass_to_raft(

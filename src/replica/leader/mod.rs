@@ -6,6 +6,7 @@
 //! | `appending` | acts on that verdict; no other file appends a command |
 //! | `forwarded` | the writes of other nodes, while they wait for their verdict |
 //! | `memory` | how much memory the voters have left |
+//! | `reserve` | which writes may use the last space of full disks |
 //! | `pending_outcomes` | whether a retry will still find its stored outcome |
 //! | `own_entries` | entries that no client has asked for; `expiry`, `version_limits` and `waiters` propose them |
 //! | `renewals` | renewals in memory, with their `renewal_inbox` and the `deadlines` of leases |
@@ -21,6 +22,7 @@ pub(crate) mod own_entries;
 mod pending_outcomes;
 pub(super) mod renewal_inbox;
 mod renewals;
+pub(super) mod reserve;
 mod transfers;
 mod version_limits;
 mod waiters;
@@ -47,7 +49,6 @@ use crate::replica::leader::renewal_inbox::RenewalInbox;
 use crate::replica::leader::transfers::TransferRequest;
 use crate::replica::level::Levels;
 use crate::replica::replica::Replica;
-use crate::replica::shortage::Shortage;
 use crate::util::time::{LogicalTime, Millis};
 
 /// What a leader remembers between turns. It is reset whenever the term or the leader changes. Every node has
@@ -57,7 +58,8 @@ pub(super) struct Leadership {
     forwarded: ForwardedWrites,
     /// The newest write of each node that found no disk space, until it is rejected.
     without_space: BTreeMap<NodeId, WriteId>,
-    pub(super) shortage: Shortage,
+    /// The bytes of the commands that were applied since disk space became short.
+    shortage_bytes: usize,
     /// The entries that are not committed yet, with their payload bytes.
     uncommitted: InFlight,
     pending_outcomes: PendingOutcomes,

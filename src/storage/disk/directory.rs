@@ -7,8 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::raft::storage::{DiskSpace, StorageError, Wake, is_full};
-use crate::storage::disk::loss::is_lost_file;
 use crate::storage::disk::region::{Region, Writer};
+
+/// The file that every started node has, and that never changes its name.
+pub(crate) const HARD_STATE_NAME: &str = "hard-state";
 
 /// A flat directory. Creating, renaming and removing are durable only after [`Directory::sync`]; before it, a
 /// crash may keep any of them and lose any other.
@@ -209,6 +211,11 @@ impl<D: Directory> DiskChange<D> {
             _ => Vec::new(),
         }
     }
+}
+
+/// Whether the file `name` is missing, and a restart would not repair that. It replaces a temporary file.
+fn is_lost_file(directory: &impl Directory, name: &str) -> bool {
+    directory.lacks(name) && (!name.ends_with(".tmp") || directory.lacks(HARD_STATE_NAME))
 }
 
 /// The error for a file with wrong or missing content.

@@ -8,9 +8,6 @@ use std::cell::Cell;
 
 use crate::storage::disk::directory::Directory;
 
-/// The file that every started node has, and that never changes its name.
-pub(crate) const HARD_STATE_NAME: &str = "hard-state";
-
 /// Whether files were lost. Both queues of a directory share it.
 #[derive(Default, Debug)]
 pub(super) struct Loss {
@@ -37,9 +34,4 @@ impl Loss {
             directory.path(name)
         );
     }
-}
-
-/// Whether the file `name` is missing, and a restart would not repair that. It replaces a temporary file.
-pub(super) fn is_lost_file(directory: &impl Directory, name: &str) -> bool {
-    directory.lacks(name) && (!name.ends_with(".tmp") || directory.lacks(HARD_STATE_NAME))
 }

@@ -4,6 +4,7 @@ pub(crate) mod directory;
 pub(crate) mod disk_thread;
 pub(crate) mod dry_run;
 pub(crate) mod loss;
+mod queue;
 pub mod region;
 pub(crate) mod stamp;
 pub(crate) mod write_behind;

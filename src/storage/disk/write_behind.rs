@@ -18,8 +18,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::raft::storage::{DiskSpace, StorageError, Wake};
-use crate::storage::disk::directory::{Directory, DiskChange, Helper, damaged, io_error};
-use crate::storage::disk::loss::{HARD_STATE_NAME, Loss};
+use crate::storage::disk::directory::{Directory, DiskChange, HARD_STATE_NAME, damaged, io_error};
+use crate::storage::disk::queue::Queue;
+
 use crate::storage::disk::region::{Region, Unreadable, chunks};
 
 /// Most bytes of writes that are queued while the disk is busy. Above this, the node blocks, so that a
@@ -52,112 +53,6 @@ struct QueuedWrite {
 impl QueuedWrite {
     fn end(&self) -> usize {
         self.offset + self.bytes.len()
-    }
-}
-
-struct Queue<D: Directory> {
-    directory: D,
-    helper: Option<Box<dyn Helper<D>>>,
-    /// The next batch.
-    changes: Vec<DiskChange<D>>,
-    /// Bytes that the next batch writes.
-    bytes: usize,
-    bytes_max: usize,
-    /// The number of the next batch, starting at 1.
-    next: u64,
-    /// The file names in the renames and removals of the batch that the helper is executing. `None`: no batch
-    /// is running.
-    in_flight: Option<Vec<String>>,
-    /// The next result of [`WriteBehind::take_mismatch`].
-    has_mismatch: bool,
-    loss: Rc<Loss>,
-}
-
-impl<D: Directory> Queue<D> {
-    fn change(&mut self, change: DiskChange<D>) -> io::Result<()> {
-        if self.helper.is_none() {
-            let checks_passed = DiskChange::execute(&[change], &mut self.directory)?;
-            self.note_checks(checks_passed);
-            return Ok(());
-        }
-
-        if let DiskChange::Write(_, _, bytes) = &change {
-            self.bytes += bytes.len();
-        }
-        self.changes.push(change);
-
-        // A stalled disk must not fill the memory. The node blocks instead, and the other nodes take over.
-        if self.bytes > self.bytes_max {
-            self.settle()?;
-        }
-        Ok(())
-    }
-
-    fn begin(&mut self) -> io::Result<()> {
-        assert!(self.in_flight.is_none(), "one batch at a time");
-        let Some(helper) = &mut self.helper else { return Ok(()) };
-        if self.changes.is_empty() {
-            return Ok(());
-        }
-
-        let batch = std::mem::take(&mut self.changes);
-        self.bytes = 0;
-        let names = batch.iter().flat_map(DiskChange::names).cloned().collect();
-        self.in_flight = Some(names);
-        self.next += 1;
-        helper.begin(batch);
-        Ok(())
-    }
-
-    fn is_busy(&mut self) -> io::Result<bool> {
-        if self.in_flight.is_none() {
-            return Ok(false);
-        }
-        let Some(helper) = &mut self.helper else { return Ok(false) };
-        let Some(result) = helper.poll() else { return Ok(true) };
-
-        self.in_flight = None;
-        let checks_passed = result?;
-        self.note_checks(checks_passed);
-        Ok(false)
-    }
-
-    /// Waits until all changes are executed.
-    fn settle(&mut self) -> io::Result<()> {
-        while self.in_flight.is_some() || !self.changes.is_empty() {
-            if self.in_flight.is_some()
-                && let Some(helper) = &mut self.helper
-            {
-                self.in_flight = None;
-                let checks_passed = helper.wait()?;
-                self.note_checks(checks_passed);
-            }
-            self.begin()?;
-        }
-        Ok(())
-    }
-
-    /// The number of the last finished batch.
-    fn last_finished(&self) -> u64 {
-        let last_begun = self.next - 1;
-        if self.in_flight.is_some() { last_begun - 1 } else { last_begun }
-    }
-
-    /// Remembers a failed check for [`WriteBehind::take_mismatch`].
-    fn note_checks(&mut self, checks_passed: bool) {
-        if !checks_passed {
-            self.has_mismatch = true;
-        }
-    }
-
-    /// Whether a rename or a removal that affects this name is queued or running.
-    fn affects(&self, name: &str) -> bool {
-        if let Some(in_flight) = &self.in_flight
-            && in_flight.iter().any(|other| other == name)
-        {
-            return true;
-        }
-        self.changes.iter().flat_map(DiskChange::names).any(|other| other == name)
     }
 }
 

@@ -12,6 +12,8 @@ use support::sim_disk::SimDisk;
 
 /// By then, each node has written its hint.
 const HINT_MS: u64 = 7_000;
+/// By then, it has reached the disk.
+const WRITE_BACK_MS: u64 = 25_000;
 
 pub(super) fn conflict(site: &mut Site) -> Mark {
     site.found(&[3]);
@@ -28,6 +30,7 @@ pub(super) fn conflict(site: &mut Site) -> Mark {
     site.put(others[0], "colour", "other");
     site.run(HINT_MS);
     if site.rng.bool() {
+        site.run(WRITE_BACK_MS);
         site.world.disks[keeper].write_back();
         site.cut_power(keeper);
         site.start(keeper);
@@ -62,6 +65,9 @@ pub(super) fn blackout(site: &mut Site) -> Mark {
     check_cost_of_hints(site);
 
     let is_written_back = site.rng.bool();
+    if is_written_back {
+        site.run(WRITE_BACK_MS);
+    }
     for node in 0..site.size {
         if is_written_back {
             site.world.disks[node].write_back();

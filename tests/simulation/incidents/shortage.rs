@@ -61,7 +61,7 @@ fn is_refusal(outcome: &Outcome) -> bool {
 /// Writes much faster than heartbeats come, through the node that is the last to have a full disk.
 fn fill(site: &mut Site, is_minority: bool) {
     let node = site.size - 1;
-    let value = "x".repeat(SEGMENT_BYTES / 16);
+    let value = "x".repeat(SEGMENT_BYTES / site.rng.usize(4..=16));
     for number in 0..64 {
         let outcome = site.write(node, put(&format!("big{number}"), &value));
         assert!(outcome == WRITTEN || is_refusal(&outcome) && !is_minority, "{outcome:?}");

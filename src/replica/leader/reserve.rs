@@ -1,0 +1,57 @@
+//! Which writes may still grow the data while disks are full.
+//!
+//! Growth is refused as soon as the leader or a majority has only its reserve left, because deletions need that.
+//! Small locks are the exception: a service must still be able to move to another host. They get a budget, so that
+//! a flood of them leaves most of the reserve.
+
+use crate::raft::message::Trouble;
+use crate::raft::quorum::majority;
+use crate::raft::raft::Raft;
+use crate::raft::storage::NodeStorage;
+use crate::replica::leader::Leadership;
+use crate::util::time::Millis;
+
+/// Locks pass until the log has grown by this many bytes during a shortage, under one leader.
+const LOCKS_LOG_BYTES_MAX: usize = 1 << 20;
+/// More than the entry of a small lock has. One large write that was on its way must not use up the budget.
+const COUNTED_ENTRY_BYTES_MAX: usize = 2 << 10;
+
+impl Leadership {
+    pub(in crate::replica) fn count_applied(&mut self, bytes: usize, storage: &impl NodeStorage) {
+        // Without files, no snapshot ever frees these bytes.
+        let is_capped = bytes > COUNTED_ENTRY_BYTES_MAX && !storage.has_lost_files();
+        self.shortage_bytes =
+            self.shortage_bytes.saturating_add(if is_capped { COUNTED_ENTRY_BYTES_MAX } else { bytes });
+    }
+
+    pub(in crate::replica) fn end_shortage(&mut self) {
+        self.shortage_bytes = 0;
+    }
+
+    /// Whether some of the budget is left, after `pending` writes that are on their way into the log.
+    pub(in crate::replica) fn has_budget(&self, pending: usize, storage: &impl NodeStorage) -> bool {
+        let budget = LOCKS_LOG_BYTES_MAX.min(storage.reserve_for_locks());
+        self.shortage_bytes.saturating_add(pending * COUNTED_ENTRY_BYTES_MAX) < budget
+    }
+}
+
+/// On the leader: see [`leaves_no_majority`].
+pub(in crate::replica) fn is_majority_full(raft: &Raft<impl NodeStorage>, now: Millis) -> bool {
+    // This runs for every write, and nearly always ends here.
+    let has_full_peer = raft.peers().any(|(_, progress)| progress.is_full() == Some(true));
+    has_full_peer && leaves_no_majority(raft, &raft.troubles(now))
+}
+
+/// Whether a majority of the voters is alive, but not without the full ones. An unknown disk counts as having space.
+pub(in crate::replica) fn leaves_no_majority(raft: &Raft<impl NodeStorage>, troubles: &[Trouble]) -> bool {
+    if troubles.is_empty() {
+        return false;
+    }
+
+    let voters = raft.configuration().voters().count();
+    let of_voters = || troubles.iter().filter(|trouble| raft.configuration().is_voter(trouble.id));
+    let silent = of_voters().filter(|trouble| trouble.silent_ms.is_some()).count();
+    let full = of_voters().filter(|trouble| trouble.silent_ms.is_none() && trouble.is_full).count();
+    let dispensable = voters.saturating_sub(majority(voters));
+    silent <= dispensable && silent + full > dispensable
+}

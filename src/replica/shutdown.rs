@@ -1,0 +1,50 @@
+//! A clean shutdown: the node transfers its leadership, and answers the clients that wait.
+
+use crate::raft::storage::{NodeStorage, StorageError};
+use crate::replica::replica::Replica;
+use crate::util::time::Millis;
+
+impl<S: NodeStorage> Replica<S> {
+    /// Begins a clean shutdown: transfers leadership, and lets the waiting requests finish. Requests that are
+    /// submitted later are still accepted, except transfers.
+    pub fn start_shutdown(&mut self, now: Millis) {
+        self.stopping = true;
+        self.maybe_transfer(now);
+    }
+
+    /// Lets a stopping leader transfer leadership, once per term, even if it was elected after the stop
+    /// began. It first waits for a commit in its term, because only then does it know which nodes can take
+    /// over.
+    pub(super) fn maybe_transfer(&mut self, now: Millis) {
+        let term = self.raft.term();
+        let has_tried = self.transferred_in == Some(term);
+        if self.stopping && self.raft.has_committed_in_term() && !has_tried {
+            self.transferred_in = Some(term);
+            self.raft.transfer_leadership(now, None);
+        }
+    }
+
+    /// Whether the shutdown is complete: no client waits, and the transfer of leadership has succeeded or
+    /// failed.
+    #[must_use]
+    pub fn is_shut_down(&self) -> bool {
+        let has_clients = self.writes.has_clients()
+            || self.waits.has_clients()
+            || self.renewals.in_flight() > 0
+            || self.reads.in_flight() > 0
+            || !self.replies.is_empty()
+            || self.cluster_requests.tickets().next().is_some();
+        let has_tried_transfer = self.transferred_in == Some(self.raft.term());
+        let is_transfer_over = has_tried_transfer && !self.raft.is_transferring();
+        let keeps_leadership = self.raft.is_leader() && !is_transfer_over;
+        self.stopping && !has_clients && !keeps_leadership
+    }
+
+    /// The last step of a clean shutdown: makes the commit index durable.
+    ///
+    /// # Errors
+    /// When the storage fails.
+    pub fn close(&mut self) -> Result<(), StorageError> {
+        self.raft.checkpoint()
+    }
+}

@@ -1,0 +1,113 @@
+//! The changes that wait for one helper, and the batch that it executes: see `write_behind.rs`.
+
+use std::io;
+use std::rc::Rc;
+
+use crate::storage::disk::directory::{Directory, DiskChange, Helper};
+use crate::storage::disk::loss::Loss;
+
+pub(super) struct Queue<D: Directory> {
+    pub(super) directory: D,
+    pub(super) helper: Option<Box<dyn Helper<D>>>,
+    /// The next batch.
+    pub(super) changes: Vec<DiskChange<D>>,
+    /// Bytes that the next batch writes.
+    pub(super) bytes: usize,
+    pub(super) bytes_max: usize,
+    /// The number of the next batch, starting at 1.
+    pub(super) next: u64,
+    /// The file names in the renames and removals of the batch that the helper is executing. `None`: no batch
+    /// is running.
+    pub(super) in_flight: Option<Vec<String>>,
+    /// The next result of `WriteBehind::take_mismatch`.
+    pub(super) has_mismatch: bool,
+    pub(super) loss: Rc<Loss>,
+}
+
+impl<D: Directory> Queue<D> {
+    pub(super) fn change(&mut self, change: DiskChange<D>) -> io::Result<()> {
+        if self.helper.is_none() {
+            let checks_passed = DiskChange::execute(&[change], &mut self.directory)?;
+            self.note_checks(checks_passed);
+            return Ok(());
+        }
+
+        if let DiskChange::Write(_, _, bytes) = &change {
+            self.bytes += bytes.len();
+        }
+        self.changes.push(change);
+
+        // A stalled disk must not fill the memory. The node blocks instead, and the other nodes take over.
+        if self.bytes > self.bytes_max {
+            self.settle()?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn begin(&mut self) -> io::Result<()> {
+        assert!(self.in_flight.is_none(), "one batch at a time");
+        let Some(helper) = &mut self.helper else { return Ok(()) };
+        if self.changes.is_empty() {
+            return Ok(());
+        }
+
+        let batch = std::mem::take(&mut self.changes);
+        self.bytes = 0;
+        let names = batch.iter().flat_map(DiskChange::names).cloned().collect();
+        self.in_flight = Some(names);
+        self.next += 1;
+        helper.begin(batch);
+        Ok(())
+    }
+
+    pub(super) fn is_busy(&mut self) -> io::Result<bool> {
+        if self.in_flight.is_none() {
+            return Ok(false);
+        }
+        let Some(helper) = &mut self.helper else { return Ok(false) };
+        let Some(result) = helper.poll() else { return Ok(true) };
+
+        self.in_flight = None;
+        let checks_passed = result?;
+        self.note_checks(checks_passed);
+        Ok(false)
+    }
+
+    /// Waits until all changes are executed.
+    pub(super) fn settle(&mut self) -> io::Result<()> {
+        while self.in_flight.is_some() || !self.changes.is_empty() {
+            if self.in_flight.is_some()
+                && let Some(helper) = &mut self.helper
+            {
+                self.in_flight = None;
+                let checks_passed = helper.wait()?;
+                self.note_checks(checks_passed);
+            }
+            self.begin()?;
+        }
+        Ok(())
+    }
+
+    /// The number of the last finished batch.
+    pub(super) fn last_finished(&self) -> u64 {
+        let last_begun = self.next - 1;
+        if self.in_flight.is_some() { last_begun - 1 } else { last_begun }
+    }
+
+    /// Remembers a failed check for `WriteBehind::take_mismatch`.
+    fn note_checks(&mut self, checks_passed: bool) {
+        if !checks_passed {
+            self.has_mismatch = true;
+        }
+    }
+
+    /// Whether a rename or a removal that affects this name is queued or running.
+    pub(super) fn affects(&self, name: &str) -> bool {
+        if let Some(in_flight) = &self.in_flight
+            && in_flight.iter().any(|other| other == name)
+        {
+            return true;
+        }
+        self.changes.iter().flat_map(DiskChange::names).any(|other| other == name)
+    }
+}
