@@ -71,7 +71,8 @@ pub(crate) fn behind(leader: Option<&str>) -> Problem {
     };
     let detail = format!(
         "the disk of this node is too full to receive new writes, so the request had no effect: send it to \
-         {to}, and make space on this node's disk; reads with ?consistency=stale still work"
+         {to}, and make space on this node's disk, unless keva status says that its files were deleted; \
+         reads with ?consistency=stale still work"
     );
     Problem::new(Status::SERVICE_UNAVAILABLE, "behind", detail)
 }

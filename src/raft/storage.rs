@@ -498,7 +498,8 @@ pub enum StorageError {
     #[error(
         "this node was removed from its cluster, or its working directory is an older copy that the cluster \
          no longer accepts. To join again, move that directory away and start the node. To make a new \
-         cluster from its data, run `keva recover`. If this host is a clone of a running one, see keva help disks"
+         cluster from its data, run `keva recover`. But if this host is a clone of a running one, leave this node \
+         stopped, or let it join under another name: with the same name, it would replace the original"
     )]
     Removed,
     /// The node has lost data and must give up its ID. The next process on this working directory starts as a
