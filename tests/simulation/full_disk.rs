@@ -3,6 +3,7 @@
 //! clients promptly. Finally it gets space again, and must recover.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use keva::limits::{
@@ -10,6 +11,7 @@ use keva::limits::{
     SNAPSHOT_IN_FLIGHT_BYTES_MAX,
 };
 use keva::raft::raft::Raft;
+use keva::raft::storage::Storage as _;
 
 use crate::marks::Mark;
 use crate::plan::{Class, stream};
@@ -173,9 +175,21 @@ impl World {
         let last_index =
             |world: &World| world.is_running(full).then(|| world.replica(full).raft().last_index());
         let earlier_last_index = last_index(self);
+        // Its own snapshots also make space for more. Those of later entries could be part of a loop.
+        let missed_up_to = self.env.checks.record.len();
+        let mut own_snapshots = BTreeSet::new();
         while self.env.now < start + SILENCE_US {
             self.do_next();
-            let lines_max = lines_max + LINES_PER_INSTALL_MAX * (installs(self) - earlier_installs);
+            if self.is_running(full)
+                && let raft = self.replica(full).raft()
+                && let Some(draft) = raft.storage().snapshot_draft()
+                && !raft.is_receiving_snapshot()
+                && draft.last.index.0 <= missed_up_to
+            {
+                own_snapshots.insert(draft.last);
+            }
+            let lines_max = lines_max
+                + LINES_PER_INSTALL_MAX * (installs(self) - earlier_installs + own_snapshots.len() as u64);
             let bytes_max =
                 bytes_max + if last_index(self) > earlier_last_index { CATCH_UP_BYTES } else { 0 };
             let (bytes, lines) =
@@ -184,10 +198,12 @@ impl World {
             assert!(bytes <= bytes_max, "without writes, the nodes send {bytes} bytes in {millis} ms");
             assert!(lines <= lines_max, "without writes, the nodes log {lines} lines in {millis} ms");
         }
-        match installs(self) - earlier_installs {
-            0 if last_index(self) > earlier_last_index => self.env.mark(Mark::FullNodeStoredInSilence),
-            0 | 1 => {}
-            _ => self.env.mark(Mark::FullNodeInstalledTwice),
+        let installed = installs(self) - earlier_installs;
+        if installed == 0 && last_index(self) > earlier_last_index {
+            self.env.mark(Mark::FullNodeStoredInSilence);
+        }
+        if installed > 0 && installed + own_snapshots.len() as u64 > 1 {
+            self.env.mark(Mark::FullNodeCaughtUpTwice);
         }
     }
 

@@ -369,12 +369,11 @@ marks! {
     RepeatedAnswerLostValue: "repeated answer lacked a forgotten value",
     StopOutlastedFaults: "node still stopping when all clients had recovered",
     DiskInUseSparedDuringVisit: "damage withheld from a disk in use during a visit",
-    FullNodeInstalledTwice: "full node installed two snapshots after the writes had stopped",
+    FullNodeCaughtUpTwice: "full node caught up with two snapshots after the writes had stopped",
     WriterRanBesideLeftover: "process that only writes keys ran beside the address of a killed one",
     WidestPrefixDeletedDuringStop: "user deleted the widest prefix while a rollout was stopped",
     OnlyFounderDueForRollback: "rollback aimed at an only founder, whose first disk must not return",
     WriteWaitedThroughTwoPauses: "late write allowed only because of pauses that were too short to notice",
-    WriteAnsweredAfterRemoval: "write answered by a node whose log had its removal",
     FullNodeStoredInSilence: "full node stored more entries after the writes had stopped",
 }
 

@@ -349,10 +349,9 @@ impl Node {
             {
                 env.mark(Mark::ReadAhead);
             }
-            // A member's write may end after its removal, or while it installs a snapshot from before it joined.
+
             let asked_at = arrival.map_or(env.now, |arrival| arrival.at);
-            let was_member = process.last_member_at.is_some_and(|member_at| member_at >= asked_at);
-            let serves = was_member || !matches!(reply.outcome, Outcome::Applied(_));
+            let serves = may_answer(&reply.outcome, asked_at, process.last_member_at);
             assert!(serves, "node{} carries out a write and belongs to no cluster: {reply:?}", index + 1);
         }
     }
@@ -404,6 +403,12 @@ impl Node {
         let node = self.process.as_ref().map(|process| &process.node);
         node.is_some_and(|node| node.step() == Step::Read && node.is_done(self.clock.read(now)))
     }
+}
+
+/// A member's write may end after its removal, or while it installs a snapshot from before it joined.
+pub(crate) fn may_answer(outcome: &Outcome, asked_at: u64, last_member_at: Option<u64>) -> bool {
+    let was_member = last_member_at.is_some_and(|member_at| member_at >= asked_at);
+    was_member || !matches!(outcome, Outcome::Applied(_))
 }
 
 /// Until a client asks for the upgrade, nodes of an earlier release can read every message.

@@ -1,9 +1,11 @@
 //! Tests of the checks: correct behaviour that they must allow, and that seeds reach too rarely. Each test also shows
 //! that the check objects without the reason for its allowance.
 
+use keva::kv::outcome::Applied;
 use keva::raft::entry::{Entry, EntryKind, encode_entry};
 use keva::raft::members::{Configuration, Member};
 use keva::raft::types::{ClusterId, EntryId, Index, NodeId, ProcessId, Term};
+use keva::replica::io::Outcome;
 
 use super::durable::DurableView;
 use super::late_writes::LateWrites;
@@ -12,6 +14,7 @@ use crate::damage::may_refuse;
 use crate::failure::catch;
 use crate::plan::{Class, Overrides, Plan};
 use crate::suite::{NamedTest, named};
+use crate::turn::may_answer;
 use support::members::member;
 use support::sim_disk::{BLOCK_BYTES, SimDisk};
 use support::storage_fixture::{append_synced, must_open, open, set_term};
@@ -21,6 +24,7 @@ pub(crate) const TESTS: &[NamedTest] = named![
     a_node_may_hear_of_its_rollback_after_catching_up,
     a_node_may_hear_of_its_replacement_after_rejoining,
     a_queued_write_may_be_late,
+    a_write_may_be_answered_after_a_removal,
 ];
 
 fn plan() -> Plan {
@@ -88,4 +92,12 @@ fn a_queued_write_may_be_late() {
         let result = catch(|| late.on_executed(older, 0, 0, &mut Vec::new()));
         assert_eq!(result.is_ok(), is_queued, "{result:?}");
     }
+}
+
+fn a_write_may_be_answered_after_a_removal() {
+    let written = Outcome::Applied(Applied::Written);
+    let removed_at = 20;
+    assert!(may_answer(&written, removed_at - 1, Some(removed_at)));
+    assert!(!may_answer(&written, removed_at + 1, Some(removed_at)));
+    assert!(!may_answer(&written, removed_at - 1, None));
 }

@@ -6,7 +6,7 @@ use keva::api::action::Effect;
 use keva::raft::members::Member;
 use keva::raft::storage::Storage as _;
 use keva::raft::types::NodeId;
-use keva::replica::io::{Outcome, Reply};
+use keva::replica::io::Reply;
 
 use crate::checks::Harm;
 use crate::env::Env;
@@ -127,17 +127,11 @@ impl Process {
     }
 
     pub(crate) fn observe_reply(&self, env: &mut Env, reply: &Reply) {
-        let raft = self.node.replica.raft();
         let mut removals =
             self.node.clients.waiting().filter(|(_, request)| request.effect == Effect::Removal);
         let is_due = self.asked.get(&reply.ticket).is_some_and(|arrival| arrival.deadline <= self.now);
         if is_due && removals.any(|(ticket, _)| ticket == reply.ticket) {
             env.mark(Mark::RemovalAnsweredAtDeadline);
-        }
-
-        let is_removed = !raft.is_member() && !self.has_configuration_of_snapshot();
-        if is_removed && matches!(reply.outcome, Outcome::Applied(_)) {
-            env.mark(Mark::WriteAnsweredAfterRemoval);
         }
     }
 
