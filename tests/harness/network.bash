@@ -12,7 +12,8 @@ declare -A holders=()
 # Makes the switch "lan", to which all hosts are connected.
 make_network() {
     "$HARNESS/require_own_network.sh" || exit
-    ip link add lan up type bridge
+    # Without an address of its own, a bridge can change it for each new port.
+    ip link add lan address 02:00:00:00:00:fe up type bridge
 }
 
 # make_host HOST NUMBER [HOSTNAME]: its home is the directory HOST. Write to HOST/etc/hosts in place to change its /etc/hosts.

@@ -180,7 +180,9 @@ fn lost_packets_and_one_way_links_lose_no_write() {
     if !network::isolate_test(&[BRIDGES, "nft list ruleset"]) {
         return;
     }
-    Host::local().run("ip link add nodes up type bridge; ip address add 10.99.0.254/24 dev nodes");
+    Host::local().run(
+        "ip link add nodes address 02:00:00:00:01:fe up type bridge; ip address add 10.99.0.254/24 dev nodes",
+    );
     let hosts = [0, 1, 2].map(start_host);
     let mut cluster = start_cluster(&hosts);
     lose_packets(&mut cluster, &hosts);

@@ -136,6 +136,8 @@ impl Host {
     }
 
     /// Connects a new `interface` of this host to a bridge. At the bridge, its end has the name `cable`.
+    ///
+    /// Give the bridge a MAC address. Otherwise it takes the lowest of its ports, so a new host can cut the others off.
     pub fn connect(&self, interface: &str, bridge: &str, cable: &str) {
         let pid = self.holder.as_ref().expect("the local host needs no cable").0.id();
         Host::local()

@@ -11,9 +11,9 @@ use support::disks::get;
 use support::launch;
 use support::network::{self, BRIDGES, Host};
 
-const SWITCH: &str = "ip link add users up type bridge mcast_snooping 0
+const SWITCH: &str = "ip link add users address 02:00:00:00:00:fe up type bridge mcast_snooping 0
     ip address add 192.0.2.1/24 dev users; ip address add 2001:db8::1/64 dev users nodad
-    ip link add nodes up type bridge; ip address add 198.51.100.1/24 dev nodes";
+    ip link add nodes address 02:00:00:00:01:fe up type bridge; ip address add 198.51.100.1/24 dev nodes";
 
 /// A host whose commands ask the node, and share one directory with those of all others.
 pub(super) struct Machine {
@@ -133,5 +133,15 @@ impl Logged {
     pub(super) fn check_failure(&mut self, part: &str) {
         assert_eq!(self.exit_code(), Some(125), "{}", self.text());
         assert!(self.text().contains(part), "{}lacks {part}", self.text());
+    }
+}
+
+impl Drop for Logged {
+    /// A failed wait alone does not say which host was at fault.
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let text = fs::read_to_string(&self.log).unwrap_or_default();
+            eprintln!("{}:\n{text}", self.log.display());
+        }
     }
 }
