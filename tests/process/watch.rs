@@ -225,7 +225,8 @@ fn rights_from_the_file_outlast_a_restart() {
             TokenHash::of(name.as_bytes())
         )
     };
-    let mut cluster = crate::secrets::create(&ClusterOptions::new(1).settings("secret_file = 'keva.secret'"));
+    let options = ClusterOptions::new(1).settings("secret_file = 'keva.secret'\n[anonymous]\n");
+    let mut cluster = crate::secrets::create(&options);
     let path = cluster.directory().join("keva.toml");
     let settings = std::fs::read_to_string(&path).expect("it was written") + &token_table("writer", "write");
     let start_with = |cluster: &mut Cluster, reader| {

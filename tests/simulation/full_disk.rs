@@ -202,7 +202,7 @@ impl World {
         if installed == 0 && last_index(self) > earlier_last_index {
             self.env.mark(Mark::FullNodeStoredInSilence);
         }
-        if installed > 0 && installed + own_snapshots.len() as u64 > 1 {
+        if installed + own_snapshots.len() as u64 > 1 {
             self.env.mark(Mark::FullNodeCaughtUpTwice);
         }
     }

@@ -44,7 +44,11 @@ function nextStep({ code: problem, node }) {
         ".",
       ];
     case "files-lost":
-      return ["Take a backup before you stop any node: see ", helpLink("disks", "deleted-files", "disks"), "."];
+      return [
+        "Take a backup before you stop any node: see ",
+        helpLink("disks", "deleted-files", "disks"),
+        ".",
+      ];
     case "out-of-memory":
       return [
         "Find large folders under ",
