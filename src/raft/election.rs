@@ -61,7 +61,7 @@ impl<S: Storage> Raft<S> {
 
     /// Whether this node's vote still waits for the disk. Its election is not decided then, so the node neither
     /// starts nor supports another one.
-    pub(super) fn is_vote_pending(&self) -> bool {
+    pub(crate) fn is_vote_pending(&self) -> bool {
         let durable = self.durability.hard_state();
         self.vote().is_some() && (durable.term != self.term() || durable.vote != self.vote())
     }

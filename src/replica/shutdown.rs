@@ -24,8 +24,8 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Whether the shutdown is complete: no client waits, and the transfer of leadership has succeeded or
-    /// failed.
+    /// Whether the shutdown is complete: no client or candidate waits, and the transfer of leadership has
+    /// succeeded or failed.
     #[must_use]
     pub fn is_shut_down(&self) -> bool {
         let has_clients = self.writes.has_clients()
@@ -37,7 +37,14 @@ impl<S: NodeStorage> Replica<S> {
         let has_tried_transfer = self.transferred_in == Some(self.raft.term());
         let is_transfer_over = has_tried_transfer && !self.raft.is_transferring();
         let keeps_leadership = self.raft.is_leader() && !is_transfer_over;
-        self.stopping && !has_clients && !keeps_leadership
+        self.stopping && !has_clients && !keeps_leadership && !self.owes_vote()
+    }
+
+    /// The successor may need this node's vote. Its term can arrive before its request, which waits for a sync.
+    fn owes_vote(&self) -> bool {
+        let is_successors_term = self.transferred_in.is_some_and(|term| term.next() == self.raft.term());
+        let has_voted = self.raft.vote().is_some() && !self.raft.is_vote_pending();
+        is_successors_term && self.raft.leader().is_none() && !has_voted
     }
 
     /// The last step of a clean shutdown: makes the commit index durable.

@@ -37,10 +37,27 @@ pub(super) fn succession(site: &mut Site) -> Mark {
     Mark::SuccessorFound
 }
 
+/// The successor does not reach the third node, as just after the restart of that one.
+fn last_vote(site: &mut Site, leader: usize) -> Mark {
+    let followers = site.others(leader);
+    site.world.cut_between(followers[0], followers[1]);
+    for node in &mut site.world.nodes {
+        node.sync_us = Some(1000 * SYNC_MS);
+    }
+    site.stop(leader);
+    site.run(SYNC_MS);
+    let is_elected = followers.iter().any(|node| site.raft(*node).is_leader());
+    assert!(is_elected, "a leader exits before it has voted for its successor");
+    Mark::SuccessorFound
+}
+
 pub(super) fn slow_votes(site: &mut Site) -> Mark {
     site.found(&[3]);
     site.put(0, "colour", "blue");
     let leader = site.await_health();
+    if site.rng.u32(..4) == 0 {
+        return last_vote(site, leader);
+    }
     let survivors = site.others(leader);
     for node in &survivors[..site.rng.usize(1..=2)] {
         site.world.nodes[*node].sync_us = Some(1000 * SYNC_MS);
