@@ -11,13 +11,22 @@ const SLOW_SYNC: &str = r#"
 #include <sys/syscall.h>
 #include <unistd.h>
 int fdatasync(int file) {
-    if (access(getenv("SLOW"), F_OK) == 0) sleep(3);
+    if (access(getenv("SLOW"), F_OK) == 0) usleep(2200000);
     return syscall(SYS_fdatasync, file);
 }
 "#;
 
 #[test]
 fn a_lock_is_granted_and_a_longer_time_to_live_is_named() {
+    await_warning("3s", "would be lost if the leader fails; use --ttl");
+}
+
+#[test]
+fn a_lock_that_expires_during_its_write_is_explained() {
+    await_warning("1s", "was gone when its grant arrived");
+}
+
+fn await_warning(ttl: &str, warning: &str) {
     let mut cluster = Cluster::create(&ClusterOptions::new(1));
     let library = build_library(cluster.directory(), SLOW_SYNC);
     let slow = cluster.directory().join("slow");
@@ -28,13 +37,14 @@ fn a_lock_is_granted_and_a_longer_time_to_live_is_named() {
     std::fs::write(slow, "").expect("it can be written");
 
     let caller = Caller::new(&cluster, "holder");
-    let script =
-        "exec 2> log; export JOURNAL_STREAM=$(stat -c %d:%i log); exec keva lock job --ttl 4s -- sleep 600";
+    let script = format!(
+        "exec 2> log; export JOURNAL_STREAM=$(stat -c %d:%i log); exec keva lock job --ttl {ttl} -- sleep 600"
+    );
     let mut shell = launch::command("sh");
-    shell.args(["-c", script]).current_dir(&caller.directory).env("KEVA_ENDPOINT", &caller.endpoints);
+    shell.args(["-c", &script]).current_dir(&caller.directory).env("KEVA_ENDPOINT", &caller.endpoints);
     let mut holder = Running(shell.spawn().expect("it starts"));
     wait_until("the warning", || {
         assert!(holder.is_running(), "{:?}", caller.file("log"));
-        caller.file("log").is_some_and(|log| log.contains("would be lost if the leader fails; use --ttl"))
+        caller.file("log").is_some_and(|log| log.contains(warning))
     });
 }

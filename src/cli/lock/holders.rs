@@ -1,10 +1,10 @@
-//! Tells the user who holds the lock that `keva lock` waits for.
+//! Tells the user why `keva lock` waits, and who holds the lock.
 
 use std::io::{IsTerminal as _, stderr};
 use std::time::Duration;
 
 use crate::cli::failure::Failure;
-use crate::cli::process::output::warn;
+use crate::cli::process::output::{is_attended, warn, warn_unless_blocked};
 use crate::client::Client;
 use crate::client::listing::Listing;
 use crate::client::lock::{LockKey, Position};
@@ -24,6 +24,7 @@ pub(super) struct Holders {
     has_slots: bool,
     /// What was announced last.
     announced: Option<Position>,
+    has_grant_expired: bool,
 }
 
 impl Holders {
@@ -33,12 +34,12 @@ impl Holders {
         if has_slots {
             name.truncate(lock.key.len() - lock.value.len());
         }
-        Holders { client, name, has_slots, announced: None }
+        Holders { client, name, has_slots, announced: None, has_grant_expired: false }
     }
 
     /// For a lock without slots.
     pub(super) fn of_key(client: Client, key: &str) -> Holders {
-        Holders { client, name: key.to_owned(), has_slots: false, announced: None }
+        Holders { client, name: key.to_owned(), has_slots: false, announced: None, has_grant_expired: false }
     }
 
     /// A new wait begins.
@@ -69,6 +70,18 @@ impl Holders {
             Position::InLine(place) => warn(&format!("{holders}; waiting for {wanted} at place {place}")),
             Position::Racing => warn(&format!("{holders}; waiting for {wanted}")),
         }
+    }
+
+    /// If every write takes longer than the time to live, the wait for a free lock never ends.
+    pub(super) fn explain_expired_grant(&mut self) {
+        if is_attended() && !self.has_grant_expired {
+            warn_unless_blocked(&format!(
+                "the lock {} was gone when its grant arrived; trying again; if the nodes have slow disks, \
+                 use a longer --ttl",
+                quoted(&self.name)
+            ));
+        }
+        self.has_grant_expired = true;
     }
 
     /// A sentence such as `"host1" has the lock "printer"`.

@@ -274,6 +274,7 @@ impl Lock {
             WaitPhase::Writing => signals.end_at_once(false),
             WaitPhase::Idle => signals.end_at_once(true),
             WaitPhase::Withdrawing => signals.end_at_second(),
+            WaitPhase::GrantExpired => holders.explain_expired_grant(),
             WaitPhase::Blocked(position) => {
                 holders.announce(position, self.health.is_given() || is_logging());
             }

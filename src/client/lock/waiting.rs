@@ -33,6 +33,8 @@ pub enum WaitPhase {
     Withdrawing,
     /// Another client has the lock. This does not end the phase before it.
     Blocked(Position),
+    /// The key was gone when its grant arrived, so the wait begins again. This does not end the phase before it.
+    GrantExpired,
 }
 
 /// Where a client waits.
@@ -68,7 +70,8 @@ impl LockKey {
         report: &mut dyn FnMut(WaitPhase),
     ) -> Result<bool, Error> {
         loop {
-            let mut is_held = self.wait_for_turn(call, deadline, report)?;
+            let was_granted = self.wait_for_turn(call, deadline, report)?;
+            let mut is_held = was_granted;
             let switches = call.client.cluster_switches();
             for _ in 0..CONFIRMATIONS_MAX {
                 if is_held && call.is_grant_late(self.since, self.renewal_interval) {
@@ -82,6 +85,9 @@ impl LockKey {
                 return Ok(true);
             }
 
+            if was_granted {
+                report(WaitPhase::GrantExpired);
+            }
             report(WaitPhase::Idle);
             call.policy.outlast_outages(deadline);
             if call.is_overdue(deadline) {

@@ -60,6 +60,7 @@ impl Job {
             WaitPhase::Writing | WaitPhase::Withdrawing => host.set_signal_fatal(false),
             WaitPhase::Blocked(Position::InLine(_)) => host.mark(Mark::ClientWaitedInLine),
             WaitPhase::Blocked(Position::Racing) => host.mark(Mark::ClientRaced),
+            WaitPhase::GrantExpired => {}
         };
 
         // Below level 3, seven requests may follow the deadline: two for the line, a read, a write, a rewrite after a

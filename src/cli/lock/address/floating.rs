@@ -197,6 +197,7 @@ impl Candidate for Waiter<'_> {
                 self.holders.borrow_mut().announce(position, true);
             }
             StandbyEvent::Phase(WaitPhase::Withdrawing) if signals.is_pending() => signals.end_at_second(),
+            StandbyEvent::Phase(WaitPhase::GrantExpired) => self.holders.borrow_mut().explain_expired_grant(),
             StandbyEvent::Phase(_) => {}
         }
     }
