@@ -1,5 +1,6 @@
 //! The loop waits for the disk only for the reasons that `src/README.md` lists.
 
+use keva::raft::members::Configuration;
 use keva::raft::storage::{SnapshotMeta, Storage as _};
 use keva::raft::types::NodeId;
 use keva::replica::replica::Replica;
@@ -10,6 +11,10 @@ use support::storage_fixture::SimStorage;
 
 /// The level of a configuration, and whether each member votes.
 pub(crate) type Shape = (u16, Vec<(NodeId, bool)>);
+
+fn votes(configuration: &Configuration) -> impl Iterator<Item = (NodeId, bool)> {
+    configuration.members().iter().map(|member| (member.id, member.votes))
+}
 
 /// A node and its disk before a step.
 pub(crate) struct Waits {
@@ -34,6 +39,9 @@ impl Waits {
     }
 
     pub(crate) fn check(self, process: &mut Process, disk: &SimDisk) {
+        // A change that is taken back is a change too.
+        let latest = process.node.replica.raft().configuration();
+        process.awaited.take_if(|(_, awaited)| !votes(latest).eq(awaited.iter().copied()));
         if disk.waits() == self.count {
             return;
         }
@@ -47,9 +55,7 @@ impl Waits {
         }
 
         let settled = process.node.replica.raft().settled_configuration().ok().flatten();
-        let shape = settled.map(|(_, _, it)| {
-            (it.level, it.members().iter().map(|member| (member.id, member.votes)).collect())
-        });
+        let shape = settled.map(|(_, _, it)| (it.level, votes(&it).collect()));
         assert!(shape != process.awaited, "the loop waits for the disk without a reason");
         process.awaited = shape;
     }
