@@ -8,7 +8,7 @@ use crate::client::error::{Error, ErrorKind};
 use crate::client::fake_host::{A, FakeHost, HOUR, Step};
 use crate::client::host::Host as _;
 use crate::client::keys::Put;
-use crate::client::lock::{HeldKey, LockKey};
+use crate::client::lock::{HeldKey, LockKey, WaitPhase};
 use crate::limits::IDEMPOTENCY_MS_MIN;
 
 const TTL: Duration = Duration::from_secs(3);
@@ -244,6 +244,23 @@ fn further_calls_do_not_extend_the_retries_of_a_held_key() {
     assert!(puts > 2, "later calls repeat the write");
     lose_replies_until(2 * REMEMBERED);
     assert_eq!(count_puts(), puts, "the cluster may have forgotten the write");
+}
+
+#[test]
+fn a_lock_leaves_slow_disks_alone_after_two_grants_have_expired() {
+    let expired = [Step { sleep_after: 2 * TTL, ..DONE }, Step::reply(412, ""), Step::reply(412, "")];
+    for (count, pause) in [(1, Duration::ZERO), (2, TTL)] {
+        let (host, mut client) = start(&[expired.repeat(count), vec![DONE]].concat());
+        let mut lock = LockKey::new(client.host(), "k", TTL);
+        let mut expired_at = host.now();
+        let taken = lock.take(&mut client.call(), Some(HOUR), &mut |phase| {
+            if phase == WaitPhase::GrantExpired {
+                expired_at = host.now();
+            }
+        });
+        assert_eq!(taken, Ok(true));
+        assert_eq!(host.now().since(expired_at), pause, "after {count}");
+    }
 }
 
 #[test]

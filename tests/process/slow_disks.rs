@@ -11,14 +11,14 @@ const SLOW_SYNC: &str = r#"
 #include <sys/syscall.h>
 #include <unistd.h>
 int fdatasync(int file) {
-    if (access(getenv("SLOW"), F_OK) == 0) usleep(2200000);
+    if (access(getenv("SLOW"), F_OK) == 0) usleep(3000000);
     return syscall(SYS_fdatasync, file);
 }
 "#;
 
 #[test]
 fn a_lock_is_granted_and_a_longer_time_to_live_is_named() {
-    await_warning("3s", "would be lost if the leader fails; use --ttl");
+    await_warning("4s", "would be lost if the leader fails; use --ttl");
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::cli::process::output::{is_attended, warn_unless_blocked};
-use crate::cli::process::table::quoted;
+
 use crate::client::keys::Put;
 use crate::client::lock::ElectionMargin;
 use crate::client::{Client, Error};
@@ -35,10 +35,9 @@ pub(super) fn warn_later(client: &Client, key: &str, margin: ElectionMargin) {
             && let Some(ttl) = margin.ttl_needed(sync_time)
         {
             return warn_unless_blocked(&format!(
-                "the disks of the nodes take {} ms for a write, so the lock {} would be lost if the leader \
+                "the disks of the nodes take {} ms for a write, so the lock \"{key}\" would be lost if the leader \
                  fails; use --ttl {}s or more",
                 sync_time.as_millis(),
-                quoted(&key),
                 ttl.as_secs()
             ));
         }

@@ -69,6 +69,7 @@ impl LockKey {
         deadline: Option<BootTime>,
         report: &mut dyn FnMut(WaitPhase),
     ) -> Result<bool, Error> {
+        let mut has_grant_expired = false;
         loop {
             let was_granted = self.wait_for_turn(call, deadline, report)?;
             let mut is_held = was_granted;
@@ -89,6 +90,12 @@ impl LockKey {
                 report(WaitPhase::GrantExpired);
             }
             report(WaitPhase::Idle);
+            if was_granted && has_grant_expired {
+                // On slow disks, the write has waited behind this client's own repetitions, and so would each
+                // later one. A disk that can grant the lock at all is done with them within the TTL.
+                call.pause_until(deadline.unwrap_or(BootTime::NEVER).min(call.now() + self.ttl));
+            }
+            has_grant_expired = was_granted;
             call.policy.outlast_outages(deadline);
             if call.is_overdue(deadline) {
                 return Ok(false);

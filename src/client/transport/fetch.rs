@@ -86,6 +86,13 @@ impl Call<'_> {
         Ok(Opened::Refused(reply))
     }
 
+    /// Ends early if the call is cancelled.
+    pub(in crate::client) fn pause_until(&self, time: BootTime) {
+        while !self.is_cancelled() && !self.host().has_passed(time) {
+            self.host().sleep(self.host().time_left(time).min(PAUSE));
+        }
+    }
+
     /// Moves to the next node after a stream broke.
     pub(in crate::client) fn fail_over(&mut self) {
         self.client.nodes.move_on();
