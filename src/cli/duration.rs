@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::cli::process::table::counted;
+use crate::cli::terminal::table::counted;
 use crate::config::units::parse_duration_ms;
 use crate::limits::TTL_MS_MAX;
 

@@ -6,7 +6,7 @@ use clap_mangen::Man;
 
 use crate::cli::arguments::{Shell, command_line};
 use crate::cli::failure::Failure;
-use crate::cli::process::output::print;
+use crate::cli::terminal::output::print;
 
 /// Prints the manual page of the program, or of one of its commands.
 ///

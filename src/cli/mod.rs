@@ -10,8 +10,8 @@
 //! | `import` | `import`, and the readers of the exports of Consul and etcd, and of settings files |
 //! | `admin` | `status`, `remove`, `upgrade`, `access`, `token`, `secret` and `bench` |
 //! | `slips` | notices a mistyped name, an empty variable, and the wrong file or directory |
-//! | `process` | what they need from the operating system: input, output, signals, child processes, time |
-//! | `network` | the same for floating addresses: netlink, and announcements |
+//! | `process` | child processes, signals, threads and time |
+//! | `terminal` | input, output, warnings and tables |
 //!
 //! `arguments` parses the command line, and `command` passes it to one of these commands.
 //!
@@ -39,6 +39,7 @@ mod manual;
 mod options;
 pub(crate) mod process;
 mod slips;
+pub(crate) mod terminal;
 mod wait_notice;
 
 pub use self::admin::token::{ClusterFiles, write_secret};

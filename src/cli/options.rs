@@ -9,7 +9,7 @@ use clap::Args;
 use crate::cli::duration::duration;
 use crate::cli::failure::{DETAILED_CODES_VARIABLE, Failure};
 use crate::cli::process::effects::WRITES;
-use crate::cli::process::output::warn;
+use crate::cli::terminal::output::warn;
 use crate::cli::wait_notice::WaitNotice;
 use crate::client::system::System;
 use crate::client::{Client, ClientSetup};

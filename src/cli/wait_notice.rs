@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use crate::cli::process::output::warn;
+use crate::cli::terminal::output::warn;
 use crate::client::observer::{Observer, WaitObserver};
 
 /// Delay before the notice. Users do not notice a shorter wait.

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::cli::admin::access_login::Credentials;
-use crate::cli::process::output::warn;
+use crate::cli::terminal::output::warn;
 use crate::client::Client;
 use crate::client::cluster::Member;
 use crate::client::transport::endpoint::Endpoint;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use crate::cli::failure::Failure;
-use crate::cli::process::output::{print, print_line};
+use crate::cli::terminal::output::{print, print_line};
 use crate::secrets::AccessFile;
 use crate::util::text::for_terminal;
 

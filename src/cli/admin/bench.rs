@@ -10,7 +10,7 @@ use clap::Args;
 
 use crate::cli::failure::Failure;
 use crate::cli::process::effects::WRITES;
-use crate::cli::process::output::print;
+use crate::cli::terminal::output::print;
 use crate::client::host::Host;
 use crate::client::keys::Versions;
 use crate::client::transport::connection::{Connection, describe_error};

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::cli::process::boot_time::BootTime;
-use crate::cli::process::output::warn;
+use crate::cli::terminal::output::warn;
 use crate::client::cluster::ClusterView;
 use crate::client::{Call, Client, Error};
 

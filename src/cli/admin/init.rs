@@ -10,7 +10,7 @@ use clap::Args;
 
 use crate::cli::backup::stopped_node::{Founded, StoppedNodes};
 use crate::cli::failure::Failure;
-use crate::cli::process::output::print_line;
+use crate::cli::terminal::output::print_line;
 use crate::config::{WORKING_DIRECTORY_DEFAULT, host_name};
 
 /// The arguments of `keva init`.

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use crate::cli::failure::Failure;
-use crate::cli::process::output::{warn, warn_unless_private};
 use crate::cli::slips::names::{ends_in_word, warn_of_missing_slash};
+use crate::cli::terminal::output::{warn, warn_unless_private};
 use crate::config::{Config, ROOT, TokenSettings, pattern_hint};
 use crate::secrets::{AccessFile, AccessNotes, Keyring, Token, is_public};
 use crate::util::files::read_small;

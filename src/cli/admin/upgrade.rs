@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::cli::failure::Failure;
-use crate::cli::process::output::{print_line, warn};
+use crate::cli::terminal::output::{print_line, warn};
 use crate::client::Client;
 use crate::limits::levels::LEVEL;
 

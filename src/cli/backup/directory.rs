@@ -15,8 +15,8 @@ use jiff::civil::{DateTime, datetime};
 
 use crate::cli::backup::snapshot_file::{Line, SnapshotFile};
 use crate::cli::failure::Failure;
-use crate::cli::process::output::warn;
-use crate::cli::process::progress::ProgressMeter;
+use crate::cli::terminal::output::warn;
+use crate::cli::terminal::progress::ProgressMeter;
 
 /// The file that becomes the next backup. With one name for all runs, killed runs leave at most one file, and
 /// its lock keeps two runs from choosing the same number.

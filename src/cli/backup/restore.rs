@@ -16,12 +16,12 @@ use crate::cli::backup::restore_writer::write_keys;
 use crate::cli::backup::snapshot_file::{Line, SnapshotFile};
 use crate::cli::backup::stopped_node::{Founded, StoppedNodes};
 use crate::cli::failure::Failure;
-use crate::cli::process::output::{print_line, warn};
-use crate::cli::process::progress::ProgressMeter;
 use crate::cli::slips::dry_run::WriteCheck;
 use crate::cli::slips::names::{
     ends_in_word, is_in_other_folder, is_similar, suggestion, warn_of_missing_slash,
 };
+use crate::cli::terminal::output::{print_line, warn};
+use crate::cli::terminal::progress::ProgressMeter;
 use crate::client::Client;
 use crate::client::listing::Probe;
 use crate::client::transaction::Operation;

@@ -12,7 +12,7 @@ use std::panic::RefUnwindSafe;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::cli::process::output::{is_attended, warn};
+use crate::cli::terminal::output::{is_attended, warn};
 use crate::config::units::show_bytes;
 use crate::os::files::read_into_memory;
 

@@ -6,7 +6,7 @@ use crate::cli::backup::restore_batch::Decision;
 use crate::cli::backup::restore_in_use::Skip;
 use crate::cli::failure::Failure;
 use crate::cli::history::diff;
-use crate::cli::process::output::{has_colours, print, warn};
+use crate::cli::terminal::output::{has_colours, print, warn};
 use crate::client::Client;
 use crate::client::transaction::Operation;
 

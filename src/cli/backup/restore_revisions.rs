@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
-use crate::cli::process::output::warn;
+use crate::cli::terminal::output::warn;
 use crate::cli::wait_notice::WaitNotice;
 use crate::client::Client;
 use crate::client::transport::connection::Connection;

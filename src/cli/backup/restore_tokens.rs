@@ -8,7 +8,7 @@ use serde::Deserialize;
 use crate::cli::backup::snapshot_file::SnapshotFile;
 use crate::cli::backup::stopped_node::SavedToken;
 use crate::cli::failure::Failure;
-use crate::cli::process::output::warn;
+use crate::cli::terminal::output::warn;
 use crate::client::Client;
 use crate::client::access::NewToken;
 use crate::config::{ROOT, check_identity};

@@ -5,7 +5,7 @@ use std::io::{BufRead, Read as _};
 
 use serde::Deserialize;
 
-use crate::cli::process::progress::ProgressMeter;
+use crate::cli::terminal::progress::ProgressMeter;
 use crate::client::value_json::LINE_BYTES_MAX;
 use crate::limits::{BACKUP_BEGINNING, BACKUP_FORMAT_VERSION};
 

@@ -10,10 +10,10 @@ use crate::cli::deliver::target::{Activity, Caller, Setback, Target};
 use crate::cli::deliver::trial_options::TrialOptions;
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
-use crate::cli::process::output::warn;
 use crate::cli::process::output_tail::OutputTail;
 use crate::cli::process::shell_run::{RunFailure, ShellRun};
 use crate::cli::process::signals::Signals;
+use crate::cli::terminal::output::warn;
 use crate::client::rollout::Fault;
 use crate::client::watch::KeySet;
 

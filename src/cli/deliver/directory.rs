@@ -16,8 +16,8 @@ use rustix::io::Errno;
 use rustix::process::geteuid;
 
 use crate::cli::failure::Failure;
-use crate::cli::process::output::warn;
-use crate::cli::process::table::quoted;
+use crate::cli::terminal::output::warn;
+use crate::cli::terminal::table::quoted;
 use crate::os::files::{copy_access_list, create_unnamed, give_name, is_mount_root};
 use crate::util::cache_folder::cache_folder;
 use crate::util::files::sync;

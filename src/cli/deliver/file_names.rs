@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::cli::deliver::directory::{GIT_FOLDER, UNDO_FOLDER, is_temp_name};
 use crate::cli::deliver::prefix::Entry;
 use crate::cli::failure::Failure;
-use crate::cli::process::table::quoted;
+use crate::cli::terminal::table::quoted;
 
 /// Longest name of a file or a folder on Linux, in bytes.
 const NAME_BYTES_MAX: usize = 255;

@@ -17,7 +17,7 @@ use minijinja::{
 
 use crate::cli::deliver::prefix::Entry;
 use crate::cli::failure::Failure;
-use crate::cli::process::table::quoted;
+use crate::cli::terminal::table::quoted;
 use crate::util::text::{decode, for_terminal};
 
 const EXTENSIONS: [&str; 3] = [".j2", ".jinja", ".jinja2"];

@@ -2,9 +2,9 @@
 
 use crate::cli::backup::restore_in_use::lock_reason;
 use crate::cli::failure::Failure;
-use crate::cli::process::output::warn;
-use crate::cli::process::table::quoted;
 use crate::cli::slips::names::warn_of_pattern;
+use crate::cli::terminal::output::warn;
+use crate::cli::terminal::table::quoted;
 use crate::client::history::{Change, Event, Previous, Query, Scope};
 
 /// The scope that a command line names. Warns if the prefix looks like a pattern.

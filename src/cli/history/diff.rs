@@ -8,7 +8,7 @@ use similar::udiff::UnifiedHunkHeader;
 use similar::{ChangeTag, DiffOp, group_diff_ops};
 
 use crate::cli::failure::Failure;
-use crate::cli::process::table::{BOLD, PLAIN, counted, painted, quoted};
+use crate::cli::terminal::table::{BOLD, PLAIN, counted, painted, quoted};
 use crate::client::history::{Change, Event, OldValue, Previous};
 use crate::client::{Call, Refusal};
 

@@ -4,7 +4,7 @@ use crate::cli::failure::Failure;
 use crate::cli::history::changes::nothing_found;
 use crate::cli::history::next_command;
 use crate::cli::history::undo_plan::{Selection, is_same_value};
-use crate::cli::process::table::quoted;
+use crate::cli::terminal::table::quoted;
 use crate::client::Client;
 use crate::client::history::{Change, Previous, Query, Scope};
 

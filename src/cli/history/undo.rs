@@ -13,8 +13,8 @@ use crate::cli::history::undo_plan::{Selection, Step, StepState, has_value, plan
 use crate::cli::history::undo_report::{Counts, describe, explain};
 use crate::cli::history::undo_writer::write_all;
 use crate::cli::history::{last_change, next_command, undo_file};
-use crate::cli::process::output::print;
-use crate::cli::process::table::{aligned, counted, quoted};
+use crate::cli::terminal::output::print;
+use crate::cli::terminal::table::{aligned, counted, quoted};
 use crate::client::Client;
 use crate::client::history::{Change, Changes, Previous, Query, Scope};
 

@@ -4,7 +4,7 @@ use crate::cli::backup::restore_in_use::Skip;
 use crate::cli::history::changes::describe_write;
 use crate::cli::history::next_command;
 use crate::cli::history::undo_plan::{Obstacle, Step, StepState};
-use crate::cli::process::table::{aligned, counted, quoted};
+use crate::cli::terminal::table::{aligned, counted, quoted};
 use crate::client::history::Previous;
 
 /// Most keys that are named because they are undone. A dry run names all.

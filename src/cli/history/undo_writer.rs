@@ -2,7 +2,7 @@
 
 use crate::cli::failure::Failure;
 use crate::cli::history::undo_plan::{Obstacle, Step, StepState};
-use crate::cli::process::progress::ProgressMeter;
+use crate::cli::terminal::progress::ProgressMeter;
 use crate::client::Client;
 use crate::client::batch::{Batcher, Outcome, Write};
 use crate::client::history::Event;

@@ -8,8 +8,8 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use crate::cli::import::entry::{Entry, Expiry, check_count};
-use crate::cli::process::output::warn;
-use crate::cli::process::table::NameList;
+use crate::cli::terminal::output::warn;
+use crate::cli::terminal::table::NameList;
 
 #[derive(Deserialize)]
 struct ReplyJson<N> {

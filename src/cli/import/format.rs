@@ -8,8 +8,8 @@ use clap::{Args, ValueEnum};
 use crate::cli::import::entry::Entry;
 use crate::cli::import::json::Source;
 use crate::cli::import::{dotenv, etcd_v2, json, json_object, properties};
-use crate::cli::process::output::warn;
-use crate::cli::process::table::NameList;
+use crate::cli::terminal::output::warn;
+use crate::cli::terminal::table::NameList;
 use crate::util::text::decode;
 
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]

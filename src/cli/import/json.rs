@@ -18,7 +18,7 @@ use serde::de::{IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
 use crate::cli::import::entry::{ENTRIES_MAX, Entry, Expiry, check_count};
-use crate::cli::process::table::{counted, quoted};
+use crate::cli::terminal::table::{counted, quoted};
 use crate::client::value_json::decode_value;
 
 /// The flags by which `consul lock` and Consul's client library mark a lock and a semaphore. An export does

@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use crate::cli::import::entry::{Doubt, ENTRIES_MAX, Entry, check_count};
-use crate::cli::process::table::quoted;
+use crate::cli::terminal::table::quoted;
 use crate::limits::KEY_BYTES_MAX;
 
 /// Most objects within each other.

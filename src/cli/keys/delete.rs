@@ -6,10 +6,10 @@ use clap::Args;
 
 use crate::cli::failure::Failure;
 use crate::cli::keys::delete_slips::{warn_of_other_keys, warn_of_remaining_keys, warn_unless_known};
-use crate::cli::process::output::print_line;
-use crate::cli::process::table::{counted, quoted};
 use crate::cli::slips::dry_run::WriteCheck;
 use crate::cli::slips::names::{warn_of_empty_prefix, warn_of_pattern};
+use crate::cli::terminal::output::print_line;
+use crate::cli::terminal::table::{counted, quoted};
 use crate::client::history::Scope;
 use crate::client::keys::Versions;
 use crate::client::listing::Listing;

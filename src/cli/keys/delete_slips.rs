@@ -1,10 +1,10 @@
 //! Warns if `keva delete` takes more or less than the user probably means.
 
 use crate::cli::failure::Failure;
-use crate::cli::process::output::warn;
-use crate::cli::process::table::quoted;
 use crate::cli::slips::lookup::{NEIGHBOURS_MAX, look_after, look_before};
 use crate::cli::slips::names::{ends_in_word, is_in_other_folder, suggestion, warn_of_missing_slash};
+use crate::cli::terminal::output::warn;
+use crate::cli::terminal::table::quoted;
 use crate::client::Client;
 use crate::client::history::Scope;
 use crate::client::listing::Listing;

@@ -13,9 +13,9 @@ use clap::Args;
 
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
-use crate::cli::process::input::{memory_file, read_input, read_output, refuse_empty};
 use crate::cli::process::running_command::RunningCommand;
 use crate::cli::process::signals::Signals;
+use crate::cli::terminal::input::{memory_file, read_input, read_output, refuse_empty};
 use crate::client::Client;
 use crate::client::error::if_condition_met;
 use crate::client::keys::Put;

@@ -6,8 +6,8 @@ use clap::Args;
 
 use crate::cli::duration::ttl;
 use crate::cli::failure::Failure;
-use crate::cli::process::output::print_line;
 use crate::cli::slips::names::warn_of_pattern;
+use crate::cli::terminal::output::print_line;
 use crate::client::Client;
 
 /// The arguments of `keva renew`.

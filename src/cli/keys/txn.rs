@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 
 use crate::cli::failure::Failure;
-use crate::cli::process::input::read_input;
-use crate::cli::process::output::print_json;
+use crate::cli::terminal::input::read_input;
+use crate::cli::terminal::output::print_json;
 use crate::client::Client;
 use crate::client::keys::Transacted;
 

@@ -9,13 +9,13 @@ use clap::Args;
 use crate::cli::duration::duration_or_zero;
 use crate::cli::failure::Failure;
 use crate::cli::keys::mirror::{Mirror, SETTLE_DEFAULT, SETTLE_HELP};
-use crate::cli::process::input::memory_file;
-use crate::cli::process::output::{exit_when_output_closes, print_json, warn};
 use crate::cli::process::running_command::RunningCommand;
 use crate::cli::process::signals::Signals;
-use crate::cli::process::table::quoted;
 use crate::cli::slips::folders::warn_of_awaited_folder;
 use crate::cli::slips::names::warn_of_pattern;
+use crate::cli::terminal::input::memory_file;
+use crate::cli::terminal::output::{exit_when_output_closes, print_json, warn};
+use crate::cli::terminal::table::quoted;
 use crate::client::Client;
 use crate::client::watch::{Change, EventKind, Watched};
 

@@ -12,10 +12,10 @@ use rustix::process::{Pid, WaitStatus};
 use crate::cli::duration::duration;
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
-use crate::cli::process::output::warn_unless_blocked;
 use crate::cli::process::running_command::RunningCommand;
 use crate::cli::process::shell_run::{RunFailure, ShellRun, reap_children, shell_script};
 use crate::cli::process::signals::Signals;
+use crate::cli::terminal::output::warn_unless_blocked;
 
 /// Longest pause after a failure, so that a service is announced soon after it has started.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);

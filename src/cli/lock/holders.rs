@@ -4,7 +4,7 @@ use std::io::{IsTerminal as _, stderr};
 use std::time::Duration;
 
 use crate::cli::failure::Failure;
-use crate::cli::process::output::{is_attended, warn, warn_unless_blocked};
+use crate::cli::terminal::output::{is_attended, warn, warn_unless_blocked};
 use crate::client::Client;
 use crate::client::listing::Listing;
 use crate::client::lock::{LockKey, Position};

@@ -4,9 +4,9 @@
 use std::thread;
 use std::time::Duration;
 
-use crate::cli::process::output::warn;
-use crate::cli::process::table::quoted;
 use crate::cli::slips::lookup::{NEIGHBOURS_MAX, look_after};
+use crate::cli::terminal::output::warn;
+use crate::cli::terminal::table::quoted;
 use crate::client::Client;
 use crate::client::listing::Listing;
 use crate::client::lock::is_holder_name;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::cli::process::output::{is_attended, warn_unless_blocked};
+use crate::cli::terminal::output::{is_attended, warn_unless_blocked};
 
 use crate::client::keys::Put;
 use crate::client::lock::ElectionMargin;

@@ -7,9 +7,9 @@ use crate::cli::failure::Failure;
 use crate::cli::lock::address::keeper::{AddressKeeper, OBSTACLE_INTERVAL};
 use crate::cli::lock::check::Check;
 use crate::cli::lock::renewer::Renewer;
-use crate::cli::process::output::{is_attended, warn_unless_blocked};
 use crate::cli::process::running_command::RunningCommand;
 use crate::cli::process::signals::Signals;
+use crate::cli::terminal::output::{is_attended, warn_unless_blocked};
 use crate::client::lock::{Obstacle, RELEASE_TIMEOUT};
 use crate::os::processes::FINDS_DAEMONS;
 

@@ -6,9 +6,9 @@ use rustix::process::{Pid, WaitStatus, getpid};
 
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
-use crate::cli::process::output::{is_attended, warn_unless_blocked};
 use crate::cli::process::shell_run::{RunFailure, ShellRun, reap_children};
 use crate::cli::process::signals::Signals;
+use crate::cli::terminal::output::{is_attended, warn_unless_blocked};
 use crate::client::lock::{StopSchedule, StopStep};
 
 #[derive(Clone, Copy, Debug, Default)]

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-use crate::cli::process::output::{is_attended, warn};
+use crate::cli::terminal::output::{is_attended, warn};
 
 /// Each program, with the words that make it start something.
 const DELEGATING: [(&str, &[&str]); 3] = [

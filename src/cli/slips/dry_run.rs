@@ -1,7 +1,7 @@
 //! Tells a dry run what the nodes would refuse, without a write that would raise the revision.
 
-use crate::cli::process::output::warn;
-use crate::cli::process::table::quoted;
+use crate::cli::terminal::output::warn;
+use crate::cli::terminal::table::quoted;
 use crate::client::Client;
 use crate::config::Rights;
 

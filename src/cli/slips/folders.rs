@@ -4,8 +4,8 @@ use std::io::{IsTerminal as _, stderr};
 use std::thread;
 use std::time::Duration;
 
-use crate::cli::process::output::{is_attended, warn};
-use crate::cli::process::table::quoted;
+use crate::cli::terminal::output::{is_attended, warn};
+use crate::cli::terminal::table::quoted;
 use crate::client::Client;
 use crate::client::listing::Listing;
 

@@ -1,7 +1,7 @@
 //! Slips in the names of keys, prefixes and tokens.
 
-use crate::cli::process::output::warn;
-use crate::cli::process::table::quoted;
+use crate::cli::terminal::output::warn;
+use crate::cli::terminal::table::quoted;
 use crate::config::pattern_hint;
 
 /// Most wrong, missing or swapped characters in a typo.

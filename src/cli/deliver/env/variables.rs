@@ -12,8 +12,8 @@ use crate::cli::deliver::exclude::Exclude;
 use crate::cli::deliver::prefix::{Entry, Prefix};
 use crate::cli::deliver::target::Variables;
 use crate::cli::failure::Failure;
-use crate::cli::process::output::{is_attended, warn};
-use crate::cli::process::table::{NameList, quoted};
+use crate::cli::terminal::output::{is_attended, warn};
+use crate::cli::terminal::table::{NameList, quoted};
 use crate::client::lock::is_holder_name;
 use crate::client::watch::KeySet;
 

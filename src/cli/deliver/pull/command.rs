@@ -10,10 +10,10 @@ use clap::Args;
 use crate::cli::duration::{duration, rough_text};
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
-use crate::cli::process::output::{warn, warn_unless_blocked};
 use crate::cli::process::output_tail::OutputTail;
 use crate::cli::process::running_command::{IDLE_WAIT, RunningCommand};
 use crate::cli::process::signals::Signals;
+use crate::cli::terminal::output::{warn, warn_unless_blocked};
 use crate::client::rollout::Fault;
 
 /// A command that runs for longer causes a warning.

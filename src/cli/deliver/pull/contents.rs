@@ -5,7 +5,7 @@ use crate::cli::deliver::prefix::Entry;
 use crate::cli::deliver::pull::options::FileOptions;
 use crate::cli::deliver::template::Template;
 use crate::cli::failure::Failure;
-use crate::cli::process::table::quoted;
+use crate::cli::terminal::table::quoted;
 use crate::client::watch::KeySet;
 
 pub(super) struct Contents<'a> {

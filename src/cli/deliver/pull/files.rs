@@ -17,12 +17,12 @@ use crate::cli::deliver::pull::{undo, writer};
 use crate::cli::deliver::report::{Report, Warnings};
 use crate::cli::deliver::target::{Activity, Caller, Setback, Target, Variables};
 use crate::cli::failure::Failure;
-use crate::cli::process::output::{print_line, warn};
 use crate::cli::process::running_command::IDLE_WAIT;
 use crate::cli::process::shell_run::reap_children;
 use crate::cli::process::signals::{Deferral, Signals};
-use crate::cli::process::table::{NameList, quoted};
 use crate::cli::slips::files::CredentialFinder;
+use crate::cli::terminal::output::{print_line, warn};
+use crate::cli::terminal::table::{NameList, quoted};
 use crate::client::rollout::Fault;
 use crate::client::watch::KeySet;
 

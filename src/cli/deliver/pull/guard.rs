@@ -10,12 +10,12 @@ use crate::cli::deliver::prefix::{Entry, Prefix};
 use crate::cli::deliver::pull::plan::PullPlan;
 use crate::cli::deliver::pull::revision::is_mirror;
 use crate::cli::failure::Failure;
-use crate::cli::process::output::warn;
-use crate::cli::process::table::{NameList, quoted};
 use crate::cli::slips::files::{
     CREDENTIAL_BYTES_MAX, Credential, CredentialFinder, READ_BY_OTHERS, describe_special_directory,
     is_secret_path,
 };
+use crate::cli::terminal::output::warn;
+use crate::cli::terminal::table::{NameList, quoted};
 use crate::secrets::Keyring;
 use crate::storage::names::is_node_file;
 

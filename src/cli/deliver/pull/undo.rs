@@ -15,7 +15,7 @@ use crate::cli::deliver::directory::{Directory, Kind, NewFile, Tree, UNDO_FOLDER
 use crate::cli::deliver::pull::plan::PullPlan;
 use crate::cli::deliver::pull::writer::{Renames, rename_all};
 use crate::cli::failure::Failure;
-use crate::cli::process::output::warn;
+use crate::cli::terminal::output::warn;
 use crate::client::watch::SET_BYTES_MAX;
 
 const LIST: &str = "list";

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use crate::cli::deliver::directory::{Directory, Kind, Tree, temp_name};
 use crate::cli::deliver::pull::plan::PullPlan;
 use crate::cli::failure::Failure;
-use crate::cli::process::progress::ProgressMeter;
 use crate::cli::process::signals::Signals;
+use crate::cli::terminal::progress::ProgressMeter;
 
 /// The temporary path for each final one.
 pub(super) type Renames<'a> = BTreeMap<&'a Path, PathBuf>;

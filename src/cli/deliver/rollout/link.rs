@@ -11,9 +11,9 @@ use std::time::Duration;
 use crate::cli::deliver::delivery::Supervisor;
 use crate::cli::deliver::report::Warnings;
 use crate::cli::failure::Failure;
-use crate::cli::process::output::warn_unless_blocked;
 use crate::cli::process::running_command::IDLE_WAIT;
 use crate::cli::process::signals::Signals;
+use crate::cli::terminal::output::warn_unless_blocked;
 use crate::client::lock::HeldKey;
 use crate::client::rollout::{
     Fault, HostState, Member, Participant, REPORT_TTL, Report, Rollout, Service, Step,

@@ -10,8 +10,8 @@ use crate::cli::lock::check::BackgroundCheck;
 use crate::cli::lock::holders::Holders;
 use crate::cli::lock::renewer::Renewer;
 use crate::cli::process::boot_time::BootTime;
-use crate::cli::process::output::warn_unless_blocked;
 use crate::cli::process::signals::Signals;
+use crate::cli::terminal::output::warn_unless_blocked;
 use crate::client::Client;
 use crate::client::lock::{
     CLAIM_LOOK_INTERVAL, Candidate, LockKey, Obstacle, RELEASE_TIMEOUT, Standby, StandbyEvent, Turn,

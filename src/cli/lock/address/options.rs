@@ -8,8 +8,8 @@ use clap::Args;
 use crate::cli::duration::duration;
 use crate::cli::failure::Failure;
 use crate::cli::lock::address::keeper::AddressKeeper;
-use crate::cli::process::output::warn;
 use crate::cli::process::signals::Signals;
+use crate::cli::terminal::output::warn;
 use crate::client::Client;
 use crate::client::lock::{ADDRESS_TTL_MIN, FloatingAddresses, Preference};
 

@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use crate::cli::duration::duration;
-use crate::cli::process::output::warn;
+use crate::cli::terminal::output::warn;
 use crate::util::files::read_small;
 
 const HOUR: i64 = 3600;

@@ -3,7 +3,7 @@
 use std::io::{IsTerminal as _, stderr};
 use std::time::{Duration, Instant};
 
-use crate::cli::process::output::warn;
+use crate::cli::terminal::output::warn;
 
 /// Delay before the first message. A shorter task needs none.
 const DELAY: Duration = Duration::from_secs(1);

@@ -1,0 +1,6 @@
+//! What a command reads from its user, and prints.
+
+pub(crate) mod input;
+pub(crate) mod output;
+pub(crate) mod progress;
+pub(crate) mod table;
