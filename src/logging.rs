@@ -217,6 +217,14 @@ pub fn write_warning(text: &str) {
     let _ = io::stderr().write_all(message(Level::Warn, text).as_bytes());
 }
 
+/// Like [`write_warning`], but drops the lines for which standard error has no space.
+pub(crate) fn try_write_warning(text: &str) {
+    let mut writer = LineWriter::new(standard_error());
+    for line in message(Level::Warn, text).split_inclusive('\n') {
+        writer.put(line.as_bytes());
+    }
+}
+
 /// Formats a message, with the node's name for each argument that is a node ID. The protocol layers know only
 /// the IDs. They must pass an ID to the log as an argument: one inside a finished string stays as it is.
 fn with_names(names: &[(String, String)], message: fmt::Arguments<'_>) -> String {

@@ -5,9 +5,9 @@ use std::io::{IsTerminal as _, stderr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::thread;
 use std::time::Duration;
 
+use crate::cli::process::worker::start_thread;
 use crate::cli::terminal::output::warn;
 use crate::client::observer::{Observer, WaitObserver};
 
@@ -55,7 +55,8 @@ impl Observer for WaitNotice {
         let intro = if outage_after.is_some() { "no node answers: " } else { "" };
         let news = Arc::clone(&pending.news);
         let has_warned = Arc::clone(&self.has_warned);
-        thread::spawn(move || {
+        // Without a thread, only the notice is lost.
+        let _ = start_thread(move || {
             let waited = ended.recv_timeout(expected + silence);
             if waited != Err(RecvTimeoutError::Timeout) {
                 return;

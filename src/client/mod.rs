@@ -20,6 +20,7 @@
 //! | `history` | earlier changes and values |
 //! | `cluster`, `access` | status, members and snapshots; tokens and rights |
 //! | `lock` | locks and held keys |
+//! | `shutdown` | when a command gets SIGTERM and SIGKILL |
 //! | `rollout` | a change that reaches one host at a time |
 //! | `watch` | streams of changes, and sets of keys that follow them |
 
@@ -38,6 +39,7 @@ pub(crate) mod observer;
 pub(crate) mod older;
 #[doc(hidden)]
 pub mod rollout;
+pub mod shutdown;
 pub(crate) mod system;
 pub(crate) mod transaction;
 pub(crate) mod transport;

@@ -6,6 +6,7 @@ mod client;
 mod leader;
 mod os;
 mod paths;
+mod processes;
 mod rules;
 mod tokens;
 
@@ -139,6 +140,14 @@ fn planted_violations_are_reported() {
         ("src/cli/keys/get.rs", "fn f(reply: Reply) {}", "a command must not use Reply"),
         ("src/cli/keys/get.rs", "use crate::client::transport::*;", "must not use client::transport"),
         ("src/cli/keys/get.rs", "use std::net::TcpStream;", "a command must not use TcpStream"),
+        (
+            "src/cli/keys/get.rs",
+            "fn f() { thread::spawn(g); }",
+            "spawn belongs into src/cli/process/worker.rs",
+        ),
+        ("src/cli/keys/get.rs", "fn f() { c.spawn(); }", "spawn belongs into src/cli/process/children.rs"),
+        ("src/cli/keys/get.rs", "fn f(c: Command) { c.status(); }", "status belongs into"),
+        ("src/program.rs", "fn f() { wait(WaitOptions::NOHANG); }", "WaitOptions belongs into"),
         ("src/client/keys.rs", "use crate::cli::Failure;", "client must not import cli"),
         ("src/client/keys.rs", "use std::time::Instant;", "Instant belongs into src/client/system.rs"),
         ("src/client/keys.rs", "use crate::util::entropy::entropy;", "entropy belongs into"),

@@ -5,7 +5,7 @@ use std::fmt;
 
 use crate::paths::{Mention, mentions};
 use crate::tokens::test_module_names;
-use crate::{client, os};
+use crate::{client, os, processes};
 
 /// The maximum number of lines in a source file, without the tests at its end.
 const LINES_MAX: usize = 550;
@@ -252,6 +252,7 @@ impl Checker {
             rules.extend(client::check(file, source, &module));
         }
         rules.extend(os::check(file, source));
+        rules.extend(processes::check(file, source));
         let form = check_head(file, source).into_iter().chain(check_length(file, source));
         let violation = |(line, rule)| Violation::new(file, line, rule);
         form.chain(rules.into_iter().map(violation)).collect()

@@ -13,7 +13,7 @@ from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-COPIED = ("Cargo.toml", "Cargo.lock", "src", "tests")
+COPIED = ("Cargo.toml", "Cargo.lock", "README.md", "keva.toml", "src", "tests")
 NO_WARNINGS = b"#![allow(warnings)] "
 # Appended to lib.rs in the copy.
 SWITCH = b"""
@@ -69,7 +69,7 @@ def problems_of(place: Place) -> list[str]:
     if place.test:
         program, *modules = place.test.split()
         modules = [module for module in modules if not module.startswith("--")]
-        paths = [module.removesuffix("::").replace("::", "/") for module in ("main", *modules)]
+        paths = [module.rsplit("::", 1)[0].replace("::", "/") for module in ("main", *modules)]
         files += [f"tests/{program}/{path}.rs" for path in paths]
     missing = [f"there is no {file}" for file in files if not (ROOT / file).is_file()]
     if missing:

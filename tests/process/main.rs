@@ -75,4 +75,5 @@ mod tls;
 mod upgrade;
 mod watch;
 mod wire;
+mod wrapper_events;
 mod wrappers;

@@ -5,6 +5,7 @@ use std::net::TcpListener;
 use std::thread;
 
 use crate::program::{outcome, read_request};
+use crate::signals::at_a_terminal;
 use support::caller::Caller;
 use support::cluster::{Cluster, wait_until};
 
@@ -66,4 +67,18 @@ fn a_key_that_is_older_than_the_ttl_causes_a_warning() {
         errors.contains("which is more than --ttl")
     });
     caller.check(&["once", "job", "--", "false"], 0, "", "");
+}
+
+#[test]
+fn only_a_terminal_is_told_of_a_skipped_run() {
+    let cluster = Cluster::start(1);
+    let caller = Caller::new(&cluster, "client");
+    caller.check(&["once", "my job", "--ttl", "10h", "--", "false"], 1, "", "");
+    caller.check(&["once", "my job", "--ttl", "10h", "--", "false"], 0, "", "");
+
+    let (code, output, _) = at_a_terminal(&caller, "keva once 'my job' --ttl 10h -- false").end();
+    assert!(
+        code == Some(0) && output.contains("was not run") && output.contains("keva delete 'my job'"),
+        "{output}"
+    );
 }

@@ -264,7 +264,7 @@ fn a_sick_holder_gives_way_after_failures_in_a_row() {
     let (code, _, errors) = holder.end();
     assert_eq!((code, errors.matches("exit code 4").count()), (Some(125), 5), "{errors}");
     assert_eq!(exit_code(standby), Some(0));
-    assert_eq!(caller.wait_file("log"), notice);
+    assert_eq!(caller.wait_file("log"), notice + "keva: got the lock \"seat\"\n");
 }
 
 #[test]

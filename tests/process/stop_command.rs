@@ -119,6 +119,25 @@ fn no_process_outlives_a_command_with_one() {
     assert!(!runs(&caller.wait_file("pid")));
 }
 
+/// It is a child of keva, as the command is.
+#[test]
+fn it_gets_no_signal_that_is_meant_for_the_command() {
+    let (_cluster, caller) = start();
+    let stop = "if test -e running; then echo $$ >> runs; until test -e go; do sleep 0.01; done; fi";
+    let script = "exec 2> /dev/null; trap 'echo x >> asked' TERM; echo x > running; until test -e go; do sleep 0.01; done";
+    let lock = start_lock(&caller, "--ttl 10h", stop, script);
+    caller.wait_file("running");
+    lock.send(Signal::TERM);
+    caller.wait_file("runs");
+    caller.wait_file("asked");
+    lock.send(Signal::TERM);
+    wait_until("the second signal", || caller.wait_file("asked") == "x\nx\n");
+
+    write(caller.directory.join("go"), "");
+    assert_eq!(exit_code(lock), Some(0));
+    assert_eq!(caller.file("log"), None);
+}
+
 /// Without a stop command, the lock of a killed command expires.
 #[test]
 fn it_allows_the_release_after_a_kill() {

@@ -66,7 +66,7 @@ fn chains() -> Vec<Vec<Wrapper>> {
 }
 
 /// A process and its descendants, parents first.
-fn family(pid: &str) -> Vec<String> {
+pub(crate) fn family(pid: &str) -> Vec<String> {
     let mut members = vec![pid.to_owned()];
     let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap_or_default();
     members.extend(children.split_whitespace().flat_map(family));

@@ -296,6 +296,8 @@ marks! {
     HolderYielded: "holder yielded to a claim",
     YieldedAtGrant: "standby yielded to a claim right after its grant",
     FailedBack: "preferred host got the lock that another had yielded",
+    CommandStartedWithAddresses: "command started after its addresses",
+    KilledCommandKeptLock: "lock of a killed command left to expire",
     ServiceStarted: "service started",
     StopOvertookStart: "service started after a stop command had overtaken it",
     StopFailed: "stop command failed while the service ran",

@@ -10,6 +10,7 @@ use clap::Args;
 
 use crate::cli::failure::Failure;
 use crate::cli::process::effects::WRITES;
+use crate::cli::process::worker::start_scoped;
 use crate::cli::terminal::output::print;
 use crate::client::host::Host;
 use crate::client::keys::Versions;
@@ -164,7 +165,7 @@ impl Bench {
                 let mut endpoint = endpoints[number % endpoints.len()].clone();
                 endpoint.address_index = number / endpoints.len();
                 let requests = (0..keys).cycle().map(move |key| request(&format!("{number}/{key}")));
-                let connection = scope.spawn(move || load(host, &endpoint, requests, end, timeout));
+                let connection = start_scoped(scope, move || load(host, &endpoint, requests, end, timeout))?;
                 connections.push(connection);
             }
 
@@ -174,7 +175,8 @@ impl Bench {
                 keys_reached = keys_reached.min(answered);
                 sum.merge(tally);
             }
-        });
+            Ok::<(), Failure>(())
+        })?;
 
         report(title, &sum, start.elapsed())?;
         Ok(keys_reached.max(1))

@@ -263,14 +263,25 @@ fn save<R: BufRead>(
         Ok((path, snapshot.keys.unwrap_or_default()))
     });
 
-    // A signal must not interrupt the overwriting of an old backup. After a failure, the command ends by
-    // itself.
-    signals.end_at_once(false);
+    // A signal must not interrupt the overwriting of an old backup.
+    let deferral = signals.defer();
     // After the rename, a file of this name belongs to another run, and must not be removed.
     signals.forget_temp();
+    let saved = keep_if_complete(&file, temp, written);
+    if saved.is_err() {
+        deferral.keep_until_exit();
+    }
+    saved
+}
+
+fn keep_if_complete(
+    file: &File,
+    temp: &Path,
+    written: Result<(PathBuf, u64), Failure>,
+) -> Result<(PathBuf, u64), Failure> {
     // On a file system without locks, a second run takes the name over.
-    if !has_name(&file, temp) {
-        return Err(failure(busy()));
+    if !has_name(file, temp) {
+        return Err(temp_failure(temp, &busy()));
     }
     if written.is_err() {
         // A partial backup is useless.
@@ -278,8 +289,7 @@ fn save<R: BufRead>(
     }
     let (path, keys) = written?;
 
-    put_in_place(&file, temp, &path)?;
-    signals.end_at_once(true);
+    put_in_place(file, temp, &path)?;
     Ok((path, keys))
 }
 

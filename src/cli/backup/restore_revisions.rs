@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::worker::start_scoped;
 use crate::cli::terminal::output::warn;
 use crate::cli::wait_notice::WaitNotice;
 use crate::client::Client;
@@ -52,9 +53,9 @@ pub(crate) fn advance_revision(client: &Client, first: u64, target: u64) -> Resu
             if reports {
                 client.report_to(WaitNotice::default());
             }
-            match thread::Builder::new().spawn_scoped(scope, move || gap.close(client, reports)) {
+            match start_scoped(scope, move || gap.close(client, reports)) {
                 Ok(writer) => writers.push(writer),
-                Err(error) if writers.is_empty() => return vec![Err(Failure::no_thread(&error))],
+                Err(failure) if writers.is_empty() => return vec![Err(failure)],
                 // Fewer writers only take longer.
                 Err(_) => break,
             }

@@ -16,6 +16,7 @@ use crate::cli::backup::restore_in_use::InUse;
 use crate::cli::backup::restore_report::{Report, Task, diff_of};
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::worker::start_scoped;
 use crate::client::Client;
 use crate::client::batch::{BATCH_BYTES, Batcher, Size};
 use crate::client::transaction::Operation;
@@ -149,13 +150,13 @@ impl Pipeline<'_, '_> {
 
         let restorer = self.restorer;
         let client = self.idle_clients.pop().expect("the loop has waited for one");
-        let spawned = thread::Builder::new().spawn_scoped(self.scope, move || {
+        let spawned = start_scoped(self.scope, move || {
             let begun = BootTime::now();
             let mut done = Vec::new();
             let result = restorer.restore(client, batch, &mut done);
             FinishedBatch { client, done, result, took: begun.elapsed() }
         });
-        let thread = spawned.map_err(|error| self.report.task.interrupted_by(&Failure::no_thread(&error)))?;
+        let thread = spawned.map_err(|failure| self.report.task.interrupted_by(&failure))?;
         self.in_flight.push_back(thread);
         Ok(())
     }

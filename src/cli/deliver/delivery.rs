@@ -3,15 +3,13 @@
 use std::io;
 use std::time::Duration;
 
-use rustix::process::{Pid, WaitStatus};
-
 use crate::cli::deliver::report::{Warnings, with_output};
-use crate::cli::deliver::target::{Activity, Caller, Setback, Target};
+use crate::cli::deliver::target::{Activity, Setback, Target};
 use crate::cli::deliver::trial_options::TrialOptions;
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::output_tail::OutputTail;
-use crate::cli::process::shell_run::{RunFailure, ShellRun};
+use crate::cli::process::script::{Run, RunFailure};
 use crate::cli::process::signals::Signals;
 use crate::cli::terminal::output::warn;
 use crate::client::rollout::Fault;
@@ -88,14 +86,14 @@ impl<'a, T: Target> Delivery<'a, T> {
         Ok(())
     }
 
-    /// Does what is due between changes. Returns the time until it must be called again.
-    pub(super) fn idle(&mut self) -> Result<Duration, Failure> {
+    /// Does what is due between changes. Returns when it must be called again.
+    pub(super) fn idle(&mut self) -> Result<BootTime, Failure> {
         if self.go_back_at.has_passed() {
             self.go_back()?;
         }
-        match self.advance(&Unsupervised, &mut |_, _| {}) {
-            Ok(activity) => Ok(activity.time_left.min(self.go_back_at.time_left())),
-            Err(setback) => warn_and_continue(setback).map(|()| Duration::ZERO),
+        match self.advance(&Unsupervised) {
+            Ok(activity) => Ok(activity.due_at.min(self.go_back_at)),
+            Err(setback) => warn_and_continue(setback).map(|()| BootTime::now()),
         }
     }
 
@@ -110,7 +108,7 @@ impl<'a, T: Target> Delivery<'a, T> {
         }
 
         let placed = self.target.place(set);
-        let _deferral = self.signals.defer();
+        let _deferral = self.signals.defer_exit();
         let result = match placed {
             Ok(true) => self.try_placed(supervisor),
             Ok(false) => self.await_approval(supervisor),
@@ -169,7 +167,7 @@ impl<'a, T: Target> Delivery<'a, T> {
     /// Returns what has gone wrong, after a warning. The error is the end of this process.
     fn go_back(&mut self) -> Result<Option<String>, Failure> {
         // The signal that has ended the trial must not end the activation too.
-        let mut deferral = self.signals.defer();
+        let mut deferral = self.signals.defer_exit();
         deferral.set_pending_aside();
 
         self.go_back_at = BootTime::NEVER;
@@ -238,49 +236,29 @@ impl<'a, T: Target> Delivery<'a, T> {
         timeout: Duration,
         supervisor: &dyn Supervisor,
     ) -> Result<ScriptResult, Setback> {
-        // Otherwise the signal thread would reap the run.
-        let _deferral = self.signals.defer();
-        let (run, tail) = match self.start_script(script) {
+        // Death by a signal would not end all processes of the run.
+        let _deferral = self.signals.defer_exit();
+        let (run, tail) = match self.start_script(script, timeout) {
             Ok(started) => started,
             Err(failure) => return Ok(Err(Fault::new(format!("{option} {failure}")))),
         };
 
-        let Err(failure) = self.await_script(run, timeout, supervisor)? else { return Ok(Ok(())) };
+        self.wait(run.deadline(), supervisor, |_| run.result().is_some())?;
+        let result = run.result().expect("it has exited, or its time is up");
+        // Its output ends only with its processes.
+        drop(run);
+        let Err(failure) = result else { return Ok(Ok(())) };
         Ok(Err(Fault { reason: format!("{option} {failure}"), output: tail.finish() }))
     }
 
-    fn start_script(&mut self, script: &str) -> Result<(ShellRun, OutputTail), RunFailure> {
+    fn start_script(&self, script: &str, timeout: Duration) -> Result<(Run, OutputTail), RunFailure> {
         let (tail, errors) = OutputTail::start(io::sink()).map_err(RunFailure::NotStarted)?;
         let output = errors.try_clone().map_err(RunFailure::NotStarted)?;
         let variables = self.target.variables();
-        let run =
-            ShellRun::start_with(script, |process| process.envs(variables).stdout(output).stderr(errors))?;
-        self.target.exclude(run.pid);
+        let run = Run::start_with(script, timeout, |process| {
+            process.envs(variables).stdout(output).stderr(errors)
+        })?;
         Ok((run, tail))
-    }
-
-    fn await_script(
-        &mut self,
-        mut run: ShellRun,
-        timeout: Duration,
-        supervisor: &dyn Supervisor,
-    ) -> Result<Result<(), RunFailure>, Setback> {
-        let deadline = BootTime::now() + timeout;
-        let mut result = None;
-        loop {
-            let activity = self.advance(supervisor, &mut |pid, status| {
-                if let Some(own) = run.on_exit(pid, status) {
-                    result = Some(own);
-                }
-            })?;
-            if let Some(result) = result {
-                return Ok(result);
-            }
-            if deadline.has_passed() {
-                return Ok(Err(RunFailure::Timeout(timeout)));
-            }
-            self.signals.pause(activity.time_left.min(deadline.time_left()));
-        }
     }
 
     fn await_activation(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
@@ -302,23 +280,22 @@ impl<'a, T: Target> Delivery<'a, T> {
         is_done: impl Fn(Activity) -> bool,
     ) -> Result<(), Setback> {
         loop {
-            let activity = self.advance(supervisor, &mut |_, _| {})?;
+            let activity = self.advance(supervisor)?;
             if is_done(activity) || deadline.has_passed() {
                 return Ok(());
             }
-            self.signals.pause(activity.time_left.min(deadline.time_left()));
+            // The step may have waited, and so have used up the wake-up for an objection.
+            if supervisor.objection().is_none() {
+                self.target.wait(activity.due_at.min(deadline));
+            }
         }
     }
 
-    fn advance(
-        &mut self,
-        supervisor: &dyn Supervisor,
-        on_exit: &mut dyn FnMut(Pid, WaitStatus),
-    ) -> Result<Activity, Setback> {
+    fn advance(&mut self, supervisor: &dyn Supervisor) -> Result<Activity, Setback> {
         if let Some(fault) = supervisor.objection() {
             return Err(Setback::Fault(fault));
         }
-        self.target.advance(&mut Caller { on_exit, has_given_up: &|| supervisor.objection().is_some() })
+        self.target.advance(&|| supervisor.objection().is_some())
     }
 }
 

@@ -10,7 +10,8 @@ use std::time::Duration;
 use crate::cli::deliver::prefix::Prefix;
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
-use crate::cli::process::running_command::IDLE_WAIT;
+use crate::cli::process::boot_time::IDLE_WAIT;
+use crate::cli::process::worker::start_thread;
 use crate::cli::terminal::output::warn;
 use crate::client::observer::{Observer, WaitObserver};
 use crate::client::watch::KeySet;
@@ -87,7 +88,7 @@ impl Fallback<'_> {
         let prefix = prefix.0.clone();
         let shared = shared.clone();
         let is_endless = self.is_endless;
-        let spawned = thread::Builder::new().spawn(move || {
+        let spawned = start_thread(move || {
             let is_decided = || shared.lock().is_decided;
             let mut call = client.call().unless(&is_decided);
             if is_endless {
@@ -106,7 +107,7 @@ impl Fallback<'_> {
                 Err(_) => {}
             }
         });
-        spawned.map(drop).map_err(|error| Failure::no_thread(&error))
+        spawned.map(drop)
     }
 
     fn wait(

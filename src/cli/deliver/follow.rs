@@ -1,7 +1,5 @@
 //! The loop of `pull --watch` and `env --restart`.
 
-use std::time::Duration;
-
 use crate::cli::deliver::delivery::{Delivery, RETRY_PAUSE, Unsupervised};
 use crate::cli::deliver::report::Warnings;
 use crate::cli::deliver::rollout::link::{RolloutLink, Task};
@@ -50,14 +48,14 @@ pub(super) fn follow<T: Target>(
         watch_warnings: Warnings::default(),
     };
     loop {
-        let idle_time = follower.delivery.idle()?;
+        let due_at = follower.delivery.idle()?;
         let news = follower.take_news()?;
         let has_acted = match &rollout {
             Some(link) => follower.serve(link, news)?,
             None => follower.deliver(news)?,
         };
         if !has_acted {
-            follower.pause(idle_time);
+            follower.wait(due_at);
         }
     }
 }
@@ -123,8 +121,8 @@ impl<T: Target> Follower<'_, T> {
         Ok(true)
     }
 
-    fn pause(&self, idle_time: Duration) {
+    fn wait(&mut self, until: BootTime) {
         let retry_at = self.unplaced.as_ref().map_or(BootTime::NEVER, |(_, due_at)| *due_at);
-        self.delivery.signals.pause(idle_time.min(self.mirror.time_left()).min(retry_at.time_left()));
+        self.delivery.target.wait(until.min(self.mirror.due_at()).min(retry_at));
     }
 }

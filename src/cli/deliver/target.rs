@@ -2,11 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::time::Duration;
-
-use rustix::process::{Pid, WaitStatus};
 
 use crate::cli::failure::Failure;
+use crate::cli::process::boot_time::BootTime;
 use crate::client::rollout::Fault;
 use crate::client::watch::KeySet;
 
@@ -35,29 +33,22 @@ pub(super) trait Target {
     /// Takes back what is placed and not kept. Returns whether that has made another activation due.
     fn go_back(&mut self) -> Result<bool, Setback>;
 
-    /// Does one step of what is due. Only one place may reap child processes, so it does that for its caller too.
-    fn advance(&mut self, caller: &mut Caller<'_>) -> Result<Activity, Setback>;
+    /// Does one step of what is due. An activation that takes long ends as soon as the caller `has_given_up`.
+    fn advance(&mut self, has_given_up: &dyn Fn() -> bool) -> Result<Activity, Setback>;
+
+    /// See [`Job::wait`](crate::cli::process::job::Job::wait).
+    fn wait(&mut self, until: BootTime);
 
     /// What a validation or a check gets.
     fn variables(&self) -> Variables;
-
-    /// This child process is the caller's.
-    fn exclude(&mut self, pid: Pid);
-}
-
-/// What [`Target::advance`] must do for its caller.
-pub(super) struct Caller<'a> {
-    pub(super) on_exit: &'a mut dyn FnMut(Pid, WaitStatus),
-    /// An activation that takes long must be given up.
-    pub(super) has_given_up: &'a dyn Fn() -> bool,
 }
 
 /// The result of [`Target::advance`].
 #[derive(Clone, Copy)]
 pub(super) struct Activity {
     pub(super) is_activating: bool,
-    /// Until the next step is due.
-    pub(super) time_left: Duration,
+    /// When the next step is due.
+    pub(super) due_at: BootTime,
 }
 
 /// Why a target does not have a change.

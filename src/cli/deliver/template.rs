@@ -7,7 +7,6 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::net::SocketAddr;
 use std::path::Path;
-use std::thread;
 
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::ValueKind;
@@ -17,6 +16,7 @@ use minijinja::{
 
 use crate::cli::deliver::prefix::Entry;
 use crate::cli::failure::Failure;
+use crate::cli::process::worker::with_stack;
 use crate::cli::terminal::table::quoted;
 use crate::util::text::{decode, for_terminal};
 
@@ -144,14 +144,6 @@ fn new_environment() -> Environment<'static> {
     // A namespace can contain itself, and the engine would follow that until the stack overflows.
     environment.remove_global("namespace");
     environment
-}
-
-fn with_stack<T: Send>(bytes: usize, work: impl FnOnce() -> T + Send) -> Result<T, Failure> {
-    thread::scope(|scope| {
-        let spawned = thread::Builder::new().stack_size(bytes).spawn_scoped(scope, work);
-        let worker = spawned.map_err(|error| Failure::no_thread(&error))?;
-        Ok(worker.join().expect("a panic aborts the process"))
-    })
 }
 
 /// A value that is not text is an error only where it is printed, so that a template can skip it.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::cli::duration::{duration, duration_or_zero};
-use crate::cli::process::shell_run::shell_script;
+use crate::cli::process::script::shell_script;
 
 /// The default of `--check-for`. A single check directly after a reload often reaches the old process.
 const CHECK_FOR_DEFAULT: Duration = Duration::from_secs(5);

@@ -1,5 +1,6 @@
 //! Suggests commands that the user can paste into a shell.
 
+use crate::cli::terminal::table::shell_word;
 use crate::client::history::Scope;
 
 /// The command that undoes one write. With the revision, it does no harm when it runs twice, or late.
@@ -38,25 +39,4 @@ pub(super) fn history(key: &str) -> String {
 fn key_argument(key: &str) -> String {
     let word = shell_word(key);
     if key.starts_with('-') { format!("-- {word}") } else { word }
-}
-
-/// Quotes text so that a shell reads it as one word, and runs nothing in it.
-pub(super) fn shell_word(text: &str) -> String {
-    let is_harmless = |character: char| character.is_alphanumeric() || "/._-:".contains(character);
-    if text.chars().all(is_harmless) {
-        return text.to_owned();
-    }
-    if !text.contains(char::is_control) {
-        return format!("'{}'", text.replace('\'', r"'\''"));
-    }
-
-    let mut word = String::from("$'");
-    for byte in text.bytes() {
-        if is_harmless(char::from(byte)) && byte.is_ascii() {
-            word.push(char::from(byte));
-        } else {
-            word += &format!("\\x{byte:02x}");
-        }
-    }
-    word + "'"
 }

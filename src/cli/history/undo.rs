@@ -14,7 +14,7 @@ use crate::cli::history::undo_report::{Counts, describe, explain};
 use crate::cli::history::undo_writer::write_all;
 use crate::cli::history::{last_change, next_command, undo_file};
 use crate::cli::terminal::output::print;
-use crate::cli::terminal::table::{aligned, counted, quoted};
+use crate::cli::terminal::table::{aligned, counted, quoted, shell_word};
 use crate::client::Client;
 use crate::client::history::{Change, Changes, Previous, Query, Scope};
 
@@ -262,7 +262,7 @@ fn save_rest(revision: u64, steps: &[&Step], deletions: u64) -> String {
             "The history may no longer have the other old values, so they are saved in a file; delete it \
              afterwards. Use it only if the undo cannot continue, because a restore overwrites newer \
              values{caveat}. The last resort is: keva restore --merge {}",
-            next_command::shell_word(&path.to_string_lossy())
+            shell_word(&path.to_string_lossy())
         ),
         Err(error) => {
             format!("The history may no longer have the other old values, and they cannot be saved: {error}")

@@ -4,7 +4,7 @@ use crate::cli::backup::restore_in_use::Skip;
 use crate::cli::history::changes::describe_write;
 use crate::cli::history::next_command;
 use crate::cli::history::undo_plan::{Obstacle, Step, StepState};
-use crate::cli::terminal::table::{aligned, counted, quoted};
+use crate::cli::terminal::table::{aligned, counted, quoted, shell_word};
 use crate::client::history::Previous;
 
 /// Most keys that are named because they are undone. A dry run names all.
@@ -122,7 +122,7 @@ pub(super) fn explain(step: &Step, obstacle: &Obstacle) -> String {
             return format!("it is one of the keys in {}: {reason}", quoted(directory));
         }
         Obstacle::Locked(lock) => {
-            let lock = next_command::shell_word(lock);
+            let lock = shell_word(lock);
             return format!("its lock is held; try again when that run has ended (keva get {lock} shows it)");
         }
         Obstacle::PastUnknown => {

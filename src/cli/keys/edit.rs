@@ -13,8 +13,10 @@ use clap::Args;
 
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
-use crate::cli::process::running_command::RunningCommand;
+use crate::cli::process::exit::Exit;
+use crate::cli::process::job::Job;
 use crate::cli::process::signals::Signals;
+use crate::cli::process::worker::start_scoped;
 use crate::cli::terminal::input::{memory_file, read_input, read_output, refuse_empty};
 use crate::client::Client;
 use crate::client::error::if_condition_met;
@@ -119,17 +121,15 @@ impl Edit {
         let (reader, writer) = pipe().map_err(cannot_read)?;
 
         let has_ended = AtomicBool::new(false);
-        let (finished, output) = thread::scope(|scope| {
-            let reading = scope.spawn(|| read_output(reader, &has_ended));
-            let finished =
-                RunningCommand::run(&self.command, signals, |process| process.stdin(input).stdout(writer));
+        let changed = thread::scope(|scope| {
+            let reading = start_scoped(scope, || read_output(reader, &has_ended))?;
+            let exit = Job::run(&self.command, signals, |process| process.stdin(input).stdout(writer));
             has_ended.store(true, Ordering::SeqCst);
             let output = reading.join().expect("reading does not panic");
-            (finished, output)
-        });
+            check_success(&exit?)?;
+            output.map_err(cannot_read)
+        })?;
 
-        check_success(&finished?)?;
-        let changed = output.map_err(cannot_read)?;
         if !self.allow_empty && !value.is_empty() {
             refuse_empty(&changed, &self.key)?;
         }
@@ -197,8 +197,8 @@ fn open_editor(temp: &Path, value: &[u8], signals: &Signals) -> Result<Vec<u8>, 
 fn run_editor(file: &Path, signals: &Signals) -> Result<(), Failure> {
     let script = format!("{} \"$1\"", editor());
     let words: [OsString; 5] = ["sh".into(), "-c".into(), script.into(), "sh".into(), file.into()];
-    let finished = RunningCommand::run(&words, signals, |process| process)?;
-    check_success(&finished)
+    let exit = Job::run(&words, signals, |process| process)?;
+    check_success(&exit)
 }
 
 /// The user's editor.
@@ -221,8 +221,8 @@ fn remove_final_newline(text: &mut Vec<u8>) {
     }
 }
 
-fn check_success(finished: &RunningCommand) -> Result<(), Failure> {
-    if !finished.has_succeeded() {
+fn check_success(exit: &Exit) -> Result<(), Failure> {
+    if !exit.has_succeeded() {
         return Err(Failure::failed("the command failed, so nothing was written"));
     }
     Ok(())

@@ -2,17 +2,14 @@
 //!
 //! A thread reads the watch, so that the copy stays current while the user's command runs.
 
-use std::io::Write as _;
 use std::ops::ControlFlow;
-use std::os::unix::net::UnixStream;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread;
 use std::time::Duration;
 
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
-use crate::cli::process::running_command::IDLE_WAIT;
+use crate::cli::process::job::Job;
 use crate::cli::process::signals::Signals;
+use crate::cli::process::worker::{IdleWorker, Shared, Worker};
 use crate::cli::slips::names::warn_of_pattern;
 use crate::client::watch::{KeySet, Update, Values};
 use crate::client::{Client, Error};
@@ -27,7 +24,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The main thread's end of the copy.
 pub(crate) struct Mirror {
-    state: Arc<Mutex<MirrorState>>,
+    worker: Worker<MirrorState>,
     /// The set that was handed out last.
     last: Option<Values>,
 }
@@ -57,11 +54,11 @@ impl Mirror {
         signals: &Signals,
     ) -> Result<Mirror, Failure> {
         warn_of_pattern(&prefix);
-        let state = Arc::default();
-        let shared = Arc::clone(&state);
-        let waker = signals.waker()?;
-        thread::spawn(move || keep_current(client, &prefix, settle, &shared, &waker));
-        Ok(Mirror { state, last: None })
+        let work = move |shared: &_| keep_current(client, &prefix, settle, shared);
+        Ok(Mirror {
+            worker: IdleWorker::start(signals.waker())?.run(MirrorState::default(), work),
+            last: None,
+        })
     }
 
     /// Waits for the next set.
@@ -70,14 +67,14 @@ impl Mirror {
             if let Some(set) = self.take()? {
                 return Ok(set);
             }
-            signals.pause(self.time_left());
+            Job::new(signals).wait(self.due_at());
         }
     }
 
     /// The current set, if a burst has ended and the set differs from the last one. A failure means that a
     /// node has refused the watch. It is tried again, so the caller may go on.
     pub(crate) fn take(&mut self) -> Result<Option<KeySet>, Failure> {
-        let mut state = lock(&self.state);
+        let mut state = self.worker.shared.lock();
         if let Some(failure) = state.failure.take() {
             return Err(failure);
         }
@@ -99,9 +96,9 @@ impl Mirror {
         self.last = Some(set.values.clone());
     }
 
-    /// How long to pause before the next [`Mirror::take`].
-    pub(crate) fn time_left(&self) -> Duration {
-        lock(&self.state).burst.map_or(IDLE_WAIT, |burst| burst.ends_at.time_left())
+    /// When the next [`Mirror::take`] is due.
+    pub(crate) fn due_at(&self) -> BootTime {
+        self.worker.shared.lock().burst.map_or(BootTime::NEVER, |burst| burst.ends_at)
     }
 }
 
@@ -123,33 +120,19 @@ impl MirrorState {
     }
 }
 
-/// Runs until the process ends.
-fn keep_current(
-    mut client: Client,
-    prefix: &str,
-    settle: Duration,
-    state: &Mutex<MirrorState>,
-    mut waker: &UnixStream,
-) {
-    // A full socket wakes the main thread, too.
-    let mut wake = || drop(waker.write(&[0]));
-    loop {
+fn keep_current(mut client: Client, prefix: &str, settle: Duration, shared: &Shared<MirrorState>) {
+    while !shared.is_dismissed() {
         let watched = client.call().endless().watch_set(prefix, |update| {
-            let has_begun = lock(state).apply(update, settle, BootTime::now())?;
+            let has_begun = shared.lock().apply(update, settle, BootTime::now())?;
             if has_begun {
-                wake();
+                shared.wake_main();
             }
             Ok(ControlFlow::Continue(()))
         });
 
-        lock(state).failure = watched.err().map(Failure::from);
-        wake();
-        thread::sleep(RETRY_PAUSE);
+        shared.tell_main(|state| state.failure = watched.err().map(Failure::from));
+        shared.pause(RETRY_PAUSE);
     }
-}
-
-fn lock(state: &Mutex<MirrorState>) -> MutexGuard<'_, MirrorState> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -9,8 +9,9 @@ use clap::Args;
 use crate::cli::duration::duration_or_zero;
 use crate::cli::failure::Failure;
 use crate::cli::keys::mirror::{Mirror, SETTLE_DEFAULT, SETTLE_HELP};
-use crate::cli::process::running_command::RunningCommand;
+use crate::cli::process::job::Job;
 use crate::cli::process::signals::Signals;
+use crate::cli::process::worker::start_thread;
 use crate::cli::slips::folders::warn_of_awaited_folder;
 use crate::cli::slips::names::warn_of_pattern;
 use crate::cli::terminal::input::memory_file;
@@ -76,7 +77,8 @@ impl Watch {
     pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
         let has_command = !self.command.is_empty();
         if !has_command {
-            exit_when_output_closes();
+            // Without a thread, the next change ends the process.
+            let _ = start_thread(exit_when_output_closes);
         }
         if self.all {
             return self.follow_sets(client, signals);
@@ -146,9 +148,8 @@ impl Watch {
         let environment =
             [("KEVA_EVENT", change.kind.name()), ("KEVA_KEY", key), ("KEVA_REVISION", &revision)];
 
-        let finished =
-            RunningCommand::run(&self.command, signals, |process| process.envs(environment).stdin(input))?;
-        if let Err(Failure { code, .. }) = finished.exit_result() {
+        let exit = Job::run(&self.command, signals, |process| process.envs(environment).stdin(input))?;
+        if let Err(Failure { code, .. }) = exit.result() {
             warn(&format!("the command failed for \"{key}\" at revision {revision} ({code}); continuing"));
         }
         Ok(())
@@ -158,10 +159,10 @@ impl Watch {
 /// Runs a command for the keys of one revision. Its failure is only a warning.
 fn run_for_set(command: &[OsString], revision: u64, input: &[u8], signals: &Signals) -> Result<(), Failure> {
     let input = memory_file(input)?;
-    let finished = RunningCommand::run(command, signals, |process| {
+    let exit = Job::run(command, signals, |process| {
         process.env("KEVA_REVISION", revision.to_string()).stdin(input)
     })?;
-    if let Err(Failure { code, .. }) = finished.exit_result() {
+    if let Err(Failure { code, .. }) = exit.result() {
         warn(&format!("the command failed at revision {revision} ({code}); continuing"));
     }
     Ok(())

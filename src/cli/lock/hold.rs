@@ -1,10 +1,6 @@
 //! `keva hold`.
 
 use std::ffi::OsString;
-use std::io::{Read as _, Write as _};
-use std::os::unix::net::UnixStream;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::Duration;
 
 use clap::Args;
@@ -12,17 +8,21 @@ use clap::Args;
 use crate::cli::duration::{duration_or_zero, lock_ttl};
 use crate::cli::failure::Failure;
 use crate::cli::lock::check::{Check, CheckOptions};
-use crate::cli::lock::renewer::socket_pair;
-use crate::cli::process::boot_time::{BootTime, wait_readable};
-use crate::cli::process::running_command::{IDLE_WAIT, RunningCommand};
+use crate::cli::lock::deletion::deletion_timeout;
+use crate::cli::process::boot_time::{BootTime, IDLE_WAIT};
+use crate::cli::process::exit::Exit;
+use crate::cli::process::job::Job;
+use crate::cli::process::running_command::Protection;
 use crate::cli::process::signals::Signals;
+use crate::cli::process::worker::{IdleWorker, Shared};
 use crate::cli::slips::lookup::{find_permanent, look_before};
 use crate::cli::slips::names::warn_of_unfinished_key;
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::quoted;
 use crate::client::listing::Listing;
-use crate::client::lock::{HeldKey, RELEASE_TIMEOUT};
+use crate::client::lock::HeldKey;
 use crate::client::observer::Silent;
+use crate::client::shutdown::Shutdown;
 use crate::client::{Call, Client, Error};
 
 /// Pause after a failed request.
@@ -80,59 +80,14 @@ pub struct Hold {
 }
 
 /// What the main thread tells the thread that keeps the key.
-struct CommandState {
-    is_healthy: AtomicBool,
-    has_ended: AtomicBool,
-    /// A byte in this socket ends the pause of that thread, which waits for `wakes`.
-    waker: UnixStream,
-    wakes: UnixStream,
-}
-
-impl CommandState {
-    fn new(is_healthy: bool) -> Result<CommandState, Failure> {
-        let (waker, wakes) = socket_pair()?;
-        for socket in [&waker, &wakes] {
-            socket.set_nonblocking(true).map_err(Failure::failed)?;
-        }
-        Ok(CommandState {
-            is_healthy: AtomicBool::new(is_healthy),
-            has_ended: AtomicBool::new(false),
-            waker,
-            wakes,
-        })
-    }
-
-    fn is_healthy(&self) -> bool {
-        self.is_healthy.load(Ordering::SeqCst)
-    }
-
-    fn has_ended(&self) -> bool {
-        self.has_ended.load(Ordering::SeqCst)
-    }
-
-    fn set_healthy(&self, is_healthy: bool) {
-        if is_healthy != self.is_healthy() {
-            self.is_healthy.store(is_healthy, Ordering::SeqCst);
-            self.wake();
-        }
-    }
-
-    fn end(&self) {
-        self.has_ended.store(true, Ordering::SeqCst);
-        self.wake();
-    }
-
-    fn wake(&self) {
-        // A full socket wakes the thread, too.
-        let _ = (&self.waker).write(&[0]);
-    }
-
-    /// Waits for `timeout`, or until the state has changed.
-    fn pause(&self, timeout: Duration) {
-        wait_readable(&self.wakes, timeout);
-        // There is nothing to read after a timeout.
-        let _ = (&self.wakes).read(&mut [0; 64]);
-    }
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum KeyOrder {
+    Keep,
+    Delete,
+    /// The command has ended.
+    Finish {
+        timeout: Duration,
+    },
 }
 
 impl Hold {
@@ -141,40 +96,27 @@ impl Hold {
         warn_of_unfinished_key(&self.key);
         let timeout = client.timeout();
         let check = self.health.start(self.ttl / 3, self.ttl, "the key is not held until it succeeds");
-        let state = CommandState::new(check.is_none())?;
+        let worker = IdleWorker::start(signals.waker())?;
+        let order = if check.is_none() { KeyOrder::Keep } else { KeyOrder::Delete };
         let mut key = HeldKey::new(&self.key, &self.value, self.ttl);
-        if state.is_healthy() {
+        if order == KeyOrder::Keep {
             self.warn_if_permanent(&mut client.call())?;
             key.keep(&mut client, &|| false)?;
         } else {
             self.check_key(&mut client, &key)?;
         }
 
-        signals.end_at_once(false);
-        let mut command = RunningCommand::start(&self.command, |process| process);
+        let deferral = signals.defer();
         // The command uses the terminal now.
         client.report_to(Silent);
-        if let Ok(command) = &mut command {
-            command.grace = self.grace;
-            // A renewal may take long, and signals must not wait for it.
-            thread::scope(|scope| {
-                scope.spawn(|| self.keep_alive(&mut client, &mut key, &state));
-                self.report_health(command, check, &state, signals);
-                command.wait(signals, || Some(IDLE_WAIT));
-                state.end();
-            });
-        }
+        let name = self.key.clone();
+        let worker = worker.run(order, move |orders| follow_orders(&name, &mut client, &mut key, orders));
+        let exit = self.run_command(check, &worker.shared, signals);
 
-        // After a signal, the deletion gets only a short time. Otherwise a new signal cuts the wait for it
-        // short.
-        let was_asked_to_stop = command.as_ref().is_ok_and(RunningCommand::was_asked_to_stop);
-        let has_signal = signals.is_pending() || was_asked_to_stop;
-        signals.end_at_once(!has_signal);
-        let timeout = if has_signal { RELEASE_TIMEOUT } else { timeout };
-        if let Err(reason) = key.delete(&mut client.call().within(timeout)) {
-            warn(&format!("cannot delete \"{}\"; it will expire: {reason}", self.key));
-        }
-        command?.exit_result()
+        let timeout = deletion_timeout(exit.as_ref().ok(), timeout, deferral, signals);
+        worker.shared.tell_worker(|order| *order = KeyOrder::Finish { timeout });
+        worker.join();
+        exit?.result()
     }
 
     /// An invalid key and a missing right show before the command starts. An outage does not hold it up.
@@ -204,67 +146,79 @@ impl Hold {
         Ok(())
     }
 
-    /// Tells the other thread whether the key should exist, until the command has exited or must be killed.
-    fn report_health(
+    /// Runs the command, and tells the other thread whether the key should exist meanwhile.
+    fn run_command(
         &self,
-        command: &mut RunningCommand,
         mut check: Option<Check>,
-        state: &CommandState,
+        orders: &Shared<KeyOrder>,
         signals: &Signals,
-    ) {
-        loop {
-            let has_exited = match &mut check {
-                Some(check) => check.advance(command, signals, IDLE_WAIT),
-                None => command.has_exited(signals, |_, _| {}),
-            };
-            if self.delete_on_stop && (has_exited || command.was_asked_to_exit()) {
-                return state.set_healthy(false);
+    ) -> Result<Exit, Failure> {
+        let mut job = Job::new(signals);
+        job.start(&self.command, Protection::None, Shutdown::new(self.grace), |process| process)?;
+
+        let is_checked =
+            |command: Shutdown| !(command.has_exited() || self.delete_on_stop && command.was_asked());
+        while job.shutdown().is_some_and(is_checked) {
+            if let Some(check) = &mut check {
+                check.advance();
+                give_order(orders, if check.health.is_passing() { KeyOrder::Keep } else { KeyOrder::Delete });
             }
-            if has_exited || command.grace_end().has_passed() {
+            job.wait(check.as_ref().map_or(BootTime::NEVER, Check::due_at));
+        }
+
+        drop(check);
+        if self.delete_on_stop {
+            give_order(orders, KeyOrder::Delete);
+        }
+        Ok(job.finish())
+    }
+}
+
+/// The same order again would end the pause after a failure.
+fn give_order(orders: &Shared<KeyOrder>, new: KeyOrder) {
+    if *orders.lock() != new {
+        orders.tell_worker(|order| *order = new);
+    }
+}
+
+/// The work of the thread. A request may take long, and signals must not wait for it.
+fn follow_orders(name: &str, client: &mut Client, key: &mut HeldKey, orders: &Shared<KeyOrder>) {
+    let mut has_failed = false;
+    loop {
+        let order = *orders.lock();
+        let is_outdated = || *orders.lock() != order;
+        let result = match order {
+            KeyOrder::Keep if !key.due_at().has_passed() => Ok(()),
+            KeyOrder::Keep => key.keep(client, &is_outdated),
+            KeyOrder::Delete => key.delete(&mut client.call().unless(&is_outdated)),
+            KeyOrder::Finish { timeout } => {
+                if let Err(reason) = key.delete(&mut client.call().within(timeout)) {
+                    warn(&format!("cannot delete \"{name}\"; it will expire: {reason}"));
+                }
                 return;
             }
-
-            state.set_healthy(check.as_ref().is_none_or(Check::is_passing));
-            command.pause(signals, check.as_ref().map_or(IDLE_WAIT, Check::time_left));
+        };
+        if is_outdated() {
+            continue;
         }
-    }
-
-    /// Until the command has ended: renews the key while the command is healthy, and deletes it otherwise.
-    fn keep_alive(&self, client: &mut Client, key: &mut HeldKey, state: &CommandState) {
-        let mut has_failed = false;
-        while !state.has_ended() {
-            let is_healthy = state.is_healthy();
-            let is_outdated = || state.has_ended() || state.is_healthy() != is_healthy;
-            if is_healthy && !key.due_at().has_passed() {
-                state.pause(key.due_at().time_left());
-                continue;
-            }
-
-            let result = if is_healthy {
-                key.keep(client, &is_outdated)
-            } else {
-                key.delete(&mut client.call().unless(&is_outdated))
+        if let Err(reason) = &result
+            && !has_failed
+        {
+            let verb = match order {
+                KeyOrder::Keep if key.is_held() => "renew",
+                KeyOrder::Keep => "write",
+                _ => "delete",
             };
-            if is_outdated() {
-                continue;
-            }
-            if let Err(reason) = &result
-                && !has_failed
-            {
-                let verb = match (is_healthy, key.is_held()) {
-                    (true, true) => "renew",
-                    (true, false) => "write",
-                    (false, _) => "delete",
-                };
-                warn(&format!("cannot {verb} \"{}\", still trying: {reason}", self.key));
-            }
+            warn(&format!("cannot {verb} \"{name}\", still trying: {reason}"));
+        }
 
-            has_failed = result.is_err();
-            if has_failed {
-                state.pause(PAUSE);
-            } else if !is_healthy {
-                state.pause(IDLE_WAIT);
-            }
+        has_failed = result.is_err();
+        if has_failed {
+            orders.pause(PAUSE);
+        } else if order == KeyOrder::Keep {
+            orders.pause(key.due_at().time_left());
+        } else {
+            orders.pause(IDLE_WAIT);
         }
     }
 }

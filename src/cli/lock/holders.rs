@@ -4,7 +4,7 @@ use std::io::{IsTerminal as _, stderr};
 use std::time::Duration;
 
 use crate::cli::failure::Failure;
-use crate::cli::terminal::output::{is_attended, warn, warn_unless_blocked};
+use crate::cli::terminal::output::{is_attended, warn};
 use crate::client::Client;
 use crate::client::listing::Listing;
 use crate::client::lock::{LockKey, Position};
@@ -72,10 +72,17 @@ impl Holders {
         }
     }
 
+    /// Otherwise the last line of the holder's log would say that it waits.
+    pub(super) fn announce_grant(&self, key: &str, is_service: bool) {
+        if is_service || self.announced.is_some() {
+            warn(&format!("got the lock \"{key}\""));
+        }
+    }
+
     /// If every write takes longer than the time to live, the wait for a free lock never ends.
     pub(super) fn explain_expired_grant(&mut self) {
         if is_attended() && !self.has_grant_expired {
-            warn_unless_blocked(&format!(
+            warn(&format!(
                 "the lock {} was gone when its grant arrived; trying again; if the nodes have slow disks, \
                  use a longer --ttl",
                 quoted(&self.name)

@@ -4,6 +4,7 @@
 use std::thread;
 use std::time::Duration;
 
+use crate::cli::process::worker::start_thread;
 use crate::cli::slips::lookup::{NEIGHBOURS_MAX, look_after};
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::quoted;
@@ -20,7 +21,7 @@ const DELAY_MIN: Duration = Duration::from_secs(1);
 pub(super) fn warn_later(mut client: Client, key: &str, has_slots: bool, ttl: Duration) {
     let name = key.strip_suffix('/').unwrap_or(key).to_owned();
     // The lock works without this thread.
-    let _ = thread::Builder::new().spawn(move || {
+    let _ = start_thread(move || {
         thread::sleep(DELAY_MIN.max(ttl / DELAYS_PER_TTL));
         if is_other_form_held(&mut client, &name, has_slots) {
             warn(&format!(

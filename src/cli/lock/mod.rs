@@ -2,13 +2,16 @@
 
 mod address;
 mod check;
+mod deletion;
+mod ending;
 pub(crate) mod hold;
 mod holders;
+mod holding;
 mod mixed_slots;
 pub(crate) mod once;
-pub(crate) mod renewer;
+mod renewer;
 mod slow_disks;
-mod tenure;
+mod stop_command;
 pub(crate) mod usage;
 
 use std::ffi::OsString;
@@ -23,17 +26,16 @@ use crate::cli::lock::address::keeper::AddressKeeper;
 use crate::cli::lock::address::options::AddressOptions;
 use crate::cli::lock::check::{BackgroundCheck, CheckOptions};
 use crate::cli::lock::holders::Holders;
-use crate::cli::lock::renewer::Renewer;
-use crate::cli::lock::tenure::Tenure;
-use crate::cli::process::running_command::RunningCommand;
-use crate::cli::process::shell_run::shell_script;
-use crate::cli::process::signals::Signals;
-use crate::cli::process::stop_command::StopCommand;
+use crate::cli::lock::holding::{Duties, Holding};
+use crate::cli::lock::stop_command::StopCommand;
+use crate::cli::process::script::shell_script;
+use crate::cli::process::signals::{Deferral, Signals};
+use crate::cli::process::worker::IdleWorker;
 use crate::cli::slips::delegated::warn_of_delegated_service;
 use crate::cli::slips::names::warn_of_unfinished_key;
-use crate::cli::terminal::output::{is_attended, is_logging, warn_unless_blocked};
+use crate::cli::terminal::output::{is_attended, is_logging};
 use crate::client::Client;
-use crate::client::lock::{ADDRESS_TTL_MIN, LockKey, Preference, RELEASE_TIMEOUT, Standby, WaitPhase};
+use crate::client::lock::{ADDRESS_TTL_MIN, LockKey, Preference, Standby, WaitPhase};
 use crate::limits::SLOTS_MAX;
 
 /// The default of `--ttl` with a command.
@@ -142,20 +144,9 @@ impl Lock {
             warn_of_unfinished_key(&self.key);
         }
         let addresses = self.floating.start(self.ttl(), signals)?;
-        let started = match &addresses {
-            Some(addresses) if self.command.is_empty() => Err(self.float(client, addresses, signals)),
-            addresses => self.start(client, addresses.as_ref(), signals),
-        };
-
-        match started {
-            Ok(tenure) => {
-                tenure.run(self.health.start(self.check_time(), self.check_start, "stopping the command"))
-            }
-            Err(failure) => {
-                // If a signal is the cause, exit with that signal.
-                signals.end_at_once(true);
-                Err(failure)
-            }
+        match &addresses {
+            Some(addresses) if self.command.is_empty() => self.float(client, addresses, signals),
+            addresses => self.run_command(client, addresses.as_ref(), signals),
         }
     }
 
@@ -173,106 +164,73 @@ impl Lock {
     }
 
     /// Addresses without a command.
-    fn float(&self, client: Client, addresses: &AddressKeeper, signals: &Signals) -> Failure {
+    fn float(&self, client: Client, addresses: &AddressKeeper, signals: &Signals) -> Result<(), Failure> {
         let preference = self.floating.preference(&client);
+        let _deferral = signals.defer();
         let consequence =
             "this host takes no address until it succeeds (it must work without the address, too)";
         let check = self.health.start(self.check_time(), Duration::ZERO, consequence);
-        let check = match check.map(|check| BackgroundCheck::start(check, signals)).transpose() {
-            Ok(check) => check,
-            Err(failure) => return failure,
-        };
+        let check = check.map(|check| BackgroundCheck::start(check, signals)).transpose()?;
         let host = FloatingHost { standby: self.standby(preference.as_ref()), addresses, check, signals };
         host.serve(client, self.release_timeout.unwrap_or(CLEAN_RELEASE_TIMEOUT))
     }
 
-    /// Takes the lock, adds the addresses and starts the command.
-    fn start<'a>(
-        &'a self,
-        mut client: Client,
-        addresses: Option<&'a AddressKeeper>,
-        signals: &'a Signals,
-    ) -> Result<Tenure<'a>, Failure> {
-        match &self.stop {
-            Some(script) => StopCommand::run_first(script, self.ttl(), signals)?,
-            None => warn_of_delegated_service(&self.command),
-        }
-        let lock = match addresses {
-            Some(addresses) => FloatingHost { standby: self.standby(None), addresses, check: None, signals }
-                .take(&mut client)?,
-            None => self.take(&mut client, signals)?,
-        };
-
-        let timeout = client.timeout();
-        let lookup_client = client.another();
-        let environment = [
-            ("KEVA_LOCK_KEY", lock.key.clone()),
-            ("KEVA_LOCK_VALUE", lock.value.clone()),
-            ("KEVA_LOCK_REVISION", lock.revision.to_string()),
-        ];
-        let renewer = Renewer::start(client, lock, signals)?;
-        let started = self
-            .prepare_start(&renewer, addresses, signals)
-            .and_then(|()| RunningCommand::start_guarded(&self.command, |process| process.envs(environment)));
-        let mut command = match started {
-            Ok(command) => command,
-            Err(failure) => {
-                if let Some(addresses) = addresses {
-                    addresses.remove(signals)?;
-                }
-                // Nothing else has relied on the lock.
-                let _ = renewer.release(RELEASE_TIMEOUT, signals);
-                return Err(failure);
-            }
-        };
-
-        command.grace = self.grace;
-        if let Some(script) = &self.stop {
-            command.stop_command = Some(StopCommand::new(script, self.ttl(), renewer.status_reader()));
-        }
-        mixed_slots::warn_later(lookup_client, &self.key, self.slots.is_some(), self.ttl());
-        let mut release_timeout = self.release_timeout;
-        if self.floating.is_given() || self.stop.is_some() {
-            release_timeout.get_or_insert(CLEAN_RELEASE_TIMEOUT);
-        }
-        Ok(Tenure { key: &self.key, renewer, command, addresses, signals, timeout, release_timeout })
-    }
-
-    /// Adds the addresses. Fails if the command must not start.
-    fn prepare_start(
+    fn run_command(
         &self,
-        renewer: &Renewer,
+        mut client: Client,
         addresses: Option<&AddressKeeper>,
         signals: &Signals,
     ) -> Result<(), Failure> {
-        let key = &self.key;
-        if addresses.is_some() || (self.stop.is_some() && is_attended()) {
-            warn_unless_blocked(&format!("got the lock \"{key}\""));
+        let mut stop_command = self.stop.as_ref().map(|script| StopCommand::new(script, self.ttl()));
+        match &mut stop_command {
+            Some(stop_command) => stop_command.run_first(signals)?,
+            None => warn_of_delegated_service(&self.command),
         }
-        if let Some(addresses) = addresses
-            && let Err(obstacle) = addresses.add(renewer, signals)
-        {
-            return Err(Failure::failed(format!("{obstacle}; the command was not started")));
+
+        let worker = IdleWorker::start(signals.waker())?;
+        let (deferral, lock) = match addresses {
+            Some(addresses) => {
+                let host = FloatingHost { standby: self.standby(None), addresses, check: None, signals };
+                (signals.defer(), host.take(&mut client)?)
+            }
+            None => self.take(&mut client, signals)?,
+        };
+
+        let mut duties = Duties {
+            addresses,
+            command: &self.command,
+            grace: self.grace,
+            stop_command,
+            check: self.health.start(self.check_time(), self.check_start, "stopping the command"),
+            release_timeout: self.release_timeout,
+            ..Duties::default()
+        };
+        if addresses.is_some() || self.stop.is_some() {
+            duties.release_timeout.get_or_insert(CLEAN_RELEASE_TIMEOUT);
         }
-        if signals.is_pending() || renewer.time_left().is_none() {
-            return Err(Failure::failed(format!(
-                "the lock \"{key}\" came too late, so the command was not started; try again, or raise --ttl"
-            )));
+        let ending = Holding::begin(&self.key, lock, client, worker, duties, signals).run();
+        if ending.job.exit().is_some() {
+            deferral.keep_until_exit();
         }
-        Ok(())
+        ending.result_with_command()
     }
 
-    /// The wait without addresses.
-    fn take(&self, client: &mut Client, signals: &Signals) -> Result<LockKey, Failure> {
+    /// The wait without addresses. Signals are deferred whenever this client may have the key.
+    fn take<'a>(
+        &self,
+        client: &mut Client,
+        signals: &'a Signals,
+    ) -> Result<(Deferral<'a>, LockKey), Failure> {
         let mut lock = LockKey::new(client.host(), &self.key, self.ttl());
         if let Some(slots) = self.slots {
             lock.use_slots(slots)?;
         }
 
         let mut holders = Holders::new(client.another(), &lock);
+        let mut deferral = None;
         let mut report = |phase| match phase {
-            WaitPhase::Writing => signals.end_at_once(false),
-            WaitPhase::Idle => signals.end_at_once(true),
+            WaitPhase::Writing => deferral = Some(signals.defer()),
+            WaitPhase::Idle => deferral = None,
             WaitPhase::Withdrawing => signals.end_at_second(),
             WaitPhase::GrantExpired => holders.explain_expired_grant(),
             WaitPhase::Blocked(position) => {
@@ -286,6 +244,7 @@ impl Lock {
             // The wait may have found a better node.
             return Err(Holders::new(client.another(), &lock).busy(client.timeout()));
         }
-        Ok(lock)
+        holders.announce_grant(&self.key, self.stop.is_some() && is_attended());
+        Ok((deferral.expect("a grant follows a write"), lock))
     }
 }

@@ -1,39 +1,26 @@
 //! A thread that renews a lock. The main thread never waits for the network, so it can stop the command in
 //! time.
 
-use std::io::{Read as _, Write as _};
-use std::os::unix::net::UnixStream;
-use std::sync::{Arc, Mutex, MutexGuard};
-use std::thread;
 use std::time::Duration;
 
-use crate::cli::failure::Failure;
 use crate::cli::lock::slow_disks;
-use crate::cli::process::boot_time::{BootTime, wait_readable};
-use crate::cli::process::signals::Signals;
-use crate::cli::process::stop_command::LockStatus;
-use crate::cli::terminal::output::warn;
-use crate::client::lock::{Deadlines, ElectionMargin, Holder, LockKey};
+use crate::cli::process::boot_time::IDLE_WAIT;
+use crate::cli::process::worker::{IdleWorker, Shared, Worker};
+use crate::client::lock::{Deadlines, ElectionMargin, Holder, LockKey, RenewerStage};
 use crate::client::observer::Silent;
 use crate::client::{Client, Error, Refusal};
 
-/// A signal ends the wait for a release, but not before this time: it may be the one that ended the command.
-const ABORT_AFTER: Duration = Duration::from_secs(1);
 /// This time to live outlasts an election while a sync takes up to 0.7 seconds.
 const SLOW_DISKS_TTL: Duration = Duration::from_secs(10);
-const OVERWRITTEN: &str = "another client deleted or overwrote the key";
+pub(super) const OVERWRITTEN: &str = "another client deleted or overwrote the key";
 
-/// The main thread's handle to the renewal thread.
-pub(crate) struct Renewer {
-    key: String,
+/// The main thread's handle. Dropping it ends the renewals, and releases nothing.
+pub(super) struct Renewer {
     ttl: Duration,
-    state: Arc<Mutex<SharedState>>,
-    /// Closing this socket wakes the thread.
-    pause: UnixStream,
+    worker: Worker<RenewerState>,
 }
 
-/// The state that both threads share.
-struct SharedState {
+struct RenewerState {
     deadlines: Deadlines,
     /// The key is known to be gone, so another client may have the lock before the deadlines.
     is_gone: bool,
@@ -49,35 +36,27 @@ struct SharedState {
     end: Option<Result<bool, Error>>,
 }
 
-impl SharedState {
-    fn time_left(&self) -> Option<Duration> {
-        let left = self.deadlines.give_up_at.time_left();
-        if self.end.is_some() || self.renewal_error.is_some() || left.is_zero() {
-            return None;
-        }
-        Some(left)
-    }
-
+impl RenewerState {
     fn notify(&self) {
         (self.subscriber)(if self.is_gone { None } else { Some(self.deadlines) });
+    }
+
+    fn on_lost(&mut self, error: Option<Error>) {
+        self.was_overdue = self.deadlines.kill_at.has_passed();
+        self.is_gone = error.as_ref().is_none_or(|error| error.is_refused(Refusal::OtherCluster));
+        match error {
+            Some(error) => self.renewal_error = Some(error),
+            None => self.end = Some(Ok(false)),
+        }
+        self.notify();
     }
 }
 
 impl Renewer {
-    /// Starts the thread. It interrupts [`Signals::pause`] when the lock is lost or released.
-    pub(crate) fn start(
-        mut client: Client,
-        mut lock: LockKey,
-        signals: &Signals,
-    ) -> Result<Renewer, Failure> {
-        let mut waker = signals.waker()?;
+    pub(super) fn start(worker: IdleWorker, mut client: Client, lock: LockKey) -> Renewer {
         // The command uses the terminal now.
         client.report_to(Silent);
-        let (pause, paused) = socket_pair()?;
-
-        let key = lock.key.clone();
-        let ttl = lock.ttl;
-        let state = Arc::new(Mutex::new(SharedState {
+        let state = RenewerState {
             deadlines: lock.deadlines(),
             is_gone: false,
             subscriber: Box::new(|_| {}),
@@ -85,63 +64,40 @@ impl Renewer {
             renewal_error: None,
             was_overdue: false,
             end: None,
-        }));
-        let mut holder = MainThread {
-            state: Arc::clone(&state),
-            paused,
-            is_releasing: false,
-            client: client.another(),
-            key: key.clone(),
         };
-        thread::spawn(move || {
-            let mut end = lock.keep(&mut client, &mut holder);
-            holder.on_renewals_ended(&end);
-            if end.is_err() && !holder.is_releasing {
-                lock_state(&holder.state).renewal_error = end.err();
-                let _ = waker.write_all(&[0]);
-                let Some(timeout) = holder.await_release() else { return };
-                end = lock.release(&mut client.call().within(timeout));
-            }
-            lock_state(&holder.state).end = Some(end);
-            // The main thread may have stopped listening.
-            let _ = waker.write_all(&[0]);
-        });
-        Ok(Renewer { key, ttl, state, pause })
+        Renewer { ttl: lock.ttl, worker: worker.run(state, move |shared| keep(client, lock, shared)) }
     }
 
     /// Tells `subscriber` the deadlines, now and after each change, and `None` when the key is gone. It must not block.
-    pub(crate) fn subscribe(&self, subscriber: impl Fn(Option<Deadlines>) + Send + 'static) {
-        let mut state = lock_state(&self.state);
+    pub(super) fn subscribe(&self, subscriber: impl Fn(Option<Deadlines>) + Send + 'static) {
+        let mut state = self.worker.shared.lock();
         state.subscriber = Box::new(subscriber);
         state.notify();
     }
 
-    /// How long the lock is safe to use without another renewal. `None`: it is no longer safe.
-    pub(crate) fn time_left(&self) -> Option<Duration> {
-        lock_state(&self.state).time_left()
+    pub(super) fn deadlines(&self) -> Deadlines {
+        self.worker.shared.lock().deadlines
     }
 
-    /// The time at which the command must be killed.
-    pub(crate) fn kill_at(&self) -> BootTime {
-        lock_state(&self.state).deadlines.kill_at
-    }
-
-    pub(crate) fn status_reader(&self) -> impl Fn() -> LockStatus + use<> {
-        let state = Arc::clone(&self.state);
-        move || {
-            let state = lock_state(&state);
-            LockStatus { is_held: state.time_left().is_some(), expires_at: state.deadlines.expires_at }
+    pub(super) fn stage(&self) -> RenewerStage {
+        let state = self.worker.shared.lock();
+        if state.end.is_some() {
+            RenewerStage::Ended
+        } else if state.renewal_error.is_some() {
+            RenewerStage::Failed
+        } else {
+            RenewerStage::Renewing
         }
     }
 
     /// Why the lock is no longer safe.
-    pub(crate) fn cause_of_loss(&self) -> String {
-        let state = lock_state(&self.state);
-        let cause = match (&state.end, &state.renewal_error) {
-            (Some(Ok(false)), None) if !state.was_overdue => return String::from(OVERWRITTEN),
-            (_, Some(error)) if !error.is_unanswered() => return error.reason.clone(),
-            (_, Some(error)) => &error.reason,
-            _ => "no node renewed it in time",
+    pub(super) fn cause_of_loss(&self) -> String {
+        let state = self.worker.shared.lock();
+        let cause = match &state.renewal_error {
+            None if state.is_gone && !state.was_overdue => return String::from(OVERWRITTEN),
+            Some(error) if !error.is_unanswered() => return error.reason.clone(),
+            Some(error) => &error.reason,
+            None => "no node renewed it in time",
         };
         if self.ttl >= SLOW_DISKS_TTL {
             return cause.to_owned();
@@ -149,114 +105,59 @@ impl Renewer {
         format!("{cause}; if the nodes have slow disks, use --ttl {}s", SLOW_DISKS_TTL.as_secs())
     }
 
-    /// Releases the lock. Fails if the lock was already lost.
-    pub(crate) fn release(self, timeout: Duration, signals: &Signals) -> Result<(), Failure> {
-        let key = self.key.clone();
-        // A renewal in progress may retry far beyond the timeout. After `kill_at` the lock is about to expire anyway.
-        let deadline = BootTime::now() + 2 * timeout;
-        match self.try_release(timeout, signals, |kill_at| kill_at.min(deadline)) {
-            Some(true) => {}
-            Some(false) => {
-                return Err(Failure::failed(format!(
-                    "lost the lock \"{key}\" while the command ran: {OVERWRITTEN}"
-                )));
-            }
-            None => warn(&format!("cannot release the lock \"{key}\"; it will expire")),
-        }
-        Ok(())
+    /// It does not wait.
+    pub(super) fn release(&self, timeout: Duration) {
+        self.worker.shared.tell_worker(|state| state.release_within = Some(timeout));
     }
 
-    /// Tries to release a lock that was given up. Otherwise it gets a whole new TTL when the outage ends.
-    pub(crate) fn release_after_loss(self, timeout: Option<Duration>, signals: &Signals) {
-        // A script may clean up after this process, and rely on its exit before the lock expires.
-        let timeout = timeout.unwrap_or(self.kill_at().time_left());
-        if !timeout.is_zero() {
-            self.release_within(timeout, signals);
-        }
-    }
-
-    /// Tries to release the lock, and ends the renewals in any case. A late one may have succeeded after all.
-    pub(crate) fn release_within(self, timeout: Duration, signals: &Signals) {
-        let deadline = BootTime::now() + timeout;
-        self.try_release(timeout, signals, |_| deadline);
-    }
-
-    /// Whether the lock was still held, if a node has replied. `deadline` gets the current `kill_at`.
-    fn try_release(
-        self,
-        timeout: Duration,
-        signals: &Signals,
-        deadline: impl Fn(BootTime) -> BootTime,
-    ) -> Option<bool> {
-        let begun = BootTime::now();
-        lock_state(&self.state).release_within = Some(timeout);
-        drop(self.pause);
-
-        loop {
-            let mut state = lock_state(&self.state);
-            if let Some(end) = state.end.take() {
-                return end.ok();
-            }
-            let mut until = deadline(state.deadlines.kill_at);
-            drop(state);
-
-            if signals.is_pending() {
-                until = until.min(begun + ABORT_AFTER);
-            }
-            if until.has_passed() {
-                return None;
-            }
-            signals.pause(until.time_left());
-        }
+    /// Whether the lock was still held at its release. `None` if no node has replied.
+    pub(super) fn was_held(&self) -> Option<bool> {
+        self.worker.shared.lock().end.clone()?.ok()
     }
 }
 
-/// Two connected sockets. A thread pauses by waiting for the second; closing the first wakes it.
-pub(crate) fn socket_pair() -> Result<(UnixStream, UnixStream), Failure> {
-    UnixStream::pair().map_err(|error| Failure::failed(format!("cannot create a socket pair: {error}")))
-}
+/// The work of the thread.
+fn keep(mut client: Client, mut lock: LockKey, shared: &Shared<RenewerState>) {
+    let mut holder = MainThread { shared, client: client.another(), key: lock.key.clone() };
+    match lock.keep_while_needed(&mut client, &mut holder) {
+        Ok(Some(_)) => {}
+        Ok(None) => return shared.tell_main(|state| state.on_lost(None)),
+        Err(error) => shared.tell_main(|state| state.on_lost(Some(error))),
+    }
 
-fn lock_state(state: &Mutex<SharedState>) -> MutexGuard<'_, SharedState> {
-    state.lock().expect("no thread panics while it holds this mutex")
+    while holder.needs_lock() {
+        shared.pause(IDLE_WAIT);
+    }
+    let Some(timeout) = shared.lock().release_within else { return };
+    let end = lock.release(&mut client.call().within(timeout));
+    shared.tell_main(|state| state.end = Some(end));
 }
 
 /// The main thread, as the renewal thread sees it.
-struct MainThread {
-    state: Arc<Mutex<SharedState>>,
-    paused: UnixStream,
-    is_releasing: bool,
+struct MainThread<'a> {
+    shared: &'a Shared<RenewerState>,
     /// For measuring the disks.
     client: Client,
     key: String,
 }
 
-impl MainThread {
-    fn on_renewals_ended(&self, end: &Result<bool, Error>) {
-        let mut state = lock_state(&self.state);
-        state.was_overdue = state.deadlines.kill_at.has_passed();
-        state.is_gone = end.as_ref().err().is_none_or(|error| error.is_refused(Refusal::OtherCluster));
-        state.notify();
-    }
-
-    /// Waits until the main thread is done. Returns the timeout for the release, if it wants one.
-    fn await_release(&mut self) -> Option<Duration> {
-        self.paused.read_to_end(&mut Vec::new()).ok()?;
-        lock_state(&self.state).release_within
+impl MainThread<'_> {
+    fn needs_lock(&self) -> bool {
+        !self.shared.is_dismissed() && self.shared.lock().release_within.is_none()
     }
 }
 
-impl Holder for MainThread {
+impl Holder for MainThread<'_> {
     fn pause(&mut self, time: Duration) -> Option<Duration> {
-        wait_readable(&self.paused, time);
-        let timeout = lock_state(&self.state).release_within;
-        self.is_releasing = timeout.is_some();
-        timeout
+        self.shared.pause(time);
+        if self.needs_lock() { None } else { Some(self.shared.lock().release_within.unwrap_or_default()) }
     }
 
     fn on_renewed(&mut self, deadlines: Deadlines) {
-        let mut state = lock_state(&self.state);
-        state.deadlines = deadlines;
-        state.notify();
+        self.shared.tell_main(|state| {
+            state.deadlines = deadlines;
+            state.notify();
+        });
     }
 
     fn on_slow_renewal(&mut self, margin: ElectionMargin) {

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::cli::terminal::output::{is_attended, warn_unless_blocked};
+use crate::cli::process::worker::start_thread;
+use crate::cli::terminal::output::{is_attended, warn};
 
 use crate::client::keys::Put;
 use crate::client::lock::ElectionMargin;
@@ -30,11 +31,11 @@ pub(super) fn warn_later(client: &Client, key: &str, margin: ElectionMargin) {
     let mut client = client.another();
     let key = key.to_owned();
     // The lock works without this thread.
-    let _ = thread::Builder::new().spawn(move || {
+    let _ = start_thread(move || {
         if let Ok(sync_time) = measure(&mut client, &key)
             && let Some(ttl) = margin.ttl_needed(sync_time)
         {
-            return warn_unless_blocked(&format!(
+            return warn(&format!(
                 "the disks of the nodes take {} ms for a write, so the lock \"{key}\" would be lost if the leader \
                  fails; use --ttl {}s or more",
                 sync_time.as_millis(),

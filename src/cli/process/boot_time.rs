@@ -11,6 +11,8 @@ pub(crate) use crate::client::host::BootTime;
 use crate::os::clock::poll_readable;
 use crate::util::uptime::uptime;
 
+/// Wake-up interval when there is no deadline to check.
+pub(crate) const IDLE_WAIT: Duration = Duration::from_secs(3600);
 /// Polling interval when no timer can be created.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

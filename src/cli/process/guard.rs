@@ -13,11 +13,12 @@
 //! terminal only the command.
 
 use std::io;
-use std::process::{Child, Command};
+use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::{Pid, getpid};
 
+use crate::cli::process::children::{Child, Role};
 use crate::cli::process::helper_shell::{HelperShell, ProcessGroup};
 use crate::cli::process::tree::{own_children, own_descendants};
 use crate::os::kill_switch::KillSwitch;
@@ -57,13 +58,9 @@ impl Guard {
         Guard { kill_switch, shell, mark, children: Vec::new() }
     }
 
-    pub(super) fn pid(&self) -> Option<Pid> {
-        self.shell.as_ref().map(HelperShell::pid)
-    }
-
-    /// Starts a process with the mark.
-    pub(super) fn spawn(&self, command: &mut Command) -> io::Result<Child> {
-        with_mark(Some(self.mark), || command.spawn())
+    /// Starts the command with the mark.
+    pub(super) fn start_command(&self, command: &mut Command) -> io::Result<Child> {
+        with_mark(Some(self.mark), || Child::start(command, Role::Command))
     }
 
     pub(super) fn arm_kill_switch(&self, target: i32) {

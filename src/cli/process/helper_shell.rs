@@ -9,12 +9,13 @@ use std::net::Shutdown;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use rustix::process::Pid;
 
 use crate::cli::process::boot_time::{BootTime, wait_readable};
+use crate::cli::process::children::{Child, Role};
 use crate::os::kill_switch::KillSwitch;
 use crate::os::processes::has_arguments;
 
@@ -62,11 +63,7 @@ impl HelperShell {
         if group == ProcessGroup::Own {
             command.process_group(0);
         }
-        Ok(HelperShell { child: command.spawn()?, socket, has_exited: false })
-    }
-
-    pub(super) fn pid(&self) -> Pid {
-        Pid::from_child(&self.child)
+        Ok(HelperShell { child: Child::start(&mut command, Role::Helper)?, socket, has_exited: false })
     }
 
     /// Whether a read has found the end of the output.
@@ -109,8 +106,7 @@ impl Drop for HelperShell {
         let deadline = BootTime::now() + ANSWER_TIMEOUT;
         while self.read(deadline).is_some() {}
         if self.has_exited {
-            // It may have been reaped with the other children.
-            let _ = self.child.wait();
+            self.child.await_exit();
         }
     }
 }

@@ -1,17 +1,31 @@
-//! What a command needs from the operating system: input, output, signals, child processes and time.
+//! Child processes, signals, threads and time.
+//!
+//! | file | its job |
+//! |---|---|
+//! | `job` | the one wait of `lock`, `hold`, `once`, `watch`, `edit`, `pull` and `env` |
+//! | `children` | starts and reaps all child processes |
+//! | `worker`, `waker` | starts, wakes and ends all threads |
+//! | `signals` | when a signal ends this process |
+//! | `running_command`, `exit` | sends the command its signals; turns its end into a result |
+//! | `forwarding`, `witness`, `tree` | which processes still need a signal |
+//! | `guard` | kills the command if this process is killed |
+//! | `script`, `output_tail` | a check or a stop command, with its timeout and its output |
 
 pub(crate) mod boot_time;
+mod children;
 pub(crate) mod effects;
-mod exit_status;
+pub(crate) mod exit;
 mod forwarding;
 mod guard;
 mod helper_shell;
+pub(crate) mod job;
 pub(crate) mod leftover;
 pub(crate) mod output_tail;
 pub(crate) mod running_command;
-pub(crate) mod shell_run;
+pub(crate) mod script;
 pub(crate) mod signals;
 pub(crate) mod start;
-pub(crate) mod stop_command;
 pub(crate) mod tree;
+pub(crate) mod waker;
 mod witness;
+pub(crate) mod worker;

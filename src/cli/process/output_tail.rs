@@ -6,9 +6,10 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::thread;
 use std::time::Duration;
 
+use crate::cli::process::children::{Child, Role};
+use crate::cli::process::worker::start_thread;
 use crate::client::rollout::OUTPUT_BYTES_MAX;
 
 /// How long the end of the output is awaited. A daemon that the process has started may keep the pipe open.
@@ -30,10 +31,11 @@ impl OutputTail {
         let bytes = Arc::default();
         let shared = Arc::clone(&bytes);
         let thread_reader = reader.try_clone()?;
-        thread::Builder::new().spawn(move || {
+        let started = start_thread(move || {
             read_to_end(thread_reader, copy, &shared);
             drop(sender);
-        })?;
+        });
+        started.map_err(io::Error::other)?;
         Ok((OutputTail { bytes, end, reader }, writer))
     }
 
@@ -48,7 +50,9 @@ impl OutputTail {
         let has_ended = self.await_end();
         let text = self.text();
         if !has_ended {
-            let _ = Command::new("cat").stdin(self.reader).stdout(io::stderr()).process_group(0).spawn();
+            let mut copier = Command::new("cat");
+            let _ =
+                Child::start(copier.stdin(self.reader).stdout(io::stderr()).process_group(0), Role::Helper);
         }
         text
     }

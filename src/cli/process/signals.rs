@@ -6,23 +6,30 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::net::UnixStream;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use std::{fs, mem, process, thread};
+use std::{fs, mem, process};
 
 use rustix::process::Signal;
 use signal_hook::{iterator, low_level};
 
 use crate::cli::failure::Failure;
-use crate::cli::process::boot_time::wait_readable;
-use crate::cli::process::shell_run::reap_children;
+use crate::cli::process::children::reap_unless_supervised;
+use crate::cli::process::waker::Waker;
+use crate::cli::process::worker::start_thread;
+use crate::cli::terminal::output::NonBlockingWarnings;
 use crate::logging::write_final_message;
 use crate::os::signals::{FAULTS, catch_if_sent, real_time_signals, take_sent_fault};
 use crate::util::signals::{ENDING, IgnoredSignals, signal_of};
 
+/// The signals that ask a process to stop.
+pub(super) const STOP_SIGNALS: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT];
+/// The same without SIGHUP, which many services take as a request to reload.
+pub(crate) const EXIT_SIGNALS: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::QUIT];
+/// The signals of `Ctrl-C` and `Ctrl-\`.
+pub(super) const KEYBOARD_SIGNALS: [Signal; 2] = [Signal::INT, Signal::QUIT];
 /// Signals that end a process by default. They usually report a defect, but any process can send them.
 const DEFECTS: [Signal; 3] = [Signal::ABORT, Signal::TRAP, Signal::SYS];
 /// Signals that suspend a process by default, and can be caught.
@@ -32,24 +39,23 @@ const SUSPENDING: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
 #[derive(Debug)]
 pub struct Signals {
     state: Arc<Mutex<SignalState>>,
-    /// Receives a byte for every signal, including SIGCHLD.
-    wakes: UnixStream,
-    waker: UnixStream,
+    /// Every signal wakes it, including SIGCHLD.
+    waker: Waker,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct SignalState {
     /// The signals that have not been handled yet, oldest first, each once.
     pending: VecDeque<Signal>,
     /// SIGWINCH, with which some servers are stopped, waits for the command. It ends nothing here.
     has_window_change: bool,
-    /// Whether a signal ends the process immediately, because only the temporary file needs cleanup.
-    ends_at_once: bool,
-    /// The number of [`Deferral`]s. Each overrides `ends_at_once`.
-    deferrals: u32,
+    /// The number of [`Deferral`]s. Without one, a signal ends the process immediately.
+    deferrals: u64,
+    /// How many of them [allow a suspend](Signals::defer_exit).
+    exit_deferrals: u64,
     /// Whether a signal ends the process immediately if another one is pending.
     ends_at_second: bool,
-    /// A temporary file to remove in that case.
+    /// A temporary file to remove if a signal ends the process.
     temp: Option<PathBuf>,
 }
 
@@ -64,20 +70,7 @@ impl Signals {
 
     /// Creates the handle without installing handlers.
     pub(crate) fn new() -> io::Result<Signals> {
-        let (wakes, waker) = UnixStream::pair()?;
-        // The signal thread must not block on a full socket, and a pause must not outlast its time.
-        waker.set_nonblocking(true)?;
-        wakes.set_nonblocking(true)?;
-
-        let state = SignalState {
-            pending: VecDeque::new(),
-            has_window_change: false,
-            ends_at_once: true,
-            deferrals: 0,
-            ends_at_second: false,
-            temp: None,
-        };
-        Ok(Signals { state: Arc::new(Mutex::new(state)), wakes, waker })
+        Ok(Signals { state: Arc::default(), waker: Waker::new()? })
     }
 
     fn register() -> io::Result<Signals> {
@@ -105,31 +98,41 @@ impl Signals {
 
         let signals = Signals::new()?;
         let state = Arc::clone(&signals.state);
-        let waker = signals.waker.try_clone()?;
-        let spawned = thread::Builder::new().spawn(move || {
+        let waker = signals.waker();
+        let started = start_thread(move || {
             for signal in incoming.forever().filter_map(signal_of) {
                 if let Some(fault) = take_sent_fault() {
                     lock(&state).receive(fault);
                 }
-                lock(&state).receive(signal);
-                let _ = (&waker).write(&[0]);
+                if signal == Signal::CHILD {
+                    reap_unless_supervised();
+                } else {
+                    lock(&state).receive(signal);
+                }
+                waker.wake();
             }
         });
-        spawned.map_err(|error| io::Error::other(Failure::no_thread(&error)))?;
+        started.map_err(io::Error::other)?;
         Ok(signals)
     }
 
-    /// Sets whether a signal ends the process immediately. If so, a pending signal takes effect now.
-    pub(crate) fn end_at_once(&self, ends: bool) {
-        let mut state = lock(&self.state);
-        state.ends_at_once = ends;
-        state.maybe_end();
-    }
-
-    /// No signal ends the process while the result exists, and the caller reaps the child processes.
+    /// No signal ends or suspends the process while the result exists. A pending one takes effect afterwards.
     pub(crate) fn defer(&self) -> Deferral<'_> {
         lock(&self.state).deferrals += 1;
-        Deferral { signals: self, set_aside: VecDeque::new() }
+        Deferral {
+            signals: self,
+            allows_suspend: false,
+            set_aside: VecDeque::new(),
+            _warnings: NonBlockingWarnings::begin(),
+        }
+    }
+
+    /// Like [`Signals::defer`], but SIGTSTP and SIGWINCH act as usual. It is not enough for a command or a key.
+    pub(crate) fn defer_exit(&self) -> Deferral<'_> {
+        let mut deferral = self.defer();
+        deferral.allows_suspend = true;
+        lock(&self.state).exit_deferrals += 1;
+        deferral
     }
 
     /// Makes a signal that was taken pending again.
@@ -181,29 +184,36 @@ impl Signals {
         lock(&self.state).pending.retain(|pending| *pending != signal);
     }
 
-    /// A socket for other threads: writing a byte to it interrupts the pause.
-    pub(crate) fn waker(&self) -> Result<UnixStream, Failure> {
-        self.waker.try_clone().map_err(|error| Failure::failed(format!("cannot copy a socket: {error}")))
+    /// Lets another thread interrupt the pause.
+    pub(crate) fn waker(&self) -> Waker {
+        self.waker.clone()
     }
 
     /// Waits for `timeout` or until a signal arrives. A signal since the last pause also counts.
-    pub(crate) fn pause(&self, timeout: Duration) {
-        wait_readable(&self.wakes, timeout);
-        // There is nothing to read after a timeout.
-        let _ = (&self.wakes).read(&mut [0; 64]);
+    pub(super) fn pause(&self, timeout: Duration) {
+        self.waker.pause(timeout);
     }
 }
 
 /// See [`Signals::defer`].
+#[must_use]
 pub(crate) struct Deferral<'a> {
     signals: &'a Signals,
     set_aside: VecDeque<Signal>,
+    allows_suspend: bool,
+    /// No signal could end the wait for a stalled log.
+    _warnings: NonBlockingWarnings,
 }
 
 impl Deferral<'_> {
     /// Hides the pending signals until the deferral ends, so that they are not passed on to a command.
     pub(crate) fn set_pending_aside(&mut self) {
         self.set_aside.append(&mut lock(&self.signals.state).pending);
+    }
+
+    /// The result of this process is decided, or will be by its command. A late signal must not replace it.
+    pub(crate) fn keep_until_exit(self) {
+        mem::forget(self);
     }
 }
 
@@ -214,42 +224,37 @@ impl Drop for Deferral<'_> {
         }
         let mut state = lock(&self.signals.state);
         state.deferrals -= 1;
+        if self.allows_suspend {
+            state.exit_deferrals -= 1;
+        }
         state.maybe_end();
     }
 }
 
 impl SignalState {
-    fn may_end(&self) -> bool {
-        self.ends_at_once && self.deferrals == 0
-    }
-
     fn receive(&mut self, signal: Signal) {
-        if signal == Signal::CHILD {
-            // If no command is running, these are orphans that this process inherited as process 1.
-            if self.may_end() {
-                reap_children(|_, _| {});
-            }
-        } else if signal == Signal::WINCH {
-            self.has_window_change = !self.ends_at_once;
+        let is_deferred = self.deferrals > self.exit_deferrals;
+        if signal == Signal::WINCH {
+            self.has_window_change = is_deferred;
         } else if SUSPENDING.contains(&signal) {
-            if self.ends_at_once {
+            if !is_deferred {
                 let _ = low_level::emulate_default_handler(signal.as_raw());
             }
         } else if self.ends_at_second && !self.pending.is_empty() {
-            self.ends_at_once = true;
-            self.maybe_end();
+            self.end_if_pending();
         } else if !self.pending.contains(&signal) {
             self.pending.push_back(signal);
             self.maybe_end();
         }
     }
 
-    /// Ends the process if a signal is pending and may take effect immediately.
     fn maybe_end(&mut self) {
-        if !self.may_end() {
-            return;
+        if self.deferrals == 0 {
+            self.end_if_pending();
         }
+    }
 
+    fn end_if_pending(&mut self) {
         // SIGXFSZ is skipped, because the write that caused it returns an error.
         self.pending.retain(|signal| *signal != Signal::XFSZ);
         let Some(&signal) = self.pending.front() else { return };

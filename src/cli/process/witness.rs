@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal};
+use rustix::process::Signal;
 
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::helper_shell::{ANSWER_TIMEOUT, HelperShell, ProcessGroup};
@@ -69,10 +69,6 @@ impl Witnesses {
             all.extend(Witness::start(Reach::Job, ProcessGroup::Inherited));
         }
         Witnesses { all }
-    }
-
-    pub(super) fn pids(&self) -> impl Iterator<Item = Pid> {
-        self.all.iter().map(|witness| witness.shell.pid())
     }
 
     /// Reads the reports that have arrived, so that their age is known.

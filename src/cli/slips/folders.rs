@@ -1,9 +1,9 @@
 //! A folder where `get` and `watch` expect one key.
 
 use std::io::{IsTerminal as _, stderr};
-use std::thread;
 use std::time::Duration;
 
+use crate::cli::process::worker::start_thread;
 use crate::cli::terminal::output::{is_attended, warn};
 use crate::cli::terminal::table::quoted;
 use crate::client::Client;
@@ -53,7 +53,7 @@ pub(crate) fn warn_of_awaited_folder(client: &Client, command: &'static str, key
     let mut client = client.another();
     let key = key.to_owned();
     // Without a thread, only the warning is lost.
-    let _ = thread::Builder::new().spawn(move || {
+    let _ = start_thread(move || {
         if let Some(folder) = folder_instead_of(&mut client, &key) {
             warn(&format!(
                 "waiting for the key {}, which does not exist{}",

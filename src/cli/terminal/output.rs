@@ -1,17 +1,19 @@
 //! Writes to standard output and standard error.
 
+use std::cell::Cell;
 use std::fmt::Display;
 use std::io::{self, ErrorKind, IsTerminal as _, Write};
+use std::marker::PhantomData;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::{env, process, thread};
+use std::{env, process};
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::{FileType, fstat};
 use rustix::io::retry_on_intr;
 
 use crate::cli::failure::Failure;
-use crate::logging::{IS_JOURNAL, write_warning};
+use crate::logging::{IS_JOURNAL, try_write_warning, write_warning};
 
 /// Writes bytes to standard output and flushes them.
 ///
@@ -65,30 +67,47 @@ pub(crate) fn has_colours() -> bool {
 }
 
 /// Exits as soon as the reader closes standard output, even while there is nothing to print. Otherwise
-/// `keva watch | head -1` would run until the next change.
+/// `keva watch | head -1` would run until the next change. It needs a thread of its own.
 pub(crate) fn exit_when_output_closes() {
-    thread::spawn(|| {
-        let output = io::stdout();
-        let mut events = [PollFd::new(&output, PollFlags::HUP)];
-        let polled = retry_on_intr(|| poll(&mut events, None));
-        // macOS also returns for a device that it cannot poll.
-        if polled.is_ok() && events[0].revents().intersects(PollFlags::HUP | PollFlags::ERR) {
-            process::exit(0);
-        }
-    });
+    let output = io::stdout();
+    let mut events = [PollFd::new(&output, PollFlags::HUP)];
+    let polled = retry_on_intr(|| poll(&mut events, None));
+    // macOS also returns for a device that it cannot poll.
+    if polled.is_ok() && events[0].revents().intersects(PollFlags::HUP | PollFlags::ERR) {
+        process::exit(0);
+    }
 }
 
 /// Prints a warning to standard error. Write errors are ignored.
+///
+/// Only the main thread waits for a slow reader, and only while it does not defer signals.
 pub(crate) fn warn(line: &str) {
-    write_warning(&format!("keva: {line}"));
+    let text = format!("keva: {line}");
+    if NON_BLOCKING.get() > 0 {
+        try_write_warning(&text);
+    } else {
+        write_warning(&text);
+    }
 }
 
-/// Like [`warn`], for a thread that must stop a command in time: the line is dropped if no reader takes it.
-pub(crate) fn warn_unless_blocked(line: &str) {
-    let errors = io::stderr();
-    let mut events = [PollFd::new(&errors, PollFlags::OUT)];
-    if retry_on_intr(|| poll(&mut events, Some(&Timespec::default()))) == Ok(1) {
-        warn(line);
+thread_local! {
+    /// The number of [`NonBlockingWarnings`] of this thread.
+    static NON_BLOCKING: Cell<u64> = const { Cell::new(0) };
+}
+
+/// While it exists, this thread drops a warning that no reader takes. It must stay in its thread.
+pub(crate) struct NonBlockingWarnings(PhantomData<*const ()>);
+
+impl NonBlockingWarnings {
+    pub(crate) fn begin() -> NonBlockingWarnings {
+        NON_BLOCKING.set(NON_BLOCKING.get() + 1);
+        NonBlockingWarnings(PhantomData)
+    }
+}
+
+impl Drop for NonBlockingWarnings {
+    fn drop(&mut self) {
+        NON_BLOCKING.set(NON_BLOCKING.get() - 1);
     }
 }
 

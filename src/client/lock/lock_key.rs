@@ -148,7 +148,7 @@ impl LockKey {
     }
 
     /// Like [`LockKey::keep`], without the release. Returns the timeout for that, or `None` if the key was changed.
-    pub(crate) fn keep_while_needed(
+    pub fn keep_while_needed(
         &mut self,
         client: &mut Client,
         holder: &mut dyn Holder,

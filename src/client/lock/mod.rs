@@ -3,6 +3,8 @@
 //! | file | what it decides |
 //! |---|---|
 //! | `lock_key`, `waiting`, `renewal` | how a lock is taken, kept and released |
+//! | `tenure` | in which order a command stops, its addresses go, and the lock is released |
+//! | `health` | when a check is due, and when the service is sick |
 //! | `margin` | whether its time to live outlasts an election on slow disks |
 //! | `held_key` | how the key of `keva hold` is written and kept |
 //! | `addresses`, `subnet` | when floating addresses come and go, and on which interface |
@@ -10,6 +12,7 @@
 //! | `stop` | when the stop command runs, and which run allows the release |
 
 mod addresses;
+mod health;
 mod held_key;
 mod lock_key;
 mod margin;
@@ -18,15 +21,20 @@ mod renewal;
 mod standby;
 mod stop;
 mod subnet;
+mod tenure;
 mod waiting;
 
 pub use self::addresses::{ADDRESS_TTL_MIN, AddressEvent, FloatingAddresses, Obstacle};
+pub use self::health::{CheckVerdict, Health};
 pub use self::held_key::HeldKey;
 pub use self::lock_key::{Deadlines, Holder, LockKey, RELEASE_TIMEOUT};
 pub(crate) use self::lock_key::{is_holder_name, own_name};
 pub use self::margin::ElectionMargin;
 pub use self::preference::{CLAIM_LOOK_INTERVAL, Preference};
-pub use self::standby::{Candidate, Standby, StandbyEvent, Turn};
+pub use self::standby::{Candidate, Standby, StandbyEvent, WaitEnd};
 pub use self::stop::{StopSchedule, StopStep};
+pub use self::tenure::{
+    Hindrance, RenewerStage, Tenure, TenureEnd, TenureFacts, TenureOptions, TenureOutcome, TenureStep,
+};
 pub use self::waiting::{Position, WaitPhase};
 pub use crate::os::interfaces::{AssignedAddress, Interface, Network, full_length};

@@ -40,7 +40,7 @@ pub enum StandbyEvent {
 
 /// How a wait has ended.
 #[derive(Debug)]
-pub enum Turn {
+pub enum WaitEnd {
     /// The host may have become sick a moment ago.
     Granted(Box<LockKey>),
     TimedOut,
@@ -59,20 +59,20 @@ pub struct Standby<'a> {
 
 /// How one stay in the line has ended.
 enum Stay {
-    Ended(Turn),
+    Ended(WaitEnd),
     FellSick,
     MayClaim,
 }
 
 impl Standby<'_> {
     /// Waits for the lock, even if no node has answered yet: hosts boot in any order.
-    pub fn take(&self, client: &mut Client, candidate: &dyn Candidate) -> Result<Turn, Error> {
+    pub fn take(&self, client: &mut Client, candidate: &dyn Candidate) -> Result<WaitEnd, Error> {
         let deadline = self.wait.map(|wait| client.host().now() + wait);
         let mut has_claim = false;
         while !candidate.must_exit() {
             if !candidate.is_well() {
                 if deadline.is_some_and(|deadline| client.host().has_passed(deadline)) {
-                    return Ok(Turn::TimedOut);
+                    return Ok(WaitEnd::TimedOut);
                 }
                 has_claim = false;
                 candidate.pause(SICK_PAUSE);
@@ -80,7 +80,7 @@ impl Standby<'_> {
             }
 
             match self.stay_in_line(client, candidate, deadline, has_claim)? {
-                Stay::Ended(turn) => return Ok(turn),
+                Stay::Ended(end) => return Ok(end),
                 Stay::MayClaim => has_claim = true,
                 Stay::FellSick => {
                     has_claim = false;
@@ -88,7 +88,7 @@ impl Standby<'_> {
                 }
             }
         }
-        Ok(Turn::Exiting)
+        Ok(WaitEnd::Exiting)
     }
 
     fn stay_in_line(
@@ -125,11 +125,11 @@ impl Standby<'_> {
         let mut call = client.call().unless(&must_leave);
         call.policy.outlast_outages(deadline);
         match lock.take(&mut call, wait, &mut report) {
-            Ok(true) => Ok(Stay::Ended(Turn::Granted(Box::new(lock)))),
-            Ok(false) => Ok(Stay::Ended(Turn::TimedOut)),
+            Ok(true) => Ok(Stay::Ended(WaitEnd::Granted(Box::new(lock)))),
+            Ok(false) => Ok(Stay::Ended(WaitEnd::TimedOut)),
             Err(error) if !must_leave() => Err(error),
             // If the withdrawal has failed, the key expires.
-            Err(_) if candidate.must_exit() => Ok(Stay::Ended(Turn::Exiting)),
+            Err(_) if candidate.must_exit() => Ok(Stay::Ended(WaitEnd::Exiting)),
             Err(_) if was_sick.get() => Ok(Stay::FellSick),
             Err(_) => Ok(Stay::MayClaim),
         }

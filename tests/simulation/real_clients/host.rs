@@ -92,7 +92,7 @@ pub(super) struct ProcessState {
     pub(super) trouble_at: u64,
     pub(super) send_buffer_bytes: usize,
     pub(super) strangers: StrangerState,
-    pub(super) background: Option<Background>,
+    pub(super) background: Option<Shared<Background>>,
     /// These two are taken by the simulator.
     pub(super) dialled: Vec<Shared<Buffers>>,
     pub(super) reports: Vec<Report>,
@@ -169,7 +169,7 @@ impl SimHost {
         state.is_signal_fatal = true;
     }
 
-    pub(super) fn start_background(&self, background: Background) {
+    pub(super) fn start_background(&self, background: Shared<Background>) {
         self.state.lock().background = Some(background);
         self.advance_background();
     }
@@ -177,7 +177,7 @@ impl SimHost {
     /// Returns when it is due again.
     pub(super) fn advance_background(&self) -> u64 {
         let background = self.state.lock().background.clone();
-        background.map_or(u64::MAX, |background| background.advance(self))
+        background.map_or(u64::MAX, |background| background.lock().advance(self))
     }
 
     /// Begins a call or a lock, and returns its tag.

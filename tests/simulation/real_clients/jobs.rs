@@ -218,14 +218,7 @@ impl Job {
             Kind::WatchSet => self.watch_set(host, client),
             Kind::Author => self.author(host, client),
             Kind::Follow => self.follow(host, client, &server.expect("a host with this job has files")),
-            Kind::Failover => {
-                let site = site.expect("a run with this job has sites");
-                if site.scenario.has_addresses {
-                    self.float(host, client, &site);
-                } else {
-                    self.serve(host, client, &site);
-                }
-            }
+            Kind::Failover => self.fail_over(host, client, &site.expect("a run with this job has sites")),
         }
     }
 

@@ -6,22 +6,20 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-use rustix::process::Pid;
-
 use crate::cli::deliver::env::cache::Cache;
 use crate::cli::deliver::env::variables::VariableRules;
 use crate::cli::deliver::prefix::Prefix;
-use crate::cli::deliver::target::{Activity, Caller, Setback, Target, Variables};
+use crate::cli::deliver::target::{Activity, Setback, Target, Variables};
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
-use crate::cli::process::running_command::{IDLE_WAIT, RunningCommand};
-use crate::cli::process::shell_run::reap_children;
-use crate::cli::process::signals::Signals;
+use crate::cli::process::job::Job;
+use crate::cli::process::running_command::Protection;
+use crate::cli::process::signals::{EXIT_SIGNALS, Signals, end_by};
 use crate::cli::terminal::output::{is_attended, warn};
 use crate::client::lock::is_holder_name;
 use crate::client::rollout::Fault;
+use crate::client::shutdown::Shutdown;
 use crate::client::watch::KeySet;
-use crate::os::kill_switch::KillSwitch;
 
 /// What the user has asked for.
 #[derive(Clone, Copy)]
@@ -42,14 +40,10 @@ pub(super) struct Program<'a> {
     placed: Option<(KeySet, Variables)>,
     /// What the command should run with. `None` before its first start.
     wanted: Option<Variables>,
-    run: Option<Run>,
+    job: Job<'a>,
+    /// What the command of the job has got.
+    running: Option<Variables>,
     has_warned_of_lock: bool,
-}
-
-struct Run {
-    command: RunningCommand,
-    variables: Variables,
-    _kill_switch: Option<KillSwitch>,
 }
 
 impl<'a> Program<'a> {
@@ -66,7 +60,8 @@ impl<'a> Program<'a> {
             kept,
             placed: None,
             wanted: None,
-            run: None,
+            job: Job::new(signals),
+            running: None,
             has_warned_of_lock: false,
         }
     }
@@ -80,11 +75,16 @@ impl<'a> Program<'a> {
     }
 
     fn start(&mut self, variables: Variables) -> Result<(), Setback> {
-        self.signals.end_at_once(false);
+        self.signals.defer().keep_until_exit();
+        // `--grace` limits only restarts.
+        let shutdown = Shutdown::new(None);
         // The program inherits the output, so a rollout's report never has a copy of it.
-        match RunningCommand::start(self.options.command, |process| process.envs(&variables)) {
-            Ok(command) => {
-                self.run = Some(Run { _kill_switch: command.kill_switch(), command, variables });
+        match self
+            .job
+            .start(self.options.command, Protection::KillSwitch, shutdown, |process| process.envs(&variables))
+        {
+            Ok(()) => {
+                self.running = Some(variables);
                 Ok(())
             }
             Err(failure) if self.is_on_trial() => Err(Setback::Fault(Fault::new(failure))),
@@ -92,39 +92,61 @@ impl<'a> Program<'a> {
         }
     }
 
-    /// Also stops what a command that has exited has left.
-    fn stop(&mut self) {
-        if let Some(mut run) = self.run.take() {
-            run.command.end_for_restart(self.signals, BootTime::now() + self.options.grace);
+    /// Stops the command for a restart. Also stops what a command that has exited has left.
+    fn stop(&mut self) -> Result<(), Setback> {
+        self.await_requested_exit()?;
+        if self.running.take().is_none() {
+            return Ok(());
         }
+        self.job.stop(BootTime::now() + self.options.grace);
+        self.job.finish();
+
+        // Other signals were meant for the old command.
+        while let Some(signal) = self.signals.take() {
+            if EXIT_SIGNALS.contains(&signal) {
+                end_by(signal);
+            }
+        }
+        Ok(())
     }
 
-    /// Passes signals on. It fails when the command has exited, or is asked to.
-    fn supervise(&mut self, caller: &mut Caller<'_>) -> Result<(), Setback> {
-        let is_on_trial = self.is_on_trial();
-        let Some(run) = &mut self.run else {
-            reap_children(&mut *caller.on_exit);
-            // Later, a signal is for the next run.
-            if self.wanted.is_none() && self.signals.is_pending() {
-                return Err(Setback::by_signal());
+    /// Fails when the command has exited.
+    fn supervise(&mut self) -> Result<(), Setback> {
+        // Later, a signal is for the next run.
+        if self.wanted.is_none() && self.signals.is_pending() {
+            return Err(Setback::by_signal());
+        }
+
+        self.job.wait(BootTime::now());
+        self.await_requested_exit()?;
+        let Some(exit) = self.job.exit() else { return Ok(()) };
+        if self.is_on_trial() && self.wanted == self.running {
+            let reason = format!("the command {}; see its output in the log of its host", exit.describe());
+            return Err(Setback::Fault(Fault::new(reason)));
+        }
+        Err(self.finish())
+    }
+
+    /// A command that exits on request must not start again. Succeeds once it has survived the signal.
+    fn await_requested_exit(&mut self) -> Result<(), Setback> {
+        while let Some(command) = self.job.shutdown()
+            && command.was_asked()
+        {
+            if command.is_ending() {
+                return Err(self.finish());
             }
-            return Ok(());
-        };
-
-        let has_exited = run.command.has_exited(self.signals, &mut *caller.on_exit);
-        let was_asked_to_exit = run.command.was_asked_to_exit();
-        if !has_exited && !was_asked_to_exit {
-            return Ok(());
+            let until = command.undisturbed_until(self.options.grace);
+            if until.has_passed() {
+                break;
+            }
+            self.job.wait(until);
         }
-        if is_on_trial && !was_asked_to_exit && self.wanted.as_ref() == Some(&run.variables) {
-            let end = run.command.describe_exit();
-            return Err(Setback::Fault(Fault::new(format!(
-                "the command {end}; see its output in the log of its host"
-            ))));
-        }
+        Ok(())
+    }
 
-        run.command.wait(self.signals, || Some(IDLE_WAIT));
-        Err(Setback::Exit(run.command.exit_result().err().unwrap_or_else(Failure::output_closed)))
+    /// The end of the command is that of this process.
+    fn finish(&mut self) -> Setback {
+        Setback::Exit(self.job.finish().result().err().unwrap_or_else(Failure::output_closed))
     }
 
     /// Names only, because a value may be a secret.
@@ -200,7 +222,7 @@ impl Target for Program<'_> {
     fn go_back(&mut self) -> Result<bool, Setback> {
         let was_activated = self.is_on_trial();
         if was_activated {
-            self.stop();
+            self.stop()?;
         }
         if self.placed.take().is_some() && self.kept.is_none() {
             let reason = "there are no earlier values to go back to; correct the keys, or the commands of \
@@ -214,36 +236,30 @@ impl Target for Program<'_> {
         Ok(was_activated)
     }
 
-    fn advance(&mut self, caller: &mut Caller<'_>) -> Result<Activity, Setback> {
-        self.supervise(caller)?;
+    fn advance(&mut self, _: &dyn Fn() -> bool) -> Result<Activity, Setback> {
+        self.supervise()?;
         self.cache.retry_if_due();
 
-        let running = self.run.as_ref().map(|run| &run.variables);
-        if running == self.wanted.as_ref() {
-            return Ok(Activity {
-                is_activating: false,
-                time_left: self.cache.retry_at.time_left().min(IDLE_WAIT),
-            });
+        if self.running == self.wanted {
+            return Ok(Activity { is_activating: false, due_at: self.cache.retry_at });
         }
 
         let wanted = self.wanted.clone().expect("no command runs before the first activation");
-        match running.cloned() {
+        match self.running.clone() {
             Some(old) => {
                 self.announce_restart(&old, &wanted);
-                self.stop();
+                self.stop()?;
             }
             None => self.start(wanted)?,
         }
-        Ok(Activity { is_activating: true, time_left: Duration::ZERO })
+        Ok(Activity { is_activating: true, due_at: BootTime::now() })
     }
 
     fn variables(&self) -> Variables {
         self.newest().cloned().unwrap_or_default()
     }
 
-    fn exclude(&mut self, pid: Pid) {
-        if let Some(run) = &mut self.run {
-            run.command.exclude(pid);
-        }
+    fn wait(&mut self, until: BootTime) {
+        self.job.wait(until);
     }
 }

@@ -10,11 +10,13 @@ use clap::Args;
 use crate::cli::duration::{duration, rough_text};
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::job::Job;
 use crate::cli::process::output_tail::OutputTail;
-use crate::cli::process::running_command::{IDLE_WAIT, RunningCommand};
+use crate::cli::process::running_command::Protection;
 use crate::cli::process::signals::Signals;
-use crate::cli::terminal::output::{warn, warn_unless_blocked};
+use crate::cli::terminal::output::warn;
 use crate::client::rollout::Fault;
+use crate::client::shutdown::{CHILD_GRACE, Shutdown};
 
 /// A command that runs for longer causes a warning.
 const SLOW_AFTER: Duration = Duration::from_secs(10);
@@ -109,30 +111,16 @@ impl Reloader<'_> {
         revision: u64,
         has_given_up: &dyn Fn() -> bool,
     ) -> Result<Result<(), FailedRun>, Failure> {
-        let stop_at = self.timeout().map_or(BootTime::NEVER, |timeout| BootTime::now() + timeout);
-        let mut warn_at = BootTime::now() + SLOW_AFTER;
-        let mut is_overdue = false;
-        let time_left = || {
-            is_overdue = stop_at.has_passed();
-            if warn_at < stop_at && warn_at.has_passed() {
-                warn_at = BootTime::NEVER;
-                warn_unless_blocked(&format!(
-                    "the command still runs after {}, and no file is updated until it ends; --command-timeout \
-                     limits that",
-                    rough_text(SLOW_AFTER)
-                ));
-            }
-            if is_overdue || has_given_up() {
-                return None;
-            }
-            Some(stop_at.min(warn_at).time_left().min(IDLE_WAIT))
-        };
-
         let (tail, errors) = self.error_output();
-        let finished =
-            RunningCommand::run_while(&self.command.command, self.signals, time_left, |process| {
-                process.env("KEVA_REVISION", revision.to_string()).stdin(Stdio::null()).stderr(errors)
-            })?;
+        let deferral = self.signals.defer();
+        let mut job = Job::new(self.signals);
+        job.start(&self.command.command, Protection::None, Shutdown::new(None), |process| {
+            process.env("KEVA_REVISION", revision.to_string()).stdin(Stdio::null()).stderr(errors)
+        })?;
+        let is_overdue = self.stop_if_late(&mut job, has_given_up);
+        let exit = job.finish();
+        exit.put_signal_back(self.signals);
+        drop(deferral);
         let output = tail.map(OutputTail::finish_and_pass_on).unwrap_or_default();
 
         let (code, end) = if is_overdue {
@@ -140,12 +128,35 @@ impl Reloader<'_> {
                 String::from("stopped after --command-timeout"),
                 String::from("was stopped after --command-timeout"),
             )
-        } else if let Err(failure) = finished.exit_result() {
-            (failure.code.to_string(), finished.describe_exit())
+        } else if let Err(failure) = exit.result() {
+            (failure.code.to_string(), exit.describe())
         } else {
             return Ok(Ok(()));
         };
         Ok(Err(FailedRun { code, fault: Fault { reason: format!("the command {end}"), output } }))
+    }
+
+    /// Waits until the command is over, or must stop. Returns whether the reason is its timeout.
+    fn stop_if_late(&self, job: &mut Job<'_>, has_given_up: &dyn Fn() -> bool) -> bool {
+        let stop_at = self.timeout().map_or(BootTime::NEVER, |timeout| BootTime::now() + timeout);
+        let mut warn_at = BootTime::now() + SLOW_AFTER;
+        while !job.is_over() {
+            let is_overdue = stop_at.has_passed();
+            if is_overdue || has_given_up() {
+                job.stop(BootTime::now() + CHILD_GRACE);
+                return is_overdue;
+            }
+            if warn_at.has_passed() {
+                warn_at = BootTime::NEVER;
+                warn(&format!(
+                    "the command still runs after {}, and no file is updated until it ends; --command-timeout \
+                     limits that",
+                    rough_text(SLOW_AFTER)
+                ));
+            }
+            job.wait_before(stop_at.min(warn_at), stop_at);
+        }
+        false
     }
 
     fn timeout(&self) -> Option<Duration> {

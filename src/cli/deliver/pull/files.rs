@@ -3,8 +3,6 @@
 use std::io::ErrorKind;
 use std::{fs, mem};
 
-use rustix::process::Pid;
-
 use crate::cli::deliver::directory::Directory;
 use crate::cli::deliver::prefix::Entry;
 use crate::cli::deliver::pull::command::{PendingRun, PullCommand, Reloader, RunEnd};
@@ -15,10 +13,10 @@ use crate::cli::deliver::pull::plan::PullPlan;
 use crate::cli::deliver::pull::revision::{Notes, pulled_revision};
 use crate::cli::deliver::pull::{undo, writer};
 use crate::cli::deliver::report::{Report, Warnings};
-use crate::cli::deliver::target::{Activity, Caller, Setback, Target, Variables};
+use crate::cli::deliver::target::{Activity, Setback, Target, Variables};
 use crate::cli::failure::Failure;
-use crate::cli::process::running_command::IDLE_WAIT;
-use crate::cli::process::shell_run::reap_children;
+use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::job::Job;
 use crate::cli::process::signals::{Deferral, Signals};
 use crate::cli::slips::files::CredentialFinder;
 use crate::cli::terminal::output::{print_line, warn};
@@ -207,7 +205,7 @@ impl<'a> Files<'a> {
         let has_changes = !plan.report.actions.is_empty();
         self.is_incomplete |= has_changes;
         if self.has_trials && has_changes {
-            self.trial = Some(FileTrial { revision, _deferral: self.signals.defer() });
+            self.trial = Some(FileTrial { revision, _deferral: self.signals.defer_exit() });
             return writer::execute(plan, directory, self.signals, |renames| {
                 undo::put_in_place(plan, directory, renames)
             });
@@ -227,7 +225,7 @@ impl<'a> Files<'a> {
         self.trial.as_ref().map_or(self.revision, |trial| trial.revision)
     }
 
-    fn reload_if_due(&mut self, caller: &Caller<'_>) -> Result<(), Setback> {
+    fn reload_if_due(&mut self, has_given_up: &dyn Fn() -> bool) -> Result<(), Setback> {
         // The command must not see the files of an incomplete pull.
         if self.is_incomplete || self.signals.is_pending() {
             return Ok(());
@@ -235,7 +233,7 @@ impl<'a> Files<'a> {
         let Some(run) = self.pending.take_if(|run| run.due_at.has_passed()) else { return Ok(()) };
         let is_for_trial = self.trial.is_some() || self.has_reloaded_trial;
         self.has_reloaded_trial = self.trial.is_some();
-        match self.reloader.run(run, caller.has_given_up) {
+        match self.reloader.run(run, has_given_up) {
             Ok(RunEnd::Done) => Ok(()),
             Ok(RunEnd::Retry(retry)) => {
                 self.pending = Some(retry);
@@ -308,9 +306,8 @@ impl Target for Files<'_> {
         Ok(self.has_reloaded_trial)
     }
 
-    fn advance(&mut self, caller: &mut Caller<'_>) -> Result<Activity, Setback> {
-        reap_children(&mut *caller.on_exit);
-        let reloaded = self.reload_if_due(caller);
+    fn advance(&mut self, has_given_up: &dyn Fn() -> bool) -> Result<Activity, Setback> {
+        let reloaded = self.reload_if_due(has_given_up);
         if self.trial.is_none() && self.pending.is_none() {
             self.locked = None;
         }
@@ -319,18 +316,20 @@ impl Target for Files<'_> {
         }
         reloaded?;
 
-        let mut time_left = IDLE_WAIT;
+        let mut due_at = BootTime::NEVER;
         if let Some(run) = self.pending
             && !self.is_incomplete
         {
-            time_left = run.due_at.time_left();
+            due_at = run.due_at;
         }
-        Ok(Activity { is_activating: self.pending.is_some(), time_left })
+        Ok(Activity { is_activating: self.pending.is_some(), due_at })
     }
 
     fn variables(&self) -> Variables {
         Variables::from([(String::from("KEVA_REVISION"), self.current_revision().to_string().into())])
     }
 
-    fn exclude(&mut self, _: Pid) {}
+    fn wait(&mut self, until: BootTime) {
+        Job::new(self.signals).wait(until);
+    }
 }

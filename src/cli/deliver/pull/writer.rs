@@ -32,7 +32,7 @@ pub(super) fn execute(
 ) -> Result<(), Failure> {
     remove_all(directory, &plan.leftovers)?;
 
-    signals.end_at_once(false);
+    let _deferral = signals.defer();
     let mut staging = Staging::default();
     let result = match staging.write(plan, directory, signals) {
         Ok(()) => put_in_place(&staging.renames),
@@ -44,7 +44,6 @@ pub(super) fn execute(
             let _ = directory.remove(path, *kind);
         }
     }
-    signals.end_at_once(true);
     result
 }
 

@@ -1,19 +1,18 @@
 //! Joins the main thread to a rollout. One thread takes the turns and another keeps the report, so the main thread never
 //! waits for the network: it can always go back, and pass signals on.
 
-use std::io::Write as _;
-use std::os::unix::net::UnixStream;
 use std::path::{self, Path};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread;
 use std::time::Duration;
 
 use crate::cli::deliver::delivery::Supervisor;
 use crate::cli::deliver::report::Warnings;
 use crate::cli::failure::Failure;
-use crate::cli::process::running_command::IDLE_WAIT;
+use crate::cli::process::boot_time::IDLE_WAIT;
 use crate::cli::process::signals::Signals;
-use crate::cli::terminal::output::warn_unless_blocked;
+use crate::cli::process::waker::Waker;
+use crate::cli::process::worker::start_thread;
+use crate::cli::terminal::output::warn;
 use crate::client::lock::HeldKey;
 use crate::client::rollout::{
     Fault, HostState, Member, Participant, REPORT_TTL, Report, Rollout, Service, Step,
@@ -53,7 +52,7 @@ struct LinkState {
 /// The end of the thread that takes the turns.
 struct LinkedService {
     link: RolloutLink,
-    waker: UnixStream,
+    waker: Waker,
     folder: String,
     warnings: Warnings,
 }
@@ -78,7 +77,7 @@ impl RolloutLink {
 
         let service = LinkedService {
             link: link.clone(),
-            waker: signals.waker()?,
+            waker: signals.waker(),
             folder: rollout.folder(),
             warnings: Warnings::default(),
         };
@@ -175,8 +174,7 @@ impl RolloutLink {
 
 fn spawn_with(client: &Client, work: impl FnOnce(&mut Client) + Send + 'static) -> Result<(), Failure> {
     let mut client = client.another();
-    let spawned = thread::Builder::new().spawn(move || work(&mut client));
-    spawned.map(drop).map_err(|error| Failure::no_thread(&error))
+    start_thread(move || work(&mut client)).map(drop)
 }
 
 impl LinkState {
@@ -214,8 +212,7 @@ impl Service for LinkedService {
             state.next_step = Some(step);
             state.answer = None;
         });
-        // A full socket wakes the main thread too.
-        let _ = self.waker.write(&[0]);
+        self.waker.wake();
     }
 
     fn await_result(&mut self, time: Duration) -> Option<Result<(), Fault>> {
@@ -231,9 +228,7 @@ impl Service for LinkedService {
 
     fn report(&mut self, report: &Report) {
         if report.state == HostState::Stopped {
-            warn_unless_blocked(
-                "the rollout is stopped, so this host does not try the change; keva rollout shows why",
-            );
+            warn("the rollout is stopped, so this host does not try the change; keva rollout shows why");
         }
         self.link.update(|state| state.unwritten_report = Some(report.to_json()));
     }

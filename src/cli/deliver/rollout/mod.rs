@@ -13,6 +13,7 @@ use crate::cli::duration::{duration_or_zero, rough_text};
 use crate::cli::failure::Failure;
 use crate::cli::keys::mirror::Mirror;
 use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::job::Job;
 use crate::cli::process::signals::Signals;
 use crate::cli::terminal::output::{print, warn};
 use crate::cli::terminal::progress::ProgressMeter;
@@ -102,7 +103,7 @@ impl AwaitRollout {
                     warn(&format!("still waiting: {missing}"));
                 }
             }
-            signals.pause(deadline.min(notice_at).time_left());
+            Job::new(signals).wait(deadline.min(notice_at));
         }
         Ok(survey)
     }

@@ -1,18 +1,16 @@
 //! The thread that looks after the floating addresses. Netlink can block, which must delay neither a renewal nor the
 //! stop of the command.
 
-use std::io::{Read as _, Write as _};
 use std::net::IpAddr;
-use std::os::unix::net::UnixStream;
-use std::sync::{Arc, Mutex, MutexGuard};
-use std::thread;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cli::failure::Failure;
-use crate::cli::lock::renewer::{Renewer, socket_pair};
-use crate::cli::process::boot_time::{BootTime, wait_readable};
+use crate::cli::lock::renewer::Renewer;
+use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::signals::Signals;
-use crate::cli::terminal::output::warn_unless_blocked;
+use crate::cli::process::worker::{IdleWorker, Shared, Worker};
+use crate::cli::terminal::output::warn;
 use crate::client::lock::{AddressEvent, Deadlines, FloatingAddresses, Obstacle};
 use crate::client::system::System;
 use crate::os::interfaces::Network;
@@ -22,25 +20,33 @@ use crate::os::network::open_network;
 pub(in crate::cli::lock) const OBSTACLE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The handle to the thread.
-#[derive(Clone, Debug)]
 pub(in crate::cli::lock) struct AddressKeeper {
-    state: Arc<Mutex<KeeperState>>,
-    waker: Arc<UnixStream>,
+    worker: Worker<KeeperState>,
     ttl: Duration,
 }
 
 #[derive(Debug, Default)]
 struct KeeperState {
-    /// Counts the removals, so that neither a late renewal nor an old step is taken for a new one.
-    tenure: u64,
-    /// Set while the addresses are wanted.
+    /// Counts the additions and removals, so that neither a late renewal nor an old step is taken for a new one.
+    order: u64,
+    /// The last order is an addition.
+    are_wanted: bool,
+    /// Set while the addresses are wanted, and the key exists.
     deadlines: Option<Deadlines>,
-    /// These two are the result of a step of this tenure.
-    are_present: bool,
-    are_absent: bool,
+    /// A step has carried the last order out.
+    is_settled: bool,
     obstacle: Option<Obstacle>,
     /// When the step in progress has begun.
     busy_since: Option<BootTime>,
+}
+
+impl KeeperState {
+    fn begin_order(&mut self, are_wanted: bool) {
+        self.order += 1;
+        self.are_wanted = are_wanted;
+        self.deadlines = None;
+        self.is_settled = false;
+    }
 }
 
 impl AddressKeeper {
@@ -50,85 +56,53 @@ impl AddressKeeper {
         ttl: Duration,
         signals: &Signals,
     ) -> Result<AddressKeeper, Failure> {
-        let (waker, wakes) = socket_pair()?;
-        let nonblocking = waker.set_nonblocking(true).and_then(|()| wakes.set_nonblocking(true));
-        nonblocking.map_err(|error| Failure::failed(format!("cannot set a socket up: {error}")))?;
+        let network = open_network().map_err(|error| Failure::failed(error.to_string()))?;
+        let mut thread = KeeperThread { addresses, network, host: System::default(), obstacle: None };
+        thread.advance(None);
+        if let Some(Obstacle::Permanent(reason)) = thread.obstacle {
+            return Err(Failure::failed(reason));
+        }
 
-        let keeper = AddressKeeper { state: Arc::default(), waker: Arc::new(waker), ttl };
-        let mut worker = KeeperThread {
-            keeper: keeper.clone(),
-            addresses,
-            network: open_network().map_err(|error| Failure::failed(error.to_string()))?,
-            host: System::default(),
-            main_waker: signals.waker()?,
-        };
-        worker.step();
-        keeper.check_permanent()?;
-
-        let spawned = thread::Builder::new().spawn(move || {
+        let state = KeeperState { obstacle: thread.obstacle.clone(), ..KeeperState::default() };
+        let worker = IdleWorker::start(signals.waker())?.run(state, move |shared| {
             loop {
-                wait_readable(&wakes, worker.addresses.due_at().time_left());
-                // There is nothing to read after a timeout.
-                let _ = (&wakes).read(&mut [0; 64]);
-                worker.step();
+                shared.pause(thread.addresses.due_at().time_left());
+                if shared.is_dismissed() {
+                    return;
+                }
+                thread.step(shared);
             }
         });
-        spawned.map_err(|error| Failure::no_thread(&error))?;
-        Ok(keeper)
+        Ok(AddressKeeper { worker, ttl })
     }
 
-    /// Adds the addresses, and keeps them while the lock lasts. Returns early if a signal is pending, or the
-    /// lock is no longer safe.
-    pub(in crate::cli::lock) fn add(&self, renewer: &Renewer, signals: &Signals) -> Result<(), Obstacle> {
-        let keeper = self.clone();
-        let tenure = self.lock().tenure;
+    /// Begins to add the addresses. They then follow the lock without the main thread.
+    pub(in crate::cli::lock) fn add(&self, renewer: &Renewer) {
+        let shared = Arc::clone(&self.worker.shared);
+        shared.lock().begin_order(true);
+        let order = shared.lock().order;
         renewer.subscribe(move |deadlines| {
-            let mut state = keeper.lock();
-            if state.tenure == tenure {
-                state.deadlines = deadlines;
-                keeper.wake();
-            }
+            shared.tell_worker(|state| {
+                if state.order == order {
+                    state.deadlines = deadlines;
+                }
+            });
         });
-
-        while let Some(time_left) = renewer.time_left() {
-            if let Some(obstacle) = self.obstacle() {
-                return Err(obstacle);
-            }
-            if signals.is_pending() || self.lock().are_present {
-                break;
-            }
-            signals.pause(time_left.min(OBSTACLE_INTERVAL));
-        }
-        Ok(())
     }
 
-    /// Removes the addresses. After a failure, the lock must not be released.
-    pub(in crate::cli::lock) fn remove(&self, signals: &Signals) -> Result<(), Failure> {
-        let mut state = self.lock();
-        state.tenure += 1;
-        state.deadlines = None;
-        state.are_present = false;
-        state.are_absent = false;
-        drop(state);
-        self.wake();
+    /// Begins to remove the addresses.
+    pub(in crate::cli::lock) fn remove(&self) {
+        self.worker.shared.tell_worker(|state| state.begin_order(false));
+    }
 
-        // By then their lifetime is over too.
-        let deadline = BootTime::now() + self.ttl;
-        while !self.lock().are_absent {
-            if deadline.has_passed() {
-                let cause = self.obstacle().map(|obstacle| format!(" ({obstacle})")).unwrap_or_default();
-                return Err(Failure::failed(format!(
-                    "cannot remove the addresses{cause}; they will expire, and so will the lock"
-                )));
-            }
-            signals.pause(deadline.time_left());
-        }
-        Ok(())
+    /// Whether the last addition or removal is complete.
+    pub(in crate::cli::lock) fn is_settled(&self) -> bool {
+        self.worker.shared.lock().is_settled
     }
 
     /// Why this host cannot have the addresses now.
     pub(in crate::cli::lock) fn obstacle(&self) -> Option<Obstacle> {
-        let state = self.lock();
+        let state = self.worker.shared.lock();
         // A lifetime is at most that long.
         if state.busy_since.is_some_and(|since| since.elapsed() > self.ttl / 2) {
             return Some(Obstacle::Temporary(String::from("the kernel does not answer")));
@@ -143,54 +117,46 @@ impl AddressKeeper {
             _ => Ok(()),
         }
     }
-
-    fn wake(&self) {
-        // A full socket wakes the thread too.
-        let _ = (&*self.waker).write(&[0]);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, KeeperState> {
-        self.state.lock().expect("no thread panics while it holds this mutex")
-    }
 }
 
 struct KeeperThread {
-    keeper: AddressKeeper,
     addresses: FloatingAddresses,
     network: Box<dyn Network + Send>,
     host: System,
-    main_waker: UnixStream,
+    obstacle: Option<Obstacle>,
 }
 
 impl KeeperThread {
-    fn step(&mut self) {
-        let mut state = self.keeper.lock();
+    fn step(&mut self, shared: &Shared<KeeperState>) {
+        let mut state = shared.lock();
         state.busy_since = Some(BootTime::now());
-        let tenure = state.tenure;
+        let order = state.order;
         let deadlines = state.deadlines;
-        let old_obstacle = state.obstacle.clone();
         drop(state);
 
+        self.advance(deadlines);
+        shared.tell_main(|state| {
+            state.busy_since = None;
+            state.obstacle.clone_from(&self.obstacle);
+            if state.order == order {
+                state.is_settled =
+                    if state.are_wanted { self.addresses.are_present() } else { self.addresses.are_absent() };
+            }
+        });
+    }
+
+    fn advance(&mut self, deadlines: Option<Deadlines>) {
         let obstacle =
             self.addresses.advance(&self.host, self.network.as_mut(), deadlines, &mut log_event).err();
-        if obstacle != old_obstacle {
+        if obstacle != self.obstacle {
             log_obstacle(obstacle.as_ref());
         }
-
-        let mut state = self.keeper.lock();
-        state.busy_since = None;
-        state.obstacle = obstacle;
-        if state.tenure == tenure {
-            state.are_present = self.addresses.are_present();
-            state.are_absent = self.addresses.are_absent();
-        }
-        // The main thread may be busy with the line, and the socket full.
-        let _ = self.main_waker.write(&[0]);
+        self.obstacle = obstacle;
     }
 }
 
 fn log_event(address: IpAddr, event: AddressEvent) {
-    warn_unless_blocked(&match event {
+    warn(&match event {
         AddressEvent::Added { interface } => format!("added {address} to {interface}"),
         AddressEvent::Restored { interface } => {
             format!("{address} was gone from {interface}; added it again")
@@ -203,9 +169,9 @@ fn log_event(address: IpAddr, event: AddressEvent) {
 
 fn log_obstacle(obstacle: Option<&Obstacle>) {
     match obstacle {
-        None => warn_unless_blocked("the network is ready for the addresses"),
+        None => warn("the network is ready for the addresses"),
         Some(Obstacle::Temporary(reason)) => {
-            warn_unless_blocked(&format!("{reason}; waiting for the network"));
+            warn(&format!("{reason}; waiting for the network"));
         }
         // It is the final message.
         Some(Obstacle::Permanent(_)) => {}

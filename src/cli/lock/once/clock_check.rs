@@ -2,12 +2,12 @@
 //! time, and use up tomorrow's run.
 
 use std::sync::mpsc;
-use std::thread;
 use std::time::{Duration, SystemTime};
 
 use crate::cli::duration::rough_text;
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::worker::start_thread;
 use crate::client::Client;
 
 /// A node that takes longer has no say.
@@ -26,13 +26,12 @@ pub(super) fn check_clock(
     let (sender, skews) = mpsc::sync_channel(node_count);
     for mut node in nodes {
         let sender = sender.clone();
-        let spawned = thread::Builder::new().spawn(move || {
+        start_thread(move || {
             if let Ok(node_time) = node.call().within(ANSWER_TIMEOUT).single_round().wall_clock() {
                 let own_time = (time + read_at.elapsed()).duration_since(SystemTime::UNIX_EPOCH);
                 let _ = sender.send(node_time.abs_diff(own_time.unwrap_or_default()));
             }
-        });
-        spawned.map_err(|error| Failure::no_thread(&error))?;
+        })?;
     }
     drop(sender);
 

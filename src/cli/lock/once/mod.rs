@@ -4,6 +4,7 @@ mod clock_check;
 mod period;
 
 use std::ffi::OsString;
+use std::io::{IsTerminal as _, stderr};
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
@@ -11,25 +12,28 @@ use jiff::Timestamp;
 
 use crate::cli::duration::{duration_or_zero, rough_text, ttl};
 use crate::cli::failure::Failure;
+use crate::cli::lock::deletion::deletion_timeout;
 use crate::cli::lock::once::clock_check::check_clock;
 use crate::cli::lock::once::period::{Period, local_zone};
 use crate::cli::process::boot_time::BootTime;
-use crate::cli::process::running_command::{IDLE_WAIT, RunningCommand};
+use crate::cli::process::job::Job;
+use crate::cli::process::running_command::Protection;
 use crate::cli::process::signals::Signals;
 use crate::cli::slips::lookup::{find_permanent, look_after, look_before};
 use crate::cli::slips::names::warn_of_unfinished_key;
 use crate::cli::terminal::output::warn;
-use crate::cli::terminal::table::quoted;
+use crate::cli::terminal::table::{quoted, shell_word};
 use crate::client::Client;
 use crate::client::listing::{ListedKey, Listing};
 use crate::client::lock::{LockKey, RELEASE_TIMEOUT};
+use crate::client::shutdown::Shutdown;
 
 /// The time of a write is in whole seconds, and a key expires a little late.
 const AGE_MARGIN: Duration = Duration::from_secs(2);
 
 const HELP: &str = "\
 Use this for a job that is in the crontab of many hosts. The first host to create the key runs the command. \
-The other hosts do nothing and exit with 0. The key stays until it expires, even if that host fails, so the \
+The other hosts do nothing and exit with 0; only a terminal is told. The key stays until it expires, even if that host fails, so the \
 command does not run twice.
 
 With --every, the command runs once in each period, however often the hosts try. The key is KEY, a slash and \
@@ -130,49 +134,50 @@ impl Once {
         let timeout = client.timeout();
 
         // A signal must not leave the key behind without the command having run.
-        signals.end_at_once(false);
+        let deferral = signals.defer();
         let taken = key.try_take(&mut client.call().unless(&|| signals.is_pending()));
         if taken != Ok(true) {
-            signals.end_at_once(true);
+            drop(deferral);
             taken?;
-            self.warn_of_old_key(&mut client, &key.key);
+            self.explain_skip(&mut client, &key.key);
             return Ok(());
         }
         if signals.is_pending() {
             release(&mut client, &key, RELEASE_TIMEOUT);
-            signals.end_at_once(true);
             return Ok(());
         }
         if let Some(run) = period_run {
             run.check_delay()?;
         }
 
-        let mut command = RunningCommand::start(&self.command, |process| match period_run {
-            Some(run) => process.env("KEVA_PERIOD", &run.name),
-            None => process,
-        });
-        if let Ok(command) = &mut command {
-            command.grace = self.grace;
-            command.wait(signals, || Some(IDLE_WAIT));
-        }
+        let mut job = Job::new(signals);
+        let started =
+            job.start(
+                &self.command,
+                Protection::None,
+                Shutdown::new(self.grace),
+                |process| match period_run {
+                    Some(run) => process.env("KEVA_PERIOD", &run.name),
+                    None => process,
+                },
+            );
+        let exit = started.map(|()| job.finish());
 
-        let is_to_be_retried = match &command {
-            Ok(command) => self.until_success && !command.has_succeeded(),
+        let is_to_be_retried = match &exit {
+            Ok(exit) => self.until_success && !exit.has_succeeded(),
             Err(_) => true,
         };
         if is_to_be_retried {
-            let was_asked_to_stop = command.as_ref().is_ok_and(RunningCommand::was_asked_to_stop);
-            let has_signal = signals.is_pending() || was_asked_to_stop;
-            // No host retries until the key is gone. A new signal cuts the wait for the deletion short.
-            signals.end_at_once(!has_signal);
-            let timeout = if has_signal { RELEASE_TIMEOUT } else { timeout };
-            release(&mut client, &key, timeout);
+            // No host retries until the key is gone.
+            release(&mut client, &key, deletion_timeout(exit.as_ref().ok(), timeout, deferral, signals));
+        } else {
+            deferral.keep_until_exit();
         }
-        command?.exit_result()
+        exit?.result()
     }
 
-    /// Warns if the key that prevents this run is not from a recent one.
-    fn warn_of_old_key(&self, client: &mut Client, key: &str) {
+    /// Cron hears only of a key that is not from a recent run.
+    fn explain_skip(&self, client: &mut Client, key: &str) {
         let listed = look_after(client, Listing::limited(key, 1));
         let shown = quoted(key);
         if find_permanent(&listed, key).is_some() {
@@ -187,6 +192,11 @@ impl Once {
                 "the command was not run, although the key {shown} is {} old, which is more than --ttl; keys \
                  expire late after an outage: delete this one, and use --every",
                 rough_text(age)
+            ));
+        } else if stderr().is_terminal() {
+            warn(&format!(
+                "the command was not run, because an earlier run has written its key; to run it again: keva delete {}",
+                shell_word(key)
             ));
         }
     }

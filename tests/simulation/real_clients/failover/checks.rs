@@ -136,7 +136,7 @@ fn check_yield(record: &Record, read_from: u64) {
 }
 
 impl Site {
-    /// After each step of this host. `is_awake`: it has a process for the addresses, which has done all that was due.
+    /// After each step of this host. `is_awake`: it has a process for the lock, which has done all that was due.
     pub(in crate::real_clients) fn check_step<'a>(
         &self,
         env: &mut Env,
@@ -150,6 +150,7 @@ impl Site {
         let now = record.ttls.now;
         if is_awake {
             self.kernel.lock().check_running_process(now);
+            self.daemon.lock().check_running_process(now);
         }
 
         let latest_now = now + tolerance_us(record, now);

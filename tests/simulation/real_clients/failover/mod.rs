@@ -1,31 +1,34 @@
-//! Addresses and services that follow a lock. With `Failover`, all real clients of a run have one of these two jobs.
+//! Addresses and services that follow a lock. With `Failover`, all real clients of a run run `keva lock`.
 //!
 //! | files | what they do |
 //! |---|---|
-//! | `floating`, `kernel` | `keva lock --address --prefer`; the addresses of a host, and their checks |
-//! | `service`, `daemon` | `keva lock --stop`; the service of a host, which outlives its command |
+//! | `job`, `background` | `keva lock`, with addresses, a command or both |
+//! | `holding`, `keeper` | execute what the product's `Tenure`, `Shutdown` and `FloatingAddresses` decide |
+//! | `kernel` | the addresses of a host, and their checks |
+//! | `daemon` | the command of a host, and the service that outlives it, with their checks |
 //! | `checks` | compare the hosts with each other and with the log |
 //!
 //! The command has several threads, and a simulated process has one. So the work that needs no request is a
 //! [`Background`], which runs whenever the process waits.
 
+mod background;
 mod checks;
 mod daemon;
-mod floating;
+mod holding;
+mod job;
+mod keeper;
 mod kernel;
-mod service;
 
 use std::time::Duration;
 
 use fastrand::Rng;
 
+pub(super) use self::background::Background;
 pub(super) use self::checks::{FailoverChecks, FailoverReport};
 use self::daemon::Daemon;
-use self::floating::Keeper;
 use self::kernel::Kernel;
-use self::service::Supervisor;
 use super::flapping::Flapping;
-use super::host::{Shared, SimHost, micros};
+use super::host::{Shared, micros};
 use crate::checks::record::FIRST_CLIENT_TAG;
 use crate::plan::{Plan, exponential, stream};
 
@@ -36,8 +39,11 @@ const PREFERRED_NAME: u64 = FIRST_CLIENT_TAG;
 /// What the seed decides for all hosts.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Scenario {
-    /// Otherwise the hosts have a service.
-    pub(super) has_addresses: bool,
+    has_addresses: bool,
+    has_command: bool,
+    /// The command asks a daemon for the service.
+    has_stop_command: bool,
+    grace: Option<Duration>,
     pub(super) ttl: Duration,
     /// `None`: no host is preferred.
     prefer_after: Option<Duration>,
@@ -49,13 +55,22 @@ impl Scenario {
     pub(super) fn new(plan: &Plan) -> Scenario {
         let mut rng = stream(plan.seed, 44);
         let has_addresses = rng.u32(..3) > 0;
+        let has_command = !has_addresses || rng.u32(..3) == 0;
         let ttls_ms = if has_addresses { [2_500, 2_500, 3_000, 6_000] } else { [1_000, 1_500, 3_000, 6_000] };
         let ttl = Duration::from_millis(ttls_ms[rng.usize(..4)]);
         let mut prefer_after = None;
-        if has_addresses && rng.u32(..4) > 0 {
+        if !has_command && rng.u32(..4) > 0 {
             prefer_after = Some(Duration::from_millis(rng.u64(1_000..4_000)));
         }
-        Scenario { has_addresses, ttl, prefer_after, has_crash_loop: rng.u32(..3) == 0 }
+        Scenario {
+            has_addresses,
+            has_command,
+            has_stop_command: has_command && rng.u32(..3) > 0,
+            grace: if rng.bool() { Some(ttl / rng.u32(2..10)) } else { None },
+            ttl,
+            prefer_after,
+            has_crash_loop: rng.u32(..3) == 0,
+        }
     }
 }
 
@@ -74,7 +89,7 @@ impl Site {
         let ttl_us = micros(scenario.ttl);
         let mut rng = stream(plan.seed, 13_000 + number as u64);
         let kernel = Shared::new(Kernel::new(number, ttl_us, rng.fork()));
-        let daemon = Shared::new(Daemon::new(ttl_us, rng.fork()));
+        let daemon = Shared::new(Daemon::new(scenario, rng.fork()));
         Site { number, scenario, kernel, daemon }
     }
 
@@ -112,22 +127,5 @@ impl Site {
     /// A stop command that keeps failing would keep its process from ending.
     pub(super) fn calm_down(&self) {
         self.daemon.lock().fault_percent = 0;
-    }
-}
-
-/// See the module documentation.
-#[derive(Clone, Debug)]
-pub(super) enum Background {
-    Keeper(Shared<Keeper>),
-    Supervisor(Shared<Supervisor>),
-}
-
-impl Background {
-    /// Does all that is due. Returns when there is more.
-    pub(super) fn advance(&self, host: &SimHost) -> u64 {
-        match self {
-            Background::Keeper(keeper) => keeper.lock().advance(host),
-            Background::Supervisor(supervisor) => supervisor.lock().advance(host),
-        }
     }
 }

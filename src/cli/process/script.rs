@@ -5,17 +5,19 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, kill_process_group, wait};
+use rustix::process::{Signal, kill_process, kill_process_group};
 
+use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::children::{Child, Role, reap_unless_supervised};
 use crate::cli::process::tree::descendants;
 use crate::os::kill_switch::KillSwitch;
 
 /// It has a process group of its own. Dropping it kills what is left of it.
 #[derive(Debug)]
-pub(crate) struct ShellRun {
-    pub(crate) pid: Pid,
-    has_exited: bool,
+pub(crate) struct Run {
+    child: Child,
+    started_at: BootTime,
+    timeout: Duration,
     _kill_switch: Option<KillSwitch>,
 }
 
@@ -40,64 +42,68 @@ pub(crate) fn shell_script(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-impl ShellRun {
+impl Run {
     /// Its standard output is discarded.
-    pub(crate) fn start(script: &str) -> Result<ShellRun, RunFailure> {
-        ShellRun::start_with(script, |command| command.stdout(Stdio::null()))
+    pub(crate) fn start(script: &str, timeout: Duration) -> Result<Run, RunFailure> {
+        Run::start_with(script, timeout, |command| command.stdout(Stdio::null()))
     }
 
     pub(crate) fn start_with(
         script: &str,
+        timeout: Duration,
         prepare: impl FnOnce(&mut Command) -> &mut Command,
-    ) -> Result<ShellRun, RunFailure> {
+    ) -> Result<Run, RunFailure> {
         let mut command = Command::new("sh");
         prepare(command.args(["-c", script]).stdin(Stdio::null()).process_group(0));
         // It is only a last resort, and some sandboxes do not offer it.
         let kill_switch = KillSwitch::unarmed().ok();
-        let pid = Pid::from_child(&command.spawn().map_err(RunFailure::NotStarted)?);
+        let child = Child::start(&mut command, Role::Script).map_err(RunFailure::NotStarted)?;
         if let Some(kill_switch) = &kill_switch {
-            let _ = kill_switch.arm(-pid.as_raw_nonzero().get());
+            let _ = kill_switch.arm(-child.pid.as_raw_nonzero().get());
         }
-        Ok(ShellRun { pid, has_exited: false, _kill_switch: kill_switch })
+        Ok(Run { child, started_at: BootTime::now(), timeout, _kill_switch: kill_switch })
     }
 
-    /// Takes note of a child process that has exited. If that is this run, returns its result.
-    pub(crate) fn on_exit(&mut self, pid: Pid, status: WaitStatus) -> Option<Result<(), RunFailure>> {
-        if pid != self.pid {
-            return None;
-        }
+    /// When it has a result at the latest.
+    pub(crate) fn deadline(&self) -> BootTime {
+        self.started_at + self.timeout
+    }
 
-        self.has_exited = true;
+    /// `None` while it runs, and has time left.
+    pub(crate) fn result(&self) -> Option<Result<(), RunFailure>> {
+        // After a suspend, the signal thread may not have seen the exit yet.
+        reap_unless_supervised();
+        let Some(status) = self.child.wait_status() else {
+            return if self.deadline().has_passed() {
+                Some(Err(RunFailure::Timeout(self.timeout)))
+            } else {
+                None
+            };
+        };
         Some(match status.exit_status() {
             Some(0) => Ok(()),
             Some(code) => Err(RunFailure::ExitCode(code)),
             None => Err(RunFailure::Signal),
         })
     }
-}
 
-impl Drop for ShellRun {
-    fn drop(&mut self) {
-        // Programs such as `timeout` leave the process group. Any of these may have just exited.
-        if !self.has_exited {
-            let children = descendants(self.pid, &[]);
-            // The shell goes first, or it would report the end of its children.
-            let _ = kill_process(self.pid, Signal::KILL);
-            for pid in children {
-                let _ = kill_process(pid, Signal::KILL);
-            }
-        }
-        let _ = kill_process_group(self.pid, Signal::KILL);
+    /// Takes the rest of its time away.
+    pub(crate) fn time_out(&mut self) {
+        self.timeout = self.timeout.min(self.started_at.elapsed());
     }
 }
 
-/// Reaps all children that have exited. Only one place at a time may do that.
-pub(crate) fn reap_children(mut on_exit: impl FnMut(Pid, WaitStatus)) {
-    loop {
-        match wait(WaitOptions::NOHANG) {
-            Ok(Some((pid, status))) => on_exit(pid, status),
-            Err(Errno::INTR) => {}
-            Ok(None) | Err(_) => return,
-        }
+impl Drop for Run {
+    fn drop(&mut self) {
+        // Programs such as `timeout` leave the process group. Any of these may have just exited.
+        self.child.unless_reaped(|shell| {
+            let children = descendants(shell, &[]);
+            // The shell goes first, or it would report the end of its children.
+            let _ = kill_process(shell, Signal::KILL);
+            for pid in children {
+                let _ = kill_process(pid, Signal::KILL);
+            }
+        });
+        let _ = kill_process_group(self.child.pid, Signal::KILL);
     }
 }

@@ -1,0 +1,160 @@
+//! Puts the end of a tenure into words, and into the result of `keva lock`.
+
+use crate::cli::failure::Failure;
+use crate::cli::lock::renewer::{OVERWRITTEN, Renewer};
+use crate::cli::process::exit::Exit;
+use crate::cli::process::job::Job;
+use crate::cli::terminal::output::{is_attended, warn};
+use crate::client::lock::{Hindrance, Obstacle, TenureEnd, TenureOutcome};
+use crate::os::processes::FINDS_DAEMONS;
+
+/// What is known after the last step.
+pub(super) struct Ending<'a> {
+    pub(super) name: &'a str,
+    pub(super) outcome: TenureOutcome,
+    pub(super) obstacle: Option<Obstacle>,
+    pub(super) cause_of_loss: String,
+    /// See [`Renewer::was_held`].
+    pub(super) was_held: Option<bool>,
+    pub(super) job: Job<'a>,
+    pub(super) start_failure: Option<Failure>,
+}
+
+/// A host without a command goes on, so it says why before its addresses go.
+pub(super) fn announce_end(name: &str, end: &TenureEnd, renewer: &Renewer) {
+    if *end == TenureEnd::Lost {
+        warn(&format!("lost the lock \"{name}\": {}", renewer.cause_of_loss()));
+    } else {
+        warn(&format!("giving up the lock \"{name}\": {}", describe(end)));
+    }
+}
+
+pub(super) fn describe(end: &TenureEnd) -> &str {
+    match end {
+        TenureEnd::Exited => "the command has ended",
+        TenureEnd::NotStarted => "the command was not started",
+        TenureEnd::Signal => "keva was asked to stop",
+        TenureEnd::Sick => "the check has failed",
+        TenureEnd::Obstacle(Obstacle::Temporary(reason) | Obstacle::Permanent(reason)) => reason,
+        TenureEnd::Claimed => "the preferred host waits for it",
+        TenureEnd::Lost => "it is no longer safe",
+    }
+}
+
+impl Ending<'_> {
+    /// For addresses without a command. It succeeds if the host may join the line again.
+    pub(super) fn result_without_command(&self) -> Result<(), Failure> {
+        self.check_cleanup()?;
+        match &self.outcome.end {
+            TenureEnd::Obstacle(Obstacle::Permanent(reason)) => Err(Failure::failed(reason)),
+            _ => Ok(()),
+        }
+    }
+
+    /// It may end this process by the signal that has ended the command.
+    pub(super) fn result_with_command(&self) -> Result<(), Failure> {
+        let exit = self.job.exit();
+        if let (TenureEnd::Lost, Some(exit)) = (&self.outcome.end, &exit) {
+            return Err(self.loss(exit));
+        }
+        self.check_cleanup()?;
+        let Some(exit) = exit else { return Err(self.missing_start()) };
+
+        let name = self.name;
+        if self.outcome.hindrance == Some(Hindrance::Killed) {
+            return Err(Failure::failed(format!(
+                "{}; the lock \"{name}\" will expire",
+                self.describe_stop(&exit)
+            )));
+        }
+        if self.was_held == Some(false) {
+            return Err(Failure::failed(format!(
+                "lost the lock \"{name}\" while the command ran: {OVERWRITTEN}"
+            )));
+        }
+        if self.outcome.end != TenureEnd::Exited {
+            return Err(Failure::failed(format!(
+                "{}, and gave up the lock \"{name}\"",
+                self.describe_stop(&exit)
+            )));
+        }
+
+        // This comes last, so that the processes of a killed check are gone.
+        if is_attended() && self.job.has_processes() {
+            warn(
+                "the command has exited, and its processes in the background continue without the lock; if they \
+                 need it, keep the command in the foreground",
+            );
+        }
+        exit.result()
+    }
+
+    /// Fails if the stop command or the removal has failed. A release without a reply is only a warning.
+    fn check_cleanup(&self) -> Result<(), Failure> {
+        match self.outcome.hindrance {
+            Some(Hindrance::StopFailed) => Err(Failure::failed(
+                "the stop command has not succeeded: the service may run on two hosts; stop it on this one",
+            )),
+            Some(Hindrance::StopTooLate) => Err(Failure::failed(
+                "the stop command has succeeded only after the lock could expire: the service may have run on two \
+                 hosts",
+            )),
+            Some(Hindrance::AddressesStay) => {
+                let cause =
+                    self.obstacle.as_ref().map(|obstacle| format!(" ({obstacle})")).unwrap_or_default();
+                Err(Failure::failed(format!(
+                    "cannot remove the addresses{cause}; they will expire, and so will the lock"
+                )))
+            }
+            None if self.was_held.is_none() && self.outcome.end != TenureEnd::Lost => {
+                warn(&format!("cannot release the lock \"{}\"; it will expire", self.name));
+                Ok(())
+            }
+            None | Some(Hindrance::Killed) => Ok(()),
+        }
+    }
+
+    fn missing_start(&self) -> Failure {
+        if let Some(failure) = &self.start_failure {
+            return failure.clone();
+        }
+        if let TenureEnd::Obstacle(obstacle) = &self.outcome.end {
+            return Failure::failed(format!("{obstacle}; the command was not started"));
+        }
+        Failure::failed(format!(
+            "the lock \"{}\" came too late, so the command was not started; try again, or raise --ttl",
+            self.name
+        ))
+    }
+
+    /// For a command that had to give way.
+    fn describe_stop(&self, exit: &Exit) -> String {
+        let verb = if exit.was_kill_refused {
+            "could not kill, and so waited for,"
+        } else if self.job.shutdown().is_some_and(|command| command.was_killed()) {
+            "killed"
+        } else {
+            "stopped"
+        };
+        match &self.outcome.end {
+            TenureEnd::Sick => format!("{verb} the command, whose check has failed"),
+            end => format!("{}; {verb} the command", describe(end)),
+        }
+    }
+
+    fn loss(&self, exit: &Exit) -> Failure {
+        let name = self.name;
+        let cause = &self.cause_of_loss;
+        if let Err(failure) = self.check_cleanup() {
+            return Failure::failed(format!("lost the lock \"{name}\" ({cause}), and {failure}"));
+        }
+        let effect = if exit.was_kill_refused {
+            "could not stop all child processes: they continued without the lock"
+        } else if FINDS_DAEMONS {
+            "stopped the command and its child processes"
+        } else {
+            "stopped the command and the child processes that were found (look for others, such as a daemon: only Linux finds all)"
+        };
+        Failure::failed(format!("lost the lock \"{name}\", and {effect}; {cause}"))
+    }
+}

@@ -1,0 +1,237 @@
+//! Executes the steps of a [`Tenure`], which has their order and its reasons.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use crate::cli::failure::Failure;
+use crate::cli::lock::address::keeper::{AddressKeeper, OBSTACLE_INTERVAL};
+use crate::cli::lock::check::{BackgroundCheck, Check};
+use crate::cli::lock::ending::{Ending, announce_end};
+use crate::cli::lock::mixed_slots;
+use crate::cli::lock::renewer::Renewer;
+use crate::cli::lock::stop_command::StopCommand;
+use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::job::Job;
+use crate::cli::process::running_command::Protection;
+use crate::cli::process::signals::Signals;
+use crate::cli::process::worker::IdleWorker;
+use crate::cli::terminal::output::{is_attended, warn};
+use crate::client::Client;
+use crate::client::lock::{
+    LockKey, Preference, Tenure, TenureFacts, TenureOptions, TenureOutcome, TenureStep,
+};
+use crate::client::shutdown::Shutdown;
+
+/// Without `--grace`, checks pause this long after SIGINT or SIGQUIT. It is the time that systemd gives a stop.
+const CHECK_PAUSE: Duration = Duration::from_secs(90);
+
+/// What runs under the lock.
+#[derive(Default)]
+pub(super) struct Duties<'a> {
+    pub(super) addresses: Option<&'a AddressKeeper>,
+    /// Empty without a command.
+    pub(super) command: &'a [OsString],
+    pub(super) grace: Option<Duration>,
+    pub(super) stop_command: Option<StopCommand<'a>>,
+    /// It runs beside the command.
+    pub(super) check: Option<Check>,
+    /// Without a command, the check of the standby goes on.
+    pub(super) standby_check: Option<&'a BackgroundCheck>,
+    pub(super) preference: Option<&'a Preference>,
+    /// See [`TenureOptions::release_timeout`].
+    pub(super) release_timeout: Option<Duration>,
+}
+
+/// See the module documentation. The caller defers the signals.
+pub(super) struct Holding<'a> {
+    /// As the user has written it.
+    name: &'a str,
+    ttl: Duration,
+    has_slots: bool,
+    environment: [(&'static str, String); 3],
+    duties: Duties<'a>,
+    tenure: Tenure,
+    renewer: Renewer,
+    /// Requests beside the renewals use copies of it.
+    client: Client,
+    job: Job<'a>,
+    signals: &'a Signals,
+    start_failure: Option<Failure>,
+}
+
+impl<'a> Holding<'a> {
+    /// Begins to renew the lock.
+    pub(super) fn begin(
+        name: &'a str,
+        mut lock: LockKey,
+        client: Client,
+        worker: IdleWorker,
+        duties: Duties<'a>,
+        signals: &'a Signals,
+    ) -> Holding<'a> {
+        lock.stops_at_once = duties.command.is_empty();
+        let options = TenureOptions {
+            ttl: lock.ttl,
+            has_command: !duties.command.is_empty(),
+            has_stop_command: duties.stop_command.is_some(),
+            may_yield: duties.preference.is_some(),
+            timeout: client.timeout(),
+            release_timeout: duties.release_timeout,
+        };
+        Holding {
+            name,
+            ttl: lock.ttl,
+            has_slots: lock.slots.is_some(),
+            environment: [
+                ("KEVA_LOCK_KEY", lock.key.clone()),
+                ("KEVA_LOCK_VALUE", lock.value.clone()),
+                ("KEVA_LOCK_REVISION", lock.revision.to_string()),
+            ],
+            duties,
+            tenure: Tenure::new(options),
+            client: client.another(),
+            renewer: Renewer::start(worker, client, lock),
+            job: Job::new(signals),
+            signals,
+            start_failure: None,
+        }
+    }
+
+    pub(super) fn run(mut self) -> Ending<'a> {
+        let mut line_reader = self.client.another();
+        loop {
+            if let Some(has_succeeded) = self.duties.stop_command.as_mut().and_then(StopCommand::take_result)
+            {
+                self.tenure.on_stop_ended(BootTime::now(), has_succeeded);
+            }
+
+            let facts = self.facts();
+            match self.tenure.next_step(BootTime::now(), &facts) {
+                TenureStep::ReadLine => self.read_line(&mut line_reader),
+                TenureStep::AddAddresses => self.add_addresses(),
+                TenureStep::StartCommand => self.start_failure = self.start_command().err(),
+                TenureStep::Wait(until) => self.wait(until, &facts),
+                TenureStep::TerminateCommand { default_grace } => self.job.terminate(default_grace),
+                TenureStep::StopCommand { kill_at } => self.job.stop(kill_at),
+                TenureStep::RunStop => self.stop_command().start(),
+                TenureStep::KillStop => self.stop_command().kill(),
+                TenureStep::RemoveAddresses(outcome) => self.remove_addresses(&outcome),
+                TenureStep::Release { within } => self.renewer.release(within),
+                TenureStep::Finish(outcome) => return self.finish(outcome, facts),
+            }
+        }
+    }
+
+    fn facts(&self) -> TenureFacts {
+        let Duties { addresses, check, standby_check, .. } = &self.duties;
+        TenureFacts {
+            deadlines: self.renewer.deadlines(),
+            renewer: self.renewer.stage(),
+            are_addresses_settled: addresses.is_none_or(AddressKeeper::is_settled),
+            obstacle: addresses.and_then(AddressKeeper::obstacle),
+            is_sick: check.as_ref().is_some_and(|check| check.health.is_sick())
+                || standby_check.is_some_and(|check| !check.is_passing()),
+            has_signal: self.signals.is_pending(),
+            has_forwarded_signal: self.job.exit().is_some_and(|exit| exit.was_asked_to_stop()),
+            command: self.job.shutdown(),
+        }
+    }
+
+    fn read_line(&mut self, client: &mut Client) {
+        let preference = self.duties.preference.expect("only a host with a preference may yield");
+        let must_leave = || self.tenure.find_end(BootTime::now(), &self.facts()).is_some();
+        let result =
+            preference.must_yield(&mut client.call().within(self.ttl / 2).unless(&must_leave), self.name);
+
+        // Without an answer, it is better to serve than to yield.
+        self.tenure.on_line_read(BootTime::now(), result == Ok(true));
+    }
+
+    fn add_addresses(&self) {
+        if let Some(addresses) = self.duties.addresses {
+            addresses.add(&self.renewer);
+        }
+    }
+
+    fn start_command(&mut self) -> Result<(), Failure> {
+        let shutdown = self.tenure.new_shutdown(self.duties.grace);
+        let environment = self.environment.clone();
+        self.job
+            .start(self.duties.command, Protection::Guard, shutdown, |process| process.envs(environment))?;
+        mixed_slots::warn_later(self.client.another(), self.name, self.has_slots, self.ttl);
+        Ok(())
+    }
+
+    fn stop_command(&mut self) -> &mut StopCommand<'a> {
+        self.duties.stop_command.as_mut().expect("the tenure knows whether there is one")
+    }
+
+    fn wait(&mut self, mut until: BootTime, facts: &TenureFacts) {
+        if let Some(stop_command) = &mut self.duties.stop_command {
+            stop_command.warn_of_failure(facts.is_safe(BootTime::now()));
+        }
+        if self.duties.addresses.is_some() {
+            until = until.min(BootTime::now() + OBSTACLE_INTERVAL);
+        }
+        if let (Some(check), Some(_)) = (&self.duties.check, facts.command) {
+            until = until.min(check.due_at());
+        }
+
+        let was_over = self.job.is_over();
+        self.job.wait_before(until, facts.deadlines.give_up_at);
+        let Some(command) = self.job.shutdown() else { return };
+        if let Some(check) = &mut self.duties.check {
+            if command.undisturbed_until(CHECK_PAUSE).has_passed() {
+                check.advance()
+            } else {
+                check.postpone()
+            }
+        }
+        if command.is_over() && !was_over {
+            self.on_command_over(command);
+        }
+    }
+
+    fn on_command_over(&self, command: Shutdown) {
+        if command.kill_at().is_some() || command.was_killed() {
+            // These asked for what has happened now. They must not cut the release short.
+            while self.signals.take().is_some() {}
+        }
+
+        // A service that puts itself into the background looks like one that has ended.
+        let has_ended_well =
+            self.job.exit().is_some_and(|exit| exit.has_succeeded() && !exit.was_asked_to_stop());
+        if has_ended_well && !command.was_stopped() && self.duties.stop_command.is_some() && is_attended() {
+            warn(
+                "the command has exited, so the stop command runs; a service must stay in the foreground, as with \
+                 docker run without -d, or systemctl start --wait",
+            );
+        }
+    }
+
+    fn remove_addresses(&mut self, outcome: &TenureOutcome) {
+        if self.duties.command.is_empty() {
+            announce_end(self.name, &outcome.end, &self.renewer);
+        }
+        if let (Some(stop_command), Some(command)) = (self.duties.stop_command.take(), self.job.shutdown())
+            && outcome.hindrance.is_none()
+        {
+            stop_command.report_success(command.was_killed());
+        }
+        if let Some(addresses) = self.duties.addresses {
+            addresses.remove();
+        }
+    }
+
+    fn finish(self, outcome: TenureOutcome, facts: TenureFacts) -> Ending<'a> {
+        Ending {
+            name: self.name,
+            outcome,
+            obstacle: facts.obstacle,
+            cause_of_loss: self.renewer.cause_of_loss(),
+            was_held: self.renewer.was_held(),
+            job: self.job,
+            start_failure: self.start_failure,
+        }
+    }
+}

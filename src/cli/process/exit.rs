@@ -1,0 +1,79 @@
+//! Turns the end of the user's command into the result of this process.
+
+use rustix::process::{Signal, WaitStatus};
+
+use crate::cli::failure::{EXIT_SIGNAL, Failure};
+use crate::cli::process::signals::{KEYBOARD_SIGNALS, Signals, end_by, signal_text};
+use crate::util::signals::signal_of;
+
+/// How the command's own process has ended.
+#[derive(Debug)]
+pub(crate) struct Exit {
+    pub(super) name: String,
+    pub(super) status: WaitStatus,
+    /// The last signal that asked it to stop.
+    pub(super) stop_signal: Option<Signal>,
+    /// It was in the foreground job of a terminal.
+    pub(super) is_in_foreground: bool,
+    /// A process of another user could not be killed, and had to be waited for.
+    pub(crate) was_kill_refused: bool,
+}
+
+impl Exit {
+    pub(crate) fn has_succeeded(&self) -> bool {
+        self.status.exit_status() == Some(0)
+    }
+
+    pub(crate) fn was_asked_to_stop(&self) -> bool {
+        self.stop_signal.is_some()
+    }
+
+    /// The text continues "the command".
+    pub(crate) fn describe(&self) -> String {
+        if let Some(code) = self.status.exit_status() {
+            return format!("exited with code {code}");
+        }
+        let number = self.status.terminating_signal().unwrap_or_default();
+        format!("was ended by {}", signal_of(number).map_or_else(|| number.to_string(), signal_text))
+    }
+
+    /// For a process that would go on after its command: the signal that has stopped the command is pending again.
+    pub(crate) fn put_signal_back(&self, signals: &Signals) {
+        let Some(signal) = self.stop_signal else { return };
+        // The command may have handled Ctrl-C from the terminal and then succeeded.
+        let is_handled = KEYBOARD_SIGNALS.contains(&signal) && self.is_in_foreground && self.has_succeeded();
+        if !is_handled {
+            signals.put_back(signal);
+        }
+    }
+
+    /// The result of this process. It may end this process instead, and then nothing is dropped.
+    pub(crate) fn result(&self) -> Result<(), Failure> {
+        // Die from the signal that the user has sent. Then a shell stops its script after Ctrl-C, and a service
+        // manager sees a clean stop.
+        if let Some(signal) = ending_signal(self.status) {
+            let is_ctrl_c = signal == Signal::INT && self.is_in_foreground;
+            if is_ctrl_c || self.stop_signal == Some(signal) {
+                end_by(signal);
+            }
+        }
+
+        match self.status.exit_status() {
+            Some(0) => Ok(()),
+            Some(number) => Err(Failure { code: exit_code(number), reason: String::new() }),
+            None => {
+                let number = self.status.terminating_signal().unwrap_or_default();
+                let reason = format!("{} {}", self.name, self.describe());
+                Err(Failure { code: EXIT_SIGNAL + exit_code(number), reason })
+            }
+        }
+    }
+}
+
+pub(super) fn ending_signal(status: WaitStatus) -> Option<Signal> {
+    signal_of(status.terminating_signal()?)
+}
+
+fn exit_code(number: i32) -> u8 {
+    u8::try_from(number).unwrap_or(u8::MAX)
+}

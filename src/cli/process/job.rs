@@ -1,0 +1,119 @@
+//! The one wait of a process that runs commands or scripts for its user.
+//!
+//! Whatever the caller waits for, [`Job::wait`] passes signals on, reaps, and advances a stop. The caller then looks
+//! at what it wanted, and waits again. It must [defer](Signals::defer) the signals while there is a command.
+
+use std::ffi::OsString;
+use std::process::Command;
+use std::time::Duration;
+
+use crate::cli::failure::Failure;
+use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::exit::Exit;
+use crate::cli::process::running_command::{Protection, RunningCommand};
+use crate::cli::process::signals::Signals;
+use crate::client::shutdown::Shutdown;
+
+/// It has one command at a time, or none.
+pub(crate) struct Job<'a> {
+    signals: &'a Signals,
+    command: Option<RunningCommand>,
+    /// When the command needs attention.
+    due_at: BootTime,
+}
+
+impl<'a> Job<'a> {
+    pub(crate) fn new(signals: &'a Signals) -> Job<'a> {
+        Job { signals, command: None, due_at: BootTime::NEVER }
+    }
+
+    /// Starts a command and waits for it. A signal that stops the command also ends this process.
+    pub(crate) fn run(
+        words: &[OsString],
+        signals: &Signals,
+        prepare: impl FnOnce(&mut Command) -> &mut Command,
+    ) -> Result<Exit, Failure> {
+        let _deferral = signals.defer();
+        let mut job = Job::new(signals);
+        job.start(words, Protection::None, Shutdown::new(None), prepare)?;
+        let exit = job.finish();
+        exit.put_signal_back(signals);
+        Ok(exit)
+    }
+
+    /// Starts the command `words`. It inherits input, output and environment, unless `prepare` changes them.
+    pub(crate) fn start(
+        &mut self,
+        words: &[OsString],
+        protection: Protection,
+        shutdown: Shutdown,
+        prepare: impl FnOnce(&mut Command) -> &mut Command,
+    ) -> Result<(), Failure> {
+        assert!(self.command.is_none(), "the previous command was finished");
+        self.command = Some(RunningCommand::start(words, protection, shutdown, prepare)?);
+        self.due_at = BootTime::now();
+        Ok(())
+    }
+
+    /// Waits until `until`, or until a signal, a child process or a worker has news. It may return early.
+    pub(crate) fn wait(&mut self, until: BootTime) {
+        self.wait_before(until, BootTime::NEVER);
+    }
+
+    /// Like [`Job::wait`], which can be seconds late because of a witness or `ps`. This one returns by `deadline`,
+    /// unless the command has a time for its kill already.
+    pub(crate) fn wait_before(&mut self, until: BootTime, deadline: BootTime) {
+        let time_left = until.min(self.due_at).time_left();
+        if !time_left.is_zero() {
+            self.signals.pause(time_left);
+        }
+        self.due_at = match &mut self.command {
+            Some(command) => command.advance(self.signals, deadline),
+            None => BootTime::NEVER,
+        };
+    }
+
+    /// See [`Shutdown::terminate`]. The next wait sends the signal.
+    pub(crate) fn terminate(&mut self, default_grace: Duration) {
+        if let Some(command) = &mut self.command {
+            command.shutdown.terminate(Some(default_grace));
+            self.due_at = BootTime::now();
+        }
+    }
+
+    /// See [`Shutdown::stop`].
+    pub(crate) fn stop(&mut self, kill_at: BootTime) {
+        if let Some(command) = &mut self.command {
+            command.shutdown.stop(kill_at);
+            self.due_at = BootTime::now();
+        }
+    }
+
+    /// Waits for the end of a command that has started. Another one may start afterwards.
+    pub(crate) fn finish(&mut self) -> Exit {
+        while !self.is_over() {
+            self.wait(BootTime::NEVER);
+        }
+        self.command.take().and_then(|command| command.exit()).expect("a command that is over has exited")
+    }
+
+    /// `None` without a command.
+    pub(crate) fn shutdown(&self) -> Option<Shutdown> {
+        self.command.as_ref().map(|command| command.shutdown)
+    }
+
+    /// Whether no process of a command needs to be waited for.
+    pub(crate) fn is_over(&self) -> bool {
+        self.shutdown().is_none_or(|shutdown| shutdown.is_over())
+    }
+
+    /// Set once the command's own process has exited. Its children may still run.
+    pub(crate) fn exit(&self) -> Option<Exit> {
+        self.command.as_ref()?.exit()
+    }
+
+    /// Whether any process of the command runs, even one that is not waited for.
+    pub(crate) fn has_processes(&self) -> bool {
+        self.command.as_ref().is_some_and(RunningCommand::has_processes)
+    }
+}

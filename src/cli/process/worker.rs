@@ -1,0 +1,141 @@
+//! All threads of the commands. Requests and netlink block, and must not delay a signal or a kill.
+//!
+//! Each start can fail, because threads count against the limit of processes. No thread waits for a stalled log.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::thread::{self, Builder, JoinHandle, Scope, ScopedJoinHandle};
+use std::time::Duration;
+
+use crate::cli::failure::Failure;
+use crate::cli::process::waker::Waker;
+use crate::cli::terminal::output::NonBlockingWarnings;
+
+/// Starts a thread that the main thread never wakes.
+pub(crate) fn start_thread(work: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, Failure> {
+    Builder::new().spawn(|| run(work)).map_err(|error| Failure::no_thread(&error))
+}
+
+/// Like [`start_thread`], for work that borrows.
+pub(crate) fn start_scoped<'scope, T: Send + 'scope>(
+    scope: &'scope Scope<'scope, '_>,
+    work: impl FnOnce() -> T + Send + 'scope,
+) -> Result<ScopedJoinHandle<'scope, T>, Failure> {
+    Builder::new().spawn_scoped(scope, || run(work)).map_err(|error| Failure::no_thread(&error))
+}
+
+/// Does the caller's own work on a stack of this size.
+pub(crate) fn with_stack<T: Send>(bytes: usize, work: impl FnOnce() -> T + Send) -> Result<T, Failure> {
+    thread::scope(|scope| {
+        let spawned = Builder::new().stack_size(bytes).spawn_scoped(scope, work);
+        let thread = spawned.map_err(|error| Failure::no_thread(&error))?;
+        Ok(thread.join().expect("a panic aborts the process"))
+    })
+}
+
+fn run<T>(work: impl FnOnce() -> T) -> T {
+    let _warnings = NonBlockingWarnings::begin();
+    work()
+}
+
+/// A thread that has no work yet. A command starts it before it writes a key that the thread must keep.
+pub(crate) struct IdleWorker {
+    work: mpsc::SyncSender<Box<dyn FnOnce() + Send>>,
+    thread: JoinHandle<()>,
+    waker: Waker,
+    main_waker: Waker,
+}
+
+impl IdleWorker {
+    pub(crate) fn start(main_waker: Waker) -> Result<IdleWorker, Failure> {
+        let waker =
+            Waker::new().map_err(|error| Failure::failed(format!("cannot create a socket pair: {error}")))?;
+        let (work, received) = mpsc::sync_channel::<Box<dyn FnOnce() + Send>>(1);
+        let thread = start_thread(move || {
+            if let Ok(work) = received.recv() {
+                work();
+            }
+        })?;
+        Ok(IdleWorker { work, thread, waker, main_waker })
+    }
+
+    pub(crate) fn run<S: Send + 'static>(
+        self,
+        state: S,
+        work: impl FnOnce(&Shared<S>) + Send + 'static,
+    ) -> Worker<S> {
+        let shared = Arc::new(Shared {
+            state: Mutex::new(state),
+            is_dismissed: AtomicBool::new(false),
+            waker: self.waker,
+            main_waker: self.main_waker,
+        });
+        let own = Arc::clone(&shared);
+        self.work.send(Box::new(move || work(&own))).expect("the thread waits for its work");
+        Worker { shared, thread: Some(self.thread) }
+    }
+}
+
+/// A thread that shares a state with the main thread. Dropping this dismisses it, and does not wait for its end.
+pub(crate) struct Worker<S> {
+    pub(crate) shared: Arc<Shared<S>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl<S> Worker<S> {
+    /// Dismisses the thread, and waits for its end.
+    pub(crate) fn join(mut self) {
+        let thread = self.thread.take().expect("only this method takes it");
+        drop(self);
+        thread.join().expect("a panic aborts the process");
+    }
+}
+
+impl<S> Drop for Worker<S> {
+    fn drop(&mut self) {
+        self.shared.is_dismissed.store(true, Ordering::SeqCst);
+        self.shared.waker.wake();
+    }
+}
+
+/// What a [`Worker`] and the main thread share.
+pub(crate) struct Shared<S> {
+    state: Mutex<S>,
+    is_dismissed: AtomicBool,
+    waker: Waker,
+    main_waker: Waker,
+}
+
+impl<S> Shared<S> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, S> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes the state, and wakes the worker.
+    pub(crate) fn tell_worker(&self, change: impl FnOnce(&mut S)) {
+        change(&mut self.lock());
+        self.waker.wake();
+    }
+
+    /// Changes the state, and wakes the main thread.
+    pub(crate) fn tell_main(&self, change: impl FnOnce(&mut S)) {
+        change(&mut self.lock());
+        self.wake_main();
+    }
+
+    pub(crate) fn wake_main(&self) {
+        self.main_waker.wake();
+    }
+
+    /// The pause of the worker. It may return early.
+    pub(crate) fn pause(&self, timeout: Duration) {
+        if !self.is_dismissed() {
+            self.waker.pause(timeout);
+        }
+    }
+
+    /// Whether the worker must end.
+    pub(crate) fn is_dismissed(&self) -> bool {
+        self.is_dismissed.load(Ordering::SeqCst)
+    }
+}

@@ -1,0 +1,98 @@
+//! When the next health check is due, and when its failures make a service sick.
+
+use std::time::Duration;
+
+use crate::client::host::BootTime;
+
+/// Longest pause after a failure, so that a service is announced soon after it has started.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum HealthStage {
+    Starting { until: BootTime },
+    Passing,
+    Sick,
+}
+
+/// What a failed check means.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CheckVerdict {
+    /// The service is starting, or was sick already.
+    Ignored,
+    Tolerated {
+        failures: u32,
+        failures_max: u32,
+    },
+    Sick,
+}
+
+/// The last results of a check.
+#[derive(Debug)]
+pub struct Health {
+    interval: Duration,
+    failures_max: u32,
+    stage: HealthStage,
+    /// The failures in a row that count, up to `failures_max`.
+    failures: u32,
+    due_at: BootTime,
+}
+
+impl Health {
+    /// The first check is due at once. Failures before the first success count only from `started_by` on.
+    #[must_use]
+    pub fn new(interval: Duration, failures_max: u32, started_by: BootTime) -> Health {
+        let stage = HealthStage::Starting { until: started_by };
+        Health { interval, failures_max, stage, failures: 0, due_at: BootTime::default() }
+    }
+
+    #[must_use]
+    pub fn due_at(&self) -> BootTime {
+        self.due_at
+    }
+
+    /// Whether a check has succeeded, and only tolerated failures have followed.
+    #[must_use]
+    pub fn is_passing(&self) -> bool {
+        self.stage == HealthStage::Passing
+    }
+
+    #[must_use]
+    pub fn is_sick(&self) -> bool {
+        self.stage == HealthStage::Sick
+    }
+
+    /// Returns whether this ends a series of failures that have counted.
+    pub fn on_success(&mut self, now: BootTime) -> bool {
+        let had_failures = self.failures > 0;
+        self.due_at = now + self.interval;
+        self.stage = HealthStage::Passing;
+        self.failures = 0;
+        had_failures
+    }
+
+    pub fn on_failure(&mut self, now: BootTime) -> CheckVerdict {
+        self.due_at = now + self.interval.min(RETRY_PAUSE_MAX);
+        let is_counted = match self.stage {
+            HealthStage::Starting { until } => until <= now,
+            HealthStage::Passing => true,
+            HealthStage::Sick => false,
+        };
+        if !is_counted {
+            return CheckVerdict::Ignored;
+        }
+
+        self.failures += 1;
+        if self.failures < self.failures_max {
+            self.due_at = now + self.interval;
+            return CheckVerdict::Tolerated { failures: self.failures, failures_max: self.failures_max };
+        }
+        self.stage = HealthStage::Sick;
+        CheckVerdict::Sick
+    }
+
+    /// Forgets the tolerated failures. The next check is due after the interval, and at least after a second.
+    pub fn postpone(&mut self, now: BootTime) {
+        self.due_at = now + self.interval.max(RETRY_PAUSE_MAX);
+        self.failures = 0;
+    }
+}

@@ -1,0 +1,372 @@
+//! The time from the grant of a lock to its release. However it ends, the order is the same:
+//!
+//! | step | why it comes here |
+//! |---|---|
+//! | 1. the addresses are added | the command may bind to them |
+//! | 2. the command starts, if the lock is still safe | a grant can arrive late |
+//! | 3. all its processes exit: SIGTERM, then SIGKILL | each of them could start the service again |
+//! | 4. the stop command succeeds | a daemon may run the service, where no signal reaches it |
+//! | 5. the addresses are removed | until now, the service needed them for its last replies |
+//! | 6. the lock is released | the next holder starts at once |
+//!
+//! The lock is renewed up to the last step. If a step fails, the lock is not released: see [`Hindrance`]. Steps
+//! that the user has not asked for are empty, so a floating address is a tenure without a command.
+//!
+//! The lock can be lost at any step. The order stays, but the processes are killed by `kill_at`. The addresses then
+//! do not wait for their step: they go at `kill_at`, or as soon as the key is known to be gone.
+//!
+//! This file only decides. `cli/lock/holding.rs` executes the steps, and so does the simulator. The details of steps 3
+//! to 5 are in `client/shutdown.rs`, `stop.rs` and `addresses.rs`.
+
+use std::time::Duration;
+
+use crate::client::host::BootTime;
+use crate::client::lock::addresses::Obstacle;
+use crate::client::lock::lock_key::{Deadlines, RELEASE_TIMEOUT};
+use crate::client::lock::preference::CLAIM_LOOK_INTERVAL;
+use crate::client::lock::stop::{StopSchedule, StopStep};
+use crate::client::shutdown::{CommandStage, Shutdown};
+
+/// The default of `--grace` for a command that must give way.
+const SICK_GRACE: Duration = Duration::from_secs(10);
+/// A signal ends the wait for a release, but not before this time: it may be the one that ended the command.
+const RELEASE_TIME_MIN: Duration = Duration::from_secs(1);
+
+/// What the user has asked for.
+#[derive(Clone, Copy, Debug)]
+pub struct TenureOptions {
+    pub ttl: Duration,
+    pub has_command: bool,
+    pub has_stop_command: bool,
+    /// A preferred host may claim the lock.
+    pub may_yield: bool,
+    /// For the release after the command has exited by itself.
+    pub timeout: Duration,
+    /// For the release after a loss. `None`: until `kill_at`.
+    pub release_timeout: Option<Duration>,
+}
+
+/// What the thread that renews the lock does.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RenewerStage {
+    Renewing,
+    /// It has given up, but can still release the lock.
+    Failed,
+    /// The key is gone, or the release has ended.
+    Ended,
+}
+
+/// What the caller knows now.
+#[derive(Clone, Debug)]
+pub struct TenureFacts {
+    pub deadlines: Deadlines,
+    pub renewer: RenewerStage,
+    /// The addresses were added or removed, as the last such step has demanded.
+    pub are_addresses_settled: bool,
+    pub obstacle: Option<Obstacle>,
+    pub is_sick: bool,
+    /// A signal waits that was not passed on to a command.
+    pub has_signal: bool,
+    /// A signal that asks for a stop was passed on, so the user waits for the exit.
+    pub has_forwarded_signal: bool,
+    /// `None` unless the command has started.
+    pub command: Option<Shutdown>,
+}
+
+impl TenureFacts {
+    /// Whether the lock may still be used.
+    #[must_use]
+    pub fn is_safe(&self, now: BootTime) -> bool {
+        self.renewer == RenewerStage::Renewing && now < self.deadlines.give_up_at
+    }
+
+    fn has_processes(&self) -> bool {
+        self.command.is_some_and(|command| !command.is_over())
+    }
+}
+
+/// The first reason for giving the lock up.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum TenureEnd {
+    /// The command has ended, by itself or after a signal.
+    Exited,
+    /// The command cannot be started, or the lock has come too late for that.
+    NotStarted,
+    /// A signal has come while there was no command.
+    Signal,
+    Sick,
+    Obstacle(Obstacle),
+    Claimed,
+    Lost,
+}
+
+/// Why the lock must expire instead of being released.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Hindrance {
+    StopFailed,
+    /// The stop command has succeeded only after the lock could expire.
+    StopTooLate,
+    AddressesStay,
+    /// The command had to be killed, and nothing has cleaned up. Its service manager gets the time for that.
+    Killed,
+}
+
+/// What the caller must do now. It then asks again with new facts, except after `Finish`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum TenureStep {
+    /// Look for a claim, and call [`Tenure::on_line_read`]. Give up once [`Tenure::find_end`] finds an end.
+    ReadLine,
+    AddAddresses,
+    StartCommand,
+    /// Wait until this time, or until a fact has changed.
+    Wait(BootTime),
+    /// See [`Shutdown::terminate`].
+    TerminateCommand {
+        default_grace: Duration,
+    },
+    /// See [`Shutdown::stop`].
+    StopCommand {
+        kill_at: BootTime,
+    },
+    /// Start the stop command, and report its end with [`Tenure::on_stop_ended`].
+    RunStop,
+    /// Kill it, and report that as a failure.
+    KillStop,
+    RemoveAddresses(TenureOutcome),
+    /// Begin the release.
+    Release {
+        within: Duration,
+    },
+    /// End the renewals. A lock that was not released expires.
+    Finish(TenureOutcome),
+}
+
+/// How the tenure has ended, as far as that is known.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TenureOutcome {
+    pub end: TenureEnd,
+    pub hindrance: Option<Hindrance>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum TenureStage {
+    Granted,
+    Adding,
+    Serving,
+    Stopping(TenureEnd),
+    Removing { outcome: TenureOutcome, since: BootTime },
+    Releasing { end: TenureEnd, since: BootTime, within: Duration },
+}
+
+/// See the module documentation.
+#[derive(Debug)]
+pub struct Tenure {
+    options: TenureOptions,
+    stage: TenureStage,
+    stop_schedule: StopSchedule,
+    read_line_at: BootTime,
+    is_claimed: bool,
+}
+
+impl Tenure {
+    #[must_use]
+    pub fn new(options: TenureOptions) -> Tenure {
+        Tenure {
+            options,
+            stage: TenureStage::Granted,
+            stop_schedule: StopSchedule::new(options.ttl),
+            read_line_at: if options.may_yield { BootTime::default() } else { BootTime::NEVER },
+            is_claimed: false,
+        }
+    }
+
+    /// How the command must be supervised. With a stop command, no process outlives it.
+    #[must_use]
+    pub fn new_shutdown(&self, grace: Option<Duration>) -> Shutdown {
+        let mut shutdown = Shutdown::new(grace);
+        shutdown.may_detach = !self.options.has_stop_command;
+        shutdown
+    }
+
+    pub fn on_line_read(&mut self, now: BootTime, has_claim: bool) {
+        self.read_line_at = now + CLAIM_LOOK_INTERVAL;
+        self.is_claimed = has_claim;
+    }
+
+    pub fn on_stop_ended(&mut self, now: BootTime, has_succeeded: bool) {
+        self.stop_schedule.on_end(now, has_succeeded);
+    }
+
+    pub fn next_step(&mut self, now: BootTime, facts: &TenureFacts) -> TenureStep {
+        match self.stage.clone() {
+            TenureStage::Granted | TenureStage::Adding | TenureStage::Serving => {
+                match self.find_end(now, facts) {
+                    Some(end) => self.stop(now, facts, end),
+                    None => self.serve(now, facts),
+                }
+            }
+            TenureStage::Stopping(end) => self.stop(now, facts, end),
+            TenureStage::Removing { outcome, since } => self.await_removal(now, facts, outcome, since),
+            TenureStage::Releasing { end, since, within } => await_release(now, facts, end, since, within),
+        }
+    }
+
+    /// Why the lock must be given up now.
+    #[must_use]
+    pub fn find_end(&self, now: BootTime, facts: &TenureFacts) -> Option<TenureEnd> {
+        let was_start_due = self.options.has_command && self.stage == TenureStage::Serving;
+        match facts.command {
+            None if was_start_due => Some(TenureEnd::NotStarted),
+            Some(command) if command.is_over() => Some(TenureEnd::Exited),
+            None if self.options.has_command && !facts.is_safe(now) => Some(TenureEnd::NotStarted),
+            _ if !facts.is_safe(now) => Some(TenureEnd::Lost),
+            // Its check would fail, and its exit code must not be replaced.
+            Some(command) if command.is_ending() => None,
+            None if facts.has_signal => Some(TenureEnd::Signal),
+            _ if let Some(obstacle) = &facts.obstacle => Some(TenureEnd::Obstacle(obstacle.clone())),
+            _ if facts.is_sick => Some(TenureEnd::Sick),
+            _ if self.is_claimed => Some(TenureEnd::Claimed),
+            _ => None,
+        }
+    }
+
+    /// Steps 1 and 2, and the wait for an end.
+    fn serve(&mut self, now: BootTime, facts: &TenureFacts) -> TenureStep {
+        if self.read_line_at <= now {
+            return TenureStep::ReadLine;
+        }
+        if self.stage == TenureStage::Granted {
+            self.stage = TenureStage::Adding;
+            return TenureStep::AddAddresses;
+        }
+        if self.stage == TenureStage::Adding && facts.are_addresses_settled {
+            self.stage = TenureStage::Serving;
+            if self.options.has_command {
+                return TenureStep::StartCommand;
+            }
+        }
+        self.wait_beside_command(now, facts, facts.deadlines.give_up_at.min(self.read_line_at))
+    }
+
+    /// Step 3.
+    fn stop(&mut self, now: BootTime, facts: &TenureFacts, end: TenureEnd) -> TenureStep {
+        self.stage = TenureStage::Stopping(end.clone());
+        let Some(command) = facts.command else { return self.remove(now, end, None) };
+        if !facts.has_processes() {
+            return self.clean_up(now, facts, end);
+        }
+
+        if command.kill_at().is_some() {
+            self.wait_beside_command(now, facts, BootTime::NEVER)
+        } else if !facts.is_safe(now) {
+            TenureStep::StopCommand { kill_at: facts.deadlines.kill_at }
+        } else if !command.is_ending() {
+            TenureStep::TerminateCommand { default_grace: SICK_GRACE }
+        } else {
+            self.wait_beside_command(now, facts, facts.deadlines.give_up_at)
+        }
+    }
+
+    /// A command such as `docker run` may exit only after the stop command. So that runs from the first signal on.
+    fn wait_beside_command(&mut self, now: BootTime, facts: &TenureFacts, until: BootTime) -> TenureStep {
+        let was_signalled = facts.command.is_some_and(|command| command.stage() != CommandStage::Running);
+        if !self.options.has_stop_command || !was_signalled {
+            return TenureStep::Wait(until);
+        }
+        match self.next_stop_step(now, facts) {
+            StopStep::Start => TenureStep::RunStop,
+            StopStep::Kill => TenureStep::KillStop,
+            StopStep::Wait(due_at) => TenureStep::Wait(until.min(due_at)),
+            StopStep::Release | StopStep::GiveUp => TenureStep::Wait(until),
+        }
+    }
+
+    /// Step 4. No signal ends it, because the next holder would then start beside the service.
+    fn clean_up(&mut self, now: BootTime, facts: &TenureFacts, end: TenureEnd) -> TenureStep {
+        if !self.options.has_stop_command {
+            return self.remove(now, end, None);
+        }
+        match self.next_stop_step(now, facts) {
+            StopStep::Start => TenureStep::RunStop,
+            StopStep::Kill => TenureStep::KillStop,
+            StopStep::Wait(due_at) => TenureStep::Wait(due_at),
+            StopStep::Release if now < facts.deadlines.expires_at => self.remove(now, end, None),
+            StopStep::Release => self.remove(now, end, Some(Hindrance::StopTooLate)),
+            StopStep::GiveUp => self.remove(now, end, Some(Hindrance::StopFailed)),
+        }
+    }
+
+    fn next_stop_step(&mut self, now: BootTime, facts: &TenureFacts) -> StopStep {
+        self.stop_schedule.next_step(now, facts.has_processes(), facts.deadlines.expires_at)
+    }
+
+    /// Step 5.
+    fn remove(&mut self, now: BootTime, end: TenureEnd, hindrance: Option<Hindrance>) -> TenureStep {
+        let outcome = TenureOutcome { end, hindrance };
+        self.stage = TenureStage::Removing { outcome: outcome.clone(), since: now };
+        TenureStep::RemoveAddresses(outcome)
+    }
+
+    fn await_removal(
+        &mut self,
+        now: BootTime,
+        facts: &TenureFacts,
+        mut outcome: TenureOutcome,
+        since: BootTime,
+    ) -> TenureStep {
+        if !facts.are_addresses_settled {
+            // By then their lifetime is over too.
+            let until = since + self.options.ttl;
+            if now < until {
+                return TenureStep::Wait(until);
+            }
+            outcome.hindrance.get_or_insert(Hindrance::AddressesStay);
+        }
+        self.release(now, facts, outcome)
+    }
+
+    /// Step 6. Even a lost lock is released, or it would get a whole new TTL when the outage ends.
+    fn release(&mut self, now: BootTime, facts: &TenureFacts, mut outcome: TenureOutcome) -> TenureStep {
+        let was_killed = facts.command.is_some_and(|command| command.was_killed());
+        if was_killed && !self.options.has_stop_command && outcome.end != TenureEnd::Exited {
+            outcome.hindrance.get_or_insert(Hindrance::Killed);
+        }
+        if outcome.hindrance.is_some() {
+            return TenureStep::Finish(outcome);
+        }
+
+        let within = match outcome.end {
+            // A script may clean up after this process, and rely on its exit before the lock expires.
+            TenureEnd::Lost => self.options.release_timeout.unwrap_or(facts.deadlines.kill_at.since(now)),
+            TenureEnd::Exited if !facts.has_forwarded_signal => self.options.timeout,
+            _ => RELEASE_TIMEOUT,
+        };
+        if within.is_zero() && self.options.has_command {
+            return TenureStep::Finish(outcome);
+        }
+        self.stage = TenureStage::Releasing { end: outcome.end, since: now, within };
+        TenureStep::Release { within }
+    }
+}
+
+fn await_release(
+    now: BootTime,
+    facts: &TenureFacts,
+    end: TenureEnd,
+    since: BootTime,
+    within: Duration,
+) -> TenureStep {
+    let mut until = since + within;
+    if end != TenureEnd::Lost {
+        // A renewal in progress comes first. After `kill_at` the lock is about to expire anyway.
+        until = facts.deadlines.kill_at.min(since + 2 * within);
+    }
+    if facts.has_signal {
+        until = until.min(since + RELEASE_TIME_MIN);
+    }
+
+    if facts.renewer != RenewerStage::Ended && now < until {
+        return TenureStep::Wait(until);
+    }
+    TenureStep::Finish(TenureOutcome { end, hindrance: None })
+}

@@ -1,0 +1,263 @@
+//! How a command ends: SIGTERM once, a grace, and then SIGKILL. The caller sends the signals.
+//!
+//! The exit of the command is no stage, because its children can outlive it. A start script exits at once, while its
+//! program still cleans up.
+
+use std::time::Duration;
+
+use crate::client::host::BootTime;
+
+/// How long children may keep running after the command, unless they are handling a request to stop.
+pub const CHILD_GRACE: Duration = Duration::from_secs(5);
+
+/// The stage of a command with all its descendants.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CommandStage {
+    Running,
+    /// It has got SIGINT or SIGQUIT. Some programs survive those, so this may last for ever.
+    Asked {
+        at: BootTime,
+    },
+    /// Many programs skip their cleanup on a second SIGTERM, and the processes of the cleanup must get none.
+    Terminated {
+        at: BootTime,
+    },
+    Killing,
+    /// The command has exited by itself, and its children may go on.
+    Detached,
+    Gone,
+}
+
+/// Why the command's own process has exited.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ExitCause {
+    Itself,
+    /// It has died from a signal that was passed on to it.
+    ForwardedSignal,
+    Kill,
+    /// Another signal was involved, so it may have left its children unattended.
+    OtherSignal,
+}
+
+/// What is left of the command.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Remains {
+    Nothing,
+    /// One of its processes has got a signal to stop, and does not ignore it.
+    Stopping,
+    Running,
+}
+
+/// What the caller must do now.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ShutdownStep {
+    /// Send SIGTERM to all processes.
+    Terminate,
+    /// Send SIGKILL to all processes. It is repeated, because they may have forked meanwhile.
+    Kill,
+    /// Wait until this time, or until a process has exited.
+    Wait(BootTime),
+    Finish,
+}
+
+/// The children of a command that has exited.
+#[derive(Clone, Copy, Debug)]
+struct Orphans {
+    kill_at: BootTime,
+    /// The exit was requested, so `kill_at` moves while one of them is stopping.
+    may_clean_up: bool,
+}
+
+/// See the module documentation.
+#[derive(Clone, Copy, Debug)]
+pub struct Shutdown {
+    stage: CommandStage,
+    /// The time from SIGTERM until SIGKILL, if it is limited.
+    grace: Option<Duration>,
+    /// Whether children may outlive a command that exits by itself.
+    pub may_detach: bool,
+    must_terminate: bool,
+    /// See [`Shutdown::stop`].
+    kill_at: Option<BootTime>,
+    orphans: Option<Orphans>,
+    was_asked: bool,
+    was_killed: bool,
+}
+
+impl Shutdown {
+    #[must_use]
+    pub fn new(grace: Option<Duration>) -> Shutdown {
+        Shutdown {
+            stage: CommandStage::Running,
+            grace,
+            may_detach: true,
+            must_terminate: false,
+            kill_at: None,
+            orphans: None,
+            was_asked: false,
+            was_killed: false,
+        }
+    }
+
+    /// SIGINT, SIGQUIT or SIGTERM was passed on to the command.
+    pub fn on_asked(&mut self, now: BootTime, is_sigterm: bool) {
+        if self.was_asked
+            && let Some(orphans) = &mut self.orphans
+        {
+            // The user does not want to wait any longer.
+            orphans.may_clean_up = false;
+            self.must_terminate = true;
+        }
+        self.was_asked = true;
+        if self.lacks_sigterm() {
+            self.stage = if is_sigterm {
+                CommandStage::Terminated { at: now }
+            } else {
+                CommandStage::Asked { at: now }
+            };
+        }
+    }
+
+    pub fn on_exit(&mut self, now: BootTime, cause: ExitCause) {
+        let was_requested =
+            self.stage != CommandStage::Running || self.must_terminate || cause == ExitCause::ForwardedSignal;
+        self.orphans = Some(Orphans { kill_at: now + self.child_grace(), may_clean_up: was_requested });
+        if cause == ExitCause::Kill {
+            self.was_killed = true;
+        }
+        if cause == ExitCause::Itself && !was_requested && self.may_detach {
+            self.stage = CommandStage::Detached;
+        }
+    }
+
+    /// Makes SIGTERM due, unless the processes have it already.
+    pub fn terminate(&mut self, default_grace: Option<Duration>) {
+        self.must_terminate = true;
+        self.grace = self.grace.or(default_grace);
+        if self.stage == CommandStage::Detached {
+            self.stage = CommandStage::Running;
+        }
+    }
+
+    /// Like [`Shutdown::terminate`], with SIGKILL at `kill_at`. The earliest time wins.
+    pub fn stop(&mut self, kill_at: BootTime) {
+        self.terminate(None);
+        self.kill_at = Some(kill_at.min(self.kill_at.unwrap_or(BootTime::NEVER)));
+    }
+
+    pub fn next_step(&mut self, now: BootTime, remains: Remains) -> ShutdownStep {
+        if self.is_over() {
+            return ShutdownStep::Finish;
+        }
+        if remains == Remains::Nothing {
+            self.stage = CommandStage::Gone;
+            return ShutdownStep::Finish;
+        }
+
+        let has_idle_orphans = self.has_exited() && remains == Remains::Running;
+        if (self.must_terminate || has_idle_orphans) && self.lacks_sigterm() {
+            self.stage = CommandStage::Terminated { at: now };
+            return ShutdownStep::Terminate;
+        }
+        if self.awaits_cleanup() && remains == Remains::Stopping {
+            self.orphans = Some(Orphans { kill_at: now + self.child_grace(), may_clean_up: true });
+        }
+
+        let due_at = self.kill_due_at();
+        if now < due_at {
+            return ShutdownStep::Wait(due_at);
+        }
+        self.stage = CommandStage::Killing;
+        self.was_killed = true;
+        ShutdownStep::Kill
+    }
+
+    fn kill_due_at(&self) -> BootTime {
+        let limit = self.kill_at.or(self.orphans.map(|orphans| orphans.kill_at)).unwrap_or(BootTime::NEVER);
+        match (self.stage, self.grace) {
+            (CommandStage::Killing, _) => BootTime::default(),
+            (CommandStage::Terminated { at }, Some(grace)) => limit.min(at + grace),
+            _ => limit,
+        }
+    }
+
+    fn lacks_sigterm(&self) -> bool {
+        matches!(self.stage, CommandStage::Running | CommandStage::Asked { .. })
+    }
+
+    #[must_use]
+    pub fn stage(&self) -> CommandStage {
+        self.stage
+    }
+
+    /// Set by [`Shutdown::stop`].
+    #[must_use]
+    pub fn kill_at(&self) -> Option<BootTime> {
+        self.kill_at
+    }
+
+    /// Whether signals are passed on. After [`Shutdown::stop`] they stay pending: an outer lock that is lost in the same
+    /// outage must not cause a second SIGTERM.
+    #[must_use]
+    pub fn takes_signals(&self) -> bool {
+        self.kill_at.is_none() && self.stage != CommandStage::Killing && !self.is_over()
+    }
+
+    #[must_use]
+    pub fn child_grace(&self) -> Duration {
+        self.grace.unwrap_or(CHILD_GRACE)
+    }
+
+    /// Whether the children that are stopping get all the time that they need.
+    #[must_use]
+    pub fn awaits_cleanup(&self) -> bool {
+        self.kill_at.is_none() && self.orphans.is_some_and(|orphans| orphans.may_clean_up)
+    }
+
+    /// Whether the command's own process has exited.
+    #[must_use]
+    pub fn has_exited(&self) -> bool {
+        self.orphans.is_some()
+    }
+
+    /// Whether the command has exited, or is certain to be asked with SIGTERM.
+    #[must_use]
+    pub fn is_ending(&self) -> bool {
+        self.has_exited() || self.must_terminate || !self.lacks_sigterm()
+    }
+
+    /// Whether no process needs to be waited for.
+    #[must_use]
+    pub fn is_over(&self) -> bool {
+        matches!(self.stage, CommandStage::Detached | CommandStage::Gone)
+    }
+
+    /// Until then, the command may be about to exit, so it is neither checked nor restarted. After its grace, it has
+    /// survived SIGINT or SIGQUIT.
+    #[must_use]
+    pub fn undisturbed_until(&self, default_grace: Duration) -> BootTime {
+        match self.stage {
+            _ if self.is_ending() => BootTime::NEVER,
+            CommandStage::Asked { at } => at + self.grace.unwrap_or(default_grace),
+            _ => BootTime::default(),
+        }
+    }
+
+    /// See [`Shutdown::on_asked`].
+    #[must_use]
+    pub fn was_asked(&self) -> bool {
+        self.was_asked
+    }
+
+    /// Whether its end was demanded here, as by [`Shutdown::terminate`].
+    #[must_use]
+    pub fn was_stopped(&self) -> bool {
+        self.must_terminate
+    }
+
+    /// Whether SIGKILL has ended a process before it could clean up.
+    #[must_use]
+    pub fn was_killed(&self) -> bool {
+        self.was_killed
+    }
+}

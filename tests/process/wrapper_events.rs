@@ -1,0 +1,285 @@
+//! One table: each command that runs another one meets the same events. A rule must not hold for only some of them.
+
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::{Command, ExitStatus, Stdio};
+
+use rustix::io::ioctl_fionbio;
+use rustix::process::Signal;
+
+use crate::program::write;
+use crate::services::is_held;
+use crate::signals::send;
+use crate::wrappers::family;
+use support::caller::{Caller, Running, runs};
+use support::cluster::{Cluster, report, wait_until};
+use support::launch;
+use support::preload::build_library;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Wrapper {
+    Lock,
+    CheckedLock,
+    Hold,
+    Once,
+    Watch,
+    Edit,
+    Pull,
+    Env,
+}
+
+const WRAPPERS: [(Wrapper, &str); 8] = [
+    (Wrapper::Lock, "lock seat --ttl 10h"),
+    (
+        Wrapper::CheckedLock,
+        "lock seat --ttl 10h --grace 2s --check 'test ! -e sick' --check-interval 50ms --check-start 0s",
+    ),
+    (Wrapper::Hold, "hold seat x --ttl 10h --check 'test ! -e sick' --check-interval 50ms"),
+    (Wrapper::Once, "once seat --ttl 10h --until-success"),
+    (Wrapper::Watch, "watch app/colour"),
+    (Wrapper::Edit, "edit app/colour"),
+    (Wrapper::Pull, "pull app/ files --watch"),
+    (Wrapper::Env, "env app/ --restart --grace 2s"),
+];
+
+const SERVER: &str = "echo $$ > pid; exec sleep 600";
+/// Logs each signal, and dies only from SIGTERM.
+const SURVIVOR: &str = "for name in USR1 ALRM WINCH HUP INT QUIT; do trap \"echo $name >> log\" $name; done
+echo $$ > pid; while test -e pid; do sleep 0.05; done";
+
+/// Only the first `$STARTS` threads and processes of keva start.
+const PROCESS_LIMIT: &str = r#"
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <errno.h>
+#include <stdlib.h>
+static _Atomic int starts;
+__attribute__((constructor)) static void begin(void) {
+    starts = atoi(getenv("STARTS"));
+    unsetenv("LD_PRELOAD");
+}
+#define LIMIT(name) int name(void *a, void *b, void *c, void *d, void *e, void *f) { \
+    int (*next)(void *, void *, void *, void *, void *, void *) = dlsym(RTLD_NEXT, #name); \
+    return starts-- > 0 ? next(a, b, c, d, e, f) : EAGAIN; \
+}
+LIMIT(pthread_create)
+LIMIT(posix_spawnp)
+"#;
+
+/// One row of the table.
+struct Row {
+    wrapper: Wrapper,
+    words: &'static str,
+    caller: Caller,
+    _cluster: Cluster,
+}
+
+fn rows() -> impl Iterator<Item = Row> {
+    WRAPPERS.into_iter().map(|(wrapper, words)| Row::new(wrapper, words))
+}
+
+impl Row {
+    fn new(wrapper: Wrapper, words: &'static str) -> Row {
+        let cluster = Cluster::start(1);
+        let row = Row { wrapper, words, caller: Caller::new(&cluster, "client"), _cluster: cluster };
+        row.set_colour("red");
+        row
+    }
+
+    fn set_colour(&self, colour: &str) {
+        assert_eq!(self.caller.ask("PUT", "/v1/storage/key/app/colour", colour).0, 200);
+    }
+
+    /// Standard error goes to the file `errors`.
+    fn command(&self, launcher: &str, program: &str) -> Command {
+        let directory = &self.caller.directory;
+        write(directory.join("pid"), "");
+        write(directory.join("program"), format!("exec 2> /dev/null; echo $COLOUR >> starts; {program}"));
+        let mut command = launch::command("setsid");
+        command.args([
+            "sh",
+            "-c",
+            &format!("ulimit -c 0; exec {launcher} keva {} -- sh program", self.words),
+        ]);
+        command.env("KEVA_ENDPOINT", &self.caller.endpoints).current_dir(directory);
+        command
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(File::create(directory.join("errors")).expect("a file"));
+        command
+    }
+
+    fn start(&self, command: &mut Command) -> Running {
+        let mut running = Running(command.spawn().expect("it starts"));
+        self.wait_until("the start", || self.caller.file("pid").is_some() || !running.is_running());
+        running
+    }
+
+    fn wait_until(&self, what: &str, is_done: impl FnMut() -> bool) {
+        wait_until(&format!("{:?}: {what}", self.wrapper), is_done);
+    }
+
+    fn errors(&self) -> String {
+        format!("{:?}: {}", self.wrapper, self.caller.file("errors").unwrap_or_default())
+    }
+
+    /// No end may leave a key behind.
+    fn await_exit(&self, mut running: Running) -> ExitStatus {
+        self.wait_until("the exit", || !running.is_running());
+        assert!(!is_held(&self.caller), "{}", self.errors());
+        running.0.wait().expect("it has ended")
+    }
+
+    /// Gives the wrapper work that needs a warning, if it has any such work. Then ends it.
+    fn check_duties(&self, running: Running) {
+        let pid = self.caller.wait_file("pid");
+        match self.wrapper {
+            Wrapper::Lock => assert_eq!(self.caller.ask("DELETE", "/v1/storage/key/seat", "").0, 200),
+            Wrapper::CheckedLock => write(self.caller.directory.join("sick"), ""),
+            Wrapper::Hold => {
+                self.wait_until("the key", || is_held(&self.caller));
+                write(self.caller.directory.join("sick"), "");
+                self.wait_until("the deletion", || !is_held(&self.caller));
+            }
+            Wrapper::Env => {
+                self.set_colour("blue");
+                self.wait_until("the restart", || self.caller.wait_file("pid") != pid);
+            }
+            Wrapper::Once | Wrapper::Watch | Wrapper::Edit | Wrapper::Pull => {}
+        }
+
+        if matches!(self.wrapper, Wrapper::Lock | Wrapper::CheckedLock) {
+            assert_eq!(self.await_exit(running).code(), Some(125), "{}", self.errors());
+        } else {
+            self.check_end_by(running, Signal::TERM);
+        }
+        assert!(!runs(&pid), "{}", self.errors());
+    }
+
+    fn check_end_by(&self, running: Running, signal: Signal) {
+        running.send(signal);
+        assert_eq!(self.await_exit(running).signal(), Some(signal.as_raw()), "{}", self.errors());
+        assert!(!runs(&self.caller.wait_file("pid")), "{}", self.errors());
+    }
+}
+
+#[test]
+fn a_signal_that_stops_the_command_ends_keva() {
+    for row in rows() {
+        for signal in [Signal::TERM, Signal::INT, Signal::QUIT, Signal::HUP] {
+            row.check_end_by(row.start(&mut row.command("", SERVER)), signal);
+        }
+    }
+}
+
+#[test]
+fn any_other_signal_ends_only_the_command() {
+    for row in rows() {
+        let running = row.start(&mut row.command("", SERVER));
+        running.send(Signal::ALARM);
+        match row.wrapper {
+            Wrapper::Watch | Wrapper::Pull => {
+                row.wait_until("the warning", || row.errors().contains("(142); continuing"))
+            }
+            Wrapper::Edit => assert_eq!(row.await_exit(running).code(), Some(1), "{}", row.errors()),
+            _ => assert_eq!(row.await_exit(running).code(), Some(142), "{}", row.errors()),
+        }
+    }
+}
+
+#[test]
+fn all_duties_go_on_after_signals_that_the_command_survives() {
+    let signals = [
+        (Signal::USR1, "USR1"),
+        (Signal::ALARM, "ALRM"),
+        (Signal::WINCH, "WINCH"),
+        (Signal::HUP, "HUP"),
+        (Signal::INT, "INT"),
+        (Signal::QUIT, "QUIT"),
+    ];
+    for row in rows() {
+        let running = row.start(&mut row.command("", SURVIVOR));
+        // A suspended keva would pass nothing on.
+        running.send(Signal::TSTP);
+        let mut log = String::new();
+        for (signal, name) in signals {
+            running.send(signal);
+            log += &format!("{name}\n");
+            row.wait_until(name, || row.caller.file("log").as_ref() == Some(&log));
+        }
+        row.check_duties(running);
+    }
+}
+
+#[test]
+fn all_duties_go_on_while_the_log_is_stalled() {
+    for row in rows() {
+        let (_reader, mut log) = io::pipe().expect("a pipe");
+        ioctl_fionbio(&log, true).expect("it is open");
+        while log.write(&[b'\n'; 512]).is_ok() {}
+        ioctl_fionbio(&log, false).expect("it is open");
+        row.check_duties(row.start(row.command("", SERVER).stderr(log)));
+    }
+}
+
+#[test]
+fn at_the_limit_of_processes_the_command_runs_or_the_cause_is_named() {
+    for row in rows() {
+        let library = build_library(&row.caller.directory, PROCESS_LIMIT);
+        for starts in 0.. {
+            let launcher = format!("env LD_PRELOAD='{}' STARTS={starts}", library.display());
+            let running = row.start(&mut row.command(&launcher, SERVER));
+            if row.caller.file("pid").is_some() && row.wrapper != Wrapper::CheckedLock {
+                assert!(starts > 1, "{:?}: the limit has no effect", row.wrapper);
+                row.check_end_by(running, Signal::TERM);
+                break;
+            }
+
+            let code = row.await_exit(running).code();
+            assert!(matches!(code, Some(1 | 125 | 126)), "{code:?}, {}", row.errors());
+            assert!(row.errors().contains("Resource temporarily unavailable"), "{}", row.errors());
+            if row.errors().contains("the check cannot be started") {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+#[cfg_attr(posix_back_end, ignore = "only on Linux is keva ever process 1")]
+fn process_1_reaps_orphans_and_ends_at_a_signal() {
+    let container = "unshare --user --map-root-user --pid --fork --mount-proc --kill-child";
+    if !Command::new("sh")
+        .args(["-c", &format!("{container} true")])
+        .status()
+        .is_ok_and(|status| status.success())
+    {
+        return report("\n!!!! SKIPPED wrappers as process 1: it may not make namespaces !!!!\n");
+    }
+    // A zombie keeps its entry.
+    let program =
+        format!("orphan=$(sleep 0.05 & echo $!); while test -e /proc/$orphan; do sleep 0.01; done; {SERVER}");
+    for row in rows() {
+        let running = row.start(&mut row.command(container, &program));
+        send(&family(&running.0.id().to_string())[1], Signal::TERM);
+        assert_eq!(row.await_exit(running).code(), Some(143), "{}", row.errors());
+    }
+}
+
+/// The change arrives while the command still cleans up.
+#[test]
+fn env_does_not_restart_a_command_that_exits_on_request() {
+    let program = "trap 'echo x > asked' TERM QUIT; echo $$ > pid; until test -s asked; do sleep 0.05; done
+                   keva put app/colour $$; sleep 1; exit 7";
+    for (signal, words) in [
+        (Signal::TERM, "env app/ --restart --settle 0s --grace 0s"),
+        (Signal::QUIT, "env app/ --restart --settle 0s --grace 1h"),
+    ] {
+        let row = Row::new(Wrapper::Env, words);
+        let running = row.start(&mut row.command("", program));
+        running.send(signal);
+        assert_eq!(row.await_exit(running).code(), Some(7), "{}", row.errors());
+        assert_eq!(row.caller.wait_file("starts"), "red\n");
+    }
+}
