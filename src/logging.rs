@@ -217,9 +217,11 @@ pub fn write_warning(text: &str) {
     let _ = io::stderr().write_all(message(Level::Warn, text).as_bytes());
 }
 
-/// Like [`write_warning`], but drops the lines for which standard error has no space.
+/// Like [`write_warning`], but drops the lines for which standard error has no space. A later call counts them.
 pub(crate) fn try_write_warning(text: &str) {
-    let mut writer = LineWriter::new(standard_error());
+    static WRITER: LazyLock<Mutex<LineWriter<Box<dyn AsFd + Send>>>> =
+        LazyLock::new(|| Mutex::new(LineWriter::new(standard_error())));
+    let mut writer = WRITER.lock().unwrap_or_else(PoisonError::into_inner);
     for line in message(Level::Warn, text).split_inclusive('\n') {
         writer.put(line.as_bytes());
     }

@@ -9,6 +9,8 @@ use crate::client::host::BootTime;
 
 /// How long children may keep running after the command, unless they are handling a request to stop.
 pub const CHILD_GRACE: Duration = Duration::from_secs(5);
+/// A command that runs this long after SIGINT or SIGQUIT has survived it. It is the time that systemd gives a stop.
+pub const SURVIVAL_TIME: Duration = Duration::from_secs(90);
 
 /// The stage of a command with all its descendants.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,6 +28,14 @@ pub enum CommandStage {
     /// The command has exited by itself, and its children may go on.
     Detached,
     Gone,
+}
+
+/// A signal that asks for an exit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ExitSignal {
+    Interrupt,
+    Quit,
+    Terminate,
 }
 
 /// Why the command's own process has exited.
@@ -80,7 +90,7 @@ pub struct Shutdown {
     /// See [`Shutdown::stop`].
     kill_at: Option<BootTime>,
     orphans: Option<Orphans>,
-    was_asked: bool,
+    last_signal: Option<ExitSignal>,
     was_killed: bool,
 }
 
@@ -94,23 +104,23 @@ impl Shutdown {
             must_terminate: false,
             kill_at: None,
             orphans: None,
-            was_asked: false,
+            last_signal: None,
             was_killed: false,
         }
     }
 
-    /// SIGINT, SIGQUIT or SIGTERM was passed on to the command.
-    pub fn on_asked(&mut self, now: BootTime, is_sigterm: bool) {
-        if self.was_asked
+    /// The signal was passed on to the command.
+    pub fn on_asked(&mut self, now: BootTime, signal: ExitSignal) {
+        if self.was_asked()
             && let Some(orphans) = &mut self.orphans
         {
             // The user does not want to wait any longer.
             orphans.may_clean_up = false;
             self.must_terminate = true;
         }
-        self.was_asked = true;
+        self.last_signal = Some(signal);
         if self.lacks_sigterm() {
-            self.stage = if is_sigterm {
+            self.stage = if signal == ExitSignal::Terminate {
                 CommandStage::Terminated { at: now }
             } else {
                 CommandStage::Asked { at: now }
@@ -245,8 +255,13 @@ impl Shutdown {
 
     /// See [`Shutdown::on_asked`].
     #[must_use]
+    pub fn last_signal(&self) -> Option<ExitSignal> {
+        self.last_signal
+    }
+
+    #[must_use]
     pub fn was_asked(&self) -> bool {
-        self.was_asked
+        self.last_signal.is_some()
     }
 
     /// Whether its end was demanded here, as by [`Shutdown::terminate`].

@@ -1,6 +1,6 @@
 //! One table: each command that runs another one meets the same events. A rule must not hold for only some of them.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, ExitStatus, Stdio};
@@ -77,6 +77,14 @@ struct Row {
 
 fn rows() -> impl Iterator<Item = Row> {
     WRAPPERS.into_iter().map(|(wrapper, words)| Row::new(wrapper, words))
+}
+
+fn full_pipe() -> (io::PipeReader, io::PipeWriter) {
+    let (reader, mut writer) = io::pipe().expect("a pipe");
+    ioctl_fionbio(&writer, true).expect("it is open");
+    while writer.write(&[b'\n'; 512]).is_ok() {}
+    ioctl_fionbio(&writer, false).expect("it is open");
+    (reader, writer)
 }
 
 impl Row {
@@ -215,10 +223,7 @@ fn all_duties_go_on_after_signals_that_the_command_survives() {
 #[test]
 fn all_duties_go_on_while_the_log_is_stalled() {
     for row in rows() {
-        let (_reader, mut log) = io::pipe().expect("a pipe");
-        ioctl_fionbio(&log, true).expect("it is open");
-        while log.write(&[b'\n'; 512]).is_ok() {}
-        ioctl_fionbio(&log, false).expect("it is open");
+        let (_reader, log) = full_pipe();
         row.check_duties(row.start(row.command("", SERVER).stderr(log)));
     }
 }
@@ -267,19 +272,54 @@ fn process_1_reaps_orphans_and_ends_at_a_signal() {
     }
 }
 
-/// The change arrives while the command still cleans up.
+/// A change arrives, or fails its check, while the command still cleans up.
 #[test]
 fn env_does_not_restart_a_command_that_exits_on_request() {
-    let program = "trap 'echo x > asked' TERM QUIT; echo $$ > pid; until test -s asked; do sleep 0.05; done
-                   keva put app/colour $$; sleep 1; exit 7";
+    let program =
+        "trap 'echo x > asked' INT QUIT; echo $$ > pid; while test -e pid; do sleep 0.05; done; exit 7";
     for (signal, words) in [
-        (Signal::TERM, "env app/ --restart --settle 0s --grace 0s"),
-        (Signal::QUIT, "env app/ --restart --settle 0s --grace 1h"),
+        (Signal::INT, "env app/ --restart --grace 0s"),
+        (Signal::QUIT, "env app/ --restart --grace 1h"),
+        (
+            Signal::INT,
+            "env app/ --restart --grace 0s --check 'test ! -e asked' --check-start 1ms --check-for 1h",
+        ),
     ] {
         let row = Row::new(Wrapper::Env, words);
         let running = row.start(&mut row.command("", program));
         running.send(signal);
+        row.caller.wait_file("asked");
+        row.set_colour("blue");
+        row.wait_until("the notice", || row.errors().contains("its restart waits"));
+
+        fs::remove_file(row.caller.directory.join("pid")).expect("it exists");
         assert_eq!(row.await_exit(running).code(), Some(7), "{}", row.errors());
         assert_eq!(row.caller.wait_file("starts"), "red\n");
     }
+}
+
+#[test]
+fn pull_goes_back_while_the_log_is_stalled() {
+    let row = Row::new(
+        Wrapper::Pull,
+        "pull app/ files --watch --validate 'cat files/colour > seen; echo >> seen; grep red seen'",
+    );
+    let (_reader, log) = full_pipe();
+    let _running = row.start(row.command("", "echo $$ > pid").stderr(log));
+    row.set_colour("blue");
+    row.wait_until("the validation", || row.caller.wait_file("seen") == "blue\n");
+    row.wait_until("the old file", || {
+        fs::read(row.caller.directory.join("files/colour")).is_ok_and(|text| text == b"red")
+    });
+}
+
+#[test]
+#[cfg_attr(posix_back_end, ignore = "only on Linux does keva adopt orphans")]
+fn an_orphan_is_reaped_between_two_commands() {
+    let row = Row::new(Wrapper::Watch, "watch app/colour");
+    let _running = row.start(&mut row.command("", "sleep 600 & echo $! > pid; false"));
+    row.wait_until("the end of the command", || row.errors().contains("continuing"));
+    let orphan = row.caller.wait_file("pid");
+    send(&orphan, Signal::KILL);
+    row.wait_until("the end of the zombie", || fs::metadata(format!("/proc/{}", orphan.trim())).is_err());
 }

@@ -284,10 +284,7 @@ impl<'a, T: Target> Delivery<'a, T> {
             if is_done(activity) || deadline.has_passed() {
                 return Ok(());
             }
-            // The step may have waited, and so have used up the wake-up for an objection.
-            if supervisor.objection().is_none() {
-                self.target.wait(activity.due_at.min(deadline));
-            }
+            self.target.wait(activity.due_at.min(deadline));
         }
     }
 

@@ -1,7 +1,7 @@
 //! Puts the end of a tenure into words, and into the result of `keva lock`.
 
 use crate::cli::failure::Failure;
-use crate::cli::lock::renewer::{OVERWRITTEN, Renewer};
+use crate::cli::lock::renewer::OVERWRITTEN;
 use crate::cli::process::exit::Exit;
 use crate::cli::process::job::Job;
 use crate::cli::terminal::output::{is_attended, warn};
@@ -11,19 +11,20 @@ use crate::os::processes::FINDS_DAEMONS;
 /// What is known after the last step.
 pub(super) struct Ending<'a> {
     pub(super) name: &'a str,
+    pub(super) key: String,
     pub(super) outcome: TenureOutcome,
     pub(super) obstacle: Option<Obstacle>,
     pub(super) cause_of_loss: String,
-    /// See [`Renewer::was_held`].
+    /// Whether the release has found the key. `None` if no node has replied.
     pub(super) was_held: Option<bool>,
     pub(super) job: Job<'a>,
     pub(super) start_failure: Option<Failure>,
 }
 
 /// A host without a command goes on, so it says why before its addresses go.
-pub(super) fn announce_end(name: &str, end: &TenureEnd, renewer: &Renewer) {
+pub(super) fn announce_end(name: &str, end: &TenureEnd, cause_of_loss: &str) {
     if *end == TenureEnd::Lost {
-        warn(&format!("lost the lock \"{name}\": {}", renewer.cause_of_loss()));
+        warn(&format!("lost the lock \"{name}\": {cause_of_loss}"));
     } else {
         warn(&format!("giving up the lock \"{name}\": {}", describe(end)));
     }
@@ -69,7 +70,8 @@ impl Ending<'_> {
         }
         if self.was_held == Some(false) {
             return Err(Failure::failed(format!(
-                "lost the lock \"{name}\" while the command ran: {OVERWRITTEN}"
+                "lost the lock \"{}\" while the command ran: {OVERWRITTEN}",
+                self.key
             )));
         }
         if self.outcome.end != TenureEnd::Exited {
@@ -107,7 +109,7 @@ impl Ending<'_> {
                 )))
             }
             None if self.was_held.is_none() && self.outcome.end != TenureEnd::Lost => {
-                warn(&format!("cannot release the lock \"{}\"; it will expire", self.name));
+                warn(&format!("cannot release the lock \"{}\"; it will expire", self.key));
                 Ok(())
             }
             None | Some(Hindrance::Killed) => Ok(()),

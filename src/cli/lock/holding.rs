@@ -20,10 +20,7 @@ use crate::client::Client;
 use crate::client::lock::{
     LockKey, Preference, Tenure, TenureFacts, TenureOptions, TenureOutcome, TenureStep,
 };
-use crate::client::shutdown::Shutdown;
-
-/// Without `--grace`, checks pause this long after SIGINT or SIGQUIT. It is the time that systemd gives a stop.
-const CHECK_PAUSE: Duration = Duration::from_secs(90);
+use crate::client::shutdown::{SURVIVAL_TIME, Shutdown};
 
 /// What runs under the lock.
 #[derive(Default)]
@@ -46,6 +43,8 @@ pub(super) struct Duties<'a> {
 pub(super) struct Holding<'a> {
     /// As the user has written it.
     name: &'a str,
+    /// With slots, it is below that name.
+    key: String,
     ttl: Duration,
     has_slots: bool,
     environment: [(&'static str, String); 3],
@@ -57,6 +56,8 @@ pub(super) struct Holding<'a> {
     job: Job<'a>,
     signals: &'a Signals,
     start_failure: Option<Failure>,
+    /// As it was known before the release.
+    cause_of_loss: String,
 }
 
 impl<'a> Holding<'a> {
@@ -80,6 +81,7 @@ impl<'a> Holding<'a> {
         };
         Holding {
             name,
+            key: lock.key.clone(),
             ttl: lock.ttl,
             has_slots: lock.slots.is_some(),
             environment: [
@@ -94,6 +96,7 @@ impl<'a> Holding<'a> {
             job: Job::new(signals),
             signals,
             start_failure: None,
+            cause_of_loss: String::new(),
         }
     }
 
@@ -107,7 +110,7 @@ impl<'a> Holding<'a> {
 
             let facts = self.facts();
             match self.tenure.next_step(BootTime::now(), &facts) {
-                TenureStep::ReadLine => self.read_line(&mut line_reader),
+                TenureStep::LookForClaim => self.look_for_claim(&mut line_reader),
                 TenureStep::AddAddresses => self.add_addresses(),
                 TenureStep::StartCommand => self.start_failure = self.start_command().err(),
                 TenureStep::Wait(until) => self.wait(until, &facts),
@@ -137,14 +140,14 @@ impl<'a> Holding<'a> {
         }
     }
 
-    fn read_line(&mut self, client: &mut Client) {
+    fn look_for_claim(&mut self, client: &mut Client) {
         let preference = self.duties.preference.expect("only a host with a preference may yield");
         let must_leave = || self.tenure.find_end(BootTime::now(), &self.facts()).is_some();
         let result =
             preference.must_yield(&mut client.call().within(self.ttl / 2).unless(&must_leave), self.name);
 
         // Without an answer, it is better to serve than to yield.
-        self.tenure.on_line_read(BootTime::now(), result == Ok(true));
+        self.tenure.on_claim_lookup(BootTime::now(), result == Ok(true));
     }
 
     fn add_addresses(&self) {
@@ -181,7 +184,7 @@ impl<'a> Holding<'a> {
         self.job.wait_before(until, facts.deadlines.give_up_at);
         let Some(command) = self.job.shutdown() else { return };
         if let Some(check) = &mut self.duties.check {
-            if command.undisturbed_until(CHECK_PAUSE).has_passed() {
+            if command.undisturbed_until(SURVIVAL_TIME).has_passed() {
                 check.advance()
             } else {
                 check.postpone()
@@ -210,8 +213,9 @@ impl<'a> Holding<'a> {
     }
 
     fn remove_addresses(&mut self, outcome: &TenureOutcome) {
+        self.cause_of_loss = self.renewer.cause_of_loss();
         if self.duties.command.is_empty() {
-            announce_end(self.name, &outcome.end, &self.renewer);
+            announce_end(self.name, &outcome.end, &self.cause_of_loss);
         }
         if let (Some(stop_command), Some(command)) = (self.duties.stop_command.take(), self.job.shutdown())
             && outcome.hindrance.is_none()
@@ -226,9 +230,10 @@ impl<'a> Holding<'a> {
     fn finish(self, outcome: TenureOutcome, facts: TenureFacts) -> Ending<'a> {
         Ending {
             name: self.name,
+            key: self.key,
             outcome,
             obstacle: facts.obstacle,
-            cause_of_loss: self.renewer.cause_of_loss(),
+            cause_of_loss: self.cause_of_loss,
             was_held: self.renewer.was_held(),
             job: self.job,
             start_failure: self.start_failure,

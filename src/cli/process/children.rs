@@ -1,4 +1,4 @@
-//! The table of all child processes. Only this file starts and reaps them.
+//! The table of all child processes. Only this file starts and reaps them, apart from the `ps` and the shell of `os/posix`.
 //!
 //! The thread that reaps a child files its status, and the owner of the [`Child`] looks there. Usually the signal
 //! thread reaps, so that process 1 leaves no zombies. During a [`Supervision`] only the main thread does: it sends

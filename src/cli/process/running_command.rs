@@ -20,7 +20,7 @@ use crate::cli::process::effects::HAS_STARTED_COMMAND;
 use crate::cli::process::exit::{Exit, ending_signal};
 use crate::cli::process::forwarding::{Forwarded, signal_unlisted_group};
 use crate::cli::process::guard::{FOLLOW_INTERVAL, Guard, unmark};
-use crate::cli::process::signals::{EXIT_SIGNALS, KEYBOARD_SIGNALS, STOP_SIGNALS, Signals};
+use crate::cli::process::signals::{KEYBOARD_SIGNALS, STOP_SIGNALS, Signals, as_exit_signal};
 use crate::cli::process::start::start_failure;
 use crate::cli::process::tree::{find_unlisted_child, has_children, own_descendants};
 use crate::cli::process::witness::{Reach, SENDER_DELAY, Witnesses};
@@ -57,7 +57,7 @@ pub(super) struct RunningCommand {
     terminal: Option<File>,
     /// The last of the [`STOP_SIGNALS`].
     stop_signal: Option<Signal>,
-    /// The result of the last of the [`EXIT_SIGNALS`].
+    /// The result of the last signal that has asked for an exit.
     forwarded: Forwarded,
     /// When the user is told of a child that is slow to stop.
     notice_at: BootTime,
@@ -316,9 +316,9 @@ impl RunningCommand {
         let likely_reach = if is_typed { Reach::Job } else { Reach::ThisProcess };
         let reach = self.witnesses.take_reach(signal).unwrap_or(likely_reach);
         let forwarded = self.signal_tree(signal, reach);
-        if EXIT_SIGNALS.contains(&signal) {
+        if let Some(signal) = as_exit_signal(signal) {
             self.forwarded = forwarded;
-            self.shutdown.on_asked(BootTime::now(), signal == Signal::TERM);
+            self.shutdown.on_asked(BootTime::now(), signal);
         }
     }
 

@@ -20,14 +20,13 @@ use crate::cli::process::children::reap_unless_supervised;
 use crate::cli::process::waker::Waker;
 use crate::cli::process::worker::start_thread;
 use crate::cli::terminal::output::NonBlockingWarnings;
+use crate::client::shutdown::ExitSignal;
 use crate::logging::write_final_message;
 use crate::os::signals::{FAULTS, catch_if_sent, real_time_signals, take_sent_fault};
 use crate::util::signals::{ENDING, IgnoredSignals, signal_of};
 
 /// The signals that ask a process to stop.
 pub(super) const STOP_SIGNALS: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT];
-/// The same without SIGHUP, which many services take as a request to reload.
-pub(crate) const EXIT_SIGNALS: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::QUIT];
 /// The signals of `Ctrl-C` and `Ctrl-\`.
 pub(super) const KEYBOARD_SIGNALS: [Signal; 2] = [Signal::INT, Signal::QUIT];
 /// Signals that end a process by default. They usually report a defect, but any process can send them.
@@ -263,6 +262,16 @@ impl SignalState {
             let _ = fs::remove_file(temp);
         }
         end_by(signal)
+    }
+}
+
+/// SIGHUP is none, because many services take it as a request to reload.
+pub(crate) fn as_exit_signal(signal: Signal) -> Option<ExitSignal> {
+    match signal {
+        Signal::INT => Some(ExitSignal::Interrupt),
+        Signal::QUIT => Some(ExitSignal::Quit),
+        Signal::TERM => Some(ExitSignal::Terminate),
+        _ => None,
     }
 }
 

@@ -1,19 +1,22 @@
-//! The time from the grant of a lock to its release. However it ends, the order is the same:
+//! The time from the grant of a lock to its release. The steps are always the same:
 //!
 //! | step | why it comes here |
 //! |---|---|
 //! | 1. the addresses are added | the command may bind to them |
 //! | 2. the command starts, if the lock is still safe | a grant can arrive late |
 //! | 3. all its processes exit: SIGTERM, then SIGKILL | each of them could start the service again |
-//! | 4. the stop command succeeds | a daemon may run the service, where no signal reaches it |
+//! | 4. a run of the stop command succeeds that has begun after step 3 | a daemon may run the service, where no signal reaches it |
 //! | 5. the addresses are removed | until now, the service needed them for its last replies |
 //! | 6. the lock is released | the next holder starts at once |
 //!
-//! The lock is renewed up to the last step. If a step fails, the lock is not released: see [`Hindrance`]. Steps
-//! that the user has not asked for are empty, so a floating address is a tenure without a command.
+//! Steps that the user has not asked for are empty, so a floating address is a tenure without a command. Without a
+//! stop command, a command that exits by itself may leave children, such as the daemon that it was meant to start.
 //!
-//! The lock can be lost at any step. The order stays, but the processes are killed by `kill_at`. The addresses then
-//! do not wait for their step: they go at `kill_at`, or as soon as the key is known to be gone.
+//! The lock is renewed up to the last step. If one of the steps 3 to 5 fails, it expires instead: see [`Hindrance`].
+//!
+//! A lock can be lost at any step, and then time counts for more than order. Step 3 ends by `kill_at`, shortly before
+//! the lock can expire. The addresses do not wait for step 5: their thread (`cli/lock/address/keeper.rs`) removes them
+//! at `kill_at`, or as soon as the key is known to be gone.
 //!
 //! This file only decides. `cli/lock/holding.rs` executes the steps, and so does the simulator. The details of steps 3
 //! to 5 are in `client/shutdown.rs`, `stop.rs` and `addresses.rs`.
@@ -107,15 +110,16 @@ pub enum Hindrance {
     /// The stop command has succeeded only after the lock could expire.
     StopTooLate,
     AddressesStay,
-    /// The command had to be killed, and nothing has cleaned up. Its service manager gets the time for that.
+    /// The command had to give way and was killed, and nothing has cleaned up. Its service manager gets the time for
+    /// that. A kill after the user's own signal does not count: `--grace` is then meant to limit the move.
     Killed,
 }
 
 /// What the caller must do now. It then asks again with new facts, except after `Finish`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum TenureStep {
-    /// Look for a claim, and call [`Tenure::on_line_read`]. Give up once [`Tenure::find_end`] finds an end.
-    ReadLine,
+    /// Look for a claim, and call [`Tenure::on_claim_lookup`]. Give up once [`Tenure::find_end`] finds an end.
+    LookForClaim,
     AddAddresses,
     StartCommand,
     /// Wait until this time, or until a fact has changed.
@@ -164,7 +168,7 @@ pub struct Tenure {
     options: TenureOptions,
     stage: TenureStage,
     stop_schedule: StopSchedule,
-    read_line_at: BootTime,
+    look_at: BootTime,
     is_claimed: bool,
 }
 
@@ -175,7 +179,7 @@ impl Tenure {
             options,
             stage: TenureStage::Granted,
             stop_schedule: StopSchedule::new(options.ttl),
-            read_line_at: if options.may_yield { BootTime::default() } else { BootTime::NEVER },
+            look_at: if options.may_yield { BootTime::default() } else { BootTime::NEVER },
             is_claimed: false,
         }
     }
@@ -188,8 +192,8 @@ impl Tenure {
         shutdown
     }
 
-    pub fn on_line_read(&mut self, now: BootTime, has_claim: bool) {
-        self.read_line_at = now + CLAIM_LOOK_INTERVAL;
+    pub fn on_claim_lookup(&mut self, now: BootTime, has_claim: bool) {
+        self.look_at = now + CLAIM_LOOK_INTERVAL;
         self.is_claimed = has_claim;
     }
 
@@ -232,8 +236,8 @@ impl Tenure {
 
     /// Steps 1 and 2, and the wait for an end.
     fn serve(&mut self, now: BootTime, facts: &TenureFacts) -> TenureStep {
-        if self.read_line_at <= now {
-            return TenureStep::ReadLine;
+        if self.look_at <= now {
+            return TenureStep::LookForClaim;
         }
         if self.stage == TenureStage::Granted {
             self.stage = TenureStage::Adding;
@@ -245,7 +249,7 @@ impl Tenure {
                 return TenureStep::StartCommand;
             }
         }
-        self.wait_beside_command(now, facts, facts.deadlines.give_up_at.min(self.read_line_at))
+        self.wait_beside_command(now, facts, facts.deadlines.give_up_at.min(self.look_at))
     }
 
     /// Step 3.
@@ -341,6 +345,7 @@ impl Tenure {
             TenureEnd::Exited if !facts.has_forwarded_signal => self.options.timeout,
             _ => RELEASE_TIMEOUT,
         };
+        // This process would exit before the request is sent. One without a command goes on.
         if within.is_zero() && self.options.has_command {
             return TenureStep::Finish(outcome);
         }

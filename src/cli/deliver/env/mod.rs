@@ -42,8 +42,8 @@ key cannot become a variable.
 
 With --restart, keva keeps running, and passes signals on. After a change it stops the command with its child \
 processes, and starts it again. If the new keys are not valid, or the cluster is down, the command keeps \
-running. When the command exits by itself, keva exits too. After SIGINT or SIGQUIT, changes wait for --grace: \
-if the command still runs then, it has survived the signal.
+running. When the command exits by itself, keva exits too. If it survives SIGQUIT, restarts resume after \
+--grace; after SIGINT, they wait for at least 90 seconds.
 
 With --stale and --cache, the command starts even during an outage, with the newest values that keva finds. A \
 refused token is no outage.

@@ -14,11 +14,11 @@ use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::job::Job;
 use crate::cli::process::running_command::Protection;
-use crate::cli::process::signals::{EXIT_SIGNALS, Signals, end_by};
+use crate::cli::process::signals::{Signals, as_exit_signal, end_by};
 use crate::cli::terminal::output::{is_attended, warn};
 use crate::client::lock::is_holder_name;
 use crate::client::rollout::Fault;
-use crate::client::shutdown::Shutdown;
+use crate::client::shutdown::{ExitSignal, SURVIVAL_TIME, Shutdown};
 use crate::client::watch::KeySet;
 
 /// What the user has asked for.
@@ -93,21 +93,19 @@ impl<'a> Program<'a> {
     }
 
     /// Stops the command for a restart. Also stops what a command that has exited has left.
-    fn stop(&mut self) -> Result<(), Setback> {
-        self.await_requested_exit()?;
+    fn stop(&mut self) {
         if self.running.take().is_none() {
-            return Ok(());
+            return;
         }
         self.job.stop(BootTime::now() + self.options.grace);
         self.job.finish();
 
         // Other signals were meant for the old command.
         while let Some(signal) = self.signals.take() {
-            if EXIT_SIGNALS.contains(&signal) {
+            if as_exit_signal(signal).is_some() {
                 end_by(signal);
             }
         }
-        Ok(())
     }
 
     /// Fails when the command has exited.
@@ -118,7 +116,7 @@ impl<'a> Program<'a> {
         }
 
         self.job.wait(BootTime::now());
-        self.await_requested_exit()?;
+        self.finish_if_asked()?;
         let Some(exit) = self.job.exit() else { return Ok(()) };
         if self.is_on_trial() && self.wanted == self.running {
             let reason = format!("the command {}; see its output in the log of its host", exit.describe());
@@ -127,21 +125,35 @@ impl<'a> Program<'a> {
         Err(self.finish())
     }
 
-    /// A command that exits on request must not start again. Succeeds once it has survived the signal.
-    fn await_requested_exit(&mut self) -> Result<(), Setback> {
-        while let Some(command) = self.job.shutdown()
-            && command.was_asked()
-        {
-            if command.is_ending() {
-                return Err(self.finish());
-            }
-            let until = command.undisturbed_until(self.options.grace);
-            if until.has_passed() {
-                break;
-            }
-            self.job.wait(until);
+    /// A command that exits on request must not start again.
+    fn finish_if_asked(&mut self) -> Result<(), Setback> {
+        if self.job.shutdown().is_some_and(|command| command.was_asked() && command.is_ending()) {
+            return Err(self.finish());
         }
         Ok(())
+    }
+
+    /// Each restart begins with this, because the command may be about to exit on request.
+    fn await_survival(&mut self) -> Result<(), Setback> {
+        self.finish_if_asked()?;
+        if !self.survives_at().has_passed() {
+            warn("the command was asked to stop, so its restart waits");
+        }
+        while !self.survives_at().has_passed() {
+            self.job.wait(self.survives_at());
+            self.finish_if_asked()?;
+        }
+        Ok(())
+    }
+
+    fn survives_at(&self) -> BootTime {
+        let Some(command) = self.job.shutdown() else { return BootTime::default() };
+        match command.last_signal() {
+            None => BootTime::default(),
+            // Java only prints its threads.
+            Some(ExitSignal::Quit) => command.undisturbed_until(self.options.grace),
+            Some(_) => command.undisturbed_until(self.options.grace.max(SURVIVAL_TIME)),
+        }
     }
 
     /// The end of the command is that of this process.
@@ -222,7 +234,8 @@ impl Target for Program<'_> {
     fn go_back(&mut self) -> Result<bool, Setback> {
         let was_activated = self.is_on_trial();
         if was_activated {
-            self.stop()?;
+            self.await_survival()?;
+            self.stop();
         }
         if self.placed.take().is_some() && self.kept.is_none() {
             let reason = "there are no earlier values to go back to; correct the keys, or the commands of \
@@ -247,8 +260,9 @@ impl Target for Program<'_> {
         let wanted = self.wanted.clone().expect("no command runs before the first activation");
         match self.running.clone() {
             Some(old) => {
+                self.await_survival()?;
                 self.announce_restart(&old, &wanted);
-                self.stop()?;
+                self.stop();
             }
             None => self.start(wanted)?,
         }

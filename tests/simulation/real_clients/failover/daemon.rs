@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use fastrand::Rng;
 use keva::client::lock::Deadlines;
-use keva::client::shutdown::{ExitCause, Remains};
+use keva::client::shutdown::{ExitCause, ExitSignal, Remains};
 
 use super::Scenario;
 use crate::marks::Mark;
@@ -138,14 +138,16 @@ impl Daemon {
         self.command.was_killed
     }
 
-    /// Returns whether the signal is SIGTERM. The command survives any other.
-    pub(super) fn forward_signal(&mut self, now: u64) -> bool {
+    /// The command survives any signal but SIGTERM.
+    pub(super) fn forward_signal(&mut self, now: u64) -> ExitSignal {
         self.command.was_asked = true;
-        let is_sigterm = self.rng.u32(..3) > 0;
-        if is_sigterm && self.command.terminated_at.is_none() {
+        if self.rng.u32(..3) == 0 {
+            return ExitSignal::Quit;
+        }
+        if self.command.terminated_at.is_none() {
             self.terminate_command(now);
         }
-        is_sigterm
+        ExitSignal::Terminate
     }
 
     pub(super) fn terminate_command(&mut self, now: u64) {

@@ -17,7 +17,7 @@ use crate::real_clients::report::KeyClaim;
 /// What needs the network, and is therefore left to the thread of the process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Errand {
-    ReadLine,
+    LookForClaim,
     Release { within: Duration },
 }
 
@@ -78,8 +78,8 @@ impl Holding {
             let facts = self.facts(host, keeper, is_sick);
             match self.tenure.next_step(now, &facts) {
                 TenureStep::Wait(until) => return processes_due_at.min(micros(until.0)),
-                TenureStep::ReadLine => {
-                    self.errand = Some(Errand::ReadLine);
+                TenureStep::LookForClaim => {
+                    self.errand = Some(Errand::LookForClaim);
                     return micros(self.deadlines.give_up_at.0);
                 }
                 TenureStep::AddAddresses => self.wants_addresses = true,

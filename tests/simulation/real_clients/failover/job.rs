@@ -147,14 +147,14 @@ impl LockProcess<'_> {
             let due_at = self.host.advance_background();
             match self.with_holding(|holding| holding.errand) {
                 Some(Errand::Release { within }) => return Some(within),
-                Some(Errand::ReadLine) => self.read_line(),
+                Some(Errand::LookForClaim) => self.look_for_claim(),
                 None if until <= self.host.true_time() => return None,
                 None => self.host.pause_until(until.min(due_at)),
             }
         }
     }
 
-    fn read_line(&mut self) {
+    fn look_for_claim(&mut self) {
         let preference = self.preference.as_ref().expect("only a host with a preference may yield");
         self.host.report(Report::Failover(FailoverReport::ReadsLine));
         let mut call = self.line_reader.call().within(CLAIM_LOOK_TIMEOUT);
@@ -165,8 +165,8 @@ impl LockProcess<'_> {
 
         let now = self.host.now();
         self.with_holding(|holding| {
-            holding.tenure.on_line_read(now, must_yield);
-            holding.errand.take_if(|errand| *errand == Errand::ReadLine);
+            holding.tenure.on_claim_lookup(now, must_yield);
+            holding.errand.take_if(|errand| *errand == Errand::LookForClaim);
         });
     }
 
