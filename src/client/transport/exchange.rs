@@ -1,13 +1,13 @@
 //! The retry loop: the attempts of one request, until a reply is final or the time is up.
 
-use std::io::{self, ErrorKind};
+use std::io;
 use std::time::Duration;
 
 use crate::client::call::Call;
 use crate::client::error::Error;
 use crate::client::host::BootTime;
 use crate::client::observer::WaitObserver;
-use crate::client::transport::attempt::{Attempt, AttemptError, Wakeups};
+use crate::client::transport::attempt::{Attempt, AttemptError, NodePosition, Wakeups};
 use crate::client::transport::channel::Channel;
 use crate::client::transport::connection::Connection;
 use crate::client::transport::open_attempt::OpenAttempt;
@@ -18,8 +18,6 @@ use crate::client::transport::watchdog::Watchdog;
 
 /// Pause between two rounds over all nodes, and after a broken stream.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
-/// Replaces [`PAUSE`] while all nodes refuse the token, and the client waits for a new access file.
-const TOKEN_PAUSE: Duration = Duration::from_millis(500);
 
 /// One request while its attempts go on.
 pub(super) struct Exchange<'a> {
@@ -31,19 +29,19 @@ pub(super) struct Exchange<'a> {
     /// The latest attempt while it is open. Its end makes the next one due.
     pub(super) latest: Option<Attempt>,
     /// The attempt that is connecting. No other one begins meanwhile.
-    connecting: Option<(Attempt, Channel)>,
+    pub(super) connecting: Option<(Attempt, Channel)>,
     /// Of that attempt, or else of the latest one.
     pub(super) watchdog: Option<Watchdog>,
     /// When the next attempt begins.
-    next_at: BootTime,
+    pub(super) next_at: BootTime,
     /// The first attempt has begun. It does so even if the timeout is zero.
     has_begun: bool,
     /// The next attempt goes to the next node, not to the current one.
-    moves_on: bool,
+    pub(super) moves_on: bool,
     /// Since when the nodes refuse a token that has worked before.
-    token_refused_at: Option<BootTime>,
+    pub(super) token_refused_at: Option<BootTime>,
     /// A connection has failed for another reason than a key that is not pinned.
-    has_missed_node: bool,
+    pub(super) has_missed_node: bool,
 }
 
 impl Exchange<'_> {
@@ -201,36 +199,60 @@ impl Call<'_> {
     /// Ends an attempt, or begins one that is due. It does not wait for a reply.
     pub(super) fn step(&mut self, exchange: &mut Exchange<'_>, is_stream: bool) -> ExchangeState {
         let next_at = self.next_attempt_at(exchange);
-        if next_at.is_none() && exchange.open.is_empty() && exchange.connecting.is_none() {
+        let is_connecting = exchange.connecting.is_some();
+        if next_at.is_none() && !exchange.has_open() && !is_connecting {
             return ExchangeState::Ended;
         }
 
         if let Some((ended, result)) = self.take_ended(exchange, is_stream) {
-            let is_taken_over = result.as_ref().is_ok_and(Reply::is_taken_over);
-            if let Some(reply) = self.end_attempt(exchange, ended.attempt, result) {
-                self.client.nodes.move_to(ended.attempt.node);
-                self.learn_from(&reply);
-                if reply.head.status != UNAUTHORIZED {
-                    self.client.was_accepted = true;
-                }
-                if exchange.prepared.request.wait.is_zero() && exchange.retry.in_line_until.is_none() {
-                    self.client.nodes.usual_time = self.now().since(ended.attempt.begun);
-                }
-                exchange.observer.on_reply();
-                return ExchangeState::Replied(reply, ended.connection);
-            }
-            if is_taken_over {
-                return ExchangeState::TakenOver;
-            }
-            exchange.report_error();
-        } else if exchange.connecting.is_none() && self.is_overdue(next_at) {
+            return self.on_attempt_ended(exchange, ended, result);
+        }
+
+        let is_attempt_due = !is_connecting && self.is_overdue(next_at);
+        if is_attempt_due {
             self.choose_node(exchange);
             self.begin_attempt(exchange);
         } else {
             self.advance_connect(exchange);
             self.advance_watchdog(exchange);
         }
+        self.end_if_refused(exchange)
+    }
 
+    fn on_attempt_ended(
+        &mut self,
+        exchange: &mut Exchange<'_>,
+        ended: OpenAttempt,
+        result: Result<Reply, AttemptError>,
+    ) -> ExchangeState {
+        let is_taken_over = result.as_ref().is_ok_and(Reply::is_taken_over);
+        if let Some(reply) = self.end_attempt(exchange, ended.attempt, result) {
+            self.on_final_reply(exchange, ended.attempt, &reply);
+            return ExchangeState::Replied(reply, ended.connection);
+        }
+        if is_taken_over {
+            return ExchangeState::TakenOver;
+        }
+        exchange.report_error();
+        self.end_if_refused(exchange)
+    }
+
+    /// Keeps what later requests need to know.
+    fn on_final_reply(&mut self, exchange: &mut Exchange<'_>, attempt: Attempt, reply: &Reply) {
+        self.client.nodes.move_to(attempt.node);
+        self.learn_from(reply);
+        if reply.head.status != UNAUTHORIZED {
+            self.client.was_accepted = true;
+        }
+        let may_have_waited =
+            !exchange.prepared.request.wait.is_zero() || exchange.retry.in_line_until.is_some();
+        if !may_have_waited {
+            self.client.nodes.usual_time = self.now().since(attempt.begun);
+        }
+        exchange.observer.on_reply();
+    }
+
+    fn end_if_refused(&self, exchange: &mut Exchange<'_>) -> ExchangeState {
         let is_refused = self.check_refusal(exchange);
         if is_refused { ExchangeState::Ended } else { ExchangeState::GoesOn }
     }
@@ -319,21 +341,51 @@ impl Call<'_> {
         self.on_connected(exchange, attempt, connected);
     }
 
-    /// Sends the request to a rival, if one takes over. An attempt that was sent stays open.
+    /// Sends the request to a rival, if one takes over.
     fn advance_watchdog(&mut self, exchange: &mut Exchange<'_>) {
         let Some(watchdog) = &mut exchange.watchdog else { return };
-        let Some((node, connection)) = watchdog.advance(self.client, &exchange.retry) else { return };
-        if let Some(silent) = exchange.latest {
-            if self.host().has_passed(exchange.retry.end()) {
-                exchange.watchdog = None;
-                return;
-            }
-            exchange.retry.on_slow(silent.node, Duration::ZERO);
-        } else if self.client.nodes.read_access_file_again(&*self.client.host, false, exchange.has_open()) {
-            // The rival may no longer be among the nodes.
-            exchange.retry.forget_refusals();
-            return self.begin_attempt(exchange);
+        let Some((rival, connection)) = watchdog.advance(self.client, &exchange.retry) else { return };
+        match exchange.latest {
+            Some(silent) => self.overtake_silent_attempt(exchange, silent, rival, connection),
+            None => self.replace_slow_connect(exchange, rival, connection),
         }
+    }
+
+    /// The silent attempt stays open, because its node may only be slow.
+    fn overtake_silent_attempt(
+        &mut self,
+        exchange: &mut Exchange<'_>,
+        silent: Attempt,
+        rival: NodePosition,
+        connection: Connection,
+    ) {
+        if self.host().has_passed(exchange.retry.end()) {
+            exchange.watchdog = None;
+            return;
+        }
+        exchange.retry.on_slow(silent.node, Duration::ZERO);
+        self.send_to_rival(exchange, rival, connection);
+    }
+
+    /// The attempt that is connecting has sent nothing, so it is dropped.
+    fn replace_slow_connect(
+        &mut self,
+        exchange: &mut Exchange<'_>,
+        rival: NodePosition,
+        connection: Connection,
+    ) {
+        let has_new_nodes =
+            self.client.nodes.read_access_file_again(&*self.client.host, false, exchange.has_open());
+        if has_new_nodes {
+            // The rival may no longer be among them.
+            exchange.retry.forget_refusals();
+            self.begin_attempt(exchange);
+        } else {
+            self.send_to_rival(exchange, rival, connection);
+        }
+    }
+
+    fn send_to_rival(&mut self, exchange: &mut Exchange<'_>, node: NodePosition, connection: Connection) {
         exchange.retry.spent_rivals.insert(node);
         self.client.nodes.move_to(node);
         exchange.observer.on_attempt(&self.client.endpoint().to_string());
@@ -392,146 +444,5 @@ impl Call<'_> {
             times.connect = times.connect.min(times.reply / 2);
         }
         times
-    }
-
-    /// Records the result of an attempt. Returns the reply if it is final.
-    fn end_attempt(
-        &mut self,
-        exchange: &mut Exchange<'_>,
-        attempt: Attempt,
-        result: Result<Reply, AttemptError>,
-    ) -> Option<Reply> {
-        if let Ok(reply) = &result
-            && reply.is_other_cluster()
-        {
-            let now = self.now();
-            let patience = self.client.cluster_patience();
-            let is_replaced = self.client.nodes.on_other_cluster(attempt.node, reply, now, patience);
-            if is_replaced && self.policy.keeps_cluster {
-                self.client.writes.on_reply(&exchange.prepared.request, reply);
-                return result.ok();
-            }
-        }
-
-        let endpoint = &self.client.nodes.endpoints()[attempt.node.endpoint];
-        let is_denied = match &result {
-            Ok(reply) => reply.head.status == UNAUTHORIZED,
-            // TLS reports a key that is not pinned as invalid data.
-            Err(AttemptError::NotSent(error)) => error.kind() == ErrorKind::InvalidData,
-            Err(AttemptError::Unknown(_)) => false,
-        };
-        let may_have_moved = match &result {
-            Ok(reply) => is_denied || reply.is_other_cluster() || reply.is_foreign(),
-            Err(_) => true,
-        };
-        let is_missed = matches!(result, Err(AttemptError::NotSent(_))) && !is_denied;
-        let is_broken =
-            matches!(&result, Err(AttemptError::Unknown(error)) if error.kind() != ErrorKind::WouldBlock);
-
-        match result {
-            Ok(reply) => {
-                self.client.writes.on_reply(&exchange.prepared.request, &reply);
-                if reply.is_answer_gone() {
-                    exchange.prepared.on_answer_gone(self.host());
-                }
-                let has_open = exchange.has_open();
-                if let Some(reply) = exchange.retry.on_reply(attempt, endpoint, reply, has_open) {
-                    return Some(reply);
-                }
-            }
-            Err(error) => exchange.retry.on_error(attempt, endpoint, &error),
-        }
-
-        exchange.has_missed_node |= is_missed;
-        self.widen_search(&mut exchange.retry, attempt.node.endpoint, may_have_moved);
-        let uses_positions = exchange.has_open() || exchange.connecting.is_some();
-        let has_new_access =
-            self.client.nodes.read_access_file_again(&*self.client.host, is_denied, uses_positions);
-        if has_new_access {
-            exchange.retry.forget_refusals();
-        }
-        if exchange.latest == Some(attempt) {
-            let is_node_blameless = has_new_access || (attempt.is_reused && is_broken);
-            self.plan_next_attempt(exchange, is_node_blameless);
-        }
-        None
-    }
-
-    /// After a failure at this endpoint: the node may have moved, or the learned members may be wrong.
-    fn widen_search(&mut self, retry: &mut RetryState, endpoint: usize, may_have_moved: bool) {
-        if may_have_moved {
-            self.client.nodes.look_up_name_of(&*self.client.host, endpoint);
-        }
-        // A short outage must not lead to a restored copy.
-        let is_refused = retry.reaches_only_other_clusters(self.client.nodes.count());
-        let now = self.now();
-        if is_refused || retry.is_half_over(now) {
-            self.client.nodes.tries_former = true;
-        }
-
-        let outage = self.client.nodes.cluster.on_failure(now);
-        let is_gone = is_refused || outage >= self.client.cluster_patience();
-        if is_gone && !self.policy.keeps_cluster {
-            let has_changed = self.client.nodes.accept_other_cluster();
-            if has_changed {
-                retry.forget_other_clusters();
-            }
-        }
-    }
-
-    /// Decides when and where the next attempt goes, after the latest one has failed.
-    fn plan_next_attempt(&self, exchange: &mut Exchange<'_>, retries_node: bool) {
-        exchange.latest = None;
-        exchange.watchdog = None;
-        exchange.next_at = self.now();
-        if retries_node {
-            exchange.moves_on = false;
-            exchange.retry.count = exchange.retry.count.saturating_sub(1);
-        } else if exchange.retry.count.is_multiple_of(self.client.nodes.count()) {
-            let pause = if exchange.token_refused_at.is_some() { TOKEN_PAUSE } else { PAUSE };
-            exchange.next_at = self.now() + pause;
-        }
-    }
-
-    /// Whether the nodes have refused the request. A token that has worked may have been replaced, and its
-    /// new file gets the timeout to arrive.
-    fn check_refusal(&self, exchange: &mut Exchange<'_>) -> bool {
-        let refusal = exchange.retry.final_refusal(self.client.nodes.count(), exchange.has_open());
-        let Some(refusal) = refusal else { return false };
-        let may_get_new_token = self.client.was_accepted && self.client.access_path().is_some();
-        if refusal.head.status != UNAUTHORIZED || !may_get_new_token {
-            return true;
-        }
-
-        let refused_at = exchange.token_refused_at.get_or_insert(self.now());
-        self.now().since(*refused_at) >= exchange.retry.timeout
-    }
-
-    /// The result of a request that no node has done: their refusal, or else an error.
-    pub(super) fn give_up(&mut self, exchange: &mut Exchange<'_>) -> Result<Reply, Error> {
-        let has_open = exchange.has_open();
-        if let Some(refusal) = exchange.retry.final_refusal(self.client.nodes.count(), has_open) {
-            exchange.observer.on_reply();
-            if let Some(node) = exchange.retry.refusing_node {
-                // As a last resort, another cluster may have refused.
-                self.client.nodes.move_to(node);
-                self.learn_from(refusal);
-            }
-            return Ok(refusal.clone());
-        }
-
-        self.client.nodes.move_on();
-        exchange.record_doubt();
-        if exchange.prepared.is_answer_gone {
-            return Err(Error::answer_gone());
-        }
-
-        // An attempt of an earlier call counts as one that is still open.
-        let mut error = exchange.retry.error(has_open || exchange.prepared.is_in_doubt());
-        if self.client.nodes.are_from_file() && exchange.retry.reaches_no_node() && exchange.has_missed_node {
-            error.reason += "; check that the nodes run; if the nodes in the access file are outdated, update it \
-                             with keva access add, or use --endpoint";
-        }
-        Err(error)
     }
 }

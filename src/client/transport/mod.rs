@@ -12,10 +12,11 @@
 //! ```
 //!
 //! After all nodes have failed, the client pauses briefly and starts again, until its timeout. Each address
-//! of a host name counts as a node. `exchange` has this loop, and `line` extends it to a write that waits in
-//! line. The typed calls enter through `fetch`.
+//! of a host name counts as a node. `exchange` and `attempt_end` have this loop, and `line` extends it to a write
+//! that waits in line. The typed calls enter through `fetch`.
 
 mod attempt;
+mod attempt_end;
 mod channel;
 pub(crate) mod connection;
 pub(crate) mod endpoint;
