@@ -103,10 +103,7 @@ impl Channel {
             if !connection.has_input() && now < *ends_at {
                 return Ok(None);
             }
-            let mut reply = self.take_reply()?;
-            reply.head.is_trusted =
-                client.nodes.endpoints()[self.node.endpoint].is_trusted(self.node.address);
-            return Ok(Some(reply));
+            return self.take_reply(client).map(Some);
         }
 
         let Some(mut connection) = self.connect(client, times.connect)? else { return Ok(None) };
@@ -116,11 +113,11 @@ impl Channel {
         Ok(None)
     }
 
-    fn take_reply(&mut self) -> io::Result<Reply> {
+    fn take_reply(&mut self, client: &Client) -> io::Result<Reply> {
         let ChannelStage::Asked { mut connection, .. } = mem::take(&mut self.stage) else {
             return Err(ErrorKind::NotConnected.into());
         };
-        let reply = receive(&mut connection, false)?;
+        let reply = receive(&mut connection, client.nodes.endpoints(), self.node, false)?;
         // Only a node that confirms this lets the connection give way to other clients.
         if connection.is_reusable() && reply.head.header("keva-heartbeat").is_some() {
             self.stage = ChannelStage::Idle(connection);

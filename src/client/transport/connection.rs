@@ -145,8 +145,7 @@ impl Connection {
         silence: Duration,
     ) -> io::Result<ReplyHead> {
         self.send(endpoint, request, &request.target(timeout), silence)?;
-        let head = self.receive_head()?;
-        Ok(ReplyHead { is_trusted: endpoint.is_trusted(endpoint.address_index), ..head })
+        self.receive_head(endpoint, endpoint.address_index)
     }
 
     /// The first half of [`Connection::exchange`].
@@ -169,11 +168,15 @@ impl Connection {
         }
     }
 
-    /// The second half of [`Connection::exchange`].
-    pub(crate) fn receive_head(&mut self) -> io::Result<ReplyHead> {
+    /// The second half of [`Connection::exchange`]. The connection leads to this address of the endpoint.
+    pub(super) fn receive_head(
+        &mut self,
+        endpoint: &Endpoint,
+        address_index: usize,
+    ) -> io::Result<ReplyHead> {
         let head = self.read_head()?;
         (self.rest, self.is_last) = framing(&head)?;
-        Ok(head)
+        Ok(ReplyHead { is_trusted: endpoint.is_trusted(address_index), ..head })
     }
 
     /// Sends a request without its body, so that it has no effect. The status is 100 if the node would read
@@ -213,7 +216,7 @@ impl Connection {
 
         let mut bodies = vec![Vec::new(); count];
         for body in &mut bodies {
-            self.receive_head()?;
+            self.receive_head(endpoint, endpoint.address_index)?;
             self.take(REQUEST_HEAD_BYTES_MAX as u64).read_to_end(body)?;
         }
         Ok(bodies)

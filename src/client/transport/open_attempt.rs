@@ -45,11 +45,10 @@ impl OpenAttempt {
             if !self.connection.has_input() && !client.host().has_passed(self.ends_at) {
                 return None;
             }
-            let mut reply = match receive(&mut self.connection, is_stream) {
+            let reply = match receive(&mut self.connection, client.nodes.endpoints(), node, is_stream) {
                 Ok(reply) => reply,
                 Err(error) => return Some(Err(error)),
             };
-            reply.head.is_trusted = client.nodes.endpoints()[node.endpoint].is_trusted(node.address);
             if !reply.needs_proof() {
                 return Some(Ok(reply));
             }
