@@ -197,7 +197,7 @@ mod tests {
     }
 
     fn refusal(status: u16, code: &str) -> String {
-        format!("HTTP/1.1 {status} x\r\n\r\n{{\"code\":\"{code}\",\"detail\":\"why\"}}")
+        format!("HTTP/1.1 {status} x\r\n\r\n{{\"code\":\"{code}\",\"detail\":\"why\",\"applied\":\"no\"}}")
     }
 
     #[test]

@@ -88,7 +88,7 @@ fn a_waiting_lock_outlasts_an_outage() {
     let node = hanging_node(caller.node);
     let mut waiter = caller.start(&["lock", "busy", "--timeout", "5s", "--", "echo", "mine"]);
     let mut first = next_request(&node);
-    let taken = b"HTTP/1.1 412 Precondition Failed\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
+    let taken = b"HTTP/1.1 412 x\r\nKeva-Node: host1\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
     first.write_all(taken).expect("the client waits");
     read_all(first);
     drop(node);

@@ -274,6 +274,34 @@ fn a_web_server_completes_no_command_and_hides_no_node() {
     });
 }
 
+/// Its errors have two of Keva's fields. As the reply to `/v1/cluster`, such an error proves nothing.
+#[test]
+fn the_errors_of_a_web_server_are_not_kevas() {
+    let site = Site::start();
+    for status in [200, 400, 412] {
+        let server = listen(move |mut client| {
+            let body = r#"{"code":"error","detail":"Not for you."}"#;
+            let mut requests = BufReader::new(client.try_clone()?);
+            while let Some(request) = read_request(&mut requests) {
+                let status = if request.starts_with("GET /v1/cluster") { 404 } else { status };
+                write!(client, "HTTP/1.1 {status} x\r\nContent-Length: {}\r\n\r\n{body}", body.len())?;
+            }
+            Ok(())
+        });
+        site.assert_done(("keva put app/a 2", IS_CHANGED), &format!("{server},{}", site.node()));
+    }
+}
+
+#[test]
+fn a_web_server_does_not_say_that_a_key_is_taken() {
+    let site = Site::start();
+    let server = web_server(412);
+    for run in ["keva once job -- true", "keva lock job -- true"] {
+        let (code, _, errors) = outcome(site.shell(run).env("KEVA_ENDPOINT", &server));
+        assert!(code == 125 && errors.contains("is not Keva"), "{run}: {code} {errors}");
+    }
+}
+
 /// Keva is behind this address, but only for the path that would prove it.
 #[test]
 fn a_proxy_without_a_route_for_keys_grants_nothing() {

@@ -80,7 +80,7 @@ fn a_former_member_is_asked_only_when_the_members_fail() {
 
         host.run(&[B], 2, &[B]);
         if let Some((status, code)) = member_refusal {
-            let body = format!("{{\"code\":\"{code}\",\"detail\":\"why\"}}");
+            let body = format!("{{\"code\":\"{code}\",\"detail\":\"why\",\"applied\":\"no\"}}");
             host.world().replies.insert(A.into(), format!("HTTP/1.1 {status} x\r\n\r\n{body}"));
         }
         host.get();

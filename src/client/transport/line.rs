@@ -22,7 +22,7 @@ use crate::client::observer::Silent;
 use crate::client::transport::attempt::{Attempt, Wakeups};
 use crate::client::transport::channel::Channel;
 use crate::client::transport::exchange::{Exchange, ExchangeState, PAUSE};
-use crate::client::transport::reply::{CONDITION_FAILED, Reply};
+use crate::client::transport::reply::Reply;
 use crate::client::transport::request::{Prepared, Request, key_path};
 
 /// Pause before a read of the line, until the write shows there. Most waits are shorter.
@@ -153,7 +153,7 @@ impl Call<'_> {
         if reply.is_success() {
             return Ok(reply);
         }
-        if reply.head.status == CONDITION_FAILED {
+        if reply.is_condition_failed() {
             if !self.is_overdue(waiter.deadline) {
                 // A server that always answers at once must not cause a busy loop.
                 self.host().sleep(PAUSE);
@@ -166,7 +166,7 @@ impl Call<'_> {
 
         // This refusal knows nothing about an earlier attempt. The write without `wait` ends that attempt.
         let outcome = self.send(exchange.prepared)?;
-        if outcome.head.status == CONDITION_FAILED && !exchange.prepared.may_be_forgotten(self.now()) {
+        if outcome.is_condition_failed() && !exchange.prepared.may_be_forgotten(self.now()) {
             exchange.prepared.window_end = None;
         }
         Ok(if outcome.is_success() { outcome } else { reply })

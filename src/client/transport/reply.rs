@@ -23,7 +23,7 @@ const MISSING: [&str; 3] = ["no-such-token", "no-such-node", "no-ttl"];
 /// The status for a missing or unknown token.
 pub(crate) const UNAUTHORIZED: u16 = 401;
 /// The status for a condition that is false.
-pub(crate) const CONDITION_FAILED: u16 = 412;
+const CONDITION_FAILED: u16 = 412;
 /// The status for a full disk, and for the limit of memory.
 pub(crate) const FULL: u16 = 507;
 const OTHER_VERSION: &str =
@@ -41,6 +41,8 @@ pub(crate) struct Reply {
 struct ProblemJson {
     detail: Option<String>,
     code: Option<String>,
+    /// Other servers use the fields above too, but not this one.
+    applied: Option<IgnoredAny>,
 }
 
 /// The fields of `/v1/cluster` that every release has.
@@ -83,9 +85,15 @@ impl Reply {
     }
 
     fn is_problem(&self) -> bool {
-        let problem = serde_json::from_slice::<ProblemJson>(&self.body);
-        self.head.status >= 400
-            && problem.is_ok_and(|problem| problem.code.is_some() && problem.detail.is_some())
+        let Ok(problem) = serde_json::from_slice::<ProblemJson>(&self.body) else { return false };
+        let has_kevas_fields =
+            problem.code.is_some() && problem.detail.is_some() && problem.applied.is_some();
+        self.head.status >= 400 && has_kevas_fields
+    }
+
+    /// Only a node can tell that a condition is false.
+    pub(super) fn is_condition_failed(&self) -> bool {
+        self.head.status == CONDITION_FAILED && !self.is_foreign()
     }
 
     /// Whether the node has refused because it is not in the client's cluster.
@@ -97,6 +105,11 @@ impl Reply {
     /// itself is no outage.
     pub(super) fn finds_no_node(&self) -> bool {
         self.is_foreign() && self.refusal() == Refusal::Other
+    }
+
+    /// Whether a foreign server finds the request malformed. It may be no proxy at all, so a node can still accept it.
+    pub(super) fn is_foreign_bad_request(&self) -> bool {
+        self.is_foreign() && self.refusal() == Refusal::Invalid
     }
 
     /// Whether no node is there, and a proxy has not just failed to reach one.
@@ -131,7 +144,7 @@ impl Reply {
             400 | 414 => Refusal::Invalid,
             UNAUTHORIZED => Refusal::Unauthorized,
             403 => Refusal::Forbidden,
-            CONDITION_FAILED => Refusal::ConditionFailed,
+            _ if self.is_condition_failed() => Refusal::ConditionFailed,
             413 if self.has_code("value-too-large") => Refusal::ValueTooLarge,
             413 => Refusal::TooLarge,
             FULL => Refusal::Full,
@@ -180,7 +193,9 @@ impl Reply {
 
     /// The error message for the user.
     pub(crate) fn reason(&self) -> String {
-        if let Some(detail) = self.detail() {
+        if let Some(detail) = self.detail()
+            && !self.is_from_web_server()
+        {
             return detail;
         }
 
@@ -204,7 +219,11 @@ impl Reply {
         }
     }
 
+    /// Another server's codes mean nothing, even if they look like Keva's.
     fn code(&self) -> Option<String> {
+        if self.is_foreign() {
+            return None;
+        }
         serde_json::from_slice::<ProblemJson>(&self.body).ok()?.code
     }
 
@@ -217,9 +236,7 @@ impl Reply {
         let problem: ProblemJson = serde_json::from_slice(&self.body).ok()?;
         // The server may not be a Keva node, so it must not send control characters to the terminal.
         let detail = problem.detail?.replace(char::is_control, " ");
-        if let Some(code) = problem.code
-            && UNKNOWN.contains(&code.as_str())
-        {
+        if self.is_unknown_request() {
             return Some(format!("{detail}; {OTHER_VERSION}"));
         }
         Some(detail)

@@ -361,7 +361,8 @@ impl RetryState {
             return Some(refusal);
         }
         // An unreachable node counts as refusing too, unless it may return with free space, or no node has been found.
-        let awaits_node = refusal.head.status == FULL || refusal.finds_no_node();
+        let awaits_node =
+            refusal.head.status == FULL || refusal.finds_no_node() || refusal.is_foreign_bad_request();
         if awaits_node && self.has_unreachable_endpoint() {
             return None;
         }

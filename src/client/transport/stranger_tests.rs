@@ -197,11 +197,14 @@ fn a_foreign_reply_is_no_success_and_keeps_the_meaning_of_a_refusal() {
         (400, ErrorKind::Refused(Refusal::Invalid)),
         (401, ErrorKind::Refused(Refusal::Unauthorized)),
         (403, ErrorKind::Refused(Refusal::Forbidden)),
-        (412, ErrorKind::Refused(Refusal::ConditionFailed)),
+        (412, ErrorKind::NotApplied),
     ];
     for (status, expected) in rows {
         let host = FakeHost::default();
-        host.reply(&[A], &format!("HTTP/1.1 {status} x\r\n\r\n{{\"detail\":\"any\"}}"));
+        host.reply(
+            &[A],
+            &format!("HTTP/1.1 {status} x\r\n\r\n{{\"code\":\"line-full\",\"detail\":\"any\"}}"),
+        );
         let put =
             |nodes: &[&str]| host.client(nodes).call().put(Put::new("k", "v")).map_err(|error| error.kind);
         assert_eq!(put(&[A]).err(), Some(expected), "{status}");
@@ -221,4 +224,19 @@ fn an_address_without_the_headers_is_asked_once_whether_it_is_keva() {
     }
     let methods: Vec<String> = host.world().requests.iter().map(|request| request[..3].to_owned()).collect();
     assert_eq!(methods, ["PUT", "GET", "PUT", "PUT"]);
+}
+
+#[test]
+fn a_foreign_400_is_not_final_while_a_node_may_return() {
+    let host = FakeHost::default();
+    host.reply(&[A], "HTTP/1.1 400 x\r\n\r\n");
+    let start_node_late = || {
+        if host.now().0 >= HALF_TIMEOUT {
+            let done = "HTTP/1.1 200 OK\r\nKeva-Revision: 7\r\n\r\n";
+            host.world().replies.insert(ENDPOINT_DEFAULT.into(), done.into());
+        }
+        false
+    };
+    let written = host.client(&[A, ENDPOINT_DEFAULT]).call().unless(&start_node_late).put(Put::new("k", "v"));
+    assert_eq!(written.map(|written| written.revision), Ok(7));
 }

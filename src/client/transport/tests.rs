@@ -76,8 +76,7 @@ fn the_timeout_of_a_proxy_is_no_refusal() {
 /// A node of the same version knows every path and parameter that a command uses.
 #[test]
 fn a_node_of_another_version_is_named() {
-    let unknown =
-        "HTTP/1.1 400 x\r\nContent-Length: 45\r\n\r\n{\"detail\":\"what?\",\"code\":\"unknown-parameter\"}";
+    let unknown = "HTTP/1.1 400 x\r\nKeva-Node: a\r\nContent-Length: 45\r\n\r\n{\"detail\":\"what?\",\"code\":\"unknown-parameter\"}";
     let node = FakeNode::start(&[unknown, DONE]);
     let mut client = client(&[&node], 30_000);
     let refusal = client.call().fetch(write()).expect("an answer").reason();
@@ -271,7 +270,7 @@ fn a_refusal_after_a_broken_connection_settles_nothing() {
 
 #[test]
 fn a_conflict_of_the_moment_is_final_only_without_doubt() {
-    let body = r#"{"detail":"nothing was changed","code":"is-needed"}"#;
+    let body = r#"{"detail":"nothing was changed","code":"is-needed","applied":"no"}"#;
     let needed = format!("HTTP/1.1 409 x\r\nContent-Length: {}\r\n\r\n{body}", body.len());
     for (first_reply, status) in [(BUSY, 409), (LOST, 200)] {
         let nodes = [FakeNode::start(&[first_reply]), FakeNode::start(&[&needed]), FakeNode::start(&[DONE])];
