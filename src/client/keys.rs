@@ -187,7 +187,7 @@ impl Call<'_> {
 
     /// Like [`Call::put`], but waits in line until the key or a slot is free.
     pub fn put_in_line(&mut self, put: &Put<'_>, wait: Duration) -> Result<Written, Error> {
-        let waiter = Waiter { key: put.key, deadline: Some(self.now() + wait) };
+        let waiter = Waiter { key: put.key, deadline: Some(self.now() + wait), has_unique_value: false };
         loop {
             match self.put_in_line_once(put, &waiter) {
                 // The place or the key was lost, for example while this host was suspended.

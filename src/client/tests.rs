@@ -290,3 +290,27 @@ fn a_held_key_whose_answer_is_gone_is_known_by_its_value() {
         assert_eq!(key.is_held(), is_own);
     }
 }
+
+#[test]
+fn a_lock_that_is_refused_after_a_lost_reply_is_known_by_its_value() {
+    let false_condition = Step::reply(412, "");
+    for (comparison, is_own) in [(DONE, true), (false_condition, false)] {
+        let (_, mut client) = start(&[BROKEN, false_condition, comparison]);
+        assert_eq!(take_lock(&mut client, None), Ok(is_own));
+    }
+}
+
+#[test]
+fn a_lock_leaves_the_line_only_behind_its_own_key() {
+    let late_grant = Step { reply_after: TTL, ..DONE };
+    for (holder, writes) in [("v", 4), ("other", 2)] {
+        let read = Step::reply(200, holder);
+        let (host, mut client) = start(&[BROKEN, late_grant, LISTED, read, Step::reply(412, ""), DONE]);
+        let mut lock = LockKey::new(client.host(), "k", HOUR);
+        lock.value = String::from("v");
+        assert_eq!(lock.take(&mut client.call(), None, &mut |_| {}), Ok(true));
+        let requests = &host.world().requests;
+        let count = requests.iter().filter(|request| !request.starts_with("GET")).count();
+        assert_eq!(count, writes, "{requests:?}");
+    }
+}

@@ -19,6 +19,7 @@ mod clients;
 mod commands;
 mod deliver;
 mod disks;
+mod dropped_answers;
 #[cfg(feature = "tls")]
 mod exit_codes;
 mod faults;

@@ -121,7 +121,7 @@ impl LockKey {
     ) -> Result<bool, Error> {
         report(WaitPhase::Writing);
         let mut write = self.write_if_free(call);
-        let waiter = Waiter { key: &self.key, deadline };
+        let waiter = Waiter { key: &self.key, deadline, has_unique_value: true };
         let mut on_place = |place| report(WaitPhase::Blocked(Position::InLine(place)));
         let result = match call.wait_in_line(&mut write, &waiter, &mut on_place) {
             // After a long outage, this client may have the key although the cluster has forgotten the write.

@@ -239,6 +239,9 @@ impl Call<'_> {
 
     /// Keeps what later requests need to know.
     fn on_final_reply(&mut self, exchange: &mut Exchange<'_>, attempt: Attempt, reply: &Reply) {
+        // The cluster may have dropped the answer to another attempt. Then this reply knows nothing about that one.
+        exchange.record_doubt();
+
         self.client.nodes.move_to(attempt.node);
         self.learn_from(reply);
         if reply.head.status != UNAUTHORIZED {

@@ -35,6 +35,8 @@ pub(crate) struct Waiter<'a> {
     pub(crate) key: &'a str,
     /// `None`: it waits without a limit.
     pub(crate) deadline: Option<BootTime>,
+    /// No other client writes this value. If the key has it, the wait ends.
+    pub(crate) has_unique_value: bool,
 }
 
 #[derive(Deserialize)]
@@ -51,12 +53,12 @@ struct WaiterJson {
     value: Option<String>,
 }
 
-impl Waiter<'_> {
-    fn read_line(&self) -> Request {
-        Request::get(&key_path(self.key)).flag("waiters").header("Accept", "application/json")
-    }
+fn read_line(key: &str) -> Request {
+    Request::get(&key_path(key)).flag("waiters").header("Accept", "application/json")
+}
 
-    /// The write of `value` in the reply to [`Waiter::read_line`].
+impl Waiter<'_> {
+    /// The write of `value` in the reply to [`read_line`].
     ///
     /// The list has no idempotency keys, so another `keva put` of the same value looks like this one. That
     /// only prolongs the wait for a reply: the overlapping attempt still fetches an outcome that was lost.
@@ -77,6 +79,17 @@ struct Probe {
     channel: Channel,
     /// The nodes that the last read has shown behind the attempt's address.
     node_names: Vec<String>,
+    holder_check: HolderCheck,
+}
+
+/// An earlier attempt may have got the key without a reply. If the cluster has dropped that answer, the write now waits
+/// behind its own key. So the probe reads the key once.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum HolderCheck {
+    NotYet,
+    /// The next read is of the key, not of the line.
+    Due,
+    Done,
 }
 
 impl Probe {
@@ -94,6 +107,7 @@ impl Probe {
             short_pause,
             channel: Channel::beside(attempt.node),
             node_names: Vec::new(),
+            holder_check: HolderCheck::NotYet,
         })
     }
 
@@ -109,10 +123,22 @@ impl Probe {
         if !call.host().has_passed(asked_at) {
             return None;
         }
-        let read = waiter.read_line().heartbeat_of(&exchange.prepared.request);
-        let times = exchange.retry.times(&read, call.client.nodes.count(), call.now());
+        let read = match self.holder_check {
+            HolderCheck::Due => Request::get(&key_path(waiter.key)),
+            HolderCheck::NotYet | HolderCheck::Done => read_line(waiter.key),
+        };
+        let read = read.heartbeat_of(&exchange.prepared.request);
+        let mut times = exchange.retry.times(&read, call.client.nodes.count(), call.now());
+        if self.holder_check == HolderCheck::Due {
+            // The line must be read again before the next attempt is due.
+            times.reply = times.patience;
+        }
         let result = self.channel.ask(call.client, &read, &times).transpose()?;
         self.due_at = call.now() + self.short_pause;
+        if self.holder_check == HolderCheck::Due {
+            let is_answered = result.as_ref().is_ok_and(Reply::is_success);
+            self.holder_check = if is_answered { HolderCheck::Done } else { HolderCheck::NotYet };
+        }
         // The retry loop reports the errors of this node.
         Some((result.ok()?, asked_at))
     }
@@ -131,7 +157,7 @@ impl Probe {
 impl Call<'_> {
     /// The values that wait in line for a key, as far as they are text.
     pub(in crate::client) fn waiting_values(&mut self, key: &str) -> Result<Vec<String>, Error> {
-        let line: LineJson = self.execute(Waiter { key, deadline: None }.read_line())?.parse()?;
+        let line: LineJson = self.execute(read_line(key))?.parse()?;
         Ok(line.waiters.into_iter().filter_map(|waiter| waiter.value).collect())
     }
 
@@ -223,6 +249,16 @@ impl Call<'_> {
         exchange: &mut Exchange<'_>,
         waiter: &Waiter<'_>,
     ) -> Option<usize> {
+        if probe.holder_check == HolderCheck::Due {
+            let (holder, _) = probe.advance(self, waiter, exchange)?;
+            if holder.is_success() && holder.body == exchange.prepared.request.body {
+                // The write without `wait` gives its place up.
+                exchange.retry.in_line_until = Some(self.now());
+                exchange.overlap_latest();
+            }
+            return None;
+        }
+
         let (line, asked_at) = probe.advance(self, waiter, exchange)?;
         self.learn_from(&line);
         let Some(listed) = waiter.find_in(&line, &exchange.prepared.request.body) else {
@@ -246,6 +282,12 @@ impl Call<'_> {
             probe.node_names.extend(listed.node);
         }
         probe.due_at = self.prolong(exchange, waiter);
+
+        let may_hold_key = waiter.has_unique_value && !exchange.is_only_attempt();
+        if may_hold_key && probe.holder_check == HolderCheck::NotYet {
+            probe.holder_check = HolderCheck::Due;
+            probe.due_at = self.now();
+        }
         Some(listed.place)
     }
 
@@ -291,7 +333,7 @@ mod tests {
 
         let waiting = thread::spawn(move || {
             let write = Request::write("PUT", &key_path("k"), Vec::new()).flag("if_absent");
-            let waiter = Waiter { key: "k", deadline: None };
+            let waiter = Waiter { key: "k", deadline: None, has_unique_value: false };
             let mut places = Vec::new();
             let mut call = client.call();
             call.policy.overlap_after = overlap_after;

@@ -43,8 +43,8 @@ pub(crate) struct Prepared {
     pub(super) request: Request,
     /// No node has seen it before this time.
     pub(crate) created_at: BootTime,
-    /// `Some` once a call has not learned whether it was applied: the end of the [`RETRY_WINDOW`]. A later refusal
-    /// does not change that.
+    /// `Some` once a call has not learned whether one of its attempts was applied: the end of the [`RETRY_WINDOW`].
+    /// A later refusal does not change that.
     pub(super) window_end: Option<BootTime>,
     /// It has taken effect, but no retry can get its answer.
     pub(crate) is_answer_gone: bool,
