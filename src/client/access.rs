@@ -69,7 +69,7 @@ impl Call<'_> {
     pub(crate) fn put_token(&mut self, name: &str, token: &NewToken<'_>) -> Result<(), Error> {
         let body = serde_json::to_vec(token).expect("strings are JSON");
         let request = Request::write("PUT", &format!("{ACCESS_PATH}/{name}"), body);
-        self.execute(request.flag_if("replace", token.replaces))?;
+        self.apply(request.flag_if("replace", token.replaces))?;
         Ok(())
     }
 
@@ -77,13 +77,13 @@ impl Call<'_> {
     pub(crate) fn set_rights(&mut self, name: &str, read: &[String], write: &[String]) -> Result<(), Error> {
         let body = json!({"read": read, "write": write}).to_string().into_bytes();
         let request = Request::write("PUT", &format!("{ACCESS_PATH}/{name}"), body);
-        self.execute_at_level_3(request.flag("rights"))?;
+        self.apply_at_level_3(request.flag("rights"))?;
         Ok(())
     }
 
     /// The name must be valid.
     pub(crate) fn remove_token(&mut self, name: &str) -> Result<(), Error> {
-        self.execute(Request::delete(&format!("{ACCESS_PATH}/{name}")))?;
+        self.apply(Request::delete(&format!("{ACCESS_PATH}/{name}")))?;
         Ok(())
     }
 

@@ -30,7 +30,8 @@ pub(crate) struct Write {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Outcome {
     Written {
-        revision: u64,
+        /// `None`: the cluster has dropped the answer.
+        revision: Option<u64>,
     },
     ConditionFailed,
     /// This lock is held.
@@ -167,9 +168,9 @@ impl Call<'_> {
         };
 
         let is_conditional = batch.iter().any(Write::is_conditional);
-        match self.execute(request) {
+        match self.apply(request) {
             Ok(reply) => {
-                let revision = Written::of(reply).revision;
+                let revision = reply.map(|reply| Written::of(reply).revision);
                 outcomes.resize(outcomes.len() + batch.len(), Outcome::Written { revision });
                 Ok(())
             }
@@ -236,7 +237,7 @@ mod tests {
         let result =
             client_of(&[node.address().to_owned()], 60_000).call().write_batch(&batch, &mut outcomes);
         assert!(result.is_err_and(|error| error.is_refused(Refusal::Full)));
-        let written = Outcome::Written { revision: 7 };
+        let written = Outcome::Written { revision: Some(7) };
         assert_eq!(outcomes, [written, Outcome::ConditionFailed, Outcome::Locked("lock".into())]);
         // Without it, a delayed duplicate would overwrite newer writes.
         assert!(node.requests()[0].contains("Idempotency-Key"));

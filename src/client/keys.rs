@@ -8,6 +8,7 @@ use crate::client::call::Call;
 use crate::client::error::{Error, ErrorKind, Refusal, if_condition_met};
 use crate::client::host::BootTime;
 use crate::client::older::success_at_level_3;
+use crate::client::transaction::only_puts_and_deletes;
 use crate::client::transport::line::Waiter;
 use crate::client::transport::reply::Reply;
 use crate::client::transport::request::{KEYS_PATH, Request, TXN_PATH, in_millis, key_path};
@@ -70,8 +71,8 @@ pub enum Versions {
 pub struct Transacted {
     /// The conditions were true.
     pub succeeded: bool,
-    /// The results, as the node has sent them.
-    pub json: Vec<u8>,
+    /// The results, as the node has sent them. `None`: the cluster has dropped them.
+    pub json: Option<Vec<u8>>,
 }
 
 #[derive(Deserialize)]
@@ -185,6 +186,16 @@ impl Call<'_> {
         Ok(Written::of(reply))
     }
 
+    /// Like [`Call::put`], for a caller that needs neither the revision nor the sum. So it succeeds even if the cluster
+    /// has dropped the answer.
+    pub fn store(&mut self, put: Put<'_>) -> Result<(), Error> {
+        match put.slots {
+            Some(_) => self.apply_at_level_3(put.into_request())?,
+            None => self.apply(put.into_request())?,
+        };
+        Ok(())
+    }
+
     /// Like [`Call::put`], but waits in line until the key or a slot is free.
     pub fn put_in_line(&mut self, put: &Put<'_>, wait: Duration) -> Result<Written, Error> {
         let waiter = Waiter { key: put.key, deadline: Some(self.now() + wait), has_unique_value: false };
@@ -250,31 +261,32 @@ impl Call<'_> {
     }
 
     pub fn delete(&mut self, key: &str, if_revision: Option<u64>, versions: Versions) -> Result<(), Error> {
-        self.execute_delete(
-            Request::delete(&key_path(key)).maybe_parameter("if_rev", if_revision),
-            versions,
-        )?;
+        self.apply_delete(Request::delete(&key_path(key)).maybe_parameter("if_rev", if_revision), versions)?;
         Ok(())
     }
 
-    /// Returns the number of keys that were deleted.
-    pub fn delete_prefix(&mut self, prefix: &str, versions: Versions) -> Result<u64, Error> {
+    /// Returns the number of keys that were deleted, unless the cluster has dropped the answer.
+    pub fn delete_prefix(&mut self, prefix: &str, versions: Versions) -> Result<Option<u64>, Error> {
         let request = Request::delete(KEYS_PATH).parameter("prefix", prefix);
-        let DeletedJson { deleted } = self.execute_delete(request, versions)?.parse()?;
-        Ok(deleted)
+        let Some(reply) = self.apply_delete(request, versions)? else { return Ok(None) };
+        let DeletedJson { deleted } = reply.parse()?;
+        Ok(Some(deleted))
     }
 
-    fn execute_delete(&mut self, request: Request, versions: Versions) -> Result<Reply, Error> {
+    fn apply_delete(&mut self, request: Request, versions: Versions) -> Result<Option<Reply>, Error> {
         match versions {
-            Versions::Keep => self.execute(request),
-            Versions::Forget => self.execute_at_level_3(request.flag("forget")),
+            Versions::Keep => self.apply(request),
+            Versions::Forget => self.apply_at_level_3(request.flag("forget")),
         }
     }
 
     /// Runs a transaction that the user has written.
     pub fn transact(&mut self, json: Vec<u8>) -> Result<Transacted, Error> {
-        let reply = self.execute(Request::write("POST", TXN_PATH, json))?;
+        let needs_answer = !only_puts_and_deletes(&json);
+        let request = Request::write("POST", TXN_PATH, json);
+        let answer = if needs_answer { Some(self.execute(request)?) } else { self.apply(request)? };
+        let Some(reply) = answer else { return Ok(Transacted { succeeded: true, json: None }) };
         let TransactedJson { succeeded } = reply.parse()?;
-        Ok(Transacted { succeeded, json: reply.body })
+        Ok(Transacted { succeeded, json: Some(reply.body) })
     }
 }

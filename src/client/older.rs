@@ -65,4 +65,9 @@ impl Call<'_> {
     pub(super) fn execute_at_level_3(&mut self, request: Request) -> Result<Reply, Error> {
         success_at_level_3(self.fetch(request)?)
     }
+
+    /// The same for [`Call::apply`].
+    pub(super) fn apply_at_level_3(&mut self, write: Request) -> Result<Option<Reply>, Error> {
+        self.fetch_unless_gone(write)?.map(success_at_level_3).transpose()
+    }
 }

@@ -314,3 +314,32 @@ fn a_lock_leaves_the_line_only_behind_its_own_key() {
         assert_eq!(count, writes, "{requests:?}");
     }
 }
+
+#[test]
+fn a_gone_answer_is_a_success_only_after_an_attempt_in_doubt() {
+    let silent = Step { reply_after: HOUR, ..DONE };
+    for (first, kind) in [(BROKEN, None), (silent, None), (Step::reply(503, ""), Some(ErrorKind::Unknown))] {
+        let (host, mut client) = start(&[first, ANSWER_GONE, DONE]);
+        assert_eq!(kind_of(client.call().store(Put::new("k", "v"))), kind, "{first:?}");
+        assert_eq!(host.world().requests.len(), 2, "it is not executed again");
+    }
+}
+
+#[test]
+fn a_transaction_whose_answer_is_gone_stays_in_doubt_if_it_needs_the_answer() {
+    for (json, kind) in [
+        (r#"{"if":[{"key":"a","rev":1}],"then":[{"put":"a","value":""},{"delete":"b"}]}"#, None),
+        (r#"{"then":[{"delete":"a"}],"else":[{"delete":"b"}]}"#, Some(ErrorKind::Unknown)),
+        (r#"{"then":[{"delete":"a"},{"get":"b"}]}"#, Some(ErrorKind::Unknown)),
+        (r#"{"then":[{"add":"a","by":1}]}"#, Some(ErrorKind::Unknown)),
+    ] {
+        let (_, mut client) = start(&[BROKEN, ANSWER_GONE, DONE]);
+        assert_eq!(kind_of(client.call().transact(json.into())), kind, "{json}");
+    }
+}
+
+#[test]
+fn a_release_whose_answer_is_gone_has_found_the_lock_held() {
+    let (host, mut client) = start(&[BROKEN, ANSWER_GONE]);
+    assert_eq!(LockKey::new(&host, "k", TTL).release(&mut client.call()), Ok(true));
+}

@@ -1,8 +1,9 @@
-//! The parts of the transactions that the client builds itself.
+//! The parts of the transactions that the client builds or inspects.
 
 use std::time::Duration;
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use crate::client::transport::request::{Request, TXN_PATH, in_millis};
@@ -105,4 +106,23 @@ pub(super) fn transaction(conditions: Vec<Value>, operations: &[&Operation]) -> 
     body.extend(operations.join(&b","[..]));
     body.extend(b"]}");
     Request::write("POST", TXN_PATH, body)
+}
+
+#[derive(Deserialize)]
+struct BranchesJson {
+    then: Vec<OperationJson>,
+    #[serde(rename = "else")]
+    otherwise: Option<IgnoredAny>,
+}
+
+#[derive(Deserialize)]
+struct OperationJson {
+    put: Option<IgnoredAny>,
+    delete: Option<IgnoredAny>,
+}
+
+/// Whether a transaction has no `else`, and asks for no value or sum.
+pub(super) fn only_puts_and_deletes(json: &[u8]) -> bool {
+    let Ok(BranchesJson { then, otherwise: None }) = serde_json::from_slice(json) else { return false };
+    then.iter().all(|operation| operation.put.is_some() || operation.delete.is_some())
 }

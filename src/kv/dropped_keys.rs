@@ -2,6 +2,8 @@
 //!
 //! They are not part of the state: each process has those whose outcomes it has seen. Only hashes are kept. If two
 //! collide, a new write is doubted, which is safe.
+//!
+//! Only writes that have written are here. Clients rely on that: after a lost reply, they take the rejection for a success.
 
 use crate::kv::snapshot::state_hash::StateHash;
 use crate::limits::IDEMPOTENCY_MS_MIN;

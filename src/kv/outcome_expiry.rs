@@ -98,3 +98,47 @@ impl Store {
         chosen
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kv::idempotency::RetryId;
+    use crate::kv::outcome::{Applied, OperationResult, Refusal, TransactionResult};
+
+    /// A client reports a success when its retry is rejected.
+    #[test]
+    fn only_a_write_that_has_written_leaves_a_dropped_key() {
+        let transaction = |results| Applied::Transaction(TransactionResult { succeeded: true, results });
+        let outcomes = [
+            (Applied::Written, true),
+            (Applied::Deleted(2), true),
+            (transaction(vec![OperationResult::Put { key: "a".into() }]), true),
+            (transaction(Vec::new()), false),
+            (Applied::ConditionFailed { current: None }, false),
+            (Applied::RequirementFailed { position: 0, current: None }, false),
+            (Applied::Refused(Refusal::ResultTooLong), false),
+            (Applied::NoFreeSlot, false),
+        ];
+        let ways_to_drop: [fn(&mut Store); 3] = [
+            |store| store.idempotency.expire("id", Index(1)),
+            |store| {
+                store.idempotency.limits.records_max = 0;
+                store.idempotency.evict(LogicalTime(0));
+            },
+            |store| {
+                let before_snapshot = std::mem::take(&mut store.idempotency);
+                store.idempotency.inherit(before_snapshot);
+            },
+        ];
+        for (outcome, has_written) in outcomes {
+            for drop_outcome in ways_to_drop {
+                let mut store = Store::default();
+                let id = RetryId { key: "id".into(), fingerprint: 0 };
+                store.remember(Index(1), Some(id), ClientId::default(), &outcome);
+                drop_outcome(&mut store);
+                assert!(!store.remembers("id"));
+                assert_eq!(store.has_dropped_outcome("id", LogicalTime(0)), has_written, "{outcome:?}");
+            }
+        }
+    }
+}

@@ -5,7 +5,7 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use crate::program::read_request;
+use crate::program::{read_request, write};
 use keva::limits::IDEMPOTENCY_BYTES_MAX;
 use support::caller::Caller;
 use support::cluster::Cluster;
@@ -103,4 +103,31 @@ fn a_wrapper_knows_its_own_key() {
         assert!(output.starts_with("runs\n"), "{wrapper}: {output}");
     }
     caller.check(&["keys"], 0, "a\ncount\nlarge\n", "");
+}
+
+#[test]
+fn a_write_takes_effect_once_and_fails_only_if_it_needs_the_answer() {
+    let (_cluster, caller) = start();
+    std::fs::create_dir(caller.directory.join("in")).expect("a folder");
+    write(caller.directory.join("in/a"), "pushed");
+    write(caller.directory.join("a.env"), "a=imported\n");
+    write(caller.directory.join("txn.json"), r#"{"then":[{"put":"app/a","value":"7"}]}"#);
+
+    // The command, its exit code, a part of its output, and the value afterwards.
+    for (command, code, part, value) in [
+        ("put app/a 1 --if-absent", 0, "", "1"),
+        ("put app/a 2 --append", 0, "", "12"),
+        ("put app/a --add 1", 1, "no longer has its answer", "13"),
+        ("put app/a 4 --if-changed", 0, "written\n", "4"),
+        ("rm app/a", 0, "", ""),
+        ("import a.env --prefix app/ --overwrite", 0, "", "imported"),
+        ("push in app/", 0, "no longer knows the revision", "pushed"),
+        ("undo app/a", 0, "its writes in keva history", "imported"),
+        ("txn txn.json", 0, "{\"succeeded\":true}\nkeva: ", "7"),
+        ("rm --prefix app/", 0, "no longer knows how many", ""),
+    ] {
+        let output = run(&caller, command, code);
+        assert!(output.contains(part), "{command}: {output}");
+        assert_eq!(caller.ask("GET", "/v1/storage/key/app/a", "").1, value, "{command}");
+    }
 }

@@ -123,7 +123,12 @@ impl Push {
         }
 
         let revision = send(&mut client, &batches)?;
-        text += &format!("; revision {revision}");
+        match revision {
+            Some(revision) => text += &format!("; revision {revision}"),
+            None => {
+                warn("the keys were written, but the cluster no longer knows the revision; see keva history")
+            }
+        }
         print_line(text)?;
         suggest_rollout(&client, prefix);
         Ok(())
@@ -241,11 +246,11 @@ fn into_batches(mut writes: Vec<PlannedWrite<'_>>) -> Vec<Vec<PlannedWrite<'_>>>
 }
 
 /// Returns the revision of the last batch.
-fn send(client: &mut Client, batches: &[Vec<PlannedWrite<'_>>]) -> Result<u64, Failure> {
+fn send(client: &mut Client, batches: &[Vec<PlannedWrite<'_>>]) -> Result<Option<u64>, Failure> {
     let total: usize = batches.iter().map(Vec::len).sum();
     let mut progress = ProgressMeter::start("writing keys");
     let mut done = 0;
-    let mut revision = 0;
+    let mut revision = None;
     for batch in batches {
         revision = write(client, batch).map_err(|mut failure| {
             if done > 0 {
@@ -260,8 +265,8 @@ fn send(client: &mut Client, batches: &[Vec<PlannedWrite<'_>>]) -> Result<u64, F
     Ok(revision)
 }
 
-/// Returns the revision.
-fn write(client: &mut Client, batch: &[PlannedWrite<'_>]) -> Result<u64, Failure> {
+/// Returns the revision, unless the cluster has dropped the answer.
+fn write(client: &mut Client, batch: &[PlannedWrite<'_>]) -> Result<Option<u64>, Failure> {
     let writes: Vec<Write> =
         batch.iter().map(|write| Write::new(operation(write.key, write.value))).collect();
     let mut outcomes = Vec::new();

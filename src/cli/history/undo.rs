@@ -189,8 +189,11 @@ fn undone_by(client: &mut Client, change: &Change) -> Result<Option<u64>, Failur
 }
 
 /// The commands that may follow an undo which has written these revisions.
-fn next_commands(scope: Scope<'_>, revisions: &[u64]) -> String {
-    let command = match revisions {
+fn next_commands(scope: Scope<'_>, revisions: &[Option<u64>]) -> String {
+    let is_complete = revisions.iter().all(Option::is_some);
+    let revisions: Vec<u64> = revisions.iter().flatten().copied().collect();
+    let command = match revisions.as_slice() {
+        _ if !is_complete => String::from("keva undo --rev, for each of its writes in keva history"),
         [] => return String::new(),
         [revision] => next_command::undo(*revision, scope),
         [first, .., last] if revisions.len() > REVISIONS_NAMED_MAX => {

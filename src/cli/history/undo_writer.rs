@@ -26,12 +26,14 @@ fn to_write(step: &Step) -> Write {
     Write { operation: operation(step), condition: Some(condition), lock: step.guard.clone() }
 }
 
-/// Writes the pending steps, and records the outcome in each. Adds the revision of each write to `revisions`.
+/// Writes the pending steps, and records the outcome in each. Adds the revision of each write to `revisions`,
+/// or `None` if the cluster has dropped its answer.
+///
 /// After a failure, the steps that are still pending were not written, or have an unknown outcome.
 pub(super) fn write_all(
     client: &mut Client,
     steps: &mut [Step],
-    revisions: &mut Vec<u64>,
+    revisions: &mut Vec<Option<u64>>,
 ) -> Result<(), Failure> {
     let mut progress = ProgressMeter::start("undoing changes");
     let total = steps.len() as u64;
@@ -55,7 +57,7 @@ pub(super) fn write_all(
 fn send(
     client: &mut Client,
     batch: Vec<(&mut Step, Write)>,
-    revisions: &mut Vec<u64>,
+    revisions: &mut Vec<Option<u64>>,
 ) -> Result<(), Failure> {
     let (steps, writes): (Vec<&mut Step>, Vec<Write>) = batch.into_iter().unzip();
     let mut outcomes = Vec::new();

@@ -8,7 +8,7 @@ use crate::cli::failure::Failure;
 use crate::cli::keys::delete_slips::{warn_of_other_keys, warn_of_remaining_keys, warn_unless_known};
 use crate::cli::slips::dry_run::WriteCheck;
 use crate::cli::slips::names::{warn_of_empty_prefix, warn_of_pattern};
-use crate::cli::terminal::output::print_line;
+use crate::cli::terminal::output::{print_line, warn};
 use crate::cli::terminal::table::{counted, quoted};
 use crate::client::history::Scope;
 use crate::client::keys::Versions;
@@ -83,7 +83,11 @@ impl Delete {
         }
 
         let deleted = client.call().delete_prefix(prefix, self.versions()).map_err(explain)?;
-        print_line(deleted)
+        let Some(count) = deleted else {
+            warn("the keys were deleted, but the cluster no longer knows how many");
+            return Ok(());
+        };
+        print_line(count)
     }
 
     /// The dry run for one key.

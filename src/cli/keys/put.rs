@@ -102,13 +102,14 @@ impl Put {
             slots: self.slots,
         };
 
-        let mut written = match self.wait {
-            Some(wait) => client.call().put_in_line(&put, wait)?,
-            None => client.call().put(put)?,
-        };
-        if self.add.is_some() {
-            written.sum.push(b'\n');
-            print(&written.sum)?;
+        if let Some(wait) = self.wait {
+            client.call().put_in_line(&put, wait)?;
+        } else if self.add.is_some() {
+            let mut sum = client.call().put(put)?.sum;
+            sum.push(b'\n');
+            print(&sum)?;
+        } else {
+            client.call().store(put)?;
         }
         Ok(())
     }
@@ -129,7 +130,7 @@ impl Put {
                 if_absent: if_revision.is_none(),
                 ..keys::Put::new(&self.key, value)
             };
-            let result = client.call().put(put);
+            let result = client.call().store(put);
             if self.if_rev.is_some() {
                 result?;
                 return Ok(true);

@@ -6,7 +6,7 @@ use clap::Args;
 
 use crate::cli::failure::Failure;
 use crate::cli::terminal::input::read_input;
-use crate::cli::terminal::output::print_json;
+use crate::cli::terminal::output::{print_json, warn};
 use crate::client::Client;
 use crate::client::keys::Transacted;
 
@@ -32,6 +32,10 @@ impl Txn {
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         let transaction = read_input(self.file.as_deref())?;
         let Transacted { succeeded, json } = client.call().transact(transaction)?;
+        let Some(json) = json else {
+            warn("the transaction has succeeded, but the cluster no longer has its revision and results");
+            return print_json(b"{\"succeeded\":true}\n");
+        };
 
         let printed = print_json(&json);
         // A closed output must not hide a failed condition.

@@ -201,7 +201,7 @@ impl LockKey {
     /// Releases the lock. Returns whether it was still held.
     pub fn release(&self, call: &mut Call<'_>) -> Result<bool, Error> {
         call.policy.keeps_cluster = true;
-        let released = call.execute(self.while_held(&json!({"delete": self.key})));
+        let released = call.apply(self.while_held(&json!({"delete": self.key})));
         Ok(if_condition_met(released)?.is_some())
     }
 

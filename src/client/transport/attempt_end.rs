@@ -51,6 +51,9 @@ impl Call<'_> {
         match result {
             Ok(reply) => {
                 self.client.writes.on_reply(&exchange.prepared.request, &reply);
+                if exchange.is_effect_confirmed_by(&reply) {
+                    return Some(reply);
+                }
                 if reply.is_answer_gone() {
                     exchange.prepared.on_answer_gone(self.host());
                 }

@@ -55,6 +55,14 @@ impl Exchange<'_> {
         self.open.len() == 1 && !self.prepared.is_in_doubt() && !self.retry.is_in_doubt(false)
     }
 
+    /// Whether this reply says all that the caller needs, although the answer is gone. Nodes compare only hashes of
+    /// idempotency keys, so it counts only if another attempt may have been applied.
+    pub(super) fn is_effect_confirmed_by(&self, reply: &Reply) -> bool {
+        self.prepared.request.is_answer_optional
+            && reply.is_answer_gone()
+            && self.retry.is_in_doubt(self.has_open())
+    }
+
     /// Lets the latest attempt wait for `pause` longer before the next one begins.
     pub(super) fn delay_next_attempt(&mut self, pause: Duration) {
         self.next_at = self.next_at + pause;

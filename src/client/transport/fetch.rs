@@ -31,6 +31,23 @@ impl Call<'_> {
         self.fetch(request)?.success()
     }
 
+    /// Like [`Call::fetch`], for a write whose answer the caller can do without. `None`: it has taken effect, and the
+    /// cluster has dropped the answer. Nodes say so only of a write that has written, so its conditions were true,
+    /// unless it has an `else`.
+    pub(in crate::client) fn fetch_unless_gone(
+        &mut self,
+        mut write: Request,
+    ) -> Result<Option<Reply>, Error> {
+        write.is_answer_optional = true;
+        let reply = self.fetch(write)?;
+        if reply.is_answer_gone() { Ok(None) } else { Ok(Some(reply)) }
+    }
+
+    /// Like [`Call::fetch_unless_gone`], but only a write that has taken effect is `Ok`.
+    pub(in crate::client) fn apply(&mut self, write: Request) -> Result<Option<Reply>, Error> {
+        self.fetch_unless_gone(write)?.map(Reply::success).transpose()
+    }
+
     /// Like [`Call::fetch`], for a write that a later call may send again.
     pub(in crate::client) fn send(&mut self, prepared: &mut Prepared) -> Result<Reply, Error> {
         let (reply, connection) = self.ask(prepared, false)?;

@@ -35,6 +35,8 @@ pub(crate) struct Request {
     is_renewal: bool,
     needs_idempotency_key: bool,
     is_harmless_twice: bool,
+    /// The caller only needs to know that the write has taken effect.
+    pub(super) is_answer_optional: bool,
 }
 
 /// A request with its idempotency key. However many calls send it, it takes effect once.

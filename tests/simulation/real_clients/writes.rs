@@ -73,6 +73,9 @@ impl Job {
             10 => put.ttl = Some(self.ttl),
             _ => {}
         }
+        if tag.is_multiple_of(2) {
+            return call.store(put);
+        }
         self.revision = call.put(put)?.revision;
         Ok(())
     }
