@@ -343,3 +343,16 @@ fn a_release_whose_answer_is_gone_has_found_the_lock_held() {
     let (host, mut client) = start(&[BROKEN, ANSWER_GONE]);
     assert_eq!(LockKey::new(&host, "k", TTL).release(&mut client.call()), Ok(true));
 }
+
+#[test]
+fn a_held_key_whose_answer_is_gone_is_tracked_again() {
+    let (host, mut client, mut key) = lose_track_of_held_key();
+    let own_value = Step::reply(200, "v");
+    host.world().steps.extend([own_value, BROKEN, ANSWER_GONE, own_value]);
+    assert_eq!(kind_of(key.delete(&mut client.call())), Some(ErrorKind::Unknown));
+    assert_eq!(key.keep(&mut client, &|| false), Ok(()));
+
+    // After the deletion, another holder writes the same value.
+    host.world().steps.extend([DONE, own_value]);
+    assert_eq!(key.delete(&mut client.call()), Ok(()));
+}

@@ -152,6 +152,7 @@ impl HeldKey {
                     found.filter(|item| item.value == self.value.as_bytes()).map(|item| item.revision);
                 self.since = Some(write.created_at);
                 self.has_written = true;
+                self.has_lost_track = false;
                 self.unanswered = None;
                 return Ok(());
             }
