@@ -233,10 +233,15 @@ impl LockKey {
         self.record_write(&write, result)
     }
 
-    /// A transaction that runs `operation` only while this lock is held. It compares the value, not the
-    /// revision, because a write may have succeeded without a reply.
+    /// The condition that this lock is held. It compares the value, not the revision, because a write may have
+    /// succeeded without a reply.
+    pub(in crate::client) fn held_condition(&self) -> Value {
+        json!({"key": self.key, "value": self.value})
+    }
+
+    /// A transaction that runs `operation` only while this lock is held.
     fn while_held(&self, operation: &Value) -> Request {
-        let body = json!({"if": [{"key": self.key, "value": self.value}], "then": [operation]});
+        let body = json!({"if": [self.held_condition()], "then": [operation]});
         Request::write("POST", TXN_PATH, body.to_string().into_bytes())
     }
 

@@ -55,7 +55,7 @@ impl<'a> Turn<'a> {
     pub(super) fn write_stop(&mut self, member: &Member, hash: &str) -> Result<Stop, Error> {
         let trial = Trial { member: member.clone(), hash: hash.to_owned(), turn: self.lock.value.clone() };
         let value = serde_json::to_string(&trial).expect("it has only text");
-        let conditions = [self.held_condition(), Condition::Absent.to_json(&self.stop_key)];
+        let conditions = [self.lock.held_condition(), Condition::Absent.to_json(&self.stop_key)];
         let is_written = self.transact(&conditions, &json!({"put": self.stop_key, "value": value}))?;
         require_turn(is_written)?;
         Ok(Stop::parse(value.as_bytes()))
@@ -63,7 +63,7 @@ impl<'a> Turn<'a> {
 
     /// Only the holder of the turn knows that its keys are the newest.
     pub(super) fn delete_outdated_stop(&mut self, stop: &Stop) -> Result<(), Error> {
-        let conditions = [self.held_condition(), self.stop_condition(stop)];
+        let conditions = [self.lock.held_condition(), self.stop_condition(stop)];
         require_turn(self.transact(&conditions, &json!({"delete": self.stop_key}))?)
     }
 
@@ -76,10 +76,6 @@ impl<'a> Turn<'a> {
     /// If it fails, the lock expires.
     pub(super) fn release(self) {
         let _ = self.lock.release(&mut self.client.call().within(RELEASE_TIMEOUT));
-    }
-
-    fn held_condition(&self) -> Value {
-        json!({"key": self.lock.key, "value": self.lock.value})
     }
 
     fn stop_condition(&self, stop: &Stop) -> Value {
