@@ -23,6 +23,7 @@ use crate::util::cache_folder::cache_folder;
 use crate::util::entropy::entropy;
 use crate::util::files::{create_private, read_small};
 use crate::util::lookup::socket_addresses;
+use crate::util::socket_error::connection_error_or;
 use crate::util::uptime::uptime;
 
 /// The result of a lookup that came too late serves the next call within this time.
@@ -121,7 +122,7 @@ impl Host for System {
 
     fn dial(&self, address: SocketAddr, identity: Option<NodeIdentity<'_>>) -> io::Result<Box<dyn Socket>> {
         let tcp = TcpStream::from(mio::net::TcpStream::connect(address)?);
-        tcp.set_nodelay(true)?;
+        tcp.set_nodelay(true).map_err(|error| connection_error_or(&tcp, error))?;
         let stream = match identity {
             None => Stream::Plain(tcp),
             #[cfg(feature = "tls")]

@@ -16,6 +16,7 @@ use rustix::net::sockopt;
 
 use crate::net::source::Source;
 use crate::os::sockets::limit_unacknowledged_time;
+use crate::util::socket_error::connection_error_or;
 
 /// Keepalive probes are sent at intervals of the silence timeout divided by this, starting after half of the
 /// timeout.
@@ -175,8 +176,8 @@ struct TcpSocket {
     is_ending: bool,
 }
 
-impl Socket for TcpSocket {
-    fn register(&mut self, source: Source, silence_ms: u64) -> io::Result<()> {
+impl TcpSocket {
+    fn set_options(&self, silence_ms: u64) -> io::Result<()> {
         self.stream.set_nodelay(true)?;
 
         let silence = Duration::from_millis(silence_ms);
@@ -184,6 +185,13 @@ impl Socket for TcpSocket {
         sockopt::set_tcp_keepidle(&self.stream, silence / 2)?;
         sockopt::set_tcp_keepintvl(&self.stream, silence / PROBES)?;
         sockopt::set_tcp_keepcnt(&self.stream, PROBES / 2)?;
+        Ok(())
+    }
+}
+
+impl Socket for TcpSocket {
+    fn register(&mut self, source: Source, silence_ms: u64) -> io::Result<()> {
+        self.set_options(silence_ms).map_err(|error| connection_error_or(&self.stream, error))?;
 
         // Register both interests for the connection's whole lifetime. Events are edge-triggered, so an idle
         // connection costs nothing.
@@ -249,7 +257,23 @@ impl Read for TcpSocket {
 mod tests {
     use std::net::{Ipv4Addr, TcpListener};
 
+    use rustix::event::{PollFd, PollFlags, poll};
+
     use super::*;
+
+    /// Linux accepts options on a refused connection. So the test uses a keepalive time that is too long for it.
+    #[test]
+    fn a_refused_option_does_not_hide_a_refused_connection() {
+        let registry = Rc::new(mio::Poll::new().unwrap().registry().try_clone().unwrap());
+        // The port of a connected client is reserved, and has no listener.
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let stream = TcpStream::connect(client.local_addr().unwrap()).unwrap();
+        poll(&mut [PollFd::new(&stream, PollFlags::OUT)], None).unwrap();
+
+        let error = Tcp(registry).tcp_socket(stream).register(Source::Signals, 86_400_000).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
+    }
 
     /// Keepalive detects a vanished host within the silence timeout, even on an idle connection.
     #[test]

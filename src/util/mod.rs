@@ -18,6 +18,7 @@ pub mod pack;
 pub mod percent;
 pub mod rng;
 pub mod signals;
+pub(crate) mod socket_error;
 pub(crate) mod systemd;
 pub mod text;
 pub mod time;

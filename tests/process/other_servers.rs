@@ -450,3 +450,25 @@ fn a_recovered_cluster_is_the_same_one() {
     assert!(!read(site.path("pull.errors")).contains(WARNING));
     assert!(holder.is_running());
 }
+
+/// As on macOS, a connection that was refused takes no option.
+const REFUSED_OPTIONS: &str = "
+    #include <errno.h>
+    #include <poll.h>
+    #include <sys/socket.h>
+    int setsockopt(int socket, int level, int name, const void *value, socklen_t length) {
+        struct pollfd refusal = {socket, POLLOUT};
+        poll(&refusal, 1, -1);
+        errno = EINVAL;
+        return -1;
+    }";
+
+#[test]
+fn a_refused_option_does_not_hide_a_refused_connection() {
+    let mut site = Site::start();
+    site.cluster.node(0).kill();
+    let mut command = site.shell("keva get app/a $DIRECT");
+    command.env("LD_PRELOAD", build_library(site.cluster.directory(), REFUSED_OPTIONS));
+    let (_, _, errors) = outcome(command.env("TIMEOUT", "1ms"));
+    assert!(errors.contains("Connection refused"), "{errors}");
+}
