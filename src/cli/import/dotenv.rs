@@ -75,14 +75,9 @@ fn assignment<'a>(text: &'a str, expander: &mut Expander) -> Result<(Entry, &'a 
     };
     let rest = read.map_err(|problem| format!("the value of {name} {problem}"))?;
 
-    let ValueReader { out: Expanded { text, has_substitution, may_have_cut_name }, mut doubt, .. } = value;
-    if may_have_cut_name {
-        doubt = Some(Doubt::DashInReference);
-    }
-    expander.define(name, &text);
-    let entry =
-        Entry { key: name.to_owned(), value: text.into_bytes(), has_substitution, doubt, ..Entry::default() };
-    Ok((entry, rest))
+    let ValueReader { out, doubt, .. } = value;
+    expander.define(name, &out.text);
+    Ok((out.into_entry(name.to_owned(), doubt), rest))
 }
 
 /// A value while it is read. Each `read_` method returns the text after what it has read, or a problem that

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::cli::import::entry::{Doubt, Entry};
+
 /// Most bytes that all replacements of a file insert. Each line can multiply the length of the one before.
 const INSERTED_BYTES_MAX: usize = 64 << 20;
 /// Longest `${...}`. This also bounds the depth of defaults within defaults.
@@ -33,6 +35,17 @@ pub(super) struct Expanded {
     pub(super) has_substitution: bool,
     /// It had something like `${client-id}`, which was read as a name and a default.
     pub(super) may_have_cut_name: bool,
+}
+
+impl Expanded {
+    /// `doubt` is about the syntax of the line. A name that may have been cut matters more.
+    pub(super) fn into_entry(self, key: String, mut doubt: Option<Doubt>) -> Entry {
+        let Expanded { text, has_substitution, may_have_cut_name } = self;
+        if may_have_cut_name {
+            doubt = Some(Doubt::DashInReference);
+        }
+        Entry { key, value: text.into_bytes(), has_substitution, doubt, ..Entry::default() }
+    }
 }
 
 /// Follows the words "the value of NAME".

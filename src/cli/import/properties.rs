@@ -75,12 +75,7 @@ fn property(line: &str, expander: &mut Expander) -> Result<Entry, String> {
         .append(&unescape(written, &mut doubt)?, &mut value)
         .map_err(|problem| format!("the value {problem}"))?;
     expander.define(&key, &value.text);
-
-    let Expanded { text, has_substitution, may_have_cut_name } = value;
-    if may_have_cut_name {
-        doubt = Some(Doubt::DashInReference);
-    }
-    Ok(Entry { key, value: text.into_bytes(), has_substitution, doubt, ..Entry::default() })
+    Ok(value.into_entry(key, doubt))
 }
 
 fn unescape(text: &str, doubt: &mut Option<Doubt>) -> Result<String, &'static str> {
