@@ -151,6 +151,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
             "client",
             "api::keys::content_type",
             "api::tools::live_keys",
+            "http::time",
             "raft::types::Index",
             "replica::recover::leap_from",
             "storage::names",

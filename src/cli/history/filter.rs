@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cli::failure::Failure;
 use crate::cli::history::changes::describe_query;
-use crate::cli::history::moment::{Moment, parse_time_s, time_text};
+use crate::cli::history::moment::{Moment, parse_time_s};
 use crate::cli::slips::names::suggestion;
 use crate::cli::terminal::table::{counted, quoted};
 use crate::client::Client;
 use crate::client::cluster::HistorySupport;
 use crate::client::history::Query;
+use crate::http::time::time_text;
 use crate::limits::KEY_VERSIONS_MAX;
 
 /// Most writers that a message lists.

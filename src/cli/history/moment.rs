@@ -12,6 +12,7 @@ use crate::client::Client;
 use crate::client::history::{Change, Previous, Query, Scope};
 use crate::client::listing::Listing;
 use crate::config::host_and_port;
+use crate::http::time::time_text;
 
 /// How far two clocks may differ, in seconds.
 const CLOCK_DIFFERENCE_S_MAX: u64 = 5;
@@ -110,10 +111,6 @@ pub(super) fn parse_time_s(written: &str) -> Option<u64> {
 
 fn seconds_of(time: Timestamp) -> u64 {
     u64::try_from(time.as_second()).unwrap_or(0)
-}
-
-pub(super) fn time_text(time_s: u64) -> String {
-    Timestamp::UNIX_EPOCH.checked_add(Duration::from_secs(time_s)).unwrap_or(Timestamp::MAX).to_string()
 }
 
 /// The cluster's time in seconds since 1970, if this host's clock confirms it.
