@@ -36,13 +36,14 @@
 //!
 //! A write that a transaction can express needs no new command. For any other:
 //!
-//! 1. `kv/command/mod.rs`: add a variant to [`Command`](crate::kv::command::Command). Apply it in
+//! 1. `kv/command/mod.rs`: [`Command`](crate::kv::command::Command) is released, so it gets no new variant, and no
+//!    further special value. Make the new command a variant of a private enum around it. Apply it in
 //!    `kv/apply/execute.rs`, and say in `replica/needs_space.rs` whether it needs space. If it carries a setting of
 //!    the node, as `Append` does, leave that out of `fingerprint` in `kv/idempotency.rs`.
 //! 2. Nodes of an older release cannot apply the command. Unless the newest level is still unreleased, raise
 //!    [`LEVEL`](crate::raft::members::LEVEL). Name the feature in `limits/levels.rs`.
-//!    Make its level the `VERSION` in `kv/payload.rs`, and return it from
-//!    [`Command::level`](crate::kv::command::Command::level). `replica/level.rs` then refuses the command
+//!    Make its level the `VERSION` in `kv/payload.rs`, and return it for the new variant, as
+//!    [`Command::level`](crate::kv::command::Command::level) does. `replica/level.rs` then refuses the command
 //!    until the cluster is upgraded. New state is one more section of the snapshot: see `kv/snapshot/sections.rs`.
 //! 3. `api/auth/rights.rs`: name the keys that it changes in `check_command`. If it has a new kind of result,
 //!    build the response in `api/keys/write.rs`.
