@@ -8,6 +8,7 @@
 //! | `lock` | `lock`, `hold` and `once`, which tie a key to a running command |
 //! | `backup` | `backup` and `restore`, and the reader of a backup file |
 //! | `import` | `import`, and the readers of the exports of Consul and etcd, and of settings files |
+//! | `bulk` | what `restore`, `import`, `undo` and `push` share to write many keys |
 //! | `admin` | `status`, `remove`, `upgrade`, `access`, `token`, `secret` and `bench` |
 //! | `slips` | notices a mistyped name, an empty variable, and the wrong file or directory |
 //! | `process` | child processes, signals, threads and time |
@@ -25,6 +26,7 @@
 pub(crate) mod admin;
 mod arguments;
 pub(crate) mod backup;
+mod bulk;
 mod command;
 mod command_groups;
 mod deliver;

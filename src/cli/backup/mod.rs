@@ -2,13 +2,9 @@
 
 pub(crate) mod directory;
 pub(crate) mod restore;
-pub(crate) mod restore_batch;
-pub(crate) mod restore_in_use;
 mod restore_input;
-pub(crate) mod restore_report;
 pub(crate) mod restore_revisions;
 pub(crate) mod restore_tokens;
-pub(crate) mod restore_writer;
 pub(crate) mod snapshot_file;
 pub(crate) mod stopped_node;
 pub(crate) mod temp;

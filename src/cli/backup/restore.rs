@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use crate::cli::backup::directory::newest_intact;
-use crate::cli::backup::restore_batch::saved_key;
-use crate::cli::backup::restore_in_use::{InUse, probe, skipped_tool_keys};
 use crate::cli::backup::restore_input::{Input, is_standard_input};
-use crate::cli::backup::restore_report::RESTORE;
 use crate::cli::backup::restore_revisions::{GAP_MAX, advance_revision};
 use crate::cli::backup::restore_tokens::SavedTokens;
-use crate::cli::backup::restore_writer::write_keys;
 use crate::cli::backup::snapshot_file::{Line, SnapshotFile};
-use crate::cli::backup::stopped_node::{Founded, StoppedNodes};
+use crate::cli::backup::stopped_node::{Founded, SavedKey, StoppedNodes};
+use crate::cli::bulk::in_use::{InUse, probe, skipped_tool_keys};
+use crate::cli::bulk::report::Task;
+use crate::cli::bulk::writer::write_keys;
+use crate::cli::duration;
 use crate::cli::failure::Failure;
 use crate::cli::slips::dry_run::WriteCheck;
 use crate::cli::slips::names::{
@@ -24,10 +24,19 @@ use crate::cli::terminal::output::{print_line, warn};
 use crate::cli::terminal::progress::ProgressMeter;
 use crate::client::Client;
 use crate::client::listing::Probe;
-use crate::client::transaction::Operation;
+use crate::client::transaction::{Operation, PutFields};
 use crate::config::pattern_hint;
 use crate::raft::types::Index;
 use crate::replica::recover::leap_from;
+
+const RESTORE: Task = Task {
+    name: "restore",
+    unfinished: "not everything was restored",
+    continuation: "--merge",
+    may_have_old_locks: true,
+    may_overwrite: true,
+    shows_diff: false,
+};
 
 fn help() -> String {
     let tool_keys = skipped_tool_keys();
@@ -382,4 +391,12 @@ fn print_count(count: u64) -> Result<(), Failure> {
     }
     let noun = if count == 1 { "key" } else { "keys" };
     print_line(format!("restored {count} {noun}"))
+}
+
+/// Decodes a line of a backup.
+fn saved_key(line: &Operation) -> Result<SavedKey, String> {
+    let PutFields { value, content_type, ttl } = line.decode_put()?;
+    let ttl = ttl.as_deref().map(duration::ttl).transpose()?;
+    let ttl_ms = ttl.map(|ttl| u64::try_from(ttl.as_millis()).expect("ten years at most"));
+    Ok(SavedKey { key: line.key.clone(), value, content_type, ttl_ms })
 }

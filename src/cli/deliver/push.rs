@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::cli::backup::restore_in_use::lock_reason;
+use crate::cli::bulk::in_use::lock_reason;
+use crate::cli::bulk::usage::find_usage;
 use crate::cli::deliver::file_names::{check_folders, check_names};
 use crate::cli::deliver::prefix::Entry;
 use crate::cli::deliver::push_files::{FileSelection, Files};
@@ -15,7 +16,6 @@ use crate::cli::deliver::report::{Action, Report};
 use crate::cli::deliver::rollout::suggest_rollout;
 use crate::cli::failure::Failure;
 use crate::cli::history::diff;
-use crate::cli::lock::usage::find_usage;
 use crate::cli::slips::dry_run::{WriteCheck, too_large};
 use crate::cli::slips::files::CredentialFinder;
 use crate::cli::slips::names::warn_of_empty_prefix;

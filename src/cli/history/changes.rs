@@ -1,6 +1,6 @@
 //! What `keva history` and `keva undo` both say about changes.
 
-use crate::cli::backup::restore_in_use::lock_reason;
+use crate::cli::bulk::in_use::lock_reason;
 use crate::cli::failure::Failure;
 use crate::cli::slips::names::warn_of_pattern;
 use crate::cli::terminal::output::warn;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::{ArgGroup, Args, value_parser};
 
-use crate::cli::backup::restore_in_use::skipped_tool_keys;
+use crate::cli::bulk::in_use::skipped_tool_keys;
 use crate::cli::failure::Failure;
 use crate::cli::history::changes::{nothing_found, scope_of, warn_of_dropped};
 use crate::cli::history::moment::Moment;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::api::keys::content_type::guessed_content_type;
-use crate::cli::backup::restore_in_use::{InUse, Skip, guarding_lock};
+use crate::cli::bulk::in_use::{InUse, Skip, guarding_lock};
 use crate::cli::failure::Failure;
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::quoted;

@@ -1,6 +1,6 @@
 //! Says what an undo has done to each key, and why it has left some alone.
 
-use crate::cli::backup::restore_in_use::Skip;
+use crate::cli::bulk::in_use::Skip;
 use crate::cli::history::changes::describe_write;
 use crate::cli::history::next_command;
 use crate::cli::history::undo_plan::{Obstacle, Step, StepState};

@@ -20,9 +20,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use crate::cli::backup::restore_in_use::{InUse, probe, skipped_tool_keys};
-use crate::cli::backup::restore_report::Task;
-use crate::cli::backup::restore_writer::write_keys;
+use crate::cli::bulk::in_use::{InUse, probe, skipped_tool_keys};
+use crate::cli::bulk::report::Task;
+use crate::cli::bulk::writer::write_keys;
 use crate::cli::failure::Failure;
 use crate::cli::import::entry::Entry;
 use crate::cli::import::format::ReadOptions;

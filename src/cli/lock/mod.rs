@@ -12,7 +12,6 @@ pub(crate) mod once;
 mod renewer;
 mod slow_disks;
 mod stop_command;
-pub(crate) mod usage;
 
 use std::ffi::OsString;
 use std::time::Duration;

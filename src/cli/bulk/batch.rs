@@ -1,35 +1,27 @@
-//! Restores one batch of keys: finds those that must be skipped, and writes the others.
+//! One batch of a restore or an import: finds those that must be skipped, and writes the others.
 
 use std::collections::BTreeMap;
 
-use crate::cli::backup::restore_in_use::{InUse, LOCK_TTL_MAX, Skip};
-use crate::cli::backup::stopped_node::SavedKey;
+use crate::cli::bulk::in_use::{InUse, LOCK_TTL_MAX, Skip};
+use crate::cli::bulk::usage::Usage;
 use crate::cli::duration;
 use crate::cli::failure::Failure;
-use crate::cli::lock::usage::Usage;
 use crate::client::Client;
 use crate::client::batch::{Outcome, Write};
 use crate::client::lock::is_holder_name;
 use crate::client::transaction::{Condition, Operation, PutFields};
-
-/// Decodes a line of a backup.
-pub(super) fn saved_key(line: &Operation) -> Result<SavedKey, String> {
-    let PutFields { value, content_type, ttl } = line.decode_put()?;
-    let ttl = ttl.as_deref().map(duration::ttl).transpose()?;
-    let ttl_ms = ttl.map(|ttl| u64::try_from(ttl.as_millis()).expect("ten years at most"));
-    Ok(SavedKey { key: line.key.clone(), value, content_type, ttl_ms })
-}
 
 /// Whether the key may have been a lock when the file was written.
 fn may_be_lock(line: &Operation) -> bool {
     if !line.has_ttl {
         return false;
     }
-    let Ok(SavedKey { value, ttl_ms: Some(ttl_ms), .. }) = saved_key(line) else { return false };
-    u128::from(ttl_ms) <= LOCK_TTL_MAX.as_millis() || str::from_utf8(&value).is_ok_and(is_holder_name)
+    let Ok(PutFields { value, ttl: Some(ttl), .. }) = line.decode_put() else { return false };
+    let Ok(ttl) = duration::ttl(&ttl) else { return false };
+    ttl <= LOCK_TTL_MAX || str::from_utf8(&value).is_ok_and(is_holder_name)
 }
 
-/// What a restore does with a key.
+/// What a restore or an import does with a key.
 pub(super) enum Decision {
     Create,
     Overwrite,

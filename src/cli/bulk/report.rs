@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::cli::backup::restore_batch::Decision;
-use crate::cli::backup::restore_in_use::Skip;
+use crate::cli::bulk::batch::Decision;
+use crate::cli::bulk::in_use::Skip;
 use crate::cli::failure::Failure;
 use crate::cli::history::diff;
 use crate::cli::terminal::output::{has_colours, print, warn};
@@ -33,19 +33,9 @@ pub(crate) struct Task {
     pub(crate) shows_diff: bool,
 }
 
-/// `keva restore`.
-pub(super) const RESTORE: Task = Task {
-    name: "restore",
-    unfinished: "not everything was restored",
-    continuation: "--merge",
-    may_have_old_locks: true,
-    may_overwrite: true,
-    shows_diff: false,
-};
-
 impl Task {
     /// The failure after some keys may have been written.
-    pub(super) fn interrupted_by(self, reason: &Failure) -> Failure {
+    pub(crate) fn interrupted_by(self, reason: &Failure) -> Failure {
         let Task { unfinished, continuation, .. } = self;
         Failure::caused_by(
             reason.clone(),

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit};
 
-use crate::cli::backup::restore_batch::{Decision, Restorer};
-use crate::cli::backup::restore_in_use::InUse;
-use crate::cli::backup::restore_report::{Report, Task, diff_of};
+use crate::cli::bulk::batch::{Decision, Restorer};
+use crate::cli::bulk::in_use::InUse;
+use crate::cli::bulk::report::{Report, Task, diff_of};
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::worker::start_scoped;
@@ -194,7 +194,6 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
-    use crate::cli::backup::restore_report::RESTORE;
     use crate::client::transport::fake_node::client_of;
 
     fn line(key: &str, value_bytes: usize) -> Operation {
@@ -206,6 +205,7 @@ mod tests {
         let client = client_of(&[node.local_addr().expect("it listens").to_string()], 240_000);
         let mut clients: Vec<Client> = (0..BATCHES_IN_FLIGHT_MAX).map(|_| client.sibling()).collect();
 
+        let task = Task { unfinished: "not everything was restored", ..Task::default() };
         thread::scope(|scope| {
             test(&mut Pipeline {
                 scope,
@@ -219,7 +219,7 @@ mod tests {
                 in_flight: VecDeque::new(),
                 window: Window { size: BATCHES_IN_FLIGHT_MAX, quick: Duration::MAX },
                 highest_key: String::new(),
-                report: Report::new(RESTORE, false, false),
+                report: Report::new(task, false, false),
             });
         });
     }
