@@ -20,7 +20,7 @@ pub(crate) enum Scope<'a> {
 
 /// One change of one key.
 #[derive(Deserialize, Debug)]
-pub(crate) struct Change {
+pub(crate) struct HistoryChange {
     pub(crate) key: String,
     pub(crate) revision: u64,
     pub(crate) event: Event,
@@ -119,7 +119,7 @@ struct PageJson<C> {
 /// The answer to a query.
 pub(crate) struct Changes {
     /// Newest first.
-    pub(crate) changes: Vec<Change>,
+    pub(crate) changes: Vec<HistoryChange>,
     /// For one write: how many of its changes the history no longer has, within the scope or not.
     pub(crate) dropped: u64,
 }
@@ -208,7 +208,7 @@ impl Call<'_> {
     /// pages, and the empty page that follows does not say so.
     fn count_dropped(&mut self, query: &Query<'_>) -> Result<u64, Error> {
         let first_page = Query { with_values: false, ..*query }.request().parameter("limit", 1);
-        let page: PageJson<Change> = self.execute_at_level_3(first_page)?.parse()?;
+        let page: PageJson<HistoryChange> = self.execute_at_level_3(first_page)?.parse()?;
         if page.changes.is_empty() && page.next.is_none() {
             // Even the count is gone, but the cursor has promised another change.
             return Ok(1);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use keva::client::rollout::{Change, Report, Rollout, Stop, Survey, Verdict};
+use keva::client::rollout::{Report, Rollout, RolloutChange, Stop, Survey, Verdict};
 use keva::client::watch::{KeySet, Values};
 use keva::util::rng::Rng;
 use serde_json::Value;
@@ -41,7 +41,7 @@ fn one_report(rng: &mut Rng, corpus: &[Vec<u8>]) -> bool {
     let bytes = input(rng, corpus, &WORDS);
     let rollout = Rollout::new("app/").expect("a valid prefix");
     let content_hash = field(&bytes, "content_hash").unwrap_or_default();
-    let change = Change { set: KeySet::default(), hash: String::new(), content_hash };
+    let change = RolloutChange { set: KeySet::default(), hash: String::new(), content_hash };
     let key = format!("{}web1:1:{:032x}", rollout.report_folder(), 1);
     let values = Values::from([(key, bytes.as_slice().into())]);
 

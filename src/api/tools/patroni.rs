@@ -193,7 +193,7 @@ fn delete(
     is_recursive: bool,
 ) -> Result<Routed, Problem> {
     let mut requirements = requirements(query)?;
-    let change = Change { key: key.clone(), value: None, is_new: false };
+    let change = PatroniChange { key: key.clone(), value: None, is_new: false };
     if is_recursive {
         if !requirements.is_empty() {
             return Err(unsupported("a recursive deletion with a condition"));
@@ -228,7 +228,7 @@ fn put(request: &HttpRequest<'_>, key: String, query: &Query<'_>) -> Result<Rout
 }
 
 /// Parses the body of a `PUT`.
-fn parse_form(key: String, body: &[u8], value_bytes_max: usize) -> Result<(Command, Change), Problem> {
+fn parse_form(key: String, body: &[u8], value_bytes_max: usize) -> Result<(Command, PatroniChange), Problem> {
     let text = std::str::from_utf8(body).map_err(|_| unsupported("a form that is not UTF-8"))?;
     let form = parameters(text, &["prevExist", "prevIndex", "prevValue", "ttl", "value"])?;
     let value = form.get("value").ok_or_else(|| unsupported("a PUT without a value"))?;
@@ -249,7 +249,7 @@ fn parse_form(key: String, body: &[u8], value_bytes_max: usize) -> Result<(Comma
         let target = RenewalTarget::Value { key: key.clone(), value: value.into(), requirements };
         command = Command::Renew(Box::new(Renewal { target, ttl_ms }));
     }
-    Ok((command, Change { key, value: Some(value.to_owned()), is_new }))
+    Ok((command, PatroniChange { key, value: Some(value.to_owned()), is_new }))
 }
 
 /// The form gives `ttl` in seconds.
@@ -264,7 +264,7 @@ fn parse_ttl_ms(form: &Query<'_>) -> Result<Option<u64>, Problem> {
 
 /// Answers a write.
 #[derive(Debug)]
-struct Change {
+struct PatroniChange {
     /// The key, or the directory without its last slash.
     key: String,
     /// The new value, which the response echoes. `None`: a deletion.
@@ -273,7 +273,7 @@ struct Change {
     is_new: bool,
 }
 
-impl Responder for Change {
+impl Responder for PatroniChange {
     fn respond(&self, reply: Reply, state: &dyn NodeState) -> Answer {
         let key = &self.key;
         let revision = reply.revision;

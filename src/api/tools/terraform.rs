@@ -43,7 +43,7 @@ const PATH: &str = "/v1/terraform/";
 
 /// A change to a state or its lock.
 #[derive(Clone, Debug)]
-struct Change {
+struct StateChange {
     verb: Verb,
     /// `terraform/NAME/`.
     prefix: String,
@@ -104,10 +104,10 @@ pub(super) fn route(request: &HttpRequest<'_>, target: Target<'_>) -> Result<Rou
     };
     let id = query.get("ID").unwrap_or_default().to_owned();
     let parent = parent(&prefix, request.grant);
-    route_change(request, &query, Change { verb, prefix, id, parent })
+    route_change(request, &query, StateChange { verb, prefix, id, parent })
 }
 
-fn route_change(request: &HttpRequest<'_>, query: &Query<'_>, mut change: Change) -> Result<Routed, Problem> {
+fn route_change(request: &HttpRequest<'_>, query: &Query<'_>, mut change: StateChange) -> Result<Routed, Problem> {
     let HttpRequest { head, length, grant, value_bytes_max, .. } = *request;
     let timeout_ms = query.timeout_ms()?;
     refuse_conditions(head, "a state is protected by its lock")?;
@@ -136,8 +136,8 @@ fn route_change(request: &HttpRequest<'_>, query: &Query<'_>, mut change: Change
 /// The idempotency key of a save. The tools never return to an earlier state under one lock. So an attempt
 /// that arrives after its repetition is recognized by its checksum, and cannot overwrite a newer state of the
 /// same holder.
-fn save_key(change: &Change, checksum: Option<&[u8]>) -> Option<String> {
-    let Change { prefix, id, .. } = change;
+fn save_key(change: &StateChange, checksum: Option<&[u8]>) -> Option<String> {
+    let StateChange { prefix, id, .. } = change;
     let sum = checksum?;
     if id.is_empty() {
         return None;
@@ -186,7 +186,7 @@ fn prefix(name: &str) -> Result<String, Problem> {
     Ok(format!("terraform/{name}/"))
 }
 
-fn transaction(change: &Change, body: Vec<u8>) -> Transaction {
+fn transaction(change: &StateChange, body: Vec<u8>) -> Transaction {
     let key = |name: &str| format!("{}{name}", change.prefix);
     let put = |name, value, content_type: Option<&str>| Operation::Put {
         key: key(name),
@@ -216,7 +216,7 @@ fn transaction(change: &Change, body: Vec<u8>) -> Transaction {
     Transaction { conditions, then, otherwise }
 }
 
-impl Change {
+impl StateChange {
     /// Takes the verb and the lock's ID from the body. `verb_if_empty`: see [`forced_unlock`].
     fn interpret(&mut self, body: &[u8], verb_if_empty: Option<Verb>) -> Result<(), Problem> {
         let lock = lock_in(body);
@@ -265,7 +265,7 @@ fn lock_in(body: &[u8]) -> Option<Lock> {
     Some(serde_json::from_value(object).unwrap_or_default())
 }
 
-impl Responder for Change {
+impl Responder for StateChange {
     fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
         match &reply.outcome {
             Outcome::Applied(Applied::Transaction(result)) => Ok(done(self, result).at(reply.revision)),
@@ -320,7 +320,7 @@ impl Responder for Change {
 }
 
 /// Makes the request one for the parent's lock.
-fn redirect(change: &mut Change, redirected: &mut Transaction, parent: String, own_lock: String) {
+fn redirect(change: &mut StateChange, redirected: &mut Transaction, parent: String, own_lock: String) {
     let body = match redirected.then.first_mut() {
         Some(Operation::Put { value, .. }) => std::mem::take(value),
         _ => Vec::new(),
@@ -337,10 +337,10 @@ fn redirect(change: &mut Change, redirected: &mut Transaction, parent: String, o
 
 /// The first save shows that the address names a state after all. Its run has locked the parent, so that lock
 /// moves here.
-fn take_over_lock(change: &Change, save: &mut Transaction, parent: String, holder: Vec<u8>) {
-    let unlock_parent = Change { verb: Verb::Unlock, prefix: parent, ..change.clone() };
+fn take_over_lock(change: &StateChange, save: &mut Transaction, parent: String, holder: Vec<u8>) {
+    let unlock_parent = StateChange { verb: Verb::Unlock, prefix: parent, ..change.clone() };
     let release = transaction(&unlock_parent, Vec::new());
-    let lock_here = Change { verb: Verb::Lock, ..change.clone() };
+    let lock_here = StateChange { verb: Verb::Lock, ..change.clone() };
     let take = transaction(&lock_here, holder);
 
     save.conditions = [release.conditions, take.conditions].concat();
@@ -349,7 +349,7 @@ fn take_over_lock(change: &Change, save: &mut Transaction, parent: String, holde
 }
 
 /// The response to a write.
-fn done(change: &Change, result: &TransactionResult) -> Response {
+fn done(change: &StateChange, result: &TransactionResult) -> Response {
     let json = match result.results.first() {
         Some(OperationResult::Got { found: Some((_, json)), .. }) => Some(&**json),
         _ => None,

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 
 use crate::cli::admin::access_login::{Credentials, Session};
 use crate::cli::admin::access_nodes::{dropped_node_warning, fetch_nodes};
-use crate::cli::admin::access_rights::{Change, NewRights, describe, prefixes};
+use crate::cli::admin::access_rights::{NewRights, RightsChange, describe, prefixes};
 use crate::cli::admin::access_show::Show;
 use crate::cli::admin::pending_file::PendingFile;
 use crate::cli::admin::token::{ClusterFiles, RightsOptions, is_derived_root, warn_of_readers};
@@ -65,7 +65,7 @@ enum AccessCommand {
         json: bool,
     },
     /// Replace the rights of a token, without its access file; the client keeps its token
-    Change(Change),
+    Change(RightsChange),
     /// Revoke a token, and end its open watches
     #[command(visible_alias = "rm")]
     Remove {

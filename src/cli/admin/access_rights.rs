@@ -17,7 +17,7 @@ use crate::secrets::Token;
 
 /// The arguments of `keva access change`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
-pub(super) struct Change {
+pub(super) struct RightsChange {
     /// The token's name
     name: String,
 
@@ -29,7 +29,7 @@ pub(super) struct Change {
     no_keys: bool,
 }
 
-impl Change {
+impl RightsChange {
     pub(super) fn run(&self, credentials: Credentials, options: &ClientOptions) -> Result<(), Failure> {
         let name = &self.name;
         check_token_name(name).map_err(Failure::usage)?;

@@ -5,7 +5,7 @@ use crate::cli::failure::Failure;
 use crate::cli::slips::names::warn_of_pattern;
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::quoted;
-use crate::client::history::{Change, Event, Previous, Query, Scope};
+use crate::client::history::{Event, HistoryChange, Previous, Query, Scope};
 
 /// The scope that a command line names. Warns if the prefix looks like a pattern.
 pub(super) fn scope_of<'a>(key: Option<&'a str>, prefix: Option<&'a str>) -> Scope<'a> {
@@ -29,7 +29,7 @@ pub(super) fn describe_write(revision: u64, writer: Option<&str>, written: Optio
     }
 }
 
-impl Change {
+impl HistoryChange {
     pub(super) fn describe_write(&self) -> String {
         describe_write(self.revision, self.writer.as_deref(), self.written.as_deref())
     }

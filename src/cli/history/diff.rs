@@ -9,7 +9,7 @@ use similar::{ChangeTag, DiffOp, group_diff_ops};
 
 use crate::cli::failure::Failure;
 use crate::cli::terminal::table::{BOLD, PLAIN, counted, painted, quoted};
-use crate::client::history::{Change, Event, OldValue, Previous};
+use crate::client::history::{Event, HistoryChange, OldValue, Previous};
 use crate::client::{Call, Refusal};
 
 /// How long the search for the shortest diff of two values may take. After that, the diff is still correct,
@@ -26,7 +26,11 @@ const ADDED: Style = AnsiColor::Green.on_default();
 const POSITION: Style = AnsiColor::Cyan.on_default();
 
 /// A heading for the change, and its diff or the reason why there is none.
-pub(super) fn describe(call: &mut Call<'_>, change: &Change, has_colours: bool) -> Result<String, Failure> {
+pub(super) fn describe(
+    call: &mut Call<'_>,
+    change: &HistoryChange,
+    has_colours: bool,
+) -> Result<String, Failure> {
     let heading = format!("{}: {} {}", change.describe_write(), change.verb(), quoted(&change.key));
     let heading = painted(&heading, BOLD, has_colours);
 
@@ -42,7 +46,7 @@ pub(super) fn describe(call: &mut Call<'_>, change: &Change, has_colours: bool) 
 }
 
 /// The value after a change, if it is kept. A deleted key counts as empty.
-fn value_after(call: &mut Call<'_>, change: &Change) -> Result<Option<Vec<u8>>, Failure> {
+fn value_after(call: &mut Call<'_>, change: &HistoryChange) -> Result<Option<Vec<u8>>, Failure> {
     if change.event == Event::Delete {
         return Ok(Some(Vec::new()));
     }

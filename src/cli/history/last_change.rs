@@ -6,7 +6,7 @@ use crate::cli::history::next_command;
 use crate::cli::history::undo_plan::{Selection, is_same_value};
 use crate::cli::terminal::table::quoted;
 use crate::client::Client;
-use crate::client::history::{Change, Previous, Query, Scope};
+use crate::client::history::{HistoryChange, Previous, Query, Scope};
 
 /// The last write that has changed the value, and its repetitions, as one change.
 pub(super) fn select(client: &mut Client, key: &str) -> Result<Selection, Failure> {
@@ -18,7 +18,7 @@ pub(super) fn select(client: &mut Client, key: &str) -> Result<Selection, Failur
 
     // If the key has changed again, the plan says so.
     let item = client.call().get(key)?.filter(|item| item.revision == merged.revision);
-    let mut versions = changes.filter(Change::is_recorded).peekable();
+    let mut versions = changes.filter(HistoryChange::is_recorded).peekable();
     if !merged.is_recorded() {
         return Err(gap_before(key, merged.revision, versions.next()));
     }
@@ -45,7 +45,7 @@ pub(super) fn select(client: &mut Client, key: &str) -> Result<Selection, Failur
 }
 
 /// The error if the history does not say what `revision` has replaced. `older` is the newest change before it.
-fn gap_before(key: &str, revision: u64, older: Option<Change>) -> Failure {
+fn gap_before(key: &str, revision: u64, older: Option<HistoryChange>) -> Failure {
     let advice = match older {
         Some(_) => format!("it has older changes: see {}, and keva get --at", next_command::history(key)),
         None => String::from("only a backup may have it: see keva restore --help"),

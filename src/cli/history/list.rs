@@ -14,7 +14,7 @@ use crate::cli::history::moment::Moment;
 use crate::cli::history::{diff, next_command};
 use crate::cli::terminal::output::{has_colours, print, print_json, print_line, warn};
 use crate::cli::terminal::table::{UNKNOWN, aligned, counted, quoted};
-use crate::client::history::{Change, Previous, Query, Scope};
+use crate::client::history::{HistoryChange, Previous, Query, Scope};
 use crate::client::{Call, Client};
 use crate::config::units::{parse_bytes, show_bytes};
 
@@ -153,7 +153,7 @@ trait ChangeForm: DeserializeOwned {
     fn passes(&self, filter: &mut Filter<'_>) -> bool;
 }
 
-impl ChangeForm for Change {
+impl ChangeForm for HistoryChange {
     fn passes(&self, filter: &mut Filter<'_>) -> bool {
         filter.accepts(&self.key, self.writer.as_deref(), self.written.as_deref())
     }
@@ -196,7 +196,7 @@ fn print_json_lines(
 fn print_diffs(client: &mut Client, query: &Query<'_>, filter: &mut Filter<'_>) -> Result<Printed, Failure> {
     let has_colours = has_colours();
     let mut count = 0;
-    let dropped = each_page(client, query, filter, |call, changes: Vec<Change>| {
+    let dropped = each_page(client, query, filter, |call, changes: Vec<HistoryChange>| {
         for change in &changes {
             let gap = if count == 0 { "" } else { "\n" };
             let text = diff::describe(call, change, has_colours)?;
@@ -211,7 +211,7 @@ fn print_diffs(client: &mut Client, query: &Query<'_>, filter: &mut Filter<'_>) 
 /// Reads all pages first, because the widest cell decides the width of its column.
 fn print_table(client: &mut Client, query: &Query<'_>, filter: &mut Filter<'_>) -> Result<Printed, Failure> {
     let mut changes = Vec::new();
-    let dropped = each_page(client, query, filter, |_, page: Vec<Change>| {
+    let dropped = each_page(client, query, filter, |_, page: Vec<HistoryChange>| {
         changes.extend(page);
         Ok(())
     })?;
@@ -236,7 +236,7 @@ fn print_table(client: &mut Client, query: &Query<'_>, filter: &mut Filter<'_>) 
 }
 
 /// A change's text in each of the [`COLUMNS`].
-fn cells(change: &Change) -> [String; COLUMNS.len()] {
+fn cells(change: &HistoryChange) -> [String; COLUMNS.len()] {
     let or_unknown = |cell: Option<String>| cell.unwrap_or_else(|| UNKNOWN.to_owned());
     let before = match &change.previous {
         Previous::Unknown => String::from("unknown"),
@@ -256,7 +256,7 @@ fn cells(change: &Change) -> [String; COLUMNS.len()] {
 }
 
 /// The commands that help with a change of one key, each after its purpose.
-fn suggest_for_key(change: &Change) -> Vec<[String; 2]> {
+fn suggest_for_key(change: &HistoryChange) -> Vec<[String; 2]> {
     let mut suggestions = Vec::new();
     if let Previous::Kept(old) = &change.previous {
         let purpose = format!("to see the value before revision {}:", change.revision);
@@ -271,7 +271,7 @@ fn suggest_for_key(change: &Change) -> Vec<[String; 2]> {
 
 /// The commands that preview an undo of the newest write, and of the largest one: an accident is usually one
 /// of these.
-fn suggest_for_writes(changes: &[Change], scope: Scope<'_>) -> Vec<[String; 2]> {
+fn suggest_for_writes(changes: &[HistoryChange], scope: Scope<'_>) -> Vec<[String; 2]> {
     let mut keys_by_revision: BTreeMap<u64, u64> = BTreeMap::new();
     for change in changes.iter().filter(|change| change.can_be_undone()) {
         *keys_by_revision.entry(change.revision).or_default() += 1;

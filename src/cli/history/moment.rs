@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use crate::cli::duration::{duration, rough_text};
 use crate::cli::failure::Failure;
 use crate::client::Client;
-use crate::client::history::{Change, Previous, Query, Scope};
+use crate::client::history::{HistoryChange, Previous, Query, Scope};
 use crate::client::listing::Listing;
 use crate::config::host_and_port;
 use crate::http::time::time_text;
@@ -80,7 +80,7 @@ impl Moment {
         self,
         client: &mut Client,
         scope: Scope<'_>,
-        changes: &[Change],
+        changes: &[HistoryChange],
     ) -> Result<u64, Failure> {
         let now_s = agreed_time_s(client)?;
         let time_s = self.seconds(now_s);
@@ -161,7 +161,7 @@ impl Boundary {
         }
     }
 
-    fn add_changes(&mut self, changes: &[Change]) {
+    fn add_changes(&mut self, changes: &[HistoryChange]) {
         for change in changes {
             self.add(change.revision, change.written.as_deref());
         }
@@ -170,7 +170,7 @@ impl Boundary {
     /// Adds the changes outside of the scope, and the keys whose last change the history has dropped.
     fn add_other_writes(&mut self, client: &mut Client, scope: Scope<'_>) -> Result<(), Failure> {
         let query = Query { scope: Scope::All, revision: None, limit: None, with_values: false };
-        client.call().each_history_page::<_, Failure>(&query, |_, page: Vec<Change>| {
+        client.call().each_history_page::<_, Failure>(&query, |_, page: Vec<HistoryChange>| {
             self.add_changes(&page);
             Ok(())
         })?;
@@ -185,7 +185,7 @@ impl Boundary {
     }
 
     /// A value outlasts the record of its write. Then only the history of its own key has its time.
-    fn add_replaced_values(&mut self, client: &mut Client, changes: &[Change]) -> Result<(), Failure> {
+    fn add_replaced_values(&mut self, client: &mut Client, changes: &[HistoryChange]) -> Result<(), Failure> {
         let mut keys_by_revision = BTreeMap::new();
         for change in changes {
             if let Previous::Kept(old) = &change.previous {

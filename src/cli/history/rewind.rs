@@ -15,7 +15,7 @@ use crate::cli::keys::delete_slips::warn_of_other_keys;
 use crate::cli::terminal::output::warn;
 use crate::client::Client;
 use crate::client::cluster::HistorySupport;
-use crate::client::history::{Change, Event, Previous, Query, Scope};
+use crate::client::history::{Event, HistoryChange, Previous, Query, Scope};
 use crate::client::listing::{ListedKey, Listing};
 use crate::client::watch::{EventKind, Watched};
 
@@ -29,7 +29,7 @@ pub(super) enum Target {
 /// All that has happened to one key after the target.
 struct Merged {
     /// The last change, with what the key was at the target as its `previous`.
-    change: Change,
+    change: HistoryChange,
     /// The revision of a creation that may not be the first change after the target.
     doubtful_creation: Option<u64>,
 }
@@ -86,7 +86,7 @@ pub(super) fn select(client: &mut Client, scope: Scope<'_>, target: Target) -> R
 
 /// Whether the history has a version that is this old. A key's last replacement or deletion is dropped only as
 /// the oldest version of all, so those after the revision are all there.
-fn reaches_back(client: &mut Client, changes: &[Change], revision: u64) -> Result<bool, Failure> {
+fn reaches_back(client: &mut Client, changes: &[HistoryChange], revision: u64) -> Result<bool, Failure> {
     if changes.iter().any(|change| change.is_recorded() && change.revision <= revision) {
         return Ok(true);
     }
@@ -99,7 +99,7 @@ fn reaches_back(client: &mut Client, changes: &[Change], revision: u64) -> Resul
     }
 }
 
-fn merge_by_key(changes: Vec<Change>, revision: u64, is_covered: bool) -> BTreeMap<String, Merged> {
+fn merge_by_key(changes: Vec<HistoryChange>, revision: u64, is_covered: bool) -> BTreeMap<String, Merged> {
     let mut keys: BTreeMap<String, Merged> = BTreeMap::new();
     for change in changes.into_iter().filter(|change| change.revision > revision) {
         let creation = if matches!(change.previous, Previous::Absent) { Some(change.revision) } else { None };
@@ -161,7 +161,7 @@ fn add_unrecorded(
     client.call().each_key(Listing::of(prefix), |listed| {
         let ListedKey { key, revision, size, ttl, writer, written, .. } = listed;
         if revision > after && ttl.is_none() && !keys.contains_key(&key) {
-            let change = Change {
+            let change = HistoryChange {
                 key: key.clone(),
                 revision,
                 event: Event::Put,
@@ -179,7 +179,7 @@ fn add_unrecorded(
 }
 
 impl Merged {
-    fn into_change(mut self) -> Change {
+    fn into_change(mut self) -> HistoryChange {
         if self.doubtful_creation.is_some() {
             self.change.previous = Previous::Unknown;
         }

@@ -16,7 +16,7 @@ use crate::cli::history::{last_change, next_command, undo_file};
 use crate::cli::terminal::output::print;
 use crate::cli::terminal::table::{aligned, counted, quoted, shell_word};
 use crate::client::Client;
-use crate::client::history::{Change, Changes, Previous, Query, Scope};
+use crate::client::history::{Changes, HistoryChange, Previous, Query, Scope};
 
 /// Most revisions of an undo that are named, for taking it back.
 const REVISIONS_NAMED_MAX: usize = 20;
@@ -139,7 +139,7 @@ impl Undo {
     }
 
     /// What may surprise a user who has named only a key.
-    fn remarks(&self, client: &mut Client, change: &Change) -> Result<String, Failure> {
+    fn remarks(&self, client: &mut Client, change: &HistoryChange) -> Result<String, Failure> {
         let mut remarks = String::new();
         if self.rev.is_some() {
             return Ok(remarks);
@@ -168,13 +168,13 @@ impl Undo {
 }
 
 /// Whether the key's last change has written the same value again.
-fn has_kept_value(client: &mut Client, change: &Change) -> Result<bool, Failure> {
+fn has_kept_value(client: &mut Client, change: &HistoryChange) -> Result<bool, Failure> {
     let Previous::Kept(old) = &change.previous else { return Ok(false) };
     Ok(change.latest && change.size == Some(old.size) && has_value(client, &change.key, old)?)
 }
 
 /// The revision of the change before this one, if the key is now as it was before both.
-fn undone_by(client: &mut Client, change: &Change) -> Result<Option<u64>, Failure> {
+fn undone_by(client: &mut Client, change: &HistoryChange) -> Result<Option<u64>, Failure> {
     let query = Query { scope: Scope::Key(&change.key), revision: None, limit: Some(2), with_values: true };
     let changes = client.call().history(&query)?.changes;
     let [last, earlier] = &changes[..] else { return Ok(None) };
@@ -286,7 +286,7 @@ fn are_still_kept(client: &mut Client, scope: Scope<'_>, steps: &[&Step]) -> boo
 }
 
 /// The key and the revision of the value that a change has replaced, if that is kept.
-fn replaced_value(change: &Change) -> Option<(&str, u64)> {
+fn replaced_value(change: &HistoryChange) -> Option<(&str, u64)> {
     let Previous::Kept(old) = &change.previous else { return None };
     Some((&change.key, old.revision))
 }

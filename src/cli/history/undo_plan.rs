@@ -8,7 +8,7 @@ use crate::cli::failure::Failure;
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::quoted;
 use crate::client::Client;
-use crate::client::history::{Change, Event, OldValue, Previous};
+use crate::client::history::{Event, HistoryChange, OldValue, Previous};
 use crate::client::keys::Item;
 use crate::client::listing::ListedKey;
 
@@ -18,7 +18,7 @@ const SINGLE_KEYS_MAX: usize = 8;
 /// What an undo is to take back.
 pub(super) struct Selection {
     /// At most one for each key. The last is undone first.
-    pub(super) changes: Vec<Change>,
+    pub(super) changes: Vec<HistoryChange>,
     /// The words after "undo of".
     pub(super) subject: String,
     /// The command that continues this undo, however much later.
@@ -30,7 +30,7 @@ pub(super) struct Selection {
 /// One change, and what the undo does with it.
 #[derive(Debug)]
 pub(super) struct Step {
-    pub(super) change: Change,
+    pub(super) change: HistoryChange,
     pub(super) state: StepState,
     /// A lock that must be free while the key is written.
     pub(super) guard: Option<String>,
@@ -76,7 +76,7 @@ impl Step {
 
 /// Plans the undo of the changes of one write, which were read with their values. The steps have the order of
 /// the write: if the undo's own writes push changes out of the history, those are the ones that are done.
-pub(super) fn plan(client: &mut Client, changes: Vec<Change>) -> Result<Vec<Step>, Failure> {
+pub(super) fn plan(client: &mut Client, changes: Vec<HistoryChange>) -> Result<Vec<Step>, Failure> {
     let to_step = |change| Step { change, state: StepState::Pending, guard: None };
     let mut steps: Vec<Step> = changes.into_iter().rev().map(to_step).collect();
 
@@ -99,7 +99,7 @@ pub(super) fn plan(client: &mut Client, changes: Vec<Change>) -> Result<Vec<Step
 }
 
 /// Like [`plan`], for changes that each stand for several writes. Those may have cancelled each other out.
-pub(super) fn plan_merged(client: &mut Client, changes: Vec<Change>) -> Result<Vec<Step>, Failure> {
+pub(super) fn plan_merged(client: &mut Client, changes: Vec<HistoryChange>) -> Result<Vec<Step>, Failure> {
     let mut steps = plan(client, changes)?;
     for Step { change, state, .. } in &mut steps {
         let is_as_before = match (&*state, &change.previous) {
@@ -147,7 +147,7 @@ fn examine(client: &mut Client, prefix: &str, steps: &mut [&mut Step]) -> Result
 /// `now` is the key, if it exists.
 fn decide(
     client: &mut Client,
-    change: &Change,
+    change: &HistoryChange,
     now: Option<ListedKey>,
     in_use: &InUse,
 ) -> Result<StepState, Failure> {
@@ -183,7 +183,7 @@ fn decide(
 }
 
 /// Whether the key, which is `now` in a listing, has the value again that the change replaced.
-fn has_previous_value(client: &mut Client, change: &Change, now: &ListedKey) -> Result<bool, Failure> {
+fn has_previous_value(client: &mut Client, change: &HistoryChange, now: &ListedKey) -> Result<bool, Failure> {
     let Previous::Kept(old) = &change.previous else { return Ok(false) };
     if now.size != old.size || now.ttl.is_some() {
         return Ok(false);

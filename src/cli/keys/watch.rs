@@ -18,7 +18,7 @@ use crate::cli::terminal::input::memory_file;
 use crate::cli::terminal::output::{exit_when_output_closes, print_json, warn};
 use crate::cli::terminal::table::quoted;
 use crate::client::Client;
-use crate::client::watch::{Change, EventKind, Watched};
+use crate::client::watch::{EventKind, WatchChange, Watched};
 
 /// The arguments of `keva watch`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -127,7 +127,7 @@ impl Watch {
     /// Runs the command for a change. For a single key, deletions are skipped, so that the command does not
     /// write an empty file. A node that lacks the history sends the value of the revision `last_handled`
     /// again.
-    fn handle(&self, change: Change, last_handled: &mut u64, signals: &Signals) -> Result<(), Failure> {
+    fn handle(&self, change: WatchChange, last_handled: &mut u64, signals: &Signals) -> Result<(), Failure> {
         if change.kind == EventKind::Sync {
             return Ok(());
         }

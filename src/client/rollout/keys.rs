@@ -26,7 +26,7 @@ pub struct Rollout {
 
 /// The keys below the prefix.
 #[derive(Clone, Debug)]
-pub struct Change {
+pub struct RolloutChange {
     pub set: KeySet,
     /// Of the permanent keys and their values. Hosts see equal keys at different revisions, and a held key that comes
     /// and goes must not end a stop.
@@ -112,7 +112,7 @@ impl Rollout {
     }
 
     /// Only a watch shows the values at one revision, and only a listing tells which keys are permanent.
-    pub fn read_change(&self, call: &mut Call<'_>) -> Result<Change, Error> {
+    pub fn read_change(&self, call: &mut Call<'_>) -> Result<RolloutChange, Error> {
         for _ in 0..READS_MAX {
             let set = call.read_set(&self.prefix)?;
             let mut listed = BTreeMap::new();
@@ -121,7 +121,7 @@ impl Rollout {
                 Ok::<(), Error>(())
             })?;
             if let Some(hash) = hash_of(&set, &listed) {
-                return Ok(Change { content_hash: hash_of_keys(&set, |_| true), set, hash });
+                return Ok(RolloutChange { content_hash: hash_of_keys(&set, |_| true), set, hash });
             }
         }
         let reason = format!(

@@ -21,7 +21,7 @@ mod report;
 mod survey;
 mod turn;
 
-pub use self::keys::{Change, Rollout, Stop};
+pub use self::keys::{Rollout, RolloutChange, Stop};
 pub use self::participant::{Participant, Service, Step};
 pub use self::report::{Fault, HostState, Member, OUTPUT_BYTES_MAX, REPORT_TTL, Report};
 pub use self::survey::{HostProgress, Survey, Verdict};

@@ -9,7 +9,7 @@ use crate::client::call::Client;
 use crate::client::error::Error;
 use crate::client::host::BootTime;
 use crate::client::lock::{Deadlines, Holder};
-use crate::client::rollout::keys::{Change, Rollout, Stop};
+use crate::client::rollout::keys::{Rollout, RolloutChange, Stop};
 use crate::client::rollout::report::{Fault, HostState, Member, Report};
 use crate::client::rollout::turn::{TURN_TTL, Turn};
 use crate::client::watch::{KeySet, Values};
@@ -166,7 +166,7 @@ impl<S: Service> Participant<S> {
         stop.writer() == Some(&self.report.member)
     }
 
-    fn respect(&mut self, stop: &Stop, change: &Change) {
+    fn respect(&mut self, stop: &Stop, change: &RolloutChange) {
         let state = if self.has_failed() {
             self.report.state.clone()
         } else if self.is_own(stop) {
@@ -177,7 +177,12 @@ impl<S: Service> Participant<S> {
         self.publish(change, Some(stop), state);
     }
 
-    fn try_change(&mut self, turn: &mut Turn<'_>, change: &Change, stop: Option<&Stop>) -> Result<(), Error> {
+    fn try_change(
+        &mut self,
+        turn: &mut Turn<'_>,
+        change: &RolloutChange,
+        stop: Option<&Stop>,
+    ) -> Result<(), Error> {
         let (result, loss) = match self.try_and_confirm(turn, change) {
             Ok(Ok(())) => (self.finish(Step::Keep), Ok(())),
             Ok(Err(fault)) => (Err(fault), Ok(())),
@@ -192,7 +197,11 @@ impl<S: Service> Participant<S> {
         loss
     }
 
-    fn try_and_confirm(&mut self, turn: &mut Turn<'_>, change: &Change) -> Result<Result<(), Fault>, Error> {
+    fn try_and_confirm(
+        &mut self,
+        turn: &mut Turn<'_>,
+        change: &RolloutChange,
+    ) -> Result<Result<(), Fault>, Error> {
         let result = self.perform(turn, Step::Try(change.set.clone()))?;
         if result.is_ok() {
             turn.confirm()?;
@@ -204,7 +213,7 @@ impl<S: Service> Participant<S> {
     fn conclude(
         &mut self,
         turn: &mut Turn<'_>,
-        change: &Change,
+        change: &RolloutChange,
         own_stop: Option<&Stop>,
     ) -> Result<(), Error> {
         if let Some(stop) = own_stop {
@@ -214,7 +223,7 @@ impl<S: Service> Participant<S> {
         Ok(())
     }
 
-    fn publish(&mut self, change: &Change, stop: Option<&Stop>, state: HostState) {
+    fn publish(&mut self, change: &RolloutChange, stop: Option<&Stop>, state: HostState) {
         let member = self.report.member.clone();
         let report = Report {
             member,

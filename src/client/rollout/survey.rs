@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::client::lock::is_holder_name;
-use crate::client::rollout::keys::{Change, Rollout, Stop};
+use crate::client::rollout::keys::{Rollout, RolloutChange, Stop};
 use crate::client::rollout::report::{HostState, Member, Report};
 use crate::client::watch::Values;
 
@@ -35,7 +35,7 @@ pub enum Verdict {
 impl Survey {
     /// `values` has the keys below [`Rollout::folder`].
     #[must_use]
-    pub fn new(rollout: &Rollout, change: &Change, values: &Values) -> Survey {
+    pub fn new(rollout: &Rollout, change: &RolloutChange, values: &Values) -> Survey {
         let stop = values.get(&rollout.stop_key()).map(|value| Stop::parse(value));
         let mut survey = Survey { hosts: Vec::new(), stop };
 
@@ -134,7 +134,7 @@ mod tests {
     fn verdict(hosts_min: usize, keys: &[(String, String)]) -> Verdict {
         let rollout = Rollout::new("app/").expect("a prefix");
         let values = keys.iter().map(|(name, value)| (rollout.folder() + name, value.as_bytes().into()));
-        let change = Change { set: KeySet::default(), hash: "new".into(), content_hash: "new".into() };
+        let change = RolloutChange { set: KeySet::default(), hash: "new".into(), content_hash: "new".into() };
         Survey::new(&rollout, &change, &values.collect()).verdict(hosts_min)
     }
 

@@ -14,7 +14,7 @@ use crate::client::call::Call;
 use crate::client::error::{Error, ErrorKind};
 use crate::client::value_json::with_value;
 use crate::client::watch::progress::{EventKind, WatchProgress};
-use crate::client::watch::stream::{Change, Event, Watched};
+use crate::client::watch::stream::{Event, WatchChange, Watched};
 
 /// Most bytes of keys and values in a set. A larger one means that the prefix or the directory is wrong.
 pub const SET_BYTES_MAX: usize = 1 << 30;
@@ -144,7 +144,7 @@ struct Collector {
 }
 
 impl Collector {
-    fn add(&mut self, change: Change) -> Result<Option<Update>, Error> {
+    fn add(&mut self, change: WatchChange) -> Result<Option<Update>, Error> {
         if change.kind == EventKind::Reset {
             self.listings += 1;
             if self.listings > LISTINGS_MAX {

@@ -6,4 +6,4 @@ mod stream;
 
 pub use self::key_set::{KeySet, SET_BYTES_MAX, Update, Values};
 pub use self::progress::EventKind;
-pub use self::stream::{Change, Event, Watched};
+pub use self::stream::{Event, WatchChange, Watched};

@@ -46,7 +46,7 @@ pub struct Event<'a> {
 
 /// The fields of an [`Event`].
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Change {
+pub struct WatchChange {
     pub kind: EventKind,
     pub revision: u64,
     pub key: Option<String>,
@@ -73,10 +73,10 @@ struct MembersJson {
 }
 
 impl Event<'_> {
-    pub fn decode(self) -> Result<Change, Error> {
+    pub fn decode(self) -> Result<WatchChange, Error> {
         let ChangeJson { event, revision, key, value, value_base64, more } = parse(self.line)?;
         let value = decode_value(value, value_base64).map_err(Error::bad_reply)?;
-        Ok(Change { kind: event, revision, key, value, more })
+        Ok(WatchChange { kind: event, revision, key, value, more })
     }
 }
 

@@ -19,7 +19,7 @@ use crate::cli::terminal::output::{print, warn};
 use crate::cli::terminal::progress::ProgressMeter;
 use crate::cli::terminal::table::{aligned, counted, quoted};
 use crate::client::Client;
-use crate::client::rollout::{Change, HostProgress, HostState, Rollout, Survey, Verdict};
+use crate::client::rollout::{HostProgress, HostState, Rollout, RolloutChange, Survey, Verdict};
 use crate::client::watch::KeySet;
 
 /// Most hosts that are shown. Any client with the right can write reports.
@@ -171,7 +171,7 @@ struct Observer<'a> {
     rollout: &'a Rollout,
     key_mirror: Mirror,
     report_mirror: Mirror,
-    change: Change,
+    change: RolloutChange,
     reports: KeySet,
     warnings: Warnings,
 }

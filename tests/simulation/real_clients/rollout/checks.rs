@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use keva::client::rollout::{Change, HostState, Report, Stop, Survey, Verdict};
+use keva::client::rollout::{HostState, Report, RolloutChange, Stop, Survey, Verdict};
 use keva::client::watch::{KeySet, Values};
 use keva::kv::command::Command;
 
@@ -31,7 +31,7 @@ pub(in crate::real_clients) enum RolloutReport {
         report: Report,
     },
     /// The author has read these keys.
-    Surveys(Change),
+    Surveys(RolloutChange),
 }
 
 #[derive(Debug, Default)]
@@ -50,7 +50,7 @@ pub(in crate::real_clients) struct RolloutChecks {
     hosts: BTreeMap<usize, HostRecord>,
     /// By the revision of a bad push: the healthy hosts that have tried it.
     trials: BTreeMap<u64, Vec<usize>>,
-    surveyed: Option<Change>,
+    surveyed: Option<RolloutChange>,
 }
 
 impl RolloutChecks {
@@ -101,7 +101,7 @@ impl RolloutChecks {
     }
 
     /// The keys that the author has read last, if the survey of them is complete.
-    fn completed_change(&self, model: &Model) -> Option<&Change> {
+    fn completed_change(&self, model: &Model) -> Option<&RolloutChange> {
         let change = self.surveyed.as_ref()?;
         let rollout = rollout();
         let mut values = newest_values(model, &rollout.folder());
