@@ -188,7 +188,7 @@ fn any_other_signal_ends_only_the_command() {
         running.send(Signal::ALARM);
         match row.wrapper {
             Wrapper::Watch | Wrapper::Pull => {
-                row.wait_until("the warning", || row.errors().contains("(142); continuing"))
+                row.wait_until("the warning", || row.errors().contains("(142); continuing"));
             }
             Wrapper::Edit => assert_eq!(row.await_exit(running).code(), Some(1), "{}", row.errors()),
             _ => assert_eq!(row.await_exit(running).code(), Some(142), "{}", row.errors()),

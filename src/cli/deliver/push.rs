@@ -126,7 +126,7 @@ impl Push {
         match revision {
             Some(revision) => text += &format!("; revision {revision}"),
             None => {
-                warn("the keys were written, but the cluster no longer knows the revision; see keva history")
+                warn("the keys were written, but the cluster no longer knows the revision; see keva history");
             }
         }
         print_line(text)?;

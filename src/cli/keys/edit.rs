@@ -165,7 +165,7 @@ impl Edit {
                 Put { if_absent: true, ..Put::new(&self.key, value) }
             }
         };
-        Ok(if_condition_met(client.call().put(put))?.is_some())
+        Ok(if_condition_met(client.call().store(put))?.is_some())
     }
 }
 

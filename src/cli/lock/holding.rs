@@ -185,9 +185,9 @@ impl<'a> Holding<'a> {
         let Some(command) = self.job.shutdown() else { return };
         if let Some(check) = &mut self.duties.check {
             if command.undisturbed_until(SURVIVAL_TIME).has_passed() {
-                check.advance()
+                check.advance();
             } else {
-                check.postpone()
+                check.postpone();
             }
         }
         if command.is_over() && !was_over {

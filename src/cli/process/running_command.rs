@@ -142,9 +142,7 @@ impl RunningCommand {
         if let Some(status) = self.child.wait_status()
             && !self.shutdown.has_exited()
         {
-            let cause = self.find_exit_cause(status, signals, deadline);
-            self.shutdown.on_exit(BootTime::now(), cause);
-            self.notice_at = BootTime::now() + CHILD_GRACE;
+            self.on_exit(status, signals, deadline);
         }
         self.advance_shutdown()
     }
@@ -154,7 +152,7 @@ impl RunningCommand {
             let remains = self.remains();
             match self.shutdown.next_step(BootTime::now(), remains) {
                 ShutdownStep::Terminate => {
-                    self.forwarded = self.signal_tree(Signal::TERM, Reach::ThisProcess)
+                    self.forwarded = self.signal_tree(Signal::TERM, Reach::ThisProcess);
                 }
                 ShutdownStep::Kill => {
                     self.kill();
@@ -204,21 +202,26 @@ impl RunningCommand {
         if self.forwarded.stopping.is_empty() { Remains::Running } else { Remains::Stopping }
     }
 
-    fn find_exit_cause(&mut self, status: WaitStatus, signals: &Signals, deadline: BootTime) -> ExitCause {
+    fn on_exit(&mut self, status: WaitStatus, signals: &Signals, deadline: BootTime) {
         let signal = ending_signal(status);
-        if self.stop_signal.is_none() && !self.shutdown.is_ending() {
-            if signal.is_some_and(|signal| STOP_SIGNALS.contains(&signal)) {
-                self.await_own_signal(signals, SENDER_DELAY, deadline);
-            } else if !self.process_tree().is_empty() {
-                self.await_own_signal(signals, Duration::ZERO, deadline);
-            }
+        let is_unexpected = self.stop_signal.is_none() && !self.shutdown.is_ending();
+        let leaves_children = is_unexpected && !self.process_tree().is_empty();
+        if is_unexpected && signal.is_some_and(|signal| STOP_SIGNALS.contains(&signal)) {
+            self.await_own_signal(signals, SENDER_DELAY, deadline);
+        } else if leaves_children {
+            self.await_own_signal(signals, Duration::ZERO, deadline);
         }
 
-        match (signal, self.stop_signal) {
+        let cause = match (signal, self.stop_signal) {
             (None, None) => ExitCause::Itself,
             (Some(Signal::KILL), _) => ExitCause::Kill,
             _ if signal == self.stop_signal => ExitCause::ForwardedSignal,
             _ => ExitCause::OtherSignal,
+        };
+        self.shutdown.on_exit(BootTime::now(), cause);
+        self.notice_at = BootTime::now() + CHILD_GRACE;
+        if leaves_children && self.guard.is_some() && self.shutdown.stage() == CommandStage::Detached {
+            unmark(&unrelated());
         }
     }
 
@@ -268,9 +271,6 @@ impl RunningCommand {
 
     /// This process may die from a signal next, and then nothing is dropped.
     fn end_helpers(&mut self) {
-        if self.guard.is_some() && self.shutdown.stage() == CommandStage::Detached {
-            unmark(&unrelated());
-        }
         answer_by(Duration::MAX);
         self.guard = None;
         self.witnesses = Witnesses::default();
