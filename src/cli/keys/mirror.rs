@@ -173,10 +173,11 @@ mod tests {
 
     #[test]
     fn a_change_that_is_taken_back_in_the_same_burst_is_not_handed_out() {
-        let mut mirror = Mirror { state: Arc::default(), last: None };
+        let worker = IdleWorker::start(Signals::new().expect("a socket pair").waker()).expect("a thread");
+        let mut mirror = Mirror { worker: worker.run(MirrorState::default(), |_| {}), last: None };
         let mut after_writes = |values: &[&[u8]]| {
             for value in values {
-                let mut state = lock(&mirror.state);
+                let mut state = mirror.worker.shared.lock();
                 state.apply(Update::put("key", value), Duration::ZERO, BootTime::default()).expect("small");
             }
             mirror.take().expect("no failure").map(|set| set.values["key"].to_vec())
