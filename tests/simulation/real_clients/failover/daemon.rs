@@ -192,7 +192,7 @@ impl Daemon {
         assert!(now < micros(deadlines.kill_at.0), "a command runs after kill_at");
         match (self.command.terminated_at, self.scenario.grace) {
             (None, _) => {
-                assert!(now < micros(deadlines.give_up_at.0), "a command has no SIGTERM at give_up_at")
+                assert!(now < micros(deadlines.give_up_at.0), "a command has no SIGTERM at give_up_at");
             }
             (Some(at), Some(grace)) => assert!(now < at + micros(grace), "a command runs after its grace"),
             (Some(_), None) => {}

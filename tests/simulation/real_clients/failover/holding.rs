@@ -85,7 +85,7 @@ impl Holding {
                 TenureStep::AddAddresses => self.wants_addresses = true,
                 TenureStep::StartCommand => self.start_command(host, keeper),
                 TenureStep::TerminateCommand { default_grace } => {
-                    self.shutdown().terminate(Some(default_grace))
+                    self.shutdown().terminate(Some(default_grace));
                 }
                 TenureStep::StopCommand { kill_at } => self.shutdown().stop(kill_at),
                 TenureStep::RunStop => self.site.daemon.lock().start_run(micros(now.0)),
