@@ -107,7 +107,11 @@ pub(super) fn route(request: &HttpRequest<'_>, target: Target<'_>) -> Result<Rou
     route_change(request, &query, StateChange { verb, prefix, id, parent })
 }
 
-fn route_change(request: &HttpRequest<'_>, query: &Query<'_>, mut change: StateChange) -> Result<Routed, Problem> {
+fn route_change(
+    request: &HttpRequest<'_>,
+    query: &Query<'_>,
+    mut change: StateChange,
+) -> Result<Routed, Problem> {
     let HttpRequest { head, length, grant, value_bytes_max, .. } = *request;
     let timeout_ms = query.timeout_ms()?;
     refuse_conditions(head, "a state is protected by its lock")?;
