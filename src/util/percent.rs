@@ -49,6 +49,13 @@ pub fn percent_encoded(text: &str) -> String {
     String::from_utf8(out).expect("percent-encoded text is ASCII")
 }
 
+/// Encodes slashes too, so the result fits any part of a URL.
+pub(crate) fn percent_encoded_component(text: &str) -> String {
+    let mut out = Vec::with_capacity(text.len());
+    encode_except(b"-_~~.", text.as_bytes(), &mut out);
+    String::from_utf8(out).expect("percent-encoded text is ASCII")
+}
+
 /// Whether a segment is empty, `.` or `..`. An empty last segment is harmless.
 fn has_odd_segment(text: &str) -> bool {
     // Such keys are rare, and listings encode many keys. A branch-free scan of byte pairs rules out most of

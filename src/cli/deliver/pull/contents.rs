@@ -15,10 +15,10 @@ pub(super) struct Contents<'a> {
 
 impl<'a> Contents<'a> {
     /// Reads the templates.
-    pub(super) fn new(options: &'a FileOptions) -> Result<Contents<'a>, Failure> {
+    pub(super) fn new(options: &'a FileOptions, host_name: &str) -> Result<Contents<'a>, Failure> {
         let mut templates: Vec<Template> = Vec::new();
         for path in &options.templates {
-            let template = Template::load(path)?;
+            let template = Template::load(path, host_name)?;
             if templates.iter().any(|other| other.file_name() == template.file_name()) {
                 let name = quoted(template.file_name());
                 return Err(Failure::usage(format!("two templates would write {name}; rename one of them")));

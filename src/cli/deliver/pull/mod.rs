@@ -93,7 +93,7 @@ impl Pull {
     pub(crate) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
         self.check_options(&client)?;
         let rollout = if self.trial.rollout { Some(Rollout::new(&self.files.prefix.0)?) } else { None };
-        let contents = Contents::new(&self.files)?;
+        let contents = Contents::new(&self.files, &client.host().name())?;
         let finder = CredentialFinder::new(&client);
         let files =
             Files::new(&self.files, &contents, &self.command, self.trial.are_given(), finder, signals);

@@ -1,0 +1,65 @@
+//! The test `address`, and the servers that it has left out.
+//!
+//! It accepts no name and no final newline, because either could make the whole file invalid.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use minijinja::{Error, State, Value};
+
+use crate::cli::deliver::prefix::Entry;
+use crate::cli::deliver::template::filters::require_defined;
+
+/// A longer text is no host name with a port.
+const SERVER_BYTES_MAX: usize = 300;
+
+/// The texts of the form `HOST:PORT` that have failed the test. The fuel bounds their number.
+#[derive(Default)]
+struct Rejected(BTreeSet<String>);
+
+pub(super) fn is_address(state: &mut State<'_, '_>, value: &Value) -> Result<bool, Error> {
+    // Otherwise a mistyped name would empty the list.
+    require_defined(state, value)?;
+    let Some(text) = value.as_str() else { return Ok(false) };
+    if is_socket_address(text) {
+        return Ok(true);
+    }
+    if text.len() <= SERVER_BYTES_MAX && looks_like_server(text.trim()) {
+        state.get_or_insert_extension_with(Rejected::default).0.insert(text.trim().to_owned());
+    }
+    Ok(false)
+}
+
+fn is_socket_address(text: &str) -> bool {
+    let Ok(address) = text.parse::<SocketAddr>() else { return false };
+    let has_zone = text.contains('%');
+    // The parser takes any number of zeros before a port, but the program that reads the file may not.
+    let has_plain_port = text.ends_with(&format!(":{}", address.port()));
+    address.port() != 0 && has_plain_port && !has_zone
+}
+
+fn looks_like_server(text: &str) -> bool {
+    let Some((host, port)) = text.rsplit_once(':') else { return false };
+    !host.is_empty() && !text.contains(ends_server) && port.parse::<u16>().is_ok()
+}
+
+fn ends_server(character: char) -> bool {
+    !character.is_ascii_alphanumeric() && !"._-:[]%".contains(character)
+}
+
+/// The keys with a server that the test has rejected, and that the template has not printed in another way.
+pub(super) fn skipped_keys(state: &State<'_, '_>, output: &str, entries: &[Entry<'_>]) -> BTreeSet<String> {
+    let Some(Rejected(rejected)) = state.get_extension() else { return BTreeSet::new() };
+    let mut missing = rejected.clone();
+    for word in output.split(ends_server) {
+        missing.remove(word);
+    }
+
+    let mut keys = BTreeSet::new();
+    for entry in entries {
+        if String::from_utf8_lossy(entry.value).split(ends_server).any(|word| missing.contains(word)) {
+            keys.insert(entry.key.to_owned());
+        }
+    }
+    keys
+}

@@ -1,0 +1,95 @@
+//! The messages for a template that fails. They quote its expressions, but no value and none of its other text.
+
+use minijinja::{Error, ErrorKind};
+
+use crate::cli::deliver::prefix::Entry;
+use crate::cli::deliver::template::printing::{Unprintable, unprintable};
+use crate::cli::terminal::table::quoted;
+use crate::util::text::for_terminal;
+
+/// A longer tag is not quoted.
+const TAG_BYTES_MAX: usize = 200;
+
+/// Like [`describe`], with the tag and the key.
+pub(super) fn describe_rendering(shown: &str, source: &str, error: &Error, entries: &[Entry<'_>]) -> String {
+    let mut message = describe(shown, error);
+    if let Some(key) = refused_key(error, entries) {
+        message += &format!(" (the key is {})", quoted(key));
+    }
+    if let Some(tag) = failed_tag(source, error) {
+        let words: Vec<&str> = tag.split_whitespace().collect();
+        message += &format!("; in {}", for_terminal(&words.join(" ")));
+    }
+    message
+}
+
+/// The `{{ }}` or `{% %}` around the error.
+fn failed_tag<'a>(source: &'a str, error: &Error) -> Option<&'a str> {
+    let range = error.range()?;
+    let before = source.get(..range.start)?;
+    let start = before.rfind("{{").max(before.rfind("{%"))?;
+    // The range of a statement may include its body, so this takes the first end.
+    let after = &source[range.start..];
+    let end = range.start + [after.find("}}"), after.find("%}")].into_iter().flatten().min()? + "}}".len();
+    if end - start <= TAG_BYTES_MAX { Some(&source[start..end]) } else { None }
+}
+
+/// `None` if the template has changed the value before it was printed.
+fn refused_key<'a>(error: &Error, entries: &[Entry<'a>]) -> Option<&'a str> {
+    let (Unprintable::NotPlain(text)
+    | Unprintable::FinalLineEnd(text)
+    | Unprintable::NotText(text)
+    | Unprintable::NotJson(text)) = unprintable(error)?
+    else {
+        return None;
+    };
+    let entry = entries.iter().find(|entry| String::from_utf8_lossy(entry.value) == *text)?;
+    Some(entry.key)
+}
+
+/// The message for an error of the engine.
+pub(super) fn describe(shown: &str, error: &Error) -> String {
+    let problem = for_terminal(&describe_problem(error));
+    match error.line() {
+        Some(line) => format!("{shown}:{line}: {problem}"),
+        None => format!("{shown}: {problem}"),
+    }
+}
+
+fn describe_problem(error: &Error) -> String {
+    if let Some(reason) = unprintable(error) {
+        return reason.to_string();
+    }
+
+    let kind = error.kind();
+    let Some(detail) = error.detail() else { return describe_kind(kind) };
+    match kind {
+        ErrorKind::UndefinedError => format!("{} ({detail})", describe_kind(kind)),
+        ErrorKind::OutOfFuel => describe_kind(kind),
+        ErrorKind::SyntaxError if detail.starts_with("unknown statement") => {
+            format!(
+                "{detail}; use for, if, set, with, filter or raw: a template has no macros and reads no files"
+            )
+        }
+        ErrorKind::UnknownMethod => format!("{detail}; use a filter, such as keys | items"),
+        // The engine quotes the numbers, which may come from values.
+        _ if detail.starts_with("unable to calculate") => {
+            String::from("a calculation overflows or divides by zero; correct the template or the keys")
+        }
+        _ => format!("{kind}: {detail}; correct the template or the keys: see keva help template"),
+    }
+}
+
+fn describe_kind(kind: ErrorKind) -> String {
+    match kind {
+        ErrorKind::UndefinedError => String::from(
+            "a name or a key is undefined; write keys.NAME or keys['NAME'] without the prefix, and create \
+             that key or add | default(...)",
+        ),
+        ErrorKind::OutOfFuel => String::from(
+            "the template takes too many steps or too much memory; shorten its loops, or use a prefix with \
+             fewer keys",
+        ),
+        _ => format!("{kind}; correct the template"),
+    }
+}

@@ -1,0 +1,192 @@
+//! The filters that differ from the engine's: all values are text, and any writer may choose them.
+
+use minijinja::value::{Kwargs, Rest, ValueKind};
+use minijinja::{Environment, Error, ErrorKind, State, Value, filters};
+use serde_json::Value as Json;
+
+use crate::cli::deliver::template::printing::{COMMAS, Unprintable, text_of, unprintable};
+use crate::cli::terminal::output::escape_json;
+use crate::util::percent::percent_encoded_component;
+
+/// Any other text is true, such as `enabled`.
+const FALSE_WORDS: [&str; 5] = ["", "false", "no", "off", "0"];
+/// Deeper values are no result of `from_json`.
+const JSON_DEPTH_MAX: usize = 200;
+/// One byte of text can become six of JSON, so this is less than the engine's rate.
+const JSON_BYTES_PER_FUEL: usize = 8;
+
+pub(super) fn add_filters(environment: &mut Environment<'_>) {
+    environment.add_filter("safe", mark_safe);
+    environment.add_filter("bool", to_bool);
+    environment.add_filter("int", to_int);
+    environment.add_filter("float", to_float);
+    environment.add_filter("join", join);
+    environment.add_filter("urlencode", url_encode);
+    environment.add_filter("tojson", to_json);
+    environment.add_filter("from_json", from_json);
+}
+
+pub(super) fn require_defined(state: &State<'_, '_>, value: &Value) -> Result<(), Error> {
+    refuse_missing_name(state, value)?;
+    if value.is_undefined() {
+        return Err(ErrorKind::UndefinedError.into());
+    }
+    Ok(())
+}
+
+/// Unlike [`require_defined`], it accepts the result of an `if` without `else`.
+fn refuse_missing_name(state: &State<'_, '_>, value: &Value) -> Result<(), Error> {
+    if value.is_undefined() {
+        // Only the engine's own error has the name.
+        filters::bool(state, value)?;
+    }
+    Ok(())
+}
+
+/// The engine's own would turn a list of any size into text.
+fn mark_safe(state: &State<'_, '_>, value: &Value) -> Result<Value, Error> {
+    require_defined(state, value)?;
+    Ok(Value::from_safe_string(text_of(value)?))
+}
+
+fn to_bool(state: &State<'_, '_>, value: &Value) -> Result<bool, Error> {
+    match value.as_str() {
+        Some(text) => Ok(!FALSE_WORDS.iter().any(|word| text.trim().eq_ignore_ascii_case(word))),
+        None => filters::bool(state, value),
+    }
+}
+
+fn to_int(
+    state: &State<'_, '_>,
+    value: &Value,
+    default: Option<Value>,
+    base: Option<u32>,
+    named: Kwargs,
+) -> Result<Value, Error> {
+    filters::int(state, &trimmed(value), default, base, named)
+}
+
+fn to_float(
+    state: &State<'_, '_>,
+    value: &Value,
+    default: Option<Value>,
+    named: Kwargs,
+) -> Result<Value, Error> {
+    filters::float(state, &trimmed(value), default, named)
+}
+
+fn trimmed(value: &Value) -> Value {
+    value.as_str().map_or_else(|| value.clone(), |text| Value::from(text.trim()))
+}
+
+/// The engine's own would print an undefined item as nothing.
+fn join(
+    state: &mut State<'_, '_>,
+    items: &Value,
+    separator: Option<Value>,
+    attribute: Option<Value>,
+    named: Kwargs,
+) -> Result<Value, Error> {
+    let separator = separator.or(named.get("d")?).unwrap_or(Value::from(""));
+    let mut items = items.clone();
+    if let Some(attribute) = attribute.or(named.get("attribute")?) {
+        items = state.apply_filter("map", &[items, Kwargs::from_iter([("attribute", attribute)]).into()])?;
+    }
+    named.assert_all_used()?;
+
+    // This comes first, because it pays for the items.
+    let joined = Value::from_function(filters::join).call(state, &[items.clone(), separator])?;
+    for item in items.try_iter()? {
+        refuse_missing_name(state, &item)?;
+    }
+    Ok(joined)
+}
+
+/// Like [`join`]. With a comma or a space, the result can be printed if each item can.
+pub(super) fn join_printably(
+    state: &mut State<'_, '_>,
+    items: &Value,
+    separator: Option<Value>,
+    attribute: Option<Value>,
+    named: Kwargs,
+) -> Result<Value, Error> {
+    let separator = separator.or(named.get("d")?);
+    if let Some(text) = separator.as_ref().and_then(Value::as_str)
+        && (text == " " || COMMAS.contains(&text))
+    {
+        let safe_separator = Value::from_safe_string(text.to_owned());
+        match join(state, items, Some(safe_separator), attribute.clone(), named.clone()) {
+            // A later filter may quote the result.
+            Err(error) if unprintable(&error).is_some() => {}
+            result => return result,
+        }
+    }
+    join(state, items, separator, attribute, named)
+}
+
+/// The engine's own leaves the slash, which would end a password.
+fn url_encode(state: &State<'_, '_>, value: &Value) -> Result<Value, Error> {
+    require_defined(state, value)?;
+    let text = text_of(value)?;
+    if text.contains(char::REPLACEMENT_CHARACTER) {
+        return Err(Unprintable::NotText(text).into());
+    }
+    Ok(Value::from_safe_string(percent_encoded_component(&text)))
+}
+
+/// The engine's own would print an undefined value as `null`, and pay only after it has taken the memory.
+fn to_json(state: &State<'_, '_>, value: &Value, indent: Option<u8>, named: Kwargs) -> Result<Value, Error> {
+    let indent = indent.or(named.get("indent")?);
+    pay_for_json(state, value, indent.map_or(0, usize::from), 0)?;
+    let json = filters::tojson(value, indent.map(Value::from), named)?;
+    // YAML refuses control characters that JSON allows.
+    let escaped = escape_json(json.to_string().as_bytes());
+    Ok(Value::from_safe_string(String::from_utf8_lossy(&escaped).into_owned()))
+}
+
+fn pay_for_json(state: &State<'_, '_>, value: &Value, indent: usize, depth: usize) -> Result<(), Error> {
+    require_defined(state, value)?;
+    if depth > JSON_DEPTH_MAX {
+        return Err(Error::new(ErrorKind::InvalidOperation, "the value of tojson is nested too deeply"));
+    }
+    let bytes = value.as_str().map_or(0, str::len) + indent * depth;
+    state.consume_fuel(1 + (bytes / JSON_BYTES_PER_FUEL) as u64)?;
+
+    if matches!(value.kind(), ValueKind::Seq | ValueKind::Map | ValueKind::Iterable) {
+        for item in value.try_iter()? {
+            pay_for_json(state, &item, indent, depth + 1)?;
+            if value.kind() == ValueKind::Map {
+                pay_for_json(state, &value.get_item(&item)?, indent, depth + 1)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// With a default, one bad key does not block a list. Like values, the texts and names of the result are not safe.
+fn from_json(state: &State<'_, '_>, value: &Value, Rest(defaults): Rest<Value>) -> Result<Value, Error> {
+    require_defined(state, value)?;
+    let Some(text) = value.as_str() else {
+        return Err(Error::new(ErrorKind::InvalidOperation, "from_json needs text"));
+    };
+    // Some editors begin a file with a byte order mark.
+    match (serde_json::from_str(text.trim_start_matches('\u{feff}')), &defaults[..]) {
+        (_, [_, _, ..]) => Err(ErrorKind::TooManyArguments.into()),
+        (Ok(json), _) => Ok(value_of_json(json)),
+        (Err(_), [default]) => Ok(default.clone()),
+        (Err(_), []) => Err(Unprintable::NotJson(text.to_owned()).into()),
+    }
+}
+
+fn value_of_json(json: Json) -> Value {
+    match json {
+        Json::Null => Value::from(()),
+        Json::Bool(flag) => Value::from(flag),
+        Json::Number(number) => number.as_i128().map_or_else(|| Value::from(number.as_f64()), Value::from),
+        Json::String(text) => Value::from(text),
+        Json::Array(items) => items.into_iter().map(value_of_json).collect(),
+        Json::Object(fields) => {
+            Value::from_pairs(fields.into_iter().map(|(name, json)| (name, value_of_json(json))))
+        }
+    }
+}

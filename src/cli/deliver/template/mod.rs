@@ -1,0 +1,210 @@
+//! `keva pull --template`: makes one file of many keys.
+//!
+//! The template is a local file of the operator, but any writer of the prefix chooses the values. So a value
+//! is printed only if it cannot add a directive to the file, and no message quotes one.
+
+mod addresses;
+mod errors;
+mod filters;
+mod printing;
+#[cfg(test)]
+mod tests;
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::path::Path;
+
+use minijinja::syntax::SyntaxConfig;
+use minijinja::{AutoEscape, Environment, Error, UndefinedBehavior, Value, context};
+
+use crate::cli::deliver::prefix::Entry;
+use crate::cli::deliver::template::addresses::{is_address, skipped_keys};
+use crate::cli::deliver::template::errors::{describe, describe_rendering};
+use crate::cli::deliver::template::filters::{add_filters, join_printably};
+use crate::cli::deliver::template::printing::{print_value, print_value_or_comma, unprintable};
+use crate::cli::failure::Failure;
+use crate::cli::process::worker::with_stack;
+use crate::cli::terminal::output::warn;
+use crate::cli::terminal::table::quoted;
+use crate::util::text::decode;
+
+const EXTENSIONS: [&str; 3] = [".j2", ".jinja", ".jinja2"];
+/// Longest template. It also bounds how deeply its expressions and lists nest.
+const TEMPLATE_BYTES_MAX: usize = 128 << 10;
+/// Longest result.
+const OUTPUT_BYTES_MAX: usize = 16 << 20;
+/// Each instruction takes one unit, and so do 64 bytes of data. So this bounds both time and memory.
+/// It is enough for a list of 5,000 servers.
+const FUEL: u64 = 1_000_000;
+/// Most loops and `with` blocks inside each other, also by recursion.
+const DEPTH_MAX: usize = 100;
+/// The engine recurses for each operator of an expression, so its stack grows with the template. Only the pages that it
+/// touches take memory, but all count against `ulimit -v`.
+const STACK_BYTES_MIN: usize = 16 << 20;
+const STACK_BYTES_PER_BYTE: usize = 1 << 10;
+
+/// A compiled template.
+pub(super) struct Template {
+    environment: Environment<'static>,
+    /// The path, as messages show it.
+    shown: String,
+    file_name: String,
+    stack_bytes: usize,
+    /// The keys whose servers the last result has left out.
+    skipped_keys: RefCell<BTreeSet<String>>,
+}
+
+impl Template {
+    pub(super) fn load(path: &Path, host_name: &str) -> Result<Template, Failure> {
+        let shown = quoted(&path.to_string_lossy());
+        let Some(file_name) = name_of_result(path) else {
+            return Err(Failure::usage(format!(
+                "the template {shown} is not named NAME.j2, NAME.jinja or NAME.jinja2; rename it, for \
+                 example to web.conf.j2 for the file web.conf"
+            )));
+        };
+        let source = read_source(path, &shown)?;
+        let stack_bytes = STACK_BYTES_MIN + source.len() * STACK_BYTES_PER_BYTE;
+
+        let mut environment = new_environment();
+        environment.add_global("keva", context! { host => host_name });
+        let compiled =
+            with_stack(stack_bytes, || environment.add_template_owned(file_name.to_owned(), source))?;
+        if let Err(error) = compiled {
+            return Err(Failure::usage(describe(&shown, &error)));
+        }
+        Ok(Template {
+            environment,
+            shown,
+            file_name: file_name.to_owned(),
+            stack_bytes,
+            skipped_keys: RefCell::default(),
+        })
+    }
+
+    /// The name of the file that the template makes.
+    pub(super) fn file_name(&self) -> &str {
+        &self.file_name
+    }
+
+    /// The content of that file.
+    pub(super) fn render(&self, entries: &[Entry<'_>]) -> Result<Vec<u8>, Failure> {
+        let Template { environment, file_name, shown, .. } = self;
+        let template = environment.get_template(file_name).expect("it was added");
+        let source = template.source();
+        // An error has values of any depth, so it must be dropped on the large stack too.
+        let rendered = with_stack(self.stack_bytes, || {
+            render(environment, file_name, entries)
+                .map_err(|error| describe_rendering(shown, source, &error, entries))
+        })?;
+        let Rendered { text, skipped_keys } = rendered.map_err(Failure::failed)?;
+
+        if text.len() > OUTPUT_BYTES_MAX {
+            return Err(Failure::failed(format!(
+                "{}: the result is longer than {} MiB; print less, or use a prefix with fewer keys",
+                self.shown,
+                OUTPUT_BYTES_MAX >> 20
+            )));
+        }
+        self.warn_of_skipped(skipped_keys);
+        Ok(text.into_bytes())
+    }
+
+    /// Once for each key, until it is corrected.
+    fn warn_of_skipped(&self, keys: BTreeSet<String>) {
+        for key in keys.difference(&self.skipped_keys.borrow()) {
+            warn(&format!(
+                "{} leaves out the server of {}, because \"is address\" takes only IP:PORT; correct the key, or add \
+                 | trim if it ends with a newline",
+                self.shown,
+                quoted(key)
+            ));
+        }
+        self.skipped_keys.replace(keys);
+    }
+}
+
+struct Rendered {
+    text: String,
+    skipped_keys: BTreeSet<String>,
+}
+
+/// Separators pass only in a second run. A printable result of `join` has later filters check their arguments, which
+/// would refuse some templates that work without it.
+fn render(environment: &Environment<'_>, name: &str, entries: &[Entry<'_>]) -> Result<Rendered, Error> {
+    match render_once(environment, name, entries) {
+        Err(error) if unprintable(&error).is_some() => {}
+        result => return result,
+    }
+    let mut with_separators = environment.clone();
+    with_separators.set_formatter(print_value_or_comma);
+    with_separators.add_filter("join", join_printably);
+    render_once(&with_separators, name, entries)
+}
+
+fn render_once(environment: &Environment<'_>, name: &str, entries: &[Entry<'_>]) -> Result<Rendered, Error> {
+    let keys = Value::from_pairs(entries.iter().map(|entry| (entry.name, value_of(entry))));
+    let result = environment.get_template(name)?.render_captured(context! { keys })?;
+    Ok(Rendered {
+        skipped_keys: skipped_keys(result.state(), result.output(), entries),
+        text: result.into_output(),
+    })
+}
+
+fn name_of_result(path: &Path) -> Option<&str> {
+    let name = path.file_name()?.to_str()?;
+    let result = EXTENSIONS.iter().find_map(|extension| name.strip_suffix(extension))?;
+    if matches!(result, "" | "." | "..") {
+        return None;
+    }
+    Some(result)
+}
+
+/// The text of the file, with the line ends of Linux.
+fn read_source(path: &Path, shown: &str) -> Result<String, Failure> {
+    let bytes = read_bytes(path)
+        .map_err(|error| Failure::usage(format!("cannot read the template {shown}: {error}")))?;
+    if bytes.len() > TEMPLATE_BYTES_MAX {
+        return Err(Failure::usage(format!(
+            "the template {shown} is longer than {} KiB; split it into several templates",
+            TEMPLATE_BYTES_MAX >> 10
+        )));
+    }
+
+    let text = decode(&bytes).map_err(|error| Failure::usage(format!("{shown}{error}")))?;
+    Ok(text.replace("\r\n", "\n"))
+}
+
+fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(TEMPLATE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+fn new_environment() -> Environment<'static> {
+    let mut syntax = SyntaxConfig::builder();
+    syntax.trim_blocks(true).lstrip_blocks(true).keep_trailing_newline(true);
+
+    let mut environment = Environment::new();
+    environment.set_syntax(syntax.build().expect("the delimiters are the default ones"));
+    environment.set_undefined_behavior(UndefinedBehavior::Strict);
+    environment.set_fuel(Some(FUEL));
+    environment.set_recursion_limit(DEPTH_MAX);
+    // In this mode, the engine calls the formatter also for a value that it joins to a safe text.
+    environment.set_auto_escape_callback(|_| AutoEscape::Custom("plain".into()));
+    environment.set_formatter(print_value);
+    // An error then knows the undefined name. It also has the values, so it is never printed as a whole.
+    environment.set_debug(true);
+    add_filters(&mut environment);
+    environment.add_test("address", is_address);
+    // A namespace can contain itself, and the engine would follow that until the stack overflows.
+    environment.remove_global("namespace");
+    environment
+}
+
+/// A value that is not text is an error only where it is printed, so that a template can skip it.
+fn value_of(entry: &Entry<'_>) -> Value {
+    Value::from(String::from_utf8_lossy(entry.value))
+}
