@@ -70,12 +70,13 @@ expect_servers() {
 
 install_keva
 printf '#!/bin/sh\nexec %s -p %s/nginx -c nginx.conf -e error.log "$@"\n' "$(command -v nginx)" "$SCRATCH" >bin/nginx
+printf '#!/bin/sh\nexec sh %s/scripts/package/reload-nginx nginx/nginx.pid nginx/error.log\n' "$EXCERPTS_ROOT" >bin/reload-nginx
 cat >web-server <<'END'
 #!/bin/sh
 echo $$ >"web$NUMBER.pid"
 exec python3 -m http.server --bind "$ADDRESS" --directory "www$NUMBER" 8080
 END
-chmod +x bin/nginx web-server
+chmod +x bin/nginx bin/reload-nginx web-server
 hash -r
 
 start_cluster

@@ -117,6 +117,14 @@ impl<'a, T: Target> Delivery<'a, T> {
         result.map_err(|setback| self.go_back_after(setback))
     }
 
+    /// After [`Setback::Invalid`]: whether the validation also fails without the change. Then the cause may be elsewhere.
+    pub(super) fn is_invalid_anyway(&mut self) -> Result<bool, Failure> {
+        match self.validate(&Unsupervised) {
+            Ok(result) => Ok(result.is_err()),
+            Err(setback) => warn_and_continue(setback).map(|()| true),
+        }
+    }
+
     /// Validates and checks what the target has now.
     pub(super) fn examine(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
         let mut failures = 0;
@@ -134,7 +142,7 @@ impl<'a, T: Target> Delivery<'a, T> {
     }
 
     fn try_placed(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
-        self.validate(supervisor)?.map_err(Setback::Fault)?;
+        self.validate(supervisor)?.map_err(Setback::Invalid)?;
         self.target.activate();
         self.await_activation(supervisor)?;
         self.await_first_success(supervisor)?;
@@ -144,7 +152,7 @@ impl<'a, T: Target> Delivery<'a, T> {
     }
 
     fn go_back_after(&mut self, mut setback: Setback) -> Setback {
-        if let Setback::Fault(fault) = &setback {
+        if let Setback::Invalid(fault) | Setback::Fault(fault) = &setback {
             let message = format!("the change has failed, going back: {}", fault.reason);
             warn(&with_output(&message, &fault.output));
         }
@@ -158,7 +166,7 @@ impl<'a, T: Target> Delivery<'a, T> {
             Ok(Some(problem)) => problem,
             Err(failure) => return Setback::Exit(failure),
         };
-        if let Setback::Fault(fault) = &mut setback {
+        if let Setback::Invalid(fault) | Setback::Fault(fault) = &mut setback {
             fault.reason += &format!("; {outcome}");
         }
         setback

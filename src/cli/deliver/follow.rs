@@ -1,5 +1,7 @@
 //! The loop of `pull --watch` and `env --restart`.
 
+use std::time::Duration;
+
 use crate::cli::deliver::delivery::{Delivery, RETRY_PAUSE, Unsupervised};
 use crate::cli::deliver::report::Warnings;
 use crate::cli::deliver::rollout::link::{RolloutLink, Task};
@@ -11,11 +13,15 @@ use crate::cli::terminal::output::warn;
 use crate::client::rollout::Fault;
 use crate::client::watch::KeySet;
 
+/// The pause before an invalid change is tried again doubles up to this. Each trial shows its files to other readers.
+const INVALID_PAUSE_MAX: Duration = Duration::from_secs(30);
+
 struct Follower<'a, T> {
     delivery: Delivery<'a, T>,
     mirror: Mirror,
     /// Keys that could not be placed, and when they are tried again.
     unplaced: Option<(KeySet, BootTime)>,
+    invalid_pause: Duration,
     place_warnings: Warnings,
     watch_warnings: Warnings,
 }
@@ -28,7 +34,8 @@ pub(super) fn try_first<T: Target>(
 ) -> Result<(), Failure> {
     match delivery.deliver(set, &Unsupervised) {
         Ok(()) | Err(Setback::Unplaced(_)) => {}
-        Err(Setback::Fault(_)) => mirror.skip(set),
+        Err(Setback::Invalid(_)) if delivery.is_invalid_anyway()? => {}
+        Err(Setback::Invalid(_) | Setback::Fault(_)) => mirror.skip(set),
         Err(Setback::Exit(failure)) => return Err(failure),
     }
     Ok(())
@@ -44,6 +51,7 @@ pub(super) fn follow<T: Target>(
         delivery,
         mirror,
         unplaced: None,
+        invalid_pause: RETRY_PAUSE,
         place_warnings: Warnings::default(),
         watch_warnings: Warnings::default(),
     };
@@ -78,11 +86,22 @@ impl<T: Target> Follower<'_, T> {
 
     /// Returns whether there were keys to deliver.
     fn deliver(&mut self, news: Option<KeySet>) -> Result<bool, Failure> {
+        if news.is_some() {
+            self.invalid_pause = RETRY_PAUSE;
+        }
         let due = self.unplaced.take_if(|(_, due_at)| news.is_some() || due_at.has_passed());
         let Some(set) = news.or(due.map(|(set, _)| set)) else { return Ok(false) };
         match self.delivery.deliver(&set, &Unsupervised) {
-            // A change that has failed its trial is not tried again.
-            Ok(()) | Err(Setback::Fault(_)) => self.place_warnings.clear(),
+            Err(Setback::Invalid(_)) if self.delivery.is_invalid_anyway()? => {
+                self.place_warnings.warn(format!(
+                    "--validate fails with the old {} too, so the change is tried again",
+                    T::NOUN
+                ));
+                self.unplaced = Some((set, BootTime::now() + self.invalid_pause));
+                self.invalid_pause = INVALID_PAUSE_MAX.min(2 * self.invalid_pause);
+            }
+            // Any other change that has failed its trial is not tried again.
+            Ok(()) | Err(Setback::Invalid(_) | Setback::Fault(_)) => self.place_warnings.clear(),
             Err(Setback::Unplaced(failure)) => {
                 self.place_warnings.warn(format!("{}: {failure}", T::OUTDATED_WARNING));
                 self.unplaced = Some((set, BootTime::now() + RETRY_PAUSE));

@@ -56,7 +56,9 @@ pub(super) struct Activity {
 pub(super) enum Setback {
     /// The keys cannot become files or variables, or not now.
     Unplaced(Failure),
-    /// A validation, an activation or a check has failed.
+    /// The validation of the change has failed, so it was never active.
+    Invalid(Fault),
+    /// An activation or a check has failed.
     Fault(Fault),
     /// This process must end.
     Exit(Failure),
@@ -72,7 +74,7 @@ impl Setback {
     pub(super) fn into_fault(self) -> Result<Fault, Failure> {
         match self {
             Setback::Unplaced(failure) => Ok(Fault::new(failure)),
-            Setback::Fault(fault) => Ok(fault),
+            Setback::Invalid(fault) | Setback::Fault(fault) => Ok(fault),
             Setback::Exit(failure) => Err(failure),
         }
     }
@@ -80,7 +82,7 @@ impl Setback {
     pub(super) fn into_failure(self) -> Failure {
         match self {
             Setback::Unplaced(failure) | Setback::Exit(failure) => failure,
-            Setback::Fault(fault) => Failure::failed(fault.reason),
+            Setback::Invalid(fault) | Setback::Fault(fault) => Failure::failed(fault.reason),
         }
     }
 }

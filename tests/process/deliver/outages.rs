@@ -187,3 +187,15 @@ fn a_pull_that_changes_nothing_does_not_touch_the_directory() {
     };
     assert_eq!(pull("app/n"), pull("other"));
 }
+
+#[test]
+fn a_pull_that_keeps_its_files_frees_the_directory_before_its_command() {
+    let (mut cluster, caller) = start();
+    set(&caller, "app/n", "1");
+    check_pull(&caller, &format!("out --stale {PATIENT}"), "");
+    cluster.node(0).kill();
+
+    write(caller.directory.join("reload"), "flock --nonblock out true; echo $? > code");
+    let _pull = caller.start(&words(&format!("pull app/ out --watch --stale {HASTY} -- sh reload")));
+    assert_eq!(caller.wait_file("code"), "0\n");
+}

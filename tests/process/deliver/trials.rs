@@ -72,6 +72,33 @@ fn only_validated_files_are_reloaded_and_only_healthy_ones_stay() {
     assert_eq!(caller.wait_file("reloads"), "good\nsick\ngood\nbetter\n");
 }
 
+#[test]
+fn a_change_is_tried_again_if_the_validation_fails_without_it() {
+    let (_cluster, caller) = start();
+    set(&caller, "app/site", "old\n");
+    let mut pull = pull(&caller, &[&["--validate=test ! -e broken"], &RELOAD[..]].concat());
+    wait_kept(&caller, "old\n");
+
+    write(caller.directory.join("broken"), "");
+    set(&caller, "app/site", "new\n");
+    skip_to_warning(&mut pull, "so the change is tried again");
+    fs::remove_file(caller.directory.join("broken")).expect("it exists");
+    wait_kept(&caller, "new\n");
+    assert_eq!(caller.wait_file("reloads"), "old\nnew\n");
+}
+
+#[test]
+fn the_command_may_notify_systemd_only_if_keva_does_not() {
+    for (option, seen) in [("--validate=true", "none\n"), ("--delete", "notify\n")] {
+        let (_cluster, caller) = start();
+        set(&caller, "app/site", "good\n");
+        let script = "echo ${NOTIFY_SOCKET-none} > seen";
+        let mut command = caller.keva(&["pull", "app/", "out", "--watch", option, "--", "sh", "-c", script]);
+        let _pull = Running(command.env("NOTIFY_SOCKET", "notify").spawn().expect("it starts"));
+        assert_eq!(caller.wait_file("seen"), seen);
+    }
+}
+
 /// The first check after a reload may reach the old process.
 #[test]
 fn one_successful_check_is_not_enough() {

@@ -17,6 +17,7 @@ use crate::cli::process::signals::Signals;
 use crate::cli::terminal::output::warn;
 use crate::client::rollout::Fault;
 use crate::client::shutdown::{CHILD_GRACE, Shutdown};
+use crate::util::systemd::NOTIFY_VARIABLE;
 
 /// A command that runs for longer causes a warning.
 const SLOW_AFTER: Duration = Duration::from_secs(10);
@@ -115,6 +116,10 @@ impl Reloader<'_> {
         let deferral = self.signals.defer();
         let mut job = Job::new(self.signals);
         job.start(&self.command.command, Protection::None, Shutdown::new(None), |process| {
+            if self.has_trials {
+                // Then keva itself notifies systemd, which complains about any other sender.
+                process.env_remove(NOTIFY_VARIABLE);
+            }
             process.env("KEVA_REVISION", revision.to_string()).stdin(Stdio::null()).stderr(errors)
         })?;
         let is_overdue = self.stop_if_late(&mut job, has_given_up);

@@ -123,6 +123,10 @@ impl<'a> Files<'a> {
         Ok(())
     }
 
+    pub(super) fn unlock(&mut self) {
+        self.locked = None;
+    }
+
     pub(super) fn print_report(&mut self) -> Result<(), Failure> {
         let Some(report) = self.report.take() else { return Ok(()) };
         let printed = print_line(report.text("file", self.options.dry_run));

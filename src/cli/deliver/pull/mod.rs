@@ -251,7 +251,11 @@ impl Pull {
         first: FirstRead,
         contents: &Contents<'_>,
     ) -> Result<(), Failure> {
-        let Some(set) = self.choose_first(&mut delivery.target, first, contents) else { return Ok(()) };
+        let Some(set) = self.choose_first(&mut delivery.target, first, contents) else {
+            // The command may wait for another pull into this directory.
+            delivery.target.unlock();
+            return Ok(());
+        };
         delivery.deliver(&set, &Unsupervised).map_err(Setback::into_failure)?;
         delivery.target.spares_surplus = false;
         delivery.target.print_report()
