@@ -93,10 +93,8 @@ impl<T: Target> Follower<'_, T> {
         let Some(set) = news.or(due.map(|(set, _)| set)) else { return Ok(false) };
         match self.delivery.deliver(&set, &Unsupervised) {
             Err(Setback::Invalid(_)) if self.delivery.is_invalid_anyway()? => {
-                self.place_warnings.warn(format!(
-                    "--validate fails with the old {} too, so the change is tried again",
-                    T::NOUN
-                ));
+                self.place_warnings
+                    .warn(String::from("--validate also fails without the change, so it is tried again"));
                 self.unplaced = Some((set, BootTime::now() + self.invalid_pause));
                 self.invalid_pause = INVALID_PAUSE_MAX.min(2 * self.invalid_pause);
             }

@@ -81,7 +81,7 @@ fn a_change_is_tried_again_if_the_validation_fails_without_it() {
 
     write(caller.directory.join("broken"), "");
     set(&caller, "app/site", "new\n");
-    skip_to_warning(&mut pull, "so the change is tried again");
+    skip_to_warning(&mut pull, "so it is tried again");
     fs::remove_file(caller.directory.join("broken")).expect("it exists");
     wait_kept(&caller, "new\n");
     assert_eq!(caller.wait_file("reloads"), "old\nnew\n");

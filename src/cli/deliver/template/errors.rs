@@ -9,6 +9,8 @@ use crate::util::text::for_terminal;
 
 /// A longer tag is not quoted.
 const TAG_BYTES_MAX: usize = 200;
+const UNDEFINED_ADVICE: &str =
+    "write keys.NAME or keys['NAME'] without the prefix, and create that key or add | default(...)";
 
 /// Like [`describe`], with the tag and the key.
 pub(super) fn describe_rendering(shown: &str, source: &str, error: &Error, entries: &[Entry<'_>]) -> String {
@@ -34,7 +36,7 @@ fn failed_tag<'a>(source: &'a str, error: &Error) -> Option<&'a str> {
     if end - start <= TAG_BYTES_MAX { Some(&source[start..end]) } else { None }
 }
 
-/// `None` if the template has changed the value before it was printed.
+/// `None` if the template has changed the value, or the field of JSON, before it was printed.
 fn refused_key<'a>(error: &Error, entries: &[Entry<'a>]) -> Option<&'a str> {
     let (Unprintable::NotPlain(text)
     | Unprintable::FinalLineEnd(text)
@@ -43,7 +45,11 @@ fn refused_key<'a>(error: &Error, entries: &[Entry<'a>]) -> Option<&'a str> {
     else {
         return None;
     };
-    let entry = entries.iter().find(|entry| String::from_utf8_lossy(entry.value) == *text)?;
+    let find = |wanted: &dyn Fn(&str) -> bool| {
+        entries.iter().find(|entry| wanted(&String::from_utf8_lossy(entry.value)))
+    };
+    let as_json = serde_json::to_string(text).expect("text is JSON");
+    let entry = find(&|value| value == text).or_else(|| find(&|value| value.contains(&as_json)))?;
     Some(entry.key)
 }
 
@@ -64,7 +70,9 @@ fn describe_problem(error: &Error) -> String {
     let kind = error.kind();
     let Some(detail) = error.detail() else { return describe_kind(kind) };
     match kind {
-        ErrorKind::UndefinedError => format!("{} ({detail})", describe_kind(kind)),
+        ErrorKind::UndefinedError => {
+            format!("a name or a key is undefined ({detail}); {UNDEFINED_ADVICE}")
+        }
         ErrorKind::OutOfFuel => describe_kind(kind),
         ErrorKind::SyntaxError if detail.starts_with("unknown statement") => {
             format!(
@@ -82,10 +90,7 @@ fn describe_problem(error: &Error) -> String {
 
 fn describe_kind(kind: ErrorKind) -> String {
     match kind {
-        ErrorKind::UndefinedError => String::from(
-            "a name or a key is undefined; write keys.NAME or keys['NAME'] without the prefix, and create \
-             that key or add | default(...)",
-        ),
+        ErrorKind::UndefinedError => format!("a name or a key is undefined; {UNDEFINED_ADVICE}"),
         ErrorKind::OutOfFuel => String::from(
             "the template takes too many steps or too much memory; shorten its loops, or use a prefix with \
              fewer keys",

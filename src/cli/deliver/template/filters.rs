@@ -14,6 +14,10 @@ const FALSE_WORDS: [&str; 5] = ["", "false", "no", "off", "0"];
 const JSON_DEPTH_MAX: usize = 200;
 /// One byte of text can become six of JSON, so this is less than the engine's rate.
 const JSON_BYTES_PER_FUEL: usize = 8;
+/// Even an object with one field takes a kilobyte while it is parsed.
+const FUEL_PER_OBJECT: usize = 16;
+/// YAML refuses these, or takes them for the end of a line. JSON does not.
+const ODD_IN_YAML: [char; 4] = ['\u{2028}', '\u{2029}', '\u{fffe}', '\u{ffff}'];
 
 pub(super) fn add_filters(environment: &mut Environment<'_>) {
     environment.add_filter("safe", mark_safe);
@@ -88,15 +92,19 @@ fn join(
     named: Kwargs,
 ) -> Result<Value, Error> {
     let separator = separator.or(named.get("d")?).unwrap_or(Value::from(""));
-    let mut items = items.clone();
-    if let Some(attribute) = attribute.or(named.get("attribute")?) {
-        items = state.apply_filter("map", &[items, Kwargs::from_iter([("attribute", attribute)]).into()])?;
-    }
+    let attribute = attribute.or(named.get("attribute")?).unwrap_or(Value::from(()));
     named.assert_all_used()?;
 
     // This comes first, because it pays for the items.
-    let joined = Value::from_function(filters::join).call(state, &[items.clone(), separator])?;
-    for item in items.try_iter()? {
+    let joined =
+        Value::from_function(filters::join).call(state, &[items.clone(), separator, attribute.clone()])?;
+    for mut item in items.try_iter()? {
+        for name in attribute.as_str().into_iter().flat_map(|path| path.split('.')) {
+            item = match name.parse() {
+                Ok(index) => item.get_item_by_index(index)?,
+                Err(_) => item.get_attr(name)?,
+            };
+        }
         refuse_missing_name(state, &item)?;
     }
     Ok(joined)
@@ -139,9 +147,11 @@ fn to_json(state: &State<'_, '_>, value: &Value, indent: Option<u8>, named: Kwar
     let indent = indent.or(named.get("indent")?);
     pay_for_json(state, value, indent.map_or(0, usize::from), 0)?;
     let json = filters::tojson(value, indent.map(Value::from), named)?;
-    // YAML refuses control characters that JSON allows.
-    let escaped = escape_json(json.to_string().as_bytes());
-    Ok(Value::from_safe_string(String::from_utf8_lossy(&escaped).into_owned()))
+    let mut escaped = String::from_utf8_lossy(&escape_json(json.to_string().as_bytes())).into_owned();
+    for character in ODD_IN_YAML {
+        escaped = escaped.replace(character, &format!("\\u{:04x}", u32::from(character)));
+    }
+    Ok(Value::from_safe_string(escaped))
 }
 
 fn pay_for_json(state: &State<'_, '_>, value: &Value, indent: usize, depth: usize) -> Result<(), Error> {
@@ -169,6 +179,9 @@ fn from_json(state: &State<'_, '_>, value: &Value, Rest(defaults): Rest<Value>) 
     let Some(text) = value.as_str() else {
         return Err(Error::new(ErrorKind::InvalidOperation, "from_json needs text"));
     };
+    let fuel = FUEL_PER_OBJECT * text.matches('{').count() + text.matches(['[', ',']).count();
+    state.consume_fuel(fuel as u64)?;
+
     // Some editors begin a file with a byte order mark.
     match (serde_json::from_str(text.trim_start_matches('\u{feff}')), &defaults[..]) {
         (_, [_, _, ..]) => Err(ErrorKind::TooManyArguments.into()),
@@ -185,7 +198,9 @@ fn value_of_json(json: Json) -> Value {
         Json::Number(number) => number.as_i128().map_or_else(|| Value::from(number.as_f64()), Value::from),
         Json::String(text) => Value::from(text),
         Json::Array(items) => items.into_iter().map(value_of_json).collect(),
-        Json::Object(fields) => {
+        Json::Object(mut fields) => {
+            // Otherwise `default` would not apply, and the file would get the word None.
+            fields.retain(|_, json| !json.is_null());
             Value::from_pairs(fields.into_iter().map(|(name, json)| (name, value_of_json(json))))
         }
     }

@@ -14,8 +14,8 @@ pub(super) const COMMAS: [&str; 2] = [",", ", "];
 pub(super) enum Unprintable {
     #[error(
         "a printed value has other characters than letters, digits and {PLAIN_PUNCTUATION}; correct the key, \
-         or quote it with | tojson or | urlencode; add | safe to the template's own text, or if every writer of the \
-         keys may put any text into this file"
+         or add | tojson in JSON and YAML, or | urlencode in a URL. For the template's own text, add | safe. With \
+         a value, that lets every writer of the keys put any text into this file"
     )]
     NotPlain(String),
     #[error("a printed value ends with a newline, as most files do; add | trim")]

@@ -292,21 +292,22 @@ fn a_list_may_have_commas_and_spaces_between_its_items() {
             ("{{ [keys, keys] | join(', ', attribute='a') }}", "x:1, x:1"),
             ("{{ keys | join(',') }} {{ [keys.a, keys.b] | join(',') | tojson }}", "a,b \"x:1,y z\""),
             ("{{ keys.b | replace(' ', '_') }} {{ [keys.a, keys.b] | join(',') | safe }}", "y_z x:1,y z"),
+            ("{{ keys | items | join(',', attribute='0') }} {{ keys.b | split | join(' ') }}", "a,b y z"),
             ("{{ ['a', 'b' if false] | join('-') }}", "a-"),
             ("{% for name in keys %}{{ loop.previtem | default('-') }}{% endfor %}", "-a"),
         ],
     );
     assert_fails("{{ [keys.a, keys.b] | join(' ') }}", &keys, "has other characters");
-    assert_fails("{{ keys | join(';') }}", &keys, "add | safe to the template's own text");
+    assert_fails("{{ keys | join(';') }}", &keys, "own text, add | safe");
 }
 
 #[test]
 fn json_and_urls_get_any_text() {
     assert_results(
-        &[("a", "p/@ \"\\\n\u{85}ä".as_bytes())],
+        &[("a", "p/@ \"\\\n\u{85}\u{2028}ä".as_bytes())],
         &[
-            ("{{ keys.a | tojson }}", r#""p/@ \"\\\n\u0085ä""#),
-            ("{{ 'db://u:' ~ keys.a | urlencode }}", "db://u:p%2F%40%20%22%5C%0A%C2%85%C3%A4"),
+            ("{{ keys.a | tojson }}", r#""p/@ \"\\\n\u0085\u2028ä""#),
+            ("{{ 'db://u:' ~ keys.a | urlencode }}", "db://u:p%2F%40%20%22%5C%0A%C2%85%E2%80%A8%C3%A4"),
             ("{{ {'a': [1]} | tojson(indent=1) }}", "{\n \"a\": [\n  1\n ]\n}"),
         ],
     );
@@ -333,6 +334,12 @@ fn json_values_have_their_types() {
         ],
     );
     assert_fails("{{ keys.b | from_json }}", &keys, "(the key is b)");
+
+    let keys = [("a", &br#"{"host": "x y", "port": null}"#[..])];
+    assert_results(&keys, &[("{{ (keys.a | from_json).port | default(80) }}", "80")]);
+    assert_fails("{{ (keys.a | from_json).host }}", &keys, "(the key is a)");
+    let objects = format!("[{}1]", r#"{"a":1},"#.repeat(100_000));
+    assert_fails("{{ keys.a | from_json | length }}", &[("a", objects.as_bytes())], "too much memory");
 }
 
 #[test]
