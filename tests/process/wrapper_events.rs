@@ -48,23 +48,31 @@ const SERVER: &str = "echo $$ > pid; exec sleep 600";
 const SURVIVOR: &str = "for name in USR1 ALRM WINCH HUP INT QUIT; do trap \"echo $name >> log\" $name; done
 echo $$ > pid; while test -e pid; do sleep 0.05; done";
 
-/// Only the first `$STARTS` threads and processes of keva start.
+/// Only the first `$STARTS` threads and processes of keva start. As under a real limit, more can once the command is gone:
+/// the POSIX back end needs `ps` to see that nothing is left.
 const PROCESS_LIMIT: &str = r#"
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
+#include <signal.h>
 #include <stdlib.h>
-static _Atomic int starts;
+#include <string.h>
+static _Atomic int starts, command;
 __attribute__((constructor)) static void begin(void) {
     starts = atoi(getenv("STARTS"));
     unsetenv("LD_PRELOAD");
 }
-#define LIMIT(name) int name(void *a, void *b, void *c, void *d, void *e, void *f) { \
-    int (*next)(void *, void *, void *, void *, void *, void *) = dlsym(RTLD_NEXT, #name); \
-    return starts-- > 0 ? next(a, b, c, d, e, f) : EAGAIN; \
+static int may_start(void) { return starts-- > 0 || (command && kill(command, 0) != 0); }
+int pthread_create(void *thread, void *options, void *work, void *argument) {
+    __typeof__(pthread_create) *next = dlsym(RTLD_NEXT, "pthread_create");
+    return may_start() ? next(thread, options, work, argument) : EAGAIN;
 }
-LIMIT(pthread_create)
-LIMIT(posix_spawnp)
+int posix_spawnp(int *pid, char *file, void *actions, void *options, char **words, char **variables) {
+    __typeof__(posix_spawnp) *next = dlsym(RTLD_NEXT, "posix_spawnp");
+    int error = may_start() ? next(pid, file, actions, options, words, variables) : EAGAIN;
+    if (!error && strcmp(words[1], "program") == 0) command = *pid;
+    return error;
+}
 "#;
 
 /// One row of the table.
