@@ -15,7 +15,7 @@ pub(super) enum Unprintable {
     #[error(
         "a printed value has other characters than letters, digits and {PLAIN_PUNCTUATION}; correct the key, \
          or add | tojson in JSON and YAML, or | urlencode in a URL. For the template's own text, add | safe. With \
-         a value, that lets every writer of the keys put any text into this file"
+         a value, that means that every writer of the keys may put any text into this file"
     )]
     NotPlain(String),
     #[error("a printed value ends with a newline, as most files do; add | trim")]
