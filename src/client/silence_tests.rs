@@ -183,7 +183,9 @@ fn a_lock_of_three_seconds_outlasts_an_election() {
     let mut client = host.client(&[A, B, C]);
     let mut lock = LockKey::new(&host, "k", TTL);
     assert_eq!(lock.try_take(&mut client.call()), Ok(true));
-    assert_eq!(lock.keep(&mut client, &mut Command(host)), Ok(true));
+    let kept = lock.keep_while_needed(&mut client, &mut Command(host));
+    let timeout = kept.expect("it is renewed").expect("it is still held");
+    assert_eq!(lock.release(&mut client.call().within(timeout)), Ok(true));
 }
 
 /// How long a watch needs for the change that only C sends. The streams of A and B go silent after `sent`.

@@ -67,7 +67,7 @@ pub struct Deadlines {
     pub expires_at: BootTime,
 }
 
-/// The user of a lock, as [`LockKey::keep`] sees it.
+/// The user of a lock, as [`LockKey::keep_while_needed`] sees it.
 pub trait Holder {
     /// Waits for up to `time`, in which a suspend counts. Returns the timeout for the release once the lock is
     /// no longer needed.
@@ -138,16 +138,8 @@ impl LockKey {
         Deadlines { give_up_at, kill_at, expires_at: self.since + self.ttl }
     }
 
-    /// Renews the lock until it is lost or no longer needed. `Ok(true)`: it was released. `Ok(false)`: another
+    /// Renews the lock until it is lost or no longer needed. Returns the timeout for the release, or `None` if another
     /// client has deleted or overwritten the key.
-    pub fn keep(&mut self, client: &mut Client, holder: &mut dyn Holder) -> Result<bool, Error> {
-        match self.keep_while_needed(client, holder)? {
-            Some(timeout) => self.release(&mut client.call().within(timeout)),
-            None => Ok(false),
-        }
-    }
-
-    /// Like [`LockKey::keep`], without the release. Returns the timeout for that, or `None` if the key was changed.
     pub fn keep_while_needed(
         &mut self,
         client: &mut Client,

@@ -46,7 +46,10 @@ impl Job {
         // Some processes are killed, so that their locks expire.
         host.set_signal_fatal(self.rng.u32(..4) == 0);
 
-        let result = lock.keep(client, &mut command);
+        let result = lock.keep_while_needed(client, &mut command).and_then(|kept| match kept {
+            Some(timeout) => lock.release(&mut client.call().within(timeout)),
+            None => Ok(false),
+        });
         host.mark(if result == Ok(true) { Mark::ClientReleasedLock } else { Mark::ClientLostLock });
         report_release(host, &lock.key, result);
     }

@@ -90,7 +90,7 @@ impl<'a> Files<'a> {
     pub(super) fn recover(&mut self) -> Result<(), Failure> {
         if undo::has_folder(&self.options.directory) {
             self.lock()?;
-            self.locked = None;
+            self.unlock();
             self.is_incomplete = false;
         }
         Ok(())
@@ -162,7 +162,7 @@ impl<'a> Files<'a> {
             })
         });
         if self.trial.is_none() {
-            self.locked = None;
+            self.unlock();
         }
         result
     }
@@ -280,7 +280,7 @@ impl Target for Files<'_> {
         }
 
         self.has_reloaded_trial = false;
-        self.locked = None;
+        self.unlock();
         if self.options.watch {
             self.print_report()?;
         }
@@ -299,7 +299,7 @@ impl Target for Files<'_> {
             None => Ok(()),
         };
         if restored.is_err() || !self.has_reloaded_trial {
-            self.locked = None;
+            self.unlock();
         }
         restored.map_err(Setback::Unplaced)?;
 
@@ -313,7 +313,7 @@ impl Target for Files<'_> {
     fn advance(&mut self, has_given_up: &dyn Fn() -> bool) -> Result<Activity, Setback> {
         let reloaded = self.reload_if_due(has_given_up);
         if self.trial.is_none() && self.pending.is_none() {
-            self.locked = None;
+            self.unlock();
         }
         if self.signals.is_pending() {
             return Err(Setback::by_signal());
