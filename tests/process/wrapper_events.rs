@@ -310,12 +310,12 @@ fn env_does_not_restart_a_command_that_exits_on_request() {
 fn pull_goes_back_while_the_log_is_stalled() {
     let row = Row::new(
         Wrapper::Pull,
-        "pull app/ files --watch --validate 'cat files/colour > seen; echo >> seen; grep red seen'",
+        "pull app/ files --watch --validate 'grep red files/colour || ! echo x > refused'",
     );
     let (_reader, log) = full_pipe();
     let _running = row.start(row.command("", "echo $$ > pid").stderr(log));
     row.set_colour("blue");
-    row.wait_until("the validation", || row.caller.wait_file("seen") == "blue\n");
+    row.caller.wait_file("refused");
     row.wait_until("the old file", || {
         fs::read(row.caller.directory.join("files/colour")).is_ok_and(|text| text == b"red")
     });
