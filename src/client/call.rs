@@ -84,6 +84,11 @@ impl Client {
         self.nodes.has_successor()
     }
 
+    /// Whether any client of this command was refused by a cluster that may have replaced its own.
+    pub(crate) fn has_met_successor(&self) -> bool {
+        self.nodes.has_met_successor()
+    }
+
     /// How long its cluster must fail before it takes another one. A shorter limit of a call does not shorten
     /// this, or a monitor would lead its host to a copy during an election.
     pub(super) fn cluster_patience(&self) -> Duration {

@@ -110,6 +110,10 @@ impl Host for FakeHost {
         self.world().now
     }
 
+    fn unix_millis(&self) -> Option<u64> {
+        self.now().0.as_millis().try_into().ok()
+    }
+
     fn random(&self) -> u128 {
         self.world().random += 1;
         self.world().random

@@ -65,6 +65,11 @@ pub trait Socket: Read + Write + Send + Debug + Any {
 pub trait Host: Send + Sync + Debug {
     fn now(&self) -> BootTime;
 
+    /// For a time that later commands read. It can jump.
+    fn unix_millis(&self) -> Option<u64> {
+        None
+    }
+
     /// A number that no other call returns, on any host.
     fn random(&self) -> u128;
 

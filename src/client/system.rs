@@ -72,6 +72,10 @@ impl Host for System {
         BootTime(uptime())
     }
 
+    fn unix_millis(&self) -> Option<u64> {
+        jiff::Timestamp::now().as_millisecond().try_into().ok()
+    }
+
     fn random(&self) -> u128 {
         entropy()
     }

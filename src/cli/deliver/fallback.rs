@@ -72,8 +72,13 @@ impl Fallback<'_> {
             self.start_reader(node, prefix, &shared, Some(after / 4))?;
         }
 
-        let result = self.wait(&shared, after, client.timeout());
+        let mut result = self.wait(&shared, after, client.timeout());
         shared.update(|findings| findings.is_decided = true);
+        if let Ok(FirstRead::Outage { cause, .. }) = &mut result
+            && client.has_met_successor()
+        {
+            *cause += "; another cluster answers: if it was restored, --fallback-after 10s leaves the time to switch to it";
+        }
         result
     }
 

@@ -21,6 +21,9 @@ impl Call<'_> {
         attempt: Attempt,
         result: Result<Reply, AttemptError>,
     ) -> Option<Reply> {
+        if let Ok(reply) = &result {
+            self.client.nodes.on_reply(&*self.client.host, reply);
+        }
         if let Ok(reply) = &result
             && reply.is_other_cluster()
         {
@@ -92,7 +95,7 @@ impl Call<'_> {
             self.client.nodes.tries_former = true;
         }
 
-        let outage = self.client.nodes.cluster.on_failure(now);
+        let outage = self.client.nodes.on_failure(&*self.client.host, now);
         let is_gone = is_refused || outage >= self.client.cluster_patience();
         if is_gone && !self.policy.keeps_cluster {
             let has_changed = self.client.nodes.accept_other_cluster();

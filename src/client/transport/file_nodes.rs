@@ -3,8 +3,8 @@
 //! The file's list gets old, so the client also learns the members from each reply, and keeps them in the cache
 //! for later commands. Neither is trusted: a learned node must prove a key of the file before it gets the token.
 
-use std::iter;
 use std::time::Duration;
+use std::{iter, mem};
 
 use crate::client::error::Error;
 use crate::client::host::Host;
@@ -97,6 +97,31 @@ impl FileNodes {
             self.write_cache(host, &members);
         }
         self.learned = Some(members);
+    }
+
+    /// The cluster has been silent for `outage`. Returns how long that is together with earlier commands.
+    pub(super) fn mark_silence(&mut self, host: &dyn Host, outage: Duration) -> Option<Duration> {
+        let now = host.unix_millis()?;
+        let marked = self.learned.as_ref()?.silent_since.filter(|since| *since <= now);
+        let since = marked.or(now.checked_sub(outage.as_millis().try_into().ok()?))?;
+        self.set_silent_since(host, Some(since));
+        Some(Duration::from_millis(now - since))
+    }
+
+    pub(super) fn set_silent_since(&mut self, host: &dyn Host, since: Option<u64>) {
+        let Some(learned) = &mut self.learned else { return };
+        if mem::replace(&mut learned.silent_since, since) == since {
+            return;
+        }
+        // Another command may have learned newer members, or another cluster.
+        for name in self.cache_names() {
+            if let Some(mut members) = cached(host, &name)
+                && Some(members.cluster) == self.cluster()
+                && mem::replace(&mut members.silent_since, since) != since
+            {
+                host.write_cache(&name, &members.to_cache());
+            }
+        }
     }
 
     /// Another cluster may have the same secret: a restored copy on a former member, or one behind a tunnel. And

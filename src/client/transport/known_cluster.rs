@@ -36,6 +36,8 @@ struct Choice {
     switches: u32,
     /// The user has been told that there is a second cluster.
     has_warned: bool,
+    /// A possible successor has refused one of the clients.
+    has_met_successor: bool,
 }
 
 /// See the module documentation.
@@ -53,6 +55,8 @@ pub(super) struct KnownCluster {
     outage: Option<Range<BootTime>>,
     /// An endpoint that has refused since as another cluster, and that the last resort would take.
     successor: Option<String>,
+    /// The own cluster has replied since, although it has served nothing.
+    was_heard: bool,
 }
 
 impl KnownCluster {
@@ -88,6 +92,25 @@ impl KnownCluster {
         self.successor.is_some()
     }
 
+    /// Like [`KnownCluster::has_successor`], for any client of the command at any time.
+    pub(super) fn has_met_successor(&self) -> bool {
+        self.lock().has_met_successor
+    }
+
+    /// Returns whether the reply is from the own cluster.
+    pub(super) fn on_reply(&mut self, head: &ReplyHead) -> bool {
+        let is_own = NamedCluster::of(head).is_some_and(|named| Some(named.id) == self.own.id);
+        if is_own {
+            self.was_heard = true;
+        }
+        is_own
+    }
+
+    /// Whether no node of the own cluster has replied in this outage.
+    pub(super) fn is_silent(&self) -> bool {
+        !self.was_heard
+    }
+
     /// Takes the choice that another client of the command may have made.
     pub(super) fn catch_up(&mut self) {
         let shared = *self.lock();
@@ -117,6 +140,7 @@ impl KnownCluster {
     ) -> bool {
         if endpoint.may_be_successor() {
             self.successor = Some(endpoint.to_string());
+            self.lock().has_met_successor = true;
         }
         let Some((address, served_at)) = self.last_served else { return false };
         let is_same_address = endpoint.address(address_index) == Some(address);
@@ -132,6 +156,7 @@ impl KnownCluster {
     ) -> Option<String> {
         self.last_served = endpoint.address(endpoint.address_index).map(|address| (address, now));
         self.outage = None;
+        self.was_heard = false;
         let passed_over = self.successor.take();
 
         let named = NamedCluster::of(head)?;

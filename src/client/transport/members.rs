@@ -52,6 +52,9 @@ pub(super) struct Members {
     /// The nodes of the access file that were seen to move or to leave this cluster. Any other address of the file
     /// may be a proxy, or the only way to the right cluster.
     former: Vec<ListedNode>,
+    /// Since this Unix time in milliseconds, the cluster is silent while a possible successor refuses. A command that falls
+    /// back after seconds could never wait long enough by itself.
+    pub(super) silent_since: Option<u64>,
 }
 
 impl Members {
@@ -61,12 +64,13 @@ impl Members {
         let cluster = words.next()?.parse().ok()?;
         let revision = words.next()?.parse().ok()?;
         let nodes = parse_list(words.next()?)?;
-        Some(Members { cluster, revision, nodes, former: Vec::new() })
+        Some(Members { cluster, revision, nodes, former: Vec::new(), silent_since: None })
     }
 
     pub(super) fn to_cache(&self) -> String {
+        let mark = self.silent_since.map(|time| format!(" {time}")).unwrap_or_default();
         format!(
-            "{} {} {}\n{}\n",
+            "{} {} {}{mark}\n{}\n",
             self.cluster,
             self.revision,
             list_text(&self.nodes),
@@ -77,7 +81,8 @@ impl Members {
     /// A text that was cut off counts as none.
     pub(super) fn from_cache(text: &str) -> Option<Members> {
         let (list, former) = text.strip_suffix('\n')?.split_once('\n')?;
-        Some(Members { former: parse_list(former)?, ..Members::parse(list)? })
+        let silent_since = list.split_ascii_whitespace().nth(3).and_then(|word| word.parse().ok());
+        Some(Members { former: parse_list(former)?, silent_since, ..Members::parse(list)? })
     }
 
     /// Whether more than the revision differs.

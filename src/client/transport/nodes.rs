@@ -20,6 +20,9 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 /// serves the next round.
 const ALIAS_LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
 
+/// The failures of earlier commands count after this time. Otherwise an old mark and one election would lead to a copy.
+const OWN_OUTAGE_MIN: Duration = Duration::from_millis(1_500);
+
 #[derive(Debug)]
 pub(crate) struct Nodes {
     /// There is at least one.
@@ -145,6 +148,32 @@ impl Nodes {
 
     pub(crate) fn has_successor(&self) -> bool {
         self.cluster.has_successor()
+    }
+
+    pub(crate) fn has_met_successor(&self) -> bool {
+        self.cluster.has_met_successor()
+    }
+
+    pub(super) fn on_reply(&mut self, host: &dyn Host, reply: &Reply) {
+        if self.cluster.on_reply(&reply.head)
+            && let Some(nodes) = &mut self.file_nodes
+        {
+            nodes.set_silent_since(host, None);
+        }
+    }
+
+    /// An attempt has failed, or is slow. Returns how long the cluster has not served this client, or earlier commands.
+    pub(super) fn on_failure(&mut self, host: &dyn Host, now: BootTime) -> Duration {
+        let outage = self.cluster.on_failure(now);
+        if outage >= OWN_OUTAGE_MIN
+            && self.cluster.has_successor()
+            && self.cluster.is_silent()
+            && let Some(nodes) = &mut self.file_nodes
+            && let Some(silence) = nodes.mark_silence(host, outage)
+        {
+            return outage.max(silence);
+        }
+        outage
     }
 
     fn expect_cluster(&mut self) {

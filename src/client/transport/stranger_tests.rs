@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::client::call::Client;
 use crate::client::error::{Error, ErrorKind, Refusal};
-use crate::client::fake_host::{A, B, C, FakeHost};
-use crate::client::host::Host as _;
+use crate::client::fake_host::{A, B, C, FakeHost, HOUR};
+use crate::client::host::{BootTime, Host as _};
 use crate::client::keys::Put;
 use crate::client::transport::endpoint::ENDPOINT_DEFAULT;
 use crate::client::watch::Watched;
@@ -93,6 +93,29 @@ fn short_calls_take_another_cluster_no_sooner_than_long_ones() {
     let begun = host.now();
     assert!((0..20).any(|_| read().is_ok()));
     assert!(host.now().since(begun) >= HALF_TIMEOUT);
+}
+
+/// As `keva env --cache` in a cron job. Each step is a command with this time, while B is off or replies so.
+#[test]
+fn short_commands_take_another_cluster_together() {
+    let unwell = "HTTP/1.1 503 x\r\nKeva-Node: b\r\nKeva-Cluster: 0000000000000007\r\n\r\n";
+    let host = FakeHost::in_cluster_7();
+    let succeeds = |seconds: u64, reply_of_b: Option<&str>| {
+        host.run_clusters(&[(A, 8, A)]);
+        host.world().replies.extend(reply_of_b.map(|reply| (B.to_owned(), reply.to_owned())));
+        host.sleep(HOUR);
+        host.client(&[]).call().within(Duration::from_secs(seconds)).get("k").is_ok()
+    };
+    assert!(!succeeds(3, None));
+    let writes = host.world().cache_writes;
+    assert!(!succeeds(1, None), "this may be an election");
+    assert!(!succeeds(3, Some(unwell)), "the own cluster lives");
+    assert!(!succeeds(3, None), "its reply has cleared the mark");
+    assert_eq!(host.world().cache_writes, writes + 2);
+
+    host.world().now = BootTime::default();
+    assert!(!succeeds(3, None), "the mark was in the future");
+    assert!(succeeds(3, None));
 }
 
 #[test]
