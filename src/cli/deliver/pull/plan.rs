@@ -108,15 +108,19 @@ impl<'a> PullPlan<'a> {
             !is_wanted && !kept.contains(path)
         };
 
-        // Where a file system ignores case, a late deletion of the old name would hit the new file.
-        let folded = |path: &Path| path.to_string_lossy().to_lowercase();
-        let needed_names: BTreeSet<String> = wanted.keys().map(|path| folded(path)).collect();
+        // A file system may ignore case, or how an accent is spelled. Then it finds a name that it has not listed, and a
+        // late deletion of the old name would hit the new file.
+        let has_alias =
+            |path: &Path| !tree.contains_key(path) && directory.kind(path).is_ok_and(|kind| kind.is_some());
+        let folders_with_alias: BTreeSet<&Path> =
+            wanted.keys().filter(|path| has_alias(path)).filter_map(|path| path.parent()).collect();
         for (path, kind) in tree.extract_if(.., is_surplus) {
             if kind != Kind::Folder {
                 self.report.actions.push((Action::Delete, path.to_string_lossy().into_owned()));
             }
-            let is_in_obstacle = path.parent().is_some_and(|folder| self.obstacles.contains_key(folder));
-            if is_in_obstacle || needed_names.contains(&folded(&path)) {
+            let goes_first =
+                |folder: &Path| self.obstacles.contains_key(folder) || folders_with_alias.contains(folder);
+            if wanted.contains_key(path.as_path()) || path.parent().is_some_and(goes_first) {
                 self.obstacles.insert(path, kind);
             } else {
                 self.surplus.insert(path, kind);
