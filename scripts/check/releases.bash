@@ -28,6 +28,9 @@ try_upgrade() {
     0d3dfb8) others=(--skip below_level_3) ;;
     *) others=(--skip below_level_3 --skip at_level_3) ;;
     esac
+    case $1 in
+    c0db91e | ecee644 | 0d3dfb8 | ebea0d0) others+=(--skip shares_a_rollout) ;;
+    esac
     KEVA_OLDER_BIN=$2 KEVA_OLDER_RELEASE=$1 cargo_test --test process upgrade -- --ignored "${others[@]}"
 }
 

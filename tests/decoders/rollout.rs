@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use keva::client::rollout::{Report, Rollout, RolloutChange, Stop, Survey, Verdict};
-use keva::client::watch::{KeySet, Values};
+use keva::client::rollout::{Report, Rollout, RolloutChange, Stop, StopScope, Survey, Verdict};
+use keva::client::watch::Values;
 use keva::util::rng::Rng;
 use serde_json::Value;
 
@@ -41,7 +41,7 @@ fn one_report(rng: &mut Rng, corpus: &[Vec<u8>]) -> bool {
     let bytes = input(rng, corpus, &WORDS);
     let rollout = Rollout::new("app/").expect("a valid prefix");
     let content_hash = field(&bytes, "content_hash").unwrap_or_default();
-    let change = RolloutChange { set: KeySet::default(), hash: String::new(), content_hash };
+    let change = RolloutChange { content_hash, ..RolloutChange::default() };
     let key = format!("{}web1:1:{:032x}", rollout.report_folder(), 1);
     let values = Values::from([(key, bytes.as_slice().into())]);
 
@@ -68,19 +68,23 @@ fn rollout_report() {
 fn one_stop(rng: &mut Rng, corpus: &[Vec<u8>]) -> bool {
     let bytes = input(rng, corpus, &WORDS);
     let stop = bounded(bytes.len(), COST_PER_BYTE, 4096, || Stop::parse(&bytes));
-    let Some(writer) = stop.writer() else {
-        assert!(stop.holds_for("any change"));
+    let holds_for = |hash: &str| {
+        stop.scope(&RolloutChange { hash: hash.to_owned(), ..RolloutChange::default() }) == StopScope::Holds
+    };
+    let Some(writer) = stop.owner() else {
+        assert!(holds_for("any change"));
         return false;
     };
     assert_eq!(Some(&writer.host), field(&bytes, "host").as_ref());
     let hash = field(&bytes, "hash").expect("a trial names its change");
-    assert!(stop.holds_for(&hash) && !stop.holds_for(&format!("not {hash}")));
+    assert!(holds_for(&hash) && !holds_for(&format!("not {hash}")));
     true
 }
 
 /// A host's stop holds for its change, and any other value for all changes.
 #[test]
 fn rollout_stop() {
-    let corpus = corpus("rollout/app/stop");
+    let mut corpus = corpus("rollout/app/stop");
+    corpus.push(br#"{"host":"a","path":"/","hash":"h","turn":"t","suspects":{"keys":["k"],"hash":"s"},"templates":"j"}"#.into());
     drive("rollout_stop", 1, |rng| one_stop(rng, &corpus));
 }

@@ -1,6 +1,7 @@
 //! Nodes and commands of two versions in one cluster: today's, and those of an earlier release. `scripts/check.sh upgrade`
 //! builds each release, and says in `KEVA_OLDER_BIN` where it is. It runs the tests with `below_level_3`, `at_level_3` or
-//! `from_level_3` in their names only with the releases that create such clusters.
+//! `from_level_3` in their names only with the releases that create such clusters, and those with `shares_a_rollout`
+//! only with releases that have rollouts.
 
 #[cfg(feature = "tls")]
 mod at_level_3;
@@ -167,7 +168,7 @@ fn check_changes(changes: &str) -> u64 {
     sum
 }
 
-fn older_program() -> PathBuf {
+pub(crate) fn older_program() -> PathBuf {
     std::env::var_os("KEVA_OLDER_BIN").expect("scripts/check.sh upgrade sets it").into()
 }
 

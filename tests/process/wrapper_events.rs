@@ -322,6 +322,15 @@ fn pull_goes_back_while_the_log_is_stalled() {
 }
 
 #[test]
+fn trials_go_on_while_the_output_is_stalled() {
+    let row = Row::new(Wrapper::Pull, "pull app/ files --watch --validate true");
+    let (_reader, log) = full_pipe();
+    let _running = row.start(row.command("", "echo $(cat files/colour) > pid").stdout(log));
+    row.set_colour("blue");
+    row.wait_until("the next trial", || row.caller.wait_file("pid") == "blue\n");
+}
+
+#[test]
 #[cfg_attr(posix_back_end, ignore = "only on Linux does keva adopt orphans")]
 fn an_orphan_is_reaped_between_two_commands() {
     let row = Row::new(Wrapper::Watch, "watch app/colour");

@@ -66,7 +66,7 @@
 //! | `lock_checks` | until `kill_at` a lock is its holder's, and slots are not exceeded; a key that was given up is gone |
 //! | `watch_checks` | a watch has no gap and no repeat; a set is the state at its revision |
 //! | `failover` | one host has an address; no lock is released while its service runs; no claim comes early |
-//! | `rollout` | at most one healthy host tries a bad change, and none keeps it; a good change reaches all hosts |
+//! | `rollout` | a bad change stays with one serving host, and none keeps it; a good change reaches all hosts |
 //!
 //! # How to add a fault
 //!

@@ -450,7 +450,7 @@ impl Plan {
             // The author, and three hosts or more.
             self.real_clients = self.real_clients.max(4);
             // The value of `stop` must fit.
-            self.value_bytes_max = self.value_bytes_max.max(200);
+            self.value_bytes_max = self.value_bytes_max.max(400);
             self.duration = self.duration.max(ROLLOUT_RUN_US);
         }
     }

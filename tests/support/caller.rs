@@ -29,8 +29,13 @@ impl Caller {
 
     /// The program with these arguments. It has no terminal, even if the tests have one.
     pub fn keva(&self, words: &[&str]) -> Command {
+        self.command(&launch::program(), words)
+    }
+
+    /// Like [`Caller::keva`], for another release.
+    pub fn command(&self, program: &Path, words: &[&str]) -> Command {
         let mut command = launch::command("setsid");
-        command.arg(launch::program()).args(words);
+        command.arg(program).args(words);
         command.env("KEVA_ENDPOINT", &self.endpoints).current_dir(&self.directory);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command

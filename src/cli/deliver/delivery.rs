@@ -1,6 +1,5 @@
 //! Brings one change to a target: place, validate, activate, check, then keep or go back.
 
-use std::io;
 use std::time::Duration;
 
 use crate::cli::deliver::report::{Warnings, with_output};
@@ -12,7 +11,7 @@ use crate::cli::process::output_tail::OutputTail;
 use crate::cli::process::script::{Run, RunFailure};
 use crate::cli::process::signals::Signals;
 use crate::cli::terminal::output::warn;
-use crate::client::rollout::Fault;
+use crate::client::rollout::{Fault, Test};
 use crate::client::watch::KeySet;
 
 /// The pause before a placement or a way back that has failed is tried again, as on a full disk.
@@ -67,10 +66,14 @@ impl<'a, T: Target> Delivery<'a, T> {
         }
     }
 
+    pub(super) fn has_trials(&self) -> bool {
+        self.options.are_given()
+    }
+
     /// Activates what the target has. An earlier process may have ended between a change and its activation.
     pub(super) fn start(&mut self) -> Result<(), Failure> {
         self.target.activate();
-        if !self.options.are_given() {
+        if !self.has_trials() {
             return Ok(());
         }
 
@@ -99,7 +102,7 @@ impl<'a, T: Target> Delivery<'a, T> {
 
     /// After an error, the target has what it had before, or warns that it has not.
     pub(super) fn deliver(&mut self, set: &KeySet, supervisor: &dyn Supervisor) -> Result<(), Setback> {
-        if !self.options.are_given() {
+        if !self.has_trials() {
             if self.target.place(set).map_err(Setback::Unplaced)? {
                 self.target.keep().map_err(Setback::Unplaced)?;
                 self.target.activate();
@@ -125,14 +128,22 @@ impl<'a, T: Target> Delivery<'a, T> {
         }
     }
 
-    /// Validates and checks what the target has now.
-    pub(super) fn examine(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
+    /// Tests what the target has kept.
+    pub(super) fn test(&mut self, test: Test, supervisor: &dyn Supervisor) -> Result<(), Setback> {
+        match test {
+            Test::Serves => self.examine(supervisor),
+            Test::IsValid => self.validate(supervisor)?.map_err(Setback::Invalid),
+            Test::Starts => self.activate_and_observe(supervisor),
+        }
+    }
+
+    fn examine(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
         let mut failures = 0;
         loop {
-            let result = match self.validate(supervisor)? {
-                Ok(()) => self.check(supervisor)?,
-                failed => failed,
-            };
+            let mut result = self.check(supervisor)?;
+            if self.options.check.is_none() {
+                result = self.validate(supervisor)?;
+            }
             failures += 1;
             if result.is_ok() || failures == SICK_AFTER_FAILURES {
                 return result.map_err(Setback::Fault);
@@ -143,12 +154,16 @@ impl<'a, T: Target> Delivery<'a, T> {
 
     fn try_placed(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
         self.validate(supervisor)?.map_err(Setback::Invalid)?;
+        self.activate_and_observe(supervisor)?;
+        self.await_approval(supervisor)?;
+        self.target.keep().map_err(|failure| Setback::Fault(Fault::new(failure)))
+    }
+
+    fn activate_and_observe(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
         self.target.activate();
         self.await_activation(supervisor)?;
         self.await_first_success(supervisor)?;
-        self.observe(supervisor)?;
-        self.await_approval(supervisor)?;
-        self.target.keep().map_err(|failure| Setback::Fault(Fault::new(failure)))
+        self.observe(supervisor)
     }
 
     fn go_back_after(&mut self, mut setback: Setback) -> Setback {
@@ -209,6 +224,9 @@ impl<'a, T: Target> Delivery<'a, T> {
     }
 
     fn check(&mut self, supervisor: &dyn Supervisor) -> Result<ScriptResult, Setback> {
+        if let Some(fault) = self.target.outage() {
+            return Err(Setback::Fault(fault));
+        }
         let Some(script) = &self.options.check else { return Ok(Ok(())) };
         self.run_script("--check", script, self.options.check_timeout, supervisor)
     }
@@ -256,11 +274,11 @@ impl<'a, T: Target> Delivery<'a, T> {
         // Its output ends only with its processes.
         drop(run);
         let Err(failure) = result else { return Ok(Ok(())) };
-        Ok(Err(Fault { reason: format!("{option} {failure}"), output: tail.finish() }))
+        Ok(Err(Fault { output: tail.finish(), ..Fault::new(format!("{option} {failure}")) }))
     }
 
     fn start_script(&self, script: &str, timeout: Duration) -> Result<(Run, OutputTail), RunFailure> {
-        let (tail, errors) = OutputTail::start(io::sink()).map_err(RunFailure::NotStarted)?;
+        let (tail, errors) = OutputTail::start(None).map_err(RunFailure::NotStarted)?;
         let output = errors.try_clone().map_err(RunFailure::NotStarted)?;
         let variables = self.target.variables();
         let run = Run::start_with(script, timeout, |process| {

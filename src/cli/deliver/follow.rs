@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::cli::deliver::delivery::{Delivery, RETRY_PAUSE, Unsupervised};
 use crate::cli::deliver::report::Warnings;
-use crate::cli::deliver::rollout::link::{RolloutLink, Task};
+use crate::cli::deliver::rollout::link::{LinkStage, RolloutLink, Task};
 use crate::cli::deliver::target::{Setback, Target};
 use crate::cli::failure::Failure;
 use crate::cli::keys::mirror::Mirror;
@@ -16,9 +16,11 @@ use crate::client::watch::KeySet;
 /// The pause before an invalid change is tried again doubles up to this. Each trial shows its files to other readers.
 const INVALID_PAUSE_MAX: Duration = Duration::from_secs(30);
 
-struct Follower<'a, T> {
-    delivery: Delivery<'a, T>,
+pub(super) struct Follower<'a, T> {
+    pub(super) delivery: Delivery<'a, T>,
     mirror: Mirror,
+    /// It decides when a change is delivered.
+    rollout: Option<RolloutLink>,
     /// Keys that could not be placed, and when they are tried again.
     unplaced: Option<(KeySet, BootTime)>,
     invalid_pause: Duration,
@@ -26,49 +28,72 @@ struct Follower<'a, T> {
     watch_warnings: Warnings,
 }
 
-/// Tries keys that have not come from the mirror. If they cannot be placed, [`follow`] finds that too, and warns.
-pub(super) fn try_first<T: Target>(
-    delivery: &mut Delivery<'_, T>,
-    set: &KeySet,
-    mirror: &mut Mirror,
-) -> Result<(), Failure> {
-    match delivery.deliver(set, &Unsupervised) {
-        Ok(()) | Err(Setback::Unplaced(_)) => {}
-        Err(Setback::Invalid(_)) if delivery.is_invalid_anyway()? => {}
-        Err(Setback::Invalid(_) | Setback::Fault(_)) => mirror.skip(set),
-        Err(Setback::Exit(failure)) => return Err(failure),
-    }
-    Ok(())
-}
-
-/// Delivers each change, until the process must end. With a `rollout`, that decides when.
-pub(super) fn follow<T: Target>(
-    delivery: Delivery<'_, T>,
-    mirror: Mirror,
-    rollout: Option<RolloutLink>,
-) -> Result<(), Failure> {
-    let mut follower = Follower {
-        delivery,
-        mirror,
-        unplaced: None,
-        invalid_pause: RETRY_PAUSE,
-        place_warnings: Warnings::default(),
-        watch_warnings: Warnings::default(),
-    };
-    loop {
-        let due_at = follower.delivery.idle()?;
-        let news = follower.take_news()?;
-        let has_acted = match &rollout {
-            Some(link) => follower.serve(link, news)?,
-            None => follower.deliver(news)?,
-        };
-        if !has_acted {
-            follower.wait(due_at);
+impl<'a, T: Target> Follower<'a, T> {
+    pub(super) fn new(
+        delivery: Delivery<'a, T>,
+        mirror: Mirror,
+        rollout: Option<RolloutLink>,
+    ) -> Follower<'a, T> {
+        Follower {
+            delivery,
+            mirror,
+            rollout,
+            unplaced: None,
+            invalid_pause: RETRY_PAUSE,
+            place_warnings: Warnings::default(),
+            watch_warnings: Warnings::default(),
         }
     }
-}
 
-impl<T: Target> Follower<'_, T> {
+    /// Delivers the keys of the start, without a turn. If they deserve another trial, the mirror brings them again.
+    pub(super) fn deliver_first(&mut self, set: &KeySet) -> Result<(), Failure> {
+        match self.delivery.deliver(set, &Unsupervised) {
+            Ok(()) => {}
+            Err(Setback::Exit(failure)) => return Err(failure),
+            Err(setback) if !self.delivery.has_trials() => return Err(setback.into_failure()),
+            Err(Setback::Unplaced(_)) => {}
+            // Without keys from the mirror, the host would never take a turn.
+            Err(_) if self.rollout.is_some() => {}
+            Err(Setback::Invalid(_)) if self.delivery.is_invalid_anyway()? => {}
+            Err(Setback::Invalid(_) | Setback::Fault(_)) => self.mirror.skip(set),
+        }
+        Ok(())
+    }
+
+    /// Serves the turn that a program takes before its start. Only the wait for the cluster counts towards the deadline.
+    pub(super) fn await_early_turn(&mut self, mut deadline: BootTime) -> Result<(), Failure> {
+        let Some(link) = self.rollout.clone() else { return Ok(()) };
+        while link.stage() == LinkStage::EarlyTurn && !deadline.has_passed() {
+            let due_at = self.delivery.idle()?;
+            let time_left = deadline.time_left();
+            if self.serve(&link, None)? {
+                deadline = BootTime::now() + time_left;
+            } else {
+                self.delivery.target.wait(deadline.min(due_at));
+            }
+        }
+        Ok(())
+    }
+
+    /// Delivers each change, until the process must end.
+    pub(super) fn run(mut self) -> Result<(), Failure> {
+        let rollout = self.rollout.take();
+        loop {
+            if rollout.as_ref().is_some_and(|link| link.stage() == LinkStage::Following) {
+                self.delivery.target.on_first_turn();
+            }
+            let due_at = self.delivery.idle()?;
+            let news = self.take_news()?;
+            let has_acted = match &rollout {
+                Some(link) => self.serve(link, news)?,
+                None => self.deliver(news)?,
+            };
+            if !has_acted {
+                self.wait(due_at);
+            }
+        }
+    }
+
     fn take_news(&mut self) -> Result<Option<KeySet>, Failure> {
         match self.mirror.take() {
             Ok(None) => Ok(None),
@@ -118,7 +143,8 @@ impl<T: Target> Follower<'_, T> {
             None => return Ok(false),
             Some(Task::Adopt(set)) if self.delivery.target.adopt(&set) => Ok(()),
             Some(Task::Adopt(_)) => Err(Setback::Fault(Fault::new("the keys differ"))),
-            Some(Task::Examine) => self.delivery.examine(link),
+            Some(Task::Test(test)) => self.delivery.test(test, link),
+            Some(Task::Exit(failure)) => return Err(failure),
             Some(Task::Try(set)) => {
                 let result = self.delivery.deliver(&set, link);
                 if result.is_ok() {

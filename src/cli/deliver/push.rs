@@ -109,8 +109,9 @@ impl Push {
         if batches.len() > 1 {
             warn(&format!(
                 "the push does not fit into one transaction: it takes {} revisions, and other clients can see \
-                 it half done",
-                batches.len()
+                 it half done; hosts with --rollout wait for all of it under: keva lock {} -- keva push ...",
+                batches.len(),
+                quoted(&format!("rollout/{prefix}turn"))
             ));
         }
 

@@ -41,6 +41,14 @@ pub(super) trait Target {
 
     /// What a validation or a check gets.
     fn variables(&self) -> Variables;
+
+    /// Set if the program has exited, and this process stays for its first turn. No check can pass then.
+    fn outage(&self) -> Option<Fault> {
+        None
+    }
+
+    /// The host has had its first turn in a rollout.
+    fn on_first_turn(&mut self) {}
 }
 
 /// The result of [`Target::advance`].
@@ -73,8 +81,9 @@ impl Setback {
     /// The error is the end of this process.
     pub(super) fn into_fault(self) -> Result<Fault, Failure> {
         match self {
-            Setback::Unplaced(failure) => Ok(Fault::new(failure)),
-            Setback::Invalid(fault) | Setback::Fault(fault) => Ok(fault),
+            Setback::Unplaced(failure) => Ok(Fault { is_before_activation: true, ..Fault::new(failure) }),
+            Setback::Invalid(fault) => Ok(Fault { is_before_activation: true, ..fault }),
+            Setback::Fault(fault) => Ok(fault),
             Setback::Exit(failure) => Err(failure),
         }
     }

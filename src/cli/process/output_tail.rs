@@ -1,7 +1,8 @@
 //! Keeps the end of what a child process prints, to show it if that fails.
 
 use std::collections::VecDeque;
-use std::io::{self, PipeReader, PipeWriter, Read as _, Write};
+use std::fs::File;
+use std::io::{self, PipeReader, PipeWriter, Read as _, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
@@ -21,40 +22,41 @@ pub(crate) struct OutputTail {
     /// The thread drops the sender at the end of the output.
     end: Receiver<()>,
     reader: PipeReader,
+    copy: Option<File>,
 }
 
 impl OutputTail {
     /// All that is written into the pipe also goes to `copy`.
-    pub(crate) fn start(copy: impl Write + Send + 'static) -> io::Result<(OutputTail, PipeWriter)> {
+    pub(crate) fn start(copy: Option<File>) -> io::Result<(OutputTail, PipeWriter)> {
         let (reader, writer) = io::pipe()?;
         let (sender, end) = mpsc::channel();
         let bytes = Arc::default();
         let shared = Arc::clone(&bytes);
         let thread_reader = reader.try_clone()?;
+        let thread_copy = copy.as_ref().map(File::try_clone).transpose()?;
         let started = start_thread(move || {
-            read_to_end(thread_reader, copy, &shared);
+            read_to_end(thread_reader, thread_copy, &shared);
             drop(sender);
         });
         started.map_err(io::Error::other)?;
-        Ok((OutputTail { bytes, end, reader }, writer))
+        Ok((OutputTail { bytes, end, reader, copy }, writer))
     }
 
+    /// A daemon that still has the pipe would die of SIGPIPE after this process has ended, so `cat` copies its output too.
     pub(crate) fn finish(self) -> String {
-        self.await_end();
-        self.text()
-    }
-
-    /// Like [`OutputTail::finish`]. A daemon that still has the pipe would die of SIGPIPE after this process has ended,
-    /// so `cat` copies its output to standard error too.
-    pub(crate) fn finish_and_pass_on(self) -> String {
         let has_ended = self.await_end();
         let text = self.text();
-        if !has_ended {
+        if !has_ended && let Some(copy) = self.copy {
             let mut copier = Command::new("cat");
-            let _ =
-                Child::start(copier.stdin(self.reader).stdout(io::stderr()).process_group(0), Role::Helper);
+            let _ = Child::start(copier.stdin(self.reader).stdout(copy).process_group(0), Role::Helper);
         }
         text
+    }
+
+    /// The end of their texts, one after the other.
+    pub(crate) fn finish_all(tails: impl Iterator<Item = OutputTail>) -> String {
+        let mut text: String = tails.map(OutputTail::finish).collect();
+        text.split_off(text.ceil_char_boundary(text.len().saturating_sub(OUTPUT_BYTES_MAX)))
     }
 
     fn await_end(&self) -> bool {
@@ -67,7 +69,7 @@ impl OutputTail {
     }
 }
 
-fn read_to_end(mut reader: PipeReader, mut copy: impl Write, tail: &Mutex<VecDeque<u8>>) {
+fn read_to_end(mut reader: PipeReader, mut copy: Option<File>, tail: &Mutex<VecDeque<u8>>) {
     let mut buffer = [0; OUTPUT_BYTES_MAX];
     loop {
         let length = match reader.read(&mut buffer) {
@@ -81,7 +83,9 @@ fn read_to_end(mut reader: PipeReader, mut copy: impl Write, tail: &Mutex<VecDeq
         let surplus = tail.len().saturating_sub(OUTPUT_BYTES_MAX);
         tail.drain(..surplus);
         drop(tail);
-        // A full or closed log must not fail the process.
-        let _ = copy.write_all(&buffer[..length]);
+        if let Some(copy) = &mut copy {
+            // A full or closed log must not fail the process.
+            let _ = copy.write_all(&buffer[..length]);
+        }
     }
 }

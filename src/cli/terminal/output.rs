@@ -8,12 +8,16 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::{env, process};
 
-use rustix::event::{PollFd, PollFlags, poll};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, fstat};
 use rustix::io::retry_on_intr;
 
 use crate::cli::failure::Failure;
 use crate::logging::{IS_JOURNAL, try_write_warning, write_warning};
+
+/// A pipe that has space takes this many bytes without blocking.
+const PIPE_WRITE_BYTES: usize = 512;
+const STALLED_AFTER: Timespec = Timespec { tv_sec: 5, tv_nsec: 0 };
 
 /// Writes bytes to standard output and flushes them.
 ///
@@ -32,6 +36,19 @@ pub(crate) fn print(bytes: &[u8]) -> Result<(), Failure> {
 /// Like [`print()`], with a newline.
 pub(crate) fn print_line(line: impl Display) -> Result<(), Failure> {
     print(format!("{line}\n").as_bytes())
+}
+
+/// Like [`print_line`], but drops the rest if the reader takes nothing for seconds. Write errors are ignored.
+pub(crate) fn print_line_unless_stalled(line: &str) {
+    let output = io::stdout();
+    for piece in
+        format!("{line}\n").split_inclusive('\n').flat_map(|line| line.as_bytes().chunks(PIPE_WRITE_BYTES))
+    {
+        let mut events = [PollFd::new(&output, PollFlags::OUT)];
+        if retry_on_intr(|| poll(&mut events, Some(&STALLED_AFTER))) == Ok(0) || print(piece).is_err() {
+            return;
+        }
+    }
 }
 
 /// Prints JSON with the same meaning, but without characters that control a terminal.

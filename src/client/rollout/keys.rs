@@ -1,8 +1,7 @@
 //! The keys of a rollout, and the hash that identifies a change.
 
 use std::collections::BTreeMap;
-
-use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 use crate::client::call::Call;
 use crate::client::error::{Error, ErrorKind};
@@ -11,7 +10,8 @@ use crate::client::keys::Versions;
 use crate::client::listing::{ListedKey, Listing};
 use crate::client::lock::own_name;
 use crate::client::rollout::report::{Member, Report};
-use crate::client::watch::KeySet;
+use crate::client::rollout::stop::Stop;
+use crate::client::watch::{KeySet, Values};
 use crate::secrets::sha256_base64;
 
 const FOLDER: &str = "rollout/";
@@ -25,32 +25,16 @@ pub struct Rollout {
 }
 
 /// The keys below the prefix.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct RolloutChange {
     pub set: KeySet,
+    /// The keys of the set that have no time to live.
+    pub permanent: Values,
     /// Of the permanent keys and their values. Hosts see equal keys at different revisions, and a held key that comes
     /// and goes must not end a stop.
     pub hash: String,
     /// Of all keys and values, as the hosts get them.
     pub content_hash: String,
-}
-
-/// The key `stop`.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Stop {
-    pub(super) value: Vec<u8>,
-    /// `None` if no host has written it.
-    pub(super) trial: Option<Trial>,
-}
-
-/// The value of a [`Stop`]. The history keeps it, so it has no output of a command.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-pub(super) struct Trial {
-    #[serde(flatten)]
-    pub(super) member: Member,
-    pub(super) hash: String,
-    /// The value of the lock, which is unique.
-    pub(super) turn: String,
 }
 
 impl Rollout {
@@ -98,13 +82,26 @@ impl Rollout {
         member: &Member,
         own_key: &str,
     ) -> Result<(), Error> {
-        for (key, value) in call.read_set(&self.report_folder())?.values {
-            let report = serde_json::from_slice::<Report>(&value);
-            if key != own_key && report.is_ok_and(|report| report.member == *member) {
+        for key in self.report_keys_of(call, member)? {
+            if key != own_key {
                 call.delete(&key, None, Versions::Keep)?;
             }
         }
         Ok(())
+    }
+
+    /// Whether a host has written this stop, and no longer reports.
+    pub(super) fn is_owner_gone(&self, call: &mut Call<'_>, stop: &Stop) -> Result<bool, Error> {
+        let Some(owner) = stop.owner() else { return Ok(false) };
+        Ok(self.report_keys_of(call, owner)?.is_empty())
+    }
+
+    fn report_keys_of(&self, call: &mut Call<'_>, member: &Member) -> Result<Vec<String>, Error> {
+        let mut reports = call.read_set(&self.report_folder())?.values;
+        reports.retain(|_, value| {
+            serde_json::from_slice::<Report>(value).is_ok_and(|report| report.member == *member)
+        });
+        Ok(reports.into_keys().collect())
     }
 
     pub fn read_stop(&self, call: &mut Call<'_>) -> Result<Option<Stop>, Error> {
@@ -120,8 +117,8 @@ impl Rollout {
                 listed.insert(key.key.clone(), key);
                 Ok::<(), Error>(())
             })?;
-            if let Some(hash) = hash_of(&set, &listed) {
-                return Ok(RolloutChange { content_hash: hash_of_keys(&set, |_| true), set, hash });
+            if let Some(change) = change_of(set, &listed) {
+                return Ok(change);
             }
         }
         let reason = format!(
@@ -132,47 +129,37 @@ impl Rollout {
 }
 
 /// `None` if the later listing cannot tell which keys of the set were permanent.
-fn hash_of(set: &KeySet, listed: &BTreeMap<String, ListedKey>) -> Option<String> {
+fn change_of(set: KeySet, listed: &BTreeMap<String, ListedKey>) -> Option<RolloutChange> {
     for key in set.values.keys() {
         if listed.get(key)?.revision > set.revision {
             return None;
         }
     }
-    Some(hash_of_keys(set, |key| listed[key].ttl.is_none()))
+    Some(RolloutChange::new(set, |key| listed[key].ttl.is_none()))
 }
 
-fn hash_of_keys(set: &KeySet, is_included: impl Fn(&str) -> bool) -> String {
+pub(super) fn hash_of_keys<'a>(values: impl IntoIterator<Item = (&'a String, &'a Arc<[u8]>)>) -> String {
     let mut lines = String::new();
-    for (key, value) in &set.values {
-        if is_included(key) {
-            lines += &format!("{} {}\n", sha256_base64(key.as_bytes()), sha256_base64(value));
-        }
+    for (key, value) in values {
+        lines += &format!("{} {}\n", sha256_base64(key.as_bytes()), sha256_base64(value));
     }
     sha256_base64(lines.as_bytes())
 }
 
-impl Stop {
-    #[must_use]
-    pub fn parse(value: &[u8]) -> Stop {
-        Stop { value: value.to_vec(), trial: serde_json::from_slice(value).ok() }
+impl RolloutChange {
+    pub(super) fn new(set: KeySet, is_permanent: impl Fn(&str) -> bool) -> RolloutChange {
+        let mut permanent = set.values.clone();
+        permanent.retain(|key, _| is_permanent(key));
+        RolloutChange {
+            hash: hash_of_keys(&permanent),
+            content_hash: hash_of_keys(&set.values),
+            set,
+            permanent,
+        }
     }
 
-    /// An operator's stop holds for every change.
-    #[must_use]
-    pub fn holds_for(&self, hash: &str) -> bool {
-        self.trial.as_ref().is_none_or(|trial| trial.hash == hash)
-    }
-
-    /// The host whose trial it is.
-    #[must_use]
-    pub fn writer(&self) -> Option<&Member> {
-        self.trial.as_ref().map(|trial| &trial.member)
-    }
-
-    /// It differs for each trial.
-    #[must_use]
-    pub fn id(&self) -> String {
-        sha256_base64(&self.value)
+    pub(super) fn is_held(&self, key: &str) -> bool {
+        self.set.values.contains_key(key) && !self.permanent.contains_key(key)
     }
 }
 
@@ -194,7 +181,7 @@ mod tests {
             let json = json!({"key": key, "revision": revision, "size": 0, "ttl": ttl});
             listed.insert((*key).to_owned(), serde_json::from_value(json).expect("a listed key"));
         }
-        hash_of(&set, &listed)
+        change_of(set, &listed).map(|change| change.hash)
     }
 
     #[test]

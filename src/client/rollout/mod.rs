@@ -1,4 +1,4 @@
-//! A change of the keys below a prefix reaches one host at a time, and a bad one stops at the first healthy host.
+//! A change of the keys below a prefix reaches one host at a time, and a bad one stays with the first serving host.
 //!
 //! The hosts agree through three kinds of keys below `rollout/PREFIX`:
 //!
@@ -6,23 +6,29 @@
 //! |---|---|
 //! | `turn` | the lock of the host that may try the change |
 //! | `stop` | a permanent key, written before each trial and deleted after one that has passed |
-//! | `hosts/...` | a held report from each process. No host reads them |
+//! | `hosts/...` | a held report from each process. Hosts only look whether the owner of `stop` has one |
 //!
 //! | file | what it holds |
 //! |---|---|
-//! | `keys` | these keys, and what identifies a change |
+//! | `keys`, `stop` | these keys, what identifies a change, and for which changes a stop holds |
+//! | `decision` | the rule: what a host does with its turn |
 //! | `turn` | the requests of a host that has the turn |
-//! | `participant` | the order of a host's steps |
+//! | `participant`, `service` | the order of a host's steps, and the steps |
 //! | `report`, `survey` | what a host reports, and what all reports mean together |
 
+mod decision;
 mod keys;
 mod participant;
 mod report;
+mod service;
+mod stop;
 mod survey;
 mod turn;
 
-pub use self::keys::{Rollout, RolloutChange, Stop};
-pub use self::participant::{Participant, Service, Step};
+pub use self::keys::{Rollout, RolloutChange};
+pub use self::participant::Participant;
 pub use self::report::{Fault, HostState, Member, OUTPUT_BYTES_MAX, REPORT_TTL, Report};
+pub use self::service::{Service, Step, Test};
+pub use self::stop::{Stop, StopScope};
 pub use self::survey::{HostProgress, Survey, Verdict};
 pub use self::turn::TURN_TTL;

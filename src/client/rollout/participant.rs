@@ -5,14 +5,16 @@
 
 use std::time::Duration;
 
-use crate::client::call::Client;
-use crate::client::error::Error;
+use crate::client::call::{Call, Client};
+use crate::client::error::{Error, Refusal};
 use crate::client::host::BootTime;
-use crate::client::lock::{Deadlines, Holder};
-use crate::client::rollout::keys::{Rollout, RolloutChange, Stop};
+use crate::client::rollout::decision::{Owner, ServiceHealth, StopFacts, TurnDecision, TurnFacts, decide};
+use crate::client::rollout::keys::{Rollout, RolloutChange};
 use crate::client::rollout::report::{Fault, HostState, Member, Report};
-use crate::client::rollout::turn::{TURN_TTL, Turn};
-use crate::client::watch::{KeySet, Values};
+use crate::client::rollout::service::{Service, Step, Test, finish, perform};
+use crate::client::rollout::stop::{Stop, StopScope, Suspects, Trial};
+use crate::client::rollout::turn::Turn;
+use crate::client::watch::Values;
 
 /// How often a host without the change looks whether it may try again.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -25,209 +27,349 @@ const SICK_PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
 const UNFINISHED: &str = "its trial has failed or was interrupted, for example by a reboot; the host has \
                           undone the change, and its log says why";
 
-/// What a host does to its files or its program.
-#[derive(Clone, Debug)]
-pub enum Step {
-    /// Succeeds if these keys change nothing.
-    Adopt(KeySet),
-    /// Succeeds if the present state is healthy.
-    Examine,
-    /// Places, validates, activates and checks the keys. After a failure, the host has gone back.
-    Try(KeySet),
-    /// Ends a trial that has passed. After a failure, the host has gone back.
-    Keep,
-    /// Ends a trial for this reason, even before it has a result. It always fails.
-    GoBack(Fault),
-}
-
-/// The files or the program of a host. Its steps take long, and the turn is renewed meanwhile.
-pub trait Service {
-    /// Does not wait. The step before it is given up, and has no result.
-    fn begin(&mut self, step: Step);
-
-    /// Waits up to `time` for the result of the last step.
-    fn await_result(&mut self, time: Duration) -> Option<Result<(), Fault>>;
-
-    /// Waits up to `time` for a change. Returns whether the host's watch shows other keys than `known`.
-    fn await_other_keys(&mut self, known: &Values, time: Duration) -> bool;
-
-    /// Does not wait for the cluster.
-    fn report(&mut self, report: &Report);
-
-    /// The turn is taken again after each error.
-    fn on_error(&mut self, error: &Error);
-}
-
-/// What a host remembers between its turns. A restart loses nothing that safety needs.
+/// What a host remembers between its turns.
 pub struct Participant<S> {
     rollout: Rollout,
     service: S,
+    /// The hash of its templates, if it has any.
+    templates: Option<String>,
     report: Report,
     /// The keys of the last turn.
-    known: Values,
-    /// When it tries again, if it has failed while it was sick.
+    change: RolloutChange,
+    /// The keys that it has, if this process knows them.
+    kept: Option<Values>,
+    /// Its last failure, until it has passed a trial or its check.
+    fault: Option<Fault>,
+    /// A stop of its own that stands for no failure. It may exist, because a request had no answer.
+    void_stop: Option<Stop>,
+    has_written_stop: bool,
+    /// Until then, its program waits with its start.
+    starts_at: BootTime,
+    /// When it tries again, if it has failed without a stop.
     retry_at: BootTime,
     retry_pause: Duration,
 }
 
+/// What a host waits for after its turn, apart from other keys.
+enum Awaited {
+    Nothing,
+    /// It has the keys, but has failed before. So it is current only when it serves.
+    Recovery,
+    /// The end of its pause, or of its sickness.
+    Retry,
+    EndOf(Stop),
+}
+
 impl<S: Service> Participant<S> {
-    pub fn new(rollout: Rollout, member: Member, mut service: S) -> Participant<S> {
+    pub fn new(
+        rollout: Rollout,
+        member: Member,
+        templates: Option<String>,
+        mut service: S,
+    ) -> Participant<S> {
         let report = Report { member, content_hash: None, stop: None, state: HostState::Waiting };
         service.report(&report);
         Participant {
             rollout,
             service,
+            templates,
             report,
-            known: Values::new(),
+            change: RolloutChange::default(),
+            kept: None,
+            fault: None,
+            void_stop: None,
+            has_written_stop: false,
+            starts_at: BootTime::default(),
             retry_at: BootTime::default(),
             retry_pause: SICK_PAUSE_MIN,
         }
     }
 
+    /// Takes the turn if it is free, for a program that would start with the `cached` keys at `starts_at`. A new version
+    /// of the program may need the new keys. The next turn explains any error.
+    pub fn try_before_start(&mut self, client: &mut Client, cached: Values, starts_at: BootTime) {
+        self.kept = Some(cached);
+        self.starts_at = starts_at;
+        let _ = self.take_turn(client, Some(Duration::ZERO));
+        self.starts_at = BootTime::default();
+    }
+
     /// Takes a turn, and returns when there is a reason for another one.
     pub fn advance(&mut self, client: &mut Client) {
-        if let Err(error) = self.take_turn(client) {
-            self.service.on_error(&error);
-            return client.host().sleep(RETRY_PAUSE);
-        }
+        let awaited = match self.take_turn(client, None) {
+            Ok(awaited) => awaited,
+            Err(error) => {
+                self.service.on_error(&error);
+                return client.host().sleep(RETRY_PAUSE);
+            }
+        };
 
         client.disconnect();
         loop {
-            if self.service.await_other_keys(&self.known, LOOK_INTERVAL) || self.may_try_again(client) {
+            if matches!(awaited, Awaited::Recovery) && self.fault.is_some() {
+                self.check_recovery();
+            }
+            if self.service.await_other_keys(&self.change.set.values, LOOK_INTERVAL)
+                || self.may_try_again(client, &awaited)
+            {
                 return;
             }
         }
     }
 
-    fn may_try_again(&mut self, client: &mut Client) -> bool {
-        if self.report.stop.is_some() {
-            let stop = self.rollout.read_stop(&mut client.call());
-            return stop.is_ok_and(|stop| stop.as_ref().map(Stop::id) != self.report.stop);
+    fn may_try_again(&mut self, client: &mut Client, awaited: &Awaited) -> bool {
+        match awaited {
+            Awaited::Nothing | Awaited::Recovery => false,
+            Awaited::Retry => {
+                if self.test(Test::Serves).is_ok() && self.test(Test::IsValid).is_ok() {
+                    self.retry_at = BootTime::default();
+                }
+                client.host().has_passed(self.retry_at)
+            }
+            Awaited::EndOf(stop) => {
+                let call = &mut client.call();
+                let is_replaced =
+                    self.rollout.read_stop(call).is_ok_and(|found| found.as_ref() != Some(stop));
+                is_replaced || self.read_stop_facts(call, stop).is_ok_and(|facts| facts.owner == Owner::Gone)
+            }
         }
-        if !self.has_failed() {
-            return false;
+    }
+
+    fn check_recovery(&mut self) {
+        match self.test(Test::Serves) {
+            Ok(()) => {
+                self.fault = None;
+                self.publish(None, HostState::Current);
+            }
+            // The output may differ each time, and each report is a write.
+            Err(_) if self.has_failed() => {}
+            Err(mut fault) => {
+                fault.reason =
+                    format!("it has the keys, but is unhealthy since its last trial: {}", fault.reason);
+                self.publish(None, HostState::Failed(fault));
+            }
         }
-        if self.finish(Step::Examine).is_ok() {
-            self.retry_at = BootTime::default();
-        }
-        client.host().has_passed(self.retry_at)
     }
 
     fn has_failed(&self) -> bool {
         matches!(self.report.state, HostState::Failed(_))
     }
 
-    fn take_turn(&mut self, client: &mut Client) -> Result<(), Error> {
-        let mut turn = Turn::take(client, &self.rollout)?;
+    fn take_turn(&mut self, client: &mut Client, wait: Option<Duration>) -> Result<Awaited, Error> {
+        let mut turn = Turn::take(client, &self.rollout, wait)?;
         let result = self.use_turn(&mut turn);
         turn.release();
         result
     }
 
-    fn use_turn(&mut self, turn: &mut Turn<'_>) -> Result<(), Error> {
-        let change = self.rollout.read_change(&mut turn.call())?;
+    fn use_turn(&mut self, turn: &mut Turn<'_>) -> Result<Awaited, Error> {
+        self.change = self.rollout.read_change(&mut turn.call())?;
         let mut stop = self.rollout.read_stop(&mut turn.call())?;
-        if let Some(outdated) = stop.take_if(|stop| !stop.holds_for(&change.hash)) {
-            turn.delete_outdated_stop(&outdated)?;
+        if let Some(void) = stop.take_if(|stop| self.void_stop.as_ref() == Some(stop)) {
+            turn.delete_own_stop(&void)?;
         }
-
-        if self.report.content_hash.as_ref() != Some(&change.content_hash) {
+        if stop.as_ref().is_some_and(|stop| self.is_own(stop)) {
+            self.fault.get_or_insert_with(|| Fault::new(UNFINISHED));
+        }
+        if self.report.content_hash.as_ref() != Some(&self.change.content_hash) {
             self.retry_pause = SICK_PAUSE_MIN;
-            self.publish(&change, None, HostState::Trying);
-        }
-        self.known = change.set.values.clone();
-        if self.perform(turn, Step::Adopt(change.set.clone()))?.is_ok() {
-            let own_stop = stop.filter(|stop| self.is_own(stop));
-            return self.conclude(turn, &change, own_stop.as_ref());
-        }
-        if let Some(stop) = stop {
-            self.respect(&stop, &change);
-            return Ok(());
+            self.publish(None, HostState::Trying);
         }
 
-        if self.has_failed() && self.report.stop.is_none() && turn.now() < self.retry_at {
-            return Ok(());
+        let mut facts = self.gather_facts(turn, stop.as_ref())?;
+        loop {
+            let mut take_stop = || stop.take().expect("the decision is about a stop");
+            match decide(facts) {
+                TurnDecision::DeleteStop => {
+                    turn.delete_outdated_stop(&take_stop())?;
+                    facts.stop = None;
+                }
+                TurnDecision::Examine => facts.health = self.examine(turn)?,
+                TurnDecision::Conclude => return Ok(self.conclude()),
+                TurnDecision::RespectStop => return Ok(self.respect(take_stop())),
+                TurnDecision::AwaitOwner => return Ok(self.await_end_of(take_stop(), HostState::Waiting)),
+                TurnDecision::BackOff => return Ok(Awaited::Retry),
+                TurnDecision::TryAsOwner => return self.try_as_owner(turn, &take_stop()),
+                TurnDecision::TryWithStop => return self.try_with_stop(turn, facts.health),
+                TurnDecision::TryWithoutStop => return self.try_without_stop(turn),
+            }
         }
+    }
 
-        self.publish(&change, None, HostState::Trying);
-        if self.perform(turn, Step::Examine)?.is_ok() {
-            let stop = turn.write_stop(&self.report.member, &change.hash)?;
-            return self.try_change(turn, &change, Some(&stop));
-        }
+    fn gather_facts(&mut self, turn: &mut Turn<'_>, stop: Option<&Stop>) -> Result<TurnFacts, Error> {
+        Ok(TurnFacts {
+            stop: stop.map(|stop| self.read_stop_facts(&mut turn.call(), stop)).transpose()?,
+            has_keys: perform(&mut self.service, turn, Step::Adopt(self.change.set.clone()))?.is_ok(),
+            is_backing_off: self.has_failed() && self.report.stop.is_none() && turn.now() < self.retry_at,
+            health: if turn.now() < self.starts_at {
+                ServiceHealth::Starting
+            } else {
+                ServiceHealth::Unknown
+            },
+        })
+    }
 
-        // The failure of a sick host says nothing about the change, so it stops no other host.
-        let result = self.try_change(turn, &change, None);
-        self.retry_at = turn.now() + self.retry_pause;
-        self.retry_pause = SICK_PAUSE_MAX.min(2 * self.retry_pause);
-        result
+    fn read_stop_facts(&self, call: &mut Call<'_>, stop: &Stop) -> Result<StopFacts, Error> {
+        let scope = stop.scope(&self.change);
+        let has_other_templates = stop.templates().is_some() && stop.templates() != self.templates.as_deref();
+        let owner = if self.is_own(stop) {
+            // Only once, or two hosts with the same name would alternate for ever.
+            if has_other_templates && !self.has_written_stop {
+                Owner::EarlierTemplates
+            } else {
+                Owner::ThisHost
+            }
+        } else if scope == StopScope::AwaitsOwner && self.rollout.is_owner_gone(call, stop)? {
+            Owner::Gone
+        } else {
+            Owner::Other
+        };
+        Ok(StopFacts { scope, owner })
     }
 
     fn is_own(&self, stop: &Stop) -> bool {
-        stop.writer() == Some(&self.report.member)
+        stop.owner() == Some(&self.report.member)
     }
 
-    fn respect(&mut self, stop: &Stop, change: &RolloutChange) {
-        let state = if self.has_failed() {
-            self.report.state.clone()
-        } else if self.is_own(stop) {
-            HostState::Failed(Fault::new(UNFINISHED))
-        } else {
-            HostState::Stopped
+    fn examine(&mut self, turn: &mut Turn<'_>) -> Result<ServiceHealth, Error> {
+        self.publish(None, HostState::Trying);
+        Ok(if self.passes(turn, Test::Serves)? { ServiceHealth::Serving } else { ServiceHealth::Sick })
+    }
+
+    fn respect(&mut self, stop: Stop) -> Awaited {
+        let state = match &self.fault {
+            Some(fault) if self.has_failed() || self.is_own(&stop) => HostState::Failed(fault.clone()),
+            _ => HostState::Stopped,
         };
-        self.publish(change, Some(stop), state);
+        self.await_end_of(stop, state)
     }
 
-    fn try_change(
+    fn await_end_of(&mut self, stop: Stop, state: HostState) -> Awaited {
+        self.publish(Some(&stop), state);
+        Awaited::EndOf(stop)
+    }
+
+    fn try_as_owner(&mut self, turn: &mut Turn<'_>, old: &Stop) -> Result<Awaited, Error> {
+        // The later keys are no suspects, or the next write to one of them would pass the mistake on.
+        let stop = self.write_stop(turn, old.suspects().cloned(), Some(old))?;
+        Ok(match self.run_trial(turn, Some(&stop))? {
+            Ok(()) => self.conclude(),
+            Err(_) => self.respect(stop),
+        })
+    }
+
+    fn try_with_stop(&mut self, turn: &mut Turn<'_>, health: ServiceHealth) -> Result<Awaited, Error> {
+        let was_valid = self.passes(turn, Test::IsValid)?;
+        let suspects = self.kept.as_ref().and_then(|kept| Suspects::new(kept, &self.change));
+        let stop = self.write_stop(turn, suspects, None)?;
+        let Err(fault) = self.run_trial(turn, Some(&stop))? else { return Ok(self.conclude()) };
+
+        // Such a failure says nothing about the change, and has disturbed no service.
+        let is_invalid_anyway = fault.is_before_activation && !was_valid;
+        if is_invalid_anyway || (health == ServiceHealth::Starting && !self.passes(turn, Test::Starts)?) {
+            let deleted = self.withdraw(turn, &stop);
+            self.back_off(turn, fault);
+            return deleted.map(|()| Awaited::Retry);
+        }
+        Ok(self.respect(stop))
+    }
+
+    fn try_without_stop(&mut self, turn: &mut Turn<'_>) -> Result<Awaited, Error> {
+        let Err(fault) = self.run_trial(turn, None)? else { return Ok(self.conclude()) };
+        self.back_off(turn, fault);
+        Ok(Awaited::Retry)
+    }
+
+    fn back_off(&mut self, turn: &Turn<'_>, fault: Fault) {
+        self.retry_at = turn.now() + self.retry_pause;
+        self.retry_pause = SICK_PAUSE_MAX.min(2 * self.retry_pause);
+        self.publish(None, HostState::Failed(fault));
+    }
+
+    fn write_stop(
         &mut self,
         turn: &mut Turn<'_>,
-        change: &RolloutChange,
-        stop: Option<&Stop>,
-    ) -> Result<(), Error> {
-        let (result, loss) = match self.try_and_confirm(turn, change) {
-            Ok(Ok(())) => (self.finish(Step::Keep), Ok(())),
-            Ok(Err(fault)) => (Err(fault), Ok(())),
-            Err(error) => {
-                let fault = Fault::new("the host lost contact with the cluster during its trial");
-                (self.finish(Step::GoBack(fault)), Err(error))
+        suspects: Option<Suspects>,
+        replaced: Option<&Stop>,
+    ) -> Result<Stop, Error> {
+        let stop = Stop::new(Trial {
+            member: self.report.member.clone(),
+            hash: self.change.hash.clone(),
+            turn: turn.name(),
+            suspects,
+            templates: self.templates.clone(),
+        });
+        match turn.write_stop(&stop, replaced) {
+            Ok(()) => {
+                self.has_written_stop = true;
+                Ok(stop)
             }
-        };
-
-        let Err(fault) = result else { return self.conclude(turn, change, stop) };
-        self.publish(change, stop, HostState::Failed(fault));
-        loss
+            // The cluster has a small `max_value_size`.
+            Err(error) if error.is_refused(Refusal::ValueTooLarge) && stop.suspects().is_some() => {
+                self.write_stop(turn, None, replaced)
+            }
+            Err(error) => {
+                if replaced.is_none() {
+                    self.void_stop = Some(stop);
+                }
+                Err(error)
+            }
+        }
     }
 
-    fn try_and_confirm(
-        &mut self,
-        turn: &mut Turn<'_>,
-        change: &RolloutChange,
-    ) -> Result<Result<(), Fault>, Error> {
-        let result = self.perform(turn, Step::Try(change.set.clone()))?;
+    fn withdraw(&mut self, turn: &mut Turn<'_>, stop: &Stop) -> Result<(), Error> {
+        turn.delete_own_stop(stop).inspect_err(|_| self.void_stop = Some(stop.clone()))
+    }
+
+    /// Keeps the change and deletes the stop, or goes back.
+    fn run_trial(&mut self, turn: &mut Turn<'_>, stop: Option<&Stop>) -> Result<Result<(), Fault>, Error> {
+        self.publish(None, HostState::Trying);
+        let tried = self.try_and_confirm(turn).inspect_err(|_| self.abandon_trial(turn, stop))?;
+        let result = tried.and_then(|()| finish(&mut self.service, Step::Keep));
+        self.fault = result.clone().err();
+        if result.is_ok() {
+            self.kept = Some(self.change.permanent.clone());
+            if let Some(stop) = stop {
+                self.withdraw(turn, stop)?;
+            }
+        }
+        Ok(result)
+    }
+
+    fn try_and_confirm(&mut self, turn: &mut Turn<'_>) -> Result<Result<(), Fault>, Error> {
+        let result = perform(&mut self.service, turn, Step::Try(self.change.set.clone()))?;
         if result.is_ok() {
             turn.confirm()?;
         }
         Ok(result)
     }
 
-    /// The host has the keys.
-    fn conclude(
-        &mut self,
-        turn: &mut Turn<'_>,
-        change: &RolloutChange,
-        own_stop: Option<&Stop>,
-    ) -> Result<(), Error> {
-        if let Some(stop) = own_stop {
-            turn.delete_own_stop(stop)?;
+    /// The turn is lost, perhaps because of the change.
+    fn abandon_trial(&mut self, turn: &Turn<'_>, stop: Option<&Stop>) {
+        let loss = Fault::new("the host lost contact with the cluster during its trial");
+        let fault = finish(&mut self.service, Step::GoBack(loss.clone())).err().unwrap_or(loss);
+        self.fault = Some(fault.clone());
+        match stop {
+            Some(_) => self.publish(stop, HostState::Failed(fault)),
+            None => self.back_off(turn, fault),
         }
-        self.publish(change, None, HostState::Current);
-        Ok(())
     }
 
-    fn publish(&mut self, change: &RolloutChange, stop: Option<&Stop>, state: HostState) {
-        let member = self.report.member.clone();
+    /// The host has the keys.
+    fn conclude(&mut self) -> Awaited {
+        self.kept = Some(self.change.permanent.clone());
+        if self.fault.is_some() {
+            self.publish(None, HostState::Trying);
+            return Awaited::Recovery;
+        }
+        self.publish(None, HostState::Current);
+        Awaited::Nothing
+    }
+
+    fn publish(&mut self, stop: Option<&Stop>, state: HostState) {
         let report = Report {
-            member,
-            content_hash: Some(change.content_hash.clone()),
+            member: self.report.member.clone(),
+            content_hash: Some(self.change.content_hash.clone()),
             stop: stop.map(Stop::id),
             state,
         };
@@ -237,35 +379,12 @@ impl<S: Service> Participant<S> {
         }
     }
 
-    /// The outer error means that the turn is lost, and the step may still run.
-    fn perform(&mut self, turn: &mut Turn<'_>, step: Step) -> Result<Result<(), Fault>, Error> {
-        self.service.begin(step);
-        let mut running = RunningStep { service: &mut self.service, result: None };
-        turn.hold(&mut running)?;
-        Ok(running.result.expect("the turn is held until there is a result"))
+    fn passes(&mut self, turn: &mut Turn<'_>, test: Test) -> Result<bool, Error> {
+        Ok(perform(&mut self.service, turn, Step::Test(test))?.is_ok())
     }
 
-    /// Like [`Participant::perform`], for a step that needs no turn.
-    fn finish(&mut self, step: Step) -> Result<(), Fault> {
-        self.service.begin(step);
-        loop {
-            if let Some(result) = self.service.await_result(TURN_TTL) {
-                return result;
-            }
-        }
+    /// Between two turns.
+    fn test(&mut self, test: Test) -> Result<(), Fault> {
+        finish(&mut self.service, Step::Test(test))
     }
-}
-
-struct RunningStep<'a> {
-    service: &'a mut dyn Service,
-    result: Option<Result<(), Fault>>,
-}
-
-impl Holder for RunningStep<'_> {
-    fn pause(&mut self, time: Duration) -> Option<Duration> {
-        self.result = self.service.await_result(time);
-        self.result.as_ref().map(|_| Duration::ZERO)
-    }
-
-    fn on_renewed(&mut self, _: Deadlines) {}
 }

@@ -23,12 +23,15 @@ pub struct Fault {
     pub reason: String,
     /// The end of what the failed command has printed. It may quote a secret.
     pub output: String,
+    /// The service has never seen the change.
+    #[serde(skip)]
+    pub is_before_activation: bool,
 }
 
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 #[serde(tag = "state", rename_all = "snake_case")]
 pub enum HostState {
-    /// It has not had a turn for these keys.
+    /// It has not had a turn for these keys, or the owner of the stop must try them first.
     Waiting,
     /// It has the turn.
     Trying,
@@ -55,7 +58,14 @@ pub struct Report {
 impl Fault {
     #[must_use]
     pub fn new(reason: impl ToString) -> Fault {
-        Fault { reason: reason.to_string(), output: String::new() }
+        Fault { reason: reason.to_string(), output: String::new(), is_before_activation: false }
+    }
+}
+
+impl HostState {
+    /// Whether it goes on without the operator.
+    pub(crate) fn is_pending(&self) -> bool {
+        matches!(self, HostState::Waiting | HostState::Trying)
     }
 }
 

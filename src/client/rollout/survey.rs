@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use crate::client::lock::is_holder_name;
-use crate::client::rollout::keys::{Rollout, RolloutChange, Stop};
+use crate::client::rollout::keys::{Rollout, RolloutChange};
 use crate::client::rollout::report::{HostState, Member, Report};
+use crate::client::rollout::stop::{Stop, StopScope};
 use crate::client::watch::Values;
 
 /// The keys of a rollout at one revision.
@@ -12,7 +13,7 @@ use crate::client::watch::Values;
 pub struct Survey {
     /// Those that have failed come first.
     pub hosts: Vec<HostProgress>,
-    /// The stop that holds for the change.
+    /// The stop of this very change, or of the operator.
     pub stop: Option<Stop>,
 }
 
@@ -49,7 +50,7 @@ impl Survey {
             }
         }
 
-        survey.stop.take_if(|stop| !stop.holds_for(&change.hash));
+        survey.stop.take_if(|stop| stop.scope(change) != StopScope::Holds);
         if let Some(trial) = survey.stop.as_ref().and_then(|stop| stop.trial.as_ref())
             && survey.hosts.iter().all(|host| host.member != trial.member)
         {
@@ -80,6 +81,12 @@ impl Survey {
         self.hosts.iter().map(|host| &host.member).collect::<BTreeSet<_>>().len()
     }
 
+    /// A member with several reports. They count as one, because a host that has just restarted has two.
+    pub(crate) fn find_namesake(&self) -> Option<&Member> {
+        let mut seen = BTreeSet::new();
+        self.hosts.iter().map(|host| &host.member).find(|member| !seen.insert(*member))
+    }
+
     /// Whether a host will not get the change without the operator.
     #[must_use]
     pub fn has_failure(&self) -> bool {
@@ -103,7 +110,7 @@ impl Survey {
 impl HostProgress {
     #[must_use]
     pub fn is_pending(&self) -> bool {
-        matches!(self.state, Some(HostState::Waiting | HostState::Trying))
+        self.state.as_ref().is_some_and(HostState::is_pending)
     }
 
     #[must_use]
@@ -116,7 +123,6 @@ impl HostProgress {
 mod tests {
     use super::*;
     use crate::client::rollout::report::Fault;
-    use crate::client::watch::KeySet;
 
     const STOP: &str = r#"{"host":"a","path":"/","hash":"new","turn":"turn of a"}"#;
 
@@ -134,7 +140,8 @@ mod tests {
     fn verdict(hosts_min: usize, keys: &[(String, String)]) -> Verdict {
         let rollout = Rollout::new("app/").expect("a prefix");
         let values = keys.iter().map(|(name, value)| (rollout.folder() + name, value.as_bytes().into()));
-        let change = RolloutChange { set: KeySet::default(), hash: "new".into(), content_hash: "new".into() };
+        let change =
+            RolloutChange { hash: "new".into(), content_hash: "new".into(), ..RolloutChange::default() };
         Survey::new(&rollout, &change, &values.collect()).verdict(hosts_min)
     }
 

@@ -8,8 +8,8 @@ use crate::client::call::{Call, Client};
 use crate::client::error::{Error, ErrorKind, Refusal};
 use crate::client::host::BootTime;
 use crate::client::lock::{Holder, LockKey, RELEASE_TIMEOUT};
-use crate::client::rollout::keys::{Rollout, Stop, Trial};
-use crate::client::rollout::report::Member;
+use crate::client::rollout::keys::Rollout;
+use crate::client::rollout::stop::Stop;
 use crate::client::transaction::Condition;
 
 /// A host that is cut off goes back after two thirds of it. An election is much shorter.
@@ -23,10 +23,14 @@ pub(super) struct Turn<'a> {
 }
 
 impl<'a> Turn<'a> {
-    /// Waits in line without a limit.
-    pub(super) fn take(client: &'a mut Client, rollout: &Rollout) -> Result<Turn<'a>, Error> {
+    /// Waits in line up to `wait`, or without a limit.
+    pub(super) fn take(
+        client: &'a mut Client,
+        rollout: &Rollout,
+        wait: Option<Duration>,
+    ) -> Result<Turn<'a>, Error> {
         let mut lock = LockKey::new(client.host(), &rollout.turn_key(), TURN_TTL);
-        let is_held = lock.take(&mut client.call(), None, &mut |_| {})?;
+        let is_held = lock.take(&mut client.call(), wait, &mut |_| {})?;
         require_turn(is_held)?;
         Ok(Turn { client, lock, stop_key: rollout.stop_key() })
     }
@@ -52,13 +56,18 @@ impl<'a> Turn<'a> {
         require_turn(self.lock.look(self.client, self.lock.deadlines().give_up_at)?)
     }
 
-    pub(super) fn write_stop(&mut self, member: &Member, hash: &str) -> Result<Stop, Error> {
-        let trial = Trial { member: member.clone(), hash: hash.to_owned(), turn: self.lock.value.clone() };
-        let value = serde_json::to_string(&trial).expect("it has only text");
-        let conditions = [self.lock.held_condition(), Condition::Absent.to_json(&self.stop_key)];
-        let is_written = self.transact(&conditions, &json!({"put": self.stop_key, "value": value}))?;
-        require_turn(is_written)?;
-        Ok(Stop::parse(value.as_bytes()))
+    /// No other turn has it.
+    pub(super) fn name(&self) -> String {
+        self.lock.value.clone()
+    }
+
+    pub(super) fn write_stop(&mut self, stop: &Stop, replaced: Option<&Stop>) -> Result<(), Error> {
+        let before = match replaced {
+            Some(old) => self.stop_condition(old),
+            None => Condition::Absent.to_json(&self.stop_key),
+        };
+        let put = json!({"put": self.stop_key, "value": String::from_utf8_lossy(&stop.value)});
+        require_turn(self.transact(&[self.lock.held_condition(), before], &put)?)
     }
 
     /// Only the holder of the turn knows that its keys are the newest.
@@ -67,7 +76,7 @@ impl<'a> Turn<'a> {
         require_turn(self.transact(&conditions, &json!({"delete": self.stop_key}))?)
     }
 
-    /// The trial has passed, and that stays true if the turn is lost. The stop may be gone already.
+    /// The stop stands for no failure, and that stays true if the turn is lost. The stop may be gone already.
     pub(super) fn delete_own_stop(&mut self, stop: &Stop) -> Result<(), Error> {
         self.transact(&[self.stop_condition(stop)], &json!({"delete": self.stop_key}))?;
         Ok(())

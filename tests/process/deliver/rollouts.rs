@@ -1,7 +1,10 @@
 //! `--rollout` and `keva rollout`. Each host is a directory with a process of its own.
 
+mod bad_days;
+
 use std::fs;
 use std::net::TcpListener;
+use std::path::PathBuf;
 
 use rustix::process::Signal;
 use serde_json::json;
@@ -11,6 +14,7 @@ use crate::program::write;
 use crate::signals::at_a_terminal;
 use support::caller::{Caller, Running};
 use support::cluster::{Cluster, wait_for, wait_until};
+use support::launch;
 use support::relay::Relays;
 
 /// It waits while the file `hold` exists. It fails for a bad value, while the host is sick, once after `blip`, and until a
@@ -23,6 +27,8 @@ const STOP: &str = "rollout/app/stop";
 
 struct Fleet {
     hosts: Vec<Caller>,
+    /// For the pull of each host.
+    programs: Vec<PathBuf>,
     caller: Caller,
     cluster: Cluster,
 }
@@ -31,19 +37,30 @@ impl Fleet {
     fn new() -> Fleet {
         let (cluster, caller) = start();
         set(&caller, "app/site", "good");
-        Fleet { hosts: Vec::from(["a", "b", "c"].map(|name| Caller::new(&cluster, name))), caller, cluster }
+        Fleet {
+            hosts: Vec::from(["a", "b", "c"].map(|name| Caller::new(&cluster, name))),
+            programs: vec![launch::program(); 3],
+            caller,
+            cluster,
+        }
     }
 
-    /// Each activation appends its value to the caller's file `trials`.
     fn pull(&self, host: usize) -> Running {
-        let reload = "cp out/site served; echo $(cat served) ${PWD##*/} >> ../caller/trials";
-        let words =
-            [&["pull", "app/", "out", "--watch", "--stale"], &OPTIONS[..], &["--", "sh", "-c", reload]];
-        self.hosts[host].start(&words.concat())
+        self.pull_with(host, "--stale")
     }
 
+    /// Each activation appends its value to the caller's file `trials`. The value `fatal` leaves the host sick.
+    fn pull_with(&self, host: usize, option: &str) -> Running {
+        let reload = "cp out/site served; grep -q fatal served && touch sick; \
+                      echo $(cat served) ${PWD##*/} >> ../caller/trials";
+        let words = [&["pull", "app/", "out", "--watch", option], &OPTIONS[..], &["--", "sh", "-c", reload]];
+        Running(self.hosts[host].command(&self.programs[host], &words.concat()).spawn().expect("it starts"))
+    }
+
+    /// The program exits with a value that the file `refused` has.
     fn env(&self, host: usize) -> Running {
-        let program = "echo $SITE > served; echo $SITE ${PWD##*/} >> ../caller/trials; exec sleep 600";
+        let program = "echo $SITE ${PWD##*/} >> ../caller/trials; grep -sq $SITE refused && exit 7; \
+                       echo $SITE > served; exec sleep 600";
         let env = ["env", "app/", "--restart", "--cache=cache", "--fallback-after=4m"];
         self.hosts[host].start(
             &[&env, &OPTIONS[..2], &["--check-start=5s"], &OPTIONS[3..], &["--", "sh", "-c", program]]

@@ -64,6 +64,8 @@ pub(crate) struct Record {
 
 /// The number that a value begins with.
 pub(crate) fn value_number(value: &[u8]) -> Option<u64> {
+    // The report of a rollout is JSON.
+    let value = value.strip_prefix(br#"{"tag":"#).unwrap_or(value);
     let digits = value.iter().take_while(|byte| byte.is_ascii_digit()).count();
     std::str::from_utf8(&value[..digits]).ok()?.parse().ok()
 }

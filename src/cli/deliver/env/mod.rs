@@ -13,18 +13,20 @@ use clap::{ArgGroup, Args};
 use crate::cli::deliver::delivery::Delivery;
 use crate::cli::deliver::env::cache::{Cache, Cached};
 use crate::cli::deliver::env::program::{Program, ProgramOptions};
-use crate::cli::deliver::env::variables::VariableRules;
+use crate::cli::deliver::env::variables::{Environment, VariableRules};
 use crate::cli::deliver::fallback::{FALLBACK_DEFAULT, FALLBACK_HELP, Fallback, FirstRead};
-use crate::cli::deliver::follow::{follow, try_first};
+use crate::cli::deliver::follow::Follower;
 use crate::cli::deliver::prefix::Prefix;
-use crate::cli::deliver::rollout::link::RolloutLink;
-use crate::cli::deliver::target::Variables;
+use crate::cli::deliver::rollout::link::{Joiner, RolloutLink};
+
 use crate::cli::deliver::trial_options::TrialOptions;
 use crate::cli::duration::{duration, duration_or_zero};
 use crate::cli::failure::Failure;
 use crate::cli::keys::mirror::{Mirror, SETTLE_DEFAULT, SETTLE_HELP};
+use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::signals::Signals;
 use crate::cli::process::start::replace_process;
+use crate::cli::slips::names::warn_of_pattern;
 use crate::cli::terminal::output::warn;
 use crate::client::Client;
 use crate::client::rollout::Rollout;
@@ -97,91 +99,84 @@ pub struct Env {
     command: Vec<OsString>,
 }
 
-/// The keys with which the command may start.
-enum FirstKeys {
-    FromNodes(KeySet),
-    FromCache(KeySet),
+/// The keys with which the command may start. At least one set exists.
+struct Start {
+    /// They have passed a trial, or need none.
+    good: Option<KeySet>,
+    untried: Option<KeySet>,
 }
 
 impl Env {
     /// Runs the command with the keys as variables.
     pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
+        let rollout = self.check_trial_options()?;
         let mut cache = Cache::new(self.cache.as_deref(), &self.prefix, signals);
-        if self.trial.are_given() {
-            return self.run_with_trials(client, cache, signals);
-        }
-
         let cached = cache.load();
-        let first = match self.read_or_fall_back(&client, cached.as_ref())? {
-            Some(FirstKeys::FromNodes(set)) => {
-                self.rules.environment(&self.prefix, &set)?;
-                cache.save(&set);
-                Some(set)
-            }
-            Some(FirstKeys::FromCache(set)) => Some(set),
-            None => None,
-        };
-
-        if !self.restart {
-            let set = match first {
-                Some(set) => set,
-                None => self.prefix.read(&mut client)?,
-            };
-            let variables = self.variables(&set)?;
-            return Err(replace_process(&self.command, |process| process.envs(variables)));
+        let newest = self.read_first(&mut client, cached.as_ref())?;
+        let start = self.choose_start(newest, cached, &mut cache)?;
+        if self.restart {
+            return self.follow(start, client, cache, rollout, signals);
         }
 
-        let mut mirror = Mirror::start(client, self.prefix.0.clone(), self.settle, signals)?;
-        let set = match first {
-            Some(set) => set,
-            None => mirror.next(signals)?,
-        };
-        let mut delivery = self.delivery(cache, Some(self.variables(&set)?), signals);
-        delivery.start()?;
-        follow(delivery, mirror, None)
+        let set = start.good.expect("without trials, all valid keys are good");
+        let variables = self.environment(&set)?.with_warnings(&mut Vec::new());
+        Err(replace_process(&self.command, |process| process.envs(variables)))
     }
 
-    /// The cache has the last values that have passed. Newer ones are tried without a turn: no command runs yet.
-    fn run_with_trials(
+    /// Fails unless some keys are valid.
+    fn choose_start(
         &self,
+        newest: Option<KeySet>,
+        cached: Option<Cached>,
+        cache: &mut Cache<'_>,
+    ) -> Result<Start, Failure> {
+        let cached = cached.map(|cached| cached.set);
+        let Some(newest) = newest else { return Ok(Start { good: cached, untried: None }) };
+        let good = cached.filter(|set| self.trial.are_given() && self.environment(set).is_ok());
+        if good.is_none() {
+            self.environment(&newest)?;
+        }
+        if self.trial.are_given() && good.as_ref().is_none_or(|good| good.values != newest.values) {
+            return Ok(Start { good, untried: Some(newest) });
+        }
+        cache.save(&newest);
+        Ok(Start { good: Some(newest), untried: None })
+    }
+
+    fn follow(
+        &self,
+        start: Start,
         client: Client,
-        mut cache: Cache<'_>,
+        cache: Cache<'_>,
+        rollout: Option<Rollout>,
         signals: &Signals,
     ) -> Result<(), Failure> {
-        let rollout = self.check_trial_options()?;
-        let cached = cache.load();
-        let kept = cached.as_ref().and_then(|cached| self.rules.environment(&self.prefix, &cached.set).ok());
-        let kept = kept.map(|environment| environment.variables);
-
-        let first = self.read_or_fall_back(&client, cached.as_ref())?;
-        let mut rollout_client = client.another();
-        let mut mirror = Mirror::start(client, self.prefix.0.clone(), self.settle, signals)?;
-        let candidate = match (first, &rollout) {
-            (Some(FirstKeys::FromCache(_)), _) if kept.is_some() => None,
-            (_, Some(rollout)) if kept.is_some() => self.read_unless_stopped(&mut rollout_client, rollout),
-            (Some(FirstKeys::FromNodes(set) | FirstKeys::FromCache(set)), _) => Some(set),
-            (None, _) => Some(mirror.next(signals)?),
-        };
-        if let Some(set) = &candidate
-            && kept.is_none()
-        {
-            self.rules.environment(&self.prefix, set)?;
-        }
+        let kept = start.good.as_ref().map(|set| self.environment(set)).transpose()?;
+        let delivery = self.delivery(cache, kept, signals);
+        let needs_turn = rollout.is_some() && start.good.is_some() && start.untried.is_some();
+        let starts_at = BootTime::now() + self.fallback_after;
 
         let mut link = None;
         if let Some((rollout, path)) = rollout.zip(self.cache.as_ref()) {
-            link = Some(RolloutLink::start(&rollout_client, rollout, path, signals)?);
+            let cached_start = start.good.filter(|_| needs_turn).map(|set| (set.values, starts_at));
+            let joiner = Joiner { path, templates: None, is_empty: false, cached_start };
+            link = Some(RolloutLink::start(&client, rollout, joiner, signals)?);
         }
-        let mut delivery = self.delivery(cache, kept, signals);
-        if let Some(set) = candidate {
-            try_first(&mut delivery, &set, &mut mirror)?;
+        let mirror = Mirror::start(client, self.prefix.0.clone(), self.settle, signals)?;
+        let mut follower = Follower::new(delivery, mirror, link);
+
+        if needs_turn {
+            follower.delivery.target.stay_for_first_turn();
+            follower.await_early_turn(starts_at)?;
+        } else if let Some(set) = &start.untried {
+            follower.deliver_first(set)?;
         }
-        delivery.start()?;
-        follow(delivery, mirror, link)
+        follower.delivery.start()?;
+        follower.run()
     }
 
     fn check_trial_options(&self) -> Result<Option<Rollout>, Failure> {
-        if !self.restart {
+        if self.trial.are_given() && !self.restart {
             return Err(Failure::usage(
                 "--validate, --check and --rollout need --restart: keva must keep running to undo a change \
                  that fails",
@@ -198,23 +193,10 @@ impl Env {
         Ok(Some(Rollout::new(&self.prefix.0)?))
     }
 
-    /// `None` after an error too: the rollout brings the keys later, and explains the error.
-    fn read_unless_stopped(&self, client: &mut Client, rollout: &Rollout) -> Option<KeySet> {
-        let call = &mut client.call().within(self.fallback_after);
-        let change = rollout.read_change(call).ok()?;
-        let is_stopped = rollout.read_stop(call).ok()?.is_some_and(|stop| stop.holds_for(&change.hash));
-        // The holder of the turn may have written only a part of its change.
-        if is_stopped || call.get(&rollout.turn_key()).ok()?.is_some() {
-            warn("starting with the cached values: a rollout is stopped, or under way");
-            return None;
-        }
-        Some(change.set)
-    }
-
     fn delivery<'a>(
         &'a self,
         cache: Cache<'a>,
-        kept: Option<Variables>,
+        kept: Option<Environment>,
         signals: &'a Signals,
     ) -> Delivery<'a, Program<'a>> {
         let options = ProgramOptions {
@@ -226,16 +208,17 @@ impl Env {
         Delivery::new(Program::new(options, cache, kept, signals), &self.trial, signals)
     }
 
-    /// The current keys, or in an outage the newest that can be found. `None` without `--stale` and `--cache`.
-    fn read_or_fall_back(
-        &self,
-        client: &Client,
-        cached: Option<&Cached>,
-    ) -> Result<Option<FirstKeys>, Failure> {
-        if !self.stale && self.cache.is_none() {
-            return Ok(None);
+    /// The current keys, or in an outage the newest that can be found. `None` stands for the cached ones.
+    fn read_first(&self, client: &mut Client, cached: Option<&Cached>) -> Result<Option<KeySet>, Failure> {
+        if self.stale || self.cache.is_some() {
+            return self.read_or_fall_back(client, cached);
         }
+        warn_of_pattern(&self.prefix.0);
+        let mut call = if self.restart { client.call().endless() } else { client.call() };
+        Ok(Some(call.read_set(&self.prefix.0)?))
+    }
 
+    fn read_or_fall_back(&self, client: &Client, cached: Option<&Cached>) -> Result<Option<KeySet>, Failure> {
         let is_newer = |set: &KeySet| match cached {
             Some(cached) => set.revision > cached.set.revision && set.values != cached.set.values,
             None => true,
@@ -246,30 +229,29 @@ impl Env {
             after: self.fallback_after,
             is_endless: self.restart,
             has_own: cached.is_some(),
-            accepts: &|set| takes_stale && self.rules.environment(&self.prefix, set).is_ok(),
+            accepts: &|set| takes_stale && self.environment(set).is_ok(),
         };
 
-        Ok(Some(match fallback.read(client, &self.prefix)? {
-            FirstRead::Current(set) => FirstKeys::FromNodes(set),
+        Ok(match fallback.read(client, &self.prefix)? {
+            FirstRead::Current(set) => Some(set),
             FirstRead::Outage { stale: Some(set), cause } if is_newer(&set) => {
                 let revision = set.revision;
                 warn(&format!(
                     "using the values of one node, which may be old (revision {revision}): {cause}"
                 ));
-                FirstKeys::FromNodes(set)
+                Some(set)
             }
             FirstRead::Outage { cause, .. } => {
                 let cached = cached.expect("there is nothing else to fall back on");
                 let age = cached.age_text();
                 let revision = cached.set.revision;
                 warn(&format!("using the cached values, saved {age} (revision {revision}): {cause}"));
-                FirstKeys::FromCache(cached.set.clone())
+                None
             }
-        }))
+        })
     }
 
-    /// The variables to add to this process's own.
-    fn variables(&self, set: &KeySet) -> Result<Variables, Failure> {
-        Ok(self.rules.environment(&self.prefix, set)?.with_warnings())
+    fn environment(&self, set: &KeySet) -> Result<Environment, Failure> {
+        self.rules.environment(&self.prefix, set)
     }
 }

@@ -4,10 +4,13 @@
 //! stopped, or started. A change between both steps saves a second restart.
 
 use std::ffi::OsString;
+use std::iter;
 use std::time::Duration;
 
+use rustix::process::Signal;
+
 use crate::cli::deliver::env::cache::Cache;
-use crate::cli::deliver::env::variables::VariableRules;
+use crate::cli::deliver::env::variables::{Environment, VariableRules};
 use crate::cli::deliver::prefix::Prefix;
 use crate::cli::deliver::target::{Activity, Setback, Target, Variables};
 use crate::cli::failure::Failure;
@@ -20,6 +23,9 @@ use crate::client::lock::is_holder_name;
 use crate::client::rollout::Fault;
 use crate::client::shutdown::{ExitSignal, SURVIVAL_TIME, Shutdown};
 use crate::client::watch::KeySet;
+
+/// How long this process outlives a program that may need newer values. Then a service manager can start both again.
+const STAY_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// What the user has asked for.
 #[derive(Clone, Copy)]
@@ -43,16 +49,22 @@ pub(super) struct Program<'a> {
     job: Job<'a>,
     /// What the command of the job has got.
     running: Option<Variables>,
+    /// About the last keys.
+    warnings: Vec<String>,
     has_warned_of_lock: bool,
+    /// Until then, an exit of the command does not end this process.
+    stays_until: BootTime,
 }
 
 impl<'a> Program<'a> {
     pub(super) fn new(
         options: ProgramOptions<'a>,
         cache: Cache<'a>,
-        kept: Option<Variables>,
+        kept: Option<Environment>,
         signals: &'a Signals,
     ) -> Program<'a> {
+        let mut warnings = Vec::new();
+        let kept = kept.map(|environment| environment.with_warnings(&mut warnings));
         Program {
             options,
             cache,
@@ -62,8 +74,15 @@ impl<'a> Program<'a> {
             wanted: None,
             job: Job::new(signals),
             running: None,
+            warnings,
             has_warned_of_lock: false,
+            stays_until: BootTime::default(),
         }
+    }
+
+    /// There are newer values than the cached ones, and the command may exit without them.
+    pub(super) fn stay_for_first_turn(&mut self) {
+        self.stays_until = BootTime::now() + STAY_MAX;
     }
 
     fn newest(&self) -> Option<&Variables> {
@@ -100,11 +119,8 @@ impl<'a> Program<'a> {
         self.job.stop(BootTime::now() + self.options.grace);
         self.job.finish();
 
-        // Other signals were meant for the old command.
-        while let Some(signal) = self.signals.take() {
-            if as_exit_signal(signal).is_some() {
-                end_by(signal);
-            }
+        if let Some(signal) = self.take_exit_signal() {
+            end_by(signal);
         }
     }
 
@@ -117,12 +133,19 @@ impl<'a> Program<'a> {
 
         self.job.wait(BootTime::now());
         self.finish_if_asked()?;
-        let Some(exit) = self.job.exit() else { return Ok(()) };
+        let Some(fault) = self.outage() else { return Ok(()) };
         if self.is_on_trial() && self.wanted == self.running {
-            let reason = format!("the command {}; see its output in the log of its host", exit.describe());
-            return Err(Setback::Fault(Fault::new(reason)));
+            return Err(Setback::Fault(fault));
         }
-        Err(self.finish())
+        if self.stays_until.has_passed() || self.take_exit_signal().is_some() {
+            return Err(self.finish());
+        }
+        Ok(())
+    }
+
+    /// After the command has exited. Other signals were meant for it.
+    fn take_exit_signal(&self) -> Option<Signal> {
+        iter::from_fn(|| self.signals.take()).find(|signal| as_exit_signal(*signal).is_some())
     }
 
     /// A command that exits on request must not start again.
@@ -210,7 +233,8 @@ impl Target for Program<'_> {
     }
 
     fn place(&mut self, set: &KeySet) -> Result<bool, Failure> {
-        let variables = self.options.rules.environment(self.options.prefix, set)?.with_warnings();
+        let variables =
+            self.options.rules.environment(self.options.prefix, set)?.with_warnings(&mut self.warnings);
         if self.kept.as_ref() == Some(&variables) {
             self.cache.save(set);
             return Ok(false);
@@ -254,7 +278,8 @@ impl Target for Program<'_> {
         self.cache.retry_if_due();
 
         if self.running == self.wanted {
-            return Ok(Activity { is_activating: false, due_at: self.cache.retry_at });
+            let exits_at = if self.job.exit().is_some() { self.stays_until } else { BootTime::NEVER };
+            return Ok(Activity { is_activating: false, due_at: self.cache.retry_at.min(exits_at) });
         }
 
         let wanted = self.wanted.clone().expect("no command runs before the first activation");
@@ -271,6 +296,15 @@ impl Target for Program<'_> {
 
     fn variables(&self) -> Variables {
         self.newest().cloned().unwrap_or_default()
+    }
+
+    fn outage(&self) -> Option<Fault> {
+        let end = self.job.exit()?.describe();
+        Some(Fault::new(format!("the command {end}; see its output in the log of its host")))
+    }
+
+    fn on_first_turn(&mut self) {
+        self.stays_until = BootTime::default();
     }
 
     fn wait(&mut self, until: BootTime) {

@@ -103,11 +103,12 @@ pub(super) struct Environment {
 }
 
 impl Environment {
-    /// Prints what the user should know about the variables.
-    pub(super) fn with_warnings(self) -> Variables {
-        for warning in &self.warnings {
+    /// Prints the warnings that are not among the `earlier` ones, and replaces those.
+    pub(super) fn with_warnings(self, earlier: &mut Vec<String>) -> Variables {
+        for warning in self.warnings.iter().filter(|warning| !earlier.contains(warning)) {
             warn(warning);
         }
+        *earlier = self.warnings;
         self.variables
     }
 }

@@ -2,14 +2,17 @@
 
 use std::ffi::OsString;
 use std::io;
+use std::os::fd::AsFd;
 use std::process::Stdio;
 use std::time::Duration;
 
 use clap::Args;
 
+use crate::cli::deliver::target::Setback;
 use crate::cli::duration::{duration, rough_text};
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::exit::Exit;
 use crate::cli::process::job::Job;
 use crate::cli::process::output_tail::OutputTail;
 use crate::cli::process::running_command::Protection;
@@ -45,74 +48,81 @@ pub(super) struct PullCommand {
 
 /// A run of the command that is still to come.
 #[derive(Clone, Copy)]
-pub(super) struct PendingRun {
+struct PendingRun {
     revision: u64,
     failures: u32,
-    pub(super) due_at: BootTime,
+    due_at: BootTime,
 }
 
-impl PendingRun {
-    pub(super) fn first(revision: u64) -> PendingRun {
-        PendingRun { revision, failures: 0, due_at: BootTime::now() }
-    }
-}
-
-/// Runs the command.
+/// Runs the command when it is due.
 pub(super) struct Reloader<'a> {
-    pub(super) command: &'a PullCommand,
+    command: &'a PullCommand,
+    /// Each change is tried before it is kept.
     pub(super) has_trials: bool,
-    pub(super) signals: &'a Signals,
+    signals: &'a Signals,
+    pending: Option<PendingRun>,
 }
 
-pub(super) enum RunEnd {
-    /// It has succeeded, or there is no way back from its failure.
-    Done,
-    Retry(PendingRun),
-    Failed(Fault),
-}
+impl<'a> Reloader<'a> {
+    pub(super) fn new(command: &'a PullCommand, has_trials: bool, signals: &'a Signals) -> Reloader<'a> {
+        Reloader { command, has_trials, signals, pending: None }
+    }
 
-struct FailedRun {
-    /// The exit code, or what stands for it in a warning.
-    code: String,
-    fault: Fault,
-}
+    pub(super) fn schedule(&mut self, revision: u64) {
+        self.pending = Some(PendingRun { revision, failures: 0, due_at: BootTime::now() });
+    }
 
-impl Reloader<'_> {
-    /// The command is stopped as soon as the caller `has_given_up`.
-    pub(super) fn run(&self, run: PendingRun, has_given_up: &dyn Fn() -> bool) -> Result<RunEnd, Failure> {
+    pub(super) fn cancel(&mut self) {
+        self.pending = None;
+    }
+
+    pub(super) fn due_at(&self) -> Option<BootTime> {
+        self.pending.map(|run| run.due_at)
+    }
+
+    /// The command is stopped as soon as the caller `has_given_up`. [`Setback::Exit`] means that it cannot be started.
+    pub(super) fn run_pending(&mut self, has_given_up: &dyn Fn() -> bool) -> Result<(), Setback> {
+        let Some(run @ PendingRun { revision, failures, .. }) = self.pending.take() else { return Ok(()) };
         if self.command.command.is_empty() {
-            return Ok(RunEnd::Done);
+            return Ok(());
         }
-        let PendingRun { revision, failures, .. } = run;
-        let Err(FailedRun { code, fault }) = self.run_once(revision, has_given_up)? else {
-            if failures > 0 {
-                warn(&format!("the command has now succeeded at revision {revision}"));
+        let (exit, output) = self.run_once(revision, has_given_up).map_err(Setback::Exit)?;
+        let code = match exit.as_ref().map(Exit::result) {
+            None => String::from("stopped after --command-timeout"),
+            Some(Err(failure)) => failure.code.to_string(),
+            Some(Ok(())) => {
+                if failures > 0 {
+                    warn(&format!("the command has now succeeded at revision {revision}"));
+                }
+                return Ok(());
             }
-            return Ok(RunEnd::Done);
         };
 
         let failed = format!("the command failed at revision {revision} ({code})");
         if has_given_up() || self.signals.is_pending() {
-            return Ok(RunEnd::Retry(run));
-        }
-        if failures == self.command.command_retries {
-            if self.has_trials {
-                return Ok(RunEnd::Failed(fault));
-            }
+            self.pending = Some(run);
+        } else if failures < self.command.command_retries {
+            let pause = RETRY_PAUSE_MAX.min(RETRY_PAUSE_MIN * 2_u32.saturating_pow(failures));
+            warn(&format!("{failed}; trying again in {}", rough_text(pause)));
+            self.pending =
+                Some(PendingRun { revision, failures: failures + 1, due_at: BootTime::now() + pause });
+        } else if self.has_trials {
+            let end = exit.map_or(format!("was {code}"), |exit| exit.describe());
+            return Err(Setback::Fault(Fault { output, ..Fault::new(format!("the command {end}")) }));
+        } else {
             warn(&format!("{failed}; continuing"));
-            return Ok(RunEnd::Done);
         }
-        let pause = RETRY_PAUSE_MAX.min(RETRY_PAUSE_MIN * 2_u32.saturating_pow(failures));
-        warn(&format!("{failed}; trying again in {}", rough_text(pause)));
-        Ok(RunEnd::Retry(PendingRun { revision, failures: failures + 1, due_at: BootTime::now() + pause }))
+        Ok(())
     }
 
+    /// Returns the exit, unless it was overdue, and the end of the output.
     fn run_once(
         &self,
         revision: u64,
         has_given_up: &dyn Fn() -> bool,
-    ) -> Result<Result<(), FailedRun>, Failure> {
-        let (tail, errors) = self.error_output();
+    ) -> Result<(Option<Exit>, String), Failure> {
+        let (output_tail, output) = self.tap(io::stdout());
+        let (error_tail, errors) = self.tap(io::stderr());
         let deferral = self.signals.defer();
         let mut job = Job::new(self.signals);
         job.start(&self.command.command, Protection::None, Shutdown::new(None), |process| {
@@ -120,25 +130,19 @@ impl Reloader<'_> {
                 // Then keva itself notifies systemd, which complains about any other sender.
                 process.env_remove(NOTIFY_VARIABLE);
             }
-            process.env("KEVA_REVISION", revision.to_string()).stdin(Stdio::null()).stderr(errors)
+            process
+                .env("KEVA_REVISION", revision.to_string())
+                .stdin(Stdio::null())
+                .stdout(output)
+                .stderr(errors)
         })?;
         let is_overdue = self.stop_if_late(&mut job, has_given_up);
         let exit = job.finish();
         exit.put_signal_back(self.signals);
         drop(deferral);
-        let output = tail.map(OutputTail::finish_and_pass_on).unwrap_or_default();
 
-        let (code, end) = if is_overdue {
-            (
-                String::from("stopped after --command-timeout"),
-                String::from("was stopped after --command-timeout"),
-            )
-        } else if let Err(failure) = exit.result() {
-            (failure.code.to_string(), exit.describe())
-        } else {
-            return Ok(Ok(()));
-        };
-        Ok(Err(FailedRun { code, fault: Fault { reason: format!("the command {end}"), output } }))
+        let text = OutputTail::finish_all(output_tail.into_iter().chain(error_tail));
+        Ok((if is_overdue { None } else { Some(exit) }, text))
     }
 
     /// Waits until the command is over, or must stop. Returns whether the reason is its timeout.
@@ -172,9 +176,10 @@ impl Reloader<'_> {
     }
 
     /// The output only helps to explain a failure, so the command also runs without a pipe for it.
-    fn error_output(&self) -> (Option<OutputTail>, Stdio) {
+    fn tap(&self, stream: impl AsFd) -> (Option<OutputTail>, Stdio) {
         if self.has_trials
-            && let Ok((tail, writer)) = OutputTail::start(io::stderr())
+            && let Ok(copy) = stream.as_fd().try_clone_to_owned()
+            && let Ok((tail, writer)) = OutputTail::start(Some(copy.into()))
         {
             return (Some(tail), writer.into());
         }

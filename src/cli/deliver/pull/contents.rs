@@ -7,6 +7,7 @@ use crate::cli::deliver::template::Template;
 use crate::cli::failure::Failure;
 use crate::cli::terminal::table::quoted;
 use crate::client::watch::KeySet;
+use crate::secrets::sha256_base64;
 
 pub(super) struct Contents<'a> {
     options: &'a FileOptions,
@@ -26,6 +27,19 @@ impl<'a> Contents<'a> {
             templates.push(template);
         }
         Ok(Contents { options, templates })
+    }
+
+    /// `None` without templates.
+    pub(super) fn templates_hash(&self) -> Option<String> {
+        if self.templates.is_empty() {
+            return None;
+        }
+        let hashes: String = self
+            .templates
+            .iter()
+            .flat_map(|template| [template.file_name(), &template.source_hash])
+            .collect();
+        Some(sha256_base64(hashes.as_bytes()))
     }
 
     /// Passes one entry for each file to `take`.

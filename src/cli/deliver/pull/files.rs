@@ -5,7 +5,7 @@ use std::{fs, mem};
 
 use crate::cli::deliver::directory::Directory;
 use crate::cli::deliver::prefix::Entry;
-use crate::cli::deliver::pull::command::{PendingRun, PullCommand, Reloader, RunEnd};
+use crate::cli::deliver::pull::command::Reloader;
 use crate::cli::deliver::pull::contents::Contents;
 use crate::cli::deliver::pull::guard::{check_directory, check_plan, warn_unless_writable};
 use crate::cli::deliver::pull::options::FileOptions;
@@ -19,7 +19,7 @@ use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::job::Job;
 use crate::cli::process::signals::{Deferral, Signals};
 use crate::cli::slips::files::CredentialFinder;
-use crate::cli::terminal::output::{print_line, warn};
+use crate::cli::terminal::output::{print_line, print_line_unless_stalled, warn};
 use crate::cli::terminal::table::{NameList, quoted};
 use crate::client::rollout::Fault;
 use crate::client::watch::KeySet;
@@ -32,56 +32,77 @@ pub(super) struct Files<'a> {
     finder: CredentialFinder,
     mount_warnings: Warnings,
     empty_warnings: Warnings,
-    /// Each change is tried before it is kept.
-    has_trials: bool,
+
     /// `--delete` does not hold for now.
     pub(super) spares_surplus: bool,
     /// The directory, while it is locked.
     locked: Option<Directory>,
-    trial: Option<FileTrial<'a>>,
+    trial: FileTrial<'a>,
     /// The revision of the files that are kept, or 0 if it is unknown.
     revision: u64,
     /// Files may have changed, in a pull that has not succeeded yet.
     is_incomplete: bool,
-    /// The command has run with files that are not kept.
-    has_reloaded_trial: bool,
-    pending: Option<PendingRun>,
     /// What the last pull has done, until it is printed.
     report: Option<Report>,
 }
 
-/// New files that are in place, but not kept.
-struct FileTrial<'a> {
-    revision: u64,
-    /// A signal takes effect when the old files are back.
-    _deferral: Deferral<'a>,
+/// Where the files of a change are, until they are kept.
+enum FileTrial<'a> {
+    Over,
+    /// In the directory, which is locked.
+    Placed {
+        revision: u64,
+        /// The command has run with files that are not kept.
+        is_loaded: bool,
+        /// A signal takes effect when the old files are back.
+        _deferral: Deferral<'a>,
+    },
+    /// Only in the service, until the command has run with the old files.
+    TakenBack,
+}
+
+impl FileTrial<'_> {
+    fn placed_revision(&self) -> Option<u64> {
+        match self {
+            FileTrial::Placed { revision, .. } => Some(*revision),
+            FileTrial::Over | FileTrial::TakenBack => None,
+        }
+    }
+
+    fn is_loaded(&self) -> bool {
+        matches!(self, FileTrial::Placed { is_loaded: true, .. } | FileTrial::TakenBack)
+    }
+
+    fn on_reload(&mut self) {
+        match self {
+            FileTrial::Placed { is_loaded, .. } => *is_loaded = true,
+            FileTrial::Over | FileTrial::TakenBack => *self = FileTrial::Over,
+        }
+    }
 }
 
 impl<'a> Files<'a> {
     pub(super) fn new(
         options: &'a FileOptions,
         contents: &'a Contents<'a>,
-        command: &'a PullCommand,
-        has_trials: bool,
+        reloader: Reloader<'a>,
         finder: CredentialFinder,
         signals: &'a Signals,
     ) -> Files<'a> {
         Files {
             options,
             contents,
-            reloader: Reloader { command, has_trials, signals },
+            reloader,
             signals,
             finder,
             mount_warnings: Warnings::default(),
             empty_warnings: Warnings::default(),
-            has_trials,
             spares_surplus: false,
             locked: None,
-            trial: None,
+            trial: FileTrial::Over,
             revision: pulled_revision(&options.directory, &options.prefix).unwrap_or(0),
             is_incomplete: false,
-            has_reloaded_trial: false,
-            pending: None,
+
             report: None,
         }
     }
@@ -129,7 +150,13 @@ impl<'a> Files<'a> {
 
     pub(super) fn print_report(&mut self) -> Result<(), Failure> {
         let Some(report) = self.report.take() else { return Ok(()) };
-        let printed = print_line(report.text("file", self.options.dry_run));
+        let text = report.text("file", self.options.dry_run);
+        if self.options.watch && self.reloader.has_trials {
+            // Signals are deferred, and other hosts may wait for this one.
+            print_line_unless_stalled(&text);
+            return Ok(());
+        }
+        let printed = print_line(text);
         // The files matter more than the log: it may be on a full disk, or its reader may be gone.
         if self.options.watch { Ok(()) } else { printed }
     }
@@ -161,7 +188,7 @@ impl<'a> Files<'a> {
                 Ok(true)
             })
         });
-        if self.trial.is_none() {
+        if self.trial.placed_revision().is_none() {
             self.unlock();
         }
         result
@@ -208,8 +235,12 @@ impl<'a> Files<'a> {
         let directory = self.locked.as_ref().expect("the plan has created it");
         let has_changes = !plan.report.actions.is_empty();
         self.is_incomplete |= has_changes;
-        if self.has_trials && has_changes {
-            self.trial = Some(FileTrial { revision, _deferral: self.signals.defer_exit() });
+        if self.reloader.has_trials && has_changes {
+            self.trial = FileTrial::Placed {
+                revision,
+                is_loaded: self.trial.is_loaded(),
+                _deferral: self.signals.defer_exit(),
+            };
             return writer::execute(plan, directory, self.signals, |renames| {
                 undo::put_in_place(plan, directory, renames)
             });
@@ -226,26 +257,26 @@ impl<'a> Files<'a> {
     }
 
     fn current_revision(&self) -> u64 {
-        self.trial.as_ref().map_or(self.revision, |trial| trial.revision)
+        self.trial.placed_revision().unwrap_or(self.revision)
+    }
+
+    fn reload_at(&self) -> BootTime {
+        match self.reloader.due_at() {
+            // The command must not see the files of an incomplete pull.
+            Some(due_at) if !self.is_incomplete => due_at,
+            _ => BootTime::NEVER,
+        }
     }
 
     fn reload_if_due(&mut self, has_given_up: &dyn Fn() -> bool) -> Result<(), Setback> {
-        // The command must not see the files of an incomplete pull.
-        if self.is_incomplete || self.signals.is_pending() {
+        if !self.reload_at().has_passed() || self.signals.is_pending() {
             return Ok(());
         }
-        let Some(run) = self.pending.take_if(|run| run.due_at.has_passed()) else { return Ok(()) };
-        let is_for_trial = self.trial.is_some() || self.has_reloaded_trial;
-        self.has_reloaded_trial = self.trial.is_some();
-        match self.reloader.run(run, has_given_up) {
-            Ok(RunEnd::Done) => Ok(()),
-            Ok(RunEnd::Retry(retry)) => {
-                self.pending = Some(retry);
-                Ok(())
-            }
-            Ok(RunEnd::Failed(fault)) => Err(Setback::Fault(fault)),
-            Err(failure) if is_for_trial => Err(Setback::Fault(Fault::new(failure))),
-            Err(failure) => Err(Setback::Exit(failure)),
+        let is_for_trial = !matches!(self.trial, FileTrial::Over);
+        self.trial.on_reload();
+        match self.reloader.run_pending(has_given_up) {
+            Err(Setback::Exit(failure)) if is_for_trial => Err(Setback::Fault(Fault::new(failure))),
+            result => result,
         }
     }
 }
@@ -265,32 +296,32 @@ impl Target for Files<'_> {
     }
 
     fn activate(&mut self) {
-        self.pending = Some(PendingRun::first(self.current_revision()));
+        self.reloader.schedule(self.current_revision());
     }
 
     fn keep(&mut self) -> Result<(), Failure> {
-        if let Some(trial) = &self.trial {
+        if let Some(revision) = self.trial.placed_revision() {
             let directory = self.locked.as_ref().expect("it is locked throughout a trial");
             let has_changes = true;
-            let notes = Notes::new(self.options, directory, trial.revision, has_changes);
+            let notes = Notes::new(self.options, directory, revision, has_changes);
             notes.record_before_change();
             undo::keep(directory)?;
             notes.record_after_change(self.deletes());
-            self.revision = trial.revision;
+            self.revision = revision;
         }
 
-        self.has_reloaded_trial = false;
         self.unlock();
         if self.options.watch {
             self.print_report()?;
         }
-        self.trial = None;
+        self.trial = FileTrial::Over;
         Ok(())
     }
 
     fn go_back(&mut self) -> Result<bool, Setback> {
-        self.trial = None;
-        self.pending = None;
+        let is_loaded = self.trial.is_loaded();
+        self.trial = if is_loaded { FileTrial::TakenBack } else { FileTrial::Over };
+        self.reloader.cancel();
         self.report = None;
         // Until the command has run, no other pull may show it files that are not validated.
         let restored = match &self.locked {
@@ -298,35 +329,29 @@ impl Target for Files<'_> {
             None if undo::has_folder(&self.options.directory) => self.lock(),
             None => Ok(()),
         };
-        if restored.is_err() || !self.has_reloaded_trial {
+        if restored.is_err() || !is_loaded {
             self.unlock();
         }
         restored.map_err(Setback::Unplaced)?;
 
         self.is_incomplete = false;
-        if self.has_reloaded_trial {
+        if is_loaded {
             self.activate();
         }
-        Ok(self.has_reloaded_trial)
+        Ok(is_loaded)
     }
 
     fn advance(&mut self, has_given_up: &dyn Fn() -> bool) -> Result<Activity, Setback> {
         let reloaded = self.reload_if_due(has_given_up);
-        if self.trial.is_none() && self.pending.is_none() {
+        let is_activating = self.reloader.due_at().is_some();
+        if self.trial.placed_revision().is_none() && !is_activating {
             self.unlock();
         }
         if self.signals.is_pending() {
             return Err(Setback::by_signal());
         }
         reloaded?;
-
-        let mut due_at = BootTime::NEVER;
-        if let Some(run) = self.pending
-            && !self.is_incomplete
-        {
-            due_at = run.due_at;
-        }
-        Ok(Activity { is_activating: self.pending.is_some(), due_at })
+        Ok(Activity { is_activating, due_at: self.reload_at() })
     }
 
     fn variables(&self) -> Variables {

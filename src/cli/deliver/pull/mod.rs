@@ -26,13 +26,13 @@ use clap::Args;
 
 use crate::cli::deliver::delivery::{Delivery, Unsupervised};
 use crate::cli::deliver::fallback::{FALLBACK_DEFAULT, FALLBACK_HELP, Fallback, FirstRead};
-use crate::cli::deliver::follow::{follow, try_first};
-use crate::cli::deliver::pull::command::PullCommand;
+use crate::cli::deliver::follow::Follower;
+use crate::cli::deliver::pull::command::{PullCommand, Reloader};
 use crate::cli::deliver::pull::contents::Contents;
 use crate::cli::deliver::pull::files::Files;
 use crate::cli::deliver::pull::options::FileOptions;
 use crate::cli::deliver::pull::revision::pulled_revision;
-use crate::cli::deliver::rollout::link::RolloutLink;
+use crate::cli::deliver::rollout::link::{Joiner, RolloutLink};
 use crate::cli::deliver::target::Setback;
 use crate::cli::deliver::trial_options::TrialOptions;
 use crate::cli::duration::{duration, duration_or_zero};
@@ -95,16 +95,14 @@ impl Pull {
         let rollout = if self.trial.rollout { Some(Rollout::new(&self.files.prefix.0)?) } else { None };
         let contents = Contents::new(&self.files, &client.host().name())?;
         let finder = CredentialFinder::new(&client);
-        let files =
-            Files::new(&self.files, &contents, &self.command, self.trial.are_given(), finder, signals);
+        let reloader = Reloader::new(&self.command, self.trial.are_given(), signals);
+        let files = Files::new(&self.files, &contents, reloader, finder, signals);
         let delivery = Delivery::new(files, &self.trial, signals);
 
-        if !self.files.watch {
-            self.pull_once(delivery, client, &contents)
-        } else if self.trial.are_given() {
-            self.watch_with_trials(delivery, client, &contents, rollout)
+        if self.files.watch {
+            self.watch(delivery, client, &contents, rollout)
         } else {
-            self.watch(delivery, client, &contents)
+            self.pull_once(delivery, client, &contents)
         }
     }
 
@@ -157,34 +155,13 @@ impl Pull {
         } else {
             FirstRead::Current(self.files.prefix.read(&mut client)?)
         };
-        self.pull_first(&mut delivery, first, contents)
+        if let Some(set) = self.choose_first(&mut delivery.target, first, contents) {
+            delivery.deliver(&set, &Unsupervised).map_err(Setback::into_failure)?;
+        }
+        delivery.target.print_report()
     }
 
     fn watch(
-        &self,
-        mut delivery: FileDelivery<'_>,
-        client: Client,
-        contents: &Contents<'_>,
-    ) -> Result<(), Failure> {
-        delivery.target.recover()?;
-        let mut first = None;
-        if self.files.stale {
-            first = Some(self.read_or_fall_back(&client, contents)?);
-        }
-        let mut mirror = self.start_mirror(client, delivery.signals)?;
-        let first = match first {
-            Some(first) => first,
-            None => FirstRead::Current(mirror.next(delivery.signals)?),
-        };
-
-        delivery.target.lock()?;
-        self.pull_first(&mut delivery, first, contents)?;
-        delivery.start()?;
-        follow(delivery, mirror, None)
-    }
-
-    /// The service starts with the last good files before any request, and no change ends this process.
-    fn watch_with_trials(
         &self,
         mut delivery: FileDelivery<'_>,
         client: Client,
@@ -194,37 +171,64 @@ impl Pull {
         // The folder of an interrupted trial counts too.
         let has_files = self.has_files();
         delivery.target.recover()?;
+        let mut link = None;
+        if delivery.has_trials() {
+            link = self.resume(&mut delivery, &client, contents, rollout, has_files)?;
+        }
+
+        let mut first = None;
+        if self.files.stale && !(has_files && self.trial.rollout) {
+            first = Some(self.read_or_fall_back(&client, contents)?);
+        }
+        let mut mirror = Mirror::start(client, self.files.prefix.0.clone(), self.settle, delivery.signals)?;
+        // Without trials, the command waits for the first pull, which must succeed.
+        let awaits_first = !delivery.has_trials();
+        if awaits_first {
+            if first.is_none() {
+                first = Some(FirstRead::Current(mirror.next(delivery.signals)?));
+            }
+            delivery.target.lock()?;
+        }
+
+        let set = first.and_then(|first| self.choose_first(&mut delivery.target, first, contents));
+        let mut follower = Follower::new(delivery, mirror, link);
+        if let Some(set) = set {
+            follower.deliver_first(&set)?;
+        }
+        follower.delivery.target.spares_surplus = false;
+        if awaits_first {
+            follower.delivery.target.print_report()?;
+            follower.delivery.start()?;
+        }
+        follower.run()
+    }
+
+    /// The files have passed their trial, so the service starts with them before any request.
+    fn resume(
+        &self,
+        delivery: &mut FileDelivery<'_>,
+        client: &Client,
+        contents: &Contents<'_>,
+        rollout: Option<Rollout>,
+        has_files: bool,
+    ) -> Result<Option<RolloutLink>, Failure> {
         if let Err(error) = notify_ready() {
             warn(&format!("cannot notify systemd that the files are ready: {error}"));
         }
-
-        let signals = delivery.signals;
-        let link = match rollout {
-            Some(rollout) => Some(RolloutLink::start(&client, rollout, &self.files.directory, signals)?),
-            None => None,
-        };
+        let mut link = None;
+        if let Some(rollout) = rollout {
+            let joiner = Joiner {
+                path: &self.files.directory,
+                templates: contents.templates_hash(),
+                is_empty: !has_files,
+                cached_start: None,
+            };
+            link = Some(RolloutLink::start(client, rollout, joiner, delivery.signals)?);
+        }
         if has_files {
             delivery.start()?;
         }
-
-        let mut stale_set = None;
-        if self.files.stale && !(has_files && self.trial.rollout) {
-            let first = self.read_or_fall_back(&client, contents)?;
-            if matches!(first, FirstRead::Outage { .. }) {
-                stale_set = self.choose_first(&mut delivery.target, first, contents);
-            }
-        }
-
-        let mut mirror = self.start_mirror(client, signals)?;
-        if let Some(set) = stale_set {
-            try_first(&mut delivery, &set, &mut mirror)?;
-        }
-        delivery.target.spares_surplus = false;
-        follow(delivery, mirror, link)
-    }
-
-    fn start_mirror(&self, client: Client, signals: &Signals) -> Result<Mirror, Failure> {
-        Mirror::start(client, self.files.prefix.0.clone(), self.settle, signals)
+        Ok(link)
     }
 
     fn has_files(&self) -> bool {
@@ -243,22 +247,6 @@ impl Pull {
             accepts: &|set| contents.with_files(set, |_| Ok(())).is_ok(),
         };
         fallback.read(client, &self.files.prefix)
-    }
-
-    fn pull_first(
-        &self,
-        delivery: &mut FileDelivery<'_>,
-        first: FirstRead,
-        contents: &Contents<'_>,
-    ) -> Result<(), Failure> {
-        let Some(set) = self.choose_first(&mut delivery.target, first, contents) else {
-            // The command may wait for another pull into this directory.
-            delivery.target.unlock();
-            return Ok(());
-        };
-        delivery.deliver(&set, &Unsupervised).map_err(Setback::into_failure)?;
-        delivery.target.spares_surplus = false;
-        delivery.target.print_report()
     }
 
     /// `None` if the files stay as they are.
@@ -281,6 +269,7 @@ impl Pull {
         };
 
         match first {
+            FirstRead::Current(_) if self.trial.rollout => None,
             FirstRead::Current(set) => Some(set),
             FirstRead::Outage { stale: Some(set), cause } if is_safe(&set) => {
                 let revision = set.revision;
@@ -291,6 +280,8 @@ impl Pull {
             FirstRead::Outage { cause, .. } => {
                 let revision = pulled.map_or(String::from("unknown"), |revision| revision.to_string());
                 warn(&format!("keeping the files, which may be old (revision {revision}): {cause}"));
+                // The command may wait for another pull into this directory.
+                files.unlock();
                 None
             }
         }

@@ -1,6 +1,7 @@
 //! Joins the main thread to a rollout. One thread takes the turns and another keeps the report, so the main thread never
 //! waits for the network: it can always go back, and pass signals on.
 
+use std::mem;
 use std::path::{self, Path};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -8,14 +9,14 @@ use std::time::Duration;
 use crate::cli::deliver::delivery::Supervisor;
 use crate::cli::deliver::report::Warnings;
 use crate::cli::failure::Failure;
-use crate::cli::process::boot_time::IDLE_WAIT;
+use crate::cli::process::boot_time::{BootTime, IDLE_WAIT};
 use crate::cli::process::signals::Signals;
 use crate::cli::process::waker::Waker;
 use crate::cli::process::worker::start_thread;
 use crate::cli::terminal::output::warn;
 use crate::client::lock::HeldKey;
 use crate::client::rollout::{
-    Fault, HostState, Member, Participant, REPORT_TTL, Report, Rollout, Service, Step,
+    Fault, HostState, Member, Participant, REPORT_TTL, Report, Rollout, Service, Step, Test,
 };
 use crate::client::watch::{KeySet, Values};
 use crate::client::{Client, Error, Refusal};
@@ -33,12 +34,37 @@ pub(in crate::cli::deliver) struct RolloutLink {
 /// The steps that the main thread begins. The others end a trial.
 pub(in crate::cli::deliver) enum Task {
     Adopt(KeySet),
-    Examine,
+    Test(Test),
     Try(KeySet),
+    Exit(Failure),
+}
+
+/// What a host has when it joins.
+pub(in crate::cli::deliver) struct Joiner<'a> {
+    /// It tells this follower from others on its host.
+    pub(in crate::cli::deliver) path: &'a Path,
+    /// The hash of its templates.
+    pub(in crate::cli::deliver) templates: Option<String>,
+    /// It has no files. So it exits without the right to take a turn, instead of seeming to work.
+    pub(in crate::cli::deliver) is_empty: bool,
+    /// The cached keys of a program, and when it starts with them unless it gets the turn.
+    pub(in crate::cli::deliver) cached_start: Option<(Values, BootTime)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+pub(in crate::cli::deliver) enum LinkStage {
+    /// A program may get the turn before its start.
+    #[default]
+    EarlyTurn,
+    FirstTurn,
+    /// A turn has had a result, or was refused.
+    Following,
 }
 
 #[derive(Default)]
 struct LinkState {
+    stage: LinkStage,
+    exit: Option<Failure>,
     next_step: Option<Step>,
     /// What the rollout is told next.
     answer: Option<Result<(), Fault>>,
@@ -55,17 +81,21 @@ struct LinkedService {
     waker: Waker,
     folder: String,
     warnings: Warnings,
+    /// See [`Joiner::is_empty`]. It ends with the first turn.
+    is_empty: bool,
+    /// The last report has no result.
+    is_pending: bool,
 }
 
 impl RolloutLink {
-    /// The host reports at once, but takes no turn before the first [`RolloutLink::show_keys`]. `path` tells this follower
-    /// from others on its host.
+    /// The host reports at once, but waits for no turn before the first [`RolloutLink::show_keys`].
     pub(in crate::cli::deliver) fn start(
         client: &Client,
         rollout: Rollout,
-        path: &Path,
+        joiner: Joiner<'_>,
         signals: &Signals,
     ) -> Result<RolloutLink, Failure> {
+        let Joiner { path, templates, is_empty, cached_start } = joiner;
         let link = RolloutLink::default();
         let path = path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let member = Member { host: client.host().name(), path: path.to_string_lossy().into_owned() };
@@ -80,16 +110,33 @@ impl RolloutLink {
             waker: signals.waker(),
             folder: rollout.folder(),
             warnings: Warnings::default(),
+            is_empty,
+            is_pending: true,
         };
-        let mut participant = Participant::new(rollout, member, service);
+        let mut participant = Participant::new(rollout, member, templates, service);
+        let waker = signals.waker();
         let gate = link.clone();
         spawn_with(client, move |client| {
+            if let Some((cached, starts_at)) = cached_start {
+                participant.try_before_start(client, cached, starts_at);
+            }
+            gate.enter(LinkStage::FirstTurn, &waker);
             gate.await_first_keys();
             loop {
                 participant.advance(client);
             }
         })?;
         Ok(link)
+    }
+
+    pub(in crate::cli::deliver) fn stage(&self) -> LinkStage {
+        self.lock().stage
+    }
+
+    fn enter(&self, stage: LinkStage, waker: &Waker) {
+        if mem::replace(&mut self.lock().stage, stage) != stage {
+            waker.wake();
+        }
     }
 
     pub(in crate::cli::deliver) fn show_keys(&self, values: Values) {
@@ -101,9 +148,12 @@ impl RolloutLink {
 
     pub(in crate::cli::deliver) fn take_task(&self) -> Option<Task> {
         let mut state = self.lock();
+        if let Some(failure) = state.exit.take() {
+            return Some(Task::Exit(failure));
+        }
         let answer = match state.next_step.take()? {
             Step::Adopt(set) => return Some(Task::Adopt(set)),
-            Step::Examine => return Some(Task::Examine),
+            Step::Test(test) => return Some(Task::Test(test)),
             Step::Try(set) => return Some(Task::Try(set)),
             Step::Keep => state.last_result.take().expect("only a trial that has passed is kept"),
             // The trial may have been given up before it began.
@@ -191,7 +241,7 @@ impl Supervisor for RolloutLink {
         match self.lock().next_step.as_ref()? {
             Step::Keep => None,
             Step::GoBack(fault) => Some(fault.clone()),
-            Step::Adopt(_) | Step::Examine | Step::Try(_) => {
+            Step::Adopt(_) | Step::Test(_) | Step::Try(_) => {
                 Some(Fault::new("this host has lost the lock of the rollout"))
             }
         }
@@ -205,6 +255,7 @@ impl Supervisor for RolloutLink {
 
 impl Service for LinkedService {
     fn begin(&mut self, step: Step) {
+        self.is_empty = false;
         self.link.update(|state| {
             if matches!(step, Step::Try(_)) {
                 state.last_result = None;
@@ -221,12 +272,16 @@ impl Service for LinkedService {
 
     fn await_other_keys(&mut self, known: &Values, time: Duration) -> bool {
         self.warnings.clear();
+        if !self.is_pending {
+            self.link.enter(LinkStage::Following, &self.waker);
+        }
         let mut state = self.link.wait(time, |state| state.has_new_keys);
         state.has_new_keys = false;
         state.watched_keys.as_ref().is_some_and(|keys| keys != known)
     }
 
     fn report(&mut self, report: &Report) {
+        self.is_pending = report.state.is_pending();
         if report.state == HostState::Stopped {
             warn("the rollout is stopped, so this host does not try the change; keva rollout shows why");
         }
@@ -234,10 +289,19 @@ impl Service for LinkedService {
     }
 
     fn on_error(&mut self, error: &Error) {
-        let mut message = format!("cannot take part in the rollout, still trying: {error}");
+        let mut reason = error.to_string();
         if error.is_refused(Refusal::Forbidden) {
-            message += &format!("; check the prefix, or give the token --write {}", self.folder);
+            reason += &format!("; check the prefix, or give the token --write {}", self.folder);
+            if self.is_empty {
+                let failure = Failure {
+                    reason: format!("cannot take part in the rollout: {reason}"),
+                    ..error.clone().into()
+                };
+                self.link.lock().exit = Some(failure);
+                return self.waker.wake();
+            }
+            self.link.enter(LinkStage::Following, &self.waker);
         }
-        self.warnings.warn(message);
+        self.warnings.warn(format!("cannot take part in the rollout, still trying: {reason}"));
     }
 }

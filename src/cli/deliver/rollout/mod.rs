@@ -71,6 +71,7 @@ impl AwaitRollout {
                 rollout: &rollout,
                 change,
                 reports,
+                hosts_min: self.hosts as usize,
                 warnings: Warnings::default(),
             };
             survey = self.await_verdict(&mut observer, survey, deadline, signals)?;
@@ -113,8 +114,15 @@ impl AwaitRollout {
         if count >= self.hosts as usize {
             return None;
         }
+        let advice = match survey.find_namesake() {
+            Some(member) => format!(
+                "several have the host name {}, and count as one: give each its own name",
+                one_line(&member.host)
+            ),
+            None => String::from("check that keva pull or keva env runs there with --rollout"),
+        };
         Some(format!(
-            "{count} of {} report for {}; check that keva pull or keva env runs there with --rollout",
+            "{count} of {} report for {}; {advice}",
             counted(self.hosts.into(), "host"),
             quoted(&self.prefix.0)
         ))
@@ -134,20 +142,20 @@ impl AwaitRollout {
         }
 
         let retry = format!("keva rm {}", quoted(&rollout.stop_key()));
-        Err(Failure::failed(match survey.stop.as_ref().map(|stop| stop.writer()) {
-            Some(Some(writer)) => {
-                format!(
-                    "{} stopped the rollout; correct the keys, or try again with: {retry}",
-                    one_line(&writer.host)
-                )
-            }
-            Some(None) => format!("the rollout is paused; continue it with: {retry}"),
-            None => String::from(
-                "the change has failed on a host that was already unhealthy; correct the keys, the host, or \
-                 its --validate and --check. The host tries again within 5 minutes, or when you restart keva \
-                 there",
-            ),
-        }))
+        let Some(stop) = &survey.stop else {
+            return Err(Failure::failed(
+                "a host was already unhealthy before this change, and still is; correct the keys, the host, or its \
+                 --validate and --check. The host tries again within 5 minutes",
+            ));
+        };
+        let Some(owner) = stop.owner() else {
+            return Err(Failure::failed(format!("the rollout is paused; continue it with: {retry}")));
+        };
+        let causes = if stop.templates().is_some() { "the keys or its template" } else { "the keys" };
+        Err(Failure::failed(format!(
+            "{} stopped the rollout; correct {causes}, or try again with: {retry}",
+            one_line(&owner.host)
+        )))
     }
 }
 
@@ -173,6 +181,7 @@ struct Observer<'a> {
     report_mirror: Mirror,
     change: RolloutChange,
     reports: KeySet,
+    hosts_min: usize,
     warnings: Warnings,
 }
 
@@ -186,7 +195,12 @@ impl Observer<'_> {
             None => return Ok(None),
         }
 
-        // The mirror may be behind the hosts.
+        let survey = Survey::new(self.rollout, &self.change, &self.reports.values);
+        if !has_other_keys && survey.verdict(self.hosts_min) == Verdict::Open {
+            return Ok(Some(survey));
+        }
+
+        // A verdict needs the newest keys, and the mirror may be behind the hosts.
         let change = loop {
             match self.rollout.read_change(&mut self.client.call().before(deadline)) {
                 Ok(change) => break change,
@@ -198,6 +212,7 @@ impl Observer<'_> {
         if change.hash != self.change.hash {
             warn("the keys have changed meanwhile; waiting for the newest ones");
         }
+        self.key_mirror.skip(&change.set);
         self.change = change;
         Ok(Some(Survey::new(self.rollout, &self.change, &self.reports.values)))
     }

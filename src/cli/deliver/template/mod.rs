@@ -28,6 +28,7 @@ use crate::cli::failure::Failure;
 use crate::cli::process::worker::with_stack;
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::quoted;
+use crate::secrets::sha256_base64;
 use crate::util::text::decode;
 
 const EXTENSIONS: [&str; 3] = [".j2", ".jinja", ".jinja2"];
@@ -51,6 +52,7 @@ pub(super) struct Template {
     /// The path, as messages show it.
     shown: String,
     file_name: String,
+    pub(super) source_hash: String,
     stack_bytes: usize,
     /// The keys whose servers the last result has left out.
     skipped_keys: RefCell<BTreeSet<String>>,
@@ -66,6 +68,7 @@ impl Template {
             )));
         };
         let source = read_source(path, &shown)?;
+        let source_hash = sha256_base64(source.as_bytes());
         let stack_bytes = STACK_BYTES_MIN + source.len() * STACK_BYTES_PER_BYTE;
 
         let mut environment = new_environment();
@@ -79,6 +82,7 @@ impl Template {
             environment,
             shown,
             file_name: file_name.to_owned(),
+            source_hash,
             stack_bytes,
             skipped_keys: RefCell::default(),
         })

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use keva::client::keys::{Put, Versions};
+use keva::client::rollout::{RolloutChange, StopScope};
 use keva::client::{Client, Error};
 
-use super::{CONFIG_KEY, Flaw, HELD_KEY, RolloutReport, rollout};
+use super::{CONFIG_KEY, Flaw, HELD_KEY, OTHER_KEYS, RolloutReport, rollout};
 use crate::marks::Mark;
 use crate::real_clients::host::SimHost;
 use crate::real_clients::jobs::{Job, effect_of};
@@ -42,7 +43,7 @@ impl Job {
         client: &mut Client,
         pushed: &mut Vec<String>,
     ) -> Result<(), Error> {
-        match self.rng.u32(..10) {
+        match self.rng.u32(..16) {
             0 => delete_stop(host, client)?,
             1 if let [.., earlier, _] = &pushed[..] => {
                 host.next_tag();
@@ -59,9 +60,36 @@ impl Job {
                 host.pause(self.draw_time(Duration::from_millis(300)));
                 push(client, self.draw_config(host), pushed)?;
             }
+            6..=10 => {
+                client.call().put(Put::new(
+                    OTHER_KEYS[self.rng.usize(..OTHER_KEYS.len())],
+                    host.next_tag().to_string(),
+                ))?;
+            }
+            11 | 12 => self.push_in_parts(host, client, pushed)?,
             _ => push(client, self.draw_config(host), pushed)?,
         }
-        read_flaw(host, client).map(drop)
+        read_change(host, client).map(drop)
+    }
+
+    fn push_in_parts(
+        &mut self,
+        host: &SimHost,
+        client: &mut Client,
+        pushed: &mut Vec<String>,
+    ) -> Result<(), Error> {
+        let mut keys = [CONFIG_KEY, OTHER_KEYS[0], OTHER_KEYS[1]];
+        self.rng.shuffle(&mut keys);
+        for key in keys {
+            if key == CONFIG_KEY {
+                push(client, self.draw_config(host), pushed)?;
+            } else {
+                client.call().put(Put::new(key, host.next_tag().to_string()))?;
+            }
+            host.pause(self.draw_time(Duration::from_secs(1)));
+        }
+        host.mark(Mark::PushedInParts);
+        Ok(())
     }
 
     fn draw_config(&mut self, host: &SimHost) -> String {
@@ -79,18 +107,23 @@ fn push(client: &mut Client, config: String, pushed: &mut Vec<String>) -> Result
 }
 
 /// Reads the keys as `keva rollout` does, and has the checks survey them from now on.
-fn read_flaw(host: &SimHost, client: &mut Client) -> Result<Option<Flaw>, Error> {
+fn read_change(host: &SimHost, client: &mut Client) -> Result<RolloutChange, Error> {
     let change = rollout().read_change(&mut client.call())?;
-    let flaw = Flaw::of(&change.set.values);
-    host.report(Report::Rollout(RolloutReport::Surveys(change)));
-    Ok(flaw)
+    host.report(Report::Rollout(RolloutReport::Surveys(change.clone())));
+    Ok(change)
 }
 
-/// After the faults: replaces a bad change, and deletes a `stop` that no host is about to delete.
+/// After the faults: replaces a bad change, and deletes the `stop` of a good one that has failed. The hosts must
+/// get past any other `stop` by themselves.
 fn repair(host: &SimHost, client: &mut Client) -> Result<(), Error> {
-    if read_flaw(host, client)?.is_some() {
+    let change = read_change(host, client)?;
+    if Flaw::of(&change.set.values).is_some() {
         client.call().put(Put::new(CONFIG_KEY, host.next_tag().to_string()))?;
-    } else if client.call().get(&rollout().turn_key())?.is_none() {
+    } else if client.call().get(&rollout().turn_key())?.is_none()
+        && rollout()
+            .read_stop(&mut client.call())?
+            .is_some_and(|stop| stop.scope(&change) == StopScope::Holds)
+    {
         delete_stop(host, client)?;
     }
     Ok(())

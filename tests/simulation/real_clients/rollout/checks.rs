@@ -1,6 +1,7 @@
 //! What a rollout promises:
 //!
-//! - At most one healthy host tries each push of a bad change, and one more each time the operator deletes `stop`.
+//! - A mistake stays with one serving host: see `spread`.
+//! - A host that fails without the change too leaves no `stop`.
 //! - No host keeps a bad change.
 //! - A host that reports that it has the keys has deleted its `stop`.
 //! - A survey is complete only if each reporting host has the change.
@@ -8,23 +9,24 @@
 
 use std::collections::BTreeMap;
 
-use keva::client::rollout::{HostState, Report, RolloutChange, Stop, Survey, Verdict};
-use keva::client::watch::{KeySet, Values};
-use keva::kv::command::Command;
+use keva::client::rollout::{HostState, Report, RolloutChange, Stop, StopScope, Survey, Verdict};
+use keva::client::watch::Values;
 
+use super::spread::Load;
 use super::{CONFIG_KEY, Flaw, PREFIX, newest_values, rollout};
 use crate::checks::model::Model;
-use crate::checks::record::Record;
+
 use crate::env::Env;
 use crate::marks::Mark;
 
 /// What a host or the author does.
 #[derive(Debug)]
 pub(in crate::real_clients) enum RolloutReport {
-    Tries {
-        set: KeySet,
-        is_healthy: bool,
-    },
+    Loads(Load),
+    /// The program fails with its cached keys too, so its trial at this revision has disturbed nothing.
+    CannotStart(u64),
+    /// Its turn is over, and its last trial has said nothing about the change.
+    HasWithdrawn,
     Kept(Values),
     Publishes {
         key: String,
@@ -48,16 +50,25 @@ struct HostRecord {
 pub(in crate::real_clients) struct RolloutChecks {
     /// By the number of the client.
     hosts: BTreeMap<usize, HostRecord>,
-    /// By the revision of a bad push: the healthy hosts that have tried it.
-    trials: BTreeMap<u64, Vec<usize>>,
+    /// By the revision of a bad push: the serving hosts that have loaded it.
+    loads: BTreeMap<u64, Vec<Load>>,
     surveyed: Option<RolloutChange>,
 }
 
 impl RolloutChecks {
     pub(in crate::real_clients) fn on_report(&mut self, env: &mut Env, client: usize, report: RolloutReport) {
         match report {
-            RolloutReport::Tries { is_healthy: false, .. } => env.mark(Mark::SickHostTried),
-            RolloutReport::Tries { set, .. } => self.check_healthy_trial(env, client, &set),
+            RolloutReport::Loads(load) => self.check_load(env, load),
+            RolloutReport::CannotStart(revision) => {
+                for loads in self.loads.values_mut() {
+                    loads.retain(|load| load.set.revision != revision);
+                }
+            }
+            RolloutReport::HasWithdrawn => {
+                let (_, report) = self.hosts[&client].report.as_ref().expect("it has had a turn");
+                assert!(own_stop(env, report).is_none(), "client{client} fails anyway, and leaves its stop");
+                env.mark(Mark::StopWithdrawn);
+            }
             RolloutReport::Kept(values) => {
                 if let Some(flaw) = Flaw::of(&values) {
                     panic!("client{client} keeps a change with the flaw {flaw:?}");
@@ -75,24 +86,25 @@ impl RolloutChecks {
         self.check_survey(env);
     }
 
-    fn check_healthy_trial(&mut self, env: &mut Env, client: usize, set: &KeySet) {
-        let Some(flaw) = Flaw::of(&set.values) else { return env.mark(Mark::GoodChangeTried) };
-        let record = &env.checks.record;
-        let pushed_at = record.model.at(CONFIG_KEY, set.revision).expect("a host has read it").revision;
-        let clients = self.trials.entry(pushed_at).or_default();
-        clients.push(client);
-
-        let deletions = operator_deletions_after(record, pushed_at);
-        assert!(
-            clients.len() <= 1 + deletions,
-            "the healthy hosts {clients:?} try the flaw {flaw:?} of entry {pushed_at}, and the operator has deleted \
-             stop {deletions} times"
-        );
-        if clients.len() > 1 {
-            env.mark(Mark::BadChangeTriedAgain);
+    fn check_load(&mut self, env: &mut Env, load: Load) {
+        let Some(flaw) = Flaw::of(&load.set.values) else { return env.mark(Mark::GoodChangeTried) };
+        let pushed_at =
+            env.checks.record.model.at(CONFIG_KEY, load.set.revision).expect("a host has read it").revision;
+        let loads = self.loads.entry(pushed_at).or_default();
+        loads.push(load);
+        // A host may have slept between its read and its trial.
+        loads.sort_by_key(|load| load.set.revision);
+        for [first, second] in loads.array_windows() {
+            let Some(excuse) = first.find_excuse(second, &env.checks.record) else {
+                panic!(
+                    "{} loads the flaw {flaw:?} of entry {pushed_at} at revision {}, after {} at {}",
+                    second.host, second.set.revision, first.host, first.set.revision
+                );
+            };
+            env.mark(excuse);
         }
         env.mark(match flaw {
-            Flaw::FailsCheck => Mark::NoticedChangeTried,
+            Flaw::FailsValidation | Flaw::FailsCheck | Flaw::EndsService => Mark::NoticedChangeTried,
             Flaw::KillsHost => Mark::ChangeKilledHost,
             Flaw::DropsAll => Mark::ChangeCutHostOff,
             Flaw::DropsReplies => Mark::ChangeDroppedReplies,
@@ -146,14 +158,13 @@ impl RolloutChecks {
 
 impl HostRecord {
     fn check_report(&mut self, env: &mut Env, report: &Report) {
-        let stop = env.checks.record.model.at(&rollout().stop_key(), u64::MAX);
-        let stop = stop.map(|content| Stop::parse(&content.value));
-        let own_stop = stop.filter(|stop| stop.writer() == Some(&report.member));
+        let own_stop = own_stop(env, report);
         if report.state == HostState::Current {
             assert!(own_stop.is_none(), "{} has the keys, and leaves its stop", report.member.host);
             if let Some(stop) = &self.inherited_stop
                 && let Some(hash) = &report.content_hash
-                && stop.holds_for(hash)
+                && stop.scope(&RolloutChange { hash: hash.clone(), ..RolloutChange::default() })
+                    == StopScope::Holds
             {
                 env.mark(Mark::OwnStopGoneAfterCrash);
             }
@@ -162,6 +173,7 @@ impl HostRecord {
             env.mark(Mark::HostStopped);
         }
         match report.state {
+            HostState::Waiting if report.stop.is_some() => env.mark(Mark::HostAwaitedOwner),
             HostState::Waiting => self.inherited_stop = own_stop,
             HostState::Trying => {}
             _ => self.inherited_stop = None,
@@ -169,11 +181,7 @@ impl HostRecord {
     }
 }
 
-/// Hosts delete `stop` only in transactions.
-fn operator_deletions_after(record: &Record, revision: u64) -> usize {
-    let stop_key = rollout().stop_key();
-    let changes = &record.model.changes[record.model.change_after(revision)..];
-    let of_stop = changes.iter().filter(|change| *change.key == *stop_key);
-    let writes = of_stop.filter_map(|change| record.get(change.revision).write.as_ref());
-    writes.filter(|write| matches!(write.command, Command::Delete { .. })).count()
+fn own_stop(env: &Env, report: &Report) -> Option<Stop> {
+    let content = env.checks.record.model.at(&rollout().stop_key(), u64::MAX)?;
+    Some(Stop::parse(&content.value)).filter(|stop| stop.owner() == Some(&report.member))
 }

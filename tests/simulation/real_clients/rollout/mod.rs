@@ -5,13 +5,15 @@
 //! |---|---|
 //! | `author` | pushes good and bad changes, undoes them, and deletes `stop` as the operator |
 //! | `service` | the files of a host, and the steps that change them |
-//! | `checks` | compare the trials and the reports of all hosts with the log |
+//! | `checks`, `spread` | compare the reports and the trials of all hosts with the log |
 //!
 //! Locks, reads and writes go to the nodes. A host's watch is a copy from the model, and its reports go to the checks.
+//! The nodes get only its first report, which it renews between its turns.
 
 mod author;
 mod checks;
 mod service;
+mod spread;
 
 use keva::client::rollout::Rollout;
 use keva::client::watch::Values;
@@ -22,13 +24,18 @@ use crate::checks::model::Model;
 
 const PREFIX: &str = "client/app/";
 const CONFIG_KEY: &str = "client/app/config";
+/// No value of these is bad.
+const OTHER_KEYS: [&str; 3] = ["client/app/a", "client/app/b", "client/app/c"];
 /// It has a TTL, so it changes the files of the hosts, but not the hash.
 const HELD_KEY: &str = "client/app/holder";
 
 /// What a bad change does to the host that tries it. The check passes with the last three, which are firewall rules.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Flaw {
+    FailsValidation,
     FailsCheck,
+    /// The old files do not start it again.
+    EndsService,
     KillsHost,
     DropsAll,
     DropsReplies,
@@ -36,8 +43,15 @@ pub(super) enum Flaw {
 }
 
 impl Flaw {
-    const ALL: [Flaw; 5] =
-        [Flaw::FailsCheck, Flaw::KillsHost, Flaw::DropsAll, Flaw::DropsReplies, Flaw::DropsNewConnections];
+    const ALL: [Flaw; 7] = [
+        Flaw::FailsValidation,
+        Flaw::EndsService,
+        Flaw::FailsCheck,
+        Flaw::KillsHost,
+        Flaw::DropsAll,
+        Flaw::DropsReplies,
+        Flaw::DropsNewConnections,
+    ];
 
     /// The value of a bad change ends with the name of its flaw.
     fn of(values: &Values) -> Option<Flaw> {

@@ -1,0 +1,92 @@
+//! What a host does with its turn. Nothing here waits, or makes a request.
+//!
+//! **A mistake stays with the first serving host that finds it.** That host owns `stop`, and alone tries further changes,
+//! until it passes, or is gone, or a suspect changes.
+//!
+//! A sick host tries without a stop: its failure says nothing about the change, and it must not block the others.
+
+use crate::client::rollout::stop::StopScope;
+
+/// What a host knows in its turn.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TurnFacts {
+    pub(super) stop: Option<StopFacts>,
+    /// The keys would change nothing on this host.
+    pub(super) has_keys: bool,
+    /// It has failed with these keys without a stop, and its pause is not over.
+    pub(super) is_backing_off: bool,
+    pub(super) health: ServiceHealth,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct StopFacts {
+    pub(super) scope: StopScope,
+    pub(super) owner: Owner,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Owner {
+    /// Another host, or the operator.
+    Other,
+    /// Another host, which no longer reports.
+    Gone,
+    ThisHost,
+    /// An earlier process of this host, with other templates.
+    EarlierTemplates,
+}
+
+/// Of the service, before the change.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum ServiceHealth {
+    /// An examination takes seconds, so it runs only if its result matters.
+    Unknown,
+    /// Its program is about to start, and has values that have passed before.
+    Starting,
+    Serving,
+    Sick,
+}
+
+/// After the first two, the host decides again.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum TurnDecision {
+    DeleteStop,
+    Examine,
+    /// The host has the keys.
+    Conclude,
+    /// No host may try these keys.
+    RespectStop,
+    AwaitOwner,
+    BackOff,
+    TryAsOwner,
+    TryWithStop,
+    TryWithoutStop,
+}
+
+pub(super) fn decide(facts: TurnFacts) -> TurnDecision {
+    if let Some(StopFacts { scope, owner }) = facts.stop {
+        return match (scope, owner) {
+            (StopScope::Outdated, _) | (StopScope::AwaitsOwner, Owner::Gone) => TurnDecision::DeleteStop,
+            // It has crashed after it kept the change, or its old templates are back.
+            (_, Owner::ThisHost | Owner::EarlierTemplates) if facts.has_keys => TurnDecision::DeleteStop,
+            _ if facts.has_keys => TurnDecision::Conclude,
+            // Even if it is sick: the mistake may have made it so.
+            (StopScope::AwaitsOwner, Owner::ThisHost) | (_, Owner::EarlierTemplates) => {
+                TurnDecision::TryAsOwner
+            }
+            (StopScope::AwaitsOwner, Owner::Other) => TurnDecision::AwaitOwner,
+            (StopScope::Holds, _) => TurnDecision::RespectStop,
+        };
+    }
+
+    if facts.has_keys {
+        return TurnDecision::Conclude;
+    }
+    if facts.is_backing_off {
+        return TurnDecision::BackOff;
+    }
+    match facts.health {
+        ServiceHealth::Unknown => TurnDecision::Examine,
+        ServiceHealth::Starting | ServiceHealth::Serving => TurnDecision::TryWithStop,
+        ServiceHealth::Sick => TurnDecision::TryWithoutStop,
+    }
+}

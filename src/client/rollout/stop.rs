@@ -1,0 +1,159 @@
+//! The key `stop`, and for which changes it holds.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::client::rollout::keys::{RolloutChange, hash_of_keys};
+use crate::client::rollout::report::Member;
+use crate::client::watch::Values;
+use crate::secrets::sha256_base64;
+
+const SUSPECTS_MAX: usize = 1_000;
+/// Of all their names. The transaction that replaces a stop has them twice, and escapes them twice.
+const SUSPECT_BYTES_MAX: usize = 96 << 10;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Stop {
+    pub(super) value: Vec<u8>,
+    /// `None` if no host has written it.
+    pub(super) trial: Option<Trial>,
+}
+
+/// The value of a [`Stop`]. The history keeps it, so it has no output of a command. Release 0.4 ignores the optional
+/// fields.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub(super) struct Trial {
+    /// The owner of the stop.
+    #[serde(flatten)]
+    pub(super) member: Member,
+    pub(super) hash: String,
+    /// The value of the lock, which is unique.
+    pub(super) turn: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) suspects: Option<Suspects>,
+    /// The hash of the owner's templates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) templates: Option<String>,
+}
+
+/// The permanent keys that a trial has added, changed or deleted. If it fails, the mistake is among them.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub(super) struct Suspects {
+    keys: BTreeSet<String>,
+    hash: String,
+}
+
+/// Whether a stop holds for a change.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum StopScope {
+    /// Its owner has tried this change, or an operator has stopped all changes.
+    Holds,
+    /// Other keys have changed, but no suspect. It holds while its owner reports, and only the owner tries the change.
+    AwaitsOwner,
+    Outdated,
+}
+
+impl Suspects {
+    /// `None` if there are none, or too many.
+    pub(super) fn new(kept: &Values, change: &RolloutChange) -> Option<Suspects> {
+        let mut keys = BTreeSet::new();
+        for key in kept.keys().chain(change.permanent.keys()) {
+            if kept.get(key) != change.set.values.get(key) && !change.is_held(key) {
+                keys.insert(key.clone());
+            }
+        }
+
+        let bytes: usize = keys.iter().map(String::len).sum();
+        if keys.is_empty() || keys.len() > SUSPECTS_MAX || bytes > SUSPECT_BYTES_MAX {
+            return None;
+        }
+        Some(Suspects { hash: Suspects::hash(&keys, change), keys })
+    }
+
+    fn hash(keys: &BTreeSet<String>, change: &RolloutChange) -> String {
+        hash_of_keys(change.permanent.iter().filter(|(key, _)| keys.contains(*key)))
+    }
+
+    fn are_unchanged_in(&self, change: &RolloutChange) -> bool {
+        self.hash == Suspects::hash(&self.keys, change)
+    }
+}
+
+impl Stop {
+    pub(super) fn new(trial: Trial) -> Stop {
+        Stop { value: serde_json::to_vec(&trial).expect("it has only text"), trial: Some(trial) }
+    }
+
+    #[must_use]
+    pub fn parse(value: &[u8]) -> Stop {
+        Stop { value: value.to_vec(), trial: serde_json::from_slice(value).ok() }
+    }
+
+    #[must_use]
+    pub fn scope(&self, change: &RolloutChange) -> StopScope {
+        if self.trial.as_ref().is_none_or(|trial| trial.hash == change.hash) {
+            StopScope::Holds
+        } else if self.suspects().is_some_and(|suspects| suspects.are_unchanged_in(change)) {
+            StopScope::AwaitsOwner
+        } else {
+            StopScope::Outdated
+        }
+    }
+
+    /// The host whose trial it is.
+    #[must_use]
+    pub fn owner(&self) -> Option<&Member> {
+        self.trial.as_ref().map(|trial| &trial.member)
+    }
+
+    pub(super) fn suspects(&self) -> Option<&Suspects> {
+        self.trial.as_ref()?.suspects.as_ref()
+    }
+
+    pub(crate) fn templates(&self) -> Option<&str> {
+        self.trial.as_ref()?.templates.as_deref()
+    }
+
+    /// It differs for each trial.
+    #[must_use]
+    pub fn id(&self) -> String {
+        sha256_base64(&self.value)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::watch::KeySet;
+
+    /// Each word is `KEY=VALUE`. The key `lock` is held.
+    fn change(words: &str) -> RolloutChange {
+        let mut set = KeySet::default();
+        for (key, value) in words.split(' ').filter_map(|word| word.split_once('=')) {
+            set.values.insert(key.to_owned(), value.as_bytes().into());
+        }
+        RolloutChange::new(set, |key| key != "lock")
+    }
+
+    #[test]
+    fn suspects_are_the_permanent_keys_that_differ() {
+        let kept = change("same=1 changed=1 gone=1 lock=1").set.values;
+        let suspects = Suspects::new(&kept, &change("same=1 changed=2 new=1 lock=2")).expect("three");
+        assert_eq!(Vec::from_iter(&suspects.keys), ["changed", "gone", "new"]);
+        assert!(suspects.are_unchanged_in(&change("same=2 changed=2 new=1 other=1")));
+        for cure in ["changed=3 new=1", "changed=2", "changed=2 new=1 gone=1"] {
+            assert!(!suspects.are_unchanged_in(&change(cure)), "{cure}");
+        }
+    }
+
+    #[test]
+    fn none_or_too_many_are_left_out() {
+        let has_suspects = |count: usize, length: usize| {
+            let words = Vec::from_iter((0..count).map(|number| format!("{number:0length$}=1")));
+            Suspects::new(&Values::new(), &change(&words.join(" "))).is_some()
+        };
+        assert!(has_suspects(SUSPECTS_MAX, 90));
+        assert!(!has_suspects(0, 9) && !has_suspects(SUSPECTS_MAX + 1, 9) && !has_suspects(100, 1_000));
+    }
+}
