@@ -289,19 +289,19 @@ impl Service for LinkedService {
     }
 
     fn on_error(&mut self, error: &Error) {
+        let must_exit = error.is_denied() && self.is_empty;
         let mut reason = error.to_string();
-        if error.is_refused(Refusal::Forbidden) {
+        if must_exit || error.is_refused(Refusal::Forbidden) {
             reason += &format!("; check the prefix, or give the token --write {}", self.folder);
-            if self.is_empty {
-                let failure = Failure {
-                    reason: format!("cannot take part in the rollout: {reason}"),
-                    ..error.clone().into()
-                };
-                self.link.lock().exit = Some(failure);
-                return self.waker.wake();
-            }
+        }
+        if must_exit {
+            self.link.lock().exit =
+                Some(Failure::failed(format!("cannot take part in the rollout: {reason}")));
+        } else {
+            self.warnings.warn(format!("cannot take part in the rollout, still trying: {reason}"));
+        }
+        if error.is_denied() {
             self.link.enter(LinkStage::Following, &self.waker);
         }
-        self.warnings.warn(format!("cannot take part in the rollout, still trying: {reason}"));
     }
 }

@@ -172,7 +172,7 @@ impl SimService<'_> {
         self.renews_at = self.host.true_time() + micros(REPORT_TTL) / 3;
         let member = self.server.lock().member.clone();
         let report = protocol::Report { member, content_hash: None, stop: None, state: HostState::Waiting };
-        let value = format!(r#"{{"tag":{} ,{}"#, self.host.next_tag(), &report.to_json()[1..]);
+        let value = format!(r#"{{"tag":{},{}"#, self.host.next_tag(), &report.to_json()[1..]);
         let put = Put { ttl: Some(REPORT_TTL), ..Put::new(&self.report_key, value) };
         if let Err(error) = self.reporter.call().put(put) {
             effect_of(self.host, &error);
@@ -323,6 +323,10 @@ impl Service for SimService<'_> {
             return false;
         }
 
+        // A deployment changes the keys, and restarts the program.
+        if !self.host.is_calm() && self.server.lock().is_program && self.rng.u32(..3) == 0 {
+            self.crash();
+        }
         // The usual sleeps seldom fall between two requests of a turn.
         if self.draw_fault() {
             self.host.state.lock().sleeps_after = Some(self.rng.u32(..TURN_CALLS));
