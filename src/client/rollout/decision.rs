@@ -31,8 +31,8 @@ pub(super) enum Owner {
     /// Another host, which no longer reports.
     Gone,
     ThisHost,
-    /// An earlier process of this host, with other templates.
-    EarlierTemplates,
+    /// This host, but it has other templates now, or the trial has never begun.
+    ThisHostUntried,
 }
 
 /// Of the service, before the change.
@@ -67,10 +67,10 @@ pub(super) fn decide(facts: TurnFacts) -> TurnDecision {
         return match (scope, owner) {
             (StopScope::Outdated, _) | (StopScope::AwaitsOwner, Owner::Gone) => TurnDecision::DeleteStop,
             // It has crashed after it kept the change, or its old templates are back.
-            (_, Owner::ThisHost | Owner::EarlierTemplates) if facts.has_keys => TurnDecision::DeleteStop,
+            (_, Owner::ThisHost | Owner::ThisHostUntried) if facts.has_keys => TurnDecision::DeleteStop,
             _ if facts.has_keys => TurnDecision::Conclude,
             // Even if it is sick: the mistake may have made it so.
-            (StopScope::AwaitsOwner, Owner::ThisHost) | (_, Owner::EarlierTemplates) => {
+            (StopScope::AwaitsOwner, Owner::ThisHost) | (_, Owner::ThisHostUntried) => {
                 TurnDecision::TryAsOwner
             }
             (StopScope::AwaitsOwner, Owner::Other) => TurnDecision::AwaitOwner,

@@ -42,6 +42,8 @@ pub struct Participant<S> {
     fault: Option<Fault>,
     /// A stop of its own that stands for no failure. It may exist, because a request had no answer.
     void_stop: Option<Stop>,
+    /// The same for one that has replaced its earlier stop, and so must stay.
+    untried_stop: Option<Stop>,
     has_written_stop: bool,
     /// Until then, its program waits with its start.
     starts_at: BootTime,
@@ -78,6 +80,7 @@ impl<S: Service> Participant<S> {
             kept: None,
             fault: None,
             void_stop: None,
+            untried_stop: None,
             has_written_stop: false,
             starts_at: BootTime::default(),
             retry_at: BootTime::default(),
@@ -86,12 +89,13 @@ impl<S: Service> Participant<S> {
     }
 
     /// Takes the turn if it is free, for a program that would start with the `cached` keys at `starts_at`. A new version
-    /// of the program may need the new keys. The next turn explains any error.
-    pub fn try_before_start(&mut self, client: &mut Client, cached: Values, starts_at: BootTime) {
+    /// of the program may need the new keys. Returns whether the turn had a result. The next one explains any error.
+    pub fn try_before_start(&mut self, client: &mut Client, cached: Values, starts_at: BootTime) -> bool {
         self.kept = Some(cached);
         self.starts_at = starts_at;
-        let _ = self.take_turn(client, Some(Duration::ZERO));
+        let result = self.take_turn(client, Some(Duration::ZERO));
         self.starts_at = BootTime::default();
+        result.is_ok() && !self.report.state.is_pending()
     }
 
     /// Takes a turn, and returns when there is a reason for another one.
@@ -199,13 +203,14 @@ impl<S: Service> Participant<S> {
     fn gather_facts(&mut self, turn: &mut Turn<'_>, stop: Option<&Stop>) -> Result<TurnFacts, Error> {
         Ok(TurnFacts {
             stop: stop.map(|stop| self.read_stop_facts(&mut turn.call(), stop)).transpose()?,
-            has_keys: perform(&mut self.service, turn, Step::Adopt(self.change.set.clone()))?.is_ok(),
-            is_backing_off: self.has_failed() && self.report.stop.is_none() && turn.now() < self.retry_at,
+            // Before the first step, whose time the program does not count.
             health: if turn.now() < self.starts_at {
                 ServiceHealth::Starting
             } else {
                 ServiceHealth::Unknown
             },
+            has_keys: perform(&mut self.service, turn, Step::Adopt(self.change.set.clone()))?.is_ok(),
+            is_backing_off: self.has_failed() && self.report.stop.is_none() && turn.now() < self.retry_at,
         })
     }
 
@@ -214,8 +219,8 @@ impl<S: Service> Participant<S> {
         let has_other_templates = stop.templates().is_some() && stop.templates() != self.templates.as_deref();
         let owner = if self.is_own(stop) {
             // Only once, or two hosts with the same name would alternate for ever.
-            if has_other_templates && !self.has_written_stop {
-                Owner::EarlierTemplates
+            if (has_other_templates && !self.has_written_stop) || self.untried_stop.as_ref() == Some(stop) {
+                Owner::ThisHostUntried
             } else {
                 Owner::ThisHost
             }
@@ -311,6 +316,8 @@ impl<S: Service> Participant<S> {
             Err(error) => {
                 if replaced.is_none() {
                     self.void_stop = Some(stop);
+                } else {
+                    self.untried_stop = Some(stop);
                 }
                 Err(error)
             }

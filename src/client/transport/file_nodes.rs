@@ -99,29 +99,36 @@ impl FileNodes {
         self.learned = Some(members);
     }
 
-    /// The cluster has been silent for `outage`. Returns how long that is together with earlier commands.
-    pub(super) fn mark_silence(&mut self, host: &dyn Host, outage: Duration) -> Option<Duration> {
+    /// The cluster has been silent for `outage`. Returns how long that is together with earlier commands. Only the cache
+    /// counts, because any other client may have cleared the mark.
+    pub(super) fn mark_silence(&self, host: &dyn Host, outage: Duration) -> Option<Duration> {
         let now = host.unix_millis()?;
-        let marked = self.learned.as_ref()?.silent_since.filter(|since| *since <= now);
+        let marked = self.own_caches(host).next()?.1.silent_since.filter(|since| *since <= now);
         let since = marked.or(now.checked_sub(outage.as_millis().try_into().ok()?))?;
-        self.set_silent_since(host, Some(since));
+        self.write_mark(host, Some(since));
         Some(Duration::from_millis(now - since))
     }
 
-    pub(super) fn set_silent_since(&mut self, host: &dyn Host, since: Option<u64>) {
-        let Some(learned) = &mut self.learned else { return };
-        if mem::replace(&mut learned.silent_since, since) == since {
-            return;
+    /// The cluster has replied. The cache is read only if it had a mark, or `may_have_new_mark`.
+    pub(super) fn clear_silence(&mut self, host: &dyn Host, may_have_new_mark: bool) {
+        let had_mark = self.learned.as_mut().is_some_and(|learned| learned.silent_since.take().is_some());
+        if had_mark || may_have_new_mark {
+            self.write_mark(host, None);
         }
-        // Another command may have learned newer members, or another cluster.
-        for name in self.cache_names() {
-            if let Some(mut members) = cached(host, &name)
-                && Some(members.cluster) == self.cluster()
-                && mem::replace(&mut members.silent_since, since) != since
-            {
+    }
+
+    fn write_mark(&self, host: &dyn Host, since: Option<u64>) {
+        for (name, mut members) in self.own_caches(host) {
+            if mem::replace(&mut members.silent_since, since) != since {
                 host.write_cache(&name, &members.to_cache());
             }
         }
+    }
+
+    /// With their names. Another command may have learned newer members, or another cluster.
+    fn own_caches(&self, host: &dyn Host) -> impl Iterator<Item = (String, Members)> {
+        let found = self.cache_names().filter_map(|name| cached(host, &name).map(|members| (name, members)));
+        found.filter(|(_, members)| Some(members.cluster) == self.cluster())
     }
 
     /// Another cluster may have the same secret: a restored copy on a former member, or one behind a tunnel. And

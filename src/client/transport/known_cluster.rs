@@ -106,6 +106,10 @@ impl KnownCluster {
         is_own
     }
 
+    pub(super) fn has_outage(&self) -> bool {
+        self.outage.is_some()
+    }
+
     /// Whether no node of the own cluster has replied in this outage.
     pub(super) fn is_silent(&self) -> bool {
         !self.was_heard

@@ -158,7 +158,7 @@ impl Nodes {
         if self.cluster.on_reply(&reply.head)
             && let Some(nodes) = &mut self.file_nodes
         {
-            nodes.set_silent_since(host, None);
+            nodes.clear_silence(host, self.cluster.has_outage() || self.cluster.has_met_successor());
         }
     }
 
@@ -168,7 +168,7 @@ impl Nodes {
         if outage >= OWN_OUTAGE_MIN
             && self.cluster.has_successor()
             && self.cluster.is_silent()
-            && let Some(nodes) = &mut self.file_nodes
+            && let Some(nodes) = &self.file_nodes
             && let Some(silence) = nodes.mark_silence(host, outage)
         {
             return outage.max(silence);

@@ -118,6 +118,25 @@ fn short_commands_take_another_cluster_together() {
     assert!(succeeds(3, None));
 }
 
+/// As the first read and the watch of `keva env --restart --cache`.
+#[test]
+fn each_client_of_a_command_clears_the_mark_of_the_others() {
+    let host = FakeHost::in_cluster_7();
+    for _ in 0..2 {
+        let mut watcher = host.client(&[]);
+        host.run_clusters(&[(A, 8, A)]);
+        watcher
+            .another()
+            .call()
+            .within(Duration::from_secs(3))
+            .get("k")
+            .expect_err("the outage is too short");
+        host.run_clusters(&[(A, 7, &format!("{A},{B}"))]);
+        watcher.call().get("k").expect("A answers");
+        host.sleep(HOUR);
+    }
+}
+
 #[test]
 fn a_copy_that_may_be_in_use_causes_one_warning() {
     thread_local!(static WARNINGS: Cell<u32> = const { Cell::new(0) });

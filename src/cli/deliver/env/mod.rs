@@ -136,7 +136,8 @@ impl Env {
         if good.is_none() {
             self.environment(&newest)?;
         }
-        if self.trial.are_given() && good.as_ref().is_none_or(|good| good.values != newest.values) {
+        let variables = |set| self.environment(set).ok().map(|environment| environment.variables);
+        if self.trial.are_given() && good.as_ref().and_then(variables) != variables(&newest) {
             return Ok(Start { good, untried: Some(newest) });
         }
         cache.save(&newest);
@@ -168,6 +169,9 @@ impl Env {
         if needs_turn {
             follower.delivery.target.stay_for_first_turn();
             follower.await_early_turn(starts_at)?;
+            if !follower.delivery.target.has_started() {
+                warn("starting with the cached values: a rollout is stopped, or under way");
+            }
         } else if let Some(set) = &start.untried {
             follower.deliver_first(set)?;
         }

@@ -12,6 +12,7 @@ use rustix::process::Signal;
 use crate::cli::deliver::env::cache::Cache;
 use crate::cli::deliver::env::variables::{Environment, VariableRules};
 use crate::cli::deliver::prefix::Prefix;
+use crate::cli::deliver::report::Warnings;
 use crate::cli::deliver::target::{Activity, Setback, Target, Variables};
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
@@ -54,6 +55,9 @@ pub(super) struct Program<'a> {
     has_warned_of_lock: bool,
     /// Until then, an exit of the command does not end this process.
     stays_until: BootTime,
+    stay_warnings: Warnings,
+    /// Why the job has no command with the `running` variables. It counts as an exit.
+    start_failure: Option<Failure>,
 }
 
 impl<'a> Program<'a> {
@@ -77,12 +81,18 @@ impl<'a> Program<'a> {
             warnings,
             has_warned_of_lock: false,
             stays_until: BootTime::default(),
+            stay_warnings: Warnings::default(),
+            start_failure: None,
         }
     }
 
     /// There are newer values than the cached ones, and the command may exit without them.
     pub(super) fn stay_for_first_turn(&mut self) {
         self.stays_until = BootTime::now() + STAY_MAX;
+    }
+
+    pub(super) fn has_started(&self) -> bool {
+        self.wanted.is_some()
     }
 
     fn newest(&self) -> Option<&Variables> {
@@ -93,27 +103,21 @@ impl<'a> Program<'a> {
         self.placed.as_ref().is_some_and(|(_, variables)| self.wanted.as_ref() == Some(variables))
     }
 
-    fn start(&mut self, variables: Variables) -> Result<(), Setback> {
+    fn start(&mut self, variables: Variables) {
         self.signals.defer().keep_until_exit();
         // `--grace` limits only restarts.
         let shutdown = Shutdown::new(None);
         // The program inherits the output, so a rollout's report never has a copy of it.
-        match self
-            .job
-            .start(self.options.command, Protection::KillSwitch, shutdown, |process| process.envs(&variables))
-        {
-            Ok(()) => {
-                self.running = Some(variables);
-                Ok(())
-            }
-            Err(failure) if self.is_on_trial() => Err(Setback::Fault(Fault::new(failure))),
-            Err(failure) => Err(Setback::Exit(failure)),
-        }
+        let started = self.job.start(self.options.command, Protection::KillSwitch, shutdown, |process| {
+            process.envs(&variables)
+        });
+        self.start_failure = started.err();
+        self.running = Some(variables);
     }
 
     /// Stops the command for a restart. Also stops what a command that has exited has left.
     fn stop(&mut self) {
-        if self.running.take().is_none() {
+        if self.running.take().is_none() || self.start_failure.take().is_some() {
             return;
         }
         self.job.stop(BootTime::now() + self.options.grace);
@@ -140,6 +144,9 @@ impl<'a> Program<'a> {
         if self.stays_until.has_passed() || self.take_exit_signal().is_some() {
             return Err(self.finish());
         }
+        self.stay_warnings.warn(String::from(
+            "the command does not run with the cached values; waiting for the end of this host's turn",
+        ));
         Ok(())
     }
 
@@ -181,6 +188,9 @@ impl<'a> Program<'a> {
 
     /// The end of the command is that of this process.
     fn finish(&mut self) -> Setback {
+        if let Some(failure) = self.start_failure.take() {
+            return Setback::Exit(failure);
+        }
         Setback::Exit(self.job.finish().result().err().unwrap_or_else(Failure::output_closed))
     }
 
@@ -251,6 +261,7 @@ impl Target for Program<'_> {
         if let Some((set, variables)) = self.placed.take() {
             self.cache.save(&set);
             self.kept = Some(variables);
+            self.on_first_turn();
         }
         Ok(())
     }
@@ -278,7 +289,7 @@ impl Target for Program<'_> {
         self.cache.retry_if_due();
 
         if self.running == self.wanted {
-            let exits_at = if self.job.exit().is_some() { self.stays_until } else { BootTime::NEVER };
+            let exits_at = if self.outage().is_some() { self.stays_until } else { BootTime::NEVER };
             return Ok(Activity { is_activating: false, due_at: self.cache.retry_at.min(exits_at) });
         }
 
@@ -289,7 +300,7 @@ impl Target for Program<'_> {
                 self.announce_restart(&old, &wanted);
                 self.stop();
             }
-            None => self.start(wanted)?,
+            None => self.start(wanted),
         }
         Ok(Activity { is_activating: true, due_at: BootTime::now() })
     }
@@ -299,6 +310,9 @@ impl Target for Program<'_> {
     }
 
     fn outage(&self) -> Option<Fault> {
+        if let Some(failure) = &self.start_failure {
+            return Some(Fault::new(failure));
+        }
         let end = self.job.exit()?.describe();
         Some(Fault::new(format!("the command {end}; see its output in the log of its host")))
     }

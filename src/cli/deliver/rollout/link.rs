@@ -117,10 +117,13 @@ impl RolloutLink {
         let waker = signals.waker();
         let gate = link.clone();
         spawn_with(client, move |client| {
-            if let Some((cached, starts_at)) = cached_start {
-                participant.try_before_start(client, cached, starts_at);
+            let mut stage = LinkStage::FirstTurn;
+            if let Some((cached, starts_at)) = cached_start
+                && participant.try_before_start(client, cached, starts_at)
+            {
+                stage = LinkStage::Following;
             }
-            gate.enter(LinkStage::FirstTurn, &waker);
+            gate.enter(stage, &waker);
             gate.await_first_keys();
             loop {
                 participant.advance(client);

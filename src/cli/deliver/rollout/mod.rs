@@ -144,8 +144,9 @@ impl AwaitRollout {
         let retry = format!("keva rm {}", quoted(&rollout.stop_key()));
         let Some(stop) = &survey.stop else {
             return Err(Failure::failed(
-                "a host was already unhealthy before this change, and still is; correct the keys, the host, or its \
-                 --validate and --check. The host tries again within 5 minutes",
+                "a host was already unhealthy, or has not recovered from an earlier change; repair or restart its \
+                 service, or correct the keys or its --validate and --check. If it lacks the keys, it tries again \
+                 within 5 minutes",
             ));
         };
         let Some(owner) = stop.owner() else {

@@ -26,6 +26,7 @@ impl Fleet {
 
     /// Nothing of them is left that would have to expire.
     fn stop_all(&self, followers: Vec<Running>) {
+        self.caller.check(&["lock", TURN, "--", "true"], 0, "", "");
         for follower in followers {
             follower.send(Signal::TERM);
             follower.end();
@@ -110,7 +111,11 @@ fn the_owner_tries_its_corrected_template() {
     let fleet = Fleet::new();
     let start = |template: &str| {
         fleet.write_everywhere("site.j2", template);
-        Vec::from_iter((0..3).map(|host| fleet.pull_with(host, "--template=site.j2")))
+        let followers = Vec::from_iter((0..3).map(|host| fleet.pull_with(host, "--template=site.j2")));
+        wait_until("all reports", || {
+            fleet.caller.ask("GET", "/v1/storage/keys?prefix=rollout/app/hosts/", "").1.lines().count() == 3
+        });
+        followers
     };
     let mut followers = start("good");
     fleet.expect(0, &["current"; 3]);
@@ -123,9 +128,7 @@ fn the_owner_tries_its_corrected_template() {
 
     fleet.stop_all(followers);
     let _followers = start("better");
-    wait_until("all reports", || {
-        fleet.caller.ask("GET", "/v1/storage/keys?prefix=rollout/app/hosts/", "").1.lines().count() == 3
-    });
+
     fleet.expect(0, &["current"; 3]);
 }
 
@@ -149,7 +152,7 @@ fn a_new_program_that_needs_the_new_values_gets_them() {
     set(&fleet.caller, TURN, "taken");
     let mut followers = [0, 1].map(|host| fleet.env(host));
     for follower in &mut followers {
-        skip_to_warning(follower, "exited with code 7");
+        skip_to_warning(follower, "does not run with the cached values");
     }
 
     let [impatient, _patient] = followers;
@@ -173,6 +176,28 @@ fn a_program_that_fails_with_its_cache_too_leaves_no_stop() {
     set(&fleet.caller, "app/site", "better");
     assert_eq!(fleet.env(0).end().0, Some(7));
     assert_eq!((fleet.trials_of("better").first(), fleet.has_stop()), (Some(&0), false));
+
+    let words =
+        ["env", "app/", "--restart", "--cache=cache", "--fallback-after=4m", "--rollout", "--", "missing"];
+    assert_eq!((fleet.hosts[1].start(&words).end().0, fleet.has_stop()), (Some(127), false));
+}
+
+#[test]
+fn a_program_that_has_passed_at_its_start_ends_keva_at_once() {
+    let fleet = Fleet::new();
+    fleet.stop_all(fleet.start_all(Fleet::env));
+    write(fleet.caller.directory.join("hold"), "");
+    set(&fleet.caller, "app/site", "held");
+    let mut follower = fleet.env(0);
+    wait_until("its trial", || !fleet.trials_of("held").is_empty());
+    let _next = fleet.caller.start(&["put", TURN, "taken", "--if-absent", "--ttl=1h", "--wait=4m"]);
+    wait_until("the waiter", || {
+        fleet.caller.ask("GET", &format!("/v1/storage/key/{TURN}?waiters"), "").1.contains("taken")
+    });
+    fleet.release();
+    skip_to_warning(&mut follower, "has passed its trial");
+    follower.send(Signal::ALARM);
+    assert_eq!(follower.end().0, Some(142));
 }
 
 #[test]
