@@ -107,12 +107,7 @@ impl Push {
 
         let batches = into_batches(writes);
         if batches.len() > 1 {
-            warn(&format!(
-                "the push does not fit into one transaction: it takes {} revisions, and other clients can see \
-                 it half done; hosts with --rollout wait for all of it under: keva lock {} -- keva push ...",
-                batches.len(),
-                quoted(&format!("rollout/{prefix}turn"))
-            ));
+            warn_of_parts(batches.len(), prefix, set.revision);
         }
 
         if self.diff {
@@ -207,6 +202,16 @@ impl Push {
         }
         (report, writes)
     }
+}
+
+fn warn_of_parts(count: usize, prefix: &str, revision_before: u64) {
+    warn(&format!(
+        "the push does not fit into one transaction: it takes {count} revisions, and other clients can see it half \
+         done. Hosts with --rollout wait for all of it if you push under keva lock {}. To take all of it back: \
+         keva undo --to-rev {revision_before} --prefix {}",
+        quoted(&format!("rollout/{prefix}turn")),
+        quoted(prefix)
+    ));
 }
 
 /// Prints the report of a dry run, with a diff below each key.

@@ -1,5 +1,7 @@
 //! Which files a set of keys gives: one for each key, or one for each template.
 
+use std::cell::RefCell;
+
 use crate::cli::deliver::file_names::check_names;
 use crate::cli::deliver::prefix::Entry;
 use crate::cli::deliver::pull::options::FileOptions;
@@ -11,7 +13,8 @@ use crate::secrets::sha256_base64;
 
 pub(super) struct Contents<'a> {
     options: &'a FileOptions,
-    templates: Vec<Template>,
+    host_name: String,
+    templates: RefCell<Vec<Template>>,
 }
 
 impl<'a> Contents<'a> {
@@ -26,19 +29,24 @@ impl<'a> Contents<'a> {
             }
             templates.push(template);
         }
-        Ok(Contents { options, templates })
+        Ok(Contents { options, host_name: host_name.to_owned(), templates: RefCell::new(templates) })
+    }
+
+    /// Templates that cannot be read now stay as they are.
+    pub(super) fn reload(&self) {
+        if let Ok(newer) = Contents::new(self.options, &self.host_name) {
+            self.templates.swap(&newer.templates);
+        }
     }
 
     /// `None` without templates.
     pub(super) fn templates_hash(&self) -> Option<String> {
-        if self.templates.is_empty() {
+        let templates = self.templates.borrow();
+        if templates.is_empty() {
             return None;
         }
-        let hashes: String = self
-            .templates
-            .iter()
-            .flat_map(|template| [template.file_name(), &template.source_hash])
-            .collect();
+        let hashes: String =
+            templates.iter().flat_map(|template| [template.file_name(), &template.source_hash]).collect();
         Some(sha256_base64(hashes.as_bytes()))
     }
 
@@ -57,13 +65,14 @@ impl<'a> Contents<'a> {
                 failure
             })?
         };
+        let templates = self.templates.borrow();
         let mut rendered = Vec::new();
-        for template in &self.templates {
+        for template in templates.iter() {
             rendered.push((template.file_name(), template.render(&keys)?));
         }
 
         let mut files = keys;
-        if !self.templates.is_empty() {
+        if !templates.is_empty() {
             files = rendered.iter().map(|(name, value)| Entry { key: name, name, value }).collect();
         }
         check_names(&files)?;

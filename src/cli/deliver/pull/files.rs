@@ -42,6 +42,8 @@ pub(super) struct Files<'a> {
     revision: u64,
     /// Files may have changed, in a pull that has not succeeded yet.
     is_incomplete: bool,
+    /// The templates of this process have given files that are kept.
+    has_good_templates: bool,
     /// What the last pull has done, until it is printed.
     report: Option<Report>,
 }
@@ -102,6 +104,7 @@ impl<'a> Files<'a> {
             trial: FileTrial::Over,
             revision: pulled_revision(&options.directory, &options.prefix).unwrap_or(0),
             is_incomplete: false,
+            has_good_templates: false,
 
             report: None,
         }
@@ -287,7 +290,13 @@ impl Target for Files<'_> {
     const IS_PROGRAM: bool = false;
 
     fn adopt(&mut self, set: &KeySet) -> bool {
-        self.pull(set, false) == Ok(true)
+        // The owner of a stop may have passed with a corrected template. This host must not try the wrong one next.
+        if !self.has_good_templates {
+            self.contents.reload();
+        }
+        let has_keys = self.pull(set, false) == Ok(true);
+        self.has_good_templates |= has_keys;
+        has_keys
     }
 
     fn place(&mut self, set: &KeySet) -> Result<bool, Failure> {
@@ -314,6 +323,7 @@ impl Target for Files<'_> {
         if self.options.watch {
             self.print_report()?;
         }
+        self.has_good_templates = true;
         self.trial = FileTrial::Over;
         Ok(())
     }

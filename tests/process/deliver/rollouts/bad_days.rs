@@ -124,11 +124,16 @@ fn the_owner_tries_its_corrected_template() {
         followers = start("secret");
         assert!(fleet.expect(1, &ONE_HAS_FAILED).contains("correct the keys or its template"));
     }
-    assert_eq!(fleet.trials_of("secret").len(), 1);
 
-    fleet.stop_all(followers);
-    let _followers = start("better");
-
+    // The others are not restarted.
+    let owner = fleet.trials_of("secret")[0];
+    fleet.write_everywhere("site.j2", "better");
+    drop(followers.remove(owner));
+    let _restarted = fleet.pull_with(owner, "--template=site.j2");
+    wait_until("the next trials", || {
+        fleet.trials_of("better").len() == 3 || fleet.trials_of("secret").len() > 1
+    });
+    assert_eq!(fleet.trials_of("secret"), [owner]);
     fleet.expect(0, &["current"; 3]);
 }
 
@@ -226,6 +231,20 @@ fn during_an_upgrade_each_release_shares_a_rollout() {
         fleet.expect(0, &["current"; 3]);
         launch::output_of(&mut fleet.caller.command(&older_program(), &["rollout", "app/", "--hosts=3"]));
     }
+}
+
+#[test]
+fn a_large_push_names_the_undo_of_all_its_parts() {
+    let (_cluster, caller) = start();
+    set(&caller, "app/site", "good");
+    for name in ["a", "b", "c"] {
+        write(caller.directory.join(name), "x".repeat(600_000));
+    }
+    let warning = caller.start(&["push", ".", "app/"]).end().2;
+    assert!(warning.contains("keva lock rollout/app/turn"), "{warning}");
+    let (_, undo) = warning.rsplit_once(": keva ").expect("a command");
+    assert_eq!(caller.start(&Vec::from_iter(undo.split_whitespace())).end().0, Some(0));
+    caller.check(&["keys", "app/"], 0, "app/site\n", "");
 }
 
 #[test]
