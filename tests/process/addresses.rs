@@ -318,6 +318,28 @@ fn the_interface_is_found_or_named() {
 }
 
 #[test]
+fn among_several_interfaces_only_those_with_a_carrier_count() {
+    let Some(lan) = Lan::start() else { return };
+    let host = lan.add_host(1);
+    for number in [2, 3] {
+        host.run(&format!(
+            "ip link add eth{number} up type veth peer name cable{number}
+             ip address add 203.0.113.{number}/24 dev eth{number}"
+        ));
+    }
+    let holder = host.keva("first", "lock seat --ttl 10h --address 203.0.113.100");
+    holder.await_line("eth2 has no carrier");
+    host.run("ip link set cable3 up");
+    holder.await_line("added 203.0.113.100 to eth3");
+
+    // The repair shows which interface the holder chooses while both have a carrier.
+    host.run("ip link set cable2 up");
+    wait_until("eth2 has a carrier", || host.run("ip link show eth2").contains("state UP"));
+    host.run("ip address delete 203.0.113.100/32 dev eth3");
+    holder.await_line("203.0.113.100 was gone from eth3; added it again");
+}
+
+#[test]
 fn an_interface_with_routes_but_no_address_keeps_its_routes() {
     let Some(lan) = Lan::start() else { return };
     let host = lan.add_host(1);

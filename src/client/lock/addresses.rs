@@ -237,8 +237,11 @@ impl Step<'_> {
         if let Presence::Added { interface_index, .. } = floating.presence {
             candidates.retain(|interface| interface.index == interface_index);
         }
+        if candidates.iter().any(|interface| interface.has_carrier) {
+            candidates.retain(|interface| interface.has_carrier);
+        }
         match (&candidates[..], name) {
-            ([interface], _) if !interface.has_carrier => {
+            ([interface, ..], _) if !interface.has_carrier => {
                 Err(Obstacle::Temporary(format!("{} has no carrier", interface.name)))
             }
             ([interface], _) if self.is_last_address(address, interface) => {
@@ -249,6 +252,7 @@ impl Step<'_> {
             ([], None) => Err(Obstacle::Temporary(format!(
                 "no Ethernet interface has a subnet with {address} (for another subnet, give --interface)"
             ))),
+            // A guess could choose Wi-Fi.
             ([first, second, ..], _) => Err(Obstacle::Permanent(format!(
                 "both {} and {} have a subnet with {address}; choose one with --interface",
                 first.name, second.name
