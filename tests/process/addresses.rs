@@ -138,6 +138,19 @@ fn an_address_of_the_host_is_never_touched() {
 }
 
 #[test]
+fn the_address_of_a_node_gets_a_warning_but_that_of_an_endpoint_does_not() {
+    let Some(lan) = Lan::start() else { return };
+    let host = lan.add_host(1);
+    // With the lock, the host would cut itself off from the only node.
+    lan.switch.run("$KEVA put seat taken");
+    let arguments = format!("{BOTH} --address 198.51.100.1 --endpoint $KEVA_ENDPOINT,{V4}:8380");
+    let standby = host.keva("first", &arguments);
+    standby.await_line("198.51.100.1 is the address of the node ");
+    assert_eq!(standby.text().matches("is the address of").count(), 1, "{}", standby.text());
+    lan.await_waiter("host1");
+}
+
+#[test]
 fn the_next_process_removes_what_a_killed_one_has_left() {
     let Some(lan) = Lan::start() else { return };
     let host = lan.add_host(1);

@@ -142,7 +142,7 @@ impl Lock {
         if self.slots.is_none() {
             warn_of_unfinished_key(&self.key);
         }
-        let addresses = self.floating.start(self.ttl(), signals)?;
+        let addresses = self.floating.start(&client, self.ttl(), signals)?;
         match &addresses {
             Some(addresses) if self.command.is_empty() => self.float(client, addresses, signals),
             addresses => self.run_command(client, addresses.as_ref(), signals),

@@ -2,4 +2,5 @@
 
 pub(super) mod floating;
 pub(super) mod keeper;
+mod members;
 pub(super) mod options;

@@ -8,6 +8,7 @@ use clap::Args;
 use crate::cli::duration::duration;
 use crate::cli::failure::Failure;
 use crate::cli::lock::address::keeper::AddressKeeper;
+use crate::cli::lock::address::members;
 use crate::cli::process::signals::Signals;
 use crate::cli::terminal::output::warn;
 use crate::client::Client;
@@ -45,6 +46,7 @@ impl AddressOptions {
     /// `None` without addresses.
     pub(in crate::cli::lock) fn start(
         &self,
+        client: &Client,
         ttl: Duration,
         signals: &Signals,
     ) -> Result<Option<AddressKeeper>, Failure> {
@@ -59,7 +61,9 @@ impl AddressOptions {
         }
 
         let addresses = FloatingAddresses::new(&self.addresses, self.interface.clone(), ttl);
-        AddressKeeper::start(addresses, ttl, signals).map(Some)
+        let keeper = AddressKeeper::start(addresses, ttl, signals)?;
+        members::warn_later(client, self.addresses.clone());
+        Ok(Some(keeper))
     }
 
     /// A preference allows no command, because a standby could not know whether that would work.

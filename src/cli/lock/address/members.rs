@@ -1,0 +1,32 @@
+//! Warns if a floating address belongs to a node.
+//!
+//! Only the list of members counts. An endpoint may rightly be a floating address.
+
+use std::net::IpAddr;
+
+use crate::cli::process::worker::start_thread;
+use crate::cli::terminal::output::warn;
+use crate::client::Client;
+use crate::client::cluster::Member;
+
+/// Asks in a thread of its own, so that a silent node does not delay the lock.
+pub(super) fn warn_later(client: &Client, addresses: Vec<IpAddr>) {
+    let mut client = client.another();
+    // The lock works without this thread.
+    let _ = start_thread(move || {
+        // At boot, the nodes may start much later.
+        let Ok(view) = client.call().endless().cluster() else { return };
+        for address in addresses {
+            if let Some(member) = view.members.iter().find(|member| is_at(member, address)) {
+                warn(&format!(
+                    "{address} is the address of the node {}, which may become unreachable; choose an unused address",
+                    member.identity
+                ));
+            }
+        }
+    });
+}
+
+fn is_at(member: &Member, address: IpAddr) -> bool {
+    member.address.parse::<IpAddr>().is_ok_and(|own| own.to_canonical() == address)
+}
