@@ -134,7 +134,7 @@ fn a_check_that_hangs_is_killed_with_its_children() {
 
     hold.send(Signal::TERM);
     let (_, _, errors) = hold.end();
-    assert!(errors.contains("keva: the check did not end within 1.0s"), "{errors}");
+    assert!(errors.contains("keva: the check did not end within 1.0s (--check-timeout)"), "{errors}");
     wait_until("the end of all children", || !caller.wait_file("children").lines().any(runs));
 }
 

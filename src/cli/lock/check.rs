@@ -145,7 +145,11 @@ impl Check {
         }
     }
 
-    fn fail(&mut self, reason: &RunFailure) {
+    fn fail(&mut self, failure: &RunFailure) {
+        let mut reason = failure.to_string();
+        if matches!(failure, RunFailure::Timeout(_)) {
+            reason += " (--check-timeout)";
+        }
         match self.health.on_failure(BootTime::now()) {
             CheckVerdict::Ignored => {}
             CheckVerdict::Tolerated { failures, failures_max } => {
