@@ -51,7 +51,8 @@ files-unit           src/help/services.md      ini      /nginx-files.service
 firewall-unit        src/help/services.md      ini      /firewall-files.service
 blog-unit            src/help/services.md      ini      /blog.service
 service-tokens       src/help/services.md      sh       keva access add address
-address-install      src/help/services.md      sh       enable --now floating-address
+address-probe        src/help/floating-address.md sh    arping -D
+address-install      src/help/floating-address.md sh    enable --now floating-address
 worker-install       src/help/services.md      sh       enable --now worker
 container-install    src/help/services.md      sh       enable --now container
 packaged-install     src/help/services.md      sh       enable --now packaged

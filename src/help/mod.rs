@@ -107,6 +107,7 @@ pages! {
     }
     Examples {
         "services": "systemd units: a floating address, one active service, a nightly job",
+        "floating-address": "an IP address that moves to a healthy host, as with keepalived",
         "recipes": "locks, counters and watches with curl or BusyBox",
         "clients": "Python and Node.js: feature flags, locks, leader election, watches",
         "integrations": "Terraform, Ansible, Prometheus, proxies, DNS, certbot, restic",

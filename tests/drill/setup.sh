@@ -84,6 +84,7 @@ step_node() { run_excerpt production-service; }
 step_tokens() {
     run_excerpt production-tokens
     run_excerpt service-tokens
+    run_excerpt address-probe
     # The drill has written the first files.
     run_excerpt files-publish
     run_excerpt firewall-publish

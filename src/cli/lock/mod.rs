@@ -63,7 +63,8 @@ keva help services.
 
 With --address, the holder has that IP address. It needs root, or the capabilities CAP_NET_ADMIN and CAP_NET_RAW. \
 A host without a carrier gives way. The command is optional: without one, keva runs until a signal stops it, and \
-a host waits in the queue only while its --check succeeds. Checks get at least a second by default.
+a host waits in the queue only while its --check succeeds. Checks get at least a second by default. See \
+keva help floating-address.
 
 A container or a systemd unit is not a child process. Give --stop a command that stops it, and that also succeeds \
 if it is not running. keva runs that at its start, and before each release. It keeps the lock until that succeeds.
