@@ -98,7 +98,7 @@ step_units() {
         floating-address.service >preferred-address.service
     sed -i "/^ExecStart=/ s|\$| --address 2001:db8::100 --check 'test ! -e /run/sick'|" floating-address.service
     sed -i 's:address/lock:address/script:; s/192.0.2.100/192.0.2.102/' floating-address-script.service
-    sed -i 's/ --access-file/ --ttl 12s&/; s/ -- / -- starter /' container.service packaged.service
+    sed -i -E 's/ --access-file/ --ttl 12s&/; s/docker run|systemctl start/starter &/' container.service packaged.service
     sed -i 's|IMAGE|--network none --uts host -v /usr:/usr:ro -v /srv:/srv drill /usr/local/bin/container|' container.service
     sed -i 's/fsS localhost/&:8080/' nginx-files.service
     sed -i 's/--check /--check-start 10s --check-for 1s &/' nginx-files.service firewall-files.service blog.service
