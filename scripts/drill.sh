@@ -30,7 +30,7 @@ Options:
 TEXT
 }
 
-readonly PACKAGES=cron,curl,dbus,docker.io,ifupdown,iputils-arping,keepalived,netcat-openbsd,nftables,nginx,openssh-server,procps,python3
+readonly PACKAGES=cron,curl,dbus,docker.io,ifupdown,iputils-arping,keepalived,netcat-openbsd,nftables,nginx,openssh-server,postgresql,procps,python3
 readonly directory=$CARGO_TARGET_DIR/drill
 
 check_options "$@"

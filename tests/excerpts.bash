@@ -56,6 +56,7 @@ address-install      src/help/floating-address.md sh    enable --now floating-ad
 worker-install       src/help/services.md      sh       enable --now worker
 container-install    src/help/services.md      sh       enable --now container
 packaged-install     src/help/services.md      sh       enable --now packaged
+packaged-by-hand     src/help/services.md      sh       sudo touch /run/keva-packaged/held
 report-install       src/help/services.md      sh       examples/report.cron
 files-publish        src/help/services.md      sh       keva push conf.d
 files-install        src/help/services.md      sh       enable --now nginx-files

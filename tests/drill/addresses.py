@@ -134,6 +134,20 @@ def sick_standby(fault: Fault) -> None:
         host.run(f"systemctl start {ADDRESS}")
 
 
+def check_as_user(fault: Fault) -> None:
+    """The check changes its user, as that of a database does."""
+    host = fault.services.active(ADDRESS)
+    since = time.time()
+    host.run(": >/run/check-results; touch /run/check-as-user")
+    # The second run begins after keva has judged the first.
+    result = wait_for(
+        "two checks have run", lambda: host.run("sed -n 2p /run/check-results"), SLOW_POLL_SECONDS
+    )
+    if result != "nobody" or fault.services.observer.find("drops", ADDRESS, since):
+        fault.problems.append(f"the check has failed in the unit, with the output: {result}")
+    host.run("rm /run/check-as-user")
+
+
 def await_preferred(fault: Fault) -> Host:
     services = fault.services
     host = services.hosts[0]

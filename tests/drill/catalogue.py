@@ -3,7 +3,9 @@
 from collections.abc import Callable
 
 import addresses
+import bad_days
 import changes
+import packaged
 import stops
 from faults import Fault
 from hosts import Host
@@ -27,6 +29,7 @@ SCENARIOS: Faults = {
     "suspend-beside-changes": lambda fault: addresses.suspend(fault, beside_changes=True),
     "sick-holder": addresses.sick_holder,
     "sick-standby": addresses.sick_standby,
+    "check-as-user": addresses.check_as_user,
     "failback": addresses.failback,
     "crash-preferred": addresses.crash_preferred,
     "container-stop-fails": lambda fault: stops.break_stop(fault, CONTAINER, "fails"),
@@ -37,6 +40,9 @@ SCENARIOS: Faults = {
     "packaged-stop-hangs": lambda fault: stops.break_stop(fault, PACKAGED, "hangs"),
     "packaged-stop-overtakes": lambda fault: stops.overtake_start(fault, PACKAGED),
     "kill-packaged-keva": lambda fault: fault.kill_keva(PACKAGED),
+    "standby-restart": packaged.restart_on_standbys,
+    "start-by-hand": packaged.start_by_hand,
+    "postgresql-crash": packaged.crash_database,
     "kill-script-keva": lambda fault: fault.kill_keva(SCRIPT),
     "kill-script": lambda fault: fault.signal(SCRIPT, "KILL"),
     "delete-script-address": lambda fault: fault.strike(SCRIPT, f"ip address flush to {ADDRESSES[SCRIPT]}"),
@@ -46,6 +52,9 @@ SCENARIOS: Faults = {
     "nginx-port": lambda fault: changes.push_bad(fault, changes.PORT_IN_USE),
     "blog-crash": lambda fault: changes.push_bad(fault, changes.CRASH),
     "blog-sick": lambda fault: changes.push_bad(fault, changes.SICKNESS),
+    "moved-certificate": bad_days.move_certificate,
+    "blog-start": bad_days.start_with_bad_value,
+    "other-writes": bad_days.write_other_keys,
     "trial-power": lambda fault: changes.restart_in_trial(fault, Host.power_off),
     "trial-reboot": lambda fault: changes.restart_in_trial(fault, Host.shut_down),
     "trial-blackout": changes.blackout_in_trial,

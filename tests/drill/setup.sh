@@ -52,6 +52,8 @@ step_image() {
     write_unit packaged app
     write_unit responder responder
     systemctl enable responder
+    # Only one scenario needs it.
+    systemctl disable postgresql
     # The root is an overlay already, and Docker's networks would write kernel settings.
     mkdir -p /etc/docker
     echo '{"storage-driver": "vfs", "bridge": "none", "iptables": false, "ip-forward": false}' >/etc/docker/daemon.json
@@ -96,9 +98,10 @@ step_units() {
     cd "$EXAMPLES"
     sed '/^ExecStart=/ { s:address/lock:address/preferred:; s/192.0.2.100/192.0.2.101 --prefer host1 --prefer-after 8s/ }' \
         floating-address.service >preferred-address.service
-    sed -i "/^ExecStart=/ s|\$| --address 2001:db8::100 --check 'test ! -e /run/sick'|" floating-address.service
+    sed -i "/^ExecStart=/ s|\$| --address 2001:db8::100 --check /srv/tests/drill/address-check.sh|" floating-address.service
     sed -i 's:address/lock:address/script:; s/192.0.2.100/192.0.2.102/' floating-address-script.service
-    sed -i -E 's/ --access-file/ --ttl 12s&/; s/docker run|systemctl start/starter &/' container.service packaged.service
+    sed "s:packaged/lock:packaged/database:; s/NAME=app/NAME=postgresql@$(ls /etc/postgresql)-main/" packaged.service >database.service
+    sed -i 's/ --access-file/ --ttl 12s&/; s/ -- / -- starter /' container.service packaged.service
     sed -i 's|IMAGE|--network none --uts host -v /usr:/usr:ro -v /srv:/srv drill /usr/local/bin/container|' container.service
     sed -i 's/fsS localhost/&:8080/' nginx-files.service
     sed -i 's/--check /--check-start 10s --check-for 1s &/' nginx-files.service firewall-files.service blog.service
@@ -129,6 +132,17 @@ step_services() {
     printf '[Timer]\nOnCalendar=*:*:0/10\nAccuracySec=1ms\n[Install]\nWantedBy=timers.target\n' >"$UNITS/report.timer"
     systemctl enable --now report.timer
 }
+
+# The help's steps for a packaged service again, under another name.
+step_database() {
+    local name
+    name=$(sed -n 's/^Environment=NAME=//p' "$EXAMPLES/database.service")
+    # As after the installation of its package.
+    systemctl start postgresql
+    run_excerpt packaged-install "s/\\bapp\\b/$name/; /packaged.access/!s/packaged/database/"
+}
+
+step_start_by_hand() { run_excerpt packaged-by-hand; }
 
 # step_break_stop UNIT fails|hangs: the stop command does that until the step mend_stop.
 step_break_stop() {
@@ -165,10 +179,13 @@ step_plant() {
     no-release) sed -i '/^KillMode/a KillSignal=SIGKILL' floating-address.service ;;
     needs-own-node) sed -i '/^After=/a PartOf=keva.service' floating-address.service ;;
     no-check) sed -i 's/ --check .*//' floating-address.service ;;
+    few-rights) sed -i '/^User=/a CapabilityBoundingSet=CAP_NET_ADMIN CAP_NET_RAW' floating-address.service ;;
     no-prefer) sed -i 's/ --prefer .*//' preferred-address.service ;;
     no-delay) sed -i 's/--prefer-after 8s/--prefer-after 1ms/' preferred-address.service ;;
     no-stop) sed -i "s/--stop '[^']*'//" container.service packaged.service ;;
     no-stop-post) sed -i /^ExecStopPost/d container.service packaged.service floating-address-script.service ;;
+    no-condition) printf '[Unit]\nConditionPathExists=\n' | install -D -m 644 /dev/stdin "$UNITS/app.service.d/z.conf" ;;
+    group-unit) sed -i 's/postgresql@.*/postgresql/' database.service ;;
     no-outer-shell) sed -i 's:-- sh -c .*:-- /usr/local/sbin/floating-address:' floating-address-script.service ;;
     two-workers) sed -i 's/--ttl/--slots 2 &/' worker.service ;;
     no-restart) sed -i /^Restart=/d worker.service ;;

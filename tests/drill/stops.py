@@ -10,7 +10,7 @@ from subjects import CONTAINER, PACKAGED
 BROKEN_SECONDS = 14
 FAILURE_MESSAGE = "the stop command failed"
 # The program that starter.sh runs for each unit.
-CLIENTS = {CONTAINER: "docker", PACKAGED: "systemctl"}
+CLIENTS = {CONTAINER: "docker", PACKAGED: "sh"}
 
 
 def break_stop(fault: Fault, unit: str, way: str) -> None:

@@ -27,6 +27,7 @@ class User:
     def __init__(self, hosts: list[Host], port: int) -> None:
         self.port = port
         self.outages: list[Outage] = []
+        self.answers: dict[Host, set[str | None]] = {host: set() for host in hosts}
         self.is_done = threading.Event()
         self.threads = [threading.Thread(target=self.ask, args=[host], daemon=True) for host in hosts]
 
@@ -45,6 +46,7 @@ class User:
         while not self.is_done.wait(PAUSE_SECONDS):
             asked_at = time.time()
             answer = fetch(host.address, self.port, TIMEOUT_SECONDS)
+            self.answers[host].add(answer)
             # Only a good configuration answers with its version.
             if answer and answer.isdigit():
                 if outage:
