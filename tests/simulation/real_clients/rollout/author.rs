@@ -12,6 +12,7 @@ use crate::real_clients::host::SimHost;
 use crate::real_clients::jobs::{Job, effect_of};
 use crate::real_clients::report::Report;
 
+const MEAN_UNDO_TIME: Duration = Duration::from_secs(3);
 const MEAN_HELD_TTL: Duration = Duration::from_secs(3);
 
 impl Job {
@@ -45,9 +46,16 @@ impl Job {
     ) -> Result<(), Error> {
         match self.rng.u32(..16) {
             0 => delete_stop(host, client)?,
-            1 if let [.., earlier, _] = &pushed[..] => {
+            1 | 13 if let Some(earlier) = pushed.last().cloned() => {
+                let config = if self.rng.bool() {
+                    self.draw_config(host)
+                } else {
+                    format!("{} {:?}", host.next_tag(), Flaw::EndsService)
+                };
+                push(client, config, pushed)?;
+                host.pause(self.draw_time(MEAN_UNDO_TIME));
                 host.next_tag();
-                push(client, earlier.clone(), pushed)?;
+                push(client, earlier, pushed)?;
                 host.mark(Mark::ChangeUndone);
             }
             2 | 3 => {
