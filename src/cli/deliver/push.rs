@@ -15,14 +15,15 @@ use crate::cli::deliver::push_files::{FileSelection, Files};
 use crate::cli::deliver::report::{Action, Report};
 use crate::cli::deliver::rollout::suggest_rollout;
 use crate::cli::failure::Failure;
-use crate::cli::history::diff;
+use crate::cli::history::{diff, next_command};
 use crate::cli::slips::dry_run::{WriteCheck, too_large};
 use crate::cli::slips::files::CredentialFinder;
 use crate::cli::slips::names::warn_of_empty_prefix;
 use crate::cli::terminal::output::{has_colours, print, print_line, warn};
 use crate::cli::terminal::progress::ProgressMeter;
-use crate::cli::terminal::table::quoted;
+use crate::cli::terminal::table::{quoted, shell_word};
 use crate::client::batch::{Batcher, Outcome, Size, Write, fit_one_transaction};
+use crate::client::history::Scope;
 use crate::client::transaction::Operation;
 use crate::client::watch::KeySet;
 use crate::client::{Client, Refusal};
@@ -208,9 +209,9 @@ fn warn_of_parts(count: usize, prefix: &str, revision_before: u64) {
     warn(&format!(
         "the push does not fit into one transaction: it takes {count} revisions, and other clients can see it half \
          done. Hosts with --rollout wait for all of it if you push under keva lock {}. To take all of it back: \
-         keva undo --to-rev {revision_before} --prefix {}",
-        quoted(&format!("rollout/{prefix}turn")),
-        quoted(prefix)
+         {}",
+        shell_word(&format!("rollout/{prefix}turn")),
+        next_command::undo_to(revision_before, Scope::Prefix(prefix))
     ));
 }
 

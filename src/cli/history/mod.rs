@@ -10,7 +10,7 @@ mod filter;
 mod last_change;
 pub(crate) mod list;
 mod moment;
-mod next_command;
+pub(super) mod next_command;
 mod rewind;
 pub(crate) mod undo;
 mod undo_file;

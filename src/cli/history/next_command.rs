@@ -8,7 +8,7 @@ pub(super) fn undo(revision: u64, scope: Scope<'_>) -> String {
     with_scope(&format!("keva undo --rev {revision}"), scope)
 }
 
-pub(super) fn undo_to(revision: u64, scope: Scope<'_>) -> String {
+pub(in crate::cli) fn undo_to(revision: u64, scope: Scope<'_>) -> String {
     with_scope(&format!("keva undo --to-rev {revision}"), scope)
 }
 
