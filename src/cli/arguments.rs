@@ -418,6 +418,14 @@ fn usage_line(error: &clap::Error, word: &str) -> String {
         return format!("there is no command '{word}'; did you mean {meant}? See keva --help");
     }
 
+    if error.kind() == ErrorKind::InvalidSubcommand
+        && matches!(word, "rename" | "mv" | "move" | "cp" | "copy")
+    {
+        return format!(
+            "there is no command '{word}'; keva get OLD | keva put NEW copies a key. See keva --help"
+        );
+    }
+
     let known = command_line();
     let command = known.find_subcommand(word).map(clap::Command::get_name);
     let help = match command {
@@ -456,7 +464,7 @@ fn one_line(error: &clap::Error) -> String {
     parts.join("; ").replace(":; ", ": ")
 }
 
-/// Advice for an argument in the wrong position.
+/// Advice for an argument in the wrong position, or from another tool.
 fn position_advice(word: &str, command: Option<&str>) -> Option<&'static str> {
     match command {
         Some("env" | "push" | "pull" | "rollout") if word == "--prefix" => {
@@ -467,6 +475,10 @@ fn position_advice(word: &str, command: Option<&str>) -> Option<&'static str> {
         Some(command) if (RUNNERS.contains(&command) || command == "pull") && !word.starts_with('-') => {
             Some("put -- before the command to run")
         }
+        Some("delete" | "get" | "watch") if matches!(word, "-r" | "-R" | "--recursive" | "--recurse") => {
+            Some("for all keys of a folder, use --prefix")
+        }
+        None if word == "--endpoints" => Some("the option is --endpoint"),
         None if ACCESS_OPTIONS.contains(&word) => {
             Some("it needs a command, as in keva status --endpoint host1:8380")
         }

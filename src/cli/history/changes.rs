@@ -68,6 +68,9 @@ pub(super) fn describe_query(query: &Query<'_>) -> String {
     }
 }
 
+pub(super) const TTL_NOTE: &str =
+    "keys with a time to live, such as locks, have no history: see the logs of their holders";
+
 /// The error for a query that has found nothing.
 pub(super) fn nothing_found(query: &Query<'_>) -> Failure {
     let subject = describe_query(query);
@@ -75,12 +78,14 @@ pub(super) fn nothing_found(query: &Query<'_>) -> Failure {
         Scope::Key(_) => "for the keys below a prefix use keva history --prefix, and for a revision --rev; ",
         Scope::Prefix(_) | Scope::All => "",
     };
-    let repeats = match query.revision {
-        Some(_) => ". A write that changed nothing is listed only until the next write of its key",
-        None => "",
+    let omitted = match query.revision {
+        Some(_) => {
+            String::from(". A write that changed nothing is listed only until the next write of its key")
+        }
+        None => format!("; {TTL_NOTE}"),
     };
     Failure::no(format!(
-        "the history has no change{subject}; {hint}keva status shows how far back it reaches{repeats}"
+        "the history has no change{subject}; {hint}keva status shows how far back it reaches{omitted}"
     ))
 }
 

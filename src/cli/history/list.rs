@@ -8,13 +8,14 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::cli::failure::Failure;
-use crate::cli::history::changes::{nothing_found, scope_of, warn_of_dropped};
+use crate::cli::history::changes::{TTL_NOTE, nothing_found, scope_of, warn_of_dropped};
 use crate::cli::history::filter::Filter;
 use crate::cli::history::moment::Moment;
 use crate::cli::history::{diff, next_command};
 use crate::cli::terminal::output::{has_colours, print, print_json, print_line, warn};
 use crate::cli::terminal::table::{UNKNOWN, aligned, counted, quoted};
 use crate::client::history::{HistoryChange, Previous, Query, Scope};
+use crate::client::rollout::Rollout;
 use crate::client::{Call, Client};
 use crate::config::units::{parse_bytes, show_bytes};
 
@@ -232,6 +233,12 @@ fn print_table(client: &mut Client, query: &Query<'_>, filter: &mut Filter<'_>) 
         text += &aligned(&suggestions);
     }
     print(text.as_bytes())?;
+    if let (Scope::Key(key), [_]) = (query.scope, &changes[..])
+        && let Ok(Some(item)) = client.call().single_round().get(key)
+        && item.ttl.is_some()
+    {
+        warn(TTL_NOTE);
+    }
     Ok(Printed { count: changes.len(), dropped })
 }
 
@@ -273,7 +280,8 @@ fn suggest_for_key(change: &HistoryChange) -> Vec<[String; 2]> {
 /// of these.
 fn suggest_for_writes(changes: &[HistoryChange], scope: Scope<'_>) -> Vec<[String; 2]> {
     let mut keys_by_revision: BTreeMap<u64, u64> = BTreeMap::new();
-    for change in changes.iter().filter(|change| change.can_be_undone()) {
+    for change in changes.iter().filter(|change| change.can_be_undone() && !Rollout::is_stop_key(&change.key))
+    {
         *keys_by_revision.entry(change.revision).or_default() += 1;
     }
     let Some((&newest, _)) = keys_by_revision.last_key_value() else { return Vec::new() };

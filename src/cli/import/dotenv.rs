@@ -116,6 +116,9 @@ impl ValueReader<'_> {
                 self.doubt = Some(Doubt::JavaEscape);
             }
         }
+        if value.match_indices(';').any(|(position, _)| value[..position].ends_with(is_blank)) {
+            self.doubt = Some(Doubt::IniComment);
+        }
         self.expander.append(value, &mut self.out)?;
         Ok(rest)
     }

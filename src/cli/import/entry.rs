@@ -29,6 +29,7 @@ pub(super) struct Entry {
 pub(super) enum Doubt {
     ContinuedLine,
     JavaEscape,
+    IniComment,
     DroppedBackslash,
     CommentInValue,
     NoSeparator,
@@ -47,6 +48,10 @@ impl Doubt {
             }
             Doubt::JavaEscape => {
                 "had an escape of a .properties file: that stays as it is written; use --format properties"
+            }
+            Doubt::IniComment => {
+                "had a ; after a space, like a comment of an INI file: that stays in the value. Delete the comment, or \
+                 put quotes around the value"
             }
             Doubt::DroppedBackslash => "had a single backslash, which Java drops; --format env keeps it",
             Doubt::CommentInValue => {

@@ -22,6 +22,9 @@ enum Format {
     Json,
 }
 
+/// No encoding of text has so many zeros in a row.
+const BINARY_MARK: [u8; 8] = [0; 8];
+
 /// The options that change how the file is read.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub(super) struct ReadOptions {
@@ -109,6 +112,9 @@ fn decode_file(bytes: &[u8], is_properties: bool) -> Result<Cow<'_, str>, String
             ));
             Ok(bytes.iter().copied().map(char::from).collect())
         }
+        Err(_) if bytes.windows(BINARY_MARK.len()).any(|window| window == BINARY_MARK) => Err(String::from(
+            "it is not text; instead of a snapshot of etcd, import the output of etcdctl get '' --prefix -w json",
+        )),
         Err(error) => {
             let advice = "save the file as UTF-8, for example with iconv -f LATIN1 -t UTF-8";
             Err(format!("line {}: it is not UTF-8; {advice}", error.line))
@@ -142,7 +148,7 @@ fn name_other_format(text: &str) -> Option<String> {
     let (name, advice) = if first.starts_with('<') {
         ("XML or HTML", "convert it to a JSON object")
     } else if is_mapping || matches!(first_word, "---" | "-" | "%YAML") {
-        ("YAML", "convert it to a JSON object, as with yq -o json")
+        ("YAML", "convert it to a JSON object, for example with yq")
     } else if !first.starts_with('{') && lines.any(is_section) {
         ("INI or TOML", "give each section a file without its [header], and a --prefix")
     } else {

@@ -10,7 +10,7 @@ use crate::cli::duration::{duration_or_zero, ttl};
 use crate::cli::failure::Failure;
 use crate::cli::slips::files::CredentialFinder;
 use crate::cli::slips::names::warn_of_unfinished_key;
-use crate::cli::terminal::input::{read_input, refuse_empty};
+use crate::cli::terminal::input::{has_piped_input, read_input, refuse_empty};
 use crate::cli::terminal::output::{print, print_line, warn};
 use crate::cli::terminal::table::quoted;
 use crate::client::Client;
@@ -151,6 +151,10 @@ impl Put {
             warn_of_unfinished_key(&self.key);
         }
 
+        if let Some(advice) = self.value.as_deref().and_then(advice_for_input) {
+            warn(advice);
+        }
+
         let name = self.file.as_deref().unwrap_or(Path::new(&self.key));
         if let Some(credential) = CredentialFinder::new(client).recognize(name, value) {
             let key = quoted(&self.key);
@@ -173,6 +177,17 @@ impl Put {
         }
         Ok(value)
     }
+}
+
+/// Other tools read their input for these values.
+fn advice_for_input(value: &str) -> Option<&'static str> {
+    if value == "-" && has_piped_input() {
+        return Some("the value is a dash; to store standard input, give no value");
+    }
+    if Path::new(value.strip_prefix('@')?).is_file() {
+        return Some("the value is the name of a file; to store its content, use --file");
+    }
+    None
 }
 
 /// A put also removes the time to live and a stored content type.

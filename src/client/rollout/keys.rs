@@ -64,6 +64,11 @@ impl Rollout {
         self.folder() + "stop"
     }
 
+    /// Hosts write and delete such a key for each trial.
+    pub(crate) fn is_stop_key(key: &str) -> bool {
+        key.starts_with(FOLDER) && key.ends_with("/stop")
+    }
+
     #[must_use]
     pub fn report_folder(&self) -> String {
         self.folder() + "hosts/"
