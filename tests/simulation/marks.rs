@@ -321,6 +321,7 @@ marks! {
     StopWithdrawn: "host withdrew its stop",
     StartingHostTried: "program tried a change before its start",
     HostStayedBroken: "host could not go back",
+    UndoFoundBrokenHost: "undo reached a host that its mistake still broke",
     PushedInParts: "author pushed a change in several parts",
     SickHostTried: "sick host tried a change",
     ChangeKept: "host kept a change",

@@ -228,7 +228,13 @@ impl SimService<'_> {
 
     fn finish(&mut self, step: Step) -> Result<(), Fault> {
         match step {
-            Step::Adopt(set) => require(set.values == self.server.lock().kept, "the files differ"),
+            Step::Adopt(set) => {
+                require(set.values == self.server.lock().kept, "the files differ")?;
+                if self.has_broken_service && self.is_broken() {
+                    self.host.mark(Mark::UndoFoundBrokenHost);
+                }
+                Ok(())
+            }
             Step::Test(test) => require(self.passes(test), "the host is sick"),
             Step::Try(_) => self.check_trial(),
             Step::Keep => self.keep(),
