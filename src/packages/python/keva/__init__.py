@@ -4,8 +4,13 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import contextvars
+import enum
 import functools
+import inspect
+import io
 import json
+import logging
 import math
 import os
 import queue
@@ -17,12 +22,47 @@ import threading
 import time
 import uuid
 import warnings
-from collections.abc import Callable, Generator, ItemsView, Iterator, Mapping, Sequence, ValuesView
+from collections.abc import (
+    Callable,
+    Generator,
+    ItemsView,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+    Set,
+    ValuesView,
+)
 from dataclasses import dataclass, field, replace
+from datetime import timedelta
 from http.client import HTTPConnection, HTTPException, HTTPResponse
-from types import MappingProxyType
-from typing import Any, Literal, NamedTuple, Self
+from typing import IO, Any, Literal, NamedTuple, NoReturn, Self, TypeVar, cast
 from urllib.parse import parse_qsl, quote, urlencode, urlsplit
+
+__version__ = "0.5.0"
+__all__ = [
+    "Answer",
+    "Event",
+    "Item",
+    "Keva",
+    "KevaError",
+    "LiveMapping",
+    "Lock",
+    "LockTimeout",
+    "Outcome",
+    "Watch",
+    "key_path",
+]
+__all__ += [
+    "DEFAULT_PORT",
+    "KEYS_PATH",
+    "NODE_TIMEOUT",
+    "OUTCOME_UNKNOWN",
+    "PAUSE_SECONDS",
+    "SILENCE_SECONDS",
+    "TRANSACTION_PATH",
+    "TRY_NEXT",
+]
 
 NODE_TIMEOUT = "5s"  # After this time, a node gives up and says so.
 SILENCE_SECONDS = 7
@@ -34,24 +74,46 @@ OPEN_PER_NODE_MAX = 2
 TICK_SECONDS = 0.05  # A timer stands still during a suspend, so each wait looks at the clock this often.
 TRY_NEXT = (0, 408, 502, 503, 504, 507)  # 0 stands for no answer.
 OUTCOME_UNKNOWN = (0, 500, 502, 504)
+GRACE_SECONDS = 0.25  # A node gives up at the call's deadline, and its reason may arrive within this time.
+RETRY_WINDOW_SECONDS = 300  # Later, the cluster may have forgotten the idempotency key of a write in doubt.
+LASTING_SECONDS = 10  # A watch or a waiter that fails for this time logs a warning.
+
+CALLS_AT_ONCE_MAX = 20  # Further calls of a client queue, except those of locks, waits and watches.
+IDLE_CONNECTIONS_MAX = 24
+IDLE_SECONDS_MAX = 30  # A router may have forgotten an older connection.
+LOOKUP_SECONDS = 0.25  # After this time, the last addresses of a name are used.
+NAMES_MAX = 256
+SEND_BYTES = 1 << 13  # An idle connection takes so much at once. A larger request is an upload.
+UPLOAD_BYTES_PER_SECOND = 16_000  # The slowest link over which a large value still gets through.
+BUFFERED_SECONDS_MAX = 8  # For the end of an upload, which has left this host but not reached the node.
 
 WAIT_SECONDS_MAX = 300  # The longest wait that a node allows.
 RESEND_SECONDS = 40  # A waiting request is sent again before a proxy's usual timeout of a minute.
 PROBE_SECONDS = 1.0  # It checks its node this often, and leaves a node that is silent for 1.5 times as long.
 HEARTBEAT_SILENCE_SECONDS = 3
 WATCH_SILENCE_SECONDS = 30  # For older nodes, which send no heartbeats.
+WATCH_START_SECONDS = 0.25  # A healthy node has opened a new watch by then.
+FORK_SECONDS = 2  # The first lookups after a fork wait so long for the current keys.
 RENEWAL_SECONDS_MAX = 1.0  # A holder notices within this time that its key was deleted.
 RELEASE_SECONDS = 5
 TTL_SECONDS_MIN = 1
 LOCK_THREAD = "keva lock"
 
 ANSWER_BYTES_MAX = 256 << 20  # Also for one event of a watch.
+REASON_LENGTH_MAX = 4096
 READ_BYTES = 1 << 16
 ACCESS_FILE_BYTES_MAX = 1 << 20
 OWN_CA_NAME = rb"\x55\x04\x03\x0c\x15Keva cluster [0-9a-f]{8}"  # The common name, in DER.
 DEFAULT_PORT = 8380
 KEYS_PATH = "/v1/storage/keys"
 TRANSACTION_PATH = "/v1/storage/txn"
+TIME_PARAMETERS = ("ttl", "wait", "timeout")
+NUMBER_PARAMETERS = ("if_rev", "add", "rev", "slots")  # Without one of these, a request means something else.
+
+Parameter = str | int | float | timedelta | None
+Value = str | bytes | bytearray | memoryview | IO[bytes] | IO[str] | Iterable[bytes]
+_Function = TypeVar("_Function", bound=Callable[..., Any])
+_log = logging.getLogger("keva")
 
 
 class Answer(NamedTuple):
@@ -87,6 +149,13 @@ class KevaError(Exception):
         self.maybe_applied = maybe_applied
         self.code = code
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _restore_error, (type(self), self.args), vars(self)
+
+
+def _restore_error(kind: type[KevaError], args: tuple[Any, ...]) -> KevaError:
+    return kind.__new__(kind, *args)
+
 
 class LockTimeout(KevaError):
     """Another client still holds the lock at the end of the wait."""
@@ -97,16 +166,17 @@ def key_path(key: str) -> str:
 
 
 class Keva:
-    """A client for one cluster. Threads may share it."""
+    """A client for one cluster. Threads may share it, and other processes may get a copy."""
 
     def __init__(
-        self, nodes: list[str], token: str = "", ca_file: str | None = None, timeout: float = 30
+        self, nodes: list[str], token: str | None = "", ca_file: str | None = None, timeout: float = 30
     ) -> None:
         if not nodes or not all(node.startswith(("http://", "https://")) for node in nodes):
             raise ValueError("give a list of nodes, such as ['https://host1:8380']")
         self.nodes = nodes
         self.current = 0
-        self.headers = _authorization(token)
+        self.headers = _authorization(token or "")
+        self._ca_file = ca_file
         if ca_file is not None:
             self.tls = ssl.create_default_context(cafile=ca_file)
         self.timeout = timeout
@@ -114,10 +184,36 @@ class Keva:
         self._cluster = ""
         self._was_served = False
         self._trusted: set[str] = set()  # Proxies that remove Keva's headers.
+        self._pool = _Pool()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def __copy__(self) -> Self:
+        copy = object.__new__(type(self))
+        vars(copy).update(vars(self))
+        return copy
+
+    def __getstate__(self) -> dict[str, Any]:
+        # Python cannot pickle a TLS context, so the other process makes its own.
+        return {name: value for name, value in vars(self).items() if name not in ("tls", "_pool")}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state, _pool=_Pool())
+
+    def close(self) -> None:
+        """Closes the idle connections. A later call opens a new one."""
+        self._own_pool().close()
 
     @functools.cached_property
     def tls(self) -> ssl.SSLContext:
-        return ssl.create_default_context()  # It is slow to load the system's CAs, and few clients need them.
+        # It is slow to load the system's CAs, and few clients need them.
+        if self._access_file is not None:
+            return self._access_file.tls(self._access_file.text)
+        return ssl.create_default_context(cafile=self._ca_file)
 
     @classmethod
     def from_access_file(
@@ -137,63 +233,50 @@ class Keva:
             return cls.from_access_file(path, nodes, timeout)
         return cls([_node_url(node, "http") for node in nodes or ["127.0.0.1"]], timeout=timeout)
 
-    def get(self, key: str, **parameters: str | int) -> Answer | None:
+    def get(self, key: str, **parameters: Parameter) -> Answer | None:
         """The key's value as bytes, with its revision. None if the key does not exist."""
         answer = self.request("GET", key_path(key), b"", **parameters)
         return None if answer.status == 204 else answer
 
-    def put(self, key: str, value: bytes | str, **parameters: str | int) -> int:
-        """Returns the revision of the write. Parameters are those of the API: ttl="1h", if_absent=""."""
-        if isinstance(value, int | float):
-            raise TypeError("a value is text or bytes; convert it, for example with json.dumps")
-        return self.request("PUT", key_path(key), value, **parameters).revision
+    def put(self, key: str, value: Value, **parameters: Parameter) -> int:
+        """Returns the revision of the write. Parameters are those of the API: ttl=60, if_absent=True."""
+        body = value if isinstance(value, str) else _to_bytes(value)
+        return self.request("PUT", key_path(key), body, **parameters).revision
 
-    def delete(self, key: str, **parameters: str | int) -> None:
+    def delete(self, key: str, **parameters: Parameter) -> None:
         """Deletes the key. Parameters are those of the API, such as if_rev=7."""
         self.request("DELETE", key_path(key), b"", **parameters)
 
-    def add(self, key: str, amount: int) -> int:
+    def add(self, key: str, amount: int, **parameters: Parameter) -> int:
         """Adds to the number in the key, and returns the sum. A missing key counts as 0."""
-        return int(self.request("POST", key_path(key), add=amount).value)
+        return int(self.request("POST", key_path(key), b"", add=amount, **parameters).value)
 
-    def request(self, method: str, path: str, body: bytes | str = b"", **parameters: str | int) -> Answer:
+    def request(self, method: str, path: str, body: Value | None = b"", **parameters: Parameter) -> Answer:
         """Any request of the API except a watch. It tries the next node if one fails."""
-        if isinstance(body, str):
-            body = body.encode()
-        path, _, query_text = path.partition("?")
-        query = {**dict(parse_qsl(query_text, keep_blank_values=True)), **parameters}
-        call = _Call(method, path, query, body, self.timeout, hedges=method == "GET" or "renew" in query)
-        wait = _seconds(str(query.get("wait")))
-        if 0 < wait <= WAIT_SECONDS_MAX:  # The node explains what is wrong with any other.
-            call.wait_until = _now() + wait
-        return self._send(call).answer
+        return self._send(self._prepare(method, path, body, parameters)).reply.answer
 
     def attempt(self, node: str, method: str, target: str, body: bytes, headers: dict[str, str]) -> Answer:
-        """One request to one node, without a retry."""
-        attempt = _Attempt(self, node, SILENCE_SECONDS)
-        attempt.run(method, target, body, headers)
-        return attempt.answer
+        """One request to one node, without a retry. Except for watches, a subclass gets each request here."""
+        attempt = _delegated.get(None) or _Attempt(self, node, SILENCE_SECONDS, reuses=False)
+        attempt.run(node, _Request(method, target, b"" if body is None else _to_bytes(body), headers))
+        return attempt.reply.answer
 
-    def list(self, prefix: str = "") -> Iterator[Item]:
+    def list(self, prefix: str = "", *, timeout: Parameter = None) -> Iterator[Item]:
         """The keys that begin with `prefix`, sorted. Each page is read at its own revision."""
-        query = {"prefix": prefix, "values": ""}
-        while True:
-            page = json.loads(self.request("GET", KEYS_PATH, b"", **query).value)
-            for item in page["keys"]:
-                yield Item(item["key"], _decode_value(item), item["revision"])
-            if page.get("next") is None:
-                return
-            query["after"] = page["next"]
+        for page in self._pages(prefix, timeout):
+            yield from page
 
     def transaction(
         self,
         conditions: Sequence[Mapping[str, object]],
         then: Sequence[Mapping[str, object]],
         otherwise: Sequence[Mapping[str, object]] = (),
+        *,
+        timeout: Parameter = None,
     ) -> Outcome:
         """Runs `then` if all conditions are true, and else `otherwise`. A value may be text or bytes."""
-        call = _transaction_call(conditions, then, otherwise, self.timeout)
-        answer = self._send(call).answer
+        call = _transaction_call(conditions, then, otherwise)
+        answer = self._send(replace(call, timeout=self._time_limit(timeout), queues=True)).reply.answer
         if answer.status == 412:
             return Outcome(False, answer.revision, [])
         outcome = json.loads(answer.value)
@@ -205,50 +288,82 @@ class Keva:
 
     def watch(self, key: str | None = None, *, prefix: str | None = None, since: int = 0) -> Watch:
         """The changes after the revision `since`. By default: "reset", all keys, "sync", and the changes."""
+        watch = self._new_watch(key, prefix, since)
+        watch._open_early()
+        return watch
+
+    def mapping(self, prefix: str) -> LiveMapping:
+        """Reads the keys that begin with `prefix`, and keeps them up to date until it is closed."""
+        return LiveMapping(self, prefix)
+
+    def lock(
+        self,
+        name: str,
+        ttl: float | timedelta = 30,
+        wait: float | timedelta | None = None,
+        on_lost: Callable[[], object] | None = None,
+    ) -> _LockBlock:
+        """Waits in line for up to `wait` seconds, and holds the lock during the block."""
+        return _LockBlock(self, name, ttl, wait, on_lost)
+
+    def _prepare(
+        self, method: str, path: str, body: Value | None, parameters: Mapping[str, Parameter]
+    ) -> _Call:
+        path, _, query_text = path.partition("?")
+        query = dict(parse_qsl(query_text, keep_blank_values=True))
+        for name, value in parameters.items():
+            if (text := _parameter_text(name, value)) is not None:
+                query[name] = text
+        call = _Call(method, path, query, b"" if body is None else _to_bytes(body))
+        call.timeout = self._time_limit(query.pop("timeout", None))
+        call.hedges = method == "GET" or "renew" in query
+        call.queues = "wait" not in query and "renew" not in query
+        wait = _seconds(query.get("wait", "")) or 0
+        if 0 < wait <= WAIT_SECONDS_MAX:  # The node explains what is wrong with any other.
+            call.wait_until = _now() + wait
+        return call
+
+    def _time_limit(self, timeout: Parameter) -> float:
+        seconds = _seconds(_parameter_text("timeout", timeout) or "")
+        return self.timeout if seconds is None else seconds
+
+    def _pages(self, prefix: str, timeout: Parameter) -> Iterator[Sequence[Item]]:
+        query = {"prefix": prefix, "values": "", "timeout": timeout}
+        while True:
+            page = json.loads(self.request("GET", KEYS_PATH, b"", **query).value)
+            yield [Item(item["key"], _decode_value(item), item["revision"]) for item in page["keys"]]
+            if page.get("next") is None:
+                return
+            query["after"] = page["next"]
+
+    def _new_watch(self, key: str | None, prefix: str | None, since: int) -> Watch:
         if key is not None and prefix is None:
             return Watch(self, key_path(key), {}, since)
         if prefix is not None and key is None:
             return Watch(self, KEYS_PATH, {"prefix": prefix}, since)
         raise ValueError("give either a key or a prefix")
 
-    def mapping(self, prefix: str) -> LiveMapping:
-        """Reads the keys that begin with `prefix`, and keeps them up to date until it is closed."""
-        return LiveMapping(self, prefix)
-
-    @contextlib.contextmanager
-    def lock(
-        self,
-        name: str,
-        ttl: float = 30,
-        wait: float | None = None,
-        on_lost: Callable[[], object] | None = None,
-    ) -> Iterator[Lock]:
-        """Waits in line for up to `wait` seconds, and holds the lock during the block."""
-        if not isinstance(ttl, int | float) or not isinstance(wait, int | float | None):
-            raise TypeError("ttl and wait are in seconds; give a number, such as 10")
-        if not TTL_SECONDS_MIN <= ttl < math.inf:
-            raise ValueError(f"ttl is in seconds, and must be at least {TTL_SECONDS_MIN}")
-        deadline = math.inf if wait is None else _now() + wait
-        if not self._was_served:
-            self.get(
-                name
-            )  # A wrong address fails here. Once a node has answered, the wait outlasts an outage.
-        while True:
-            # Each try has its own value, so a late grant of an earlier try is never taken for this one.
-            lock = Lock(self, name, ttl)
-            try:
-                if lock._take(deadline):
-                    threading.Thread(target=lock._keep, args=[on_lost], name=LOCK_THREAD, daemon=True).start()
-                    yield lock
-                    return
-            finally:
-                lock._release()
-            if _now() >= deadline:
-                raise LockTimeout({name: "another client holds the lock"}, 412, False, "lock-timeout")
-            time.sleep(min(HEDGE_SECONDS, max(deadline - _now(), 0)))
-
     def _send(self, call: _Call) -> _Attempt:
-        return _Exchange(self, call).run()
+        exchange = _Exchange(self, call)
+        if not call.queues:
+            return exchange.run()
+        pool = self._own_pool()
+        admitted = threading.Event()
+        try:
+            pool.join(admitted)
+            while not admitted.wait(TICK_SECONDS):
+                if exchange.is_cancelled() or (call.timeout > 0 and _now() >= exchange.deadline):
+                    raise _queue_error()
+            return exchange.run()
+        finally:
+            pool.leave(admitted)
+
+    def _own_pool(self) -> _Pool:
+        if self._pool.process != os.getpid():
+            with _process.mutex:
+                if self._pool.process != os.getpid():
+                    self._pool = _Pool()
+        return self._pool
 
     def _reload(self) -> None:
         if sys.is_finalizing():
@@ -262,6 +377,98 @@ class Keva:
         nodes = self.nodes
         if nodes[self.current % len(nodes)] == node:
             self.current = (self.current + 1) % len(nodes)
+
+
+_OWN_ATTEMPT = Keva.attempt
+
+
+@dataclass(eq=False)
+class _LockBlock:
+    """The result of `Keva.lock`: for `with`, or to decorate a function."""
+
+    keva: Keva
+    name: str
+    ttl: float | timedelta
+    wait: float | timedelta | None
+    on_lost: Callable[[], object] | None
+    lock: Lock | None = None
+    loop: object = None  # The event loop that runs the block.
+
+    def __enter__(self) -> Lock:
+        self.loop = _running_loop()
+        if self.loop is not None and self.wait is None and any(map(self.waits_for, _process.blocks.copy())):
+            raise RuntimeError(
+                f"another task has the lock {self.name}, so this would block the event loop; use keva.aio"
+            )
+        return self.acquire()
+
+    def __exit__(self, *_: object) -> None:
+        self.release()
+
+    def __del__(self) -> None:
+        self.release()
+
+    def __call__(self, function: _Function) -> _Function:
+        if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
+            raise TypeError("the lock would end before this function runs; use keva.aio")
+
+        def call(*arguments: object, **named: object) -> object:
+            with replace(self, lock=None):
+                return function(*arguments, **named)
+
+        def generate(*arguments: object, **named: object) -> Generator[object, object, object]:
+            with replace(self, lock=None):
+                return (yield from function(*arguments, **named))
+
+        return cast(
+            _Function, functools.wraps(function)(generate if inspect.isgeneratorfunction(function) else call)
+        )
+
+    def waits_for(self, other: _LockBlock) -> bool:
+        is_same_key = other.name == self.name and not set(other.keva.nodes).isdisjoint(self.keva.nodes)
+        return is_same_key and other.loop is self.loop and not (other.lock and other.lock.lost.is_set())
+
+    def acquire(self) -> Lock:
+        ttl, wait = (
+            span.total_seconds() if isinstance(span, timedelta) else span for span in (self.ttl, self.wait)
+        )
+        if not isinstance(ttl, int | float) or not isinstance(wait, int | float | None):
+            raise TypeError("ttl and wait are in seconds; give a number, such as 10")
+        if not TTL_SECONDS_MIN <= ttl < math.inf:
+            raise ValueError(f"ttl is in seconds, and must be at least {TTL_SECONDS_MIN}")
+        with _process.mutex:
+            if self.lock is not None:
+                raise RuntimeError("call lock() again for each block")
+            self.lock = Lock(self.keva, self.name, ttl)
+        try:
+            if self.loop is not None:
+                _process.blocks.add(self)
+            lock = self.wait_in_line(ttl, math.inf if wait is None else _now() + wait)
+            threading.Thread(target=lock._keep, args=[self.on_lost], name=LOCK_THREAD, daemon=True).start()
+            return lock
+        except BaseException:
+            self.release()
+            raise
+
+    def wait_in_line(self, ttl: float, deadline: float) -> Lock:
+        if not self.keva._was_served:
+            # A wrong address fails here. Once a node has answered, the wait outlasts an outage.
+            self.keva.get(self.name)
+        while True:
+            # Each try has its own value, so a late grant of an earlier try is never taken for this one.
+            self.lock = Lock(self.keva, self.name, ttl)
+            if self.lock._take(deadline):
+                return self.lock
+            self.lock._release()
+            if _now() >= deadline:
+                raise LockTimeout({self.name: "another client holds the lock"}, 412, False, "lock-timeout")
+            time.sleep(min(HEDGE_SECONDS, max(deadline - _now(), 0)))
+
+    def release(self) -> None:
+        if self.lock is not None:
+            _process.blocks.discard(self)
+            self.lock._release()
+            self.lock = None
 
 
 class Lock:
@@ -282,7 +489,7 @@ class Lock:
         self._released = threading.Event()
         self._since = _now()  # Before the last successful write or renewal was sent. The TTL began later.
         self._revision = 0
-        self._last_reply: _Attempt | None = None
+        self._last_reply: _Reply | None = None
         self._unanswered: _Call | None = None
 
     def is_held(self) -> bool:
@@ -305,10 +512,11 @@ class Lock:
         self._since = _now()
         return self._renew()
 
-    def _write(self, deadline: float) -> _Attempt | None:
+    def _write(self, deadline: float) -> _Reply | None:
         query = {"if_absent": "", "ttl": self._ttl_text}
         call = _Call("PUT", key_path(self.name), query, self.value.encode(), math.inf, accepts=(412,))
         call.is_harmless_twice = True
+        call.trouble = _Trouble(f"the wait for the lock {self.name}")
         give_up_at = max(deadline, _now()) + SILENCE_SECONDS
         call.is_cancelled = lambda: _now() >= give_up_at
         self._unanswered = call
@@ -322,16 +530,16 @@ class Lock:
             self._unanswered = None
         return reply
 
-    def _join_line(self, call: _Call, deadline: float) -> _Attempt:
+    def _join_line(self, call: _Call, deadline: float) -> _Reply:
         if _now() >= deadline:
-            return self._keva._send(replace(call, hedges=True))
+            return self._keva._send(replace(call, hedges=True)).reply
         try:
-            return self._keva._send(replace(call, wait_until=deadline))
+            return self._keva._send(replace(call, wait_until=deadline)).reply
         except KevaError as error:
             if error.status not in (400, 409) or not error.code:
                 raise
         # The line is full, or the nodes are too old to have one. A wrong request is refused here again.
-        return self._keva._send(call)
+        return self._keva._send(call).reply
 
     def _keep(self, on_lost: Callable[[], object] | None) -> None:
         due_at = self._since + self._interval
@@ -371,15 +579,15 @@ class Lock:
         self._last_reply = reply
         return True
 
-    def _ask(self, call: _Call) -> _Attempt:
+    def _ask(self, call: _Call) -> _Reply:
         call = replace(call, hedges=True, stays_with=self._last_reply)
         call.is_cancelled = lambda: not self.is_held()
-        return self._keva._send(call)
+        return self._keva._send(call).reply
 
     def _release(self) -> None:
         if self._process != os.getpid():
             return  # The lock belongs to the parent of this fork.
-        if self._last_reply is None and self._unanswered is None:
+        if self._released.is_set() or (self._last_reply is None and self._unanswered is None):
             return
         self.is_held()  # It sets `lost` if the block has outlasted the lock.
         self._released.set()
@@ -392,10 +600,10 @@ class Lock:
             self.lost.set()
 
     def _clean_up(self, call: _Call, give_up_at: float) -> int:
-        call = replace(call, hedges=True, stays_with=self._last_reply)
+        call = replace(call, hedges=True, stays_with=self._last_reply, trouble=None, task=None)
         call.is_cancelled = lambda: _now() >= give_up_at
         try:
-            return self._keva._send(call).answer.status
+            return self._keva._send(call).reply.answer.status
         except KevaError:
             return 0  # The key expires.
 
@@ -406,7 +614,11 @@ class Watch(Iterator[Event]):
     def __init__(self, keva: Keva, path: str, query: dict[str, str], since: int) -> None:
         self._keva = keva
         self._call = _Call("GET", path, {**query, "watch": ""}, b"", keva.timeout, hedges=True, streams=True)
+        self._call.task = None
+        self._call.trouble = _Trouble(f"the watch of {query.get('prefix', path.removeprefix(key_path('')))}")
         self._closed = threading.Event()
+        self._opener: threading.Thread | None = None
+        self._opened: _Attempt | Exception | None = None
         self._stream: _Attempt | None = None
         self._since = since
         self._delivered = 0  # Events after `_since`. The next stream repeats them in the same order.
@@ -432,13 +644,38 @@ class Watch(Iterator[Event]):
             self._stream.abort()
         if self._mutex.acquire(blocking=False):  # Otherwise the generator wakes up, and ends by itself.
             self._events.close()
+            if isinstance(self._opened, _Attempt):
+                self._opened.close()
             self._mutex.release()
+
+    def _open_early(self) -> None:
+        """The changes from now on are events, however late the iteration begins."""
+
+        def work() -> None:
+            try:
+                self._opened = self._open()
+            except Exception as error:
+                self._opened = error
+
+        self._opener = _start_thread(work, "keva watch")
+        if self._opener is not None:
+            self._opener.join(WATCH_START_SECONDS)
+
+    def _open_first(self) -> _Attempt | None:
+        if self._opener is not None and self._opener.is_alive():
+            while self._opener.is_alive():
+                self._opener.join(TICK_SECONDS)
+            if isinstance(self._opened, Exception):
+                raise self._opened
+        # An outage before the iteration may be over.
+        return self._opened if isinstance(self._opened, _Attempt) else self._open()
 
     def _follow(self) -> Generator[Event, None, None]:
         stalls = 0
-        while stream := self._open():
+        stream = self._open_first()
+        while stream is not None:
             silence = WATCH_SILENCE_SECONDS
-            if "keva-heartbeat" in stream.headers:
+            if "keva-heartbeat" in stream.reply.headers:
                 # On a link that loses packets, a long listing must still get through in the end.
                 silence = min(silence, HEARTBEAT_SILENCE_SECONDS << stalls)
             try:
@@ -449,6 +686,7 @@ class Watch(Iterator[Event]):
             stalls = stalls + 1 if self._is_listing or self._delivered else 0
             self._keva._leave(stream.node)
             self._closed.wait(PAUSE_SECONDS)
+            stream = self._open()
 
     def _open(self) -> _Attempt | None:
         while True:
@@ -461,9 +699,11 @@ class Watch(Iterator[Event]):
                 raise
 
             self._call.timeout = math.inf
-            clusters = self._stream.clusters if self._stream else []
+            clusters = self._stream.reply.clusters if self._stream else []
             self._stream = stream
-            is_replaced = bool(clusters and stream.clusters) and clusters[0] not in stream.clusters
+            is_replaced = (
+                bool(clusters and stream.reply.clusters) and clusters[0] not in stream.reply.clusters
+            )
             if not self._closed.is_set() and not (is_replaced and self._since):
                 return stream
             # The revisions of another cluster mean something else.
@@ -503,21 +743,45 @@ class Watch(Iterator[Event]):
                 yield Event(kind, line.get("key", ""), _decode_value(line), line["revision"], more)
 
 
+class _Snapshot(dict[str, bytes]):
+    """Unlike a `MappingProxyType`, it can be sent to another process."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _Snapshot, (dict(self),)
+
+    def _refuse(self, *_: object, **__: object) -> NoReturn:
+        raise TypeError("a snapshot cannot be changed")
+
+    __setitem__ = __delitem__ = __ior__ = clear = pop = popitem = setdefault = update = _refuse  # type: ignore[assignment]
+
+
 class LiveMapping(Mapping[str, bytes]):
     """The keys below a prefix, without the prefix. In an outage, it keeps their last values."""
 
     def __init__(self, keva: Keva, prefix: str) -> None:
         self.revision = 0
-        self.error: Exception | None = None  # Why the watch has failed, such as a removed token.
+        self._trouble = _Trouble(f"the mapping of {prefix}")
         self._keva = keva
         self._prefix = prefix
-        self._items: dict[str, bytes] = {}  # Replaced and never changed, so readers need no mutex.
+        self._items = _Snapshot()  # Replaced and never changed, so readers need no mutex.
+        self._next_items: dict[str, bytes] = {}
+        self._forked_until = 0.0  # Until then, lookups wait for the current keys.
         self._is_closed = False
         self._may_lack_slash = prefix != "" and not prefix.endswith("/")
         self._changed = threading.Condition()
-        self._watch = keva.watch(prefix=prefix)
+        self._watch = self._new_watch()
+        self._watch._call.task = _task.get(None)
         self._apply_revision()
         self._start()
+
+    @property
+    def error(self) -> Exception | None:
+        """Why the keys are not being updated, such as an outage or a removed token."""
+        return self._trouble.error
+
+    @error.setter
+    def error(self, error: Exception | None) -> None:
+        self._trouble.error = error
 
     def __getitem__(self, key: str) -> bytes:
         return self.snapshot()[key]
@@ -543,7 +807,7 @@ class LiveMapping(Mapping[str, bytes]):
     def snapshot(self) -> Mapping[str, bytes]:
         """All keys at one revision. It never changes."""
         self._restart_after_fork()
-        return MappingProxyType(self._items)
+        return self._items
 
     def is_current(self) -> bool:
         """Whether a node has confirmed the keys in the last few seconds."""
@@ -553,9 +817,9 @@ class LiveMapping(Mapping[str, bytes]):
     def wait_for_change(self, revision: int, timeout: float | None = None) -> bool:
         """Waits until `self.revision` differs from `revision`. False after the timeout, or once closed."""
         self._restart_after_fork()
-        with self._changed:
-            self._changed.wait_for(lambda: self.revision != revision or self._is_closed, timeout)
-            return self.revision != revision
+        deadline = math.inf if timeout is None else _now() + timeout
+        self._wait_until(lambda: self.revision != revision or _now() >= deadline)
+        return self.revision != revision
 
     def close(self) -> None:
         self._is_closed = True
@@ -564,30 +828,45 @@ class LiveMapping(Mapping[str, bytes]):
                 self._watch.close()
                 self._changed.notify_all()
 
+    def _new_watch(self) -> Watch:
+        watch = self._keva._new_watch(None, self._prefix, 0)
+        watch._call.trouble = self._trouble
+        return watch
+
     def _start(self) -> None:
-        self._process = os.getpid()
         threading.Thread(target=self._follow, name="keva mapping", daemon=True).start()
+        self._process = os.getpid()
+
+    def _wait_until(self, is_done: Callable[[], bool]) -> None:
+        with self._changed:
+            while not self._is_closed and not is_done() and not _is_cancelled(_task.get(None)):
+                self._changed.wait(TICK_SECONDS)  # On Windows, Ctrl-C ends no wait.
 
     def _restart_after_fork(self) -> None:
         # A fork has no threads, and its connection belongs to the parent. Web servers fork their workers.
-        if self._process != os.getpid() and not self._is_closed:
-            self._process = os.getpid()
-            self._changed = threading.Condition()
-            self._watch = self._keva.watch(prefix=self._prefix)
-            self._start()
+        if self._process != os.getpid():
+            with _process.mutex:
+                if self._process != os.getpid():
+                    self._changed = threading.Condition()
+                    self._trouble.clear()
+                    self._watch = self._new_watch()
+                    self._forked_until = _now() + FORK_SECONDS
+                    self._start()
+        if self._forked_until:
+            self._wait_until(lambda: _now() >= self._forked_until or self.error is not None)
 
     def _follow(self) -> None:
         while not self._is_closed:
             try:
                 self._apply_revision()
             except Exception as error:
-                self.error = error
+                self._trouble.note(error)
                 with self._changed:
                     if not self._changed.wait_for(lambda: self._is_closed, LONG_PAUSE_SECONDS):
-                        self._watch = self._keva.watch(prefix=self._prefix)
+                        self._watch = self._new_watch()
 
     def _apply_revision(self) -> None:
-        items = dict(self._items)
+        items = self._next_items
         for event in self._watch:
             key = event.key.removeprefix(self._prefix)
             if self._may_lack_slash and key.startswith("/"):
@@ -602,11 +881,43 @@ class LiveMapping(Mapping[str, bytes]):
                 items.pop(key, None)
             if not event.more:
                 with self._changed:
-                    self._items = items
+                    self._items = _Snapshot(items)
                     self.revision = event.revision
-                    self.error = None
+                    self._forked_until = 0
                     self._changed.notify_all()
                 return
+
+
+class _Trouble:
+    """The failure of work that goes on trying. It is logged once, when it has lasted."""
+
+    def __init__(self, subject: str) -> None:
+        self.subject = subject
+        self.clear()
+
+    def clear(self) -> None:
+        self.error: Exception | None = None
+        self.warn_at: float | None = None
+
+    def note(self, error: Exception) -> None:
+        self.error = error
+        if self.warn_at is None:
+            self.warn_at = _now() + LASTING_SECONDS
+        elif _now() >= self.warn_at:
+            self.warn_at = math.inf
+            _log.warning("%s fails, and keeps trying: %s", self.subject, error)
+
+
+@dataclass
+class _Task:
+    """The task of `keva.aio` for which a thread works."""
+
+    queued_at: float | None = None
+    is_cancelled: bool = False
+
+
+_task: contextvars.ContextVar[_Task] = contextvars.ContextVar("keva task")
+_delegated: contextvars.ContextVar[_Attempt] = contextvars.ContextVar("keva attempt")  # To a subclass.
 
 
 @dataclass
@@ -617,19 +928,148 @@ class _Call:
     path: str
     query: Mapping[str, object]
     body: bytes = b""
-    timeout: float = math.inf
+    timeout: float = math.inf  # With 0, it has one attempt, with the usual times.
+    queues: bool = False
     hedges: bool = False
     is_harmless_twice: bool = False  # So is every call that hedges.
     streams: bool = False
     accepts: tuple[int, ...] = ()  # Refusals that are answers, not errors.
     wait_until: float | None = None
-    stays_with: _Attempt | None = None  # Only the cluster that gave this reply may answer.
+    stays_with: _Reply | None = None  # Only the cluster that gave this reply may answer.
     is_cancelled: Callable[[], bool] = lambda: False
+    task: _Task | None = field(default_factory=lambda: _task.get(None))
+    trouble: _Trouble | None = None
     idempotency_key: str = field(default_factory=lambda: str(uuid.uuid4()))
 
 
+class _Request(NamedTuple):
+    method: str
+    target: str
+    body: bytes
+    headers: dict[str, str]
+
+
+class _Fault(enum.Enum):
+    """What a failed attempt says about its address."""
+
+    UNAVAILABLE = enum.auto()
+    REFUSES = enum.auto()  # No node there accepts the request.
+    DENIES = enum.auto()  # That node does not know the token.
+    OTHER_CLUSTER = enum.auto()
+    FINAL = enum.auto()  # Every node would say the same.
+
+
+@dataclass
+class _Reply:
+    """The end of an attempt. Without an answer, its status is 0."""
+
+    node: str
+    answer: Answer
+    reason: str
+    http_status: int = 0
+    headers: dict[str, str] = field(default_factory=dict)
+    code: str = ""
+    is_from_keva: bool = False
+    is_in_doubt: bool = False  # Another copy of the same request may have taken effect.
+
+    @classmethod
+    def missing(cls, node: str, reason: str) -> Self:
+        return cls(node, Answer(0, reason.encode(), 0), reason)
+
+    @property
+    def clusters(self) -> list[str]:
+        """The cluster's ID, and after a recovery also the one before."""
+        return self.headers.get("keva-cluster", "").split()
+
+    def judge(self, answer: Answer, authorization: str | None) -> None:
+        problem = _fields(answer.value) if answer.status >= 400 else {}
+        self.answer = answer
+        self.reason = f"status {answer.status}"
+        if {"code", "detail", "applied"} <= problem.keys():
+            self.is_from_keva = True
+            self.code = str(problem["code"])
+            self.reason = f"{problem['detail']} ({answer.status} {self.code})"
+        elif not self.is_from_keva:
+            self.reason += " from a server that is not Keva; check the address, and any proxy there"
+            if answer.status < 400:
+                self.answer = answer._replace(status=0)
+        elif answer.value and not 200 <= answer.status < 300:
+            self.reason += (
+                f": {answer.value.decode(errors='replace')}"  # Such as the holder of a Terraform lock.
+            )
+        if authorization:
+            self.reason = self.reason.replace(authorization.split()[-1], "TOKEN")
+        self.reason = self.reason[:REASON_LENGTH_MAX]
+
+    def fault(self) -> _Fault:
+        status = self.answer.status
+        if self.code == "other-cluster":
+            return _Fault.OTHER_CLUSTER
+        if not self.is_from_keva or status == 421:
+            return _Fault.REFUSES if _is_refusal(status) else _Fault.UNAVAILABLE
+        if status == 401:
+            return _Fault.DENIES
+        if self.code == "taken-over" or (status in TRY_NEXT and self.code != "answer-gone"):
+            return _Fault.UNAVAILABLE
+        return _Fault.FINAL
+
+    def leaves_doubt(self) -> bool:
+        # A proxy may have passed the request on before it failed.
+        status = self.answer.status
+        return self.is_in_doubt or status in OUTCOME_UNKNOWN or (status >= 500 and not self.is_from_keva)
+
+
+@dataclass
+class _Failures:
+    """What the failed attempts of a call have shown."""
+
+    replies: dict[str, _Reply] = field(default_factory=dict)  # The last of each node, the newest last.
+    in_a_row: int = 0
+    denied_at: float = math.inf
+    in_doubt: _Attempt | None = None  # The first that may have taken effect.
+
+    def add(self, reply: _Reply) -> None:
+        self.replies.pop(reply.node, None)
+        self.replies[reply.node] = reply
+
+    def are_all(self, nodes: list[str], *faults: _Fault) -> bool:
+        return all(node in self.replies and self.replies[node].fault() in faults for node in nodes)
+
+    def verdict(self) -> tuple[int, str]:
+        """The status and the code of a call that gives up."""
+        replies = [*self.replies.values()]
+        denials = [reply for reply in replies if reply.fault() == _Fault.DENIES]
+        if not replies:
+            return 0, ""
+        last = (denials or replies)[-1]
+        # A lock acts on other codes, such as "other-cluster", so those count only if they end the call.
+        return last.answer.status, last.code if last.answer.status in (*TRY_NEXT, 401) else ""
+
+
+class _Pausing(NamedTuple):
+    """The next attempt of an exchange starts at this time."""
+
+    until: float
+
+
+@dataclass
+class _Asking:
+    """The latest attempt of an exchange is open. Another joins it when it has been silent for `patience`."""
+
+    attempt: _Attempt
+    patience: float
+    probe_at: float = math.inf
+    probe: _Attempt | None = None
+
+
+class _Ending(NamedTuple):
+    """An exchange starts no further attempt."""
+
+    reasons: dict[str, str]
+
+
 class _Exchange:
-    """Sends a call to one node after the other. Each attempt has a thread, so none can block the caller."""
+    """Sends a call to one node after the other. An attempt that could block the caller gets a thread."""
 
     def __init__(self, keva: Keva, call: _Call) -> None:
         self.keva = keva
@@ -637,324 +1077,750 @@ class _Exchange:
         self.cluster = keva._cluster
         if call.stays_with is not None:
             self.cluster = next(iter(call.stays_with.clusters), "")
-        self.index = keva.current
-        self.finished: queue.SimpleQueue[_Attempt] = queue.SimpleQueue()
+        self.index = 0
+        self.state: _Pausing | _Asking | _Ending = _Pausing(0)
+        self.finished: queue.SimpleQueue[tuple[_Attempt, Exception | None]] = queue.SimpleQueue()
         self.open: list[_Attempt] = []
-        self.latest: _Attempt | None = None
-        self.probe: _Attempt | None = None
-        self.due_at = _now()
-        self.probe_at = math.inf
-        self.deadline = _now() + call.timeout
-        self.failures = 0
-        self.errors: dict[str, str] = {}
-        self.refusing: set[str] = set()  # Addresses at which no node accepts the request.
-        self.in_other_cluster: set[str] = set()
-        self.status = 0
-        self.code = ""
-        self.maybe_applied = False
+        self.failures = _Failures()
+        self.deadline = ((call.task and call.task.queued_at) or _now()) + call.timeout
 
     def run(self) -> _Attempt:
         try:
-            while not self.call.is_cancelled():
-                self.start_what_is_due()
+            self.index = self.keva.current
+            if not self.is_cancelled():
+                self.start_attempt(is_first=True)
+            while not self.is_cancelled():
                 try:
-                    attempt = self.finished.get(timeout=TICK_SECONDS)
+                    attempt, crash = self.finished.get(timeout=TICK_SECONDS)
                 except queue.Empty:
+                    self.advance()
                     continue
-                if attempt is self.probe:
-                    self.on_probe(attempt)
+                if crash is not None:
+                    raise crash  # A wrong argument.
+                if isinstance(self.state, _Asking) and attempt is self.state.probe:
+                    self.on_probe(self.state, attempt.reply)
                 elif attempt in self.open and self.is_answer(attempt):
                     return attempt
-            raise self.error()
+                if self.finished.empty():
+                    self.advance()
+            self.give_up()
         finally:
-            for attempt in self.open:
-                attempt.abort()
-            if self.probe is not None:
-                self.probe.abort()
+            self.abort()
 
-    def start_what_is_due(self) -> None:
+    def is_cancelled(self) -> bool:
+        return self.call.is_cancelled() or _is_cancelled(self.call.task)
+
+    def enter(self, state: _Pausing | _Asking | _Ending) -> None:
+        if isinstance(self.state, _Asking) and self.state.probe is not None:
+            self.state.probe.abort()
+        self.state = state
+
+    def abort(self) -> None:
+        self.enter(_Ending({}))
+        for attempt in self.open:
+            attempt.abort()
+
+    def advance(self) -> None:
         now = _now()
-        if self.latest is not None and now >= self.deadline:
-            if not self.open:
-                raise self.error()
-        elif now >= self.due_at and not any(attempt.is_receiving for attempt in self.open):
-            self.start_attempt()
+        state = self.state
+        if isinstance(state, _Ending) or now >= self.deadline:
+            if all(now >= self.cut_off_at(attempt) for attempt in self.open):
+                self.give_up()
+        elif now >= self.due_at(state) and all(attempt.stage != _Stage.RECEIVING for attempt in self.open):
+            return self.start_attempt()
         # A node is silent while a request waits, so only another request shows that it is alive.
-        if self.latest is not None and self.probe is None and now >= self.probe_at:
-            self.probe_at = now + PROBE_SECONDS
-            self.probe = _Attempt(self.keva, self.latest.node, 1.5 * PROBE_SECONDS)
-            self.probe.start(self.finished, "GET", "/readyz", b"", {})
+        if isinstance(state, _Asking) and state.probe is None and now >= state.probe_at:
+            state.probe_at = now + PROBE_SECONDS
+            state.probe = _Attempt(self.keva, state.attempt.node, 1.5 * PROBE_SECONDS)
+            state.probe.start(self.finished, _Request("GET", "/readyz", b"", {}))
 
-    def start_attempt(self) -> None:
+    def due_at(self, state: _Pausing | _Asking) -> float:
+        if isinstance(state, _Pausing):
+            return state.until
+        if state.attempt.stage == _Stage.CONNECTING:
+            return state.attempt.began_at + min(HEDGE_SECONDS, state.patience)
+        return max(state.attempt.began_at, state.attempt.progress_at()) + state.patience
+
+    def cut_off_at(self, attempt: _Attempt) -> float:
+        """Only a wait, or a transfer that progresses, outlasts the deadline."""
+        if self.call.timeout <= 0 or self.call.wait_until is not None:
+            return math.inf
+        return max(
+            self.deadline + GRACE_SECONDS, attempt.progress_at() + min(self.call.timeout, SILENCE_SECONDS)
+        )
+
+    def start_attempt(self, is_first: bool = False) -> None:
         call = self.call
         self.keva._reload()
-        headers = {**self.keva.headers, "Keva-Cluster": self.cluster or "?1"}
-        if self.could_apply_twice(headers):
-            self.errors["the access file"] = "it has another token now, so the write was not repeated"
-            raise self.error()
+        headers = self.headers()
+        if reasons := self.reasons_not_to_repeat(headers):
+            return self.enter(_Ending(reasons))
         nodes = self.keva.nodes
         node = nodes[self.index % len(nodes)]
         self.index += 1
-        at_node = [attempt for attempt in self.open if attempt.node == node]
-        if len(at_node) >= OPEN_PER_NODE_MAX:
-            if call.wait_until is None:
-                return
-            at_node[0].abort()
-            self.open.remove(at_node[0])
-            self.maybe_applied = True
+        if not self.make_room_at(node):
+            return
 
+        time_left = self.deadline - _now() if call.timeout > 0 else math.inf
         query = {**call.query, "timeout": NODE_TIMEOUT}
-        wait = 0.0
-        self.due_at = _now() + (HEDGE_SECONDS if call.hedges else math.inf)
+        attempt = _Attempt(self.keva, node, SILENCE_SECONDS, streams=call.streams)
+        asking = _Asking(
+            attempt, min(HEDGE_SECONDS if call.hedges else math.inf, max(time_left / 2, PAUSE_SECONDS))
+        )
         if call.wait_until is not None:
             # Earlier attempts stay open: closing one would give up its place in line before this one has it.
             wait = min(max(call.wait_until - _now(), 0.001), WAIT_SECONDS_MAX)
-            query["wait"] = f"{math.ceil(wait * 1000)}ms"
-            self.due_at = _now() + RESEND_SECONDS
-            self.probe_at = _now() + HEDGE_SECONDS
+            query["wait"] = _duration(wait)
+            attempt.silence += wait
+            asking = _Asking(attempt, RESEND_SECONDS, probe_at=_now() + HEDGE_SECONDS)
+        elif time_left < (_seconds(NODE_TIMEOUT) or 0):
+            query["timeout"] = _duration(max(time_left, PAUSE_SECONDS))
+
+        self.enter(asking)
+        self.open.append(attempt)
+        request = _Request(call.method, f"{call.path}?{urlencode(query)}", call.body, headers)
+        is_reused = attempt.start(self.finished, request, None if call.hedges else self.on_connected)
+        if is_first and is_reused and call.wait_until is None and call.path.startswith("/v1/storage/"):
+            # Unlike a new connection, a kept one does not show that its host is still on.
+            asking.patience = min(asking.patience, HEDGE_SECONDS)
+
+    def headers(self) -> dict[str, str]:
+        call = self.call
+        headers = {**self.keva.headers, "Keva-Cluster": self.cluster or "?1"}
         if call.method != "GET":
             headers["Idempotency-Key"] = call.idempotency_key
-        if "values" in query:
+        if "values" in call.query:
             headers["Accept"] = "application/json"  # Older nodes insist on it.
         if call.streams:
             headers.update({"Accept": "application/x-ndjson", "Keva-Heartbeat": "?1"})
-        self.latest = _Attempt(self.keva, node, wait + SILENCE_SECONDS, call.streams)
-        self.open.append(self.latest)
-        self.latest.start(self.finished, call.method, f"{call.path}?{urlencode(query)}", call.body, headers)
+        return headers
 
-    def could_apply_twice(self, headers: dict[str, str]) -> bool:
-        """The cluster remembers an idempotency key under the name of the token."""
-        if self.latest is None or self.call.hedges or self.call.is_harmless_twice:
+    def reasons_not_to_repeat(self, headers: dict[str, str]) -> dict[str, str]:
+        """The cluster remembers an idempotency key for some time, under the name of the token."""
+        if self.call.hedges or self.call.is_harmless_twice:
+            return {}
+        for attempt in [*self.open]:
+            if attempt.authorization != headers.get("Authorization") and attempt.abort_unless_sent():
+                self.open.remove(attempt)
+        for attempt in filter(None, [self.failures.in_doubt, *self.open]):
+            if attempt.authorization != headers.get("Authorization"):
+                return {"the access file": "it has another token now, so the write was not repeated"}
+            if _now() >= attempt.began_at + RETRY_WINDOW_SECONDS:
+                return {"the client": "the cluster may have forgotten the write, so it was not repeated"}
+        return {}
+
+    def make_room_at(self, node: str) -> bool:
+        at_node = [attempt for attempt in self.open if attempt.node == node]
+        if len(at_node) < OPEN_PER_NODE_MAX:
+            return True
+        if self.call.wait_until is None or at_node[0].stage == _Stage.CONNECTING:
             return False
-        return self.is_in_doubt() and self.latest.authorization != headers.get("Authorization")
+        at_node[0].abort()
+        self.open.remove(at_node[0])
+        self.failures.in_doubt = self.failures.in_doubt or at_node[0]
+        return True
 
-    def is_in_doubt(self) -> bool:
-        return self.maybe_applied or bool(self.open)
+    def on_connected(self, winner: _Attempt) -> None:
+        """Runs in the attempt's thread. Of those that race to connect, only the first sends the write."""
+        state = self.state
+        for attempt in [*self.open]:
+            if attempt.abort_unless_sent() and isinstance(state, _Asking) and attempt is state.attempt:
+                state.attempt = winner
 
-    def on_probe(self, probe: _Attempt) -> None:
-        self.probe = None
-        if self.latest not in self.open or self.latest.node != probe.node:
+    def on_probe(self, state: _Asking, reply: _Reply) -> None:
+        state.probe = None
+        if reply.node != state.attempt.node:
             return
-        if probe.http_status in TRY_NEXT:
-            self.errors[probe.node] = probe.reason
-            self.due_at = _now()
+        if reply.http_status in TRY_NEXT:
+            self.note_failure(replace(reply, code=""))
+            self.enter(_Pausing(_now()))
             if _now() >= self.deadline:
-                raise self.error()
+                self.give_up()
         elif self.call.wait_until is not None and _now() < self.call.wait_until:
             self.deadline = _now() + self.call.timeout
-            self.failures = 0
+            self.failures = _Failures(in_doubt=self.failures.in_doubt)
+            if self.call.trouble is not None:
+                self.call.trouble.clear()
 
     def is_answer(self, attempt: _Attempt) -> bool:
         """Raises an error that no other node can mend."""
         self.open.remove(attempt)
-        if attempt.crash is not None:
-            raise attempt.crash
-        status = attempt.answer.status
-        if attempt.is_from_keva and (200 <= status < 300 or status in self.call.accepts):
-            attempt.is_in_doubt = self.is_in_doubt()
-            self.keva._was_served = True
-            nodes = self.keva.nodes
-            if attempt.node in nodes:
-                self.keva.current = nodes.index(attempt.node)
-            if attempt.clusters and self.call.stays_with is None:
-                self.keva._cluster = attempt.clusters[0]
+        reply = attempt.reply
+        if reply.is_from_keva and (
+            200 <= reply.answer.status < 300 or reply.answer.status in self.call.accepts
+        ):
+            self.on_served(reply)
             return True
 
-        self.status = status
-        # A lock acts on other codes, such as "other-cluster", so those count only if they end the call.
-        self.code = attempt.code if status in TRY_NEXT else ""
-        self.errors[attempt.node] = attempt.reason
-        # A proxy may have passed the request on before it failed.
-        if status in OUTCOME_UNKNOWN or (status >= 500 and not attempt.is_from_keva):
-            self.maybe_applied = True
-        if not self.may_retry(attempt):
-            raise self.error(attempt.code)
-        self.keva._leave(attempt.node)
-        if attempt is self.latest:
-            self.failures += 1
-            pause = PAUSE_SECONDS if self.failures <= QUICK_RETRIES_MAX else LONG_PAUSE_SECONDS
-            self.due_at = _now() + pause
-            self.probe_at = math.inf
+        if attempt.was_sent() and reply.leaves_doubt():
+            self.failures.in_doubt = self.failures.in_doubt or attempt
+        if attempt.stage != _Stage.WITHDRAWN:
+            self.note_failure(reply)
+            self.consider_giving_up(attempt)
+            self.keva._leave(attempt.node)
+        if isinstance(self.state, _Asking) and attempt is self.state.attempt:
+            self.failures.in_a_row += 1
+            self.enter(_Pausing(_now() + self.pause()))
         return False
 
-    def may_retry(self, attempt: _Attempt) -> bool:
-        status = attempt.answer.status
-        if attempt.code == "other-cluster":
-            self.in_other_cluster.add(attempt.node)
-            is_everywhere = set(self.keva.nodes) <= self.in_other_cluster | self.refusing
-            if self.call.stays_with is not None:
-                return not is_everywhere and attempt.node != self.call.stays_with.node
-            # Another cluster is right after a restore. But it may be a mere copy, so it is the last resort.
-            is_late = _now() >= self.deadline - self.call.timeout / 2
-            if is_everywhere or is_late or self.failures > QUICK_RETRIES_MAX:
-                self.cluster = ""
-                self.keva._cluster = ""
-            return True
-        if not attempt.is_from_keva or status == 421:
-            if _is_refusal(status):
-                self.refusing.add(attempt.node)
-            return not self.refusing.issuperset(self.keva.nodes)
-        if status == 401:
-            self.keva._reload()
-            return attempt.authorization != self.keva.headers.get("Authorization")
-        return attempt.code == "taken-over" or (status in TRY_NEXT and attempt.code != "answer-gone")
+    def on_served(self, reply: _Reply) -> None:
+        self.abort()
+        reply.is_in_doubt = reply.is_in_doubt or self.is_in_doubt()
+        self.keva._was_served = True
+        nodes = self.keva.nodes
+        if reply.node in nodes:
+            self.keva.current = nodes.index(reply.node)
+        if reply.clusters and self.call.stays_with is None:
+            self.keva._cluster = reply.clusters[0]
+        if self.call.trouble is not None:
+            self.call.trouble.clear()
 
-    def error(self, code: str = "") -> KevaError:
-        errors = {**{attempt.node: "no answer" for attempt in self.open}, **self.errors}
-        return KevaError(errors, self.status, self.is_in_doubt(), code or self.code)
+    def note_failure(self, reply: _Reply) -> None:
+        self.failures.add(reply)
+        if self.call.trouble is not None and self.failures.are_all(self.keva.nodes, *_Fault):
+            self.call.trouble.note(self.error())
+
+    def pause(self) -> float:
+        if self.failures.in_a_row > QUICK_RETRIES_MAX:
+            return LONG_PAUSE_SECONDS
+        return HEDGE_SECONDS if self.failures.are_all(self.keva.nodes, _Fault.DENIES) else PAUSE_SECONDS
+
+    def consider_giving_up(self, attempt: _Attempt) -> None:
+        fault = attempt.reply.fault()
+        if fault == _Fault.FINAL or self.failures.are_all(self.keva.nodes, _Fault.REFUSES):
+            self.give_up(attempt.reply)
+        if fault == _Fault.OTHER_CLUSTER:
+            self.on_other_cluster(attempt.reply)
+        if fault == _Fault.DENIES:
+            self.keva._reload()
+            if attempt.authorization != self.keva.headers.get("Authorization"):
+                self.failures = _Failures(in_doubt=self.failures.in_doubt)
+            else:
+                self.failures.denied_at = min(self.failures.denied_at, _now())
+        if self.is_denied():
+            self.give_up()
+
+    def on_other_cluster(self, reply: _Reply) -> None:
+        is_everywhere = self.failures.are_all(self.keva.nodes, _Fault.OTHER_CLUSTER, _Fault.REFUSES)
+        if self.call.stays_with is not None:
+            if is_everywhere or reply.node == self.call.stays_with.node:
+                self.give_up(reply)
+            return
+        # Another cluster is right after a restore. But it may be a mere copy, so it is the last resort.
+        is_late = _now() >= self.deadline - self.call.timeout / 2
+        if is_everywhere or is_late or self.failures.in_a_row > QUICK_RETRIES_MAX:
+            self.cluster = ""
+            self.keva._cluster = ""
+
+    def is_denied(self) -> bool:
+        """A 401 speaks for one node. And a client that was accepted may be about to get a new access file."""
+        keva = self.keva
+        if self.failures.verdict()[0] != 401 or not self.failures.are_all(keva.nodes, *_Fault):
+            return False
+        if not keva._was_served or (
+            self.call.timeout == math.inf and _now() >= self.failures.denied_at + keva.timeout
+        ):
+            return True
+        return keva._access_file is None and self.failures.are_all(keva.nodes, _Fault.DENIES, _Fault.REFUSES)
+
+    def is_in_doubt(self) -> bool:
+        if self.call.method in ("GET", "HEAD"):
+            return False
+        return self.failures.in_doubt is not None or any(attempt.was_sent() for attempt in self.open)
+
+    def error(self, final: _Reply | None = None) -> KevaError:
+        errors = {attempt.node: "no answer" for attempt in self.open}
+        errors.update({node: reply.reason for node, reply in self.failures.replies.items()})
+        if isinstance(self.state, _Ending):
+            errors.update(self.state.reasons)
+        status, code = self.failures.verdict() if final is None else (final.answer.status, final.code)
+        return KevaError(errors, status, self.is_in_doubt(), code)
+
+    def give_up(self, final: _Reply | None = None) -> NoReturn:
+        # Only now is it certain which attempts have sent nothing.
+        for attempt in self.open:
+            attempt.abort()
+        raise self.error(final)
+
+
+class _Stage(enum.Enum):
+    CONNECTING = enum.auto()
+    WITHDRAWN = enum.auto()  # It was aborted, and has sent nothing.
+    SENT = enum.auto()  # At least in part.
+    RECEIVING = enum.auto()
+    ABORTED = enum.auto()
 
 
 class _Attempt:
-    """One request to one node, on a connection of its own."""
+    """One request to one node."""
 
-    def __init__(self, keva: Keva, node: str, silence: float, streams: bool = False) -> None:
+    def __init__(
+        self, keva: Keva, node: str, silence: float, *, streams: bool = False, reuses: bool = True
+    ) -> None:
         self.keva = keva
         self.node = node
         self.silence = silence
         self.streams = streams
+        self.pool = keva._own_pool() if reuses and not streams else None
+        self.began_at = _now()
+        self.stage = _Stage.CONNECTING
         self.authorization: str | None = None
-        self.http_status = 0
-        self.headers: dict[str, str] = {}
-        self.clusters: list[str] = []  # The cluster's ID, and after a recovery also the one before.
-        self.answer = Answer(0, b"", 0)
-        self.code = ""
-        self.reason = ""
-        self.crash: Exception | None = None
-        self.is_from_keva = False
-        self.is_receiving = False
-        self.is_in_doubt = False  # Another attempt of the same call may have taken effect.
-        self.is_aborted = False
-        self.process = os.getpid()
-        self.mutex = threading.RLock()
-        self.handle: socket.socket | None = None  # A duplicate, with which another thread ends a read.
-        self.socket: socket.socket | None = None
-        self.response: HTTPResponse | None = None
+        self.on_connected: Callable[[_Attempt], None] | None = None
+        self.connection: _Connection | None = None
+        self.reply = _Reply.missing(node, "no answer")
 
-    def start(self, finished: queue.SimpleQueue[_Attempt], *request: Any) -> None:
+    def start(
+        self,
+        finished: queue.SimpleQueue[tuple[_Attempt, Exception | None]],
+        request: _Request,
+        on_connected: Callable[[_Attempt], None] | None = None,
+    ) -> bool:
+        """Returns whether it has a kept connection."""
+        self.authorization = request.headers.get("Authorization")
+        self.on_connected = on_connected
+        is_overridden = getattr(self.keva.attempt, "__func__", None) is not _OWN_ATTEMPT
+        delegates = is_overridden and not self.streams and request.target != "/readyz"
+        kept = self.pool.take(self.node, self.tls(self.node)) if self.pool else None
+        self.connection = kept
+
         def work() -> None:
+            crash = None
             try:
-                self.run(*request)
+                if delegates:
+                    self.delegate(request)
+                else:
+                    self.run(self.node, request)
             except Exception as error:
-                self.crash = error  # A wrong argument, which the caller's thread raises.
-            finished.put(self)
+                crash = error
+            self.on_connected = None  # A cycle would keep the connections of a dropped client open.
+            finished.put((self, crash))
 
-        if sys.is_finalizing():
-            work()  # Python 3.11 would wait forever for a new thread.
-            return
-        try:
-            threading.Thread(target=work, name="keva request", daemon=True).start()
-        except RuntimeError as error:
-            # Python starts no thread while it exits, or at the system's limit. Requests still work then.
-            # But the thread of a lock must never block: it has to report the loss in time.
+        # Most answers come at once, and a thread would take longer than they do.
+        if kept is not None and not delegates and self.claim(_Stage.SENT) and kept.ask_briefly(request):
+            work()
+        elif _start_thread(functools.partial(contextvars.copy_context().run, work), "keva request") is None:
+            # Requests still work then. But the thread of a lock must never block: it has to report the loss in time.
             if threading.current_thread().name == LOCK_THREAD:
-                self.reason = str(error)
-                finished.put(self)
+                self.close()
+                self.reply = _Reply.missing(self.node, "no thread can be started")
+                finished.put((self, None))
             else:
-                work()
+                contextvars.copy_context().run(work)
+        return kept is not None
 
-    def run(self, method: str, target: str, body: bytes, headers: dict[str, str]) -> None:
-        self.authorization = headers.get("Authorization")
-        stays_open = False
+    def tls(self, node: str) -> ssl.SSLContext | None:
+        return self.keva.tls if node.startswith("https:") else None
+
+    def was_sent(self) -> bool:
+        return self.stage not in (_Stage.CONNECTING, _Stage.WITHDRAWN)
+
+    def is_aborted(self) -> bool:
+        return self.stage in (_Stage.WITHDRAWN, _Stage.ABORTED)
+
+    def progress_at(self) -> float:
+        connection = self.connection
+        return -math.inf if connection is None else connection.progress_at
+
+    def claim(self, stage: _Stage) -> bool:
+        """Moves on to this stage, unless it is aborted."""
+        with _process.mutex:
+            if self.is_aborted():
+                return False
+            was_connecting = self.stage == _Stage.CONNECTING
+            self.stage = stage
+            if was_connecting and self.on_connected is not None:
+                self.on_connected(self)
+            return True
+
+    def delegate(self, request: _Request) -> None:
+        """A subclass may change the request or the answer, or send it in its own way."""
+        _delegated.set(self)
+        if self.claim(_Stage.SENT):
+            answer = self.keva.attempt(self.node, *request)
+            if answer != self.reply.answer:
+                self.reply = replace(self.reply, code="", is_from_keva=True)
+                self.reply.judge(answer, self.authorization)
+        self.close()
+
+    def run(self, node: str, request: _Request) -> None:
+        is_in_doubt = False
         try:
-            response = self.send(method, target, body, headers)
-            self.is_from_keva = any(name.startswith("keva-") for name in self.headers)
-            if response.status in (*range(200, 300), 304) and not self.is_from_keva:
-                self.is_from_keva = target not in ("/readyz", "/v1/cluster") and self.is_keva_behind_proxy()
-            stays_open = self.streams and self.is_from_keva and response.status == 200
-            self.is_receiving = self.is_from_keva
-            self.judge(response.status, b"" if stays_open else _read_body(response))
+            if self.connection is not None and self.connection.node == node:
+                try:
+                    return self.ask(self.connection, request)
+                except OSError as error:
+                    # The node may have closed it a moment before. Or it has failed with the request.
+                    if (
+                        isinstance(error, TimeoutError)
+                        or self.stage != _Stage.SENT
+                        or _now() >= self.began_at + SILENCE_SECONDS
+                    ):
+                        raise
+                    is_in_doubt = True
+            self.ask(self.connect(node), request)
         except (OSError, HTTPException) as error:
             # The text of an HTTPException is the server's, and may repeat the token.
-            self.reason = str(error) if isinstance(error, OSError) else type(error).__name__
-            self.answer = Answer(0, self.reason.encode(), 0)
-            self.is_from_keva = False
+            self.reply = _Reply.missing(
+                self.node, str(error) if isinstance(error, OSError) else type(error).__name__
+            )
         finally:
-            if not stays_open or self.is_aborted:
+            self.reply.is_in_doubt = is_in_doubt
+            if not (self.streams and self.reply.answer.status == 200) or self.is_aborted():
                 self.close()
 
-    def send(self, method: str, target: str, body: bytes, headers: dict[str, str]) -> HTTPResponse:
-        url = urlsplit(self.node)
-        connection = HTTPConnection(url.netloc)
-        try:
-            address = (connection.host, url.port or (443 if url.scheme == "https" else 80))
-            self.socket = socket.create_connection(address, min(self.silence, SILENCE_SECONDS))
-        except ValueError as error:
-            raise OSError("the address is malformed") from error
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        with self.mutex:
-            if self.is_aborted:
-                raise ConnectionAbortedError("cancelled")
-            self.handle = self.socket.dup()
-        if url.scheme == "https":
-            self.socket = self.keva.tls.wrap_socket(self.socket, server_hostname=connection.host)
-        self.socket.settimeout(self.silence)
-        connection.sock = self.socket
-        connection.request(method, target, body, headers)
-        # getresponse() would close the socket of a stream, whose timeout is yet to be set.
-        self.response = HTTPResponse(self.socket, method=method)
-        self.response.begin()
-        self.http_status = self.response.status
-        self.headers = {name.lower(): value for name, value in self.response.getheaders()}
-        self.clusters = self.headers.get("keva-cluster", "").split()
-        return self.response
+    def connect(self, node: str) -> _Connection:
+        self.close()
+        connection = _Connection(node, self.tls(node))
+        self.connection = connection
+        connection.open(min(self.silence, SILENCE_SECONDS), self.is_aborted)
+        return connection
 
-    def is_keva_behind_proxy(self) -> bool:
+    def ask(self, connection: _Connection, request: _Request) -> None:
+        if not self.claim(_Stage.SENT):
+            raise ConnectionAbortedError("cancelled")
+        response = connection.ask(request, self.silence)
+        status = response.status
+        reply = replace(self.reply, http_status=status, code="")
+        reply.headers = {name.lower(): value for name, value in response.getheaders()}
+        reply.is_from_keva = any(name.startswith("keva-") for name in reply.headers)
+        if (200 <= status < 300 or status == 304) and not reply.is_from_keva:
+            reply.is_from_keva = request.target not in (
+                "/readyz",
+                "/v1/cluster",
+            ) and self.is_keva_behind_proxy(connection.node, request)
+
+        body = b""
+        if reply.is_from_keva:
+            self.claim(_Stage.RECEIVING)
+        if not (self.streams and reply.is_from_keva and status == 200):
+            body = connection.read_body(is_transfer=reply.is_from_keva)
+            with _process.mutex:
+                if self.pool is not None and not response.will_close and not self.is_aborted():
+                    self.connection = None
+                    self.pool.keep(connection)
+        digits = re.search(
+            r"[0-9]{1,20}", reply.headers.get("etag") or reply.headers.get("keva-revision") or ""
+        )
+        reply.judge(
+            Answer(status, body, int(digits[0]) if digits else 0), request.headers.get("Authorization")
+        )
+        self.reply = reply
+
+    def is_keva_behind_proxy(self, node: str, request: _Request) -> bool:
         """Any web server says 200. Without Keva's headers, that counts only if the address proves itself."""
-        if self.node not in self.keva._trusted:
-            proof = _Attempt(self.keva, self.node, SILENCE_SECONDS)
-            proof.run("GET", "/v1/cluster", b"", self.keva.headers)
-            has_headers = any(name.startswith("keva-") for name in proof.headers)
+        if node not in self.keva._trusted:
+            headers = {
+                name: value
+                for name, value in request.headers.items()
+                if name not in ("Accept", "Idempotency-Key")
+            }
+            proof = _Attempt(self.keva, node, SILENCE_SECONDS, reuses=False)
+            proof.run(node, _Request("GET", "/v1/cluster", b"", headers))
+            has_headers = any(name.startswith("keva-") for name in proof.reply.headers)
             if not has_headers and (
-                proof.code or {"summary", "members"} <= _fields(proof.answer.value).keys()
+                proof.reply.code or {"summary", "members"} <= _fields(proof.reply.answer.value).keys()
             ):
-                self.keva._trusted.add(self.node)
-        return self.node in self.keva._trusted
-
-    def judge(self, status: int, body: bytes) -> None:
-        problem = _fields(body) if status >= 400 else {}
-        self.reason = f"status {status}"
-        if {"code", "detail", "applied"} <= problem.keys():
-            self.is_from_keva = True
-            self.code = str(problem["code"])
-            self.reason = f"{problem['detail']} ({status} {self.code})"
-        elif not self.is_from_keva:
-            self.reason += " from a server that is not Keva; check the address, and any proxy there"
-            status = status if status >= 400 else 0
-        if self.authorization:
-            self.reason = self.reason.replace(self.authorization.split()[-1], "TOKEN")
-        revision = self.headers.get("etag") or self.headers.get("keva-revision") or ""
-        digits = re.search(r"[0-9]{1,20}", revision)
-        self.answer = Answer(status, body, int(digits[0]) if digits else 0)
+                self.keva._trusted.add(node)
+        return node in self.keva._trusted
 
     def lines(self, silence: float) -> Iterator[dict[str, Any]]:
         """The complete events of a stream, until it ends or is silent."""
-        assert self.socket is not None and self.response is not None
+        connection = self.connection
         with contextlib.suppress(OSError, HTTPException):
-            self.socket.settimeout(silence)
-            while not self.is_aborted and self.process == os.getpid():
-                line = self.response.readline(ANSWER_BYTES_MAX)
+            while connection is not None and connection.process == os.getpid() and not self.is_aborted():
+                line = connection.read_line(silence)
                 event = _fields(line)
                 if not line.endswith(b"\n") or "event" not in event:
                     return
                 yield event
 
     def abort(self) -> None:
-        """Ends the connection from any thread."""
-        if self.process != os.getpid():
-            return  # The parent of this fork still uses it.
-        with self.mutex:
-            self.is_aborted = True
-            if self.handle is not None:
-                with contextlib.suppress(OSError):
-                    self.handle.shutdown(socket.SHUT_RDWR)
-                self.handle.close()
+        """Ends the attempt from any thread."""
+        with _process.mutex:
+            self.stage = _Stage.ABORTED if self.was_sent() else _Stage.WITHDRAWN
+            if self.connection is not None:
+                self.connection.interrupt()
+
+    def abort_unless_sent(self) -> bool:
+        with _process.mutex:
+            if not self.was_sent():
+                self.abort()
+            return not self.was_sent()
 
     def close(self) -> None:
-        self.abort()
-        if self.response is not None:
-            self.response.close()
-        if self.socket is not None:
-            self.socket.close()
+        with _process.mutex:
+            if self.connection is not None:
+                self.connection.disconnect()
+            self.connection = None
+
+
+class _Connection:
+    """One thread at a time uses it. Any other may interrupt it."""
+
+    def __init__(self, node: str, tls: ssl.SSLContext | None) -> None:
+        self.node = node
+        self.tls = tls
+        self.process = os.getpid()
+        self.stream: _Stream | None = None
+        self.response: HTTPResponse | None = None
+        self.has_asked = False
+        self.progress_at = -math.inf  # Of an upload, or of an answer's body.
+        self.idle_until = 0.0
+
+    def open(self, timeout: float, is_aborted: Callable[[], bool]) -> None:
+        try:
+            url = urlsplit(self.node)
+            with _process.mutex:
+                host = _process.host(url.hostname or "", url.port or (443 if self.tls else 80))
+        except ValueError as error:
+            raise OSError("the address is malformed") from error
+        addresses = host.look_up(timeout, is_aborted)
+        for address in addresses:
+            host.doubtful.add(address)
+            try:
+                self.dial(address, url.hostname, timeout, is_aborted)
+                return host.doubtful.discard(address)
+            except OSError as error:
+                if address == addresses[-1] or is_aborted() or isinstance(error, ssl.SSLError):
+                    raise
+
+    def dial(
+        self, address: _Address, name: str | None, timeout: float, is_aborted: Callable[[], bool]
+    ) -> None:
+        sock = socket.socket(address[0])
+        if self.tls is not None:
+            sock = self.tls.wrap_socket(sock, server_hostname=name)
+        with _process.mutex:
+            self.disconnect()
+            self.stream = _Stream(sock)
+            if is_aborted():
+                raise ConnectionAbortedError("cancelled")
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        with contextlib.suppress(OSError, AttributeError):
+            # The system then takes an upload only as fast as the link does.
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, 2 * SEND_BYTES)
+        sock.settimeout(timeout)
+        sock.connect(address[1])
+
+    def encode(self, request: _Request) -> bytes:
+        pieces: list[bytes] = []
+        writer = HTTPConnection(urlsplit(self.node).netloc)
+        writer.send = pieces.append  # type: ignore[method-assign,assignment]
+        writer.request(*request)
+        return b"".join(pieces)
+
+    def ask_briefly(self, request: _Request) -> bool:
+        """Begins `ask` for one tick. Returns whether the rest cannot block."""
+        assert self.stream is not None
+        if len(request.body) + len(request.target) > SEND_BYTES:
+            return False
+        with contextlib.suppress(OSError, HTTPException):
+            message = self.encode(request)
+            self.has_asked = True
+            self.stream.socket.settimeout(TICK_SECONDS)
+            self.stream.socket.sendall(message)
+            self.stream.unread = self.stream.socket.recv(READ_BYTES)
+        head, end, body = self.stream.unread.partition(b"\r\n\r\n")
+        is_whole = b"\r\ncontent-length: %d\r\n" % len(body) in head.lower() + end or head[8:13] == b" 204 "
+        return bool(end) and is_whole and b"\r\nkeva-" in head.lower()
+
+    def ask(self, request: _Request, silence: float) -> HTTPResponse:
+        assert self.stream is not None
+        if not self.has_asked:
+            self.stream.socket.settimeout(SILENCE_SECONDS)
+            message = memoryview(self.encode(request))
+            for start in range(0, len(message), SEND_BYTES):
+                self.stream.socket.sendall(message[start : start + SEND_BYTES])
+                if start > 0:
+                    self.progress_at = _now()
+        self.has_asked = False
+        self.stream.socket.settimeout(
+            silence + min(len(request.body) / UPLOAD_BYTES_PER_SECOND, BUFFERED_SECONDS_MAX)
+        )
+        self.response = HTTPResponse(cast(socket.socket, self.stream), method=request.method)
+        self.response.begin()
+        return self.response
+
+    def read_body(self, is_transfer: bool) -> bytes:
+        assert self.response is not None
+        body = bytearray()
+        while piece := self.response.read1(READ_BYTES):
+            body += piece
+            if is_transfer:
+                self.progress_at = _now()
+            if len(body) > ANSWER_BYTES_MAX:
+                raise OSError(f"the answer has more than {ANSWER_BYTES_MAX} bytes")
+        if self.response.length:
+            raise OSError("the answer is incomplete")
+        return bytes(body)
+
+    def read_line(self, silence: float) -> bytes:
+        assert self.stream is not None and self.response is not None
+        if self.stream.socket.gettimeout() != silence:
+            self.stream.socket.settimeout(silence)
+        return self.response.readline(ANSWER_BYTES_MAX)
+
+    def is_usable(self) -> bool:
+        """Whether it is idle: the node has neither closed it, nor sent anything."""
+        assert self.stream is not None
+        try:
+            self.stream.socket.settimeout(0)
+            self.stream.socket.recv(1)
+        except OSError as error:
+            return isinstance(error, BlockingIOError | ssl.SSLWantReadError) and not self.stream.unread
+        return False
+
+    def interrupt(self) -> None:
+        # After a fork, the parent still uses it.
+        if self.stream is not None and self.process == os.getpid():
+            with contextlib.suppress(OSError):
+                socket.socket.shutdown(
+                    self.stream.socket, socket.SHUT_RDWR
+                )  # That of TLS is not for other threads.
+
+    def disconnect(self) -> None:
+        self.interrupt()  # A fork may have a copy, which would keep it open.
+        if self.stream is not None:
+            self.stream.socket.close()
+
+
+class _Stream(io.RawIOBase):
+    """A socket for `HTTPResponse`, with the bytes that were read ahead. It outlasts each response."""
+
+    def __init__(self, sock: socket.socket) -> None:
+        self.socket = sock
+        self.unread = b""
+
+    def __del__(self) -> None:
+        self.socket.close()
+
+    def close(self) -> None:
+        pass
+
+    def makefile(self, _: str) -> IO[bytes]:
+        return io.BufferedReader(self)
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        if not self.unread:
+            return self.socket.recv_into(buffer)
+        piece = self.unread[: len(buffer)]
+        self.unread = self.unread[len(piece) :]
+        buffer[: len(piece)] = piece
+        return len(piece)
+
+
+class _Pool:
+    """The idle connections of a client in one process, and the queue of its calls."""
+
+    def __init__(self) -> None:
+        self.process = os.getpid()
+        self.idle: list[_Connection] = []  # The newest is last.
+        self.running: set[threading.Event] = set()
+        self.waiting: dict[threading.Event, None] = {}  # In order. Each has a thread of the program.
+
+    def join(self, call: threading.Event) -> None:
+        with _process.mutex:
+            self.waiting[call] = None
+            self.admit()
+
+    def leave(self, call: threading.Event) -> None:
+        with _process.mutex:
+            self.waiting.pop(call, None)
+            self.running.discard(call)
+            self.admit()
+
+    def admit(self) -> None:
+        while self.waiting and len(self.running) < CALLS_AT_ONCE_MAX:
+            call = next(iter(self.waiting))
+            del self.waiting[call]
+            self.running.add(call)
+            call.set()
+
+    def take(self, node: str, tls: ssl.SSLContext | None) -> _Connection | None:
+        while True:
+            with _process.mutex:
+                found = next(
+                    (connection for connection in reversed(self.idle) if connection.node == node), None
+                )
+                if found is None:
+                    return None
+                self.idle.remove(found)
+            # A new access file may no longer trust that node.
+            if found.tls is tls and _now() < found.idle_until and found.is_usable():
+                return found
+            found.disconnect()
+
+    def keep(self, connection: _Connection) -> None:
+        connection.idle_until = _now() + IDLE_SECONDS_MAX
+        connection.progress_at = -math.inf
+        with _process.mutex:
+            self.idle.append(connection)
+            while self.idle and (len(self.idle) > IDLE_CONNECTIONS_MAX or self.idle[0].idle_until < _now()):
+                self.idle.pop(0).disconnect()
+
+    def close(self) -> None:
+        with _process.mutex:
+            while self.idle:
+                self.idle.pop().disconnect()
+
+
+_Address = tuple[socket.AddressFamily, Any]
+
+
+class _Host:
+    """A name has one lookup at a time, and keeps its last addresses."""
+
+    def __init__(self, name: str, port: int) -> None:
+        self.name = name
+        self.port = port
+        self.addresses: list[_Address] = []
+        self.doubtful: set[_Address] = set()  # Their last connect has not succeeded, or not yet.
+        self.failure = "the name server does not answer"
+        self.lookup: threading.Thread | None = None
+        self.overdue_at = 0.0
+
+    def look_up(self, timeout: float, is_aborted: Callable[[], bool]) -> list[_Address]:
+        with _process.mutex:
+            if self.lookup is None or not self.lookup.is_alive():
+                self.overdue_at = _now() + LOOKUP_SECONDS
+                self.lookup = _start_thread(self.resolve, "keva lookup")
+            lookup = self.lookup
+        if lookup is None:
+            self.resolve()
+        deadline = self.overdue_at if self.addresses else _now() + timeout
+        while lookup is not None and lookup.is_alive() and _now() < deadline and not is_aborted():
+            lookup.join(TICK_SECONDS)
+        if not self.addresses:
+            raise OSError(self.failure)
+        return sorted(self.addresses, key=lambda address: address in self.doubtful)
+
+    def resolve(self) -> None:
+        try:
+            found = socket.getaddrinfo(self.name, self.port, type=socket.SOCK_STREAM)
+            self.addresses = [*dict.fromkeys((family, address) for family, _, _, _, address in found)]
+            self.doubtful.intersection_update(self.addresses)
+        except (OSError, ValueError) as error:
+            self.failure = str(error)
+
+
+class _Process:
+    """What all clients share. A fork begins from scratch, because another thread may have had the mutex."""
+
+    def __init__(self) -> None:
+        self.reset()
+        if hasattr(os, "register_at_fork"):
+            os.register_at_fork(after_in_child=self.reset)
+
+    def reset(self) -> None:
+        self.mutex = threading.RLock()  # It is never held during a wait for the network.
+        self.host = functools.lru_cache(NAMES_MAX)(_Host)
+        self.blocks: set[_LockBlock] = set()  # Those that hold or await a lock in an event loop.
+
+
+_process = _Process()
 
 
 class _AccessFile:
@@ -966,6 +1832,7 @@ class _AccessFile:
         self.path = path
         self.nodes = _split_list(nodes) if isinstance(nodes, str) else nodes
         self.content: bytes | None = None
+        self.text = ""
 
     def load_into(self, keva: Keva) -> None:
         if self.content is not None and not os.path.isfile(self.path):
@@ -978,7 +1845,7 @@ class _AccessFile:
         text = "\n".join(line.strip() for line in content.decode(encoding, "replace").splitlines())
         headers = _authorization(self.token(text))
         pins = _option(text, "pinnedpubkey")
-        tls = self.tls(text, pins)
+        tls = self.tls(text)
         listed = _notes(text, "endpoint") or _notes(text, "nodes") or [""]
         nodes = self.nodes or _split_list(listed[-1])
         if not nodes and self.content is not None:
@@ -991,6 +1858,7 @@ class _AccessFile:
         keva.headers = {**keva.headers, **headers}
         keva.tls = tls
         self.content = content
+        self.text = text
 
     def token(self, text: str) -> str:
         for header in _option(text, "header|H"):
@@ -1001,7 +1869,8 @@ class _AccessFile:
             raise ValueError(f"{self.path}: there is no token in it; create the file with keva access add")
         return tokens[-1]
 
-    def tls(self, text: str, pins: list[str]) -> ssl.SSLContext:
+    def tls(self, text: str) -> ssl.SSLContext:
+        pins = _option(text, "pinnedpubkey")
         # With a pinned key, only that key's CA counts. Without one, the system's CAs count too.
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT) if pins else ssl.create_default_context()
         authorities = []
@@ -1054,22 +1923,54 @@ def _authorization(token: str) -> dict[str, str]:
     return {"Authorization": f"Bearer {token.strip()}"} if token else {}
 
 
+def _to_bytes(value: Any) -> bytes:
+    """A file or an iterator is read only once, so that a retry sends the same."""
+    if hasattr(value, "read"):
+        value = value.read()
+    if isinstance(value, str):
+        return value.encode()
+    if not isinstance(value, int | float | Mapping | Set):
+        with contextlib.suppress(TypeError):
+            return bytes(memoryview(value))
+        with contextlib.suppress(TypeError):
+            return b"".join(value)
+    raise TypeError("a value is text or bytes; convert it, for example with json.dumps")
+
+
+def _parameter_text(name: str, value: Parameter) -> str | None:
+    """None leaves the parameter out."""
+    if name in TIME_PARAMETERS:
+        if isinstance(value, timedelta):
+            value = value.total_seconds()
+        if value is None or (name == "wait" and value == 0):
+            return None
+        if isinstance(value, int | float) and not isinstance(value, bool):
+            return _duration(value)
+    if value is None or (isinstance(value, bool) and name in NUMBER_PARAMETERS):
+        raise TypeError(f"{name} cannot be {value}; give its value, or leave it out")
+    if isinstance(value, bool):
+        return "" if value else None
+    return value.decode() if isinstance(value, bytes) else str(value)
+
+
 def _transaction_call(
     conditions: Sequence[Mapping[str, object]],
     then: Sequence[Mapping[str, object]],
     otherwise: Sequence[Mapping[str, object]] = (),
-    timeout: float = math.inf,
 ) -> _Call:
     body = {"if": [*map(_encode_value, conditions)], "then": [*map(_encode_value, then)]}
     if otherwise:
         body["else"] = [*map(_encode_value, otherwise)]
-    return _Call("POST", TRANSACTION_PATH, {}, json.dumps(body).encode(), timeout, accepts=(412,))
+    return _Call("POST", TRANSACTION_PATH, {}, json.dumps(body).encode(), accepts=(412,))
 
 
 def _encode_value(step: Mapping[str, object]) -> dict[str, object]:
     encoded = dict(step)
+    ttl = step.get("ttl")
+    if isinstance(ttl, int | float | timedelta):
+        encoded["ttl"] = _parameter_text("ttl", ttl)
     value = step.get("value")
-    if isinstance(value, bytes | bytearray):
+    if isinstance(value, bytes | bytearray | memoryview):
         del encoded["value"]
         encoded["value_base64"] = base64.b64encode(value).decode()
     return encoded
@@ -1094,26 +1995,46 @@ def _fields(body: bytes) -> dict[str, Any]:
     return fields if isinstance(fields, dict) else {}
 
 
-def _read_body(response: HTTPResponse) -> bytes:
-    body = bytearray()
-    while piece := response.read(READ_BYTES):
-        body += piece
-        if len(body) > ANSWER_BYTES_MAX:
-            raise OSError(f"the answer has more than {ANSWER_BYTES_MAX} bytes")
-    if response.length:
-        raise OSError("the answer is incomplete")
-    return bytes(body)
+def _queue_error() -> KevaError:
+    return KevaError({"the client": "the time ran out behind its earlier calls"}, 0, False)
 
 
-def _seconds(duration: str) -> float:
-    """0 for anything but a duration such as "60s"."""
-    parts = re.fullmatch(r"([0-9]+)(ms|s|m)", duration)
-    return int(parts[1]) * {"ms": 0.001, "s": 1, "m": 60}[parts[2]] if parts else 0
+def _is_cancelled(task: _Task | None) -> bool:
+    return task is not None and task.is_cancelled
+
+
+def _start_thread(work: Callable[[], object], name: str) -> threading.Thread | None:
+    """None while Python exits, or at the system's limit."""
+    if sys.is_finalizing():
+        return None  # Python 3.11 would wait forever for a new thread.
+    thread = threading.Thread(target=work, name=name, daemon=True)
+    try:
+        thread.start()
+    except RuntimeError:
+        return None
+    return thread
+
+
+def _running_loop() -> object:
+    # It is slow to import asyncio, and without it there is no loop.
+    with contextlib.suppress(KeyError, AttributeError, RuntimeError):
+        return sys.modules["asyncio"].get_running_loop()
+    return None
+
+
+def _duration(seconds: float) -> str:
+    return f"{math.ceil(min(seconds * 1000, sys.maxsize))}ms"
+
+
+def _seconds(duration: str) -> float | None:
+    """None for anything but a duration such as "60s"."""
+    parts = re.fullmatch(r"([0-9]+)(ms|s|m|h)", duration)
+    return int(parts[1]) * {"ms": 0.001, "s": 1, "m": 60, "h": 3600}[parts[2]] if parts else None
 
 
 def _now() -> float:
     """Seconds on a clock that keeps running during a suspend, which time.monotonic() does only on Windows."""
-    for name in ("CLOCK_BOOTTIME", "CLOCK_MONOTONIC"):  # The first for Linux, the second for macOS.
+    for name in ("CLOCK_BOOTTIME", "CLOCK_MONOTONIC_RAW"):  # The first for Linux, the second for macOS.
         if hasattr(time, name):
             return time.clock_gettime(getattr(time, name))
     return time.monotonic()

@@ -1,0 +1,361 @@
+"""Keva for asyncio. Its manual is "keva help clients".
+
+The blocking client does the work, in threads that are not those of the event loop's executor. So a lock is renewed
+even while the loop is busy.
+"""
+
+# SPDX-License-Identifier: Apache-2.0
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import functools
+import inspect
+import os
+import threading
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Callable,
+    Coroutine,
+    ItemsView,
+    Iterator,
+    Mapping,
+    Sequence,
+    ValuesView,
+)
+from concurrent.futures import Future, ThreadPoolExecutor
+from dataclasses import replace
+from datetime import timedelta
+from typing import Any, Generic, ParamSpec, Self, TypeVar
+
+import keva
+from keva import Answer, Event, Item, KevaError, LockTimeout, Outcome, Parameter, Value
+
+__all__ = ["Keva", "KevaError", "LiveMapping", "Lock", "LockTimeout", "Watch"]
+
+_Result = TypeVar("_Result")
+_Arguments = ParamSpec("_Arguments")
+
+
+class Keva:
+    """The calls of `keva.Keva`, to be awaited. A write whose task is cancelled may still take effect."""
+
+    def __init__(
+        self,
+        nodes: list[str] | keva.Keva,
+        token: str | None = "",
+        ca_file: str | None = None,
+        timeout: float = 30,
+    ) -> None:
+        self.blocking = nodes if isinstance(nodes, keva.Keva) else keva.Keva(nodes, token, ca_file, timeout)
+        self._workers: dict[int, ThreadPoolExecutor] = {}  # By process, because a fork has no threads.
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (self.blocking,)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.close()
+
+    @classmethod
+    def from_access_file(
+        cls, path: str | os.PathLike[str], nodes: Sequence[str] = (), timeout: float = 30
+    ) -> Self:
+        return cls(keva.Keva.from_access_file(path, nodes, timeout))
+
+    @classmethod
+    def from_environment(cls, timeout: float = 30) -> Self:
+        return cls(keva.Keva.from_environment(timeout))
+
+    def close(self) -> None:
+        """Ends the idle threads and connections. A later call starts new ones."""
+        self._workers = {}
+        self.blocking.close()
+
+    async def get(self, key: str, **parameters: Parameter) -> Answer | None:
+        return await self._call(lambda: self.blocking.get(key, **parameters), parameters)
+
+    async def put(self, key: str, value: Value, **parameters: Parameter) -> int:
+        return await self._call(lambda: self.blocking.put(key, value, **parameters), parameters)
+
+    async def delete(self, key: str, **parameters: Parameter) -> None:
+        await self._call(lambda: self.blocking.delete(key, **parameters), parameters)
+
+    async def add(self, key: str, amount: int, **parameters: Parameter) -> int:
+        return await self._call(lambda: self.blocking.add(key, amount, **parameters), parameters)
+
+    async def request(
+        self, method: str, path: str, body: Value | None = b"", **parameters: Parameter
+    ) -> Answer:
+        return await self._call(
+            lambda: self.blocking.request(method, path, body, **parameters), parameters, path
+        )
+
+    async def list(self, prefix: str = "", *, timeout: Parameter = None) -> AsyncIterator[Item]:
+        pages = self.blocking._pages(prefix, timeout)
+        while (page := await self._call(lambda: next(pages, None), {"timeout": timeout})) is not None:
+            for item in page:
+                yield item
+
+    async def transaction(
+        self,
+        conditions: Sequence[Mapping[str, object]],
+        then: Sequence[Mapping[str, object]],
+        otherwise: Sequence[Mapping[str, object]] = (),
+        *,
+        timeout: Parameter = None,
+    ) -> Outcome:
+        work = functools.partial(self.blocking.transaction, conditions, then, otherwise, timeout=timeout)
+        return await self._call(work, {"timeout": timeout})
+
+    def watch(self, key: str | None = None, *, prefix: str | None = None, since: int = 0) -> Watch:
+        """For `async for`. Inside `async with`, it has each change from the start of that block."""
+        return Watch(self.blocking._new_watch(key, prefix, since))
+
+    async def mapping(self, prefix: str) -> LiveMapping:
+        job = _Job(lambda: self.blocking.mapping(prefix))
+        return LiveMapping(await job.result_or_undo(keva.LiveMapping.close))
+
+    def lock(
+        self,
+        name: str,
+        ttl: float | timedelta = 30,
+        wait: float | timedelta | None = None,
+        on_lost: Callable[[], object] | None = None,
+    ) -> _LockBlock:
+        """For `async with`, or to decorate a coroutine function. `on_lost` is called in the event loop."""
+        return _LockBlock(self.blocking.lock(name, ttl, wait, on_lost))
+
+    async def _call(
+        self, work: Callable[[], _Result], parameters: Mapping[str, Parameter], path: str = ""
+    ) -> _Result:
+        call = self.blocking._prepare("GET", path, b"", parameters)
+        if not call.queues:
+            return await _Job(work).result()
+        if os.getpid() not in self._workers:
+            self._workers[os.getpid()] = ThreadPoolExecutor(keva.CALLS_AT_ONCE_MAX, "keva call")
+        job = _Job(work, self._workers[os.getpid()])
+        if call.timeout <= 0:
+            return await job.result()
+        timer = asyncio.get_running_loop().call_later(call.timeout, job.expire_if_queued)
+        try:
+            return await job.result()
+        finally:
+            timer.cancel()
+
+
+class Lock:
+    """A held lock, as `keva.Lock`. But `lost` can be awaited."""
+
+    def __init__(self, lock: keva.Lock, lost: asyncio.Event) -> None:
+        self.name = lock.name
+        self.value = lock.value
+        self.condition = lock.condition
+        self.fencing_number = lock.fencing_number
+        self.is_held = lock.is_held
+        self.lost = lost
+
+
+class _LockBlock:
+    def __init__(self, block: keva._LockBlock) -> None:
+        self.block = block
+        self.holding = contextlib.asynccontextmanager(self.hold)()
+
+    async def __aenter__(self) -> Lock:
+        return await self.holding.__aenter__()
+
+    async def __aexit__(self, *error: Any) -> None:
+        await self.holding.__aexit__(*error)
+
+    def __call__(
+        self, function: Callable[_Arguments, Coroutine[Any, Any, _Result]]
+    ) -> Callable[_Arguments, Coroutine[Any, Any, _Result]]:
+        if not inspect.iscoroutinefunction(function):
+            raise TypeError("this lock decorates only a coroutine function; use async with")
+
+        @functools.wraps(function)
+        async def call(*arguments: _Arguments.args, **named: _Arguments.kwargs) -> _Result:
+            async with _LockBlock(self.block):
+                return await function(*arguments, **named)
+
+        return call
+
+    async def hold(self) -> AsyncGenerator[Lock, None]:
+        loop = asyncio.get_running_loop()
+        lost = asyncio.Event()
+
+        def on_lost() -> None:
+            lost.set()
+            if self.block.on_lost is not None:
+                self.block.on_lost()
+
+        block = replace(self.block, loop=loop, on_lost=lambda: _call_in(loop, on_lost))
+        lock = await _Job(block.acquire).result_or_undo(lambda _: block.release())
+        try:
+            yield Lock(lock, lost)
+        finally:
+            await _finish(block.release)
+            if lock.lost.is_set():
+                lost.set()
+
+
+class Watch(AsyncIterator[Event]):
+    """As `keva.Watch`. If the wait for an event is cancelled, the next wait gets that event."""
+
+    def __init__(self, watch: keva.Watch) -> None:
+        self._watch = watch
+        self._next: _Job[Event | None] | None = None
+        self._mutex = asyncio.Lock()
+
+    async def __anext__(self) -> Event:
+        async with self._mutex:
+            if self._next is None:
+                self._next = _Job(functools.partial(next, self._watch, None))
+            await asyncio.wait([self._next.done])
+            job = self._next
+            self._next = None
+            event = await job.result()
+        if event is None:
+            raise StopAsyncIteration
+        return event
+
+    async def __aenter__(self) -> Self:
+        await _Job(self._watch._open_early).result_or_undo(lambda _: self.close())
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.close()
+
+    def __del__(self) -> None:
+        self.close()
+
+    def close(self) -> None:
+        self._watch.close()
+
+    async def aclose(self) -> None:
+        self.close()
+
+
+class LiveMapping(Mapping[str, bytes]):
+    """As `keva.LiveMapping`. A lookup needs no request, so it is not awaited."""
+
+    def __init__(self, mapping: keva.LiveMapping) -> None:
+        self._mapping = mapping
+        self.snapshot = mapping.snapshot
+        self.is_current = mapping.is_current
+        self.close = mapping.close
+
+    @property
+    def revision(self) -> int:
+        return self._mapping.revision
+
+    @property
+    def error(self) -> Exception | None:
+        return self._mapping.error
+
+    def __getitem__(self, key: str) -> bytes:
+        return self._mapping[key]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._mapping)
+
+    def __len__(self) -> int:
+        return len(self._mapping)
+
+    def items(self) -> ItemsView[str, bytes]:
+        return self._mapping.items()
+
+    def values(self) -> ValuesView[bytes]:
+        return self._mapping.values()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.close()
+
+    async def wait_for_change(self, revision: int, timeout: float | None = None) -> bool:
+        return await _Job(lambda: self._mapping.wait_for_change(revision, timeout)).result()
+
+
+class _Job(Generic[_Result]):
+    """Blocking work in one of the `workers`, or in a thread of its own if it may take long."""
+
+    def __init__(self, work: Callable[[], _Result], workers: ThreadPoolExecutor | None = None) -> None:
+        loop = asyncio.get_running_loop()
+        self.task = keva._Task(queued_at=keva._now() if workers else None)
+        context = contextvars.copy_context()
+        context.run(keva._task.set, self.task)
+        work = functools.partial(context.run, work)
+        self.future = workers.submit(work) if workers else _in_own_thread(work)
+        # It has no exception, which asyncio would log if the task has been cancelled.
+        self.done: asyncio.Future[None] = loop.create_future()
+        on_done = functools.partial(self.done.set_result, None)
+        self.future.add_done_callback(lambda _: _call_in(loop, on_done))
+
+    def expire_if_queued(self) -> None:
+        self.future.cancel()
+
+    async def result(self) -> _Result:
+        try:
+            await asyncio.shield(self.done)
+        except BaseException:
+            self.task.is_cancelled = True
+            self.future.cancel()
+            raise
+        if self.future.cancelled():
+            raise keva._queue_error()
+        return self.future.result()
+
+    async def result_or_undo(self, undo: Callable[[_Result], object]) -> _Result:
+        """The work may succeed at the moment at which its task is cancelled."""
+
+        def clean_up() -> None:
+            if self.future.exception() is None:
+                undo(self.future.result())
+
+        try:
+            return await self.result()
+        except asyncio.CancelledError:
+            await _finish(clean_up)
+            raise
+
+
+async def _finish(work: Callable[[], None]) -> None:
+    """A cancellation takes effect only afterwards. Otherwise the program could exit with its lock."""
+    try:
+        job = _Job(work)
+    except RuntimeError:
+        return work()  # There is no further thread, or no loop.
+    cancellation = None
+    while not job.done.done():
+        try:
+            await asyncio.shield(job.done)
+        except asyncio.CancelledError as error:
+            cancellation = error
+    if cancellation is not None:
+        raise cancellation
+    job.future.result()
+
+
+def _in_own_thread(work: Callable[[], _Result]) -> Future[_Result]:
+    future: Future[_Result] = Future()
+    future.set_running_or_notify_cancel()
+
+    def run() -> None:
+        try:
+            future.set_result(work())
+        except BaseException as error:
+            future.set_exception(error)
+
+    threading.Thread(target=run, name="keva task", daemon=True).start()
+    return future
+
+
+def _call_in(loop: asyncio.AbstractEventLoop, callback: Callable[[], object]) -> None:
+    with contextlib.suppress(RuntimeError):  # The loop is closed.
+        loop.call_soon_threadsafe(callback)
