@@ -3,19 +3,23 @@
 Each line of standard input is a step in JSON. Steps run side by side, and each prints a line with its result.
 """
 
+import asyncio
 import contextlib
 import itertools
 import json
+import logging.handlers
 import os
 import queue
 import signal
+import socket
 import sys
 import threading
 import time
 import warnings
 from typing import Any
 
-from keva import Keva, KevaError, LiveMapping, Lock, Watch
+import python_habits
+from keva import Answer, Keva, KevaError, LiveMapping, Lock, Watch, aio
 
 POLL_SECONDS = 0.02
 
@@ -56,6 +60,11 @@ class LastWrite:
         self.keva.put(self.key, "gone")
 
 
+class Subclass(Keva):
+    def attempt(self, node: str, method: str, target: str, body: bytes, headers: dict[str, str]) -> Answer:
+        return super().attempt(node, method, target, body, {**headers, "Via": "subclass"})
+
+
 class Steps:
     keva: Keva
     events: Watch
@@ -64,10 +73,56 @@ class Steps:
     def __init__(self) -> None:
         self.locks: dict[str, tuple[Lock, contextlib.ExitStack, threading.Event]] = {}
         self.warnings: list[str] = []
+        self.log = logging.handlers.BufferingHandler(100)
+        logging.getLogger("keva").addHandler(self.log)
 
     def do_connect(self, nodes: list[str], token: str = "", ca: str | None = None, timeout: int = 30) -> str:
         self.keva = Keva(nodes, token, ca, timeout)
         return repr(self.keva)
+
+    def do_subclass(self, nodes: list[str]) -> None:
+        self.keva = Subclass(nodes, token=None)
+
+    def do_habit(self, name: str, key: str) -> object:
+        result = getattr(python_habits, name)(self.keva, key)
+        return asyncio.run(result) if asyncio.iscoroutine(result) else result
+
+    def do_burst(self, key: str, count: int) -> int:
+        """The number of reads that have found the key."""
+
+        async def read_all() -> list[Answer | None]:
+            client = aio.Keva(self.keva)
+            return await asyncio.gather(*(client.get(key) for _ in range(count)))
+
+        return sum(answer is not None for answer in asyncio.run(read_all()))
+
+    def do_names(self, silent: list[str]) -> None:
+        """From now on, these names get no answer, and all others are this host."""
+        self.lookups: list[str] = []
+
+        def look_up(name: Any, port: Any, **_: Any) -> Any:
+            self.lookups.append(name)
+            if name in silent:
+                threading.Event().wait()
+            return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", ("127.0.0.1", port))]
+
+        socket.getaddrinfo = look_up  # type: ignore[assignment]
+
+    def do_lookups(self, name: str) -> int:
+        return self.lookups.count(name)
+
+    def do_suspend(self, seconds: int) -> None:
+        clock = time.clock_gettime
+        time.clock_gettime = lambda name: clock(name) + seconds * (name == time.CLOCK_BOOTTIME)
+
+    def do_logged(self, count: int) -> list[str]:
+        """Waits for so many warnings about a failure that lasts."""
+        while len(self.log.buffer) < count:
+            time.sleep(POLL_SECONDS)
+        return [record.getMessage() for record in self.log.buffer]
+
+    def do_mapping_error(self) -> str:
+        return str(self.flags.error or "")
 
     def do_many_clients(self, node: str, token: str, count: int) -> int:
         """The number of file descriptors that they leave open."""
@@ -89,7 +144,7 @@ class Steps:
         return self.keva.get(key, **parameters) or "missing"
 
     def do_put(self, key: str, value: str, repeat: int = 1, **parameters: str) -> int:
-        return self.keva.put(key, to_bytes(value) * repeat, **parameters)
+        return self.keva.put(key, to_bytes(value) * repeat if repeat > 1 else to_bytes(value), **parameters)
 
     def do_put_at_exit(self, key: str) -> None:
         self.keva.get(key)  # It loads modules, which Python no longer does at its exit.
@@ -101,8 +156,8 @@ class Steps:
     def do_add(self, key: str, amount: str) -> int:
         return self.keva.add(key, int(amount))
 
-    def do_request(self, method: str, path: str) -> object:
-        return self.keva.request(method, path)
+    def do_request(self, method: str, path: str, body: str = "") -> object:
+        return self.keva.request(method, path, body)
 
     def do_list(self, prefix: str) -> object:
         return list(self.keva.list(prefix))
@@ -150,9 +205,7 @@ class Steps:
         return lock.fencing_number
 
     def do_held(self, holder: str = "a", suspend: int = 0) -> bool:
-        if suspend:
-            clock = time.clock_gettime
-            time.clock_gettime = lambda name: clock(name) + suspend * (name == time.CLOCK_BOOTTIME)
+        self.do_suspend(suspend)
         return self.locks[holder][0].is_held()
 
     def do_lost(self, holder: str = "a") -> None:

@@ -39,6 +39,7 @@ def check_sources() -> None:
     for manifest in (python, node):
         assert manifest["version"] == VERSION, f"set the version of each package in src/packages to {VERSION}"
         assert "dependencies" not in manifest
+    assert f'__version__ = "{VERSION}"' in PYTHON_SOURCE.read_text()
 
     # The help's sed commands copy from the first line of a client up to the next line with a backtick.
     page = (ROOT / "src/help/clients.md").read_text()

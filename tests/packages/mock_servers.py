@@ -51,26 +51,37 @@ class MockHandler(BaseHTTPRequestHandler):
     server: MockServer
 
     def handle(self) -> None:
+        is_first = True
+        while self.serve(is_first):
+            is_first = False
+
+    def serve(self, is_first: bool) -> bool:
+        """Returns whether the connection is kept."""
         self.raw_requestline = self.rfile.readline()
         if not self.parse_request():
-            return
+            return False
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         headers = " ".join(f"{name}={value}" for name, value in sorted(self.headers.items()))
         request = f"{self.command} {self.path} {headers} {body.decode(errors='replace')}"
-        rule = next(rule for rule in self.server.rules if re.search(rule.get("on", ""), request))
+        rules = [rule for rule in self.server.rules if not (is_first and rule.get("reused"))]
+        rule = next(rule for rule in rules if re.search(rule.get("on", ""), request))
         self.server.requests.append(request)
 
         status, reply_headers, reply = self.forward(body) if rule.get("forward") else self.compose(rule)
         if rule.get("foreign"):
             reply_headers = {name: value for name, value in reply_headers.items() if "Keva-" not in name}
         if rule.get("answer", True):
+            reply_headers.update(
+                {"Content-Length": str(len(reply))} if rule.get("keep") else {"Connection": "close"}
+            )
             head = "".join(f"{name}: {value}\r\n" for name, value in reply_headers.items())
-            self.wfile.write(f"HTTP/1.1 {status} Status\r\n{head}Connection: close\r\n\r\n".encode() + reply)
+            self.wfile.write(f"HTTP/1.1 {status} Status\r\n{head}\r\n".encode() + reply)
         if rule.get("silent"):
             self.server.silent_connections.add(self)
             with contextlib.suppress(OSError):
                 self.rfile.read()
             self.server.silent_connections.remove(self)
+        return bool(rule.get("keep"))
 
     def compose(self, rule: Rule) -> tuple[int, dict[str, str], bytes]:
         body = "".join(json.dumps(event) + "\n" for event in rule.get("events", [])) + rule.get("body", "")
@@ -88,16 +99,19 @@ class MockHandler(BaseHTTPRequestHandler):
 class Relay(LoopbackServer):
     """Leads to a node from an address that its certificate does not have, and delays each direction."""
 
-    def __init__(self, node: str, delay: float) -> None:
+    def __init__(self, node: str, delay: float, rate: float) -> None:
         super().__init__(("127.0.0.2", 0), RelayHandler)
         self.node = node
         self.delay = delay
+        self.rate = rate  # Bytes per second.
+        self.clients: list[object] = []
 
 
 class RelayHandler(socketserver.BaseRequestHandler):
     server: Relay
 
     def handle(self) -> None:
+        self.server.clients.append(self.client_address)
         time.sleep(2 * self.server.delay)  # The handshake of TCP.
         host, port = self.server.node.split(":")
         with socket.create_connection((host, int(port))) as node:
@@ -109,10 +123,12 @@ class RelayHandler(socketserver.BaseRequestHandler):
 
         def receive() -> None:
             with contextlib.suppress(OSError):
-                while piece := source.recv(1 << 16):
+                while piece := source.recv(1 << 14):
+                    time.sleep(len(piece) / self.server.rate)
                     pieces.put((time.monotonic() + self.server.delay, piece))
             pieces.put((0, b""))
 
+        target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         threading.Thread(target=receive, daemon=True).start()
         with contextlib.suppress(OSError):
             for due_at, piece in iter(pieces.get, (0, b"")):

@@ -3,10 +3,12 @@
 import base64
 import contextlib
 import json
+import math
 import os
 import re
 import shutil
 import signal
+import socket
 import ssl
 import subprocess
 import sys
@@ -40,6 +42,8 @@ def matches(expected: Any, found: Any) -> bool:
         return re.search(expected[1:], str(found), re.DOTALL) is not None
     if isinstance(expected, str) and expected.startswith(">"):
         return isinstance(found, int) and found > int(expected[1:])
+    if isinstance(expected, str) and re.fullmatch(r"<\d+", expected):
+        return isinstance(found, int) and found < int(expected[1:])
     return bool(expected == found)
 
 
@@ -51,9 +55,10 @@ class Play:
         self.cluster = cluster
         self.stack = stack
         self.mocks: dict[str, MockServer] = {}
+        self.relays: dict[str, Relay] = {}
         self.commands: dict[str, subprocess.Popen[bytes]] = {}
         self.replies: dict[str, Any] = {}
-        self.values: dict[str, Any] = {"P": directory.name, "TOKEN": cluster.token}
+        self.values: dict[str, Any] = {"P": directory.name, "TOKEN": cluster.token, "NULL": None}
         self.values["ACCESS"] = str(cluster.access_file)
         self.values["CONTENT"] = cluster.access_file.read_text()
         for node in NODES:
@@ -66,8 +71,9 @@ class Play:
         return process
 
     def play(self, language: str, case: dict[str, Any]) -> None:
-        for file in ("python/keva/__init__.py", "node/keva.mjs"):
-            shutil.copy(PACKAGES / file, self.directory / f"keva{Path(file).suffix}")
+        shutil.copytree(PACKAGES / "python/keva", self.directory / "keva")
+        shutil.copy(PACKAGES / "node/keva.mjs", self.directory)
+        shutil.copy(HERE / "python_habits.py", self.directory)
         shutil.copy(HERE / DRIVERS[language][-1], self.directory)
         variables = {**os.environ, "NODE_NO_WARNINGS": "1", **case.get("variables", {})}
         with open(self.directory / "errors", "w") as errors:
@@ -157,11 +163,25 @@ class Play:
         tls.load_cert_chain(self.directory / "other.pem", self.directory / "other.key")
         return tls
 
-    def world_relay(self, name: str, node: int = 0, delay: float = 0) -> None:
-        relay = Relay(self.cluster.addresses[node], delay)
+    def world_relay(self, name: str, node: int = 0, delay: float = 0, rate: float = math.inf) -> None:
+        relay = Relay(self.cluster.addresses[node], delay, rate)
         relay.begin()
         self.stack.callback(relay.end)
         self.values[name] = relay.address()
+        self.relays[name] = relay
+
+    def world_connections(self, name: str) -> int:
+        """How many the relay has ever had."""
+        return len(self.relays[name].clients)
+
+    def world_address(self, name: str, is_off: bool) -> None:
+        """It refuses connections. Or it ignores them, as a host that is off, because its backlog is full."""
+        listener = self.stack.enter_context(socket.socket())
+        listener.bind(("127.0.0.1", 0))
+        if is_off:
+            listener.listen(0)
+            self.stack.enter_context(socket.create_connection(listener.getsockname()))
+        self.values[name] = "http://{}:{}".format(*listener.getsockname())
 
     def world_requests(self, name: str, pattern: str, count: int = 0) -> list[str]:
         """Waits for `count` requests that match. Returns the different matches."""
@@ -180,6 +200,9 @@ class Play:
         for pattern, replacement in replace:
             text = re.sub(pattern, replacement, text, flags=re.MULTILINE)
         (self.directory / name).write_bytes(text.encode(encoding))
+
+    def world_rename(self, name: str, to: str) -> None:
+        (self.directory / name).replace(self.directory / to)
 
     def world_keva(self, command: str) -> str:
         return self.cluster.keva(*command.split(), directory=self.directory).strip()

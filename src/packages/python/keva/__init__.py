@@ -752,7 +752,7 @@ class _Snapshot(dict[str, bytes]):
     def _refuse(self, *_: object, **__: object) -> NoReturn:
         raise TypeError("a snapshot cannot be changed")
 
-    __setitem__ = __delitem__ = __ior__ = clear = pop = popitem = setdefault = update = _refuse  # type: ignore[assignment]
+    __setitem__ = __delitem__ = __ior__ = clear = pop = popitem = setdefault = update = _refuse
 
 
 class LiveMapping(Mapping[str, bytes]):
@@ -1399,7 +1399,7 @@ class _Attempt:
         if kept is not None and not delegates and self.claim(_Stage.SENT) and kept.ask_briefly(request):
             work()
         elif _start_thread(functools.partial(contextvars.copy_context().run, work), "keva request") is None:
-            # Requests still work then. But the thread of a lock must never block: it has to report the loss in time.
+            # Requests still work then. But a lock's thread must not block: it has to report a loss in time.
             if threading.current_thread().name == LOCK_THREAD:
                 self.close()
                 self.reply = _Reply.missing(self.node, "no thread can be started")

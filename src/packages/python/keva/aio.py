@@ -1,7 +1,7 @@
 """Keva for asyncio. Its manual is "keva help clients".
 
-The blocking client does the work, in threads that are not those of the event loop's executor. So a lock is renewed
-even while the loop is busy.
+The blocking client does the work, in threads that are not those of the event loop's executor. So a lock is
+renewed even while the loop is busy.
 """
 
 # SPDX-License-Identifier: Apache-2.0

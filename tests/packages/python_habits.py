@@ -1,0 +1,209 @@
+"""What only programs in Python do, for the step `habit`. Each gets a client, and a key of its own."""
+
+import array
+import asyncio
+import io
+import json
+import multiprocessing
+import os
+import pickle
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from datetime import timedelta
+
+import keva as package
+from keva import Keva, KevaError, aio, key_path
+
+POLL_SECONDS = 0.02
+HOUR = 3600
+
+
+def values(keva: Keva, key: str) -> list[object]:
+    stored: list[object] = []
+    given: list[package.Value] = [
+        io.BytesIO(b"file"),
+        io.StringIO("é"),
+        iter([b"a", b"b"]),
+        memoryview(array.array("B", b"xy")),
+    ]
+    for value in given:
+        keva.current = 0
+        keva.put(key, value, ttl=timedelta(hours=1))
+        stored.append(keva.get(key))
+    return stored
+
+
+def exports(_: Keva, __: str) -> list[str]:
+    return [package.__version__, *(name for name in package.__all__ if not hasattr(package, name))]
+
+
+def threads(keva: Keva, key: str) -> int:
+    with ThreadPoolExecutor(100) as pool:
+        return len(set(pool.map(lambda _: keva.add(key, 1), range(300))))
+
+
+def process_pool(keva: Keva, key: str) -> list[object]:
+    keva.put(key, "1")
+    with ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as pool, keva.mapping(key) as flags:
+        error = pool.submit(keva.put, key, "2", if_absent=True).exception()
+        assert isinstance(error, KevaError), error
+        return [
+            pool.submit(keva.get, key).result(),
+            error.status,
+            str(error),
+            pickle.loads(pickle.dumps(flags.snapshot())),
+        ]
+
+
+def child_connects(keva: Keva, key: str) -> int:
+    keva.get(key)
+    child = os.fork()
+    keva.get(key)
+    if child == 0:
+        keva.close()
+        os._exit(0)
+    code = os.waitpid(child, 0)[1]
+    keva.get(key)
+    return code
+
+
+def first_lookups_after_forks(keva: Keva, key: str) -> list[int]:
+    """Each child exits with the value that it finds. The first is cut off, and the second has changed the key."""
+    package.FORK_SECONDS = HOUR
+    keva.put(key, "1")
+    found = []
+    with keva.mapping(key) as flags:
+        for is_cut_off in (True, False):
+            child = os.fork()
+            if child == 0:
+                if is_cut_off:
+                    keva.nodes = ["http://127.0.0.1:0"]
+                else:
+                    keva.put(key, "2")
+                os._exit(int(flags[""]))
+            found.append(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
+    return found
+
+
+def decorators(keva: Keva, key: str) -> list[object]:
+    @keva.lock(key)
+    def plain() -> bool:
+        return keva.get(key) is not None
+
+    @keva.lock(key)
+    def generator() -> Iterator[bool]:
+        yield keva.get(key) is not None
+
+    @aio.Keva(keva).lock(key)
+    async def coroutine() -> bool:
+        return keva.get(key) is not None
+
+    return [plain(), plain(), *generator(), asyncio.run(coroutine()), asyncio.run(coroutine())]
+
+
+def blocking_lock_on_a_coroutine(keva: Keva, key: str) -> None:
+    keva.lock(key)(asyncio.sleep)
+
+
+async def blocking_locks_in_a_loop(keva: Keva, key: str) -> list[str]:
+    async def hold(name: str) -> str:
+        with keva.lock(name):
+            await asyncio.sleep(0)
+            return "held"
+
+    results = await asyncio.gather(hold(key), hold(key), hold(key + "2"), return_exceptions=True)
+    return [*map(str, results), await hold(key)]
+
+
+async def async_calls(keva: Keva, key: str) -> list[object]:
+    async with aio.Keva(keva) as client, await client.mapping(key) as flags:
+        revision = flags.revision
+        waiting = asyncio.create_task(client.get(key, wait=60))
+        await client.put(key, "1", if_absent=True)
+        await flags.wait_for_change(revision)
+        results = [
+            await waiting,
+            dict(flags),
+            await client.add(key, 2),
+            [item async for item in client.list(key)],
+        ]
+        await client.delete(key)
+        return [
+            *results,
+            (await client.transaction([{"key": key, "absent": True}], [{"get": key}])).succeeded,
+        ]
+
+
+async def async_watch(keva: Keva, key: str) -> list[str]:
+    """The wait for its third event is cancelled first."""
+    async with aio.Keva(keva).watch(key) as events:
+        kinds: list[str] = [(await anext(events)).kind, (await anext(events)).kind]
+        waiting = asyncio.ensure_future(anext(events))
+        await asyncio.sleep(0)
+        waiting.cancel()
+        keva.put(key, "1")
+        async for event in events:
+            kinds.append(event.kind)
+            events.close()
+    return kinds
+
+
+async def async_loss(keva: Keva, key: str) -> list[bool]:
+    told_in = []
+    async with aio.Keva(keva).lock(key, on_lost=lambda: told_in.append(threading.get_ident())) as lock:
+        keva.delete(key)
+        await lock.lost.wait()
+        return [lock.is_held(), told_in == [threading.get_ident()]]
+
+
+def line_length(keva: Keva, key: str) -> int:
+    return len(json.loads(keva.request("GET", key_path(key), waiters=True).value)["waiters"])
+
+
+async def cancelled_waiters(keva: Keva, key: str) -> list[object]:
+    """They outnumber all workers. One gets the lock while the loop is busy, and is cancelled before it learns that."""
+    client = aio.Keva(keva)
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+    entered = []
+
+    async def wait() -> None:
+        async with client.lock(key, ttl=HOUR) as lock:
+            entered.append(lock.value)
+
+    keva.put(key, "taken")
+    tasks = [asyncio.create_task(wait()) for _ in range(package.CALLS_AT_ONCE_MAX + 1)]
+    while await asyncio.to_thread(line_length, keva, key) < len(tasks):
+        await asyncio.sleep(POLL_SECONDS)
+    await client.get(key)
+    keva.delete(key)
+    while all(thread.name != package.LOCK_THREAD for thread in threading.enumerate()):
+        keva.get(key)
+    for task in tasks:
+        task.cancel()
+    await asyncio.wait(tasks)
+    return [entered, line_length(keva, key), keva.get(key) is None]
+
+
+async def cancelled_holder(keva: Keva, key: str) -> list[bool]:
+    """Whether the key exists during the block's own clean-up, and after the task. That is cancelled repeatedly."""
+    client = aio.Keva(keva)
+    has_entered = asyncio.Event()
+    exists = []
+
+    async def hold() -> None:
+        async with client.lock(key, ttl=HOUR):
+            try:
+                has_entered.set()
+                await asyncio.Event().wait()
+            finally:
+                exists.append(await client.get(key) is not None)
+
+    task = asyncio.create_task(hold())
+    await has_entered.wait()
+    task.cancel()
+    while not task.done():
+        await asyncio.sleep(0)
+        if exists:
+            task.cancel()
+    return [*exists, keva.get(key) is not None]
