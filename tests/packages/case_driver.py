@@ -12,7 +12,6 @@ import os
 import queue
 import signal
 import socket
-import sys
 import threading
 import time
 import warnings
@@ -264,7 +263,8 @@ class Steps:
 
 
 def read_steps(steps: Steps, for_main_thread: queue.SimpleQueue[Any]) -> None:
-    for line in sys.stdin:
+    # The worker of a process pool closes sys.stdin, so this thread must not have its mutex at the fork.
+    for line in os.fdopen(0, closefd=False):
         step = json.loads(line)
         if step.pop("cancellable", False):
             for_main_thread.put(step)  # Only that thread gets Ctrl-C.

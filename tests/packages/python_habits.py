@@ -69,7 +69,7 @@ def child_connects(keva: Keva, key: str) -> int:
 
 
 def first_lookups_after_forks(keva: Keva, key: str) -> list[int]:
-    """Each child exits with the value that it finds. The first is cut off, and the second has changed the key."""
+    """Each child exits with the value that it finds. The first is cut off, and the second changes it."""
     package.FORK_SECONDS = HOUR
     keva.put(key, "1")
     found = []
@@ -158,11 +158,12 @@ async def async_loss(keva: Keva, key: str) -> list[bool]:
 
 
 def line_length(keva: Keva, key: str) -> int:
+    keva.headers["Accept"] = "application/json"
     return len(json.loads(keva.request("GET", key_path(key), waiters=True).value)["waiters"])
 
 
 async def cancelled_waiters(keva: Keva, key: str) -> list[object]:
-    """They outnumber all workers. One gets the lock while the loop is busy, and is cancelled before it learns that."""
+    """They outnumber all workers. One gets the lock, and is cancelled before it learns that."""
     client = aio.Keva(keva)
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
     entered = []
@@ -186,7 +187,7 @@ async def cancelled_waiters(keva: Keva, key: str) -> list[object]:
 
 
 async def cancelled_holder(keva: Keva, key: str) -> list[bool]:
-    """Whether the key exists during the block's own clean-up, and after the task. That is cancelled repeatedly."""
+    """Whether the key exists during the block's clean-up, and after repeated cancellations."""
     client = aio.Keva(keva)
     has_entered = asyncio.Event()
     exists = []
