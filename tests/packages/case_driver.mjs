@@ -1,5 +1,7 @@
 // Runs steps of cases.toml with the client for Node.js, as case_driver.py does with that for Python.
 // Each line of standard input is a step in JSON. Steps run side by side, and each prints its result.
+import assert from "node:assert/strict";
+import dns from "node:dns";
 import { once } from "node:events";
 import { readdirSync } from "node:fs";
 import { createInterface } from "node:readline";
@@ -19,7 +21,19 @@ let flags;
 const locks = new Map();
 /** @type {string[]} */
 const warnings = [];
+/** @type {string[]} */
+let lookups = [];
 const cancellation = new AbortController();
+process.on("warning", (warning) => warnings.push(warning.message));
+
+/** In Node.js, `request` is the method that a subclass overrides. */
+class Subclass extends Keva {
+  /** @param {Parameters<Keva["request"]>} request */
+  request(...request) {
+    this.headers.Via = "subclass";
+    return super.request(...request);
+  }
+}
 
 /** @param {any} value */
 function toBytes(value) {
@@ -57,11 +71,123 @@ function heldBy(holder = "a") {
   return held;
 }
 
+/** Also wraps the objects in it, as a reactive framework does. @param {any} target @returns {any} */
+function behindProxy(target) {
+  if (typeof target !== "object" || target === null) {
+    return target;
+  }
+  return new Proxy(target, { get: (...access) => behindProxy(Reflect.get(...access)) });
+}
+
+/** @param {import("./keva.mjs").LiveMapping} mapping @param {number} revision */
+async function reach(mapping, revision) {
+  while (mapping.revision < revision) {
+    await mapping.waitForChange(mapping.revision);
+  }
+}
+
+/** How often `work` copies a Map. @param {() => Promise<void>} work */
+async function countCopies(work) {
+  const original = Map;
+  let copies = 0;
+  globalThis.Map = new Proxy(original, {
+    construct(_, [entries]) {
+      if (entries instanceof original) {
+        copies += 1;
+      }
+      return new original(entries);
+    },
+  });
+  await work();
+  globalThis.Map = original;
+  return copies;
+}
+
+/** @type {Record<string, (key: string) => Promise<void>>} */
+const habits = {
+  async proxy(key) {
+    /** @type {Keva} */
+    const client = behindProxy(keva);
+    const mapping = behindProxy(await client.mapping(`${key}/`));
+    await client.lock(key, {}, async (lock) => {
+      const outcome = await client.transaction(
+        [behindProxy(lock).condition],
+        [{ put: `${key}/a`, value: "1" }],
+      );
+      await reach(mapping, outcome.revision);
+      assert.ok(behindProxy(lock).isHeld());
+    });
+    assert.deepEqual(toJson([...mapping]), [["a", "1"]]);
+    const stranger = Object.create(keva, { headers: { value: { Authorization: "Bearer unknown" } } });
+    await assert.rejects(stranger.get(key, { timeout: 0 }), { status: 401 });
+  },
+  async snapshots(key) {
+    await keva.put(key, "1");
+    const mapping = await keva.mapping(key);
+    const snapshot = mapping.snapshot();
+    const loop = mapping.entries();
+    await reach(mapping, await keva.put(key, "2"));
+    assert.equal(await countCopies(async () => reach(mapping, await keva.put(key, "3"))), 0);
+    const values = [...snapshot, ...loop, ...mapping].map(([, value]) => String(value));
+    assert.deepEqual(values, ["1", "1", "3"]);
+  },
+  async values(key) {
+    const bytes = new Uint8Array([0, 97, 98]);
+    /** @type {any[]} */
+    const stored = [bytes.subarray(1), bytes.buffer.slice(1), new DataView(bytes.buffer, 1), [97, 98]];
+    for (const value of [...stored, Object("ab"), Buffer.from("ab").toJSON()]) {
+      await keva.put(key, value);
+      assert.equal(String((await keva.get(key))?.value), "ab");
+    }
+    /** @type {any[]} */
+    const refused = [undefined, [256], [bytes], new Float64Array([0.5]), { length: 2 }, Promise.resolve("")];
+    for (const value of refused) {
+      await assert.rejects(keva.put(key, value), /text or bytes/);
+    }
+    await assert.rejects(keva.delete(key, { if_rev: undefined }), /if_rev cannot be undefined/);
+    await assert.rejects(
+      keva.transaction([{ key, value: "ab", rev: undefined }], [{ delete: key }]),
+      TypeError,
+    );
+    await assert.rejects(keva.transaction([], [{ put: key, value: undefined }]));
+    assert.equal(String((await keva.get(key))?.value), "ab");
+  },
+};
+
 /** @type {Record<string, (step: any) => unknown>} */
 const steps = {
   connect({ nodes, token, ca, timeout }) {
     keva = new Keva(nodes, { token, caFile: ca, timeout });
     return inspect(keva, { depth: null }) + JSON.stringify(keva);
+  },
+  subclass({ nodes }) {
+    keva = new Subclass(nodes, { token: null });
+  },
+  async habit({ name, key }) {
+    await habits[name](key);
+    return true;
+  },
+  /** The number of reads that have found the key. */
+  async burst({ key, count }) {
+    const answers = await Promise.all(Array.from({ length: count }, () => keva.get(key)));
+    return answers.filter((answer) => answer !== null).length;
+  },
+  /** From now on, these names get no answer, and all others are this host. */
+  names({ silent }) {
+    lookups = [];
+    /** @type {import("node:net").LookupFunction} */
+    const lookup = (name, options, done) => {
+      lookups.push(name);
+      if (!silent.includes(name)) {
+        setImmediate(() => done(null, options.all ? [{ address: "127.0.0.1", family: 4 }] : "127.0.0.1", 4));
+      }
+    };
+    Object.assign(dns, { lookup });
+  },
+  lookups: ({ name }) => lookups.filter((other) => other === name).length,
+  suspend({ seconds }) {
+    const clock = Date.now;
+    Date.now = () => clock() + seconds * 1000;
   },
   async many_clients({ node, token, count }) {
     const before = readdirSync("/dev/fd").length;
@@ -85,7 +211,7 @@ const steps = {
   },
   delete: ({ key }) => keva.delete(key),
   add: ({ key, amount }) => keva.add(key, BigInt(amount)),
-  request: ({ method, path }) => keva.request(method, path),
+  request: ({ method, path, body }) => keva.request(method, path, body),
   async list({ prefix }) {
     const items = [];
     for await (const item of keva.list(prefix)) {
@@ -116,16 +242,23 @@ const steps = {
     return steps.flags({});
   },
   async flags({ revision = 0, current, refused }) {
-    while (flags.revision < revision) {
-      await flags.waitForChange(flags.revision);
-    }
+    await reach(flags, revision);
     while (current === !flags.isCurrent() || (refused && flags.error === undefined)) {
       await sleep(POLL_MS);
     }
     return [...flags].map(([key, value]) => `${key}=${toJson(value)}`).sort();
   },
+  mapping_error: () => flags.error?.message ?? "",
+  /** Waits for so many warnings about a failure that lasts. */
+  async logged({ count }) {
+    const lasting = () => warnings.filter((warning) => warning.includes("keeps trying"));
+    while (lasting().length < count) {
+      await sleep(POLL_MS);
+    }
+    return lasting();
+  },
   record_warnings() {
-    process.on("warning", (warning) => warnings.push(warning.message));
+    warnings.length = 0;
   },
   warnings: () => warnings,
   lock({ name, holder = "a", ...options }) {
@@ -138,11 +271,8 @@ const steps = {
       ended.catch(reject);
     });
   },
-  held({ holder, suspend }) {
-    if (suspend) {
-      const clock = Date.now;
-      Date.now = () => clock() + suspend * 1000;
-    }
+  held({ holder, suspend = 0 }) {
+    steps.suspend({ seconds: suspend });
     return heldBy(holder).lock.isHeld();
   },
   async lost({ holder }) {

@@ -1,26 +1,3 @@
-/** @typedef {{status: number, value: Buffer, revision: number}} Answer */
-/** @typedef {Record<string, string | number>} Query */
-/** @typedef {{key: string, value: Buffer, revision: number}} Item */
-/** @typedef {Record<string, string | number | bigint | boolean | Uint8Array | undefined>} Step */
-/** @typedef {{succeeded: boolean, revision: number, results: Record<string, any>[]}} Outcome */
-/** @typedef {{ttl?: number, wait?: number | null, signal?: AbortSignal}} LockOptions Times are in seconds. */
-/**
- * @typedef {object} WatchEvent
- * @property {"reset" | "put" | "delete" | "sync"} kind
- * @property {string} key Empty for "reset" and "sync".
- * @property {Buffer} value Empty except for "put".
- * @property {number} revision
- * @property {boolean} more More events of this revision, or of this reset, follow.
- */
-/**
- * @typedef {object} Lock It counts as lost after two thirds of its TTL without a renewal.
- * @property {string} name
- * @property {string} value
- * @property {Step} condition True in a transaction while the key is this holder's.
- * @property {number} fencingNumber
- * @property {AbortSignal} signal Aborts when the lock counts as lost, or when the caller's signal aborts.
- * @property {() => boolean} isHeld
- */
 export class KevaError extends Error {
     /** @param {Map<string, string>} errors @param {number} status @param {boolean} maybeApplied */
     constructor(errors: Map<string, string>, status: number, maybeApplied: boolean, code?: string);
@@ -48,9 +25,9 @@ export class Keva {
     static fromEnvironment({ timeout }?: {
         timeout?: number;
     }): Keva;
-    /** @param {string[]} nodes @param {{token?: string, caFile?: string, timeout?: number}} options */
+    /** @param {string[]} nodes @param {{token?: string | null, caFile?: string, timeout?: number}} options */
     constructor(nodes: string[], { token, caFile, timeout }?: {
-        token?: string;
+        token?: string | null;
         caFile?: string;
         timeout?: number;
     });
@@ -58,31 +35,33 @@ export class Keva {
     current: number;
     /** @type {Record<string, string>} */
     headers: Record<string, string>;
-    ca: NonSharedBuffer | undefined;
+    /** @type {Buffer | undefined} */
+    ca: Buffer | undefined;
     timeoutMs: number;
     /** @param {string} key @param {Query} parameters */
     get(key: string, parameters?: Query): Promise<Answer | null>;
-    /** @param {string} key @param {string | Uint8Array} value @param {Query} parameters */
-    put(key: string, value: string | Uint8Array, parameters?: Query): Promise<number>;
+    /** @param {string} key @param {Value} value @param {Query} parameters */
+    put(key: string, value: Value, parameters?: Query): Promise<number>;
     /** @param {string} key @param {Query} parameters */
     delete(key: string, parameters?: Query): Promise<void>;
-    /** @param {string} key @param {number | bigint} amount */
-    add(key: string, amount: number | bigint): Promise<bigint>;
+    /** @param {string} key @param {number | bigint} amount @param {Query} parameters */
+    add(key: string, amount: number | bigint, parameters?: Query): Promise<bigint>;
     /**
-     * @param {string} method @param {string} path @param {string | Uint8Array} body
-     * @param {Query} parameters
+     * Any request of the API except a watch. It tries the next node if one fails.
+     * @param {string} method @param {string} path @param {Value | null} body @param {Query} parameters
      */
-    request(method: string, path: string, body?: string | Uint8Array, parameters?: Query): Promise<Answer>;
+    request(method: string, path: string, body?: Value | null, parameters?: Query): Promise<Answer>;
     /**
      * The keys that begin with `prefix`, sorted. Each page is read at its own revision.
-     * @returns {AsyncGenerator<Item, void, void>}
+     * @param {string} prefix @param {CallOptions} options @returns {AsyncGenerator<Item, void, void>}
      */
-    list(prefix?: string): AsyncGenerator<Item, void, void>;
+    list(prefix?: string, { timeout }?: CallOptions): AsyncGenerator<Item, void, void>;
     /**
      * Runs `then` if all conditions are true, and else `otherwise`. A value may be text or bytes.
-     * @param {Step[]} conditions @param {Step[]} then @param {Step[]} otherwise @returns {Promise<Outcome>}
+     * @param {Step[]} conditions @param {Step[]} then @param {Step[]} otherwise @param {CallOptions} options
+     * @returns {Promise<Outcome>}
      */
-    transaction(conditions: Step[], then: Step[], otherwise?: Step[]): Promise<Outcome>;
+    transaction(conditions: Step[], then: Step[], otherwise?: Step[], { timeout }?: CallOptions): Promise<Outcome>;
     /**
      * The changes after the revision `since`. By default: "reset", all keys, "sync", and the changes.
      * @param {({key: string, prefix?: undefined} | {prefix: string, key?: undefined})
@@ -113,20 +92,25 @@ export class Keva {
      * @returns {Promise<T>}
      */
     lock<T>(name: string, { ttl, wait, signal }: LockOptions, work: (lock: Lock) => T | Promise<T>): Promise<T>;
-    #private;
 }
 export type Answer = {
     status: number;
     value: Buffer;
     revision: number;
 };
-export type Query = Record<string, string | number>;
+export type Value = string | Uint8Array | ArrayBuffer | DataView;
+/**
+ * A number is in seconds.
+ */
+export type CallOptions = {
+    timeout?: number | string | null;
+};
 export type Item = {
     key: string;
     value: Buffer;
     revision: number;
 };
-export type Step = Record<string, string | number | bigint | boolean | Uint8Array | undefined>;
+export type Step = Record<string, Value | number | bigint | boolean | undefined>;
 export type Outcome = {
     succeeded: boolean;
     revision: number;
@@ -140,6 +124,10 @@ export type LockOptions = {
     wait?: number | null;
     signal?: AbortSignal;
 };
+/**
+ * Parameters of the API. True sets a flag, and false omits it. A number for a time is in seconds.
+ */
+export type Query = Record<string, string | number | bigint | boolean | null | undefined>;
 export type WatchEvent = {
     kind: "reset" | "put" | "delete" | "sync";
     /**
@@ -173,14 +161,10 @@ export type Lock = {
     signal: AbortSignal;
     isHeld: () => boolean;
 };
-export type Origin = {
-    node: string;
-    cluster: string | undefined;
-};
 export type LiveMappingState = {
     revision: number;
     /**
-     * Why the cluster refuses the watch, such as a removed token.
+     * Why the keys get no updates, such as an outage or a removed token.
      */
     error: Error | undefined;
     /**

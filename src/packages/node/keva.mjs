@@ -1,6 +1,7 @@
 // keva.mjs: a client for Keva, with fail-over, watches and locks. Its manual is "keva help clients".
 // SPDX-License-Identifier: Apache-2.0
 import { randomUUID, X509Certificate } from "node:crypto";
+import dns from "node:dns";
 import { readFileSync, statSync } from "node:fs";
 import http from "node:http";
 import https from "node:https";
@@ -9,46 +10,21 @@ import { resolve as resolvePath } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { createSecureContext, rootCertificates } from "node:tls";
 import { urlToHttpOptions } from "node:url";
+import { promisify, types } from "node:util";
 
-const NODE_TIMEOUT = "5s"; // After this time, a node gives up and says so.
-const SILENCE_MS = 7000;
-const UPLOAD_BYTES_PER_MS = 16; // The slowest link over which a large value still gets through.
-const HEDGE_MS = 500; // After this time, a read or a renewal also asks the next node.
-const PAUSE_MS = 100;
-const LONG_PAUSE_MS = 1000;
-const QUICK_RETRIES_MAX = 100; // Further retries in a row have the long pause.
-const OPEN_PER_NODE_MAX = 2;
-const TICK_MS = 50; // A timer stands still during a suspend, so each wait looks at the clock this often.
-const AGENT_OPTIONS = { keepAlive: true, timeout: 5000, maxFreeSockets: 16 };
-const TRY_NEXT = [0, 408, 502, 503, 504, 507]; // 0 stands for no answer.
-const OUTCOME_UNKNOWN = [0, 500, 502, 504];
-
-const WAIT_MS_MAX = 300_000; // The longest wait that a node allows.
-const RESEND_MS = 40_000; // A waiting request is sent again before a proxy's usual timeout of a minute.
-const PROBE_MS = 1000; // It checks its node this often, and leaves one that is silent for 1.5 times as long.
-const HEARTBEAT_SILENCE_MS = 3000;
-const WATCH_SILENCE_MS = 30_000; // For older nodes, which send no heartbeats.
-const RENEWAL_MS_MAX = 1000; // A holder notices within this time that its key was deleted.
-const RELEASE_MS = 5000;
-const TTL_SECONDS_MIN = 1;
-
-const ANSWER_BYTES_MAX = 256 << 20; // Also for one event of a watch.
-const ACCESS_FILE_BYTES_MAX = 1 << 20;
-const OWN_CA_NAME = /^CN=Keva cluster [0-9a-f]{8}$/;
-const DEFAULT_PORT = 8380;
-const KEYS_PATH = "/v1/storage/keys";
-const TRANSACTION_PATH = "/v1/storage/txn";
-
-// All clients share their idle connections, because a program may create a client for each request.
-const PLAIN_AGENT = new http.Agent(AGENT_OPTIONS);
-const DEFAULT_TLS_AGENT = tlsAgent({});
-
+// The types come before a private item. Before an export, TypeScript would copy them as its comment.
 /** @typedef {{status: number, value: Buffer, revision: number}} Answer */
-/** @typedef {Record<string, string | number>} Query */
+/** @typedef {string | Uint8Array | ArrayBuffer | DataView} Value */
+/** @typedef {{timeout?: number | string | null}} CallOptions A number is in seconds. */
 /** @typedef {{key: string, value: Buffer, revision: number}} Item */
-/** @typedef {Record<string, string | number | bigint | boolean | Uint8Array | undefined>} Step */
+/** @typedef {Record<string, Value | number | bigint | boolean | undefined>} Step */
 /** @typedef {{succeeded: boolean, revision: number, results: Record<string, any>[]}} Outcome */
 /** @typedef {{ttl?: number, wait?: number | null, signal?: AbortSignal}} LockOptions Times are in seconds. */
+
+/**
+ * Parameters of the API. True sets a flag, and false omits it. A number for a time is in seconds.
+ * @typedef {Record<string, string | number | bigint | boolean | null | undefined>} Query
+ */
 
 /**
  * @typedef {object} WatchEvent
@@ -69,6 +45,58 @@ const DEFAULT_TLS_AGENT = tlsAgent({});
  * @property {() => boolean} isHeld
  */
 
+const NODE_TIMEOUT_MS = 5000; // After this time, a node gives up and says so.
+const SILENCE_MS = 7000;
+const HEDGE_MS = 500; // After this time, a read or a renewal also asks the next node.
+const PAUSE_MS = 100;
+const LONG_PAUSE_MS = 1000;
+const QUICK_RETRIES_MAX = 100; // Further retries in a row have the long pause.
+const OPEN_PER_NODE_MAX = 2;
+const TICK_MS = 50; // A timer stands still during a suspend, so each wait looks at the clock this often.
+const TIMER_MS_MAX = 2 ** 31 - 1; // A longer timer fires at once.
+const TRY_NEXT = [0, 408, 502, 503, 504, 507]; // 0 stands for no answer.
+const OUTCOME_UNKNOWN = [0, 500, 502, 504];
+const GRACE_MS = 250; // A node gives up at the call's deadline, and its reason may arrive within this time.
+const RETRY_WINDOW_MS = 300_000; // Later, the cluster may have forgotten a write's idempotency key.
+const LASTING_MS = 10_000; // A watch or a waiter that fails for this time gives a warning.
+
+const CALLS_AT_ONCE_MAX = 20; // Further calls of a client queue, except those of locks, waits and watches.
+const IDLE_CONNECTIONS_MAX = 24; // For each node.
+const IDLE_MS_MAX = 30_000; // A router may have forgotten an older connection.
+const AGENT_OPTIONS = { keepAlive: true, timeout: IDLE_MS_MAX, maxFreeSockets: IDLE_CONNECTIONS_MAX };
+const LOOKUP_MS = 250; // After this time, the last addresses of a name are used.
+const CACHE_ENTRIES_MAX = 256;
+const SEND_BYTES = 1 << 13; // An idle connection takes so much at once. A larger request is an upload.
+const UPLOAD_BYTES_PER_MS = 16; // The slowest link over which a large value still gets through.
+
+const WAIT_MS_MAX = 300_000; // The longest wait that a node allows.
+const RESEND_MS = 40_000; // A waiting request is sent again before a proxy's usual timeout of a minute.
+const PROBE_MS = 1000; // It checks its node this often, and leaves one that is silent for 1.5 times as long.
+const HEARTBEAT_SILENCE_MS = 3000;
+const WATCH_SILENCE_MS = 30_000; // For older nodes, which send no heartbeats.
+const RENEWAL_MS_MAX = 1000; // A holder notices within this time that its key was deleted.
+const RELEASE_MS = 5000;
+const TTL_SECONDS_MIN = 1;
+
+const ANSWER_BYTES_MAX = 256 << 20; // Also for one event of a watch.
+const REASON_LENGTH_MAX = 4096;
+const ACCESS_FILE_BYTES_MAX = 1 << 20;
+const OWN_CA_NAME = /^CN=Keva cluster [0-9a-f]{8}$/;
+const DEFAULT_PORT = 8380;
+const KEYS_PATH = "/v1/storage/keys";
+const TRANSACTION_PATH = "/v1/storage/txn";
+const TIME_PARAMETERS = ["ttl", "wait", "timeout"];
+const NUMBER_PARAMETERS = ["if_rev", "add", "rev", "slots"]; // Without one, a request means something else.
+const SHARED_PROPERTY = "keva shared"; // A private field would throw behind a Proxy.
+
+// All clients share their idle connections, because a program may create a client for each request.
+const PLAIN_AGENT = new http.Agent(AGENT_OPTIONS);
+const DEFAULT_TLS_AGENT = tlsAgent({});
+/** @type {Map<string, https.Agent>} Those of access files, by what they trust. */
+const TLS_AGENTS = new Map();
+/** @type {Map<string, Host>} */
+const HOSTS = new Map();
+
 export class KevaError extends Error {
   /** @param {Map<string, string>} errors @param {number} status @param {boolean} maybeApplied */
   constructor(errors, status, maybeApplied, code = "") {
@@ -88,9 +116,7 @@ Object.assign(LockTimeout.prototype, { name: "LockTimeout" });
 
 /** A client for one cluster. */
 export class Keva {
-  #session = new Session(this);
-
-  /** @param {string[]} nodes @param {{token?: string, caFile?: string, timeout?: number}} options */
+  /** @param {string[]} nodes @param {{token?: string | null, caFile?: string, timeout?: number}} options */
   constructor(nodes, { token, caFile, timeout = 30 } = {}) {
     if (nodes.length === 0 || !nodes.every((node) => /^https?:\/\//.test(node))) {
       throw new TypeError('give a list of nodes, such as ["https://host1:8380"]');
@@ -100,8 +126,10 @@ export class Keva {
     /** @type {Record<string, string>} */
     this.headers = token ? authorization(token) : {};
     Object.defineProperty(this, "headers", { enumerable: false }); // console.log must not show the token.
+    /** @type {Buffer | undefined} */
     this.ca = caFile ? readFileSync(caFile) : undefined;
     this.timeoutMs = timeout * 1000;
+    Object.defineProperty(this, SHARED_PROPERTY, { value: new Shared(), configurable: true });
   }
 
   /**
@@ -110,8 +138,9 @@ export class Keva {
    */
   static fromAccessFile(path, { nodes = [], timeout } = {}) {
     const keva = new Keva([`http://127.0.0.1:${DEFAULT_PORT}`], { timeout });
-    keva.#session.accessFile = new AccessFile(path, nodes);
-    keva.#session.accessFile.loadInto(keva.#session);
+    const session = new Session(keva);
+    session.shared.accessFile = new AccessFile(session, path, nodes);
+    session.shared.accessFile.load();
     return keva;
   }
 
@@ -134,10 +163,10 @@ export class Keva {
     return answer.status === 204 ? null : answer;
   }
 
-  /** @param {string} key @param {string | Uint8Array} value @param {Query} parameters */
+  /** @param {string} key @param {Value} value @param {Query} parameters */
   async put(key, value, parameters = {}) {
-    if (["boolean", "number", "bigint"].includes(typeof value)) {
-      throw new TypeError("a value is text or bytes; convert it, for example with JSON.stringify");
+    if (value === undefined || value === null) {
+      throw valueError(); // For a request, these mean that it has no body.
     }
     const answer = await this.request("PUT", keyPath(key), value, parameters);
     return answer.revision;
@@ -148,39 +177,43 @@ export class Keva {
     await this.request("DELETE", keyPath(key), "", parameters);
   }
 
-  /** @param {string} key @param {number | bigint} amount */
-  async add(key, amount) {
-    const answer = await this.request("POST", keyPath(key), "", { add: String(amount) });
+  /** @param {string} key @param {number | bigint} amount @param {Query} parameters */
+  async add(key, amount, parameters = {}) {
+    const answer = await this.request("POST", keyPath(key), "", { ...parameters, add: String(amount) });
     return BigInt(answer.value.toString());
   }
 
   /**
-   * @param {string} method @param {string} path @param {string | Uint8Array} body
-   * @param {Query} parameters
+   * Any request of the API except a watch. It tries the next node if one fails.
+   * @param {string} method @param {string} path @param {Value | null} body @param {Query} parameters
    */
   async request(method, path, body = "", parameters = {}) {
+    const session = new Session(this);
     const [route, ...queryText] = path.split("?");
-    /** @type {Query} */
-    const query = { ...Object.fromEntries(new URLSearchParams(queryText.join("?"))), ...parameters };
-    const call = new Call(method, route, query, body);
-    call.timeoutMs = this.timeoutMs;
+    const { timeout, ...query } = encodeQuery(queryText.join("?"), parameters);
+    const call = new Call(method, route, query, body ?? "");
+    call.timeoutMs = session.timeLimitMs(timeout);
     call.hedges = method === "GET" || "renew" in query;
-    const wait = milliseconds(String(query.wait));
+    call.queues = !("wait" in query || "renew" in query);
+    const wait = milliseconds(query.wait) ?? 0;
     // The node explains what is wrong with any other wait.
     if (wait > 0 && wait <= WAIT_MS_MAX) {
       call.waitUntil = now() + wait;
     }
-    const reply = await this.#session.send(call);
+    const { reply } = await session.send(call);
     return reply.answer;
   }
 
   /**
    * The keys that begin with `prefix`, sorted. Each page is read at its own revision.
-   * @returns {AsyncGenerator<Item, void, void>}
+   * @param {string} prefix @param {CallOptions} options @returns {AsyncGenerator<Item, void, void>}
    */
-  async *list(prefix = "") {
+  async *list(prefix = "", { timeout } = {}) {
     /** @type {Query} */
     const query = { prefix, values: "" };
+    if (timeout !== undefined) {
+      query.timeout = timeout;
+    }
     do {
       const answer = await this.request("GET", KEYS_PATH, "", query);
       const page = JSON.parse(answer.value.toString());
@@ -193,11 +226,14 @@ export class Keva {
 
   /**
    * Runs `then` if all conditions are true, and else `otherwise`. A value may be text or bytes.
-   * @param {Step[]} conditions @param {Step[]} then @param {Step[]} otherwise @returns {Promise<Outcome>}
+   * @param {Step[]} conditions @param {Step[]} then @param {Step[]} otherwise @param {CallOptions} options
+   * @returns {Promise<Outcome>}
    */
-  async transaction(conditions, then, otherwise = []) {
+  async transaction(conditions, then, otherwise = [], { timeout } = {}) {
+    const session = new Session(this);
     const call = transactionCall(conditions, then, otherwise);
-    const { answer } = await this.#session.send({ ...call, timeoutMs: this.timeoutMs });
+    const { reply } = await session.send({ ...call, timeoutMs: session.timeLimitMs(timeout), queues: true });
+    const answer = reply.answer;
     if (answer.status === 412) {
       return { succeeded: false, revision: answer.revision, results: [] };
     }
@@ -222,10 +258,10 @@ export class Keva {
    */
   watch({ key, prefix, since = 0, signal }) {
     if (key !== undefined && prefix === undefined) {
-      return new Watch(this.#session, keyPath(key), {}, since, signal).events();
+      return new Watch(new Session(this), keyPath(key), {}, since, signal).events();
     }
     if (prefix !== undefined && key === undefined) {
-      return new Watch(this.#session, KEYS_PATH, { prefix }, since, signal).events();
+      return new Watch(new Session(this), KEYS_PATH, { prefix }, since, signal).events();
     }
     throw new TypeError("give either {key} or {prefix}");
   }
@@ -236,7 +272,7 @@ export class Keva {
    */
   async mapping(prefix, { signal } = {}) {
     signal?.throwIfAborted();
-    const follower = new Follower(this.#session, prefix, signal);
+    const follower = new Follower(new Session(this), prefix, signal);
     await follower.start();
     return follower.view();
   }
@@ -255,14 +291,15 @@ export class Keva {
       throw new TypeError("give a name, options, and the function that needs the lock");
     }
     const deadline = now() + (wait ?? Infinity) * 1000;
-    if (!this.#session.wasServed) {
+    const session = new Session(this);
+    if (!session.shared.wasServed) {
       // A wrong address fails here. Once a node has answered, the wait outlasts an outage.
       const read = new Call("GET", keyPath(name), {});
-      await this.#session.send({ ...read, timeoutMs: this.timeoutMs, hedges: true, signal });
+      await session.send({ ...read, timeoutMs: this.timeoutMs, hedges: true, signal });
     }
     while (true) {
       // Each try has its own value, so a late grant of an earlier try is never taken for this one.
-      const holder = new Holder(this.#session, name, ttl * 1000, signal);
+      const holder = new Holder(session, name, ttl * 1000, signal);
       try {
         if (await holder.take(deadline)) {
           return await work(holder.keep());
@@ -278,11 +315,9 @@ export class Keva {
   }
 }
 
-/** @typedef {{node: string, cluster: string | undefined}} Origin */
-
 /** One try to take a lock, and the time in which it is held. */
 class Holder {
-  /** @type {Origin | undefined} Where the last grant or renewal came from. */ origin;
+  /** @type {Reply | undefined} The last grant or renewal. */ lastReply;
   /** @type {Call | undefined} */ unanswered;
   /** @type {NodeJS.Timeout | undefined} */ ticker;
   since = now(); // Before the last successful write or renewal was sent. The TTL began later.
@@ -302,7 +337,7 @@ class Holder {
     this.value = `${host}:${process.pid}:${randomUUID().replaceAll("-", "")}`;
     this.condition = { key: name, value: this.value };
     this.ttlMs = ttlMs;
-    this.ttl = `${Math.ceil(ttlMs)}ms`;
+    this.ttl = duration(ttlMs);
     this.intervalMs = Math.min(ttlMs / 6, RENEWAL_MS_MAX);
     this.signal = signal;
   }
@@ -330,7 +365,7 @@ class Holder {
     }
     this.fencingNumber = reply.answer.revision;
     this.revision = reply.answer.revision;
-    this.origin = { node: reply.node, cluster: reply.clusters[0] };
+    this.lastReply = reply;
     let isHeld = now() < this.since + this.intervalMs;
     if (!isHeld) {
       // The TTL began at the grant, whose time is unknown. Only a renewal shows that the key is still ours.
@@ -350,7 +385,8 @@ class Holder {
     this.unanswered = call;
     try {
       const isCancelled = () => now() >= giveUpAt;
-      const reply = await this.joinLine({ ...call, signal: this.signal, isCancelled }, deadline);
+      const trouble = new Trouble(`the wait for the lock ${this.name}`);
+      const { reply } = await this.joinLine({ ...call, signal: this.signal, isCancelled, trouble }, deadline);
       if (reply.answer.status !== 412 || !reply.isInDoubt) {
         this.unanswered = undefined;
       }
@@ -405,15 +441,14 @@ class Holder {
   /** @param {AbortSignal} [signal] */
   async renew(signal) {
     const sentAt = now();
-    const options = { hedges: true, staysWith: this.origin, signal, isCancelled: () => !this.isHeld() };
     const renewal = new Call("POST", keyPath(this.name), { renew: "", ttl: this.ttl, if_rev: this.revision });
     let reply;
     try {
-      reply = await this.session.send({ ...renewal, ...options, accepts: [400, 409, 412] });
+      reply = await this.ask({ ...renewal, signal, accepts: [400, 409, 412] });
       if (reply.answer.status !== 200) {
         // Older nodes have no renewals. And the revision may be that of our own unanswered write.
         const put = { put: this.name, value: this.value, ttl: this.ttl };
-        reply = await this.session.send({ ...transactionCall([this.condition], [put]), ...options });
+        reply = await this.ask({ ...transactionCall([this.condition], [put]), signal });
       }
     } catch (error) {
       if (error instanceof KevaError && error.code === "other-cluster") {
@@ -431,14 +466,21 @@ class Holder {
     }
     this.since = sentAt;
     this.revision = reply.answer.revision;
-    this.origin = { node: reply.node, cluster: reply.clusters[0] };
+    this.lastReply = reply;
     return true;
+  }
+
+  /** @param {Call} call */
+  async ask(call) {
+    const options = { hedges: true, staysWith: this.lastReply, isCancelled: () => !this.isHeld() };
+    const { reply } = await this.session.send({ ...call, ...options });
+    return reply;
   }
 
   async release() {
     clearInterval(this.ticker);
     this.signal?.removeEventListener("abort", this.forwardAbort);
-    if (this.origin === undefined && this.unanswered === undefined) {
+    if (this.lastReply === undefined && this.unanswered === undefined) {
       return;
     }
     this.isHeld(); // It aborts the signal if the work has outlasted the lock.
@@ -458,10 +500,10 @@ class Holder {
   async cleanUp(call, giveUpAt) {
     const isCancelled = () => now() >= giveUpAt;
     try {
-      const reply = await this.session.send({
+      const { reply } = await this.session.send({
         ...call,
         hedges: true,
-        staysWith: this.origin,
+        staysWith: this.lastReply,
         isCancelled,
       });
       return reply.answer.status;
@@ -487,6 +529,7 @@ class Watch {
     this.since = since;
     this.call = { ...new Call("GET", path, { ...query, watch: "" }), hedges: true, streams: true, signal };
     this.call.timeoutMs = session.keva.timeoutMs;
+    this.call.trouble = new Trouble(`the watch of ${query.prefix ?? path.slice(keyPath("").length)}`);
   }
 
   /** @returns {AsyncGenerator<WatchEvent, void, void>} */
@@ -496,7 +539,7 @@ class Watch {
       const stream = await this.open();
       const abort = () => stream.abort();
       let silenceMs = WATCH_SILENCE_MS;
-      if ("keva-heartbeat" in stream.headers) {
+      if ("keva-heartbeat" in stream.reply.headers) {
         // On a link that loses packets, a long listing must still get through in the end.
         silenceMs = Math.min(silenceMs, HEARTBEAT_SILENCE_MS * 2 ** stalls);
       }
@@ -521,9 +564,10 @@ class Watch {
       const query = { ...this.call.query, since: this.since };
       const stream = await this.session.send({ ...this.call, query });
       this.call.timeoutMs = Infinity;
-      const cluster = this.stream?.clusters[0];
+      const cluster = this.stream?.reply.clusters[0];
       this.stream = stream;
-      const isReplaced = cluster && stream.clusters.length > 0 && !stream.clusters.includes(cluster);
+      const clusters = stream.reply.clusters;
+      const isReplaced = cluster && clusters.length > 0 && !clusters.includes(cluster);
       if (!isReplaced || this.since === 0) {
         return stream;
       }
@@ -574,7 +618,7 @@ class Watch {
 /**
  * @typedef {object} LiveMappingState
  * @property {number} revision
- * @property {Error | undefined} error Why the cluster refuses the watch, such as a removed token.
+ * @property {Error | undefined} error Why the keys get no updates, such as an outage or a removed token.
  * @property {() => ReadonlyMap<string, Buffer>} snapshot All keys at one revision. It never changes.
  * @property {() => boolean} isCurrent Whether a node has confirmed the keys in the last few seconds.
  * @property {(revision: number) => Promise<boolean>} waitForChange False if it is closed first.
@@ -588,9 +632,8 @@ class Watch {
 
 /** The watch behind a LiveMapping. It keeps the process alive only while the program waits for a change. */
 class Follower {
-  /** @type {Map<string, Buffer>} Replaced and never changed, so a loop over it sees one revision. */
-  items = new Map();
-  /** @type {Error | undefined} */ error;
+  /** @type {Map<string, Buffer>} */ items = new Map();
+  isLent = false; // A loop may be reading `items`, and must see one revision.
   /** @type {Watch | undefined} */ watch;
   /** @type {Set<() => void>} */ waiters = new Set();
   revision = -1;
@@ -600,6 +643,7 @@ class Follower {
   constructor(session, prefix, signal) {
     this.session = session;
     this.prefix = prefix;
+    this.trouble = new Trouble(`the mapping of ${prefix}`);
     this.mayLackSlash = /[^/]$/.test(prefix);
     this.signal = signal;
     signal?.addEventListener("abort", this.close);
@@ -614,7 +658,8 @@ class Follower {
   async start() {
     this.follow();
     if (!(await this.waitForChange(-1))) {
-      throw this.error ?? this.signal?.reason;
+      this.signal?.throwIfAborted();
+      throw this.trouble.error;
     }
   }
 
@@ -622,11 +667,12 @@ class Follower {
     while (!this.controller.signal.aborted) {
       this.watch = new Watch(this.session, KEYS_PATH, { prefix: this.prefix }, 0, this.controller.signal);
       this.watch.call.isBackground = true;
+      this.watch.call.trouble = this.trouble;
       try {
         await this.apply(this.watch.events());
       } catch (error) {
         if (!this.controller.signal.aborted) {
-          this.error = /** @type {Error} */ (error);
+          this.trouble.note(/** @type {Error} */ (error));
         }
       }
       if (this.revision < 0) {
@@ -638,9 +684,28 @@ class Follower {
 
   /** @param {AsyncIterable<WatchEvent>} events */
   async apply(events) {
-    let items;
+    let pending = [];
     for await (const event of events) {
-      items ??= new Map(this.items);
+      if (event.kind === "reset") {
+        pending = [];
+      }
+      pending.push(event);
+      if (!event.more) {
+        this.commit(pending.splice(0));
+        this.revision = event.revision;
+        this.wake();
+      }
+    }
+  }
+
+  /** It never awaits, so the events of a revision become visible together. @param {WatchEvent[]} events */
+  commit(events) {
+    if (this.isLent) {
+      this.items = new Map(this.items);
+      this.isLent = false;
+    }
+    const items = this.items;
+    for (const event of events) {
       const key = event.key.slice(this.prefix.length);
       if (this.mayLackSlash && key.startsWith("/")) {
         this.mayLackSlash = false; // One warning is enough.
@@ -654,14 +719,12 @@ class Follower {
       } else if (event.kind === "delete") {
         items.delete(key);
       }
-      if (!event.more) {
-        this.items = items;
-        this.revision = event.revision;
-        this.error = undefined;
-        items = undefined;
-        this.wake();
-      }
     }
+  }
+
+  lend() {
+    this.isLent = true;
+    return this.items;
   }
 
   wake() {
@@ -692,15 +755,15 @@ class Follower {
         return follower.revision;
       },
       get error() {
-        return follower.error;
+        return follower.trouble.error;
       },
       get: (key) => this.items.get(key),
       has: (key) => this.items.has(key),
-      keys: () => this.items.keys(),
-      values: () => this.items.values(),
-      entries: () => this.items.entries(),
-      forEach: (visit, self) => this.items.forEach(visit, self),
-      [Symbol.iterator]: () => this.items.entries(),
+      keys: () => this.lend().keys(),
+      values: () => this.lend().values(),
+      entries: () => this.lend().entries(),
+      forEach: (visit, self) => this.lend().forEach(visit, self),
+      [Symbol.iterator]: () => this.lend().entries(),
       snapshot: () => new Map(this.items),
       isCurrent: () => !this.controller.signal.aborted && now() < (this.watch?.currentUntil ?? 0),
       waitForChange: (revision) => this.waitForChange(revision),
@@ -709,27 +772,71 @@ class Follower {
   }
 }
 
+/** The failure of work that goes on trying. It gives one warning, when it has lasted. */
+class Trouble {
+  /** @type {Error | undefined} */ error;
+  /** @type {number | undefined} */ warnAt;
+
+  /** @param {string} subject */
+  constructor(subject) {
+    this.subject = subject;
+  }
+
+  clear() {
+    this.error = undefined;
+    this.warnAt = undefined;
+  }
+
+  /** @param {Error} error */
+  note(error) {
+    this.error = error;
+    if (this.warnAt === undefined) {
+      this.warnAt = now() + LASTING_MS;
+    } else if (now() >= this.warnAt) {
+      this.warnAt = Infinity;
+      process.emitWarning(`${this.subject} fails, and keeps trying: ${error.message}`, "KevaWarning");
+    }
+  }
+}
+
 /** What the requests of one client share. */
-class Session {
+class Shared {
   /** @type {AccessFile | undefined} */ accessFile;
   /** @type {Set<string>} Proxies that remove Keva's headers. */ trusted = new Set();
   cluster = "";
   wasServed = false;
   tlsAgent = DEFAULT_TLS_AGENT;
+  queue = new CallQueue();
+  unwrap = () => this; // A Proxy around the client may also wrap this object.
+}
 
+/** Sends the calls of a client, which may be behind a Proxy that changes its settings. */
+class Session {
   /** @param {Keva} keva */
   constructor(keva) {
     this.keva = keva;
+    /** @type {Shared} */
+    this.shared = Reflect.get(keva, SHARED_PROPERTY).unwrap();
   }
 
   /** @param {Call} call */
   send(call) {
-    return new Exchange(this, call).run();
+    const deadline = now() + call.timeoutMs;
+    const run = () => new Exchange(this, call, deadline).run();
+    if (!call.queues) {
+      return run();
+    }
+    return this.shared.queue.run(run, call.timeoutMs > 0 ? deadline : Infinity);
+  }
+
+  /** @param {Query[string]} timeout */
+  timeLimitMs(timeout) {
+    return milliseconds(parameterText("timeout", timeout)) ?? this.keva.timeoutMs;
   }
 
   reload() {
     try {
-      this.accessFile?.loadInto(this);
+      this.shared.accessFile?.load();
     } catch {
       // The file may be missing or incomplete while it is replaced. Its last content stays in use.
     }
@@ -744,14 +851,62 @@ class Session {
   }
 }
 
+/** Admits the short calls of a client in their order. */
+class CallQueue {
+  /** @type {Set<() => boolean>} */ waiting = new Set();
+  oldest = this.waiting.values(); // A new iterator would have to pass all deleted entries.
+  running = 0;
+
+  /** @param {() => Promise<Attempt>} work @param {number} deadline */
+  async run(work, deadline) {
+    if (this.running < CALLS_AT_ONCE_MAX) {
+      this.running += 1;
+    } else if (!(await this.waitForTurn(deadline))) {
+      throw new KevaError(new Map([["the client", "the time ran out behind its earlier calls"]]), 0, false);
+    }
+    try {
+      return await work();
+    } finally {
+      this.passTurn();
+    }
+  }
+
+  /** @param {number} deadline @returns {Promise<boolean>} */
+  waitForTurn(deadline) {
+    return new Promise((resolve) => {
+      const end = (isAdmitted = now() < deadline) => {
+        clearTimeout(timer);
+        this.waiting.delete(end);
+        resolve(isAdmitted);
+        return isAdmitted;
+      };
+      const timer = setTimeout(end, Math.min(Math.max(deadline - now(), 1), TIMER_MS_MAX), false);
+      this.waiting.add(end);
+    });
+  }
+
+  passTurn() {
+    while (this.waiting.size > 0) {
+      const admit = this.oldest.next().value;
+      if (admit?.()) {
+        return;
+      }
+    }
+    this.oldest = this.waiting.values(); // An unused iterator keeps the set's earlier tables in memory.
+    this.running -= 1;
+  }
+}
+
 /** A request, and how to retry it. A copy has the same idempotency key. */
 class Call {
   /** @type {number[]} Refusals that are answers, not errors. */ accepts = [];
   /** @type {number | undefined} */ waitUntil;
-  /** @type {Origin | undefined} Only the cluster of that reply may answer. */ staysWith;
+  /** @type {Reply | undefined} Only the cluster that gave this reply may answer. */ staysWith;
   /** @type {AbortSignal | undefined} */ signal;
+  /** @type {Trouble | undefined} */ trouble;
   isCancelled = () => false;
-  timeoutMs = Infinity;
+  timeoutMs = Infinity; // With 0, it has one attempt, with the usual times.
+  queues = false;
   hedges = false;
   isHarmlessTwice = false; // So is every call that hedges.
   streams = false;
@@ -759,402 +914,670 @@ class Call {
   isBackground = false; // It does not keep the process alive.
   idempotencyKey = randomUUID();
 
-  /** @param {string} method @param {string} path @param {Query} query @param {string | Uint8Array} body */
+  /** @param {string} method @param {string} path @param {Query} query @param {Value} body */
   constructor(method, path, query, body = "") {
     this.method = method;
     this.path = path;
     this.query = query;
-    this.body = Buffer.from(body); // A value of another type fails here, before a connection is open.
+    this.body = toBytes(body);
   }
 }
 
-/** Sends a call to one node after the other. */
-class Exchange {
-  /** @type {Set<Attempt>} */ open = new Set();
-  /** @type {Attempt[]} */ finished = [];
-  /** @type {Attempt | undefined} */ latest;
-  /** @type {Attempt | undefined} */ probe;
-  /** @type {Map<string, string>} */ errors = new Map();
-  /** @type {Set<string>} Addresses at which no node accepts the request. */ refusing = new Set();
-  /** @type {Set<string>} */ inOtherCluster = new Set();
-  dueAt = 0;
-  probeAt = Infinity;
-  failures = 0;
-  status = 0;
-  code = "";
-  maybeApplied = false;
-  wake = () => {};
-
-  /** @param {Session} session @param {Call} call */
-  constructor(session, call) {
-    this.session = session;
-    this.keva = session.keva;
-    this.call = call;
-    this.cluster = call.staysWith ? call.staysWith.cluster : session.cluster;
-    this.index = this.keva.current;
-    this.deadline = now() + call.timeoutMs;
-  }
-
-  async run() {
-    const ticker = setInterval(() => this.wake(), TICK_MS);
-    if (this.call.isBackground) {
-      ticker.unref();
-    }
-    try {
-      while (!this.call.isCancelled()) {
-        this.call.signal?.throwIfAborted();
-        const attempt = this.finished.shift();
-        if (attempt === undefined) {
-          this.startWhatIsDue();
-          await new Promise((resolve) => {
-            this.wake = () => resolve(null);
-          });
-        } else if (attempt === this.probe) {
-          this.onProbe(attempt);
-        } else if (this.open.delete(attempt) && this.isAnswer(attempt)) {
-          return attempt;
-        }
-      }
-      throw this.error();
-    } finally {
-      clearInterval(ticker);
-      for (const attempt of [...this.open, this.probe]) {
-        attempt?.abort();
-      }
-    }
-  }
-
-  startWhatIsDue() {
-    if (this.latest !== undefined && now() >= this.deadline) {
-      if (this.open.size === 0) {
-        throw this.error();
-      }
-    } else if (now() >= this.dueAt && ![...this.open].some((attempt) => attempt.isReceiving)) {
-      this.startAttempt();
-    }
-    // A node is silent while a request waits, so only another request shows that it is alive.
-    if (this.latest !== undefined && this.probe === undefined && now() >= this.probeAt) {
-      const call = { ...new Call("GET", "/readyz", {}), isCheck: true };
-      this.probeAt = now() + PROBE_MS;
-      this.probe = new Attempt(this.session, this.latest.node, call, 1.5 * PROBE_MS);
-      this.start(this.probe, {}, {});
-    }
-  }
-
-  startAttempt() {
-    const call = this.call;
-    this.session.reload();
-    if (this.couldApplyTwice()) {
-      this.errors.set("the access file", "it has another token now, so the write was not repeated");
-      throw this.error();
-    }
-    const node = this.keva.nodes[this.index % this.keva.nodes.length];
-    this.index += 1;
-    const atNode = [...this.open].filter((attempt) => attempt.node === node);
-    if (atNode.length >= OPEN_PER_NODE_MAX) {
-      if (call.waitUntil === undefined) {
-        return;
-      }
-      atNode[0].abort();
-      this.open.delete(atNode[0]);
-      this.maybeApplied = true;
-    }
-
-    /** @type {Query} */
-    const query = { ...call.query, timeout: NODE_TIMEOUT };
-    let waitMs = 0;
-    this.dueAt = now() + (call.hedges ? HEDGE_MS : Infinity);
-    if (call.waitUntil !== undefined) {
-      // Earlier attempts stay open: closing one would give up its place in line before this one has it.
-      waitMs = Math.ceil(Math.min(Math.max(call.waitUntil - now(), 1), WAIT_MS_MAX));
-      query.wait = `${waitMs}ms`;
-      this.dueAt = now() + RESEND_MS;
-      this.probeAt = now() + HEDGE_MS;
-    }
-    /** @type {Record<string, string>} */
-    const headers = { ...this.keva.headers, "Keva-Cluster": this.cluster || "?1" };
-    if (call.method !== "GET") {
-      headers["Idempotency-Key"] = call.idempotencyKey;
-    }
-    if ("values" in query) {
-      headers.Accept = "application/json"; // Older nodes insist on it.
-    }
-    if (call.streams) {
-      Object.assign(headers, { Accept: "application/x-ndjson", "Keva-Heartbeat": "?1" });
-    }
-    this.latest = new Attempt(this.session, node, call, waitMs + SILENCE_MS);
-    this.open.add(this.latest);
-    this.start(this.latest, query, headers);
-  }
-
-  /** The cluster remembers an idempotency key under the name of the token. */
-  couldApplyTwice() {
-    if (this.latest === undefined || this.call.hedges || this.call.isHarmlessTwice) {
-      return false;
-    }
-    return this.isInDoubt() && this.latest.authorization !== this.keva.headers.Authorization;
-  }
-
-  isInDoubt() {
-    return this.maybeApplied || this.open.size > 0;
-  }
-
-  /** @param {Attempt} attempt @param {Query} query @param {Record<string, string>} headers */
-  start(attempt, query, headers) {
-    attempt.start(query, headers).then(() => {
-      this.finished.push(attempt);
-      this.wake();
-    });
-  }
-
-  /** @param {Attempt} probe */
-  onProbe(probe) {
-    this.probe = undefined;
-    if (this.latest?.node !== probe.node || !this.open.has(this.latest)) {
-      return;
-    }
-    if (TRY_NEXT.includes(probe.response?.statusCode ?? 0)) {
-      this.errors.set(probe.node, probe.reason);
-      this.dueAt = 0;
-      if (now() >= this.deadline) {
-        throw this.error();
-      }
-    } else if (now() < (this.call.waitUntil ?? 0)) {
-      this.deadline = now() + this.call.timeoutMs;
-      this.failures = 0;
-    }
-  }
-
-  /** Throws an error that no other node can mend. @param {Attempt} attempt */
-  isAnswer(attempt) {
-    const status = attempt.answer.status;
-    if (attempt.isFromKeva && (isSuccess(status) || this.call.accepts.includes(status))) {
-      attempt.isInDoubt = this.isInDoubt();
-      this.session.wasServed = true;
-      this.keva.current = Math.max(this.keva.nodes.indexOf(attempt.node), 0);
-      if (attempt.clusters.length > 0 && this.call.staysWith === undefined) {
-        this.session.cluster = attempt.clusters[0];
-      }
-      return true;
-    }
-
-    this.status = status;
-    // A lock acts on other codes, such as "other-cluster", so those count only if they end the call.
-    this.code = TRY_NEXT.includes(status) ? attempt.code : "";
-    this.errors.set(attempt.node, attempt.reason);
-    // A proxy may have passed the request on before it failed.
-    if (OUTCOME_UNKNOWN.includes(status) || (status >= 500 && !attempt.isFromKeva)) {
-      this.maybeApplied = true;
-    }
-    if (!this.mayRetry(attempt)) {
-      throw this.error(attempt.code);
-    }
-    this.session.leave(attempt.node);
-    if (attempt === this.latest) {
-      this.failures += 1;
-      this.dueAt = now() + (this.failures <= QUICK_RETRIES_MAX ? PAUSE_MS : LONG_PAUSE_MS);
-      this.probeAt = Infinity;
-    }
-    return false;
-  }
-
-  /** @param {Attempt} attempt */
-  mayRetry(attempt) {
-    const status = attempt.answer.status;
-    const nodes = this.keva.nodes;
-    if (attempt.code === "other-cluster") {
-      this.inOtherCluster.add(attempt.node);
-      const isEverywhere = nodes.every((node) => this.inOtherCluster.has(node) || this.refusing.has(node));
-      if (this.call.staysWith !== undefined) {
-        return !isEverywhere && attempt.node !== this.call.staysWith.node;
-      }
-      // Another cluster is right after a restore. But it may be a mere copy, so it is the last resort.
-      const isLate = now() >= this.deadline - this.call.timeoutMs / 2;
-      if (isEverywhere || isLate || this.failures > QUICK_RETRIES_MAX) {
-        this.cluster = "";
-        this.session.cluster = "";
-      }
-      return true;
-    }
-    if (!attempt.isFromKeva || status === 421) {
-      if (isRefusal(status)) {
-        this.refusing.add(attempt.node);
-      }
-      return !nodes.every((node) => this.refusing.has(node));
-    }
-    if (status === 401) {
-      this.session.reload();
-      return attempt.authorization !== this.keva.headers.Authorization;
-    }
-    return attempt.code === "taken-over" || (TRY_NEXT.includes(status) && attempt.code !== "answer-gone");
-  }
-
-  error(code = this.code) {
-    const errors = new Map(this.errors);
-    for (const { node } of this.open) {
-      errors.set(node, errors.get(node) ?? "no answer");
-    }
-    return new KevaError(errors, this.status, this.isInDoubt(), code);
-  }
-}
-
-/** One request to one node. */
-class Attempt {
-  /** @type {http.ClientRequest | undefined} */ request;
-  /** @type {http.IncomingMessage | undefined} */ response;
-  /** @type {http.IncomingHttpHeaders} */ headers = {};
-  /** @type {string[]} The cluster's ID, and after a recovery also the one before. */ clusters = [];
+/** The end of an attempt. Without an answer, its status is 0. */
+class Reply {
   /** @type {Answer} */ answer = { status: 0, value: Buffer.alloc(0), revision: 0 };
-  /** @type {NodeJS.Timeout | undefined} */ timer;
-  /** @type {string | undefined} */ authorization;
-  /** @type {Attempt | undefined} */ proof;
   code = "";
-  reason = "";
-  isFromKeva = false;
-  isReceiving = false;
-  isInDoubt = false; // Another attempt of the same call may have taken effect.
-  isAborted = false;
+  isInDoubt = false; // Another copy of the same request may have taken effect.
 
-  /** @param {Session} session @param {string} node @param {Call} call @param {number} silenceMs */
-  constructor(session, node, call, silenceMs) {
-    this.session = session;
+  /** @param {string} node @param {string} reason @param {http.IncomingMessage} [response] */
+  constructor(node, reason, response) {
     this.node = node;
-    this.call = call;
-    this.silenceMs = silenceMs;
-  }
-
-  /**
-   * Throws for a wrong argument. The promise never fails.
-   * @param {Query} query @param {Record<string, string>} headers
-   */
-  start(query, headers) {
-    const { method, body, isBackground } = this.call;
-    this.authorization = headers.Authorization;
-    let url;
-    try {
-      url = new URL(this.node);
-    } catch {
-      this.reason = "the address is malformed";
-      return Promise.resolve();
-    }
-    const { protocol, hostname, port } = urlToHttpOptions(url);
-    const search = new URLSearchParams(/** @type {Record<string, string>} */ (query));
-    const options = { hostname, port, method, path: `${this.call.path}?${search}`, headers };
-    const request =
-      protocol === "https:"
-        ? https.request({ ...options, agent: this.session.tlsAgent, ca: this.session.keva.ca })
-        : http.request({ ...options, agent: PLAIN_AGENT });
-    this.request = request;
-    if (isBackground) {
-      request.on("socket", (socket) => socket.unref());
-    }
-    this.expectWithin(this.silenceMs + body.length / UPLOAD_BYTES_PER_MS);
-    /** @type {Promise<http.IncomingMessage>} */
-    const responded = new Promise((resolve, reject) => request.on("response", resolve).on("error", reject));
-    request.end(body);
-    return this.receive(responded);
-  }
-
-  /** @param {number} silenceMs */
-  expectWithin(silenceMs) {
-    clearTimeout(this.timer);
-    this.timer = setTimeout(() => this.request?.destroy(new Error("timed out")), silenceMs).unref();
-  }
-
-  /** @param {Promise<http.IncomingMessage>} responded */
-  async receive(responded) {
-    try {
-      this.response = await responded;
-      const status = this.response.statusCode ?? 0;
-      this.headers = this.response.headers;
-      this.clusters = splitList(String(this.headers["keva-cluster"] ?? ""));
-      this.isFromKeva = this.hasKevaHeader();
-      if (!this.isFromKeva && (isSuccess(status) || status === 304)) {
-        this.isFromKeva = !this.call.isCheck && (await this.isKevaBehindProxy());
-      }
-      this.isReceiving = this.isFromKeva;
-      const staysOpen = this.call.streams && this.isFromKeva && status === 200;
-      this.judge(status, staysOpen ? Buffer.alloc(0) : await this.readBody());
-    } catch (error) {
-      this.reason = String(error instanceof AggregateError ? error.errors : error);
-      this.isFromKeva = false;
-      this.abort();
-    }
-    clearTimeout(this.timer);
+    this.reason = reason;
+    this.httpStatus = response?.statusCode ?? 0;
+    this.headers = response?.headers ?? {};
+    this.isFromKeva = this.hasKevaHeader();
+    // The cluster's ID, and after a recovery also the one before.
+    this.clusters = splitList(String(this.headers["keva-cluster"] ?? ""));
   }
 
   hasKevaHeader() {
     return Object.keys(this.headers).some((name) => name.startsWith("keva-"));
   }
 
-  /** Any web server says 200. Without Keva's headers, that counts only if the address proves itself. */
-  async isKevaBehindProxy() {
-    if (!this.session.trusted.has(this.node)) {
-      const call = {
-        ...new Call("GET", "/v1/cluster", {}),
-        isCheck: true,
-        isBackground: this.call.isBackground,
-      };
-      this.proof = new Attempt(this.session, this.node, call, SILENCE_MS);
-      await this.proof.start({}, this.session.keva.headers);
-      if (!this.proof.hasKevaHeader() && this.proof.isFromKeva) {
-        this.session.trusted.add(this.node);
-      }
-    }
-    return this.session.trusted.has(this.node);
-  }
-
-  /** @param {number} status @param {Buffer} value */
-  judge(status, value) {
-    const fields = status >= 400 || !this.isFromKeva ? parseFields(value) : {};
-    this.reason = `status ${status}`;
-    if (status >= 400 && "code" in fields && "detail" in fields && "applied" in fields) {
+  /** @param {Buffer} value @param {string | undefined} authorization */
+  judge(value, authorization) {
+    const status = this.httpStatus;
+    const problem = status >= 400 ? parseFields(value) : {};
+    if ("code" in problem && "detail" in problem && "applied" in problem) {
       this.isFromKeva = true;
-      this.code = String(fields.code);
-      this.reason = `${fields.detail} (${status} ${this.code})`;
-    } else if (this.call.isCheck && "summary" in fields && "members" in fields) {
-      this.isFromKeva = true;
+      this.code = String(problem.code);
+      this.reason = `${problem.detail} (${status} ${this.code})`;
     } else if (!this.isFromKeva) {
       this.reason += " from a server that is not Keva; check the address, and any proxy there";
+    } else if (value.length > 0 && !isSuccess(status)) {
+      this.reason += `: ${value}`; // Such as the holder of a Terraform lock.
     }
-    if (this.authorization) {
-      this.reason = this.reason.replaceAll(this.authorization.replace("Bearer ", ""), "TOKEN");
+    const token = authorization?.trim().split(" ").at(-1);
+    if (token) {
+      this.reason = this.reason.replaceAll(token, "TOKEN");
     }
-    const revision = Number(
-      String(this.headers.etag ?? this.headers["keva-revision"]).match(/\d+/)?.[0] ?? 0,
-    );
+    this.reason = this.reason.slice(0, REASON_LENGTH_MAX);
+    const digits = String(this.headers.etag ?? this.headers["keva-revision"]).match(/\d+/);
+    const revision = Number(digits?.[0] ?? 0);
     this.answer = { status: this.isFromKeva || status >= 400 ? status : 0, value, revision };
   }
 
-  /** Time in which the caller is busy does not count as silence. @param {number} silenceMs */
-  async *chunks(silenceMs) {
-    this.expectWithin(silenceMs);
-    for await (const chunk of this.response ?? []) {
-      clearTimeout(this.timer);
-      yield/** @type {Buffer} */ (chunk);
-      this.expectWithin(silenceMs);
+  /** What a failed attempt says about its address. */
+  fault() {
+    const status = this.answer.status;
+    if (this.code === "other-cluster") {
+      return "other-cluster";
+    }
+    if (!this.isFromKeva || status === 421) {
+      return isRefusal(status) ? "refuses" : "unavailable";
+    }
+    if (status === 401) {
+      return "denies"; // That node does not know the token.
+    }
+    if (this.code === "taken-over" || (TRY_NEXT.includes(status) && this.code !== "answer-gone")) {
+      return "unavailable";
+    }
+    return "final"; // Every node would say the same.
+  }
+
+  leavesDoubt() {
+    // A proxy may have passed the request on before it failed.
+    const status = this.answer.status;
+    return this.isInDoubt || OUTCOME_UNKNOWN.includes(status) || (status >= 500 && !this.isFromKeva);
+  }
+}
+
+/** What the failed attempts of a call have shown. */
+class Failures {
+  /** @type {Map<string, Reply>} The last of each node, the newest last. */ replies = new Map();
+  inARow = 0;
+  deniedAt = Infinity;
+
+  /** @param {Attempt} [inDoubt] The first that may have taken effect. */
+  constructor(inDoubt) {
+    this.inDoubt = inDoubt;
+  }
+
+  /** @param {Reply} reply */
+  add(reply) {
+    this.replies.delete(reply.node);
+    this.replies.set(reply.node, reply);
+  }
+
+  /** @param {string[]} nodes */
+  includeAll(nodes) {
+    return nodes.every((node) => this.replies.has(node));
+  }
+
+  /** @param {string[]} nodes @param {ReturnType<Reply["fault"]>[]} faults */
+  areAll(nodes, ...faults) {
+    return nodes.every((node) => faults.some((fault) => fault === this.replies.get(node)?.fault()));
+  }
+
+  /** The status and the code of a call that gives up. */
+  verdict() {
+    const replies = [...this.replies.values()];
+    const last = replies.filter((reply) => reply.fault() === "denies").at(-1) ?? replies.at(-1);
+    if (last === undefined) {
+      return { status: 0, code: "" };
+    }
+    // A lock acts on other codes, such as "other-cluster", so those count only if they end the call.
+    const status = last.answer.status;
+    return { status, code: [...TRY_NEXT, 401].includes(status) ? last.code : "" };
+  }
+}
+
+/** The next attempt of an exchange starts at this time. */
+class Pausing {
+  /** @param {number} until */
+  constructor(until) {
+    this.until = until;
+  }
+
+  dueAt() {
+    return this.until;
+  }
+}
+
+/** The latest attempt of an exchange is open. Another joins it when it has been silent for `patienceMs`. */
+class Asking {
+  /** @type {Attempt | undefined} */ probe;
+
+  /** @param {Attempt} attempt @param {number} patienceMs */
+  constructor(attempt, patienceMs, probeAt = Infinity) {
+    this.attempt = attempt;
+    this.patienceMs = patienceMs;
+    this.probeAt = probeAt;
+  }
+
+  dueAt() {
+    if (this.attempt.stage === "connecting") {
+      return this.attempt.beganAt + Math.min(HEDGE_MS, this.patienceMs);
+    }
+    return Math.max(this.attempt.beganAt, this.attempt.progressAt()) + this.patienceMs;
+  }
+}
+
+/** An exchange starts no further attempt. */
+class Ending {
+  /** @param {Record<string, string>} reasons */
+  constructor(reasons) {
+    this.reasons = reasons;
+  }
+}
+
+/** Sends a call to one node after the other. */
+class Exchange {
+  /** @type {Pausing | Asking | Ending} */ state = new Pausing(0);
+  /** @type {Set<Attempt>} */ open = new Set();
+  /** @type {Attempt[]} */ finished = [];
+  failures = new Failures();
+  wake = () => {};
+
+  /** @param {Session} session @param {Call} call @param {number} deadline */
+  constructor(session, call, deadline) {
+    this.session = session;
+    this.call = call;
+    this.cluster = call.staysWith ? call.staysWith.clusters[0] : session.shared.cluster;
+    this.index = this.keva.current;
+    this.deadline = deadline;
+  }
+
+  get keva() {
+    return this.session.keva;
+  }
+
+  async run() {
+    // After the event loop was blocked, answers that have arrived come before the timeouts.
+    const ticker = setInterval(() => setImmediate(() => this.wake()), TICK_MS);
+    if (this.call.isBackground) {
+      ticker.unref();
+    }
+    try {
+      this.throwIfCancelled();
+      this.startAttempt({ isFirst: true });
+      while (true) {
+        await new Promise((resolve) => {
+          this.wake = () => resolve(null);
+        });
+        this.throwIfCancelled();
+        for (const attempt of this.finished.splice(0)) {
+          if (this.state instanceof Asking && attempt === this.state.probe) {
+            this.onProbe(this.state, attempt.reply);
+          } else if (this.open.delete(attempt) && this.isAnswer(attempt)) {
+            return attempt;
+          }
+        }
+        this.advance();
+      }
+    } finally {
+      clearInterval(ticker);
+      this.enter(new Ending({}));
+      for (const attempt of this.open) {
+        attempt.abort();
+      }
     }
   }
 
-  async readBody() {
-    const body = new Pieces();
-    for await (const chunk of this.chunks(SILENCE_MS)) {
-      body.add(chunk);
+  throwIfCancelled() {
+    if (this.call.isCancelled()) {
+      throw this.error();
     }
-    return body.take();
+    this.call.signal?.throwIfAborted();
+  }
+
+  /** @param {Pausing | Asking | Ending} state */
+  enter(state) {
+    if (this.state instanceof Asking) {
+      this.state.probe?.abort();
+    }
+    this.state = state;
+  }
+
+  advance() {
+    const state = this.state;
+    const open = [...this.open];
+    if (state instanceof Ending || now() >= this.deadline) {
+      if (open.every((attempt) => now() >= this.cutOffAt(attempt))) {
+        throw this.error();
+      }
+    } else if (now() >= state.dueAt() && open.every((attempt) => attempt.stage !== "receiving")) {
+      this.startAttempt({ isFirst: false });
+      return;
+    }
+    // A node is silent while a request waits, so only another request shows that it is alive.
+    if (state instanceof Asking && state.probe === undefined && now() >= state.probeAt) {
+      const call = { ...new Call("GET", "/readyz", {}), isCheck: true };
+      state.probeAt = now() + PROBE_MS;
+      state.probe = new Attempt(this.session, state.attempt.node, call, {}, 1.5 * PROBE_MS);
+      this.start(state.probe);
+    }
+  }
+
+  /** Only a wait, or a transfer that progresses, outlasts the deadline. @param {Attempt} attempt */
+  cutOffAt(attempt) {
+    const { timeoutMs, waitUntil } = this.call;
+    if (timeoutMs <= 0 || waitUntil !== undefined) {
+      return Infinity;
+    }
+    return Math.max(this.deadline + GRACE_MS, attempt.progressAt() + Math.min(timeoutMs, SILENCE_MS));
+  }
+
+  /** @param {{isFirst: boolean}} options */
+  startAttempt({ isFirst }) {
+    const call = this.call;
+    this.session.reload();
+    const headers = this.headers();
+    const reasons = this.reasonsNotToRepeat(headers.Authorization);
+    if (reasons !== undefined) {
+      this.enter(new Ending(reasons));
+      return;
+    }
+    const node = this.keva.nodes[this.index % this.keva.nodes.length];
+    this.index += 1;
+    if (!this.makeRoomAt(node)) {
+      return;
+    }
+
+    const asking = this.plan(node, headers);
+    const attempt = asking.attempt;
+    if (!call.hedges) {
+      attempt.onConnected = () => this.onConnected(attempt);
+    }
+    this.enter(asking);
+    this.open.add(attempt);
+    this.start(attempt);
+    const isKept = attempt.transfer?.request.reusedSocket;
+    if (isFirst && isKept && call.waitUntil === undefined && call.path.startsWith("/v1/storage/")) {
+      // Unlike a new connection, a kept one does not show that its host is still on.
+      asking.patienceMs = Math.min(asking.patienceMs, HEDGE_MS);
+    }
+  }
+
+  /** The next attempt, with its times. @param {string} node @param {Record<string, string>} headers */
+  plan(node, headers) {
+    /** @type {Call} */
+    const call = { ...this.call, query: { ...this.call.query, timeout: `${NODE_TIMEOUT_MS / 1000}s` } };
+    const attempt = new Attempt(this.session, node, call, headers, SILENCE_MS);
+    if (call.waitUntil !== undefined) {
+      // Earlier attempts stay open: closing one would give up its place in line before this one has it.
+      const waitMs = Math.min(Math.max(call.waitUntil - now(), 1), WAIT_MS_MAX);
+      call.query.wait = duration(waitMs);
+      attempt.silenceMs += waitMs;
+      return new Asking(attempt, RESEND_MS, now() + HEDGE_MS);
+    }
+    const leftMs = call.timeoutMs > 0 ? this.deadline - now() : Infinity;
+    if (leftMs < NODE_TIMEOUT_MS) {
+      call.query.timeout = duration(Math.max(leftMs, PAUSE_MS));
+    }
+    return new Asking(attempt, Math.min(call.hedges ? HEDGE_MS : Infinity, Math.max(leftMs / 2, PAUSE_MS)));
+  }
+
+  headers() {
+    const call = this.call;
+    /** @type {Record<string, string>} */
+    const headers = { ...this.keva.headers, "Keva-Cluster": this.cluster || "?1" };
+    if (call.method !== "GET") {
+      headers["Idempotency-Key"] = call.idempotencyKey;
+    }
+    if ("values" in call.query) {
+      headers.Accept = "application/json"; // Older nodes insist on it.
+    }
+    if (call.streams) {
+      Object.assign(headers, { Accept: "application/x-ndjson", "Keva-Heartbeat": "?1" });
+    }
+    return headers;
+  }
+
+  /**
+   * The cluster remembers an idempotency key for some time, under the name of the token.
+   * @param {string | undefined} authorization @returns {Record<string, string> | undefined}
+   */
+  reasonsNotToRepeat(authorization) {
+    if (this.call.hedges || this.call.isHarmlessTwice) {
+      return undefined;
+    }
+    this.withdraw((attempt) => attempt.headers.Authorization !== authorization);
+    const earlier = [this.failures.inDoubt, ...this.open].filter((attempt) => attempt !== undefined);
+    if (earlier.some((attempt) => attempt.headers.Authorization !== authorization)) {
+      return { "the access file": "it has another token now, so the write was not repeated" };
+    }
+    if (earlier.some((attempt) => attempt.wasSent() && now() >= attempt.beganAt + RETRY_WINDOW_MS)) {
+      return { "the client": "the cluster may have forgotten the write, so it was not repeated" };
+    }
+    return undefined;
+  }
+
+  /** Ends attempts that have sent nothing. @param {(attempt: Attempt) => boolean} isUnwanted */
+  withdraw(isUnwanted) {
+    for (const attempt of this.open) {
+      if (!attempt.wasSent() && isUnwanted(attempt)) {
+        attempt.abort();
+        this.open.delete(attempt);
+      }
+    }
+  }
+
+  /** @param {string} node */
+  makeRoomAt(node) {
+    const atNode = [...this.open].filter((attempt) => attempt.node === node);
+    if (atNode.length < OPEN_PER_NODE_MAX) {
+      return true;
+    }
+    if (this.call.waitUntil === undefined || atNode[0].stage === "connecting") {
+      return false;
+    }
+    atNode[0].abort();
+    this.open.delete(atNode[0]);
+    this.failures.inDoubt ??= atNode[0];
+    return true;
+  }
+
+  /** @param {Attempt} attempt */
+  start(attempt) {
+    attempt.start().then(() => {
+      this.finished.push(attempt);
+      this.wake();
+    });
+  }
+
+  /** Of the attempts that race to connect, only the first sends the write. @param {Attempt} winner */
+  onConnected(winner) {
+    this.withdraw((attempt) => attempt !== winner);
+    if (this.state instanceof Asking && this.state.attempt.stage === "withdrawn") {
+      this.state.attempt = winner;
+    }
+  }
+
+  /** @param {Asking} state @param {Reply} reply */
+  onProbe(state, reply) {
+    state.probe = undefined;
+    if (reply.node !== state.attempt.node) {
+      return;
+    }
+    if (TRY_NEXT.includes(reply.httpStatus)) {
+      reply.code = "";
+      this.noteFailure(reply);
+      this.enter(new Pausing(now()));
+      if (now() >= this.deadline) {
+        throw this.error();
+      }
+    } else if (now() < (this.call.waitUntil ?? 0)) {
+      this.deadline = now() + this.call.timeoutMs;
+      this.failures = new Failures(this.failures.inDoubt);
+      this.call.trouble?.clear();
+    }
+  }
+
+  /** Throws an error that no other node can mend. @param {Attempt} attempt */
+  isAnswer(attempt) {
+    const reply = attempt.reply;
+    const status = reply.answer.status;
+    if (reply.isFromKeva && (isSuccess(status) || this.call.accepts.includes(status))) {
+      this.onServed(reply);
+      return true;
+    }
+
+    if (attempt.wasSent() && reply.leavesDoubt()) {
+      this.failures.inDoubt ??= attempt;
+    }
+    this.noteFailure(reply);
+    this.considerGivingUp(attempt);
+    this.session.leave(attempt.node);
+    if (this.state instanceof Asking && attempt === this.state.attempt) {
+      this.failures.inARow += 1;
+      this.enter(new Pausing(now() + this.pauseMs()));
+    }
+    return false;
+  }
+
+  /** @param {Reply} reply */
+  onServed(reply) {
+    if (this.isInDoubt()) {
+      reply.isInDoubt = true;
+    }
+    this.session.shared.wasServed = true;
+    const index = this.keva.nodes.indexOf(reply.node);
+    if (index >= 0 && index !== this.keva.current) {
+      this.keva.current = index;
+    }
+    if (reply.clusters.length > 0 && this.call.staysWith === undefined) {
+      this.session.shared.cluster = reply.clusters[0];
+    }
+    this.call.trouble?.clear();
+  }
+
+  /** @param {Reply} reply */
+  noteFailure(reply) {
+    this.failures.add(reply);
+    if (this.failures.includeAll(this.keva.nodes)) {
+      this.call.trouble?.note(this.error());
+    }
+  }
+
+  pauseMs() {
+    if (this.failures.inARow > QUICK_RETRIES_MAX) {
+      return LONG_PAUSE_MS;
+    }
+    return this.failures.areAll(this.keva.nodes, "denies") ? HEDGE_MS : PAUSE_MS;
+  }
+
+  /** @param {Attempt} attempt */
+  considerGivingUp(attempt) {
+    const fault = attempt.reply.fault();
+    if (fault === "final" || this.failures.areAll(this.keva.nodes, "refuses")) {
+      throw this.error(attempt.reply);
+    }
+    if (fault === "other-cluster") {
+      this.onOtherCluster(attempt.reply);
+    }
+    if (fault === "denies") {
+      this.session.reload();
+      if (attempt.headers.Authorization !== this.keva.headers.Authorization) {
+        this.failures = new Failures(this.failures.inDoubt);
+      } else {
+        this.failures.deniedAt = Math.min(this.failures.deniedAt, now());
+      }
+    }
+    if (this.isDenied()) {
+      throw this.error();
+    }
+  }
+
+  /** @param {Reply} reply */
+  onOtherCluster(reply) {
+    const isEverywhere = this.failures.areAll(this.keva.nodes, "other-cluster", "refuses");
+    if (this.call.staysWith !== undefined) {
+      if (isEverywhere || reply.node === this.call.staysWith.node) {
+        throw this.error(reply);
+      }
+      return;
+    }
+    // Another cluster is right after a restore. But it may be a mere copy, so it is the last resort.
+    const isLate = now() >= this.deadline - this.call.timeoutMs / 2;
+    if (isEverywhere || isLate || this.failures.inARow > QUICK_RETRIES_MAX) {
+      this.cluster = "";
+      this.session.shared.cluster = "";
+    }
+  }
+
+  /** A 401 speaks for one node. And a client that was accepted may be about to get a new access file. */
+  isDenied() {
+    const { keva, shared } = this.session;
+    if (this.failures.verdict().status !== 401 || !this.failures.includeAll(keva.nodes)) {
+      return false;
+    }
+    const hasWaited = this.call.timeoutMs === Infinity && now() >= this.failures.deniedAt + keva.timeoutMs;
+    if (!shared.wasServed || hasWaited) {
+      return true;
+    }
+    return shared.accessFile === undefined && this.failures.areAll(keva.nodes, "denies", "refuses");
+  }
+
+  isInDoubt() {
+    if (["GET", "HEAD"].includes(this.call.method)) {
+      return false;
+    }
+    return this.failures.inDoubt !== undefined || [...this.open].some((attempt) => attempt.wasSent());
+  }
+
+  /** @param {Reply} [final] */
+  error(final) {
+    const errors = new Map([...this.open].map(({ node }) => [node, "no answer"]));
+    for (const [node, reply] of this.failures.replies) {
+      errors.set(node, reply.reason);
+    }
+    if (this.state instanceof Ending) {
+      for (const [subject, reason] of Object.entries(this.state.reasons)) {
+        errors.set(subject, reason);
+      }
+    }
+    if (final !== undefined) {
+      return new KevaError(errors, final.answer.status, this.isInDoubt(), final.code);
+    }
+    const { status, code } = this.failures.verdict();
+    return new KevaError(errors, status, this.isInDoubt(), code);
+  }
+}
+
+/** One request to one node. */
+class Attempt {
+  /**
+   * It is "sent" from its first byte on. It is "withdrawn" if it was aborted before that.
+   * @type {"connecting" | "withdrawn" | "sent" | "receiving" | "aborted"}
+   */
+  stage = "connecting";
+  /** @type {Transfer | undefined} */ transfer;
+  /** @type {Attempt | undefined} */ proof;
+  beganAt = now();
+  onConnected = () => {};
+
+  /**
+   * @param {Session} session @param {string} node @param {Call} call
+   * @param {Record<string, string>} headers @param {number} silenceMs
+   */
+  constructor(session, node, call, headers, silenceMs) {
+    this.session = session;
+    this.node = node;
+    this.call = call;
+    this.headers = headers;
+    this.silenceMs = silenceMs;
+    this.reply = new Reply(node, "no answer");
+  }
+
+  wasSent() {
+    return this.stage !== "connecting" && this.stage !== "withdrawn";
+  }
+
+  progressAt() {
+    return this.transfer?.progressAt ?? -Infinity;
+  }
+
+  /** Throws for a wrong argument. The promise never fails. */
+  start() {
+    let url;
+    try {
+      url = new URL(this.node);
+    } catch {
+      this.reply.reason = "the address is malformed";
+      return Promise.resolve();
+    }
+    const { protocol, hostname, port } = urlToHttpOptions(url);
+    const { method, path, query } = this.call;
+    const target = `${path}?${new URLSearchParams(/** @type {Record<string, string>} */ (query))}`;
+    const agent = protocol === "https:" ? this.session.shared.tlsAgent : PLAIN_AGENT;
+    const address = { protocol, hostname, port, agent, ca: this.session.keva.ca };
+    return this.run(this.connect({ ...address, method, path: target, headers: this.headers }));
+  }
+
+  /** @param {Transfer["options"]} options */
+  connect(options) {
+    const transfer = new Transfer(options, this.call.isBackground);
+    this.transfer = transfer;
+    transfer.expectWithin(Math.min(this.silenceMs, SILENCE_MS));
+    transfer.whenConnected(() => {
+      if (this.stage === "connecting") {
+        this.stage = "sent";
+        this.onConnected();
+      }
+      if (this.stage === "sent") {
+        transfer.send(this.call.body, this.silenceMs);
+      }
+    });
+    return transfer;
+  }
+
+  /** @param {Transfer} transfer */
+  async run(transfer) {
+    try {
+      this.reply = await this.receive(transfer);
+      transfer.finish();
+      return;
+    } catch (error) {
+      this.reply = new Reply(this.node, String(error instanceof AggregateError ? error.errors : error));
+      transfer.abort();
+    }
+    if (this.stage === "sent" && transfer.request.reusedSocket) {
+      // The node may have closed the connection a moment before. Or it has failed with the request.
+      transfer.closeIdleConnections();
+      if (!transfer.hasTimedOut && now() < this.beganAt + SILENCE_MS) {
+        await this.run(this.connect(transfer.options));
+        this.reply.isInDoubt = true;
+      }
+    }
+  }
+
+  /** @param {Transfer} transfer */
+  async receive(transfer) {
+    const response = await transfer.response;
+    const reply = new Reply(this.node, `status ${response.statusCode}`, response);
+    const status = reply.httpStatus;
+    if (!reply.isFromKeva && !this.call.isCheck && (isSuccess(status) || status === 304)) {
+      reply.isFromKeva = await this.isKevaBehindProxy();
+    }
+    if (reply.isFromKeva && this.stage === "sent") {
+      this.stage = "receiving";
+    }
+    const staysOpen = this.call.streams && reply.isFromKeva && status === 200;
+    const body = staysOpen ? Buffer.alloc(0) : await transfer.readBody({ isProgress: reply.isFromKeva });
+    reply.judge(body, this.headers.Authorization);
+    return reply;
+  }
+
+  /** Any web server says 200. Without Keva's headers, that counts only if the address proves itself. */
+  async isKevaBehindProxy() {
+    const { keva, shared } = this.session;
+    if (!shared.trusted.has(this.node)) {
+      const call = new Call("GET", "/v1/cluster", {});
+      call.isCheck = true;
+      call.isBackground = this.call.isBackground;
+      this.proof = new Attempt(this.session, this.node, call, { ...keva.headers }, SILENCE_MS);
+      await this.proof.start();
+      const reply = this.proof.reply;
+      const fields = parseFields(reply.answer.value);
+      if (!reply.hasKevaHeader() && (reply.code || ("summary" in fields && "members" in fields))) {
+        shared.trusted.add(this.node);
+      }
+    }
+    return shared.trusted.has(this.node);
   }
 
   /** The complete events of a stream, until it ends or is silent. @param {number} silenceMs */
   async *lines(silenceMs) {
     const line = new Pieces();
     try {
-      for await (let rest of this.chunks(silenceMs)) {
+      for await (let rest of this.transfer?.chunks(silenceMs) ?? []) {
         while (rest.includes("\n")) {
           const end = rest.indexOf("\n");
           line.add(rest.subarray(0, end));
           rest = rest.subarray(end + 1);
           const event = parseFields(line.take());
-          if (this.isAborted || !("event" in event)) {
+          if (this.stage === "aborted" || !("event" in event)) {
             return;
           }
           yield event;
@@ -1167,10 +1590,184 @@ class Attempt {
   }
 
   abort() {
-    this.isAborted = true;
-    clearTimeout(this.timer);
+    this.stage = this.wasSent() ? "aborted" : "withdrawn";
     this.proof?.abort();
-    this.request?.destroy();
+    this.transfer?.abort();
+  }
+}
+
+/** A request and its response on one connection, which is new or kept. */
+class Transfer {
+  /** @type {NodeJS.Timeout | undefined} */ timer;
+  progressAt = -Infinity; // Of an upload, or of an answer's body.
+  hasTimedOut = false;
+  onUnreachable = () => {};
+
+  /** @param {https.RequestOptions & {agent: http.Agent}} options @param {boolean} isBackground */
+  constructor(options, isBackground) {
+    const request = (options.protocol === "https:" ? https : http).request({
+      ...options,
+      lookup: this.lookUp,
+    });
+    if (isBackground) {
+      request.on("socket", (socket) => socket.unref());
+    }
+    this.options = options;
+    this.request = request;
+    /** @type {Promise<http.IncomingMessage>} */
+    this.response = new Promise((resolve, reject) => request.on("response", resolve).on("error", reject));
+  }
+
+  /** @type {import("node:net").LookupFunction} */
+  lookUp = (name, options, done) => {
+    const host = cached(HOSTS, name, () => new Host(name));
+    host.lookUp(options).then((addresses) => {
+      if (addresses.length === 0) {
+        done(host.failure, []);
+        return;
+      }
+      const { address, family } = addresses[0];
+      this.onUnreachable = () => host.tryLast(address);
+      done(null, options.all ? addresses : address, family);
+    });
+  };
+
+  /** @param {() => void} proceed */
+  whenConnected(proceed) {
+    if (this.request.reusedSocket) {
+      proceed();
+      return;
+    }
+    const event = this.options.protocol === "https:" ? "secureConnect" : "connect";
+    this.request.on("socket", (socket) => socket.once(event, proceed));
+  }
+
+  /** @param {Buffer} body @param {number} silenceMs */
+  send(body, silenceMs) {
+    this.onUnreachable = () => {};
+    // Node.js cannot limit the system's buffer, so the whole body may still be in there.
+    this.expectWithin(silenceMs + body.length / UPLOAD_BYTES_PER_MS);
+    if (body.length > 0 && !this.request.headersSent) {
+      this.request.setHeader("Content-Length", body.length);
+    }
+    if (body.length > SEND_BYTES) {
+      this.request.setNoDelay(); // With TLS, older versions of Node.js would delay the last piece.
+    }
+    this.upload(body);
+  }
+
+  /** @param {Buffer} rest */
+  upload(rest) {
+    if (rest.length <= SEND_BYTES) {
+      this.request.end(rest);
+      return;
+    }
+    this.request.write(rest.subarray(0, SEND_BYTES), (error) => {
+      if (!error) {
+        this.progressAt = now();
+        // A node may refuse early, and that answer must be read before a write fails.
+        setImmediate(() => this.upload(rest.subarray(SEND_BYTES)));
+      }
+    });
+  }
+
+  /** @param {number} silenceMs */
+  expectWithin(silenceMs) {
+    clearTimeout(this.timer);
+    this.timer = setTimeout(() => {
+      this.hasTimedOut = true;
+      this.request.destroy(new Error("timed out"));
+    }, silenceMs).unref();
+  }
+
+  /** Time in which the caller is busy does not count as silence. @param {number} silenceMs */
+  async *chunks(silenceMs) {
+    this.expectWithin(silenceMs);
+    for await (const chunk of await this.response) {
+      clearTimeout(this.timer);
+      yield/** @type {Buffer} */ (chunk);
+      this.expectWithin(silenceMs);
+    }
+  }
+
+  /** @param {{isProgress: boolean}} options */
+  async readBody({ isProgress }) {
+    const body = new Pieces();
+    for await (const chunk of this.chunks(SILENCE_MS)) {
+      body.add(chunk);
+      if (isProgress) {
+        this.progressAt = now();
+      }
+    }
+    return body.take();
+  }
+
+  /** Those to the same node. An agent opens a new connection only if it has no idle one. */
+  closeIdleConnections() {
+    const { agent, protocol, hostname, port } = this.options;
+    const prefix = `${hostname}:${port || (protocol === "https:" ? 443 : 80)}:`;
+    const pools = Object.entries(agent.freeSockets).filter(([name]) => name.startsWith(prefix));
+    for (const socket of pools.flatMap(([, sockets]) => sockets ?? [])) {
+      socket.destroy();
+    }
+  }
+
+  finish() {
+    clearTimeout(this.timer);
+    if (!this.request.writableEnded) {
+      this.abort(); // The node has answered before the end of the upload.
+    }
+  }
+
+  abort() {
+    clearTimeout(this.timer);
+    this.onUnreachable();
+    this.request.destroy();
+  }
+}
+
+/** A name has one lookup at a time, and keeps its last addresses. */
+class Host {
+  /** @type {dns.LookupAddress[]} */ addresses = [];
+  /** @type {string[]} A connect to them has failed, the latest last. */ doubtful = [];
+  /** @type {Promise<void> | undefined} */ lookup;
+  failure = new Error("the name server does not answer");
+
+  /** @param {string} name */
+  constructor(name) {
+    this.name = name;
+  }
+
+  /** @param {dns.LookupOptions} options */
+  async lookUp(options) {
+    this.lookup ??= new Promise((proceed) => {
+      if (this.addresses.length > 0) {
+        setTimeout(proceed, LOOKUP_MS).unref();
+      }
+      this.resolve(options).then(() => {
+        this.lookup = undefined;
+        proceed();
+      });
+    });
+    await this.lookup;
+    return [...this.addresses].sort(
+      (a, b) => this.doubtful.indexOf(a.address) - this.doubtful.indexOf(b.address),
+    );
+  }
+
+  /** @param {dns.LookupOptions} options */
+  async resolve(options) {
+    try {
+      this.addresses = await promisify(dns.lookup)(this.name, { ...options, all: true });
+      this.doubtful = this.doubtful.filter((old) => this.addresses.some(({ address }) => address === old));
+    } catch (error) {
+      this.failure = /** @type {Error} */ (error);
+    }
+  }
+
+  /** Node.js 18 connects only to the first address. @param {string} address */
+  tryLast(address) {
+    this.doubtful = [...this.doubtful.filter((other) => other !== address), address];
   }
 }
 
@@ -1198,17 +1795,18 @@ class Pieces {
 class AccessFile {
   /** @type {Buffer | undefined} */ content;
 
-  /** @param {string} path @param {string[]} nodes */
-  constructor(path, nodes) {
+  /** @param {Session} session @param {string} path @param {string[]} nodes */
+  constructor(session, path, nodes) {
     if (/\n|bearer /i.test(path)) {
       throw new TypeError("give the path of the access file, not its content");
     }
+    this.session = session;
     this.path = resolvePath(path);
     this.nodes = nodes;
   }
 
-  /** @param {Session} session */
-  loadInto(session) {
+  load() {
+    const session = this.session;
     const file = statSync(this.path);
     if (this.content !== undefined && !file.isFile()) {
       return; // A pipe can be read only once.
@@ -1224,14 +1822,15 @@ class AccessFile {
     const text = new TextDecoder(encoding).decode(content).replace(/^[ \t]+|[ \t]+$/gm, "");
     const headers = authorization(this.token(text));
     const pins = options(text, "pinnedpubkey").at(-1)?.split(";");
-    const agent = this.agent(text, pins);
+    const trust = JSON.stringify([pins, notes(text, "ca"), process.env.NODE_EXTRA_CA_CERTS]);
+    const agent = cached(TLS_AGENTS, trust, () => this.agent(text, pins));
     const listed = notes(text, "endpoint").at(-1) ?? notes(text, "nodes").at(-1);
     const fallback = this.content === undefined ? ["127.0.0.1"] : session.keva.nodes;
     const nodes = [this.nodes, splitList(listed ?? "")].find((list) => list.length > 0) ?? fallback;
     // Without a pinned key, a node on this host may have no certificate.
     session.keva.nodes = nodes.map((node) => nodeUrl(node, !pins && isLoopback(node) ? "http" : "https"));
     Object.assign(session.keva.headers, headers);
-    session.tlsAgent = agent;
+    session.shared.tlsAgent = agent;
     this.content = content;
   }
 
@@ -1287,6 +1886,22 @@ class AccessFile {
   }
 }
 
+/**
+ * A full cache drops the entry that was unused for longest.
+ * @template T
+ * @param {Map<string, T>} cache @param {string} key @param {() => T} create
+ */
+function cached(cache, key, create) {
+  const entry = cache.get(key) ?? create();
+  cache.delete(key);
+  cache.set(key, entry);
+  if (cache.size > CACHE_ENTRIES_MAX) {
+    const [oldest] = cache.keys();
+    cache.delete(oldest);
+  }
+  return entry;
+}
+
 /** It verifies even with NODE_TLS_REJECT_UNAUTHORIZED=0. @param {https.AgentOptions} settings */
 function tlsAgent(settings) {
   return new https.Agent({ ...AGENT_OPTIONS, ...settings, rejectUnauthorized: true });
@@ -1336,8 +1951,77 @@ function keyPath(key) {
   return `/v1/storage/key/${encodeURIComponent(key)}`;
 }
 
+/** A copy, so that a retry sends the same. @param {any} value @returns {Buffer} */
+function toBytes(value) {
+  if (types.isAnyArrayBuffer(value)) {
+    return Buffer.from(new Uint8Array(value));
+  }
+  if (types.isDataView(value) || (types.isTypedArray(value) && value.BYTES_PER_ELEMENT === 1)) {
+    return Buffer.from(new Uint8Array(value.buffer, value.byteOffset, value.byteLength));
+  }
+  const text = value[Symbol.toPrimitive]?.("string") ?? value.valueOf?.();
+  if (typeof text === "string") {
+    return Buffer.from(text);
+  }
+  // Buffer.from makes a byte of any item in a list, so it must give the same items back.
+  const list = value.type === "Buffer" ? value.data : value;
+  if (Array.isArray(list) || types.isTypedArray(list)) {
+    const bytes = Buffer.from(/** @type {number[]} */ (list));
+    if (bytes.every((byte, index) => byte === list[index])) {
+      return bytes;
+    }
+  }
+  throw valueError();
+}
+
+function valueError() {
+  return new TypeError("a value is text or bytes; convert it, for example with JSON.stringify");
+}
+
+/** @param {string} name @param {unknown} value */
+function parameterError(name, value) {
+  return new TypeError(`${name} cannot be ${value}; give its value, or leave it out`);
+}
+
+/** @param {string} queryText @param {Query} parameters */
+function encodeQuery(queryText, parameters) {
+  const query = Object.fromEntries(new URLSearchParams(queryText));
+  for (const [name, value] of Object.entries(parameters ?? {})) {
+    const text = parameterText(name, value);
+    if (text !== undefined) {
+      query[name] = text;
+    }
+  }
+  return query;
+}
+
+/** Undefined leaves the parameter out. @param {string} name @param {Query[string]} value */
+function parameterText(name, value) {
+  const isMissing = value === undefined || value === null;
+  if (TIME_PARAMETERS.includes(name)) {
+    if (isMissing || (name === "wait" && value === 0)) {
+      return undefined;
+    }
+    if (typeof value === "number" || typeof value === "bigint") {
+      return duration(Number(value) * 1000);
+    }
+  }
+  if (isMissing || (typeof value === "boolean" && NUMBER_PARAMETERS.includes(name))) {
+    throw parameterError(name, value);
+  }
+  if (typeof value === "boolean") {
+    return value ? "" : undefined;
+  }
+  return String(value);
+}
+
 /** @param {Step[]} conditions @param {Step[]} then @param {Step[]} otherwise @returns {Call} */
 function transactionCall(conditions, then, otherwise = []) {
+  for (const [name, value] of conditions.flatMap(Object.entries)) {
+    if (value === undefined) {
+      throw parameterError(name, value); // JSON.stringify would omit that part of the condition.
+    }
+  }
   const lists = [`"if":${encodeSteps(conditions)}`, `"then":${encodeSteps(then)}`];
   if (otherwise.length > 0) {
     lists.push(`"else":${encodeSteps(otherwise)}`);
@@ -1348,8 +2032,11 @@ function transactionCall(conditions, then, otherwise = []) {
 /** @param {Step[]} steps */
 function encodeSteps(steps) {
   const encoded = steps.map(({ value, ...step }) => {
-    if (value instanceof Uint8Array) {
-      return { ...step, value_base64: Buffer.from(value).toString("base64") };
+    if (typeof step.ttl === "number" || typeof step.ttl === "bigint") {
+      step.ttl = parameterText("ttl", step.ttl);
+    }
+    if (ArrayBuffer.isView(value) || types.isAnyArrayBuffer(value)) {
+      return { ...step, value_base64: toBytes(value).toString("base64") };
     }
     return { ...step, value };
   });
@@ -1384,10 +2071,18 @@ function isRefusal(status) {
   return status >= 400 && status < 500 && ![408, 429].includes(status);
 }
 
-/** 0 for anything but a duration such as "60s". @param {string} duration */
-function milliseconds(duration) {
-  const [, number = "0", unit = "ms"] = duration.match(/^(\d+)(ms|s|m)$/) ?? [];
-  return Number(number) * ({ s: 1000, m: 60_000 }[unit] ?? 1);
+/** @param {number} ms */
+function duration(ms) {
+  return `${Math.ceil(Math.min(ms, Number.MAX_SAFE_INTEGER))}ms`;
+}
+
+/** Undefined for anything but a duration such as "60s". */
+function milliseconds(text = "") {
+  const parts = text.match(/^(\d+)(ms|s|m|h)$/);
+  if (parts === null) {
+    return undefined;
+  }
+  return Number(parts[1]) * ({ s: 1000, m: 60_000, h: 3_600_000 }[parts[2]] ?? 1);
 }
 
 const clock = { offset: Date.now() - performance.now(), suspended: 0 };
