@@ -453,7 +453,7 @@ class _LockBlock:
     def wait_in_line(self, ttl: float, deadline: float) -> Lock:
         if not self.keva._was_served:
             # A wrong address fails here. Once a node has answered, the wait outlasts an outage.
-            self.keva.get(self.name)
+            self.keva._send(_Call("GET", key_path(self.name), {}, timeout=self.keva.timeout, hedges=True))
         while True:
             # Each try has its own value, so a late grant of an earlier try is never taken for this one.
             self.lock = Lock(self.keva, self.name, ttl)
@@ -1160,6 +1160,8 @@ class _Exchange:
         self.index += 1
         if not self.make_room_at(node):
             return
+        if node in self.failures.replies and self.failures.replies[node].http_status == 0:
+            self.keva._own_pool().close(node)  # A router may have forgotten all its connections.
 
         time_left = self.deadline - _now() if call.timeout > 0 else math.inf
         query = {**call.query, "timeout": NODE_TIMEOUT}
@@ -1761,10 +1763,12 @@ class _Pool:
             while self.idle and (len(self.idle) > IDLE_CONNECTIONS_MAX or self.idle[0].idle_until < _now()):
                 self.idle.pop(0).disconnect()
 
-    def close(self) -> None:
+    def close(self, node: str | None = None) -> None:
         with _process.mutex:
-            while self.idle:
-                self.idle.pop().disconnect()
+            for connection in [*self.idle]:
+                if node in (None, connection.node):
+                    self.idle.remove(connection)
+                    connection.disconnect()
 
 
 _Address = tuple[socket.AddressFamily, Any]
