@@ -7,7 +7,8 @@ readonly API_EXAMPLES=15
 check_packages() {
     require 'the packages for Python and Node.js' git openssl python-tools javascript-tools
     use_test_program
-    tests/packages/run.sh "$FETCHED/python" "$FETCHED/javascript"
+    "${BUILD_TEST_PROGRAM[@]}" --package=keva --package=keva-case-driver
+    KEVA_CASE_DRIVER=$TARGET/sim/examples/case_driver tests/packages/run.sh "$FETCHED/python" "$FETCHED/javascript"
 }
 
 check_package-faults() {
@@ -15,6 +16,15 @@ check_package-faults() {
     use_test_program
     python3 -B tests/packages/faults/run.py --planted
     python3 -B tests/packages/faults/run.py
+}
+
+check_web-servers() {
+    require 'the packages in web servers' git python-tools javascript-tools web-frameworks
+    use_test_program
+    # Not local, because the trap runs after this function.
+    scratch=$(mktemp -d)
+    trap 'rm -rf -- "$scratch"' EXIT
+    "$FETCHED/python/bin/python" -B tests/packages/web_servers.py "$scratch" "$FETCHED/javascript" "$FETCHED/web"
 }
 
 check_api() {

@@ -105,7 +105,8 @@ impl Client {
     }
 
     /// A client for a share of the same work, with the same observer.
-    pub(crate) fn sibling(&self) -> Client {
+    #[must_use]
+    pub fn sibling(&self) -> Client {
         Client {
             host: Arc::clone(&self.host),
             nodes: self.nodes.without_connection(),

@@ -12,7 +12,7 @@ use crate::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX};
 
 /// Which keys to list.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Listing<'a> {
+pub struct Listing<'a> {
     pub(crate) prefix: &'a str,
     /// The first key.
     pub(crate) start: Option<String>,
@@ -22,14 +22,14 @@ pub(crate) struct Listing<'a> {
     pub(crate) end: Option<String>,
     /// Most keys in a page. `None`: the node's default.
     pub(crate) limit: Option<usize>,
-    pub(crate) with_values: bool,
+    pub with_values: bool,
     /// The node need not ask the others.
     pub(crate) is_stale: bool,
 }
 
 /// A key of a listing, without its value.
 #[derive(Deserialize, Debug)]
-pub(crate) struct ListedKey {
+pub struct ListedKey {
     pub(crate) key: String,
     pub(crate) revision: u64,
     pub(crate) size: u64,
@@ -82,7 +82,8 @@ struct LineJson {
 }
 
 impl<'a> Listing<'a> {
-    pub(crate) fn of(prefix: &'a str) -> Listing<'a> {
+    #[must_use]
+    pub fn of(prefix: &'a str) -> Listing<'a> {
         Listing { prefix, ..Listing::default() }
     }
 

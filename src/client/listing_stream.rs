@@ -23,7 +23,7 @@ const SILENCE: Duration = Duration::from_secs(5);
 const READ_BYTES: usize = 64 << 10;
 
 /// Receives the keys of a listing.
-pub(crate) trait ListingSink {
+pub trait ListingSink {
     type Error: From<Error>;
 
     /// Comes once, before the keys. `revision` is that of the first keys.
@@ -51,7 +51,7 @@ struct Reader<'a, S> {
 
 impl Call<'_> {
     /// Gives all keys of the listing to `sink`.
-    pub(crate) fn stream_keys<S: ListingSink>(
+    pub fn stream_keys<S: ListingSink>(
         &mut self,
         listing: Listing<'_>,
         sink: &mut S,

@@ -32,15 +32,15 @@ pub mod error;
 pub(crate) mod history;
 pub mod host;
 pub mod keys;
-pub(crate) mod listing;
-pub(crate) mod listing_stream;
+pub mod listing;
+pub mod listing_stream;
 pub mod lock;
 pub(crate) mod observer;
 pub(crate) mod older;
 #[doc(hidden)]
 pub mod rollout;
 pub mod shutdown;
-pub(crate) mod system;
+pub mod system;
 pub(crate) mod transaction;
 pub(crate) mod transport;
 pub(crate) mod value_json;

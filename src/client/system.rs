@@ -63,7 +63,7 @@ impl Lookups {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct System {
+pub struct System {
     lookups: Arc<Lookups>,
 }
 

@@ -1,4 +1,7 @@
-"""Plays cases.toml against both clients. Arguments: a scratch directory, and optionally part of a name."""
+"""Plays cases.toml against the three clients. Arguments: a scratch directory, and optionally part of a name.
+
+KEVA_BIN is the program for the nodes. KEVA_CASE_DRIVER is the program built from rust/, for the Rust cases.
+"""
 
 import base64
 import contextlib
@@ -30,7 +33,12 @@ HERE = Path(__file__).resolve().parent
 PACKAGES = HERE.parent.parent / "src/packages"
 # Most of a case is waiting.
 CASES_AT_ONCE = 6
-DRIVERS = {"python": [sys.executable, "-B", "case_driver.py"], "node": ["node", "case_driver.mjs"]}
+RUST_DRIVER = os.environ.get("KEVA_CASE_DRIVER", "")
+DRIVERS = {
+    "python": [sys.executable, "-B", "case_driver.py"],
+    "node": ["node", "case_driver.mjs"],
+    "rust": [os.path.abspath(RUST_DRIVER)],
+}
 
 
 def matches(expected: Any, found: Any) -> bool:
@@ -45,6 +53,39 @@ def matches(expected: Any, found: Any) -> bool:
     if isinstance(expected, str) and re.fullmatch(r"<\d+", expected):
         return isinstance(found, int) and found < int(expected[1:])
     return bool(expected == found)
+
+
+def step_for(language: str, common_step: dict[str, Any]) -> dict[str, Any] | None:
+    """None if this client skips the step."""
+    step = dict(common_step)
+    changes = dict(step.pop("rust", {}))
+    if language != "rust" or not changes:
+        return step
+    del changes["reason"]
+    if changes.get("skip"):
+        return None
+    if "step" in changes:
+        return dict(changes["step"])
+    if "gives" in changes:
+        step.pop("fails", None)
+    return {**step, **changes}
+
+
+def read_cases() -> list[dict[str, Any]]:
+    """Refuses a difference without a reason, and a reason without a difference."""
+    table = tomllib.loads((HERE / "cases.toml").read_text())
+    unused = set(table["reasons"])
+    for case in table["case"]:
+        differences = [step["rust"] for step in case["steps"] if "rust" in step]
+        if "languages" in case:
+            differences.append(case)
+        for difference in differences:
+            if not table["reasons"].get(difference.get("reason")):
+                sys.exit(f'the clients differ in "{case["name"]}"; name a reason from [reasons]')
+            unused.discard(difference["reason"])
+    if unused:
+        sys.exit(f"no case has the reasons {sorted(unused)}; remove them")
+    return list(table["case"])
 
 
 class Play:
@@ -73,15 +114,18 @@ class Play:
     def play(self, language: str, case: dict[str, Any]) -> None:
         shutil.copytree(PACKAGES / "python/keva", self.directory / "keva")
         shutil.copy(PACKAGES / "node/keva.mjs", self.directory)
-        shutil.copy(HERE / "python_habits.py", self.directory)
-        shutil.copy(HERE / DRIVERS[language][-1], self.directory)
+        for name in ("python_habits.py", "case_driver.py", "case_driver.mjs"):
+            shutil.copy(HERE / name, self.directory)
         variables = {**os.environ, "NODE_NO_WARNINGS": "1", **case.get("variables", {})}
         with open(self.directory / "errors", "w") as errors:
             self.driver = self.spawn(DRIVERS[language], env=variables, stdout=subprocess.PIPE, stderr=errors)
         threading.Thread(target=self.read_replies, daemon=True).start()
         if case.get("open", True):
             self.step({"do": "open", "file": "$ACCESS"}, "open")
-        for number, step in enumerate(case["steps"], 1):
+        for number, common_step in enumerate(case["steps"], 1):
+            step = step_for(language, common_step)
+            if step is None:
+                continue
             try:
                 self.step(step, str(number))
             except AssertionError as error:
@@ -276,10 +320,12 @@ def main() -> None:
     scratch = Path(sys.argv[1]).resolve()
     enter_home(scratch)
     part = sys.argv[2] if len(sys.argv) > 2 else ""
-    cases = tomllib.loads((HERE / "cases.toml").read_text())["case"]
+    cases = read_cases()
     plays = [(language, case) for case in cases for language in case.get("languages", DRIVERS)]
     plays = [(language, case) for language, case in plays if part in f"{language}: {case['name']}"]
     assert plays, f"no case has {part} in its name"
+    if not RUST_DRIVER and any(language == "rust" for language, _ in plays):
+        sys.exit("the Rust cases need their driver; set KEVA_CASE_DRIVER, or run scripts/check.sh packages")
 
     shared = SecuredCluster(scratch / "shared")
     pool = ThreadPoolExecutor(CASES_AT_ONCE)

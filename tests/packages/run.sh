@@ -1,12 +1,14 @@
 #!/usr/bin/env bash
-# Usage: KEVA_BIN=PROGRAM tests/packages/run.sh PYTHON_TOOLS JAVASCRIPT_TOOLS
+# Usage: KEVA_BIN=PROGRAM KEVA_CASE_DRIVER=DRIVER tests/packages/run.sh PYTHON_TOOLS JAVASCRIPT_TOOLS
 # Tests the packages for Python and Node.js: the table of cases, and the installation. It needs no registry.
+# The cases also run against the Rust client. DRIVER is the program built from tests/packages/rust.
 # PYTHON_TOOLS is a virtual environment with tests/requirements.txt. JAVASCRIPT_TOOLS has the node_modules of
 # tests/javascript/package.json. It also needs node, npm, git and openssl.
 set -euo pipefail
 
-usage='usage: KEVA_BIN=PROGRAM tests/packages/run.sh PYTHON_TOOLS JAVASCRIPT_TOOLS'
+usage='usage: KEVA_BIN=PROGRAM KEVA_CASE_DRIVER=DRIVER tests/packages/run.sh PYTHON_TOOLS JAVASCRIPT_TOOLS'
 export KEVA_BIN=${KEVA_BIN:?$usage}
+export KEVA_CASE_DRIVER=${KEVA_CASE_DRIVER:?$usage}
 python_tools=$(realpath -- "${1:?$usage}")
 javascript_tools=$(realpath -- "${2:?$usage}")
 here=$(dirname -- "${BASH_SOURCE[0]}")
