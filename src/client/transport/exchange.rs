@@ -15,6 +15,7 @@ use crate::client::transport::reply::{Reply, UNAUTHORIZED};
 use crate::client::transport::request::{Prepared, RETRY_WINDOW};
 use crate::client::transport::retry::{AttemptTimes, RetryState};
 use crate::client::transport::watchdog::Watchdog;
+use crate::secrets::Token;
 
 /// Pause between two rounds over all nodes, and after a broken stream.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
@@ -85,7 +86,8 @@ impl Exchange<'_> {
     }
 
     /// Fails if the cluster may have applied an earlier attempt, and forgotten its idempotency key.
-    fn check_window(&mut self, now: BootTime) -> Result<(), AttemptError> {
+    fn check_window(&mut self, token: Option<&Token>, now: BootTime) -> Result<(), AttemptError> {
+        self.prepared.use_token(token, self.retry.is_in_doubt(self.has_open()), now);
         for open in &self.open {
             if self.retry.window_end_after(open.attempt.begun) <= now {
                 self.retry.on_unknown(open.attempt);
@@ -430,7 +432,7 @@ impl Call<'_> {
     ) -> Result<(), AttemptError> {
         // The host may have been suspended since this attempt became due. A long suspend from here on ends the
         // connection.
-        exchange.check_window(self.now())?;
+        exchange.check_window(self.client.endpoint().access.as_ref().map(|file| &file.token), self.now())?;
 
         let request = &exchange.prepared.request;
         let times = self.attempt_times(exchange);

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::client::host::{BootTime, Host};
 use crate::limits::{IDEMPOTENCY_MS_MIN, WAIT_MS_MAX};
+use crate::secrets::Token;
 use crate::util::percent::percent_encoded;
 
 /// The path for listing, watching and deleting keys by prefix.
@@ -50,6 +51,8 @@ pub(crate) struct Prepared {
     pub(super) window_end: Option<BootTime>,
     /// It has taken effect, but no retry can get its answer.
     pub(crate) is_answer_gone: bool,
+    /// Of its last attempt.
+    token: Option<Token>,
 }
 
 impl Prepared {
@@ -72,6 +75,19 @@ impl Prepared {
             self.is_answer_gone = true;
             self.window_end = Some(host.now());
         }
+    }
+
+    /// An attempt is about to be sent. The cluster remembers an idempotency key under the name of the token, so with
+    /// another one it may have forgotten the write.
+    pub(super) fn use_token(&mut self, token: Option<&Token>, is_in_doubt: bool, now: BootTime) {
+        if self.token.as_ref() == token {
+            return;
+        }
+        let must_apply_once = self.request.needs_idempotency_key && !self.request.is_harmless_twice;
+        if must_apply_once && (is_in_doubt || self.is_in_doubt()) {
+            self.window_end = Some(now);
+        }
+        self.token = token.cloned();
     }
 
     /// No call sends it from this time on.
@@ -120,7 +136,13 @@ impl Request {
         if self.needs_idempotency_key {
             self.headers.push((IDEMPOTENCY_KEY, host.random_name()));
         }
-        Prepared { request: self, created_at: host.now(), window_end: None, is_answer_gone: false }
+        Prepared {
+            request: self,
+            created_at: host.now(),
+            window_end: None,
+            is_answer_gone: false,
+            token: None,
+        }
     }
 
     /// Renews a key, or the keys with a prefix, for `ttl`.
