@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import signal
 import subprocess
 from collections.abc import Callable
@@ -61,6 +62,12 @@ class SecuredCluster(Cluster):
     def update_access_file(self) -> None:
         command = [PROGRAM, "access", "add", "root", "--secret-file", "keva.secret"]
         run(command, self.directory, **self.environment)
+        # The nodes join in any order, and the cases count on which one a client asks first.
+        nodes = f"# keva-nodes: {','.join(self.addresses)}"
+        ordered = self.directory / "ordered.access"
+        ordered.touch(0o600)
+        ordered.write_text(re.sub(r"(?m)^# keva-nodes:.*", nodes, self.access_file.read_text()))
+        ordered.replace(self.access_file)
 
     def variables(self) -> dict[str, str]:
         return {**self.environment, "KEVA_ACCESS_FILE": str(self.access_file)}

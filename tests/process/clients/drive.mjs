@@ -38,7 +38,7 @@ async function checkFailures(keva, token) {
   await assert.rejects(keva.put("app/never", 5), TypeError);
 
   const unverified = new Keva(keva.nodes, { token, timeout: 0 });
-  await assert.rejects(unverified.put("app/never", ""), { status: 0, maybeApplied: true });
+  await assert.rejects(unverified.put("app/never", ""), { status: 0, maybeApplied: false });
   assert.equal(await keva.get("app/never"), null);
 }
 

@@ -52,7 +52,7 @@ def check_failures(keva: Keva, token: str) -> None:
     assert f"{closed}: " in str(refused), refused
 
     unverified = failure(lambda: Keva(keva.nodes, token, timeout=0).put("app/never", b""))
-    assert unverified.status == 0 and unverified.maybe_applied, unverified
+    assert unverified.status == 0 and not unverified.maybe_applied, unverified
     assert keva.get("app/never") is None
 
 
