@@ -7,10 +7,12 @@ import json
 import multiprocessing
 import os
 import pickle
+import ssl
 import threading
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from datetime import timedelta
+from typing import Any
 
 import keva as package
 from keva import Keva, KevaError, aio, key_path
@@ -78,7 +80,7 @@ def first_lookups_after_forks(keva: Keva, key: str) -> list[int]:
             child = os.fork()
             if child == 0:
                 if is_cut_off:
-                    keva.nodes = ["http://127.0.0.1:0"]
+                    keva.nodes = ["http://127.0.0.1:1"]
                 else:
                     keva.put(key, "2")
                 os._exit(int(flags[""]))
@@ -151,9 +153,16 @@ async def async_watch(keva: Keva, key: str) -> list[str]:
 
 async def async_loss(keva: Keva, key: str) -> list[bool]:
     told_in = []
-    async with aio.Keva(keva).lock(key, on_lost=lambda: told_in.append(threading.get_ident())) as lock:
+    was_told = asyncio.Event()
+
+    async def on_lost() -> None:
+        told_in.append(threading.get_ident())
+        was_told.set()
+
+    async with aio.Keva(keva).lock(key, on_lost=on_lost) as lock:
         keva.delete(key)
         await lock.lost.wait()
+        await was_told.wait()
         return [lock.is_held(), told_in == [threading.get_ident()]]
 
 
@@ -208,3 +217,50 @@ async def cancelled_holder(keva: Keva, key: str) -> list[bool]:
         if exists:
             task.cancel()
     return [*exists, keva.get(key) is not None]
+
+
+def unfinished_generator(keva: Keva, key: str) -> list[bool]:
+    """Whether the lock is held while asyncio closes the generator, and whether its key exists afterwards."""
+    client = aio.Keva(keva)
+    held = []
+
+    async def lead() -> AsyncIterator[None]:
+        async with client.lock(key, ttl=HOUR) as lock:
+            try:
+                yield
+            finally:
+                await client.put(key + "/last", "")
+                held.append(lock.is_held())
+
+    async def begin() -> None:
+        await anext(generator)
+
+    generator = lead()
+    asyncio.run(begin())
+    return [*held, keva.get(key) is not None]
+
+
+def abandoned_waiter(keva: Keva, key: str) -> None:
+    keva.put(key, "taken")
+    loop = asyncio.new_event_loop()
+    loop.set_exception_handler(lambda *_: None)
+    waiter = loop.create_task(aio.Keva(keva).lock(key).__aenter__())
+    while line_length(keva, key) == 0 and not waiter.done():
+        loop.run_until_complete(asyncio.sleep(POLL_SECONDS))
+    loop.close()
+
+
+def subclass_in_thread(_: Keva, key: str) -> None:
+    caller = threading.get_ident()
+
+    class Checked(Keva):
+        def attempt(self, *request: Any, **named: Any) -> package.Answer:
+            assert threading.get_ident() == caller
+            return super().attempt(*request, **named)
+
+    Checked(["http://127.0.0.1:1"], timeout=0).put(key, "")
+
+
+def pickled_context(keva: Keva, _: str) -> None:
+    keva.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    pickle.dumps(keva)

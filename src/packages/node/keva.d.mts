@@ -38,19 +38,19 @@ export class Keva {
     /** @type {Buffer | undefined} */
     ca: Buffer | undefined;
     timeoutMs: number;
-    /** @param {string} key @param {Query} parameters */
-    get(key: string, parameters?: Query): Promise<Answer | null>;
-    /** @param {string} key @param {Value} value @param {Query} parameters */
-    put(key: string, value: Value, parameters?: Query): Promise<number>;
-    /** @param {string} key @param {Query} parameters */
-    delete(key: string, parameters?: Query): Promise<void>;
-    /** @param {string} key @param {number | bigint} amount @param {Query} parameters */
-    add(key: string, amount: number | bigint, parameters?: Query): Promise<bigint>;
+    /** @param {string} key @param {RequestParameters} parameters */
+    get(key: string, parameters?: RequestParameters): Promise<Answer | null>;
+    /** @param {string} key @param {Value} value @param {RequestParameters} parameters */
+    put(key: string, value: Value, parameters?: RequestParameters): Promise<number>;
+    /** @param {string} key @param {RequestParameters} parameters */
+    delete(key: string, parameters?: RequestParameters): Promise<void>;
+    /** @param {string} key @param {number | bigint} amount @param {RequestParameters} parameters */
+    add(key: string, amount: number | bigint, parameters?: RequestParameters): Promise<bigint>;
     /**
      * Any request of the API except a watch. It tries the next node if one fails.
-     * @param {string} method @param {string} path @param {Value | null} body @param {Query} parameters
+     * @param {string} method @param {string} path @param {Value | null} body @param {RequestParameters} parameters
      */
-    request(method: string, path: string, body?: Value | null, parameters?: Query): Promise<Answer>;
+    request(method: string, path: string, body?: Value | null, parameters?: RequestParameters): Promise<Answer>;
     /**
      * The keys that begin with `prefix`, sorted. Each page is read at its own revision.
      * @param {string} prefix @param {CallOptions} options @returns {AsyncGenerator<Item, void, void>}
@@ -127,7 +127,18 @@ export type LockOptions = {
 /**
  * Parameters of the API. True sets a flag, and false omits it. A number for a time is in seconds.
  */
-export type Query = Record<string, string | number | bigint | boolean | null | undefined>;
+export type RequestParameters = Record<string, string | number | bigint | boolean | null | undefined>;
+/**
+ * Parameters of the API. True sets a flag, and false omits it. A number for a time is in seconds.
+ */
+export type Query = Record<string, string | number>;
+/**
+ * Parameters of the API. True sets a flag, and false omits it. A number for a time is in seconds.
+ */
+export type Origin = {
+    node: string;
+    cluster: string | undefined;
+};
 export type WatchEvent = {
     kind: "reset" | "put" | "delete" | "sync";
     /**

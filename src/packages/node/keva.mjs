@@ -23,7 +23,9 @@ import { promisify, types } from "node:util";
 
 /**
  * Parameters of the API. True sets a flag, and false omits it. A number for a time is in seconds.
- * @typedef {Record<string, string | number | bigint | boolean | null | undefined>} Query
+ * @typedef {Record<string, string | number | bigint | boolean | null | undefined>} RequestParameters
+ * @typedef {Record<string, string | number>} Query
+ * @typedef {{node: string, cluster: string | undefined}} Origin
  */
 
 /**
@@ -67,6 +69,7 @@ const AGENT_OPTIONS = { keepAlive: true, timeout: IDLE_MS_MAX, maxFreeSockets: I
 const LOOKUP_MS = 250; // After this time, the last addresses of a name are used.
 const CACHE_ENTRIES_MAX = 256;
 const SEND_BYTES = 1 << 13; // An idle connection takes so much at once. A larger request is an upload.
+const HEDGE_BYTES_PER_MS = 64; // On a slower link, an upload may be sent twice.
 const UPLOAD_BYTES_PER_MS = 16; // The slowest link over which a large value still gets through.
 
 const WAIT_MS_MAX = 300_000; // The longest wait that a node allows.
@@ -157,13 +160,13 @@ export class Keva {
     return new Keva(urls, { timeout });
   }
 
-  /** @param {string} key @param {Query} parameters */
+  /** @param {string} key @param {RequestParameters} parameters */
   async get(key, parameters = {}) {
     const answer = await this.request("GET", keyPath(key), "", parameters);
     return answer.status === 204 ? null : answer;
   }
 
-  /** @param {string} key @param {Value} value @param {Query} parameters */
+  /** @param {string} key @param {Value} value @param {RequestParameters} parameters */
   async put(key, value, parameters = {}) {
     if (value === undefined || value === null) {
       throw valueError(); // For a request, these mean that it has no body.
@@ -172,12 +175,12 @@ export class Keva {
     return answer.revision;
   }
 
-  /** @param {string} key @param {Query} parameters */
+  /** @param {string} key @param {RequestParameters} parameters */
   async delete(key, parameters = {}) {
     await this.request("DELETE", keyPath(key), "", parameters);
   }
 
-  /** @param {string} key @param {number | bigint} amount @param {Query} parameters */
+  /** @param {string} key @param {number | bigint} amount @param {RequestParameters} parameters */
   async add(key, amount, parameters = {}) {
     const answer = await this.request("POST", keyPath(key), "", { ...parameters, add: String(amount) });
     return BigInt(answer.value.toString());
@@ -185,7 +188,7 @@ export class Keva {
 
   /**
    * Any request of the API except a watch. It tries the next node if one fails.
-   * @param {string} method @param {string} path @param {Value | null} body @param {Query} parameters
+   * @param {string} method @param {string} path @param {Value | null} body @param {RequestParameters} parameters
    */
   async request(method, path, body = "", parameters = {}) {
     const session = new Session(this);
@@ -209,7 +212,7 @@ export class Keva {
    * @param {string} prefix @param {CallOptions} options @returns {AsyncGenerator<Item, void, void>}
    */
   async *list(prefix = "", { timeout } = {}) {
-    /** @type {Query} */
+    /** @type {RequestParameters} */
     const query = { prefix, values: "" };
     if (timeout !== undefined) {
       query.timeout = timeout;
@@ -521,7 +524,7 @@ class Watch {
   currentUntil = 0;
 
   /**
-   * @param {Session} session @param {string} path @param {Query} query @param {number} since
+   * @param {Session} session @param {string} path @param {RequestParameters} query @param {number} since
    * @param {AbortSignal} [signal]
    */
   constructor(session, path, query, since, signal) {
@@ -829,9 +832,13 @@ class Session {
     return this.shared.queue.run(run, call.timeoutMs > 0 ? deadline : Infinity);
   }
 
-  /** @param {Query[string]} timeout */
+  /** @param {RequestParameters[string]} timeout */
   timeLimitMs(timeout) {
-    return milliseconds(parameterText("timeout", timeout)) ?? this.keva.timeoutMs;
+    const text = parameterText("timeout", timeout);
+    if (text?.startsWith("-")) {
+      return TICK_MS; // A deadline has passed.
+    }
+    return milliseconds(text) ?? this.keva.timeoutMs;
   }
 
   reload() {
@@ -914,7 +921,7 @@ class Call {
   isBackground = false; // It does not keep the process alive.
   idempotencyKey = randomUUID();
 
-  /** @param {string} method @param {string} path @param {Query} query @param {Value} body */
+  /** @param {string} method @param {string} path @param {RequestParameters} query @param {Value} body */
   constructor(method, path, query, body = "") {
     this.method = method;
     this.path = path;
@@ -1195,7 +1202,7 @@ class Exchange {
     const isKept = attempt.transfer?.request.reusedSocket;
     if (isFirst && isKept && call.waitUntil === undefined && call.path.startsWith("/v1/storage/")) {
       // Unlike a new connection, a kept one does not show that its host is still on.
-      asking.patienceMs = Math.min(asking.patienceMs, HEDGE_MS);
+      asking.patienceMs = Math.min(asking.patienceMs, HEDGE_MS + call.body.length / HEDGE_BYTES_PER_MS);
     }
   }
 
@@ -1266,6 +1273,7 @@ class Exchange {
   /** @param {string} node */
   makeRoomAt(node) {
     const atNode = [...this.open].filter((attempt) => attempt.node === node);
+    atNode[0]?.transfer?.closeIdleConnections(); // A router may have forgotten all of them.
     if (atNode.length < OPEN_PER_NODE_MAX) {
       return true;
     }
@@ -1653,20 +1661,22 @@ class Transfer {
     if (body.length > SEND_BYTES) {
       this.request.setNoDelay(); // With TLS, older versions of Node.js would delay the last piece.
     }
-    this.upload(body);
+    this.upload(body, now() + GRACE_MS);
   }
 
-  /** @param {Buffer} rest */
-  upload(rest) {
+  /** Until `bufferedAt`, only buffers may have taken the pieces. @param {Buffer} rest @param {number} bufferedAt */
+  upload(rest, bufferedAt) {
     if (rest.length <= SEND_BYTES) {
       this.request.end(rest);
       return;
     }
     this.request.write(rest.subarray(0, SEND_BYTES), (error) => {
       if (!error) {
-        this.progressAt = now();
+        if (now() > bufferedAt) {
+          this.progressAt = now();
+        }
         // A node may refuse early, and that answer must be read before a write fails.
-        setImmediate(() => this.upload(rest.subarray(SEND_BYTES)));
+        setImmediate(() => this.upload(rest.subarray(SEND_BYTES), bufferedAt));
       }
     });
   }
@@ -1965,7 +1975,8 @@ function toBytes(value) {
   }
   // Buffer.from makes a byte of any item in a list, so it must give the same items back.
   const list = value.type === "Buffer" ? value.data : value;
-  if (Array.isArray(list) || types.isTypedArray(list)) {
+  const isEmptyList = Array.isArray(value) && value.length === 0;
+  if ((Array.isArray(list) || types.isTypedArray(list)) && !isEmptyList) {
     const bytes = Buffer.from(/** @type {number[]} */ (list));
     if (bytes.every((byte, index) => byte === list[index])) {
       return bytes;
@@ -1983,7 +1994,7 @@ function parameterError(name, value) {
   return new TypeError(`${name} cannot be ${value}; give its value, or leave it out`);
 }
 
-/** @param {string} queryText @param {Query} parameters */
+/** @param {string} queryText @param {RequestParameters} parameters */
 function encodeQuery(queryText, parameters) {
   const query = Object.fromEntries(new URLSearchParams(queryText));
   for (const [name, value] of Object.entries(parameters ?? {})) {
@@ -1995,7 +2006,7 @@ function encodeQuery(queryText, parameters) {
   return query;
 }
 
-/** Undefined leaves the parameter out. @param {string} name @param {Query[string]} value */
+/** Undefined leaves the parameter out. @param {string} name @param {RequestParameters[string]} value */
 function parameterText(name, value) {
   const isMissing = value === undefined || value === null;
   if (TIME_PARAMETERS.includes(name)) {

@@ -22,6 +22,7 @@ import threading
 import time
 import uuid
 import warnings
+import weakref
 from collections.abc import (
     Callable,
     Generator,
@@ -85,6 +86,7 @@ LOOKUP_SECONDS = 0.25  # After this time, the last addresses of a name are used.
 NAMES_MAX = 256
 SEND_BYTES = 1 << 13  # An idle connection takes so much at once. A larger request is an upload.
 UPLOAD_BYTES_PER_SECOND = 16_000  # The slowest link over which a large value still gets through.
+HEDGE_BYTES_PER_SECOND = 64_000  # On a slower link, an upload may be sent twice.
 BUFFERED_SECONDS_MAX = 8  # For the end of an upload, which has left this host but not reached the node.
 
 WAIT_SECONDS_MAX = 300  # The longest wait that a node allows.
@@ -113,6 +115,7 @@ NUMBER_PARAMETERS = ("if_rev", "add", "rev", "slots")  # Without one of these, a
 Parameter = str | int | float | timedelta | None
 Value = str | bytes | bytearray | memoryview | IO[bytes] | IO[str] | Iterable[bytes]
 _Function = TypeVar("_Function", bound=Callable[..., Any])
+_OWN_CONTEXTS: weakref.WeakSet[ssl.SSLContext] = weakref.WeakSet()
 _log = logging.getLogger("keva")
 
 
@@ -176,9 +179,9 @@ class Keva:
         self.nodes = nodes
         self.current = 0
         self.headers = _authorization(token or "")
-        self._ca_file = ca_file
+        self._ca_file = ca_file and os.path.abspath(ca_file)
         if ca_file is not None:
-            self.tls = ssl.create_default_context(cafile=ca_file)
+            self.tls = _own(ssl.create_default_context(cafile=ca_file))
         self.timeout = timeout
         self._access_file: _AccessFile | None = None
         self._cluster = ""
@@ -199,6 +202,10 @@ class Keva:
 
     def __getstate__(self) -> dict[str, Any]:
         # Python cannot pickle a TLS context, so the other process makes its own.
+        if "tls" in vars(self) and self.tls not in _OWN_CONTEXTS:
+            raise TypeError(
+                "a client with your own TLS context cannot be pickled; create it in the other process"
+            )
         return {name: value for name, value in vars(self).items() if name not in ("tls", "_pool")}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
@@ -213,7 +220,7 @@ class Keva:
         # It is slow to load the system's CAs, and few clients need them.
         if self._access_file is not None:
             return self._access_file.tls(self._access_file.text)
-        return ssl.create_default_context(cafile=self._ca_file)
+        return _own(ssl.create_default_context(cafile=self._ca_file))
 
     @classmethod
     def from_access_file(
@@ -324,7 +331,8 @@ class Keva:
         return call
 
     def _time_limit(self, timeout: Parameter) -> float:
-        seconds = _seconds(_parameter_text("timeout", timeout) or "")
+        text = _parameter_text("timeout", timeout) or ""
+        seconds = TICK_SECONDS if text.startswith("-") else _seconds(text)  # A deadline has passed.
         return self.timeout if seconds is None else seconds
 
     def _pages(self, prefix: str, timeout: Parameter) -> Iterator[Sequence[Item]]:
@@ -357,6 +365,9 @@ class Keva:
             return exchange.run()
         finally:
             pool.leave(admitted)
+
+    def _overrides_attempt(self) -> bool:
+        return getattr(self.attempt, "__func__", None) is not _OWN_ATTEMPT
 
     def _own_pool(self) -> _Pool:
         if self._pool.process != os.getpid():
@@ -444,7 +455,9 @@ class _LockBlock:
             if self.loop is not None:
                 _process.blocks.add(self)
             lock = self.wait_in_line(ttl, math.inf if wait is None else _now() + wait)
-            threading.Thread(target=lock._keep, args=[self.on_lost], name=LOCK_THREAD, daemon=True).start()
+            # The task is passed on, so that the renewals end if its loop is closed.
+            keep = functools.partial(contextvars.copy_context().run, lock._keep, self.on_lost)
+            threading.Thread(target=keep, name=LOCK_THREAD, daemon=True).start()
             return lock
         except BaseException:
             self.release()
@@ -772,6 +785,7 @@ class LiveMapping(Mapping[str, bytes]):
         self._watch = self._new_watch()
         self._watch._call.task = _task.get(None)
         self._apply_revision()
+        self._watch._call.task = None
         self._start()
 
     @property
@@ -845,7 +859,7 @@ class LiveMapping(Mapping[str, bytes]):
     def _restart_after_fork(self) -> None:
         # A fork has no threads, and its connection belongs to the parent. Web servers fork their workers.
         if self._process != os.getpid():
-            with _process.mutex:
+            with _process.restart_mutex:
                 if self._process != os.getpid():
                     self._changed = threading.Condition()
                     self._trouble.clear()
@@ -912,6 +926,7 @@ class _Trouble:
 class _Task:
     """The task of `keva.aio` for which a thread works."""
 
+    is_abandoned: Callable[[], bool]  # Its loop is closed.
     queued_at: float | None = None
     is_cancelled: bool = False
 
@@ -1160,9 +1175,28 @@ class _Exchange:
         self.index += 1
         if not self.make_room_at(node):
             return
-        if node in self.failures.replies and self.failures.replies[node].http_status == 0:
+        replies = [*self.failures.replies.values(), *(attempt.reply for attempt in self.open)]
+        if any(reply.node == node and reply.http_status == 0 for reply in replies):
             self.keva._own_pool().close(node)  # A router may have forgotten all its connections.
 
+        asking, target = self.plan(node)
+        attempt = asking.attempt
+        self.enter(asking)
+        self.open.append(attempt)
+        attempt.on_connected = None if call.hedges else self.on_connected
+        # A subclass may count on the caller's thread, as for its thread-local data.
+        blocks = call.queues and self.keva._overrides_attempt()
+        if blocks and call.timeout > 0:
+            share = (self.deadline - _now()) / min(len(nodes), 2)
+            attempt.silence = min(attempt.silence, max(share, GRACE_SECONDS))
+        is_reused = attempt.start(self.finished, _Request(call.method, target, call.body, headers), blocks)
+        if is_first and is_reused and call.wait_until is None and call.path.startswith("/v1/storage/"):
+            # Unlike a new connection, a kept one does not show that its host is still on.
+            asking.patience = min(asking.patience, HEDGE_SECONDS + len(call.body) / HEDGE_BYTES_PER_SECOND)
+
+    def plan(self, node: str) -> tuple[_Asking, str]:
+        """The next attempt, with its times and its target."""
+        call = self.call
         time_left = self.deadline - _now() if call.timeout > 0 else math.inf
         query = {**call.query, "timeout": NODE_TIMEOUT}
         attempt = _Attempt(self.keva, node, SILENCE_SECONDS, streams=call.streams)
@@ -1177,14 +1211,7 @@ class _Exchange:
             asking = _Asking(attempt, RESEND_SECONDS, probe_at=_now() + HEDGE_SECONDS)
         elif time_left < (_seconds(NODE_TIMEOUT) or 0):
             query["timeout"] = _duration(max(time_left, PAUSE_SECONDS))
-
-        self.enter(asking)
-        self.open.append(attempt)
-        request = _Request(call.method, f"{call.path}?{urlencode(query)}", call.body, headers)
-        is_reused = attempt.start(self.finished, request, None if call.hedges else self.on_connected)
-        if is_first and is_reused and call.wait_until is None and call.path.startswith("/v1/storage/"):
-            # Unlike a new connection, a kept one does not show that its host is still on.
-            asking.patience = min(asking.patience, HEDGE_SECONDS)
+        return asking, f"{call.path}?{urlencode(query)}"
 
     def headers(self) -> dict[str, str]:
         call = self.call
@@ -1348,6 +1375,7 @@ class _Exchange:
 class _Stage(enum.Enum):
     CONNECTING = enum.auto()
     WITHDRAWN = enum.auto()  # It was aborted, and has sent nothing.
+    DELEGATED = enum.auto()  # A subclass has it, and may send it in its own way.
     SENT = enum.auto()  # At least in part.
     RECEIVING = enum.auto()
     ABORTED = enum.auto()
@@ -1375,13 +1403,11 @@ class _Attempt:
         self,
         finished: queue.SimpleQueue[tuple[_Attempt, Exception | None]],
         request: _Request,
-        on_connected: Callable[[_Attempt], None] | None = None,
+        blocks: bool = False,
     ) -> bool:
         """Returns whether it has a kept connection."""
         self.authorization = request.headers.get("Authorization")
-        self.on_connected = on_connected
-        is_overridden = getattr(self.keva.attempt, "__func__", None) is not _OWN_ATTEMPT
-        delegates = is_overridden and not self.streams and request.target != "/readyz"
+        delegates = self.keva._overrides_attempt() and not self.streams and request.target != "/readyz"
         kept = self.pool.take(self.node, self.tls(self.node)) if self.pool else None
         self.connection = kept
 
@@ -1400,6 +1426,8 @@ class _Attempt:
         # Most answers come at once, and a thread would take longer than they do.
         if kept is not None and not delegates and self.claim(_Stage.SENT) and kept.ask_briefly(request):
             work()
+        elif blocks:
+            contextvars.copy_context().run(work)
         elif _start_thread(functools.partial(contextvars.copy_context().run, work), "keva request") is None:
             # Requests still work then. But a lock's thread must not block: it has to report a loss in time.
             if threading.current_thread().name == LOCK_THREAD:
@@ -1437,11 +1465,14 @@ class _Attempt:
     def delegate(self, request: _Request) -> None:
         """A subclass may change the request or the answer, or send it in its own way."""
         _delegated.set(self)
-        if self.claim(_Stage.SENT):
+        if self.claim(_Stage.DELEGATED):
+            unsent = self.reply
             answer = self.keva.attempt(self.node, *request)
             if answer != self.reply.answer:
                 self.reply = replace(self.reply, code="", is_from_keva=True)
                 self.reply.judge(answer, self.authorization)
+            elif self.reply is not unsent and self.stage == _Stage.DELEGATED:
+                self.claim(_Stage.CONNECTING)  # It has passed on a failure to connect.
         self.close()
 
     def run(self, node: str, request: _Request) -> None:
@@ -1497,7 +1528,12 @@ class _Attempt:
         if not (self.streams and reply.is_from_keva and status == 200):
             body = connection.read_body(is_transfer=reply.is_from_keva)
             with _process.mutex:
-                if self.pool is not None and not response.will_close and not self.is_aborted():
+                if (
+                    self.pool is not None
+                    and status >= 200
+                    and not response.will_close
+                    and not self.is_aborted()
+                ):
                     self.connection = None
                     self.pool.keep(connection)
         digits = re.search(
@@ -1631,9 +1667,10 @@ class _Connection:
         if not self.has_asked:
             self.stream.socket.settimeout(SILENCE_SECONDS)
             message = memoryview(self.encode(request))
+            buffered_at = _now() + GRACE_SECONDS  # Until then, only buffers may have taken the pieces.
             for start in range(0, len(message), SEND_BYTES):
                 self.stream.socket.sendall(message[start : start + SEND_BYTES])
-                if start > 0:
+                if _now() > buffered_at:
                     self.progress_at = _now()
         self.has_asked = False
         self.stream.socket.settimeout(
@@ -1783,20 +1820,22 @@ class _Host:
         self.addresses: list[_Address] = []
         self.doubtful: set[_Address] = set()  # Their last connect has not succeeded, or not yet.
         self.failure = "the name server does not answer"
-        self.lookup: threading.Thread | None = None
+        self.lookup = threading.Event()  # It is set at the end.
+        self.lookup.set()
         self.overdue_at = 0.0
 
     def look_up(self, timeout: float, is_aborted: Callable[[], bool]) -> list[_Address]:
         with _process.mutex:
-            if self.lookup is None or not self.lookup.is_alive():
+            must_start = self.lookup.is_set()
+            if must_start:
                 self.overdue_at = _now() + LOOKUP_SECONDS
-                self.lookup = _start_thread(self.resolve, "keva lookup")
+                self.lookup = threading.Event()
             lookup = self.lookup
-        if lookup is None:
+        if must_start and _start_thread(self.resolve, "keva lookup") is None:
             self.resolve()
         deadline = self.overdue_at if self.addresses else _now() + timeout
-        while lookup is not None and lookup.is_alive() and _now() < deadline and not is_aborted():
-            lookup.join(TICK_SECONDS)
+        while not lookup.is_set() and _now() < deadline and not is_aborted():
+            lookup.wait(TICK_SECONDS)
         if not self.addresses:
             raise OSError(self.failure)
         return sorted(self.addresses, key=lambda address: address in self.doubtful)
@@ -1808,6 +1847,8 @@ class _Host:
             self.doubtful.intersection_update(self.addresses)
         except (OSError, ValueError) as error:
             self.failure = str(error)
+        finally:
+            self.lookup.set()
 
 
 class _Process:
@@ -1819,7 +1860,9 @@ class _Process:
             os.register_at_fork(after_in_child=self.reset)
 
     def reset(self) -> None:
-        self.mutex = threading.RLock()  # It is never held during a wait for the network.
+        # Destructors need it in any thread. So it is never held during a wait, even for a thread to start.
+        self.mutex = threading.RLock()
+        self.restart_mutex = threading.RLock()
         self.host = functools.lru_cache(NAMES_MAX)(_Host)
         self.blocks: set[_LockBlock] = set()  # Those that hold or await a lock in an event loop.
 
@@ -1891,7 +1934,12 @@ class _AccessFile:
         # The cluster's own CA signs only its nodes, so their names add nothing. Any other CA signs strangers.
         if pins and all(re.search(OWN_CA_NAME, authority) for authority in authorities):
             tls.check_hostname = False
-        return tls
+        return _own(tls)
+
+
+def _own(tls: ssl.SSLContext) -> ssl.SSLContext:
+    _OWN_CONTEXTS.add(tls)
+    return tls
 
 
 def _option(text: str, names: str) -> list[str]:
@@ -1933,7 +1981,8 @@ def _to_bytes(value: Any) -> bytes:
         value = value.read()
     if isinstance(value, str):
         return value.encode()
-    if not isinstance(value, int | float | Mapping | Set):
+    is_empty_list = isinstance(value, list | tuple) and not value
+    if not isinstance(value, int | float | Mapping | Set) and not is_empty_list:
         with contextlib.suppress(TypeError):
             return bytes(memoryview(value))
         with contextlib.suppress(TypeError):
@@ -2004,7 +2053,7 @@ def _queue_error() -> KevaError:
 
 
 def _is_cancelled(task: _Task | None) -> bool:
-    return task is not None and task.is_cancelled
+    return task is not None and (task.is_cancelled or task.is_abandoned())
 
 
 def _start_thread(work: Callable[[], object], name: str) -> threading.Thread | None:

@@ -15,7 +15,6 @@ import inspect
 import os
 import threading
 from collections.abc import (
-    AsyncGenerator,
     AsyncIterator,
     Callable,
     Coroutine,
@@ -163,13 +162,26 @@ class Lock:
 class _LockBlock:
     def __init__(self, block: keva._LockBlock) -> None:
         self.block = block
-        self.holding = contextlib.asynccontextmanager(self.hold)()
+        self.held: tuple[keva._LockBlock, keva.Lock] | None = None
+        self.lost: asyncio.Event | None = None
 
+    # It is no generator, because asyncio closes those at its end even while their block runs.
     async def __aenter__(self) -> Lock:
-        return await self.holding.__aenter__()
+        if self.lost is not None:
+            raise RuntimeError("call lock() again for each block")
+        loop = asyncio.get_running_loop()
+        self.lost = asyncio.Event()
+        block = replace(self.block, loop=loop, on_lost=lambda: _call_in(loop, self.on_lost))
+        lock = await _Job(block.acquire).result_or_undo(lambda _: block.release())
+        self.held = block, lock
+        return Lock(lock, self.lost)
 
-    async def __aexit__(self, *error: Any) -> None:
-        await self.holding.__aexit__(*error)
+    async def __aexit__(self, *_: object) -> None:
+        assert self.held is not None and self.lost is not None
+        block, lock = self.held
+        await _finish(block.release)
+        if lock.lost.is_set():
+            self.lost.set()
 
     def __call__(
         self, function: Callable[_Arguments, Coroutine[Any, Any, _Result]]
@@ -184,23 +196,11 @@ class _LockBlock:
 
         return call
 
-    async def hold(self) -> AsyncGenerator[Lock, None]:
-        loop = asyncio.get_running_loop()
-        lost = asyncio.Event()
-
-        def on_lost() -> None:
-            lost.set()
-            if self.block.on_lost is not None:
-                self.block.on_lost()
-
-        block = replace(self.block, loop=loop, on_lost=lambda: _call_in(loop, on_lost))
-        lock = await _Job(block.acquire).result_or_undo(lambda _: block.release())
-        try:
-            yield Lock(lock, lost)
-        finally:
-            await _finish(block.release)
-            if lock.lost.is_set():
-                lost.set()
+    def on_lost(self) -> None:
+        assert self.lost is not None
+        self.lost.set()
+        if self.block.on_lost is not None and inspect.isawaitable(result := self.block.on_lost()):
+            self.handler = asyncio.ensure_future(result)  # The loop has only a weak reference.
 
 
 class Watch(AsyncIterator[Event]):
@@ -287,11 +287,16 @@ class _Job(Generic[_Result]):
 
     def __init__(self, work: Callable[[], _Result], workers: ThreadPoolExecutor | None = None) -> None:
         loop = asyncio.get_running_loop()
-        self.task = keva._Task(queued_at=keva._now() if workers else None)
+        self.task = keva._Task(loop.is_closed, queued_at=keva._now() if workers else None)
         context = contextvars.copy_context()
         context.run(keva._task.set, self.task)
         work = functools.partial(context.run, work)
-        self.future = workers.submit(work) if workers else _in_own_thread(work)
+        try:
+            self.future = workers.submit(work) if workers else _in_own_thread(work)
+        except RuntimeError:
+            if threading.main_thread().is_alive():
+                raise
+            self.future = _in_own_thread(work)  # Executors end with the main thread.
         # It has no exception, which asyncio would log if the task has been cancelled.
         self.done: asyncio.Future[None] = loop.create_future()
         on_done = functools.partial(self.done.set_result, None)
