@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from check_lock import late_work, read_holds
 from findings import Finding
 from records import Record, Records, group
-from workload import KINDS, LANGUAGES, kind_of
+from workload import CLIENTS, KINDS, kind_of
 
 
 def count_resumptions(events: list[Record], node_kills: list[Record]) -> int:
@@ -65,6 +65,6 @@ def check_coverage(records: Records) -> Iterator[Finding]:
     # Whether a paused holder works once more before it is told is a race, and either result is right.
     del counts["late holders"]
     for subject, by_kind in counts.items():
-        for kind in KINDS if subject in ("holds", "lost locks") else LANGUAGES:
+        for kind in KINDS if subject in ("holds", "lost locks") else CLIENTS:
             if by_kind[kind] == 0:
                 yield Finding(kind, f"no {subject}")

@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from workload import NODE_JS, PYTHON
+from workload import ASYNCIO, NODE_JS, PYTHON
 
 
 class Bug(NamedTuple):
@@ -32,6 +32,7 @@ UNTOLD_IN_PYTHON = (
 UNTOLD_IN_NODE_JS = ("signal: this.controller.signal,", "signal: new AbortController().signal,")
 
 BUGS = [
+    Bug(ASYNCIO, "loss-is-not-told", "holders", "cut-holders-off", "_call_in(loop, self.on_lost)", "None"),
     *in_both(
         "loss-is-not-told",
         check="holders",

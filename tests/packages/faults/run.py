@@ -1,5 +1,5 @@
 #!/usr/bin/env -S python3 -B
-"""Python, Node.js and `keva lock` use a secured cluster of three nodes under kills, pauses and partitions.
+"""Python, asyncio, Node.js and `keva lock` use three secured nodes under kills, pauses and partitions.
 
 Checks that the lock never has two holders, that no watch has a gap, that each mapping equals the keys, and
 that each addition counts once. Needs root, iproute2, curl and Node.js. KEVA_BIN names the program.
@@ -25,7 +25,7 @@ from findings import Finding
 from planted_bugs import BUGS, Bug
 from records import Records, group
 from workers import install_worker, planted_source
-from workload import KEVA_LOCK, KINDS, LANGUAGES
+from workload import CLIENTS, KEVA_LOCK, KINDS
 
 HERE = Path(__file__).resolve().parent
 # The kernel ends all that a trial has started when the trial ends, or when this process does.
@@ -95,7 +95,7 @@ def run_random(directory: Path, seed: int, minutes: float) -> bool:
 
 def run_bugs(directory: Path, schedule: str, bugs: list[Bug]) -> bool:
     """Each bug has a worker of its own. Workers without a bug meet the same faults, and must pass."""
-    sound = [f"{kind}-sound" for kind in (*LANGUAGES, KEVA_LOCK)]
+    sound = [f"{kind}-sound" for kind in (*CLIENTS, KEVA_LOCK)]
     for worker in sound:
         install_worker(directory, worker)
     for bug in bugs:
@@ -134,7 +134,7 @@ def parse_arguments() -> argparse.Namespace:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument(
-        "--minutes", type=float, default=10, help="default: 10; each fault occurs once in about 4"
+        "--minutes", type=float, default=10, help="default: 10; each fault occurs once in about 5"
     )
     parser.add_argument(
         "--seed", type=int, default=random.randrange(10**6), help="for the order of the faults"

@@ -8,7 +8,7 @@ from functools import partial
 from harness.commands import wait_for
 from injector import Fault, Injector, dropped, killed, paused
 from network import Host, both_ways
-from workload import KINDS, LANGUAGES, kind_of
+from workload import CLIENTS, KINDS, kind_of
 
 # A node gives a write up after 5 seconds, and the client then sends it again.
 RETRY_SECONDS = 6
@@ -73,7 +73,7 @@ class RandomSchedule:
             f"strand a holder with the old leader ({kind})": partial(self.strand_holder, worker),
             f"delay a grant ({kind})": partial(injector.delay_grant, worker),
         }
-        if kind in LANGUAGES:
+        if kind in CLIENTS:
             faults[f"miss the history ({kind})"] = partial(injector.miss_history, worker)
         return faults
 

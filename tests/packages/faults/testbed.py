@@ -12,6 +12,7 @@ from network import Host
 from records import Recorder, Records
 from workload import (
     ACCESS_FILE,
+    ASYNCIO,
     COUNTERS,
     KEVA_LOCK,
     LOCK,
@@ -36,7 +37,8 @@ def worker_command(worker: str) -> list[str]:
         lock = [KEVA, "lock", LOCK, "--ttl", f"{LOCK_TTL_SECONDS}s", "--access-file", ACCESS_FILE]
         command = [sys.executable, "-BS", str(HERE / "locked_command.py"), worker]
         return ["sh", "-c", 'while sleep 0.1; do "$@"; done', "-", *lock, "--", *command]
-    return ["env", f"PYTHONPATH=workers/{worker}", sys.executable, "-B", str(HERE / "worker.py"), worker]
+    program = HERE / ("aio_worker.py" if kind_of(worker) == ASYNCIO else "worker.py")
+    return ["env", f"PYTHONPATH=workers/{worker}", sys.executable, "-B", str(program), worker]
 
 
 class Testbed:

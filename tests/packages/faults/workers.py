@@ -5,12 +5,16 @@ import sys
 from pathlib import Path
 
 from planted_bugs import Bug
-from workload import NODE_JS, PYTHON, kind_of
+from workload import ASYNCIO, NODE_JS, PYTHON, kind_of
 
 HERE = Path(__file__).resolve().parent
 PACKAGES = HERE.parents[2] / "src/packages"
-SOURCES = {PYTHON: PACKAGES / "python/keva/__init__.py", NODE_JS: PACKAGES / "node/keva.mjs"}
-COPIES = {PYTHON: "keva.py", NODE_JS: "keva.mjs"}
+SOURCES = {
+    PYTHON: PACKAGES / "python/keva/__init__.py",
+    ASYNCIO: PACKAGES / "python/keva/aio.py",
+    NODE_JS: PACKAGES / "node/keva.mjs",
+}
+COPIES = {PYTHON: "keva.py", ASYNCIO: "keva/aio.py", NODE_JS: "keva.mjs"}
 
 
 def planted_source(bug: Bug) -> str:
@@ -25,6 +29,9 @@ def install_worker(trial: Path, worker: str, bug: Bug | None = None) -> None:
     directory = trial / "workers" / worker
     directory.mkdir(parents=True)
     kind = kind_of(worker)
+    if kind == ASYNCIO:
+        (directory / "keva").mkdir()
+        shutil.copy(SOURCES[PYTHON], directory / "keva")
     if bug:
         (directory / COPIES[kind]).write_text(planted_source(bug))
     elif kind in SOURCES:

@@ -15,10 +15,11 @@ ACCESS_FILE = "worker.access"
 
 # The kinds of workers. The name of a worker is its kind, a dash, and any text.
 PYTHON = "python"
+ASYNCIO = "asyncio"
 NODE_JS = "nodejs"
 KEVA_LOCK = "keva"
-LANGUAGES = (PYTHON, NODE_JS)
-KINDS = (*LANGUAGES, KEVA_LOCK)
+CLIENTS = (PYTHON, ASYNCIO, NODE_JS)
+KINDS = (*CLIENTS, KEVA_LOCK)
 
 
 def kind_of(worker: str) -> str:
