@@ -54,6 +54,9 @@ Options:
                        services, which are not used here: sudo systemctl disable --now etcd redis-server
   --beside-keva FILE   compare the throughput with that of another Keva program, in the same way. With
                        --only encrypted, both use TLS, a secret and a stored token
+  --clients            instead of the report: the clients for Python and Node.js. Reads beside http.client
+                       and etcd3gw, bursts of calls, and silent hosts. Needs etcd and PyPI, and takes about
+                       three minutes. Of the other options, it takes only --no-install
   --no-install         when programs are missing, print the command that installs them instead of running it
   --seconds N          seconds per measurement under load [default: 10]
   --idle-seconds N     seconds per measurement without requests [default: 60]
@@ -104,7 +107,7 @@ usage_error() {
 }
 
 check_options "$@"
-arguments=() programs=(rust cc)
+arguments=() programs=(rust cc) clients=
 while (($# > 0)); do
     case $1 in
     --beside)
@@ -123,6 +126,7 @@ while (($# > 0)); do
         if [[ ${2:-} =~ silent-|steadiness ]]; then programs+=(ip nft); fi
         arguments+=("$1")
         ;;
+    --clients) clients=1 programs+=(etcd node openssl python3) ;;
     --no-install) install= ;;
     --directory)
         (($# > 1)) || usage_error "$1 takes a value"
@@ -135,9 +139,17 @@ while (($# > 0)); do
     shift
 done
 
+if [[ -n $clients ]] && ((${#arguments[@]} > 0)); then usage_error "--clients does not take ${arguments[0]}"; fi
 if [[ -f ${KEVA_BIN:-} ]]; then KEVA_BIN=$(realpath -- "$KEVA_BIN"); fi
 # nft and tc are there, and on Debian only root has it in PATH.
 PATH=$PATH:/usr/sbin
 need "${programs[@]}"
 cd -- "$ROOT"
+if [[ -n $clients ]]; then
+    tools=$CARGO_TARGET_DIR/bench-clients
+    install_python_tools tests/bench/clients/requirements.txt "$tools"
+    if [[ -z ${KEVA_BIN:-} ]]; then cargo build --locked --quiet --release --bin keva; fi
+    export KEVA_BIN=${KEVA_BIN:-$CARGO_TARGET_DIR/release/keva}
+    PYTHONPATH=$ROOT/src/packages/python:$ROOT/tests:$ROOT/tests/packages exec "$tools/bin/python" -B tests/bench/clients/measure_clients.py
+fi
 exec cargo bench --locked --quiet --bench load -- "${arguments[@]}"
