@@ -88,6 +88,7 @@ Stages. Where a script is named, it has --help and options for longer runs.
            oracle         the same schedules through Keva's Raft and through another implementation (oracle.sh)
            chaos          real processes are killed, paused and cut off; the history must be linearizable (chaos.sh)
            package-faults the same faults, with Python, Node.js and keva lock as clients; needs root (tests/packages/faults)
+           web-servers    the examples of "keva help clients" in gunicorn, uvicorn and Express (tests/packages)
            hosts          bare hosts in network namespaces follow README, become a cluster, and move; needs root (tests/hosts)
            manifests      the files for Kubernetes and Compose, without a container engine; needs root (tests/hosts)
            patroni        PostgreSQL under Patroni loses no row while hosts are killed; needs root (tests/doors)
@@ -114,7 +115,7 @@ EOF
 # Each stage is a function named check_STAGE, in scripts/check.
 readonly QUICK=(format references scripts python javascript lints units)
 readonly COMMIT=("${QUICK[@]}" night-lints documentation tests packages api browser alerts doors upgrade-ends)
-readonly NIGHT=("${COMMIT[@]}" upgrade-between simulator semver posix mutants states oracle chaos package-faults hosts manifests patroni powercut fuzz)
+readonly NIGHT=("${COMMIT[@]}" upgrade-between simulator semver posix mutants states oracle chaos package-faults web-servers hosts manifests patroni powercut fuzz)
 readonly ALL=("${NIGHT[@]}" release compare old-tests demo arm macos memory package drill container fresh)
 declare -rA PARTS=(
     [short]='units examples'

@@ -86,6 +86,9 @@ python-leader        src/help/clients.md       python   # leader.py
 python-follow        src/help/clients.md       python   # follow.py
 python-fenced        src/help/clients.md       python   # fenced.py
 python-example       src/help/clients.md       python   # example.py
+python-flask         src/help/clients.md       python   # flask_app.py
+python-fastapi       src/help/clients.md       python   # fastapi_app.py
+javascript-express   src/help/clients.md       js       // express_app.mjs
 javascript-hello     src/help/clients.md       js       // hello.mjs
 javascript-flags     src/help/clients.md       js       // flags.mjs
 javascript-leader    src/help/clients.md       js       // leader.mjs

@@ -82,12 +82,12 @@ case_options_of_earlier_releases_are_accepted() {
 api --nodes 3 --seed 1 --seeds 1 --examples 1 --minutes 1
 bench --only size --seconds 1 --idle-seconds 1 --connections 1 --value-bytes 1 --rounds 1 --overwrites 1 --directory .
 bench --overwritten-keys 1 --keys 1 --key-value-bytes 1 --watchers 1 --followers 1 --beside etcd,redis --no-install
-bench --slow-link-keys 1 --steady-seconds 1 --conditions loss --holders 1
+bench --slow-link-keys 1 --steady-seconds 1 --conditions loss --holders 1 --clients
 chaos --minutes 1 --nodes 3 --seed 1 --faults kill --wait-time 500 --directory .
 check --quick --commit --night --all --no-install format scripts lints units documentation short tests api browser alerts doors
 check upgrade simulator mutants model states oracle chaos hosts patroni powercut fuzz release demo package container fresh
 check arm --strict references python javascript night-lints packages semver posix package-faults manifests compare old-tests
-check macos memory drill
+check macos memory drill web-servers
 cluster --dir . --address 127.0.0.1 --base-port 9000 --wait-time 1 --keep --no-install
 fuzz --executions 1 --seed 1
 model --short --mutants --seconds 1

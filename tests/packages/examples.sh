@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Usage: tests/packages/examples.sh DIRECTORY
-# Writes the example programs of "keva help clients" into the directory.
+# Usage: tests/packages/examples.sh DIRECTORY [--web]
+# Writes the example programs of "keva help clients" into the directory. --web adds the web servers, which need other packages.
 set -euo pipefail
 # shellcheck source=tests/excerpts.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/../excerpts.bash"
@@ -19,3 +19,8 @@ excerpt javascript-leader >"$directory/leader.mjs"
 excerpt javascript-follow >"$directory/follow.mjs"
 excerpt javascript-fenced >"$directory/fenced.mjs"
 excerpt javascript-example >"$directory/example.mjs"
+if [[ ${2:-} == --web ]]; then
+    excerpt python-flask >"$directory/flask_app.py"
+    excerpt python-fastapi >"$directory/fastapi_app.py"
+    excerpt javascript-express >"$directory/express_app.mjs"
+fi

@@ -31,6 +31,8 @@ PYTHON_SOURCE = ROOT / "src/packages/python/keva/__init__.py"
 NODE_SOURCE = ROOT / "src/packages/node/keva.mjs"
 # The examples that check_examples() runs.
 EXAMPLES = {"hello", "flags", "leader", "follow", "fenced", "example"}
+# Those that web_servers.py runs.
+WEB_EXAMPLES = ("flask_app.py", "fastapi_app.py", "express_app.mjs")
 
 
 def check_sources() -> None:
@@ -47,7 +49,7 @@ def check_sources() -> None:
         text = source.read_text()
         assert text.startswith(f"{heading}: ") and "\n`" not in text, source
         assert f"\n{heading}" not in page and f"\n{heading}" not in text, source
-    assert len(re.findall("^```(python|js)$", page, re.MULTILINE)) == 2 * len(EXAMPLES), (
+    assert len(re.findall("^```(python|js)$", page, re.MULTILINE)) == 2 * len(EXAMPLES) + len(WEB_EXAMPLES), (
         "run each example here"
     )
 
@@ -89,12 +91,12 @@ def install_for_python() -> Path:
         assert installed.is_relative_to(project) and installed.read_text() == PYTHON_SOURCE.read_text()
 
     add_examples(project, "py")
-    examples = [f"{name}.py" for name in EXAMPLES]
-    run(
-        [sys.executable, "-m", "mypy", "--strict", "--python-executable", "venv/bin/python", *examples],
-        project,
-    )
+    check_with_mypy(project, [f"{name}.py" for name in EXAMPLES])
     return project
+
+
+def check_with_mypy(project: Path, files: list[str]) -> None:
+    run([sys.executable, "-m", "mypy", "--strict", "--python-executable", "venv/bin/python", *files], project)
 
 
 def install_for_node() -> Path:
@@ -119,13 +121,17 @@ def install_for_node() -> Path:
     add_examples(project, "mjs")
     for name in ("keva.mjs", "keva.d.mts"):  # Two examples import the client as a file.
         shutil.copy(installed.with_name(name), project)
-    for name in EXAMPLES:
+    check_with_typescript(project, EXAMPLES)
+    return project
+
+
+def check_with_typescript(project: Path, names: set[str]) -> None:
+    for name in names:
         shutil.copy(project / f"{name}.mjs", project / f"typed-{name}.mts")
     options = ["--strict", "--noEmit", "--module", "nodenext", "--target", "es2022", "--lib", "es2022"]
     types = ["--types", "node", "--typeRoots", str(JAVASCRIPT_TOOLS / "node_modules/@types")]
-    typed = [f"typed-{name}.mts" for name in EXAMPLES]
+    typed = [f"typed-{name}.mts" for name in names]
     run([str(JAVASCRIPT_TOOLS / "node_modules/.bin/tsc"), *options, *types, *typed], project)
-    return project
 
 
 def add_examples(project: Path, extension: str) -> None:
@@ -228,4 +234,5 @@ def main() -> None:
     print("all examples run against a secured cluster")
 
 
-main()
+if __name__ == "__main__":
+    main()
