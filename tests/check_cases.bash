@@ -50,11 +50,11 @@ case_upgrade_tries_each_release_and_builds_it_once() {
         fi'
     ends_with 0 scripts/check.sh upgrade
     diff - <(sed -n 's/ test .* upgrade -- --ignored//p' calls) >output <<'TEXT'
-c0db91e: --skip at_level_3 --skip from_level_3
+c0db91e: --skip at_level_3 --skip from_level_3 --skip shares_a_rollout
 ae888d8: --skip below_level_3 --skip at_level_3
-ecee644: --skip at_level_3 --skip from_level_3
-0d3dfb8: --skip below_level_3
-ebea0d0: --skip below_level_3 --skip at_level_3
+ecee644: --skip at_level_3 --skip from_level_3 --skip shares_a_rollout
+0d3dfb8: --skip below_level_3 --skip shares_a_rollout
+ebea0d0: --skip below_level_3 --skip at_level_3 --skip shares_a_rollout
 TEXT
     [[ ! -e target/debug/keva ]]
 

@@ -432,7 +432,8 @@ impl Call<'_> {
     ) -> Result<(), AttemptError> {
         // The host may have been suspended since this attempt became due. A long suspend from here on ends the
         // connection.
-        exchange.check_window(self.client.endpoint().access.as_ref().map(|file| &file.token), self.now())?;
+        let token = self.client.endpoint().access.as_ref().map(|file| &file.token);
+        exchange.check_window(token, self.now())?;
 
         let request = &exchange.prepared.request;
         let times = self.attempt_times(exchange);
