@@ -36,7 +36,7 @@ from collections.abc import (
 )
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
-from http.client import HTTPConnection, HTTPException, HTTPResponse
+from http.client import HTTPException, HTTPResponse, InvalidURL
 from typing import IO, Any, Literal, NamedTuple, NoReturn, Self, TypeVar, cast
 from urllib.parse import parse_qsl, quote, urlencode, urlsplit
 
@@ -105,7 +105,11 @@ ANSWER_BYTES_MAX = 256 << 20  # Also for one event of a watch.
 REASON_LENGTH_MAX = 4096
 READ_BYTES = 1 << 16
 ACCESS_FILE_BYTES_MAX = 1 << 20
+FILE_CLOCK_SECONDS = 2  # Two changes within this time may leave a file with the same times.
 OWN_CA_NAME = rb"\x55\x04\x03\x0c\x15Keva cluster [0-9a-f]{8}"  # The common name, in DER.
+REQUEST_LINE = re.compile(r"[!-~]+ [!-~]+")
+LINE_BREAK = re.compile(r"[\r\n]")
+STATUS_LINE = re.compile(rb"HTTP/1\.1 ([2-5][0-9]{2}) ")
 DEFAULT_PORT = 8380
 KEYS_PATH = "/v1/storage/keys"
 TRANSACTION_PATH = "/v1/storage/txn"
@@ -116,6 +120,7 @@ Parameter = str | int | float | timedelta | None
 Value = str | bytes | bytearray | memoryview | IO[bytes] | IO[str] | Iterable[bytes]
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 _OWN_CONTEXTS: weakref.WeakSet[ssl.SSLContext] = weakref.WeakSet()
+_CLOCK = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC_RAW", None))  # Linux, and macOS.
 _log = logging.getLogger("keva")
 
 
@@ -317,7 +322,7 @@ class Keva:
         self, method: str, path: str, body: Value | None, parameters: Mapping[str, Parameter]
     ) -> _Call:
         path, _, query_text = path.partition("?")
-        query = dict(parse_qsl(query_text, keep_blank_values=True))
+        query = dict(parse_qsl(query_text, keep_blank_values=True)) if query_text else {}
         for name, value in parameters.items():
             if (text := _parameter_text(name, value)) is not None:
                 query[name] = text
@@ -331,6 +336,8 @@ class Keva:
         return call
 
     def _time_limit(self, timeout: Parameter) -> float:
+        if timeout is None:
+            return self.timeout
         text = _parameter_text("timeout", timeout) or ""
         seconds = TICK_SECONDS if text.startswith("-") else _seconds(text)  # A deadline has passed.
         return self.timeout if seconds is None else seconds
@@ -356,15 +363,14 @@ class Keva:
         if not call.queues:
             return exchange.run()
         pool = self._own_pool()
-        admitted = threading.Event()
         try:
-            pool.join(admitted)
-            while not admitted.wait(TICK_SECONDS):
+            admitted = pool.join()
+            while admitted is not None and not admitted.wait(TICK_SECONDS):
                 if exchange.is_cancelled() or (call.timeout > 0 and _now() >= exchange.deadline):
                     raise _queue_error()
             return exchange.run()
         finally:
-            pool.leave(admitted)
+            pool.leave()
 
     def _overrides_attempt(self) -> bool:
         return getattr(self.attempt, "__func__", None) is not _OWN_ATTEMPT
@@ -1513,8 +1519,7 @@ class _Attempt:
             raise ConnectionAbortedError("cancelled")
         response = connection.ask(request, self.silence)
         status = response.status
-        reply = replace(self.reply, http_status=status, code="")
-        reply.headers = {name.lower(): value for name, value in response.getheaders()}
+        reply = _Reply(self.node, self.reply.answer, "", status, response.headers)
         reply.is_from_keva = any(name.startswith("keva-") for name in reply.headers)
         if (200 <= status < 300 or status == 304) and not reply.is_from_keva:
             reply.is_from_keva = request.target not in (
@@ -1528,12 +1533,7 @@ class _Attempt:
         if not (self.streams and reply.is_from_keva and status == 200):
             body = connection.read_body(is_transfer=reply.is_from_keva)
             with _process.mutex:
-                if (
-                    self.pool is not None
-                    and status >= 200
-                    and not response.will_close
-                    and not self.is_aborted()
-                ):
+                if self.pool is not None and response.keeps_connection and not self.is_aborted():
                     self.connection = None
                     self.pool.keep(connection)
         digits = re.search(
@@ -1592,6 +1592,27 @@ class _Attempt:
             self.connection = None
 
 
+class _Response(NamedTuple):
+    status: int
+    headers: dict[str, str]  # With names in lowercase.
+    keeps_connection: bool
+    body: bytes = b""
+
+    @classmethod
+    def parse_whole(cls, received: bytes) -> _Response | None:
+        """The usual answer: from Keva, and in one piece. `HTTPResponse` is slow, and can swallow Ctrl-C."""
+        head, end, body = received.partition(b"\r\n\r\n")
+        status = STATUS_LINE.match(head)
+        if not end or status is None or b"\r\nkeva-" not in head.lower():
+            return None
+        lines = [line.partition(":") for line in head.decode("latin-1").split("\r\n")[1:]]
+        headers = {name.lower(): value.strip() for name, _, value in lines}
+        length = "0" if status[1] == b"204" else headers.get("content-length")
+        if length != str(len(body)) or "transfer-encoding" in headers:
+            return None
+        return cls(int(status[1]), headers, "close" not in headers.get("connection", "").lower(), body)
+
+
 class _Connection:
     """One thread at a time uses it. Any other may interrupt it."""
 
@@ -1601,6 +1622,8 @@ class _Connection:
         self.process = os.getpid()
         self.stream: _Stream | None = None
         self.response: HTTPResponse | None = None
+        self.whole: _Response | None = None
+        self.host_header = ""
         self.has_asked = False
         self.progress_at = -math.inf  # Of an upload, or of an answer's body.
         self.idle_until = 0.0
@@ -1608,6 +1631,7 @@ class _Connection:
     def open(self, timeout: float, is_aborted: Callable[[], bool]) -> None:
         try:
             url = urlsplit(self.node)
+            self.host_header = url.netloc if url.netloc.isascii() else url.netloc.encode("idna").decode()
             with _process.mutex:
                 host = _process.host(url.hostname or "", url.port or (443 if self.tls else 80))
         except ValueError as error:
@@ -1641,11 +1665,23 @@ class _Connection:
         sock.connect(address[1])
 
     def encode(self, request: _Request) -> bytes:
-        pieces: list[bytes] = []
-        writer = HTTPConnection(urlsplit(self.node).netloc)
-        writer.send = pieces.append  # type: ignore[method-assign,assignment]
-        writer.request(*request)
-        return b"".join(pieces)
+        method, target, body, headers = request
+        lines = [
+            f"{name}: {value.decode('latin-1') if isinstance(value, bytes) else value}"
+            for name, value in headers.items()
+        ]
+        given = {name.lower() for name in headers}
+        if "host" not in given:
+            lines.append(f"Host: {self.host_header}")
+        if "accept-encoding" not in given:
+            lines.append("Accept-Encoding: identity")
+        if "content-length" not in given:
+            lines.append(f"Content-Length: {len(body)}")
+        if not REQUEST_LINE.fullmatch(f"{method} {target}"):
+            raise InvalidURL
+        if LINE_BREAK.search("".join(lines)):
+            raise ValueError("a header has a line break")
+        return "\r\n".join([f"{method} {target} HTTP/1.1", *lines, "", ""]).encode("latin-1") + body
 
     def ask_briefly(self, request: _Request) -> bool:
         """Begins `ask` for one tick. Returns whether the rest cannot block."""
@@ -1657,13 +1693,15 @@ class _Connection:
             self.has_asked = True
             self.stream.socket.settimeout(TICK_SECONDS)
             self.stream.socket.sendall(message)
-            self.stream.unread = self.stream.socket.recv(READ_BYTES)
-        head, end, body = self.stream.unread.partition(b"\r\n\r\n")
-        is_whole = b"\r\ncontent-length: %d\r\n" % len(body) in head.lower() + end or head[8:13] == b" 204 "
-        return bool(end) and is_whole and b"\r\nkeva-" in head.lower()
+            received = self.stream.socket.recv(READ_BYTES)
+            self.whole = _Response.parse_whole(received)
+            self.stream.unread = b"" if self.whole else received
+        return self.whole is not None
 
-    def ask(self, request: _Request, silence: float) -> HTTPResponse:
+    def ask(self, request: _Request, silence: float) -> _Response:
         assert self.stream is not None
+        if self.whole is not None:
+            return self.whole
         if not self.has_asked:
             self.stream.socket.settimeout(SILENCE_SECONDS)
             message = memoryview(self.encode(request))
@@ -1672,15 +1710,27 @@ class _Connection:
                 self.stream.socket.sendall(message[start : start + SEND_BYTES])
                 if _now() > buffered_at:
                     self.progress_at = _now()
-        self.has_asked = False
         self.stream.socket.settimeout(
             silence + min(len(request.body) / UPLOAD_BYTES_PER_SECOND, BUFFERED_SECONDS_MAX)
         )
         self.response = HTTPResponse(cast(socket.socket, self.stream), method=request.method)
         self.response.begin()
-        return self.response
+        headers = {name.lower(): value for name, value in self.response.getheaders()}
+        # After an informational status, the real answer is still due.
+        return _Response(
+            self.response.status, headers, self.response.status >= 200 and not self.response.will_close
+        )
+
+    def become_idle(self) -> None:
+        self.response = None
+        self.whole = None
+        self.has_asked = False
+        self.progress_at = -math.inf
+        self.idle_until = _now() + IDLE_SECONDS_MAX
 
     def read_body(self, is_transfer: bool) -> bytes:
+        if self.whole is not None:
+            return self.whole.body
         assert self.response is not None
         body = bytearray()
         while piece := self.response.read1(READ_BYTES):
@@ -1757,26 +1807,28 @@ class _Pool:
     def __init__(self) -> None:
         self.process = os.getpid()
         self.idle: list[_Connection] = []  # The newest is last.
-        self.running: set[threading.Event] = set()
-        self.waiting: dict[threading.Event, None] = {}  # In order. Each has a thread of the program.
+        # By thread, so that its next call takes over a place that Ctrl-C has left behind.
+        self.running: set[int] = set()
+        self.waiting: dict[int, threading.Event] = {}  # In order.
 
-    def join(self, call: threading.Event) -> None:
+    def join(self) -> threading.Event | None:
+        """Returns what the call must wait for."""
+        thread = threading.get_ident()
         with _process.mutex:
-            self.waiting[call] = None
-            self.admit()
+            if thread in self.running or len(self.running) < CALLS_AT_ONCE_MAX:
+                self.running.add(thread)
+                return None
+            return self.waiting.setdefault(thread, threading.Event())
 
-    def leave(self, call: threading.Event) -> None:
+    def leave(self) -> None:
         with _process.mutex:
-            self.waiting.pop(call, None)
-            self.running.discard(call)
-            self.admit()
-
-    def admit(self) -> None:
-        while self.waiting and len(self.running) < CALLS_AT_ONCE_MAX:
-            call = next(iter(self.waiting))
-            del self.waiting[call]
-            self.running.add(call)
-            call.set()
+            if (admitted := self.waiting.pop(threading.get_ident(), None)) is not None:
+                admitted.set()  # A signal handler's call may have interrupted another one.
+            self.running.discard(threading.get_ident())
+            while self.waiting and len(self.running) < CALLS_AT_ONCE_MAX:
+                thread = next(iter(self.waiting))
+                self.running.add(thread)
+                self.waiting.pop(thread).set()
 
     def take(self, node: str, tls: ssl.SSLContext | None) -> _Connection | None:
         while True:
@@ -1793,8 +1845,7 @@ class _Pool:
             found.disconnect()
 
     def keep(self, connection: _Connection) -> None:
-        connection.idle_until = _now() + IDLE_SECONDS_MAX
-        connection.progress_at = -math.inf
+        connection.become_idle()
         with _process.mutex:
             self.idle.append(connection)
             while self.idle and (len(self.idle) > IDLE_CONNECTIONS_MAX or self.idle[0].idle_until < _now()):
@@ -1880,13 +1931,20 @@ class _AccessFile:
         self.nodes = _split_list(nodes) if isinstance(nodes, str) else nodes
         self.content: bytes | None = None
         self.text = ""
+        self.stamp: tuple[int, ...] = ()
 
     def load_into(self, keva: Keva) -> None:
+        status = os.stat(self.path)
+        stamp = (status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
+        if stamp == self.stamp:
+            return
         if self.content is not None and not os.path.isfile(self.path):
             return  # A pipe can be read only once.
         with open(self.path, "rb") as file:
             content = file.read(ACCESS_FILE_BYTES_MAX)
         if content == self.content:
+            if time.time() > max(status.st_mtime, status.st_ctime) + FILE_CLOCK_SECONDS:
+                self.stamp = stamp
             return
         encoding = "utf-16" if content.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig"
         text = "\n".join(line.strip() for line in content.decode(encoding, "replace").splitlines())
@@ -2079,6 +2137,7 @@ def _duration(seconds: float) -> str:
     return f"{math.ceil(min(seconds * 1000, sys.maxsize))}ms"
 
 
+@functools.lru_cache
 def _seconds(duration: str) -> float | None:
     """None for anything but a duration such as "60s"."""
     parts = re.fullmatch(r"([0-9]+)(ms|s|m|h)", duration)
@@ -2087,7 +2146,4 @@ def _seconds(duration: str) -> float | None:
 
 def _now() -> float:
     """Seconds on a clock that keeps running during a suspend, which time.monotonic() does only on Windows."""
-    for name in ("CLOCK_BOOTTIME", "CLOCK_MONOTONIC_RAW"):  # The first for Linux, the second for macOS.
-        if hasattr(time, name):
-            return time.clock_gettime(getattr(time, name))
-    return time.monotonic()
+    return time.monotonic() if _CLOCK is None else time.clock_gettime(_CLOCK)
