@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
 
 /// The longest text. It bounds the work of the turn that first needs a text.
-const TEXT_BYTES_MAX: usize = 512 << 10;
+const TEXT_BYTES_MAX: usize = 768 << 10;
 
 /// A text that takes memory only after its first use.
 #[derive(Debug)]
