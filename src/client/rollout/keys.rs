@@ -1,7 +1,6 @@
-//! The keys of a rollout, and the hash that identifies a change.
+//! The keys of a rollout, and how they are read.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use crate::client::call::Call;
 use crate::client::error::{Error, ErrorKind};
@@ -9,10 +8,10 @@ use crate::client::host::Host;
 use crate::client::keys::Versions;
 use crate::client::listing::{ListedKey, Listing};
 use crate::client::lock::own_name;
+use crate::client::rollout::change::RolloutChange;
 use crate::client::rollout::report::{Member, Report};
 use crate::client::rollout::stop::Stop;
-use crate::client::watch::{KeySet, Values};
-use crate::secrets::sha256_base64;
+use crate::client::watch::KeySet;
 
 const FOLDER: &str = "rollout/";
 /// How often the keys are read while they keep changing.
@@ -22,19 +21,6 @@ const READS_MAX: u32 = 10;
 #[derive(Clone, Debug)]
 pub struct Rollout {
     prefix: String,
-}
-
-/// The keys below the prefix.
-#[derive(Clone, Debug, Default)]
-pub struct RolloutChange {
-    pub set: KeySet,
-    /// The keys of the set that have no time to live.
-    pub permanent: Values,
-    /// Of the permanent keys and their values. Hosts see equal keys at different revisions, and a held key that comes
-    /// and goes must not end a stop.
-    pub hash: String,
-    /// Of all keys and values, as the hosts get them.
-    pub content_hash: String,
 }
 
 impl Rollout {
@@ -141,31 +127,6 @@ fn change_of(set: KeySet, listed: &BTreeMap<String, ListedKey>) -> Option<Rollou
         }
     }
     Some(RolloutChange::new(set, |key| listed[key].ttl.is_none()))
-}
-
-pub(super) fn hash_of_keys<'a>(values: impl IntoIterator<Item = (&'a String, &'a Arc<[u8]>)>) -> String {
-    let mut lines = String::new();
-    for (key, value) in values {
-        lines += &format!("{} {}\n", sha256_base64(key.as_bytes()), sha256_base64(value));
-    }
-    sha256_base64(lines.as_bytes())
-}
-
-impl RolloutChange {
-    pub(super) fn new(set: KeySet, is_permanent: impl Fn(&str) -> bool) -> RolloutChange {
-        let mut permanent = set.values.clone();
-        permanent.retain(|key, _| is_permanent(key));
-        RolloutChange {
-            hash: hash_of_keys(&permanent),
-            content_hash: hash_of_keys(&set.values),
-            set,
-            permanent,
-        }
-    }
-
-    pub(super) fn is_held(&self, key: &str) -> bool {
-        self.set.values.contains_key(key) && !self.permanent.contains_key(key)
-    }
 }
 
 #[cfg(test)]

@@ -10,12 +10,13 @@
 //!
 //! | file | what it holds |
 //! |---|---|
-//! | `keys`, `stop` | these keys, what identifies a change, and for which changes a stop holds |
+//! | `keys`, `change`, `stop` | these keys, what identifies a change, and for which changes a stop holds |
 //! | `decision` | the rule: what a host does with its turn |
 //! | `turn` | the requests of a host that has the turn |
 //! | `participant`, `service` | the order of a host's steps, and the steps |
 //! | `report`, `survey` | what a host reports, and what all reports mean together |
 
+mod change;
 mod decision;
 mod keys;
 mod participant;
@@ -25,7 +26,8 @@ mod stop;
 mod survey;
 mod turn;
 
-pub use self::keys::{Rollout, RolloutChange};
+pub use self::change::RolloutChange;
+pub use self::keys::Rollout;
 pub use self::participant::Participant;
 pub use self::report::{Fault, HostState, Member, OUTPUT_BYTES_MAX, REPORT_TTL, Report};
 pub use self::service::{Service, Step, Test};

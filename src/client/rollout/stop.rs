@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::client::rollout::keys::{RolloutChange, hash_of_keys};
+use crate::client::rollout::change::{RolloutChange, hash_of_keys};
 use crate::client::rollout::report::Member;
 use crate::client::watch::Values;
 use crate::secrets::sha256_base64;

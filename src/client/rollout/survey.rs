@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::client::lock::is_holder_name;
-use crate::client::rollout::keys::{Rollout, RolloutChange};
+use crate::client::rollout::change::RolloutChange;
+use crate::client::rollout::keys::Rollout;
 use crate::client::rollout::report::{HostState, Member, Report};
 use crate::client::rollout::stop::{Stop, StopScope};
 use crate::client::watch::Values;
