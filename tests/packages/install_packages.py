@@ -42,6 +42,9 @@ def check_sources() -> None:
         assert manifest["version"] == VERSION, f"set the version of each package in src/packages to {VERSION}"
         assert "dependencies" not in manifest
     assert f'__version__ = "{VERSION}"' in PYTHON_SOURCE.read_text()
+    declarations = NODE_SOURCE.with_suffix(".d.mts").read_text()
+    assert "NonShared" not in declarations, "older versions of @types/node lack that type; declare Buffer"
+    assert "@typedef" not in declarations, "a comment of the source is left over in keva.d.mts"
 
     # The help's sed commands copy from the first line of a client up to the next line with a backtick.
     page = (ROOT / "src/help/clients.md").read_text()
