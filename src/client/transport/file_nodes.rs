@@ -103,8 +103,12 @@ impl FileNodes {
     /// counts, because any other client may have cleared the mark.
     pub(super) fn mark_silence(&self, host: &dyn Host, outage: Duration) -> Option<Duration> {
         let now = host.unix_millis()?;
-        let marked = self.own_caches(host).next()?.1.silent_since.filter(|since| *since <= now);
-        let since = marked.or(now.checked_sub(outage.as_millis().try_into().ok()?))?;
+        let (_, members) = self.own_caches(host).next()?;
+        let outage_start = now.checked_sub(outage.as_millis().try_into().ok()?);
+        let since = match members.silent_since {
+            Some(marked) if marked <= now => marked,
+            _ => outage_start?,
+        };
         self.write_mark(host, Some(since));
         Some(Duration::from_millis(now - since))
     }

@@ -159,7 +159,10 @@ impl Env {
 
         let mut link = None;
         if let Some((rollout, path)) = rollout.zip(self.cache.as_ref()) {
-            let cached_start = start.good.filter(|_| needs_turn).map(|set| (set.values, starts_at));
+            let mut cached_start = None;
+            if needs_turn && let Some(cached) = start.good {
+                cached_start = Some((cached.values, starts_at));
+            }
             let joiner = Joiner { path, templates: None, is_empty: false, cached_start };
             link = Some(RolloutLink::start(&client, rollout, joiner, signals)?);
         }
