@@ -5,15 +5,14 @@ import contextlib
 import os
 import random
 import sys
-import time
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from keva import Event
-from keva.aio import Keva, KevaError, Lock, Watch
+from keva.aio import Keva, KevaError, Watch
 from records import Recorder
-from worker import PAUSE_SECONDS, connect
-from workload import COUNTERS, LOCK, LOCK_TTL_SECONDS, PREFIX, WORK_SECONDS, keep_file
+from worker import PAUSE_SECONDS, connect, work
+from workload import COUNTERS, LOCK, LOCK_TTL_SECONDS, PREFIX, keep_file
 
 T = TypeVar("T")
 
@@ -28,26 +27,11 @@ async def until_served(begin: Callable[[], Awaitable[T]]) -> T:
             await asyncio.sleep(PAUSE_SECONDS)
 
 
-async def work(lock: Lock, recorder: Recorder) -> None:
-    hold = {"hold": f"{recorder.host}.{time.monotonic_ns()}", "fencing_number": lock.fencing_number}
-    done_at = time.monotonic() + random.uniform(0.1, 0.5)
-    keeps_asking = random.random() < 0.5
-    asks = True
-    while time.monotonic() < done_at or os.path.exists(keep_file(recorder.host)):
-        now = time.monotonic()
-        is_held = asks and lock.is_held()
-        if lock.lost.is_set():
-            recorder.record("lost", **hold)
-            return
-        recorder.record("work", time=now, is_held=is_held, **hold)
-        asks = keeps_asking
-        await asyncio.sleep(WORK_SECONDS)
-
-
 async def contend(keva: Keva, recorder: Recorder) -> None:
     async def hold_once() -> None:
         async with keva.lock(LOCK, ttl=LOCK_TTL_SECONDS) as lock:
-            await work(lock, recorder)
+            for pause in work(lock, recorder):
+                await asyncio.sleep(pause)
 
     while True:
         await until_served(hold_once)

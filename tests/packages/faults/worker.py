@@ -10,8 +10,8 @@ import sys
 import threading
 import time
 import traceback
-from collections.abc import Callable
-from typing import TypeVar
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, TypeVar
 
 from keva import Event, Keva, KevaError, Lock, Watch
 from records import Recorder
@@ -25,6 +25,9 @@ from workload import (
     WORK_SECONDS,
     keep_file,
 )
+
+if TYPE_CHECKING:
+    from keva import aio  # This worker has only keva.py.
 
 PAUSE_SECONDS = 0.2
 
@@ -45,7 +48,8 @@ def until_served(begin: Callable[[], T]) -> T:
             time.sleep(PAUSE_SECONDS)
 
 
-def work(lock: Lock, recorder: Recorder) -> None:
+def work(lock: "Lock | aio.Lock", recorder: Recorder) -> Iterator[float]:
+    """Yields the pauses between its steps, so that an event loop can run it too."""
     hold = {"hold": f"{recorder.host}.{time.monotonic_ns()}", "fencing_number": lock.fencing_number}
     done_at = time.monotonic() + random.uniform(0.1, 0.5)
     # Asking would itself set `lost`. So half of the holders ask only at their start.
@@ -60,13 +64,14 @@ def work(lock: Lock, recorder: Recorder) -> None:
             return
         recorder.record("work", time=now, is_held=is_held, **hold)
         asks = keeps_asking
-        time.sleep(WORK_SECONDS)
+        yield WORK_SECONDS
 
 
 def contend(keva: Keva, recorder: Recorder) -> None:
     def hold_once() -> None:
         with keva.lock(LOCK, ttl=LOCK_TTL_SECONDS) as lock:
-            work(lock, recorder)
+            for pause in work(lock, recorder):
+                time.sleep(pause)
 
     while True:
         until_served(hold_once)
