@@ -22,6 +22,8 @@ pub mod raft;
 pub mod replica;
 pub mod secrets;
 pub mod server;
+#[doc(hidden)]
+pub mod services;
 pub mod stopped;
 pub mod storage;
 pub mod util;

@@ -284,6 +284,11 @@ impl Submission {
         Submission { request, timeout_ms, delivery, subject: Subject::Request }
     }
 
+    /// Whether its responder reads many keys itself, as that of `/v1/services` does.
+    pub(crate) fn reads_store(&self) -> bool {
+        self.subject == Subject::Status && matches!(self.request, Request::List { .. })
+    }
+
     fn options(&self) -> RequestOptions {
         let mut options = RequestOptions::default();
         match &self.delivery {

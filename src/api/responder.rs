@@ -51,6 +51,12 @@ pub trait NodeState {
 
     /// The whole status. It is too slow to build for each read or write.
     fn view(&self) -> NodeView<'_>;
+
+    /// All keys, unless an entry is partly applied. Only `/v1/services` may use it, and checks the rights itself.
+    #[doc(hidden)]
+    fn settled_store(&self) -> Option<&Store> {
+        None
+    }
 }
 
 /// Answers one request. Most responders need only [`Responder::respond`]. The server calls the other methods

@@ -10,8 +10,8 @@ use crate::api::request::headers::method_not_allowed;
 use crate::api::request::hosts::HostNames;
 use crate::api::request::target::{Target, no_such_path};
 use crate::api::responder::ErrorForm;
-use crate::api::status::page;
 use crate::api::status::routes::{self as status, prefers_html};
+use crate::api::status::{page, services};
 use crate::api::tools;
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
@@ -37,6 +37,7 @@ fn find(request: &HttpRequest<'_>, target: Target<'_>) -> Result<Routed, Problem
         "/v1/cluster/history" => history::keep(head, query),
         "/v1/cluster/leader" => status::leader(head, query),
         _ if let Some(name) = path.strip_prefix("/v1/cluster/members/") => status::remove(head, name, query),
+        "/v1/services" => services::route(request, query),
         "/v1/version" => status::version(head, query),
         "/v1/openapi.json" => status::openapi(head, query),
         "/livez" => status::live(head, query),

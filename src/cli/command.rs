@@ -32,6 +32,7 @@ use crate::cli::lock::hold::Hold;
 use crate::cli::lock::once::Once;
 use crate::cli::options::ClientOptions;
 use crate::cli::process::signals::Signals;
+use crate::cli::services::Services;
 use crate::client::Client;
 
 /// The commands that talk to a cluster, or create one.
@@ -106,12 +107,15 @@ pub enum ClientCommand {
 pub(crate) enum LaterCommand {
     /// Wait until all hosts have a change of configuration, or show why one has refused it
     Rollout(WithOptions<AwaitRollout>),
+    /// Show what runs where, why it last moved, and whether it would survive the loss of its host
+    Services(WithOptions<Services>),
 }
 
 impl LaterCommand {
     pub(crate) fn run(&self, signals: &Signals) -> Result<(), Failure> {
         match self {
             LaterCommand::Rollout(arguments) => arguments.run_with(signals, AwaitRollout::run),
+            LaterCommand::Services(arguments) => arguments.run(Services::run),
         }
     }
 }

@@ -6,7 +6,10 @@ use textwrap::Options;
 #[doc(hidden)]
 pub const COMMAND_GROUPS: [(&str, &[&str]); 6] = [
     ("Keys", &["get", "put", "delete", "keys", "watch", "edit", "history", "undo", "renew", "txn"]),
-    ("Applications and jobs", &["env", "pull", "push", "rollout", "import", "lock", "once", "hold"]),
+    (
+        "Applications and jobs",
+        &["env", "pull", "push", "rollout", "import", "lock", "once", "hold", "services"],
+    ),
     ("Run a cluster", &["status", "access", "backup", "restore", "secret", "init", "remove", "upgrade"]),
     ("Check and repair", &["check-config", "check", "recover", "bench"]),
     ("Credentials without a running cluster", &["token", "ca"]),

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 
 use crate::cli::process::effects::{HAS_STARTED_COMMAND, WRITES};
 use crate::client::{Error, ErrorKind, Refusal};
+use crate::services::Reason;
 
 /// An exit code with its message.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -125,6 +126,15 @@ impl Failure {
     /// Exits silently with 0: the output is complete, or its reader has left, as in `keva keys | head -1`.
     pub(super) fn output_closed() -> Failure {
         Failure { code: 0, reason: String::new() }
+    }
+
+    /// For a wrapper that ends before its command does. An outage is not the fault of this host.
+    pub(super) fn reason_for_service(&self) -> Option<Reason> {
+        match self.code {
+            0 | EXIT_NOT_APPLIED | EXIT_UNKNOWN | EXIT_BUSY => None,
+            EXIT_NOT_STARTED | EXIT_NOT_FOUND => Some(Reason::NotStarted),
+            _ => Some(Reason::Error),
+        }
     }
 
     /// For `lock`, `hold`, `once` and `env`: maps Keva's own exit codes to 125, so that they differ from

@@ -1,7 +1,7 @@
 //! The calls about the cluster as a whole: its state, its members, its format level and its snapshot.
 
 use std::io::Read;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use serde::Deserialize;
 
@@ -136,10 +136,7 @@ impl ClusterView {
 impl Call<'_> {
     /// The time since 1970 at the node that answers, in whole seconds.
     pub(crate) fn wall_clock(&mut self) -> Result<Duration, Error> {
-        let reply = self.execute(Request::get("/livez"))?;
-        let date = reply.head.header("date").unwrap_or_default();
-        let time = httpdate::parse_http_date(date).map_err(Error::bad_reply)?;
-        time.duration_since(UNIX_EPOCH).map_err(Error::bad_reply)
+        self.execute(Request::get("/livez"))?.date()
     }
 
     /// Any node that runs can answer, even without a majority.

@@ -22,6 +22,7 @@
 //! | `lock` | locks and held keys |
 //! | `shutdown` | when a command gets SIGTERM and SIGKILL |
 //! | `rollout` | a change that reaches one host at a time |
+//! | `services` | what a wrapper reports about its service |
 //! | `watch` | streams of changes, and sets of keys that follow them |
 
 pub(crate) mod access;
@@ -39,6 +40,7 @@ pub(crate) mod observer;
 pub(crate) mod older;
 #[doc(hidden)]
 pub mod rollout;
+pub mod services;
 pub mod shutdown;
 pub mod system;
 pub(crate) mod transaction;

@@ -270,6 +270,13 @@ impl Lines {
         self.list_in(&names, |acquisition| acquisition.key == key || key.ends_with('/'))
     }
 
+    /// The values that wait for a lock, or for the slots below a prefix.
+    pub(crate) fn values(&self, name: &str, has_slots: bool) -> BTreeSet<&[u8]> {
+        let name = if has_slots { LineName::Slots(name.to_owned()) } else { LineName::Lock(name.to_owned()) };
+        let line = self.by_line.get(&name).into_iter().flatten();
+        line.map(|joined| self.waiters[joined].acquisition.value.as_slice()).collect()
+    }
+
     /// The wanted waiters of these lines, in the order of joining.
     fn list_in(&self, names: &[LineName], is_wanted: impl Fn(&Acquisition) -> bool) -> Vec<ListedWaiter> {
         let mut listed = Vec::new();

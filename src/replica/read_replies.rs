@@ -150,7 +150,7 @@ impl<S: NodeStorage> Replica<S> {
         };
 
         self.replies.push(Reply { ticket: read.ticket, revision, outcome });
-        bytes + ANSWER_OVERHEAD_BYTES
+        bytes + read.caller.later_bytes + ANSWER_OVERHEAD_BYTES
     }
 
     /// A page of changes, and the work for it in bytes.

@@ -78,7 +78,7 @@ pub(crate) struct Read {
     pub(crate) ticket: Ticket,
     pub(crate) request: Request,
     pub(crate) deadline: Millis,
-    caller: Caller,
+    pub(super) caller: Caller,
     /// It is in `ready` or `counting`.
     is_queued: bool,
     /// The read index: the read may be answered once this is applied. `None`: not confirmed yet.

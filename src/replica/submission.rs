@@ -14,6 +14,8 @@ pub(crate) struct Caller {
     /// After the reply, the caller reads only the tokens of the state. So the reply may be ahead of the applied
     /// keys: see `look_ahead.rs`.
     pub(crate) needs_only_reply: bool,
+    /// What it reads after the reply. That counts towards the budget of the turn.
+    pub(crate) later_bytes: usize,
 }
 
 impl<S: NodeStorage> Replica<S> {

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use crate::api::{Access, Grant, Member, NodeState, NodeView};
 use crate::raft::members::{self, ADDRESS_UNKNOWN};
-use crate::replica::io::{NodeStorage, Ticket, Tokens};
+use crate::replica::io::{NodeStorage, Store, Ticket, Tokens};
 use crate::server::node::Node;
 use crate::util::time::LogicalTime;
 
@@ -43,6 +43,11 @@ impl<S: NodeStorage> NodeState for Node<S> {
             Some(grant) => self.context.access.renewed(grant),
             None => Rc::default(),
         }
+    }
+
+    fn settled_store(&self) -> Option<&Store> {
+        let store = self.replica.store();
+        if store.is_settled() { Some(store) } else { None }
     }
 
     fn view(&self) -> NodeView<'_> {

@@ -8,6 +8,7 @@ use crate::http::problem::Problem;
 use crate::replica::io::{Attribution, NodeStorage, NotApplied, Outcome, Reply, Request, Ticket};
 use crate::replica::submission::Caller;
 use crate::server::node::Node;
+use crate::services::JUDGED_BYTES_MAX;
 use crate::util::time::Millis;
 
 /// The ticket for the read barriers of the hub, which tracks all watches and waits. Clients' tickets start
@@ -59,7 +60,11 @@ impl<S: NodeStorage> Node<S> {
         // A probe shows no keys, so it need not wait for a long entry either.
         let reads_no_other_keys = submission.subject == Subject::Request || submission.subject.is_probe();
         let needs_only_reply = matches!(submission.delivery, Delivery::Once(_)) && reads_no_other_keys;
-        let caller = self.caller(ticket, needs_only_reply);
+        let mut caller = self.caller(ticket, needs_only_reply);
+        if submission.reads_store() {
+            caller.needs_only_reply = false;
+            caller.later_bytes = JUDGED_BYTES_MAX;
+        }
         let Submission { mut request, mut delivery, .. } = submission;
         if let Request::Write(write) = &mut request {
             let writer = self.replica.store().writers().named(self.clients.waiting[&ticket].writer());
@@ -117,7 +122,7 @@ impl<S: NodeStorage> Node<S> {
     }
 
     pub(super) fn caller(&self, ticket: Ticket, needs_only_reply: bool) -> Caller {
-        Caller { client: self.clients.waiting[&ticket].client_id, needs_only_reply }
+        Caller { client: self.clients.waiting[&ticket].client_id, needs_only_reply, later_bytes: 0 }
     }
 
     pub(super) fn deadline(&self, timeout_ms: Option<u64>, waited_ms: u64) -> Millis {

@@ -3,6 +3,7 @@
 pub mod bytes;
 pub(crate) mod cache;
 pub(crate) mod cache_folder;
+pub(crate) mod columns;
 pub(crate) mod compressed;
 #[doc(hidden)]
 pub mod credentials;
@@ -11,6 +12,7 @@ pub(crate) mod fair_queue;
 pub mod files;
 pub mod hash;
 pub mod histogram;
+pub(crate) mod holder_name;
 #[doc(hidden)]
 pub mod lookup;
 pub mod loopback;

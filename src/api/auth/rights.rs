@@ -3,6 +3,9 @@
 //! Rights are checked against what a request will do, not against its path or protocol. A [`Request`] names
 //! every key that it reads or changes, and the matches in this file are exhaustive, so a new kind of request
 //! must declare the rights it needs. A refusal never depends on the contents of the store.
+//!
+//! `/v1/services` is the one exception. It compares any key that a report names with the report's value, which must have
+//! the form of a holder's random name. It shows nothing that it has read from that key.
 
 use crate::api::action::{Action, Delivery, StreamSource, Subject, Submission};
 use crate::api::auth::access::Access;

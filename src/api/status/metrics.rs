@@ -18,7 +18,7 @@ use crate::os::usage::process_use;
 use crate::replica::io::{CoordinationStatus, HistoryStatus, MemberStatus, RoleName};
 
 /// The media type of the format.
-const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub(super) const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// The initial capacity, enough for a typical page.
 const PAGE_BYTES: usize = 16 << 10;
 const WRITE_TO_MEMORY: &str = "writing to a String cannot fail";

@@ -8,6 +8,7 @@ pub(crate) mod metrics;
 pub(crate) mod page;
 pub(crate) mod problems;
 pub(crate) mod routes;
+pub(crate) mod services;
 pub(crate) mod summary;
 pub(crate) mod view;
 mod waiting;

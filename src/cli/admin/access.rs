@@ -14,12 +14,13 @@ use crate::cli::failure::Failure;
 use crate::cli::options::ClientOptions;
 use crate::cli::slips::names::suggestion;
 use crate::cli::terminal::output::{print, print_json, print_line, warn};
-use crate::cli::terminal::table::{aligned, quoted};
+use crate::cli::terminal::table::quoted;
 use crate::client::access::{KnownToken, NewToken};
 use crate::client::{Client, ErrorKind};
 use crate::config::ROOT;
 use crate::config::check::check_token_name;
 use crate::secrets::{AccessFile, Keyring, Token};
+use crate::util::columns::aligned;
 
 const EXAMPLES: &str = "\
 add, list, change and remove need the secret (--secret-file or --config-file), or root's access file.

@@ -11,10 +11,11 @@ use crate::cli::duration::duration;
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::terminal::output::{has_colours, print, print_json};
-use crate::cli::terminal::table::{BOLD, PLAIN, UNKNOWN, aligned_with_styles, counted, painted, quoted};
+use crate::cli::terminal::table::{UNKNOWN, counted, quoted};
 use crate::client::Client;
 use crate::client::cluster::{ClusterView, HistoryStatus, HistorySupport, Member};
 use crate::config::units::show_bytes;
+use crate::util::columns::{BOLD, PLAIN, aligned_with_styles, painted};
 
 const GOOD: Style = AnsiColor::Green.on_default();
 const WARNING: Style = AnsiColor::Yellow.on_default();

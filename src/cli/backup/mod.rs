@@ -4,6 +4,7 @@ pub(crate) mod directory;
 pub(crate) mod restore;
 mod restore_input;
 pub(crate) mod restore_revisions;
+mod restore_services;
 pub(crate) mod restore_tokens;
 pub(crate) mod snapshot_file;
 pub(crate) mod stopped_node;

@@ -8,6 +8,7 @@ use clap::Args;
 use crate::cli::backup::directory::newest_intact;
 use crate::cli::backup::restore_input::{Input, is_standard_input};
 use crate::cli::backup::restore_revisions::{GAP_MAX, advance_revision};
+use crate::cli::backup::restore_services::{SkippedJobs, has_data, parse_fact};
 use crate::cli::backup::restore_tokens::SavedTokens;
 use crate::cli::backup::snapshot_file::{Line, SnapshotFile};
 use crate::cli::backup::stopped_node::{Founded, SavedKey, StoppedNodes};
@@ -48,7 +49,8 @@ Get some keys back, after a look at what would change:
 
 A cluster without keys gets all keys of the backup. In any other cluster, these are skipped and named: \
 {tool_keys}, and existing keys that are in use or expire within a day. Other keys with a time to live are \
-overwritten and named. Missing ones, such as released locks, are created again and named.
+overwritten and named. Missing ones, such as released locks, are created again and named. What services and jobs \
+have reported below _services/ is never restored, and needs no --merge.
 
 After the loss of all hosts, create the new cluster from the backup. Its revisions, and so the fencing \
 numbers of its locks, are higher than all that the lost cluster has used:
@@ -213,9 +215,17 @@ impl Restore {
         snapshot.progress = ProgressMeter::start("checking keys");
         let mut line = Vec::new();
         let mut selected = 0;
+        let mut skipped = 0;
+        let mut jobs = SkippedJobs::default();
         loop {
             match snapshot.read_line(&mut line).map_err(|reason| self.refusal(reason))? {
-                Line::Key if self.is_selected(&line) => selected += 1,
+                Line::Key if self.is_selected(&line) => match parse_fact(&line) {
+                    Some((key, fact)) => {
+                        skipped += 1;
+                        jobs.add(&key, &fact);
+                    }
+                    None => selected += 1,
+                },
                 Line::First | Line::Key => {}
                 Line::Last => break,
             }
@@ -224,7 +234,8 @@ impl Restore {
         let contents = Contents { revision: snapshot.revision, cluster: snapshot.cluster.clone(), selected };
         snapshot.check_end().map_err(|reason| self.refusal(reason))?;
 
-        if selected == 0 && !self.prefix.is_empty() {
+        jobs.warn();
+        if selected + skipped == 0 && !self.prefix.is_empty() {
             self.warn_of_unknown_prefix()?;
         } else if ends_in_word(&self.prefix)
             && let Some(key) = self.find_key(|key| is_in_other_folder(key, &self.prefix))?
@@ -304,7 +315,9 @@ impl Restore {
         loop {
             let mut line = Vec::new();
             match snapshot.read_line(&mut line)? {
-                Line::Key if self.is_selected(&line) => return Operation::parse_put(line).map(Some),
+                Line::Key if self.is_selected(&line) && parse_fact(&line).is_none() => {
+                    return Operation::parse_put(line).map(Some);
+                }
                 Line::First | Line::Key => {}
                 Line::Last => return Ok(None),
             }
@@ -335,7 +348,7 @@ impl Restore {
             Err(reason) => return Err(reason),
         };
 
-        if has_keys && !self.merge {
+        if has_keys && !self.merge && has_data(client, &self.prefix)? {
             let advice = "add --merge to keep them and overwrite those that are also in the backup";
             if !self.dry_run {
                 return Err(Failure::no(format!("the cluster has keys already; {advice}")));

@@ -8,8 +8,8 @@ use crate::cli::duration;
 use crate::cli::failure::Failure;
 use crate::client::Client;
 use crate::client::batch::{Outcome, Write};
-use crate::client::lock::is_holder_name;
 use crate::client::transaction::{Condition, Operation, PutFields};
+use crate::util::holder_name::is_holder_name;
 
 /// Whether the key may have been a lock when the file was written.
 fn may_be_lock(line: &Operation) -> bool {

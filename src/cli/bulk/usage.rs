@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::cli::failure::Failure;
 use crate::client::Client;
 use crate::client::listing::{Listing, Preview};
-use crate::client::lock::is_holder_name;
+use crate::util::holder_name::is_holder_name;
 
 /// What the cluster shows of the use of a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -53,6 +53,8 @@ pub(super) struct Delivery<'a, T> {
     /// When a way back that has failed is tried again.
     go_back_at: BootTime,
     go_back_warnings: Warnings,
+    /// The target does not have the last keys that were delivered.
+    pub(super) has_failed: bool,
 }
 
 impl<'a, T: Target> Delivery<'a, T> {
@@ -63,6 +65,7 @@ impl<'a, T: Target> Delivery<'a, T> {
             signals,
             go_back_at: BootTime::NEVER,
             go_back_warnings: Warnings::default(),
+            has_failed: false,
         }
     }
 
@@ -102,6 +105,12 @@ impl<'a, T: Target> Delivery<'a, T> {
 
     /// After an error, the target has what it had before, or warns that it has not.
     pub(super) fn deliver(&mut self, set: &KeySet, supervisor: &dyn Supervisor) -> Result<(), Setback> {
+        let result = self.place_and_try(set, supervisor);
+        self.has_failed = result.is_err();
+        result
+    }
+
+    fn place_and_try(&mut self, set: &KeySet, supervisor: &dyn Supervisor) -> Result<(), Setback> {
         if !self.has_trials() {
             if self.target.place(set).map_err(Setback::Unplaced)? {
                 self.target.keep().map_err(Setback::Unplaced)?;

@@ -9,9 +9,11 @@ use crate::cli::deliver::target::{Setback, Target};
 use crate::cli::failure::Failure;
 use crate::cli::keys::mirror::Mirror;
 use crate::cli::process::boot_time::BootTime;
+use crate::cli::services::reporting::report;
 use crate::cli::terminal::output::warn;
 use crate::client::rollout::Fault;
 use crate::client::watch::KeySet;
+use crate::services::{Reason, ReportedState};
 
 /// The pause before an invalid change is tried again doubles up to this. Each trial shows its files to other readers.
 const INVALID_PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -83,6 +85,7 @@ impl<'a, T: Target> Follower<'a, T> {
                 self.delivery.target.on_first_turn();
             }
             let due_at = self.delivery.idle()?;
+            self.report(rollout.as_ref());
             let news = self.take_news()?;
             let has_acted = match &rollout {
                 Some(link) => self.serve(link, news)?,
@@ -92,6 +95,20 @@ impl<'a, T: Target> Follower<'a, T> {
                 self.wait(due_at);
             }
         }
+    }
+
+    fn report(&self, rollout: Option<&RolloutLink>) {
+        let trouble = match rollout {
+            _ if self.mirror.is_refused() => Some(Reason::Error),
+            Some(link) => link.trouble(),
+            None if self.delivery.has_failed => Some(Reason::ChangeFailed),
+            None => None,
+        };
+        let state = match (self.delivery.target.service_state(), trouble) {
+            (ReportedState::Active, Some(reason)) => ReportedState::Outdated(reason),
+            (state, _) => state,
+        };
+        report(|status, now| status.set(now, state));
     }
 
     fn take_news(&mut self) -> Result<Option<KeySet>, Failure> {

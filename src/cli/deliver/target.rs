@@ -7,6 +7,7 @@ use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
 use crate::client::rollout::Fault;
 use crate::client::watch::KeySet;
+use crate::services::ReportedState;
 
 pub(super) type Variables = BTreeMap<String, OsString>;
 
@@ -46,6 +47,9 @@ pub(super) trait Target {
     fn outage(&self) -> Option<Fault> {
         None
     }
+
+    /// For `--service`, apart from changes that have failed.
+    fn service_state(&self) -> ReportedState;
 
     /// The host has had its first turn in a rollout.
     fn on_first_turn(&mut self) {}

@@ -8,9 +8,10 @@ use similar::udiff::UnifiedHunkHeader;
 use similar::{ChangeTag, DiffOp, group_diff_ops};
 
 use crate::cli::failure::Failure;
-use crate::cli::terminal::table::{BOLD, PLAIN, counted, painted, quoted};
+use crate::cli::terminal::table::{counted, quoted};
 use crate::client::history::{Event, HistoryChange, OldValue, Previous};
 use crate::client::{Call, Refusal};
+use crate::util::columns::{BOLD, PLAIN, painted};
 
 /// How long the search for the shortest diff of two values may take. After that, the diff is still correct,
 /// but longer.

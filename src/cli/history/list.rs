@@ -13,11 +13,12 @@ use crate::cli::history::filter::Filter;
 use crate::cli::history::moment::Moment;
 use crate::cli::history::{diff, next_command};
 use crate::cli::terminal::output::{has_colours, print, print_json, print_line, warn};
-use crate::cli::terminal::table::{UNKNOWN, aligned, counted, quoted};
+use crate::cli::terminal::table::{UNKNOWN, counted, quoted};
 use crate::client::history::{HistoryChange, Previous, Query, Scope};
 use crate::client::rollout::Rollout;
 use crate::client::{Call, Client};
 use crate::config::units::{parse_bytes, show_bytes};
+use crate::util::columns::aligned;
 
 const COLUMNS: [&str; 7] = ["REVISION", "TIME", "WRITER", "CHANGE", "SIZE", "BEFORE", "KEY"];
 

@@ -14,9 +14,10 @@ use crate::cli::history::undo_report::{Counts, describe, explain};
 use crate::cli::history::undo_writer::write_all;
 use crate::cli::history::{last_change, next_command, undo_file};
 use crate::cli::terminal::output::print;
-use crate::cli::terminal::table::{aligned, counted, quoted, shell_word};
+use crate::cli::terminal::table::{counted, quoted, shell_word};
 use crate::client::Client;
 use crate::client::history::{Changes, HistoryChange, Previous, Query, Scope};
+use crate::util::columns::aligned;
 
 /// Most revisions of an undo that are named, for taking it back.
 const REVISIONS_NAMED_MAX: usize = 20;

@@ -4,8 +4,9 @@ use crate::cli::bulk::in_use::Skip;
 use crate::cli::history::changes::describe_write;
 use crate::cli::history::next_command;
 use crate::cli::history::undo_plan::{Obstacle, Step, StepState};
-use crate::cli::terminal::table::{aligned, counted, quoted, shell_word};
+use crate::cli::terminal::table::{counted, quoted, shell_word};
 use crate::client::history::Previous;
+use crate::util::columns::aligned;
 
 /// Most keys that are named because they are undone. A dry run names all.
 const UNDONE_NAMES_MAX: usize = 10;

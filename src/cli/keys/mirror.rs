@@ -2,6 +2,7 @@
 //!
 //! A thread reads the watch, so that the copy stays current while the user's command runs.
 
+use std::mem;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
@@ -36,6 +37,8 @@ struct MirrorState {
     /// Set while changes wait to be handed out.
     burst: Option<Burst>,
     failure: Option<Failure>,
+    /// The watch has failed, and has brought nothing since.
+    is_refused: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -96,6 +99,10 @@ impl Mirror {
         self.last = Some(set.values.clone());
     }
 
+    pub(crate) fn is_refused(&self) -> bool {
+        self.worker.shared.lock().is_refused
+    }
+
     /// When the next [`Mirror::take`] is due.
     pub(crate) fn due_at(&self) -> BootTime {
         self.worker.shared.lock().burst.map_or(BootTime::NEVER, |burst| burst.ends_at)
@@ -124,13 +131,17 @@ fn keep_current(mut client: Client, prefix: &str, settle: Duration, shared: &Sha
     while !shared.is_dismissed() {
         let watched = client.call().endless().watch_set(prefix, |update| {
             let has_begun = shared.lock().apply(update, settle, BootTime::now())?;
-            if has_begun {
+            let was_refused = mem::take(&mut shared.lock().is_refused);
+            if has_begun || was_refused {
                 shared.wake_main();
             }
             Ok(ControlFlow::Continue(()))
         });
 
-        shared.tell_main(|state| state.failure = watched.err().map(Failure::from));
+        shared.tell_main(|state| {
+            state.is_refused = watched.is_err();
+            state.failure = watched.err().map(Failure::from);
+        });
         shared.pause(RETRY_PAUSE);
     }
 }

@@ -15,6 +15,7 @@ use crate::cli::process::job::Job;
 use crate::cli::process::running_command::Protection;
 use crate::cli::process::signals::Signals;
 use crate::cli::process::worker::{IdleWorker, Shared};
+use crate::cli::services::reporting::{ServiceOption, report};
 use crate::cli::slips::lookup::{find_permanent, look_before};
 use crate::cli::slips::names::warn_of_unfinished_key;
 use crate::cli::terminal::output::warn;
@@ -24,6 +25,7 @@ use crate::client::lock::HeldKey;
 use crate::client::observer::Silent;
 use crate::client::shutdown::Shutdown;
 use crate::client::{Call, Client, Error};
+use crate::services::{Kind, Reason, ReportedState};
 
 /// Pause after a failed request.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -74,6 +76,9 @@ pub struct Hold {
     #[arg(long, value_name = "TIME", value_parser = duration_or_zero)]
     grace: Option<Duration>,
 
+    #[command(flatten)]
+    service: ServiceOption,
+
     /// The command to run, with its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
@@ -92,7 +97,11 @@ enum KeyOrder {
 
 impl Hold {
     /// Keeps a key alive while a command runs.
-    pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
+    pub(crate) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
+        self.service.run(Kind::Hold, &[], client, signals, |client| self.serve(client, signals))
+    }
+
+    fn serve(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
         warn_of_unfinished_key(&self.key);
         let timeout = client.timeout();
         let check = self.health.start(self.ttl / 3, self.ttl, "the key is not held until it succeeds");
@@ -163,15 +172,29 @@ impl Hold {
                 check.advance();
                 give_order(orders, if check.health.is_passing() { KeyOrder::Keep } else { KeyOrder::Delete });
             }
+            report_health(check.as_ref(), &job);
             job.wait(check.as_ref().map_or(BootTime::NEVER, Check::due_at));
         }
 
         drop(check);
+        report(|status, now| status.set(now, ReportedState::Stopping));
         if self.delete_on_stop {
             give_order(orders, KeyOrder::Delete);
         }
-        Ok(job.finish())
+        let exit = job.finish();
+        report(|status, now| status.end(now, exit.reason()));
+        Ok(exit)
     }
+}
+
+fn report_health(check: Option<&Check>, job: &Job<'_>) {
+    let is_ending = job.shutdown().is_some_and(|command| command.is_ending());
+    report(|status, now| match check {
+        _ if is_ending => status.set(now, ReportedState::Stopping),
+        Some(check) if check.health.is_sick() => status.fall_sick(now, Reason::CheckFailed),
+        Some(check) if !check.health.is_passing() => status.set(now, ReportedState::Starting),
+        _ => status.set(now, ReportedState::Active),
+    });
 }
 
 /// The same order again would end the pause after a failure.

@@ -15,12 +15,14 @@ use crate::cli::process::job::Job;
 use crate::cli::process::running_command::Protection;
 use crate::cli::process::signals::Signals;
 use crate::cli::process::worker::IdleWorker;
+use crate::cli::services::reporting::{exit_by, report};
 use crate::cli::terminal::output::{is_attended, warn};
 use crate::client::Client;
 use crate::client::lock::{
     LockKey, Preference, Tenure, TenureFacts, TenureOptions, TenureOutcome, TenureStep,
 };
 use crate::client::shutdown::{SURVIVAL_TIME, Shutdown};
+use crate::services::Reason;
 
 /// What runs under the lock.
 #[derive(Default)]
@@ -109,7 +111,9 @@ impl<'a> Holding<'a> {
             }
 
             let facts = self.facts();
-            match self.tenure.next_step(BootTime::now(), &facts) {
+            let step = self.tenure.next_step(BootTime::now(), &facts);
+            self.report(&facts);
+            match step {
                 TenureStep::LookForClaim => self.look_for_claim(&mut line_reader),
                 TenureStep::AddAddresses => self.add_addresses(),
                 TenureStep::StartCommand => self.start_failure = self.start_command().err(),
@@ -138,6 +142,15 @@ impl<'a> Holding<'a> {
             has_forwarded_signal: self.job.exit().is_some_and(|exit| exit.was_asked_to_stop()),
             command: self.job.shutdown(),
         }
+    }
+
+    fn report(&self, facts: &TenureFacts) {
+        let has_passed_check = self.duties.check.as_ref().is_none_or(|check| check.health.is_passing());
+        let command_end = match self.start_failure {
+            Some(_) => Some(Reason::NotStarted),
+            None => self.job.exit().map(|exit| exit.reason()),
+        };
+        report(|status, now| status.follow(now, &self.tenure, facts, has_passed_check, command_end));
     }
 
     fn look_for_claim(&mut self, client: &mut Client) {
@@ -228,6 +241,10 @@ impl<'a> Holding<'a> {
     }
 
     fn finish(self, outcome: TenureOutcome, facts: TenureFacts) -> Ending<'a> {
+        if self.job.shutdown().is_some() && self.renewer.was_held().is_none() {
+            // A script may clean up after this process, and rely on its exit before the lock expires.
+            exit_by(facts.deadlines.kill_at);
+        }
         Ending {
             name: self.name,
             key: self.key,

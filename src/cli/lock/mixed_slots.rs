@@ -10,7 +10,7 @@ use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::quoted;
 use crate::client::Client;
 use crate::client::listing::Listing;
-use crate::client::lock::is_holder_name;
+use crate::util::holder_name::is_holder_name;
 
 /// The lookup comes after this part of the TTL, so that a short command costs no additional request.
 const DELAYS_PER_TTL: u32 = 30;

@@ -30,12 +30,14 @@ use crate::cli::lock::stop_command::StopCommand;
 use crate::cli::process::script::shell_script;
 use crate::cli::process::signals::{Deferral, Signals};
 use crate::cli::process::worker::IdleWorker;
+use crate::cli::services::reporting::{self, ServiceOption};
 use crate::cli::slips::delegated::warn_of_delegated_service;
 use crate::cli::slips::names::warn_of_unfinished_key;
 use crate::cli::terminal::output::{is_attended, is_logging};
 use crate::client::Client;
 use crate::client::lock::{ADDRESS_TTL_MIN, LockKey, Preference, Standby, WaitPhase};
 use crate::limits::SLOTS_MAX;
+use crate::services::Kind;
 
 /// The default of `--ttl` with a command.
 const COMMAND_TTL: Duration = Duration::from_secs(30);
@@ -132,6 +134,9 @@ pub struct Lock {
     #[command(flatten)]
     floating: Box<AddressOptions>,
 
+    #[command(flatten)]
+    service: ServiceOption,
+
     /// The command to run, with its arguments
     #[arg(last = true, required_unless_present = "address", value_name = "COMMAND")]
     command: Vec<OsString>,
@@ -140,6 +145,10 @@ pub struct Lock {
 impl Lock {
     /// Runs a command, or has addresses, while holding a lock.
     pub(crate) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
+        self.service.run(Kind::Lock, &self.command, client, signals, |client| self.serve(client, signals))
+    }
+
+    fn serve(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
         if self.slots.is_none() {
             warn_of_unfinished_key(&self.key);
         }
@@ -225,6 +234,7 @@ impl Lock {
         if let Some(slots) = self.slots {
             lock.use_slots(slots)?;
         }
+        reporting::report(|status, now| status.join(now, &lock));
 
         let mut holders = Holders::new(client.another(), &lock);
         let mut deferral = None;

@@ -4,6 +4,7 @@ use rustix::process::{Signal, WaitStatus};
 
 use crate::cli::failure::{EXIT_SIGNAL, Failure};
 use crate::cli::process::signals::{KEYBOARD_SIGNALS, Signals, end_by, signal_text};
+use crate::services::Reason;
 use crate::util::signals::signal_of;
 
 /// How the command's own process has ended.
@@ -13,6 +14,8 @@ pub(crate) struct Exit {
     pub(super) status: WaitStatus,
     /// The last signal that asked it to stop.
     pub(super) stop_signal: Option<Signal>,
+    /// SIGHUP does not count, because a service may have reloaded long before it failed.
+    pub(super) was_asked_to_exit: bool,
     /// It was in the foreground job of a terminal.
     pub(super) is_in_foreground: bool,
     /// A process of another user could not be killed, and had to be waited for.
@@ -26,6 +29,19 @@ impl Exit {
 
     pub(crate) fn was_asked_to_stop(&self) -> bool {
         self.stop_signal.is_some()
+    }
+
+    /// As a shell reports it.
+    pub(crate) fn code(&self) -> u8 {
+        match self.status.exit_status() {
+            Some(number) => exit_code(number),
+            None => EXIT_SIGNAL + exit_code(self.status.terminating_signal().unwrap_or_default()),
+        }
+    }
+
+    /// For a command that should run all the time.
+    pub(crate) fn reason(&self) -> Reason {
+        if self.was_asked_to_exit { Reason::Signal } else { Reason::Exited { code: self.code() } }
     }
 
     /// The text continues "the command".
@@ -60,12 +76,8 @@ impl Exit {
 
         match self.status.exit_status() {
             Some(0) => Ok(()),
-            Some(number) => Err(Failure { code: exit_code(number), reason: String::new() }),
-            None => {
-                let number = self.status.terminating_signal().unwrap_or_default();
-                let reason = format!("{} {}", self.name, self.describe());
-                Err(Failure { code: EXIT_SIGNAL + exit_code(number), reason })
-            }
+            Some(_) => Err(Failure { code: self.code(), reason: String::new() }),
+            None => Err(Failure { code: self.code(), reason: format!("{} {}", self.name, self.describe()) }),
         }
     }
 }

@@ -281,6 +281,7 @@ impl RunningCommand {
             status: self.child.wait_status()?,
             name: self.name.clone(),
             stop_signal: self.stop_signal,
+            was_asked_to_exit: self.shutdown.was_asked(),
             is_in_foreground: self.is_in_foreground(),
             was_kill_refused: self.was_kill_refused,
         })

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use std::{fs, mem, process};
 
@@ -33,6 +33,8 @@ pub(super) const KEYBOARD_SIGNALS: [Signal; 2] = [Signal::INT, Signal::QUIT];
 const DEFECTS: [Signal; 3] = [Signal::ABORT, Signal::TRAP, Signal::SYS];
 /// Signals that suspend a process by default, and can be caught.
 const SUSPENDING: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
+
+static BEFORE_DEATH: OnceLock<fn()> = OnceLock::new();
 
 /// The handle to the signal thread.
 #[derive(Debug)]
@@ -275,8 +277,16 @@ pub(crate) fn as_exit_signal(signal: Signal) -> Option<ExitSignal> {
     }
 }
 
+/// Death by a signal runs no `Drop`. Any thread may call the function, so it must not use [`Signals`].
+pub(crate) fn call_before_death(function: fn()) {
+    BEFORE_DEATH.get_or_init(|| function);
+}
+
 /// Prints a message, then dies from the signal's default action, so that the shell sees the signal.
 pub(crate) fn end_by(signal: Signal) -> ! {
+    if let Some(function) = BEFORE_DEATH.get() {
+        function();
+    }
     let number = signal.as_raw();
     write_final_message(&format!("keva: ended by {}", signal_text(signal)));
     if process::id() != 1 {

@@ -114,6 +114,10 @@ impl<S> Shared<S> {
     /// Changes the state, and wakes the worker.
     pub(crate) fn tell_worker(&self, change: impl FnOnce(&mut S)) {
         change(&mut self.lock());
+        self.wake_worker();
+    }
+
+    pub(crate) fn wake_worker(&self) {
         self.waker.wake();
     }
 

@@ -1,17 +1,9 @@
-//! Formats text for people: aligned columns, colours, and names that cannot be misread.
+//! Formats text for people: counts, and names that cannot be misread.
 
-use clap::builder::styling::Style;
-
-pub(crate) const BOLD: Style = Style::new().bold();
-pub(crate) const PLAIN: Style = Style::new();
 /// The cell for a value that is not known, or does not exist.
 pub(crate) const UNKNOWN: &str = "-";
 /// Most names in one message.
 const NAMES_MAX: usize = 3;
-
-pub(crate) fn painted(text: &str, style: Style, has_colours: bool) -> String {
-    if has_colours { format!("{style}{text}{style:#}") } else { text.to_owned() }
-}
 
 /// Quotes and escapes text that could be misread in a list, or could control the terminal.
 pub(crate) fn quoted(text: &str) -> String {
@@ -69,36 +61,4 @@ impl NameList {
         let more = if self.count > self.first.len() as u64 { ", ..." } else { "" };
         Some(format!("{} ({}{more})", counted(self.count, noun), self.first.join(", ")))
     }
-}
-
-/// Aligns the rows in columns.
-pub(crate) fn aligned<const N: usize>(rows: &[[String; N]]) -> String {
-    let styled: Vec<_> = rows.iter().map(|row| row.clone().map(|cell| (cell, PLAIN))).collect();
-    aligned_with_styles(&styled, false)
-}
-
-/// Like [`aligned`], for cells that each have a style.
-pub(crate) fn aligned_with_styles<const N: usize>(
-    rows: &[[(String, Style); N]],
-    has_colours: bool,
-) -> String {
-    let mut widths = [0; N];
-    for row in rows {
-        for (width, (cell, _)) in widths.iter_mut().zip(row) {
-            *width = cell.chars().count().max(*width);
-        }
-    }
-
-    let mut text = String::new();
-    for row in rows {
-        let mut line = String::new();
-        for ((cell, style), width) in row.iter().zip(widths) {
-            let padding = width + 2 - cell.chars().count();
-            line += &painted(cell, *style, has_colours);
-            line += &" ".repeat(padding);
-        }
-        text += line.trim_end();
-        text.push('\n');
-    }
-    text
 }

@@ -25,6 +25,7 @@ use crate::client::lock::renewal::{Renewal, renew};
 use crate::client::older::success_at_level_3;
 use crate::client::transport::reply::Reply;
 use crate::client::transport::request::{Prepared, Request, TXN_PATH, in_millis};
+use crate::util::holder_name::plain_name;
 
 /// Timeout for deleting the key after a signal or a failure, while the user waits.
 pub const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -80,27 +81,13 @@ pub trait Holder {
 }
 
 /// A unique lock value that identifies this process: `name`, the process ID and a random part.
-pub(super) fn unique_value(host: &dyn Host, name: &str) -> String {
+pub(crate) fn unique_value(host: &dyn Host, name: &str) -> String {
     format!("{name}:{}:{}", host.process_id(), host.random_name())
 }
 
 /// The [`unique_value`] with the name of this host.
 pub(crate) fn own_name(host: &dyn Host) -> String {
     unique_value(host, &plain_name(&host.name()))
-}
-
-/// A host's name, as it stands in a lock value.
-pub(super) fn plain_name(name: &str) -> String {
-    let is_plain = |character: char| character.is_ascii_alphanumeric() || "-._".contains(character);
-    name.replace(|character| !is_plain(character), "-")
-}
-
-/// Whether [`unique_value`] can have made this value.
-pub(crate) fn is_holder_name(value: &str) -> bool {
-    let parts: Vec<&str> = value.splitn(3, ':').collect();
-    let [host, process, random] = parts[..] else { return false };
-    let is_random_name = random.len() == 32 && random.bytes().all(|byte| byte.is_ascii_hexdigit());
-    !host.contains('/') && process.parse::<u32>().is_ok() && is_random_name
 }
 
 impl LockKey {

@@ -28,7 +28,7 @@ pub use self::addresses::{ADDRESS_TTL_MIN, AddressEvent, FloatingAddresses, Obst
 pub use self::health::{CheckVerdict, Health};
 pub use self::held_key::HeldKey;
 pub use self::lock_key::{Deadlines, Holder, LockKey, RELEASE_TIMEOUT};
-pub(crate) use self::lock_key::{is_holder_name, own_name};
+pub(crate) use self::lock_key::{own_name, unique_value};
 pub use self::margin::ElectionMargin;
 pub use self::preference::{CLAIM_LOOK_INTERVAL, Preference};
 pub use self::standby::{Candidate, Standby, StandbyEvent, WaitEnd};

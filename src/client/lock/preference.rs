@@ -9,7 +9,8 @@ use std::time::Duration;
 use crate::client::call::Call;
 use crate::client::error::Error;
 use crate::client::host::Host;
-use crate::client::lock::lock_key::{plain_name, unique_value};
+use crate::client::lock::lock_key::unique_value;
+use crate::util::holder_name::plain_name;
 
 /// How often a holder reads the line. That read cannot wait for a change.
 pub const CLAIM_LOOK_INTERVAL: Duration = Duration::from_secs(5);

@@ -25,6 +25,9 @@ pub trait Candidate {
     fn pause(&self, time: Duration);
 
     fn on_event(&self, event: StandbyEvent);
+
+    /// It follows [`StandbyEvent::Joins`].
+    fn on_new_value(&self, _lock: &LockKey) {}
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -106,6 +109,7 @@ impl Standby<'_> {
             lock.value = preference.new_claim(&*host);
             claim_delay = None;
         }
+        candidate.on_new_value(&lock);
 
         let claim_at = Cell::new(BootTime::NEVER);
         let mut report = |phase| {

@@ -215,6 +215,20 @@ impl Tenure {
         }
     }
 
+    /// Set once the lock is being given up.
+    pub(in crate::client) fn end(&self) -> Option<&TenureEnd> {
+        match &self.stage {
+            TenureStage::Granted | TenureStage::Adding | TenureStage::Serving => None,
+            TenureStage::Stopping(end) | TenureStage::Releasing { end, .. } => Some(end),
+            TenureStage::Removing { outcome, .. } => Some(&outcome.end),
+        }
+    }
+
+    /// Whether steps 1 and 2 are done.
+    pub(in crate::client) fn is_serving(&self, facts: &TenureFacts) -> bool {
+        self.stage == TenureStage::Serving && facts.command.is_some() == self.options.has_command
+    }
+
     /// Why the lock must be given up now.
     #[must_use]
     pub fn find_end(&self, now: BootTime, facts: &TenureFacts) -> Option<TenureEnd> {

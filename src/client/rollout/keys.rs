@@ -12,6 +12,7 @@ use crate::client::rollout::change::RolloutChange;
 use crate::client::rollout::report::{Member, Report};
 use crate::client::rollout::stop::Stop;
 use crate::client::watch::KeySet;
+use crate::util::holder_name::is_holder_name;
 
 const FOLDER: &str = "rollout/";
 /// How often the keys are read while they keep changing.
@@ -53,6 +54,10 @@ impl Rollout {
     /// Hosts write and delete such a key for each trial.
     pub(crate) fn is_stop_key(key: &str) -> bool {
         key.starts_with(FOLDER) && key.ends_with("/stop")
+    }
+
+    pub(crate) fn is_report_key(key: &str) -> bool {
+        key.starts_with(FOLDER) && key.rsplit_once("/hosts/").is_some_and(|(_, name)| is_holder_name(name))
     }
 
     #[must_use]

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::client::lock::is_holder_name;
 use crate::client::rollout::change::RolloutChange;
 use crate::client::rollout::keys::Rollout;
 use crate::client::rollout::report::{HostState, Member, Report};
 use crate::client::rollout::stop::{Stop, StopScope};
 use crate::client::watch::Values;
+use crate::util::holder_name::is_holder_name;
 
 /// The keys of a rollout at one revision.
 #[derive(Debug)]

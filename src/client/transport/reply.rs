@@ -3,6 +3,8 @@
 //! Any web server says 200, and a proxy has statuses of its own. So a *foreign* reply, which does not show that Keva
 //! has made it, is never a success, and never ends the search for a node.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -126,6 +128,13 @@ impl Reply {
     pub(crate) fn parse<'a, T: Deserialize<'a>>(&'a self) -> Result<T, Error> {
         serde_json::from_slice(&self.body)
             .map_err(|error| Error::bad_reply(format!("cannot parse the reply ({error}); {OTHER_VERSION}")))
+    }
+
+    /// The time since 1970 at the node, in whole seconds.
+    pub(crate) fn date(&self) -> Result<Duration, Error> {
+        let date = self.head.header("date").unwrap_or_default();
+        let time = httpdate::parse_http_date(date).map_err(Error::bad_reply)?;
+        time.duration_since(UNIX_EPOCH).map_err(Error::bad_reply)
     }
 
     /// The error for a reply that the caller has no use for.

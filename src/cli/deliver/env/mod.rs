@@ -18,6 +18,8 @@ use crate::cli::deliver::fallback::{FALLBACK_DEFAULT, FALLBACK_HELP, Fallback, F
 use crate::cli::deliver::follow::Follower;
 use crate::cli::deliver::prefix::Prefix;
 use crate::cli::deliver::rollout::link::{Joiner, RolloutLink};
+use crate::cli::services::reporting::ServiceOption;
+use crate::services::Kind;
 
 use crate::cli::deliver::trial_options::TrialOptions;
 use crate::cli::duration::{duration, duration_or_zero};
@@ -35,6 +37,7 @@ use crate::client::watch::KeySet;
 /// The arguments of `keva env`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(group = ArgGroup::new("fallback").args(["stale", "cache"]).multiple(true))]
+#[command(group = ServiceOption::only_with("restart"))]
 #[command(after_help = "\
 Each key becomes one variable, all from the same revision: app/db/url under app/ becomes DB_URL. Values are \
 passed byte for byte, and no shell reads them. The command does not start if the prefix has no keys, or if a \
@@ -94,6 +97,9 @@ pub struct Env {
     #[command(flatten)]
     trial: Box<TrialOptions>,
 
+    #[command(flatten)]
+    service: ServiceOption,
+
     /// The command to run, with its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
@@ -108,8 +114,12 @@ struct Start {
 
 impl Env {
     /// Runs the command with the keys as variables.
-    pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
+    pub(crate) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
         let rollout = self.check_trial_options()?;
+        self.service.run(Kind::Env, &[], client, signals, |client| self.start(client, rollout, signals))
+    }
+
+    fn start(&self, mut client: Client, rollout: Option<Rollout>, signals: &Signals) -> Result<(), Failure> {
         let mut cache = Cache::new(self.cache.as_deref(), &self.prefix, signals);
         let cached = cache.load();
         let newest = self.read_first(&mut client, cached.as_ref())?;

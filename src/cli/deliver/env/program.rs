@@ -19,11 +19,13 @@ use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::job::Job;
 use crate::cli::process::running_command::Protection;
 use crate::cli::process::signals::{Signals, as_exit_signal, end_by};
+use crate::cli::services::reporting::report;
 use crate::cli::terminal::output::{is_attended, warn};
-use crate::client::lock::is_holder_name;
 use crate::client::rollout::Fault;
 use crate::client::shutdown::{ExitSignal, SURVIVAL_TIME, Shutdown};
 use crate::client::watch::KeySet;
+use crate::services::{Reason, ReportedState};
+use crate::util::holder_name::is_holder_name;
 
 /// How long this process outlives a program that may need newer values. Then a service manager can start both again.
 const STAY_MAX: Duration = Duration::from_secs(5 * 60);
@@ -191,7 +193,10 @@ impl<'a> Program<'a> {
         if let Some(failure) = self.start_failure.take() {
             return Setback::Exit(failure);
         }
-        Setback::Exit(self.job.finish().result().err().unwrap_or_else(Failure::output_closed))
+        report(|status, now| status.set(now, ReportedState::Stopping));
+        let exit = self.job.finish();
+        report(|status, now| status.end(now, exit.reason()));
+        Setback::Exit(exit.result().err().unwrap_or_else(Failure::output_closed))
     }
 
     /// Names only, because a value may be a secret.
@@ -315,6 +320,16 @@ impl Target for Program<'_> {
         }
         let end = self.job.exit()?.describe();
         Some(Fault::new(format!("the command {end}; see its output in the log of its host")))
+    }
+
+    fn service_state(&self) -> ReportedState {
+        if self.start_failure.is_some() {
+            return ReportedState::Sick(Reason::NotStarted);
+        }
+        match self.job.exit() {
+            Some(exit) => ReportedState::Sick(exit.reason()),
+            None => ReportedState::Active,
+        }
     }
 
     fn on_first_turn(&mut self) {

@@ -14,8 +14,8 @@ use crate::cli::deliver::target::Variables;
 use crate::cli::failure::Failure;
 use crate::cli::terminal::output::{is_attended, warn};
 use crate::cli::terminal::table::{NameList, quoted};
-use crate::client::lock::is_holder_name;
 use crate::client::watch::KeySet;
+use crate::util::holder_name::is_holder_name;
 
 /// Linux starts no program with a longer `NAME=value`, counting its final zero byte.
 const VARIABLE_BYTES_MAX: usize = 128 << 10;

@@ -61,11 +61,13 @@ pub(super) struct Reloader<'a> {
     pub(super) has_trials: bool,
     signals: &'a Signals,
     pending: Option<PendingRun>,
+    /// The last run has failed.
+    pub(super) has_failed: bool,
 }
 
 impl<'a> Reloader<'a> {
     pub(super) fn new(command: &'a PullCommand, has_trials: bool, signals: &'a Signals) -> Reloader<'a> {
-        Reloader { command, has_trials, signals, pending: None }
+        Reloader { command, has_trials, signals, pending: None, has_failed: false }
     }
 
     pub(super) fn schedule(&mut self, revision: u64) {
@@ -87,6 +89,7 @@ impl<'a> Reloader<'a> {
             return Ok(());
         }
         let (exit, output) = self.run_once(revision, has_given_up).map_err(Setback::Exit)?;
+        self.has_failed = !exit.as_ref().is_some_and(Exit::has_succeeded);
         let code = match exit.as_ref().map(Exit::result) {
             None => String::from("stopped after --command-timeout"),
             Some(Err(failure)) => failure.code.to_string(),

@@ -23,6 +23,7 @@ use crate::cli::terminal::output::{print_line, print_line_unless_stalled, warn};
 use crate::cli::terminal::table::{NameList, quoted};
 use crate::client::rollout::Fault;
 use crate::client::watch::KeySet;
+use crate::services::{Reason, ReportedState};
 
 pub(super) struct Files<'a> {
     options: &'a FileOptions,
@@ -362,6 +363,14 @@ impl Target for Files<'_> {
         }
         reloaded?;
         Ok(Activity { is_activating, due_at: self.reload_at() })
+    }
+
+    fn service_state(&self) -> ReportedState {
+        if self.reloader.has_failed {
+            ReportedState::Outdated(Reason::ReloadFailed)
+        } else {
+            ReportedState::Active
+        }
     }
 
     fn variables(&self) -> Variables {

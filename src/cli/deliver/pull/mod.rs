@@ -39,15 +39,18 @@ use crate::cli::duration::{duration, duration_or_zero};
 use crate::cli::failure::Failure;
 use crate::cli::keys::mirror::{Mirror, SETTLE_DEFAULT, SETTLE_HELP};
 use crate::cli::process::signals::Signals;
+use crate::cli::services::reporting::ServiceOption;
 use crate::cli::slips::files::CredentialFinder;
 use crate::cli::terminal::output::warn;
 use crate::client::Client;
 use crate::client::rollout::Rollout;
 use crate::client::watch::KeySet;
+use crate::services::Kind;
 use crate::util::systemd::notify_ready;
 
 /// The arguments of `keva pull`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(group = ServiceOption::only_with("watch"))]
 #[command(after_help = "\
 Each key becomes one file, all from the same revision. Only files that differ are written, and they keep \
 their permissions. All are put aside first, so a full disk changes none. Nothing is written if the prefix \
@@ -83,6 +86,9 @@ pub struct Pull {
     trial: Box<TrialOptions>,
 
     #[command(flatten)]
+    service: ServiceOption,
+
+    #[command(flatten)]
     command: PullCommand,
 }
 
@@ -92,6 +98,10 @@ impl Pull {
     /// Writes the keys as files, once or after each change.
     pub(crate) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
         self.check_options(&client)?;
+        self.service.run(Kind::Pull, &[], client, signals, |client| self.start(client, signals))
+    }
+
+    fn start(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
         let rollout = if self.trial.rollout { Some(Rollout::new(&self.files.prefix.0)?) } else { None };
         let contents = Contents::new(&self.files, &client.host().name())?;
         let finder = CredentialFinder::new(&client);

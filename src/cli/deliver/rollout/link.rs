@@ -20,6 +20,7 @@ use crate::client::rollout::{
 };
 use crate::client::watch::{KeySet, Values};
 use crate::client::{Client, Error, Refusal};
+use crate::services::Reason;
 
 /// The pause after a report that could not be written.
 const REPORT_RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -73,6 +74,9 @@ struct LinkState {
     watched_keys: Option<Values>,
     has_new_keys: bool,
     unwritten_report: Option<String>,
+    /// Why the host lacks the newest keys. It lasts through further turns, until one has passed.
+    trouble: Option<Reason>,
+    is_denied: bool,
 }
 
 /// The end of the thread that takes the turns.
@@ -134,6 +138,17 @@ impl RolloutLink {
 
     pub(in crate::cli::deliver) fn stage(&self) -> LinkStage {
         self.lock().stage
+    }
+
+    pub(in crate::cli::deliver) fn trouble(&self) -> Option<Reason> {
+        let state = self.lock();
+        if state.is_denied { Some(Reason::Error) } else { state.trouble }
+    }
+
+    fn set_denied(&self, is_denied: bool, waker: &Waker) {
+        if mem::replace(&mut self.lock().is_denied, is_denied) != is_denied {
+            waker.wake();
+        }
     }
 
     fn enter(&self, stage: LinkStage, waker: &Waker) {
@@ -275,6 +290,7 @@ impl Service for LinkedService {
 
     fn await_other_keys(&mut self, known: &Values, time: Duration) -> bool {
         self.warnings.clear();
+        self.link.set_denied(false, &self.waker);
         if !self.is_pending {
             self.link.enter(LinkStage::Following, &self.waker);
         }
@@ -288,7 +304,16 @@ impl Service for LinkedService {
         if report.state == HostState::Stopped {
             warn("the rollout is stopped, so this host does not try the change; keva rollout shows why");
         }
-        self.link.update(|state| state.unwritten_report = Some(report.to_json()));
+        self.link.update(|state| {
+            state.unwritten_report = Some(report.to_json());
+            state.trouble = match report.state {
+                HostState::Waiting | HostState::Trying => state.trouble,
+                HostState::Current => None,
+                HostState::Failed(_) => Some(Reason::ChangeFailed),
+                HostState::Stopped => Some(Reason::RolloutStopped),
+            };
+        });
+        self.waker.wake();
     }
 
     fn on_error(&mut self, error: &Error) {
@@ -304,6 +329,7 @@ impl Service for LinkedService {
             self.warnings.warn(format!("cannot take part in the rollout, still trying: {reason}"));
         }
         if error.is_denied() {
+            self.link.set_denied(true, &self.waker);
             self.link.enter(LinkStage::Following, &self.waker);
         }
     }

@@ -17,10 +17,11 @@ use crate::cli::process::job::Job;
 use crate::cli::process::signals::Signals;
 use crate::cli::terminal::output::{print, warn};
 use crate::cli::terminal::progress::ProgressMeter;
-use crate::cli::terminal::table::{aligned, counted, quoted};
+use crate::cli::terminal::table::{counted, quoted};
 use crate::client::Client;
 use crate::client::rollout::{HostProgress, HostState, Rollout, RolloutChange, Survey, Verdict};
 use crate::client::watch::KeySet;
+use crate::util::columns::aligned;
 
 /// Most hosts that are shown. Any client with the right can write reports.
 const HOSTS_SHOWN_MAX: usize = 1_000;

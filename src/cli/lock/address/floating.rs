@@ -13,6 +13,7 @@ use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::job::Job;
 use crate::cli::process::signals::Signals;
 use crate::cli::process::worker::IdleWorker;
+use crate::cli::services::reporting::report;
 use crate::cli::terminal::output::warn;
 use crate::client::Client;
 use crate::client::lock::{Candidate, LockKey, Standby, StandbyEvent, TenureEnd, WaitEnd, WaitPhase};
@@ -97,7 +98,14 @@ impl Candidate for Waiter<'_> {
     }
 
     fn pause(&self, time: Duration) {
+        if let Some(sickness) = self.host.sickness() {
+            report(|status, now| status.fall_sick(now, sickness.reason(None)));
+        }
         Job::new(self.host.signals).wait(BootTime::now() + time);
+    }
+
+    fn on_new_value(&self, lock: &LockKey) {
+        report(|status, now| status.join(now, lock));
     }
 
     fn on_event(&self, event: StandbyEvent) {

@@ -19,6 +19,7 @@ use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::job::Job;
 use crate::cli::process::running_command::Protection;
 use crate::cli::process::signals::Signals;
+use crate::cli::services::reporting::{ServiceOption, report};
 use crate::cli::slips::lookup::{find_permanent, look_after, look_before};
 use crate::cli::slips::names::warn_of_unfinished_key;
 use crate::cli::terminal::output::warn;
@@ -27,6 +28,7 @@ use crate::client::Client;
 use crate::client::listing::{ListedKey, Listing};
 use crate::client::lock::{LockKey, RELEASE_TIMEOUT};
 use crate::client::shutdown::Shutdown;
+use crate::services::{Kind, Reason};
 
 /// The time of a write is in whole seconds, and a key expires a little late.
 const AGE_MARGIN: Duration = Duration::from_secs(2);
@@ -53,7 +55,7 @@ Exit codes (as for env and timeout): the command's own code, or 128 + the signal
 
 /// The arguments of `keva once`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
-#[command(after_help = HELP)]
+#[command(after_help = HELP, group = ServiceOption::only_with("every"))]
 pub struct Once {
     /// The key that records the run
     key: String,
@@ -66,7 +68,7 @@ pub struct Once {
     #[arg(long, value_name = "TIME", default_value = "20h", value_parser = ttl)]
     ttl: Duration,
 
-    /// Delete the key if the command fails, so that the next host tries again
+    /// Delete the key if the command fails, so that a later call tries again
     #[arg(long)]
     until_success: bool,
 
@@ -74,6 +76,14 @@ pub struct Once {
     /// [default: no limit]
     #[arg(long, value_name = "TIME", value_parser = duration_or_zero)]
     grace: Option<Duration>,
+
+    #[command(flatten)]
+    service: ServiceOption,
+
+    /// The service is late after this time without a success, such as 74h for a job on weekdays
+    /// [default: the period and 2h, but at most two periods]
+    #[arg(long, value_name = "TIME", value_parser = ttl, requires = "service")]
+    late_after: Option<Duration>,
 
     /// The command to run, with its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
@@ -84,9 +94,15 @@ pub struct Once {
 struct PeriodRun {
     name: String,
     latest_start: BootTime,
+    late_after: Duration,
 }
 
 impl PeriodRun {
+    /// `revision` is that of the key, if this host has got it.
+    fn report_call(&self, revision: Option<u64>) {
+        report(|status, now| status.call(now, &self.name, self.late_after, revision));
+    }
+
     fn check_delay(&self) -> Result<(), Failure> {
         if !self.latest_start.has_passed() {
             return Ok(());
@@ -101,7 +117,11 @@ impl PeriodRun {
 
 impl Once {
     /// Runs the command if this process is the first to create the key.
-    pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
+    pub(crate) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
+        self.service.run(Kind::Once, &[], client, signals, |client| self.call(client, signals))
+    }
+
+    fn call(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
         warn_of_unfinished_key(&self.key);
         let Some(period) = self.every else {
             let key = LockKey::new(client.host(), &self.key, self.ttl);
@@ -120,7 +140,8 @@ impl Once {
         // Clocks are most often wrong just after a power cut, so the check waits for a majority.
         look_before(&mut client.call(), Listing::limited(&key.key, 1))?;
         check_clock(&client, time, read_at, period.skew_max())?;
-        let run = PeriodRun { name, latest_start: read_at + period.delay_max() };
+        let late_after = self.late_after.unwrap_or(period.late_after());
+        let run = PeriodRun { name, latest_start: read_at + period.delay_max(), late_after };
         self.run_if_first(client, key, Some(&run), signals)
     }
 
@@ -139,6 +160,9 @@ impl Once {
         if taken != Ok(true) {
             drop(deferral);
             taken?;
+            if let Some(run) = period_run {
+                run.report_call(None);
+            }
             self.explain_skip(&mut client, &key.key);
             return Ok(());
         }
@@ -147,6 +171,7 @@ impl Once {
             return Ok(());
         }
         if let Some(run) = period_run {
+            run.report_call(Some(key.revision));
             run.check_delay()?;
         }
 
@@ -162,6 +187,8 @@ impl Once {
                 },
             );
         let exit = started.map(|()| job.finish());
+        let reason = exit.as_ref().map_or(Reason::NotStarted, |exit| Reason::Exited { code: exit.code() });
+        report(|status, now| status.end(now, reason));
 
         let is_to_be_retried = match &exit {
             Ok(exit) => self.until_success && !exit.has_succeeded(),
@@ -235,11 +262,13 @@ mod tests {
             ttl: Duration::from_secs(60),
             until_success: false,
             grace: None,
+            service: ServiceOption::default(),
+            late_after: None,
             command: vec![OsString::from("/no/such/job")],
         };
         let signals = Signals::new().expect("a socket pair");
         let failure = |latest_start| {
-            let run = PeriodRun { name: String::from("today"), latest_start };
+            let run = PeriodRun { name: String::from("today"), latest_start, late_after: once.ttl };
             let key = LockKey::new(&host, &once.key, once.ttl);
             once.run_if_first(host.client(&[A]), key, Some(&run), &signals).expect_err("nothing runs")
         };

@@ -78,6 +78,11 @@ impl Period {
         Duration::from_secs((self.seconds + DELAY_MAX).unsigned_abs())
     }
 
+    /// The default of `--late-after`.
+    pub(super) fn late_after(self) -> Duration {
+        Duration::from_secs((self.seconds + self.seconds.min(2 * HOUR)).unsigned_abs())
+    }
+
     /// How far a host's clock may be from those of the nodes.
     pub(super) fn skew_max(self) -> Duration {
         Duration::from_secs(HOUR.min(self.seconds / 2).unsigned_abs())

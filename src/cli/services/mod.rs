@@ -1,0 +1,104 @@
+//! `keva services`. The module `reporting` is the option `--service` of the wrappers.
+
+mod program;
+pub(super) mod reporting;
+
+use std::thread;
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::cli::duration::duration;
+use crate::cli::failure::Failure;
+use crate::cli::process::boot_time::BootTime;
+use crate::cli::services::reporting::service_name;
+use crate::cli::terminal::output::{print, print_json, warn};
+use crate::client::{Client, Error, ErrorKind, Refusal};
+use crate::services::{FOLDER, Overview};
+use crate::util::text::for_terminal;
+
+const PAUSE: Duration = Duration::from_millis(500);
+/// The last request gets this time even after the deadline, so that it can say what is wrong.
+const REQUEST_TIME_MIN: Duration = Duration::from_secs(2);
+
+/// The arguments of `keva services`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(after_help = "\
+A service appears when lock, hold, once, pull or env runs with --service NAME. Any script can report a job too, \
+with a time limit and its exit code:
+  keva put _services/backup/nightly \"26h $?\"
+
+SURVIVES says whether the service would go on after the loss of its host. Problems go to standard error, so cron \
+mails them. A move takes a moment, so let a monitor wait:
+  keva services --strict --wait 4m > /dev/null
+
+The token needs --read _services/. For the states, see keva help monitoring.
+
+Exit codes:
+  0  the cluster has answered; with --strict: all services are ok
+  1  it has not; with --strict: a service is not ok, or there are none")]
+pub(crate) struct Services {
+    /// Show only these services; one that has never reported is unknown [default: all that have reported]
+    #[arg(value_name = "NAME", value_parser = service_name)]
+    names: Vec<String>,
+
+    /// Fail unless there are services, and all are ok
+    #[arg(long)]
+    strict: bool,
+
+    /// How long to wait for the command to pass [default: do not wait]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    wait: Option<Duration>,
+
+    /// Print the JSON from GET /v1/services
+    #[arg(long)]
+    json: bool,
+}
+
+impl Services {
+    pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
+        let answer = match self.wait {
+            // That client prints no notice of an outage, which cron would mail.
+            Some(wait) => self.wait_for_pass(&mut client.another(), BootTime::now() + wait),
+            None => client.call().services(&self.names),
+        };
+        let (overview, json) = answer.map_err(with_advice)?;
+        let printed =
+            if self.json { print_json(&json) } else { print(for_terminal(&overview.table()).as_bytes()) };
+
+        let mut problems: Vec<String> =
+            overview.problem_lines().iter().map(|line| for_terminal(line)).collect();
+        let failure = problems.pop_if(|_| self.strict).map(Failure::no);
+        for problem in &problems {
+            warn(problem);
+        }
+        // A reader that has left must not turn a failure into a success.
+        failure.map_or(printed, Err)
+    }
+
+    fn wait_for_pass(&self, client: &mut Client, deadline: BootTime) -> Result<(Overview, Vec<u8>), Error> {
+        loop {
+            let time = deadline.time_left().max(REQUEST_TIME_MIN).min(client.timeout());
+            let answer = client.call().within(time).services(&self.names);
+            let is_final = match &answer {
+                Ok((overview, _)) => overview.ok || !self.strict,
+                Err(error) => {
+                    error.is_denied()
+                        || error.is_refused(Refusal::Invalid)
+                        || error.kind == ErrorKind::NeedsUpgrade
+                }
+            };
+            if is_final || deadline.has_passed() {
+                return answer;
+            }
+            thread::sleep(PAUSE.min(deadline.time_left()));
+        }
+    }
+}
+
+fn with_advice(mut error: Error) -> Error {
+    if error.is_refused(Refusal::Forbidden) {
+        error.reason += &format!("; give the token --read {FOLDER}");
+    }
+    error
+}

@@ -1,0 +1,161 @@
+//! The option `--service`. The job comes first: [`report`] only changes a value in memory, and a thread with its own
+//! connection sends the newest one. Only the exit waits for that thread, and no error of it changes the exit code.
+//!
+//! The status belongs to the process, because a signal can end that from any thread.
+
+use std::ffi::OsString;
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::time::Duration;
+
+use clap::{ArgGroup, Args};
+
+use crate::cli::failure::Failure;
+use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::signals::{Signals, call_before_death};
+use crate::cli::process::worker::{IdleWorker, Shared};
+use crate::cli::services::program::can_execute;
+use crate::cli::terminal::output::{is_attended, warn};
+use crate::client::services::{OwnStatus, REPORT_INTERVAL, Reporter, Round};
+use crate::client::{Client, Error, Refusal};
+use crate::services::{Kind, NAME_RULE, Reason, folder_of, is_name};
+
+/// How long the exit waits for the last write.
+const EXIT_WAIT: Duration = Duration::from_secs(2);
+
+static REPORTING: Mutex<Option<Arc<Shared<Reporting>>>> = Mutex::new(None);
+static FINISHED: Condvar = Condvar::new();
+
+#[derive(Args, Clone, PartialEq, Eq, Debug, Default)]
+pub(in crate::cli) struct ServiceOption {
+    /// Report to keva services under this name; the token needs --write _services/NAME/
+    #[arg(long, value_name = "NAME", value_parser = service_name)]
+    service: Option<String>,
+}
+
+struct Reporting {
+    status: OwnStatus,
+    exit_by: BootTime,
+    is_finished: bool,
+}
+
+pub(super) fn service_name(text: &str) -> Result<String, &'static str> {
+    if is_name(text) { Ok(text.to_owned()) } else { Err(NAME_RULE) }
+}
+
+impl ServiceOption {
+    /// For a command that is a service only with the option `other`.
+    pub(in crate::cli) fn only_with(other: &'static str) -> ArgGroup {
+        ArgGroup::new("reporting").arg("service").requires(other)
+    }
+
+    /// Runs the whole work of a wrapper. `command` is what a standby must be able to start.
+    pub(in crate::cli) fn run(
+        &self,
+        kind: Kind,
+        command: &[OsString],
+        client: Client,
+        signals: &Signals,
+        work: impl FnOnce(Client) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let Some(service) = self.service.clone() else { return work(client) };
+        let worker = match IdleWorker::start(signals.waker()) {
+            Ok(worker) => worker,
+            Err(failure) => {
+                warn(&format!("cannot report the service {service}: {failure}"));
+                return work(client);
+            }
+        };
+
+        let mut own_client = client.another();
+        // Its writes must not turn "nothing was applied" into "unknown".
+        own_client.writes = Arc::default();
+        let command = command.to_vec();
+        let status = OwnStatus::new(BootTime::now(), kind, !command.is_empty());
+        let reporting = Reporting { status, exit_by: BootTime::NEVER, is_finished: false };
+        let worker =
+            worker.run(reporting, move |shared| keep_reporting(&service, &command, own_client, shared));
+        *REPORTING.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&worker.shared));
+        call_before_death(|| finish(Some(Reason::Signal)));
+
+        let result = work(client);
+        signals.defer().keep_until_exit();
+        finish(result.as_ref().err().and_then(Failure::reason_for_service));
+        result
+    }
+}
+
+fn current() -> Option<Arc<Shared<Reporting>>> {
+    REPORTING.lock().unwrap_or_else(PoisonError::into_inner).clone()
+}
+
+/// Does nothing without `--service`. `change` gets the present time.
+pub(in crate::cli) fn report(change: impl FnOnce(&mut OwnStatus, BootTime)) {
+    let Some(shared) = current() else { return };
+    let mut reporting = shared.lock();
+    if reporting.status.has_exited() {
+        return;
+    }
+    let before = reporting.status.clone();
+    change(&mut reporting.status, BootTime::now());
+    if reporting.status != before {
+        shared.wake_worker();
+    }
+}
+
+/// The exit waits no longer than this for the last write.
+pub(in crate::cli) fn exit_by(deadline: BootTime) {
+    if let Some(shared) = current() {
+        shared.lock().exit_by = deadline;
+    }
+}
+
+fn finish(reason: Option<Reason>) {
+    report(|status, now| {
+        if let Some(reason) = reason {
+            status.end(now, reason);
+        }
+        status.exit();
+    });
+
+    let Some(shared) = current() else { return };
+    let mut reporting = shared.lock();
+    reporting.exit_by = reporting.exit_by.min(BootTime::now() + EXIT_WAIT);
+    let time_left = reporting.exit_by.time_left();
+    let must_wait = |reporting: &mut Reporting| reporting.status.has_facts() && !reporting.is_finished;
+    drop(FINISHED.wait_timeout_while(reporting, time_left, must_wait));
+}
+
+fn keep_reporting(service: &str, command: &[OsString], mut client: Client, shared: &Shared<Reporting>) {
+    let mut reporter = Reporter::new(client.host(), service);
+    let mut has_warned = false;
+    while !shared.is_dismissed() {
+        // A file system can hang, so this happens outside the mutex.
+        let lacks_program = !can_execute(command);
+        shared.lock().status.lacks_program = lacks_program;
+
+        let is_last = shared.lock().status.has_exited();
+        let result = reporter.advance(&mut client.call(), &|| shared.lock().status.clone());
+        if let Err(error) = &result
+            && !has_warned
+        {
+            has_warned = true;
+            warn_of(service, error);
+        }
+        match result {
+            Ok(Round::Again) => {}
+            Ok(Round::Finished) => break,
+            Err(_) if is_last => break,
+            Ok(Round::Pause) | Err(_) => shared.pause(REPORT_INTERVAL),
+        }
+    }
+    shared.lock().is_finished = true;
+    FINISHED.notify_all();
+}
+
+fn warn_of(service: &str, error: &Error) {
+    if !error.is_refused(Refusal::Forbidden) {
+        warn(&format!("cannot report the service {service}, still trying: {error}"));
+    } else if is_attended() {
+        warn(&format!("cannot report the service {service}: give the token --write {}", folder_of(service)));
+    }
+}

@@ -1,0 +1,196 @@
+//! What a wrapper knows of its service. It tells each event here, and a reporter sends the newest status.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::client::host::BootTime;
+use crate::client::lock::{LockKey, Tenure, TenureEnd, TenureFacts};
+use crate::services::{FLAPPING_FAILURES, Kind, LockUse, Reason, ReportedState};
+
+/// A command that fails within this time has not started.
+const START_TIME: Duration = Duration::from_secs(10);
+/// Most ends that wait for their write. An end by a signal may follow the failures.
+const ENDS_MAX: usize = FLAPPING_FAILURES + 1;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct OwnStatus {
+    pub(super) kind: Kind,
+    has_command: bool,
+    /// `None` between an end and the next step.
+    state: Option<ReportedState>,
+    pub(super) since: BootTime,
+    pub(super) lock: Option<LockUse>,
+    pub(super) call: Option<OwnCall>,
+    pub(super) run: Option<OwnRun>,
+    pub(super) ends: VecDeque<OwnEnd>,
+    /// A standby looks for its program, because it would queue without it too.
+    pub lacks_program: bool,
+    has_exited: bool,
+}
+
+/// A call of `keva once`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct OwnCall {
+    pub(super) at: BootTime,
+    pub(super) period: String,
+    pub(super) limit: Duration,
+    /// That of the job's key, if this call runs the command.
+    pub(super) revision: Option<u64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct OwnRun {
+    pub(super) began_at: BootTime,
+    pub(super) was_active: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct OwnEnd {
+    /// It counts from 1.
+    pub(super) number: u64,
+    pub(super) at: BootTime,
+    pub(super) reason: Reason,
+    /// `None` for the end of a wait.
+    pub(super) run: Option<OwnRun>,
+    pub(super) is_failed_start: bool,
+}
+
+impl OwnStatus {
+    #[must_use]
+    pub fn new(now: BootTime, kind: Kind, has_command: bool) -> OwnStatus {
+        OwnStatus {
+            kind,
+            has_command,
+            state: if kind == Kind::Once { None } else { Some(ReportedState::Starting) },
+            since: now,
+            lock: None,
+            call: None,
+            run: None,
+            ends: VecDeque::new(),
+            lacks_program: false,
+            has_exited: false,
+        }
+    }
+
+    /// The process is about to wait for this lock.
+    pub fn join(&mut self, now: BootTime, lock: &LockKey) {
+        let has_slots = lock.slots.is_some();
+        let name = if has_slots { lock.key.trim_end_matches(&lock.value) } else { &lock.key };
+        self.lock = Some(LockUse { name: name.to_owned(), has_slots, value: lock.value.clone() });
+        self.set(now, ReportedState::Waiting);
+    }
+
+    /// After each step of a tenure. See [`TenureEnd::reason`] for `command_end`.
+    pub fn follow(
+        &mut self,
+        now: BootTime,
+        tenure: &Tenure,
+        facts: &TenureFacts,
+        has_passed_check: bool,
+        command_end: Option<Reason>,
+    ) {
+        if let Some(end) = tenure.end() {
+            self.end(now, end.reason(command_end));
+        } else if facts.command.is_some_and(|command| command.is_ending()) {
+            self.set(now, ReportedState::Stopping);
+        } else if tenure.is_serving(facts) && has_passed_check {
+            self.set(now, ReportedState::Active);
+        } else {
+            self.set(now, ReportedState::Starting);
+        }
+    }
+
+    /// A job has asked for the key of its period. `revision` is that of its write, if it has got the key.
+    pub fn call(&mut self, now: BootTime, period: &str, limit: Duration, revision: Option<u64>) {
+        self.call = Some(OwnCall { at: now, period: period.to_owned(), limit, revision });
+        if revision.is_some() {
+            self.set(now, ReportedState::Active);
+        }
+    }
+
+    /// A start begins a run, which lasts until [`OwnStatus::end`].
+    pub fn set(&mut self, now: BootTime, state: ReportedState) {
+        let is_active = matches!(state, ReportedState::Active | ReportedState::Outdated(_));
+        if is_active || state == ReportedState::Starting {
+            let run = self.run.get_or_insert(OwnRun { began_at: now, was_active: false });
+            run.was_active |= is_active;
+        }
+        if self.state.replace(state) != Some(state) {
+            self.since = now;
+        }
+    }
+
+    /// The process goes on, but a run ends.
+    pub fn fall_sick(&mut self, now: BootTime, reason: Reason) {
+        if self.run.is_some() {
+            self.end(now, reason);
+        }
+        self.set(now, ReportedState::Sick(reason));
+    }
+
+    /// Ends a run or a wait. Only the first reason counts.
+    pub fn end(&mut self, now: BootTime, reason: Reason) {
+        if self.state.take().is_none() {
+            return;
+        }
+        let run = self.run.take();
+        let is_early = run.is_some_and(|run| !run.was_active || now.since(run.began_at) < START_TIME);
+        let is_of_command =
+            matches!(reason, Reason::Exited { .. } | Reason::NotStarted | Reason::CheckFailed);
+        let is_failed_start = self.has_command && is_of_command && is_early;
+
+        self.since = now;
+        self.ends.push_back(OwnEnd { number: self.end_count() + 1, at: now, reason, run, is_failed_start });
+        if self.ends.len() > ENDS_MAX {
+            self.ends.pop_front();
+        }
+    }
+
+    /// The report must go.
+    pub fn exit(&mut self) {
+        self.has_exited = true;
+    }
+
+    #[must_use]
+    pub fn has_exited(&self) -> bool {
+        self.has_exited
+    }
+
+    pub(super) fn end_count(&self) -> u64 {
+        self.ends.back().map_or(0, |end| end.number)
+    }
+
+    /// A job that has not reached the cluster must not seem to be called.
+    #[must_use]
+    pub fn has_facts(&self) -> bool {
+        self.kind != Kind::Once || self.call.is_some()
+    }
+
+    /// `None` if there must be no report.
+    pub(super) fn reported_state(&self) -> Option<ReportedState> {
+        match self.state {
+            _ if self.has_exited => None,
+            None if self.kind != Kind::Once => Some(ReportedState::Stopping),
+            Some(ReportedState::Waiting) if self.lacks_program => {
+                Some(ReportedState::Sick(Reason::NotStarted))
+            }
+            state => state,
+        }
+    }
+}
+
+impl TenureEnd {
+    /// `command_end` is set if the command has exited, or could not be started.
+    #[must_use]
+    pub fn reason(&self, command_end: Option<Reason>) -> Reason {
+        match self {
+            // Otherwise the grant has come too late.
+            TenureEnd::Exited | TenureEnd::NotStarted => command_end.unwrap_or(Reason::Lost),
+            TenureEnd::Signal => Reason::Signal,
+            TenureEnd::Sick => Reason::CheckFailed,
+            TenureEnd::Obstacle(_) => Reason::NoAddress,
+            TenureEnd::Claimed => Reason::Claimed,
+            TenureEnd::Lost => Reason::Lost,
+        }
+    }
+}

@@ -1,0 +1,30 @@
+//! Asks a node for the verdicts.
+
+use crate::client::call::Call;
+use crate::client::error::{Error, ErrorKind};
+use crate::client::older::success_at_level_3;
+use crate::client::transport::request::Request;
+use crate::limits::NODES_MAX;
+use crate::services::Overview;
+
+impl Call<'_> {
+    /// The named services or all, and the JSON as the node has sent it. One node of this release is enough.
+    pub fn services(&mut self, names: &[String]) -> Result<(Overview, Vec<u8>), Error> {
+        let mut request = Request::get("/v1/services").parameter("format", "json");
+        if !names.is_empty() {
+            request = request.parameter("name", names.join(","));
+        }
+
+        // A name or a proxy may stand for several nodes, so the endpoints do not tell their number.
+        for _ in 0..NODES_MAX {
+            let reply = self.fetch(request.clone())?;
+            if !reply.is_unknown_request() {
+                let reply = success_at_level_3(reply)?;
+                return Ok((reply.parse()?, reply.body));
+            }
+            self.fail_over();
+        }
+        let reason = "the nodes run an older release of Keva, which does not judge services; update them";
+        Err(Error::new(ErrorKind::NeedsUpgrade, reason))
+    }
+}

@@ -1,0 +1,133 @@
+//! Adds the status of one process to the record of its host, which earlier and overlapping processes write too.
+
+use std::mem;
+
+use crate::client::host::BootTime;
+use crate::client::services::own_status::{OwnCall, OwnEnd, OwnStatus};
+use crate::services::{End, FLAPPING_FAILURES, JobCall, JobRecord, OpenRun, Reason, Record, Report};
+
+/// While its record shows flapping, a host writes a failure only after this time, and so any state that has lasted.
+const FLAPPING_PAUSE_S: u64 = 60;
+
+/// A reading of a node's wall clock. The host's own may be wrong.
+#[derive(Clone, Copy)]
+pub(super) struct NodeClock {
+    pub(super) second: u64,
+    pub(super) read_at: BootTime,
+}
+
+pub(super) struct Recording<'a> {
+    pub(super) status: &'a OwnStatus,
+    pub(super) process: &'a str,
+    pub(super) clock: NodeClock,
+    /// The ends up to this number are written already.
+    pub(super) recorded_ends: u64,
+}
+
+impl NodeClock {
+    fn second_at(self, time: BootTime) -> u64 {
+        self.second.saturating_sub(self.read_at.since(time).as_secs())
+    }
+}
+
+impl Recording<'_> {
+    fn new_ends(&self) -> impl Iterator<Item = &OwnEnd> {
+        self.status.ends.iter().filter(|end| end.number > self.recorded_ends)
+    }
+
+    /// Whether the write is left out, so that a crash loop does not wear the disks.
+    pub(super) fn is_held_back(&self, record: &Record) -> bool {
+        let now = self.clock.second;
+        let has_passed = |since: u64| now.saturating_sub(since) >= FLAPPING_PAUSE_S;
+        let is_failure_due = record.failures.last().is_some_and(|at| has_passed(*at));
+        // The operator's restart must clear a failed start.
+        let is_due = |end: &OwnEnd| end.reason == Reason::Signal || end.reason.is_failure() && is_failure_due;
+        record.is_flapping(now)
+            && !self.new_ends().any(is_due)
+            && !has_passed(self.clock.second_at(self.status.since))
+    }
+
+    pub(super) fn report(&self) -> Option<Report> {
+        Some(Report {
+            kind: self.status.kind,
+            state: self.status.reported_state()?,
+            since: self.clock.second_at(self.status.since),
+            lock: self.status.lock.clone(),
+        })
+    }
+
+    /// `others` are the processes of this host that still report.
+    pub(super) fn add_to(&self, record: &mut Record, others: &[String]) {
+        if let Some(run) = record.open_run.take_if(|run| !others.contains(&run.process))
+            && run.process != self.process
+        {
+            record.set_end(run.vanished());
+        }
+        if let Some(call) = &self.status.call {
+            self.add_call(record, call);
+        }
+        for end in self.new_ends() {
+            self.add_end(record, end);
+        }
+
+        let Some(run) = self.status.run else { return };
+        if record.open_run.as_ref().is_none_or(|other| other.revision <= self.revision()) {
+            record.open_run = Some(OpenRun { process: self.process.to_owned(), revision: self.revision() });
+        }
+        if run.was_active {
+            record.active_at = Some(self.clock.second);
+        }
+    }
+
+    fn revision(&self) -> Option<u64> {
+        self.status.call.as_ref()?.revision
+    }
+
+    fn add_call(&self, record: &mut Record, own: &OwnCall) {
+        let call = JobCall { at: self.clock.second_at(own.at), period: own.period.clone() };
+        let limit_s = own.limit.as_secs();
+        let Some(job) = &mut record.job else {
+            record.job =
+                Some(JobRecord { limit_s, first_call_at: call.at, call, earlier_call: None, success: None });
+            return;
+        };
+        if call.at < job.call.at {
+            return;
+        }
+
+        job.limit_s = limit_s;
+        let previous = mem::replace(&mut job.call, call);
+        if previous.period != own.period {
+            job.earlier_call = Some(previous);
+        }
+    }
+
+    fn add_end(&self, record: &mut Record, end: &OwnEnd) {
+        let at = self.clock.second_at(end.at);
+        record.set_end(End {
+            reason: end.reason,
+            at: Some(at),
+            ran_s: end.run.map(|run| end.at.since(run.began_at).as_secs()),
+            revision: self.revision(),
+            process: self.process.to_owned(),
+            number: end.number,
+        });
+        if end.run.is_some_and(|run| run.was_active) {
+            record.active_at = Some(at);
+        }
+
+        if let (Some(job), Some(call)) = (&mut record.job, &self.status.call) {
+            if end.reason == Reason::SUCCESS {
+                job.success = Some(JobCall { at, period: call.period.clone() });
+            }
+            return;
+        }
+        if end.run.is_some() || end.reason == Reason::Signal {
+            record.has_failed_start = end.is_failed_start;
+        }
+        if end.reason.is_failure() {
+            record.failures.push(at);
+            record.failures.drain(..record.failures.len().saturating_sub(FLAPPING_FAILURES));
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! Keeps the record of a host and the report of a process up to date.
+//!
+//! Each round reads both, and then writes or renews. A write changes both at once, or a finished job would look dead.
+//! It requires the revision of the record that it has read, so a late copy has no effect. A report that is out of date
+//! is never renewed.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::client::call::Call;
+use crate::client::error::{Error, if_condition_met};
+use crate::client::host::Host;
+use crate::client::listing::{Listing, PageJson};
+use crate::client::lock::unique_value;
+use crate::client::rollout::REPORT_TTL;
+use crate::client::services::own_status::OwnStatus;
+use crate::client::services::recording::{NodeClock, Recording};
+use crate::client::transaction::{Condition, Operation, transaction};
+use crate::limits::TTL_MS_MAX;
+use crate::services::{Fact, KEYS_MAX, Kind, NAME_LEN_MAX, Record, folder_of};
+use crate::util::holder_name::plain_name;
+
+/// The pause between two rounds while nothing changes, and after an error.
+pub const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// Any time to live keeps a record out of the history.
+const RECORD_TTL: Duration = Duration::from_millis(TTL_MS_MAX);
+/// Most reports of earlier processes that one write deletes. Any others expire.
+const LEFTOVERS_MAX: usize = 16;
+
+/// See the module documentation.
+#[derive(Debug)]
+pub struct Reporter {
+    folder: String,
+    host: String,
+    /// The name of the report.
+    process: String,
+    /// What the keys say. `None` while a write is in doubt.
+    written: Option<OwnStatus>,
+    has_written: bool,
+    recorded_ends: u64,
+}
+
+/// What follows a round.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Round {
+    Again,
+    /// Wait for another status, or for [`REPORT_INTERVAL`].
+    Pause,
+    /// The process has exited, and the keys say so.
+    Finished,
+}
+
+#[derive(Deserialize)]
+struct KeyJson {
+    key: String,
+    revision: u64,
+    value: Option<String>,
+    #[serde(default)]
+    renewed: bool,
+}
+
+/// The keys of this host.
+struct HostKeys {
+    clock: NodeClock,
+    record_key: Option<KeyJson>,
+    /// `None` if it is missing or invalid.
+    record: Option<Record>,
+    has_report: bool,
+    /// The names of the other reports.
+    others: Vec<String>,
+}
+
+impl Reporter {
+    #[must_use]
+    pub fn new(host: &dyn Host, service: &str) -> Reporter {
+        let mut name = plain_name(&host.name());
+        name.truncate(NAME_LEN_MAX);
+        Reporter {
+            folder: folder_of(service),
+            process: unique_value(host, &name),
+            host: name,
+            written: None,
+            has_written: false,
+            recorded_ends: 0,
+        }
+    }
+
+    /// It asks for the status after its read, so that it sends the newest.
+    pub fn advance(&mut self, call: &mut Call<'_>, newest: &dyn Fn() -> OwnStatus) -> Result<Round, Error> {
+        let keys = self.read(call)?;
+        let status = newest();
+        let idle = if status.has_exited() { Round::Finished } else { Round::Pause };
+        if !status.has_facts() {
+            return Ok(idle);
+        }
+
+        let is_intact = keys.record.is_some() && keys.has_report == status.reported_state().is_some();
+        if is_intact && self.written.as_ref() == Some(&status) {
+            self.renew(call, &keys)?;
+            return Ok(idle);
+        }
+
+        let Some(operations) = self.plan_write(&keys, &status) else { return Ok(idle) };
+        let condition = keys.record_key.map_or(Condition::Absent, |key| Condition::Revision(key.revision));
+        let conditions = vec![condition.to_json(&self.key(&self.host))];
+        self.written = None;
+        if if_condition_met(call.apply(transaction(conditions, &Vec::from_iter(&operations))))?.is_some() {
+            self.has_written = true;
+            self.recorded_ends = status.end_count();
+            self.written = Some(status);
+        }
+        Ok(Round::Again)
+    }
+
+    fn key(&self, name: &str) -> String {
+        format!("{}{name}", self.folder)
+    }
+
+    fn read(&self, call: &mut Call<'_>) -> Result<HostKeys, Error> {
+        let record_key = self.key(&self.host);
+        let report_prefix = format!("{record_key}:");
+        let reply =
+            call.execute(Listing { with_values: true, ..Listing::limited(&record_key, KEYS_MAX) }.request())?;
+        let clock = NodeClock { second: reply.date()?.as_secs(), read_at: call.now() };
+
+        let mut keys =
+            HostKeys { clock, record_key: None, record: None, has_report: false, others: Vec::new() };
+        for listed in reply.parse::<PageJson<KeyJson>>()?.keys {
+            match Fact::parse(&listed.key, listed.value.as_deref().unwrap_or_default().as_bytes()) {
+                Some(Fact::Record(record)) if listed.key == record_key && !record.is_ahead(clock.second) => {
+                    keys.record = Some(*record);
+                }
+                Some(Fact::Report(report)) if listed.key == self.key(&self.process) => {
+                    keys.has_report = !report.is_ahead(clock.second);
+                }
+                Some(Fact::Report(_)) if listed.key.starts_with(&report_prefix) => {
+                    keys.others.push(listed.key[self.folder.len()..].to_owned());
+                }
+                _ => {}
+            }
+            if listed.key == record_key {
+                keys.record_key = Some(listed);
+            }
+        }
+        Ok(keys)
+    }
+
+    fn renew(&self, call: &mut Call<'_>, keys: &HostKeys) -> Result<(), Error> {
+        // While any key with a time to live was never renewed, the leader logs the time each minute.
+        if let Some(record) = &keys.record_key
+            && !record.renewed
+        {
+            if_condition_met(call.renew(&record.key, RECORD_TTL, Some(record.revision)))?;
+        }
+        if keys.has_report {
+            if_condition_met(call.renew(&self.key(&self.process), REPORT_TTL, None))?;
+        }
+        Ok(())
+    }
+
+    /// `None` if the write is held back.
+    fn plan_write(&mut self, keys: &HostKeys, status: &OwnStatus) -> Option<Vec<Operation>> {
+        let stored = keys.record.clone().filter(|record| record.kind == status.kind);
+        let mut record = stored.unwrap_or(Record::new(status.kind));
+        if let Some(end) = &record.last_end
+            && end.process == self.process
+        {
+            self.recorded_ends = self.recorded_ends.max(end.number);
+        }
+        let recording = Recording {
+            status,
+            process: &self.process,
+            clock: keys.clock,
+            recorded_ends: self.recorded_ends,
+        };
+        if recording.is_held_back(&record) {
+            return None;
+        }
+
+        // A killed predecessor has left its report. A process that still runs writes its own again.
+        let mut operations = Vec::new();
+        let mut others = keys.others.as_slice();
+        if !self.has_written && status.kind != Kind::Once {
+            operations
+                .extend(others.iter().take(LEFTOVERS_MAX).map(|name| Operation::delete(&self.key(name))));
+            others = &[];
+        }
+
+        recording.add_to(&mut record, others);
+        operations.push(self.put(&self.host, &record, RECORD_TTL));
+        operations.push(match recording.report() {
+            Some(report) => self.put(&self.process, &report, REPORT_TTL),
+            None => Operation::delete(&self.key(&self.process)),
+        });
+        Some(operations)
+    }
+
+    fn put(&self, name: &str, value: &impl Serialize, ttl: Duration) -> Operation {
+        let json = serde_json::to_vec(value).expect("it has only text and numbers");
+        Operation::put(&self.key(name), &json, Some("application/json"), Some(ttl))
+    }
+}

@@ -1,0 +1,105 @@
+//! The rules for a service that runs all the time: `lock`, `hold`, `pull` and `env`.
+
+use crate::services::facts::{FLAPPING_FAILURES, Kind, Record, ReportedState};
+use crate::services::folder::{Cluster, Folder, HostFacts, LockPosition, Process};
+use crate::services::overview::{HostState, HostVerdict, ServiceState, Verdict};
+use crate::services::text::{describe, retirement_advice};
+
+pub(super) fn judge_daemon(verdict: &mut Verdict, folder: &Folder<'_>, cluster: &dyn Cluster) {
+    let now = cluster.now();
+    for (name, host) in &folder.hosts {
+        judge_host(verdict, name, host, now);
+    }
+
+    let failures: usize = folder.hosts.values().map(|host| host.record.recent_failures(now)).sum();
+    let has_position = |position| folder.processes().any(|process| process.position == position);
+    let is_served =
+        verdict.hosts.iter().any(|host| matches!(host.state, HostState::Active | HostState::Outdated));
+    // Flapping hosts report rarely, so their silence means nothing.
+    if failures >= FLAPPING_FAILURES {
+        explain_flapping(verdict, folder, now);
+    } else if has_position(LockPosition::Waits) && !has_position(LockPosition::Holds) {
+        let text =
+            "the holder of the lock does not report: it has died, or lacks --service or the right for it";
+        verdict.add_problem(ServiceState::Unknown, None, text);
+    } else if !is_served {
+        verdict.add_problem(ServiceState::Down, None, "no host is active");
+    }
+
+    if verdict.kind == Some(Kind::Lock) && cluster.is_degraded() {
+        let text = "the cluster is degraded, so the lock may not be able to move; see keva status";
+        verdict.add_problem(ServiceState::Degraded, None, text);
+    }
+}
+
+fn explain_flapping(verdict: &mut Verdict, folder: &Folder<'_>, now: u64) {
+    for (name, host) in &folder.hosts {
+        if host.record.recent_failures(now) > 0 {
+            let text = format!(
+                "repeated failures in the last 5 minutes, also on {name}{}",
+                last_failure(&host.record)
+            );
+            verdict.add_problem(ServiceState::Flapping, Some(name), text);
+        }
+    }
+}
+
+/// It continues a sentence.
+fn last_failure(record: &Record) -> String {
+    match &record.last_end {
+        Some(end) if end.reason.is_failure() => format!(": {}", describe(end.reason)),
+        _ => String::new(),
+    }
+}
+
+fn judge_host(verdict: &mut Verdict, name: &str, host: &HostFacts<'_>, now: u64) {
+    let HostFacts { record, processes } = host;
+    if processes.is_empty() && record.is_flapping(now) {
+        verdict.hosts.push(HostVerdict::new(name, HostState::Sick, None).with_past(record, now));
+    } else if processes.is_empty() {
+        verdict.hosts.push(HostVerdict::new(name, HostState::Gone, None).with_past(record, now));
+        let text = format!("{name} is gone; {}", retirement_advice(&verdict.name, name));
+        verdict.add_problem(ServiceState::Degraded, Some(name), text);
+    }
+
+    for process in processes {
+        let (state, complaint) = judge_process(process, record);
+        let since = if state == HostState::Gone { None } else { Some(process.report.since) };
+        verdict.hosts.push(HostVerdict::new(name, state, since).with_past(record, now));
+        if let Some(complaint) = complaint {
+            let severity =
+                if state == HostState::Outdated { ServiceState::Failed } else { ServiceState::Degraded };
+            verdict.add_problem(severity, Some(name), format!("{name} {complaint}"));
+        }
+    }
+
+    if processes.iter().filter(|process| process.uses_lock()).count() > 1 {
+        let text = format!("several processes are named {name}; give each host its own name, and one unit");
+        verdict.add_problem(ServiceState::Degraded, Some(name), text);
+    }
+}
+
+/// The complaint continues the name of the host. A report outlives its process, so the lock must confirm it.
+fn judge_process(process: &Process<'_>, record: &Record) -> (HostState, Option<String>) {
+    let (state, complaint) = match (process.report.state, process.position) {
+        (ReportedState::Active, _) if process.report.kind != Kind::Lock => return (HostState::Active, None),
+        (ReportedState::Active, LockPosition::Holds) => return (HostState::Active, None),
+        (ReportedState::Waiting, LockPosition::Waits) if record.has_failed_start => {
+            let cause = last_failure(record);
+            (HostState::Sick, format!("failed at its last start{cause}; correct that, and restart its unit"))
+        }
+        (ReportedState::Waiting, LockPosition::Waits) => return (HostState::Ready, None),
+        (ReportedState::Waiting, LockPosition::Holds) | (ReportedState::Starting, _) => {
+            (HostState::Starting, String::from("is still starting"))
+        }
+        (ReportedState::Waiting | ReportedState::Active, _) => {
+            (HostState::Gone, String::from("neither has the lock nor waits for it"))
+        }
+        (ReportedState::Stopping, _) => (HostState::Stopping, String::from("is still stopping")),
+        (ReportedState::Sick(reason), _) => (HostState::Sick, format!("is sick: {}", describe(reason))),
+        (ReportedState::Outdated(reason), _) => {
+            (HostState::Outdated, format!("is outdated: {}", describe(reason)))
+        }
+    };
+    (state, Some(complaint))
+}

@@ -1,0 +1,222 @@
+//! What wrappers and scripts store about a service. Times are seconds since 1970, by the clock of a node.
+//!
+//! Readers ignore unknown fields. No field holds output, arguments or values of the user.
+
+use serde::{Deserialize, Serialize};
+
+/// This many failures within [`FLAPPING_TIME_S`] are flapping.
+pub const FLAPPING_FAILURES: usize = 3;
+const FLAPPING_TIME_S: u64 = 5 * 60;
+/// How far the clocks of two nodes may differ.
+const SKEW_MAX_S: u64 = 2 * 60;
+
+/// The wrapper.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+#[serde(rename_all = "kebab-case")]
+pub enum Kind {
+    Lock,
+    Hold,
+    Once,
+    Pull,
+    Env,
+}
+
+/// Why a run has ended, or a host cannot serve.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+#[serde(tag = "reason", rename_all = "kebab-case")]
+pub enum Reason {
+    /// For a command that a signal has ended, the code is that of a shell.
+    Exited {
+        code: u8,
+    },
+    NotStarted,
+    /// The wrapper was asked to stop.
+    Signal,
+    CheckFailed,
+    NoAddress,
+    Claimed,
+    Lost,
+    /// The wrapper itself has failed.
+    Error,
+    /// The report is gone, and the run has no end.
+    Vanished,
+    ChangeFailed,
+    ReloadFailed,
+    RolloutStopped,
+}
+
+/// What a process does now.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+#[serde(tag = "state", rename_all = "kebab-case")]
+pub enum ReportedState {
+    Waiting,
+    Starting,
+    Active,
+    Stopping,
+    Sick(Reason),
+    /// It serves, but without the newest keys.
+    Outdated(Reason),
+}
+
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub struct Report {
+    pub kind: Kind,
+    #[serde(flatten)]
+    pub state: ReportedState,
+    pub since: u64,
+    pub lock: Option<LockUse>,
+}
+
+/// The lock that a process has, or waits for.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub struct LockUse {
+    /// The key, or the folder of the slots.
+    pub name: String,
+    pub has_slots: bool,
+    pub value: String,
+}
+
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub struct Record {
+    pub kind: Kind,
+    pub open_run: Option<OpenRun>,
+    pub last_end: Option<End>,
+    pub has_failed_start: bool,
+    pub active_at: Option<u64>,
+    /// The last [`FLAPPING_FAILURES`], oldest first.
+    pub failures: Vec<u64>,
+    pub job: Option<JobRecord>,
+}
+
+/// A run that has begun, and has no end yet.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub struct OpenRun {
+    /// The name of its report.
+    pub process: String,
+    /// That of a job's key. It orders the runs of all hosts.
+    pub revision: Option<u64>,
+}
+
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub struct End {
+    #[serde(flatten)]
+    pub reason: Reason,
+    /// It is not known for a run that has vanished.
+    pub at: Option<u64>,
+    pub ran_s: Option<u64>,
+    /// See [`OpenRun::revision`].
+    pub revision: Option<u64>,
+    /// With `number`, it tells a process whether a write without a reply was applied.
+    pub process: String,
+    pub number: u64,
+}
+
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub struct JobRecord {
+    pub limit_s: u64,
+    pub first_call_at: u64,
+    pub call: JobCall,
+    /// The last call of an earlier period. The limit may count from it while the next run lasts.
+    pub earlier_call: Option<JobCall>,
+    /// The end of the last successful run.
+    pub success: Option<JobCall>,
+}
+
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub struct JobCall {
+    pub at: u64,
+    pub period: String,
+}
+
+/// The value `26h`, or with an exit code `26h 1`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Ping {
+    pub limit_s: u64,
+    pub code: u8,
+}
+
+impl Reason {
+    pub const SUCCESS: Reason = Reason::Exited { code: 0 };
+
+    /// Whether this end counts towards flapping. A service must not exit by itself, even with 0.
+    #[must_use]
+    pub fn is_failure(self) -> bool {
+        !matches!(self, Reason::Signal | Reason::Claimed | Reason::Lost | Reason::Vanished)
+    }
+}
+
+impl Report {
+    #[must_use]
+    pub fn is_ahead(&self, now: u64) -> bool {
+        is_ahead(self.since, now)
+    }
+}
+
+impl OpenRun {
+    #[must_use]
+    pub fn vanished(&self) -> End {
+        End {
+            reason: Reason::Vanished,
+            at: None,
+            ran_s: None,
+            revision: self.revision,
+            process: self.process.clone(),
+            number: 0,
+        }
+    }
+}
+
+impl Record {
+    #[must_use]
+    pub fn new(kind: Kind) -> Record {
+        Record {
+            kind,
+            open_run: None,
+            last_end: None,
+            has_failed_start: false,
+            active_at: None,
+            failures: Vec::new(),
+            job: None,
+        }
+    }
+
+    /// Runs of a job can overlap, and the one that began last decides.
+    pub fn set_end(&mut self, end: End) {
+        if self.last_end.as_ref().is_none_or(|last| last.revision <= end.revision) {
+            self.last_end = Some(end);
+        }
+    }
+
+    pub(super) fn recent_failures(&self, now: u64) -> usize {
+        self.failures.iter().filter(|at| now.saturating_sub(**at) < FLAPPING_TIME_S).count()
+    }
+
+    /// Whether this host alone makes the service flap. It then reports rarely.
+    #[must_use]
+    pub fn is_flapping(&self, now: u64) -> bool {
+        self.recent_failures(now) >= FLAPPING_FAILURES
+    }
+
+    /// Whether it has a time that would hide a late job, or make the service flap for long.
+    #[must_use]
+    pub fn is_ahead(&self, now: u64) -> bool {
+        let mut times = self.failures.clone();
+        times.extend(self.active_at);
+        times.extend(self.last_end.as_ref().and_then(|end| end.at));
+        if let Some(job) = &self.job {
+            times.push(job.first_call_at);
+            times.extend(job.calls().map(|call| call.at));
+        }
+        times.into_iter().any(|time| is_ahead(time, now))
+    }
+}
+
+impl JobRecord {
+    pub(super) fn calls(&self) -> impl Iterator<Item = &JobCall> {
+        [&self.call].into_iter().chain(&self.earlier_call).chain(&self.success)
+    }
+}
+
+pub(super) fn is_ahead(time: u64, now: u64) -> bool {
+    time.saturating_sub(now) > SKEW_MAX_S
+}

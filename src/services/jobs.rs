@@ -1,0 +1,83 @@
+//! The rules for a job: `once --every`, and pings.
+
+use crate::config::units::show_duration_ms;
+use crate::services::facts::{JobRecord, Reason, Record};
+use crate::services::folder::{DatedPing, Folder};
+use crate::services::overview::{HostState, HostVerdict, ServiceState, Verdict};
+use crate::services::text::{describe, retirement_advice, rough_time};
+
+pub(super) fn judge_job(verdict: &mut Verdict, folder: &Folder<'_>, now: u64) {
+    let mut ends = Vec::new();
+    let mut jobs = Vec::new();
+    for (name, host) in &folder.hosts {
+        let since = host.processes.iter().map(|process| process.report.since).min();
+        let state = judge_caller(verdict, name, &host.record, now);
+        let state = if since.is_some() && state == HostState::Idle { HostState::Active } else { state };
+        verdict.hosts.push(HostVerdict::new(name, state, since).with_past(&host.record, now));
+        if let Some(job) = &host.record.job {
+            jobs.push(job);
+            ends.extend(host.record.last_end.as_ref().map(|end| (name, end)));
+        }
+    }
+
+    if let Some((host, end)) = ends.into_iter().max_by_key(|(_, end)| end.revision)
+        && end.reason != Reason::SUCCESS
+    {
+        verdict.add_problem(ServiceState::Failed, Some(host), format!("{} on {host}", describe(end.reason)));
+    }
+
+    if let Some(newest) = jobs.iter().max_by_key(|job| job.call.at)
+        && let Some(delay) = describe_delay(start_of_limit(&jobs), newest.limit_s, now)
+    {
+        let runner = folder.hosts.iter().find(|(_, host)| !host.processes.is_empty()).map(|(name, _)| *name);
+        let cause = runner.map(|name| format!("; it still runs on {name}")).unwrap_or_default();
+        verdict.add_problem(ServiceState::Late, runner, format!("no success {delay}{cause}"));
+    }
+}
+
+fn judge_caller(verdict: &mut Verdict, name: &str, record: &Record, now: u64) -> HostState {
+    let delay = match &record.job {
+        Some(job) => describe_delay(job.call.at, job.limit_s, now),
+        None => Some(String::from("yet")),
+    };
+    let Some(delay) = delay else { return HostState::Idle };
+    let text = format!("{name} has not called the job {delay}; {}", retirement_advice(&verdict.name, name));
+    verdict.add_problem(ServiceState::Degraded, Some(name), text);
+    HostState::Gone
+}
+
+/// A later call in the period of the last success counts too. Otherwise a test at 09:00 would make the job of 23:00 late.
+fn start_of_limit(jobs: &[&JobRecord]) -> u64 {
+    let successes = jobs.iter().filter_map(|job| job.success.as_ref());
+    let Some(success) = successes.max_by_key(|success| success.at) else {
+        return jobs.iter().map(|job| job.first_call_at).min().unwrap_or_default();
+    };
+    let calls = jobs.iter().flat_map(|job| job.calls());
+    calls.filter(|call| call.period == success.period).map(|call| call.at).fold(success.at, u64::max)
+}
+
+/// Each ping stands for itself: a good one must not hide the failure of another script.
+pub(super) fn judge_ping(verdict: &mut Verdict, dated: &DatedPing<'_>, now: u64) {
+    let DatedPing { name, ping, at } = *dated;
+    let reason = Reason::Exited { code: ping.code };
+    if reason != Reason::SUCCESS {
+        verdict.add_problem(ServiceState::Failed, Some(name), format!("{} from {name}", describe(reason)));
+    }
+
+    let mut state = HostState::Idle;
+    if let Some(delay) = describe_delay(at, ping.limit_s, now) {
+        state = HostState::Gone;
+        let text = format!("no ping from {name} {delay}; {}", retirement_advice(&verdict.name, name));
+        verdict.add_problem(ServiceState::Late, Some(name), text);
+    }
+    verdict.hosts.push(HostVerdict::new(name, state, None).with_end(reason, Some(at), None, now));
+}
+
+/// `None` within the limit.
+fn describe_delay(since: u64, limit_s: u64, now: u64) -> Option<String> {
+    let age_s = now.saturating_sub(since);
+    if age_s <= limit_s {
+        return None;
+    }
+    Some(format!("for {} (limit: {})", rough_time(age_s), show_duration_ms(limit_s.saturating_mul(1000))))
+}

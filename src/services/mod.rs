@@ -1,0 +1,38 @@
+//! Whether the services are well. Wrappers report facts in ordinary keys, and [`judge`] turns them into verdicts.
+//!
+//! | below `_services/NAME/` | what it is |
+//! |---|---|
+//! | `HOST` | a [`Record`]: the host is expected, and this is its past |
+//! | `HOST:PID:RANDOM` | a [`Report`]: a process lives, and this is its state |
+//! | any plain name | a [`Ping`]: a script has ended |
+//!
+//! What cannot be proved is not `ok`. A verdict has no grace time, because it also says whether a host may reboot. It
+//! uses the wall clock, so no replicated state may depend on it.
+//!
+//! | file | what it holds |
+//! |---|---|
+//! | `facts`, `keys` | the stored formats, and how a key is recognized |
+//! | `folder` | the facts of one service, as they were read |
+//! | `verdict` | the rules for all services |
+//! | `daemons`, `jobs` | the rules for those that run all the time, and for the others |
+//! | `overview`, `text` | the answer, and its forms for people and for Prometheus |
+
+mod daemons;
+mod facts;
+mod folder;
+mod jobs;
+mod keys;
+mod overview;
+mod text;
+mod verdict;
+
+pub use self::facts::{
+    End, FLAPPING_FAILURES, JobCall, JobRecord, Kind, LockUse, OpenRun, Ping, Reason, Record, Report,
+    ReportedState,
+};
+pub use self::folder::{Cluster, LockPosition, ServiceKey};
+pub use self::keys::{
+    FOLDER, Fact, JUDGED_BYTES_MAX, KEYS_MAX, NAME_LEN_MAX, NAME_RULE, folder_of, is_name, split_key,
+};
+pub use self::overview::{HostState, HostVerdict, Overview, ServiceProblem, ServiceState, Verdict};
+pub use self::verdict::judge;

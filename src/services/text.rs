@@ -1,0 +1,164 @@
+//! Verdicts in words, as a table, and for Prometheus.
+
+use serde::Serialize;
+
+use crate::http::time::time_text;
+use crate::services::facts::{Reason, Record};
+use crate::services::keys::folder_of;
+use crate::services::overview::{HostState, HostVerdict, Overview, ServiceState, ShownEnd};
+use crate::util::columns::aligned;
+
+const COLUMNS: [&str; 6] = ["SERVICE", "STATE", "SURVIVES", "HOST", "NOW", "LAST END"];
+const NO_SERVICES: &str =
+    "no service has reported; add --service NAME to a unit or job, and --write _services/NAME/ to its token";
+/// Most characters that are shown of a key.
+const SHOWN_LEN_MAX: usize = 200;
+
+impl Overview {
+    /// It is empty without services.
+    #[must_use]
+    pub fn table(&self) -> String {
+        if self.services.is_empty() {
+            return String::new();
+        }
+
+        let mut rows = vec![COLUMNS.map(String::from)];
+        for service in &self.services {
+            let survives = if service.survives { "yes" } else { "no" };
+            let mut first_cells = Some([service.name.clone(), word(service.state), survives.to_owned()]);
+            let mut add_row = |[host, now, summary]: [String; 3]| {
+                let [name, state, survives] = first_cells.take().unwrap_or_default();
+                rows.push([name, state, survives, host, now, summary]);
+            };
+            if service.hosts.is_empty() {
+                add_row(Default::default());
+            }
+            for host in &service.hosts {
+                add_row([host.name.clone(), word(host.state), host.summary.clone()]);
+            }
+        }
+        aligned(&rows)
+    }
+
+    /// Why the overview is not `ok`.
+    #[must_use]
+    pub fn problem_lines(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        if self.services.is_empty() {
+            lines.push(NO_SERVICES.to_owned());
+        }
+        for service in &self.services {
+            lines
+                .extend(service.problems.iter().map(|problem| format!("{}: {}", service.name, problem.text)));
+        }
+        lines
+    }
+
+    /// Each state has a series, so that an alert for "not ok" lasts while one bad state follows another.
+    #[must_use]
+    pub fn metrics(&self) -> String {
+        let count = gauge_head("keva_services", "Services in this answer.");
+        let mut states = gauge_head("keva_service_state", "1 for the state that the service is in.");
+        let mut survivals =
+            gauge_head("keva_service_survives", "1 if the service would survive the loss of its host.");
+        for service in &self.services {
+            let name = service.name.replace('\\', "\\\\").replace('"', "\\\"");
+            for state in ServiceState::ALL {
+                let value = u8::from(state == service.state);
+                states +=
+                    &format!("keva_service_state{{service=\"{name}\",state=\"{}\"}} {value}\n", word(state));
+            }
+            survivals +=
+                &format!("keva_service_survives{{service=\"{name}\"}} {}\n", u8::from(service.survives));
+        }
+        format!("{count}keva_services {}\n{states}{survivals}", self.services.len())
+    }
+}
+
+fn gauge_head(name: &str, help: &str) -> String {
+    format!("# HELP {name} {help}\n# TYPE {name} gauge\n")
+}
+
+/// The name of a state, as JSON has it.
+fn word(state: impl Serialize) -> String {
+    serde_json::json!(state).as_str().expect("a state has no fields").to_owned()
+}
+
+impl HostVerdict {
+    pub(super) fn new(name: &str, state: HostState, since: Option<u64>) -> HostVerdict {
+        HostVerdict {
+            name: name.to_owned(),
+            state,
+            since: since.map(time_text),
+            last_end: None,
+            summary: String::new(),
+        }
+    }
+
+    pub(super) fn with_past(mut self, record: &Record, now: u64) -> HostVerdict {
+        if let Some(end) = &record.last_end {
+            self = self.with_end(end.reason, end.at, end.ran_s, now);
+        }
+        // Only a move proves a standby.
+        if record.active_at.is_none() && record.job.is_none() && self.state != HostState::Active {
+            self.summary += if self.summary.is_empty() { "never active" } else { "; never active" };
+        }
+        self
+    }
+
+    pub(super) fn with_end(
+        mut self,
+        reason: Reason,
+        at: Option<u64>,
+        ran_s: Option<u64>,
+        now: u64,
+    ) -> HostVerdict {
+        if let Some(at) = at {
+            self.summary = format!("{} ago: ", rough_time(now.saturating_sub(at)));
+        }
+        self.summary += &describe(reason);
+        if let (Reason::Exited { .. }, Some(ran_s)) = (reason, ran_s) {
+            self.summary += &format!(", after {}", rough_time(ran_s));
+        }
+        self.last_end = Some(ShownEnd { reason, time: at.map(time_text), seconds: ran_s });
+        self
+    }
+}
+
+pub(super) fn describe(reason: Reason) -> String {
+    let text = match reason {
+        Reason::Exited { code } => return format!("exit code {code}"),
+        Reason::NotStarted => "cannot execute the program",
+        Reason::Signal => "stopped by a signal",
+        Reason::CheckFailed => "--check failed",
+        Reason::NoAddress => "cannot use the network interface",
+        Reason::Claimed => "gave way to the preferred host",
+        Reason::Lost => "lost the lock",
+        Reason::Error => "keva failed (see its log)",
+        Reason::Vanished => "killed, powered off or cut off",
+        Reason::ChangeFailed => "the change failed (see its log, or keva rollout)",
+        Reason::ReloadFailed => "the command failed (see its log)",
+        Reason::RolloutStopped => "the rollout is stopped (see keva rollout)",
+    };
+    text.to_owned()
+}
+
+pub(super) fn retirement_advice(service: &str, host: &str) -> String {
+    format!("if it is retired: keva rm {}{host}", folder_of(service))
+}
+
+/// A time in its largest unit that fits twice.
+pub(super) fn rough_time(seconds: u64) -> String {
+    for (length, unit) in [(86_400, "d"), (3_600, "h"), (60, "m")] {
+        if seconds >= 2 * length {
+            return format!("{}{unit}", seconds / length);
+        }
+    }
+    format!("{seconds}s")
+}
+
+/// Any text as printable ASCII, in quotes.
+pub(super) fn quoted(text: &str) -> String {
+    let shown: String = text.escape_default().take(SHOWN_LEN_MAX).collect();
+    format!("\"{shown}\"")
+}

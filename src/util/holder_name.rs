@@ -1,0 +1,17 @@
+//! The name of a process in a lock's value or in a report's key: `HOST:PID:RANDOM`.
+
+pub(crate) fn is_plain(character: char) -> bool {
+    character.is_ascii_alphanumeric() || "-._".contains(character)
+}
+
+/// A host's name, as it stands there.
+pub(crate) fn plain_name(name: &str) -> String {
+    name.replace(|character| !is_plain(character), "-")
+}
+
+pub(crate) fn is_holder_name(value: &str) -> bool {
+    let parts: Vec<&str> = value.splitn(3, ':').collect();
+    let [host, process, random] = parts[..] else { return false };
+    let is_random_name = random.len() == 32 && random.bytes().all(|byte| byte.is_ascii_hexdigit());
+    !host.contains('/') && process.parse::<u32>().is_ok() && is_random_name
+}
