@@ -39,6 +39,8 @@ pub struct Reporter {
     written: Option<OwnStatus>,
     has_written: bool,
     recorded_ends: u64,
+    /// Of the record.
+    renewed_revision: Option<u64>,
 }
 
 /// What follows a round.
@@ -56,8 +58,6 @@ struct KeyJson {
     key: String,
     revision: u64,
     value: Option<String>,
-    #[serde(default)]
-    renewed: bool,
 }
 
 /// The keys of this host.
@@ -83,6 +83,7 @@ impl Reporter {
             written: None,
             has_written: false,
             recorded_ends: 0,
+            renewed_revision: None,
         }
     }
 
@@ -146,12 +147,13 @@ impl Reporter {
         Ok(keys)
     }
 
-    fn renew(&self, call: &mut Call<'_>, keys: &HostKeys) -> Result<(), Error> {
+    fn renew(&mut self, call: &mut Call<'_>, keys: &HostKeys) -> Result<(), Error> {
         // While any key with a time to live was never renewed, the leader logs the time each minute.
         if let Some(record) = &keys.record_key
-            && !record.renewed
+            && self.renewed_revision != Some(record.revision)
         {
             if_condition_met(call.renew(&record.key, RECORD_TTL, Some(record.revision)))?;
+            self.renewed_revision = Some(record.revision);
         }
         if keys.has_report {
             if_condition_met(call.renew(&self.key(&self.process), REPORT_TTL, None))?;
