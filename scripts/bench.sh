@@ -18,7 +18,8 @@ nothing else meanwhile.
 
 Options:
   --only PARTS         some of: throughput,latency,idle,failover,size [default: these],
-                       growth,keys,rejoin,amplification,listing,watchers
+                       growth,keys,rejoin,amplification,listing,watchers,services
+                       services needs the right to create a user namespace, and takes --wear-seconds.
                        These run only if named, with or without --beside. All but the last need the right
                        to create a network namespace, in which they drop packets:
                          silent-leader    the pause of a write when the leader loses power or freezes;
@@ -60,7 +61,7 @@ Options:
   --no-install         when programs are missing, print the command that installs them instead of running it
   --seconds N          seconds per measurement under load [default: 10]
   --idle-seconds N     seconds per measurement without requests [default: 60]
-  --wear-seconds N     for wear: how long bytes are counted, rounded down to a multiple of 610. Keva logs
+  --wear-seconds N     for wear and services: the time measured, rounded down to a multiple of 610. Keva logs
                        one renewal of a key in that time, so less gives no figure for a day. For
                        background, it is not rounded [default: 610]
   --steady-seconds N   for steadiness: how long each condition lasts [default: 600]

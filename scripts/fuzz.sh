@@ -10,7 +10,7 @@ usage() {
 Usage: scripts/fuzz.sh [OPTIONS]
 
 Builds the tests of the decoders with optimization and runs them many times: HTTP requests, frames and
-greetings of peers, log entries, commands, configuration files, a pull's undo list, a rollout's keys,
+greetings of peers, log entries, commands, configuration files, a pull's undo list, the keys of rollouts and services,
 and working directories that were damaged or forged.
 Prints how often each was run. A failure prints how to repeat it.
 

@@ -23,6 +23,7 @@ mod renewals;
 mod report;
 mod running_command;
 mod scenarios;
+mod services;
 mod setup;
 mod silence;
 mod silent_endpoint;
@@ -97,6 +98,8 @@ enum Part {
     Steadiness,
     /// Traffic and disk writes without clients, and with one `keva lock`; also beside another Keva.
     Background,
+    /// The time of a verdict on 100 services, and the disk writes of ten idle ones.
+    Services,
 }
 
 /// The parts that run unless others are named.
@@ -126,7 +129,7 @@ struct Options {
     /// Seconds per measurement without requests
     #[arg(long, default_value_t = 60)]
     idle_seconds: u64,
-    /// Seconds in which the wear and background parts count bytes
+    /// Seconds in which the wear, background and services parts count bytes
     #[arg(long, default_value_t = wear::PERIOD_SECONDS)]
     wear_seconds: u64,
     /// Seconds for each condition of the steadiness part
@@ -227,6 +230,7 @@ fn main() {
             Part::SilentLocks => silent_locks::silent_locks(&options),
             Part::Steadiness => steadiness::steadiness(&options),
             Part::Background => background::background(&options),
+            Part::Services => services::services(&options),
         }
     }
     let arguments: Vec<String> = std::env::args().skip(1).filter(|argument| argument != "--bench").collect();

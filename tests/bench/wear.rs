@@ -22,14 +22,14 @@ const PERIODS_PER_DAY: u64 = 24 * 3_600 / HORIZON_SECONDS;
 const WARM_UP_CYCLES: u64 = 2;
 
 /// Totals of one store since its start.
-struct Totals {
+pub struct Totals {
     commit_index: u64,
     /// For each node.
     bytes: Vec<u64>,
 }
 
 impl Totals {
-    fn of(store: &Store) -> Totals {
+    pub fn of(store: &Store) -> Totals {
         let bytes = store.pids.iter().map(|pid| Usage::of(*pid).dirtied_bytes).collect();
         Totals { commit_index: store.commit_index(), bytes }
     }
@@ -95,7 +95,7 @@ fn run_cycles(count: u64, renew_all: &mut impl FnMut()) {
     std::thread::sleep(end.saturating_duration_since(Instant::now()));
 }
 
-fn row(name: &str, before: &Totals, after: &Totals, periods: u64) -> Vec<String> {
+pub fn row(name: &str, before: &Totals, after: &Totals, periods: u64) -> Vec<String> {
     let mut written = Vec::new();
     let mut daily = Vec::new();
     for (first, last) in before.bytes.iter().zip(&after.bytes) {

@@ -20,6 +20,7 @@ mod http_connection;
 mod payload;
 mod rollout;
 mod seal;
+mod services;
 mod snapshot;
 mod storage;
 mod undo_list;

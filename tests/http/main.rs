@@ -21,6 +21,7 @@ mod rules;
 mod secrecy;
 mod seen;
 mod selection;
+mod services;
 mod summary;
 mod tokens;
 mod tools;

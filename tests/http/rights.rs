@@ -76,6 +76,7 @@ const ROWS: &[(&str, &str, &str, &str, Needs)] = &[
     ("GET", "/v1/whoami", "/v1/whoami", "", Needs::Nothing),
     ("PUT", "/v1/access/{name}", "/v1/access/app", TOKEN_BODY, Needs::Root),
     ("DELETE", "/v1/access/{name}", "/v1/access/app", "", Needs::Root),
+    ("GET", "/v1/services", "/v1/services", "", Needs::ReadAll),
     ("GET", "/v1/snapshot", "/v1/snapshot", "", Needs::ReadAll),
     ("GET", "/v1/storage/key/{key}", "/v1/storage/key/app/k", "", Needs::Read),
     ("GET", "/v1/storage/key/{key}", "/v1/storage/key/%61pp%2Fk", "", Needs::Read),

@@ -21,7 +21,7 @@ pub(crate) struct SmallDisk {
 
 impl SmallDisk {
     /// Puts the first node on a new disk and starts all nodes. Returns `None` if the test may not mount.
-    fn start(cluster: &mut Cluster, size: &str) -> Option<SmallDisk> {
+    pub(crate) fn start(cluster: &mut Cluster, size: &str) -> Option<SmallDisk> {
         let disk = SmallDisk::mount(&cluster.directory().join("disk"), size)?;
         cluster.node(0).set_working_directory(&disk.path.join("workdir1"));
         cluster.start_all();
@@ -68,7 +68,7 @@ impl Drop for SmallDisk {
 }
 
 /// Writes new keys until the disk is full. Adds the acknowledged writes to `kept`.
-fn write_until_full(client: &mut HttpClient, name: &str, kept: &mut Vec<Acknowledged>) -> Answer {
+pub(crate) fn write_until_full(client: &mut HttpClient, name: &str, kept: &mut Vec<Acknowledged>) -> Answer {
     let value = "0123456789abcdef".repeat(2_000);
     for number in 0..10_000 {
         let key = format!("{name}/{number}");

@@ -56,6 +56,7 @@ mod program;
 mod readme;
 mod recipes;
 mod renewals;
+mod reporting;
 mod samples;
 mod scripts;
 mod secrets;

@@ -16,7 +16,7 @@ use crate::cli::process::worker::{IdleWorker, Shared};
 use crate::cli::services::program::can_execute;
 use crate::cli::terminal::output::{is_attended, warn};
 use crate::client::services::{OwnStatus, REPORT_INTERVAL, Reporter, Round};
-use crate::client::{Client, Error, Refusal};
+use crate::client::{Client, Error};
 use crate::services::{Kind, NAME_RULE, Reason, folder_of, is_name};
 
 /// How long the exit waits for the last write.
@@ -153,9 +153,12 @@ fn keep_reporting(service: &str, command: &[OsString], mut client: Client, share
 }
 
 fn warn_of(service: &str, error: &Error) {
-    if !error.is_refused(Refusal::Forbidden) {
+    if !error.is_denied() {
         warn(&format!("cannot report the service {service}, still trying: {error}"));
     } else if is_attended() {
-        warn(&format!("cannot report the service {service}: give the token --write {}", folder_of(service)));
+        warn(&format!(
+            "cannot report the service {service}: {error}; give the token --write {}",
+            folder_of(service)
+        ));
     }
 }

@@ -131,3 +131,88 @@ impl Recording<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::services::{Kind, ReportedState};
+
+    const CRASH: Reason = Reason::Exited { code: 1 };
+
+    fn at(second: u64) -> BootTime {
+        BootTime(Duration::from_secs(second))
+    }
+
+    /// Returns whether it was written.
+    fn write(record: &mut Record, status: &OwnStatus, second: u64) -> bool {
+        let clock = NodeClock { second, read_at: at(second) };
+        let recording = Recording { status, process: "own", clock, recorded_ends: 0 };
+        if recording.is_held_back(record) {
+            return false;
+        }
+        recording.add_to(record, &[]);
+        true
+    }
+
+    fn started(second: u64, state: ReportedState) -> OwnStatus {
+        let mut status = OwnStatus::new(at(second), Kind::Lock, true);
+        status.set(at(second), state);
+        status
+    }
+
+    #[test]
+    fn a_crash_loop_writes_once_a_minute_and_never_looks_calm() {
+        let mut record = Record::new(Kind::Lock);
+        let mut writes = 0;
+        for second in 0..3_600 {
+            let mut status = started(second, ReportedState::Active);
+            writes += u32::from(write(&mut record, &status, second));
+            status.end(at(second), CRASH);
+            writes += u32::from(write(&mut record, &status, second));
+            assert_eq!(record.is_flapping(second), second >= 2);
+        }
+        assert_eq!(writes, 6 + 59);
+
+        let repaired = started(3_600, ReportedState::Active);
+        assert!(!write(&mut record, &repaired, 3_659));
+        assert!(write(&mut record, &repaired, 3_660));
+    }
+
+    #[test]
+    fn a_failed_start_lasts_until_a_signal_or_a_longer_run() {
+        let mut record = Record::new(Kind::Lock);
+        let mut second = 0;
+        for (state, seconds, reason, has_failed_start) in [
+            (ReportedState::Active, 9, CRASH, true),
+            (ReportedState::Waiting, 99, Reason::Error, true),
+            (ReportedState::Waiting, 1, Reason::Signal, false),
+            (ReportedState::Starting, 30, Reason::CheckFailed, true),
+            (ReportedState::Active, 10, CRASH, false),
+            (ReportedState::Active, 1, Reason::Lost, false),
+        ] {
+            second += 1_000;
+            let mut status = started(second, state);
+            status.end(at(second + seconds), reason);
+            assert!(write(&mut record, &status, second + seconds));
+            assert_eq!(record.has_failed_start, has_failed_start, "{state:?} {reason:?}");
+        }
+    }
+
+    #[test]
+    fn neither_a_skipped_call_nor_an_older_run_replaces_a_result() {
+        let mut record = Record::new(Kind::Once);
+        for (second, period, revision, reason) in
+            [(20, "2", Some(6), CRASH), (10, "1", Some(5), Reason::SUCCESS), (30, "3", None, Reason::Signal)]
+        {
+            let mut status = OwnStatus::new(at(second), Kind::Once, true);
+            status.call(at(second), period, Duration::from_secs(60), revision);
+            status.end(at(40), reason);
+            assert!(write(&mut record, &status, 40));
+            assert_eq!(record.last_end.as_ref().map(|end| end.reason), Some(CRASH));
+        }
+        let job = record.job.expect("it was called");
+        assert_eq!((job.call.at, job.earlier_call.map(|call| call.at)), (30, Some(20)));
+    }
+}

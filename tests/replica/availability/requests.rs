@@ -64,6 +64,7 @@ pub(super) const ROWS: &[Row] = &[
     row(Kind::Stale, KEY, "GET /v1/storage/key/dir/k?history&consistency=stale", "", 200),
     row(Kind::Stale, KEYS, "GET /v1/storage/keys?consistency=stale", "", 200),
     row(Kind::Stale, KEYS, "GET /v1/storage/keys?consistency=stale&watch", "", 200),
+    row(Kind::Read, "/v1/services", "GET /v1/services", "", 200),
     row(Kind::Read, KEY, "GET /v1/storage/key/dir/k", "", 200),
     row(Kind::Read, KEY, "GET /v1/storage/key/dir/k?wait=1m", "", 200),
     row(Kind::Read, KEY, "GET /v1/storage/key/dir/k?watch", "", 200),

@@ -1,0 +1,273 @@
+//! `/v1/services`. The records and reports are written out here, because later releases must read them as they are.
+
+use keva::secrets::Token;
+use serde_json::{Value, json};
+
+use crate::rights::{self, bearer, rights};
+use support::http::{Client, put};
+
+const HOUR: u64 = 3_600;
+const NOW: u64 = 1_800_000_000;
+
+struct Node(Client);
+
+fn process(host: &str) -> String {
+    format!("{host}:1:{:032x}", 7)
+}
+
+fn record(kind: &str) -> Value {
+    json!({"kind": kind, "has_failed_start": false, "failures": [], "of_a_later_release": 1})
+}
+
+fn report(kind: &str, state: &str) -> Value {
+    json!({"kind": kind, "state": state, "since": NOW})
+}
+
+fn lock_report(state: &str, lock: &str, value: &str) -> Value {
+    let mut report = report("lock", state);
+    report["lock"] = json!({"name": lock, "has_slots": false, "value": value});
+    report
+}
+
+fn job(called_at: u64, period: &str) -> Value {
+    let mut record = record("once");
+    record["job"] = json!({"limit_s": 26 * HOUR, "first_call_at": called_at, "call": {"at": called_at, "period": period}});
+    record
+}
+
+fn finished_job(at: u64, period: &str, code: u8, revision: u64) -> Value {
+    let mut record = job(at, period);
+    record["last_end"] = json!({"reason": "exited", "code": code, "at": at, "ran_s": 41, "revision": revision, "process": "p", "number": 1});
+    if code == 0 {
+        record["job"]["success"] = json!({"at": at, "period": period});
+    }
+    record
+}
+
+impl Node {
+    fn new() -> Node {
+        let mut node = Node(rights::client(&[], Some(rights(&[], &[""]))));
+        node.set_clock(NOW);
+        node
+    }
+
+    fn set_clock(&mut self, second: u64) {
+        self.0.context.set_date(second);
+        self.0.pass(1);
+    }
+
+    fn put(&mut self, key: &str, value: &str) {
+        assert_eq!(self.0.ask(put(key, value)).status, 200, "{key}");
+    }
+
+    fn write(&mut self, name: &str, value: &Value) {
+        self.put(&format!("_services/s/{name}"), &value.to_string());
+    }
+
+    fn delete(&mut self, key: &str) {
+        assert_eq!(self.0.tell("DELETE", &format!("/v1/storage/key/{key}"), "", "").status, 200);
+    }
+
+    fn text(&mut self, query: &str) -> String {
+        self.0.tell("GET", &format!("/v1/services?{query}"), "", "").text().to_owned()
+    }
+
+    /// The service `s` has this state, and the answer has this text.
+    #[track_caller]
+    fn expect(&mut self, state: &str, part: &str) {
+        let json = self.0.tell("GET", "/v1/services?name=s", "Accept: application/json\r\n", "").json();
+        let text = self.text("name=s");
+        assert_eq!(json["services"][0]["state"], state, "{text}");
+        assert_eq!(json["services"][0]["survives"], false, "one node survives nothing");
+        assert!(text.contains(part), "{text}");
+
+        let strict = self.0.tell("GET", "/v1/services?name=s&strict", "", "");
+        assert_eq!(strict.status, if state == "ok" { 200 } else { 503 });
+        let series = format!("keva_service_state{{service=\"s\",state=\"{state}\"}} 1\n");
+        assert!(self.text("name=s&format=prometheus").contains(&series));
+    }
+}
+
+#[test]
+fn no_evidence_is_not_ok() {
+    let mut node = Node::new();
+    assert_eq!(node.text("format=json"), "{\"ok\":false,\"services\":[]}\n");
+    assert_eq!(node.0.tell("GET", "/v1/services?strict", "", "").problem(), (503, "not-healthy".into()));
+    node.expect("unknown", "no host has reported");
+
+    for query in ["name=", "name=a/b", "name=a,,b", "format=yaml", "strict=1"] {
+        assert_eq!(node.0.tell("GET", &format!("/v1/services?{query}"), "", "").status, 400, "{query}");
+    }
+    let mut older = Client::at_level(2, support::http::context());
+    assert_eq!(older.tell("GET", "/v1/services", "", "").problem(), (409, "upgrade-needed".into()));
+}
+
+#[test]
+fn the_lock_and_its_queue_confirm_each_report() {
+    let mut node = Node::new();
+    let [a, b] = ["a", "b"].map(process);
+    node.write("a", &record("lock"));
+    node.expect("down", "a is gone; if it is retired: keva rm _services/s/a");
+    node.write(&a, &lock_report("active", "lock", &a));
+    node.expect("down", "a neither has the lock nor waits");
+    node.put("lock", &a);
+    node.expect("ok", "active");
+
+    node.write(&b, &lock_report("waiting", "lock", &b));
+    node.expect("degraded", "b neither has the lock nor waits");
+    let _waiter = node.0.open(&put("lock?if_absent&wait=1m", &b));
+    node.expect("ok", "ready   never active");
+
+    let predecessor = b.replace(":1:", ":2:");
+    node.write(&predecessor, &lock_report("waiting", "lock", &predecessor));
+    node.expect("ok", "ready");
+    let clone = node.0.open(&put("lock?if_absent&wait=1m", &predecessor));
+    node.expect("degraded", "several processes are named b");
+    node.0.hang_up(&clone);
+    node.delete(&format!("_services/s/{predecessor}"));
+
+    let mut failed = record("lock");
+    failed["has_failed_start"] = json!(true);
+    node.write("b", &failed);
+    node.expect("degraded", "b failed at its last start");
+    node.write(&a, &lock_report("stopping", "lock", &a));
+    node.expect("down", "a is still stopping");
+    node.put("lock", "another");
+    node.expect("unknown", "the holder of the lock does not report");
+    node.put("typo", &a);
+    node.write(&a, &lock_report("active", "typo", &a));
+    node.expect("unknown", "different commands or locks");
+}
+
+#[test]
+fn failures_of_all_hosts_count_for_five_minutes() {
+    let mut node = Node::new();
+    for (host, failures) in [("a", json!([NOW - 299, NOW])), ("b", json!([NOW]))] {
+        let mut record = record("hold");
+        record["failures"] = failures;
+        node.write(host, &record);
+        node.write(&process(host), &report("hold", "active"));
+    }
+    node.expect("flapping", "also on b");
+    node.set_clock(NOW + 1);
+    node.expect("ok", "active");
+}
+
+#[test]
+fn the_run_with_the_highest_revision_decides() {
+    let mut node = Node::new();
+    node.write("a", &finished_job(NOW, "1", 0, 5));
+    node.write("b", &finished_job(NOW - 60, "2", 3, 6));
+    node.expect("failed", "exit code 3 on b");
+    let mut record = finished_job(NOW - 90, "3", 0, 7);
+    node.write("a", &record);
+    node.expect("ok", "90s ago: exit code 0, after 41s");
+
+    record["open_run"] = json!({"process": process("a"), "revision": 8});
+    node.write("a", &record);
+    node.expect("failed", "killed, powered off or cut off on a");
+    node.write(&process("a"), &report("once", "active"));
+    node.expect("ok", "active");
+    node.set_clock(NOW + 26 * HOUR);
+    node.expect("late", "it still runs on a");
+}
+
+#[test]
+fn the_limit_counts_from_the_last_call_in_the_period_of_the_success() {
+    let mut node = Node::new();
+    node.write("a", &job(NOW - 26 * HOUR, "1"));
+    node.expect("ok", "idle");
+    node.write("a", &job(NOW - 27 * HOUR, "1"));
+    node.expect("late", "no success for 27h (limit: 26h)");
+
+    node.write("a", &finished_job(NOW - 38 * HOUR, "1", 0, 5));
+    let mut caller = job(NOW, "2");
+    node.write("b", &caller);
+    node.expect("late", "no success for 38h");
+    caller["job"]["earlier_call"] = json!({"at": NOW - 24 * HOUR, "period": "1"});
+    node.write("b", &caller);
+    node.expect("degraded", "a has not called the job for 38h");
+}
+
+#[test]
+fn each_ping_is_judged_by_its_own_time_and_code() {
+    let mut node = Node::new();
+    for value in ["26h", "26h 0\n", "\u{feff}26h\t0\r\n"] {
+        node.put("_services/s/nightly", value);
+        node.expect("ok", "0s ago: exit code 0");
+    }
+    node.put("_services/s/weekly", "8d 2");
+    node.put("_services/s/nightly", "26h");
+    node.expect("failed", "exit code 2 from weekly");
+    node.put("_services/s/weekly", "8d");
+
+    node.set_clock(NOW + 26 * HOUR + 1);
+    node.expect("late", "no ping from nightly");
+    node.put("_services/s/nightly", "26h");
+    node.expect("ok", "idle");
+    node.set_clock(NOW);
+    node.expect("unknown", "dated in the future");
+}
+
+#[test]
+fn a_broken_key_gives_unknown() {
+    let mut node = Node::new();
+    node.put("_services/s/good", "1h");
+    let long = format!("1h{}", " ".repeat(1024));
+    let ahead = job(NOW + HOUR, "1").to_string();
+    for value in ["", "0", "yes", "1h 256", "1h 0 0", "{}", &long, &ahead, &record("once").to_string()] {
+        node.put("_services/s/bad", value);
+        node.expect("unknown", "the key \"_services/s/bad\"");
+    }
+}
+
+#[test]
+fn hostile_names_stay_text() {
+    let mut node = Node::new();
+    node.put("_services/a%22%7D%201%5C%E2%80%AE%C2%A0/%24(reboot)", "1h");
+    node.put("_services/typo", "1h");
+    for format in ["text", "json", "prometheus"] {
+        let text = node.text(&format!("format={format}"));
+        assert!(text.bytes().all(|byte| byte == b'\n' || (b' '..=b'~').contains(&byte)), "{text}");
+        assert!(!text.contains("keva rm"), "{text}");
+    }
+    let metrics = node.text("format=prometheus");
+    assert!(
+        metrics.contains(r#"{service="\"a\\\"} 1\\\\\\u{202e}\\u{a0}\"",state="unknown"} 1"#),
+        "{metrics}"
+    );
+    assert!(metrics.contains(r#"{service="typo",state="unknown"} 1"#), "{metrics}");
+}
+
+#[test]
+fn a_report_reveals_nothing_of_the_key_that_it_names() {
+    let mut node = Node::new();
+    for guess in ["hunter2", &process("a")] {
+        node.delete("password");
+        node.write(&process("a"), &lock_report("active", "password", guess));
+        let without_key = node.text("format=json");
+        node.put("password", "hunter2");
+        assert_eq!(node.text("format=json"), without_key);
+    }
+}
+
+#[test]
+fn a_reader_needs_the_folder_of_each_name() {
+    let token = Token::random();
+    let mut client = rights::client(&[(&token, rights(&["_services/b/", "_services/c/"], &[]))], None);
+    for (query, status) in [("name=b,c", 200), ("name=a,b", 403), ("name=b,d", 403), ("", 403)] {
+        assert_eq!(client.tell("GET", &format!("/v1/services?{query}"), &bearer(&token), "").status, status);
+    }
+}
+
+#[test]
+fn more_than_a_thousand_keys_are_not_ok_unless_names_select_fewer() {
+    let mut node = Node::new();
+    for number in 0..1000 {
+        node.put(&format!("_services/many/{number}"), "1h");
+    }
+    assert!(!node.text("").contains("problem"));
+    node.put("_services/s/last", "1h");
+    assert!(node.text("strict").contains("more than 1000; ask by name"));
+    node.expect("ok", "last");
+}
