@@ -466,6 +466,7 @@ fn one_line(error: &clap::Error) -> String {
 
 /// Advice for an argument in the wrong position, or from another tool.
 fn position_advice(word: &str, command: Option<&str>) -> Option<&'static str> {
+    let is_recursive = matches!(word, "-r" | "-R" | "--recursive" | "--recurse");
     match command {
         Some("env" | "push" | "pull" | "rollout") if word == "--prefix" => {
             Some("give the prefix without an option")
@@ -475,9 +476,8 @@ fn position_advice(word: &str, command: Option<&str>) -> Option<&'static str> {
         Some(command) if (RUNNERS.contains(&command) || command == "pull") && !word.starts_with('-') => {
             Some("put -- before the command to run")
         }
-        Some("delete" | "get" | "watch") if matches!(word, "-r" | "-R" | "--recursive" | "--recurse") => {
-            Some("for all keys of a folder, use --prefix")
-        }
+        Some("keys") if is_recursive => Some("it lists the keys of all folders without an option"),
+        Some("delete" | "get" | "watch") if is_recursive => Some("for all keys of a folder, use --prefix"),
         None if word == "--endpoints" => Some("the option is --endpoint"),
         None if ACCESS_OPTIONS.contains(&word) => {
             Some("it needs a command, as in keva status --endpoint host1:8380")

@@ -73,7 +73,10 @@ fn judge_host(verdict: &mut Verdict, name: &str, host: &HostFacts<'_>, now: u64)
         }
     }
 
-    if processes.iter().filter(|process| process.uses_lock()).count() > 1 {
+    // One host may well take several slots.
+    let queued = processes.iter().filter(|process| process.uses_lock());
+    let locks = queued.filter_map(|process| process.report.lock.as_ref());
+    if locks.filter(|lock| !lock.has_slots).count() > 1 {
         let text = format!("several processes are named {name}; give each host its own name, and one unit");
         verdict.add_problem(ServiceState::Degraded, Some(name), text);
     }

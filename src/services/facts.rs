@@ -120,6 +120,11 @@ pub struct JobRecord {
     pub earlier_call: Option<JobCall>,
     /// The end of the last successful run.
     pub success: Option<JobCall>,
+    /// The last period in which this host ran the job. The names of periods sort by time.
+    pub run_period: Option<String>,
+    /// At the last call.
+    #[serde(default)]
+    pub lacks_program: bool,
 }
 
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
@@ -152,20 +157,6 @@ impl Report {
     }
 }
 
-impl OpenRun {
-    #[must_use]
-    pub fn vanished(&self) -> End {
-        End {
-            reason: Reason::Vanished,
-            at: None,
-            ran_s: None,
-            revision: self.revision,
-            process: self.process.clone(),
-            number: 0,
-        }
-    }
-}
-
 impl Record {
     #[must_use]
     pub fn new(kind: Kind) -> Record {
@@ -185,6 +176,16 @@ impl Record {
         if self.last_end.as_ref().is_none_or(|last| last.revision <= end.revision) {
             self.last_end = Some(end);
         }
+    }
+
+    pub fn on_vanished(&mut self, run: OpenRun) {
+        let OpenRun { process, revision } = run;
+        self.set_end(End { reason: Reason::Vanished, at: None, ran_s: None, revision, process, number: 0 });
+        self.has_failed_start = false;
+    }
+
+    pub(super) fn lacks_program(&self) -> bool {
+        self.job.as_ref().is_some_and(|job| job.lacks_program)
     }
 
     pub(super) fn recent_failures(&self, now: u64) -> usize {

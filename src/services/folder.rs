@@ -20,8 +20,10 @@ pub trait Cluster {
     /// Whether reads and writes would survive the loss of a node.
     fn tolerates_failure(&self) -> bool;
 
-    /// Whether the cluster has lost its reserve, or refuses writes.
+    /// Whether the cluster has lost its reserve.
     fn is_degraded(&self) -> bool;
+
+    fn refuses_writes(&self) -> bool;
 }
 
 #[derive(Clone, Debug)]
@@ -121,7 +123,7 @@ impl<'a> Folder<'a> {
             }
             let is_reported = |name: &str| processes.iter().any(|process| process.name == name);
             if let Some(run) = record.open_run.take_if(|run| !is_reported(&run.process)) {
-                record.set_end(run.vanished());
+                record.on_vanished(run);
             }
         }
     }

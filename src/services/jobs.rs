@@ -11,8 +11,8 @@ pub(super) fn judge_job(verdict: &mut Verdict, folder: &Folder<'_>, now: u64) {
     let mut jobs = Vec::new();
     for (name, host) in &folder.hosts {
         let since = host.processes.iter().map(|process| process.report.since).min();
-        let state = judge_caller(verdict, name, &host.record, now);
-        let state = if since.is_some() && state == HostState::Idle { HostState::Active } else { state };
+        let state =
+            if since.is_some() { HostState::Active } else { judge_caller(verdict, name, &host.record, now) };
         verdict.hosts.push(HostVerdict::new(name, state, since).with_past(&host.record, now));
         if let Some(job) = &host.record.job {
             jobs.push(job);
@@ -26,9 +26,13 @@ pub(super) fn judge_job(verdict: &mut Verdict, folder: &Folder<'_>, now: u64) {
         verdict.add_problem(ServiceState::Failed, Some(host), format!("{} on {host}", describe(end.reason)));
     }
 
-    if let Some(newest) = jobs.iter().max_by_key(|job| job.call.at)
-        && let Some(delay) = describe_delay(start_of_limit(&jobs), newest.limit_s, now)
-    {
+    let Some(newest) = jobs.iter().max_by_key(|job| job.call.at) else { return };
+    let run_period = jobs.iter().filter_map(|job| job.run_period.as_ref()).max();
+    if run_period.is_some_and(|period| *period < newest.call.period) {
+        let text = "the host of the last run has not reported it: it was cut off or retired, or lacks --service or its right";
+        verdict.add_problem(ServiceState::Unknown, None, text);
+    }
+    if let Some(delay) = describe_delay(start_of_limit(&jobs), newest.limit_s, now) {
         let runner = folder.hosts.iter().find(|(_, host)| !host.processes.is_empty()).map(|(name, _)| *name);
         let cause = runner.map(|name| format!("; it still runs on {name}")).unwrap_or_default();
         verdict.add_problem(ServiceState::Late, runner, format!("no success {delay}{cause}"));
@@ -40,7 +44,9 @@ fn judge_caller(verdict: &mut Verdict, name: &str, record: &Record, now: u64) ->
         Some(job) => describe_delay(job.call.at, job.limit_s, now),
         None => Some(String::from("yet")),
     };
-    let Some(delay) = delay else { return HostState::Idle };
+    let Some(delay) = delay else {
+        return if record.lacks_program() { HostState::Sick } else { HostState::Idle };
+    };
     let text = format!("{name} has not called the job {delay}; {}", retirement_advice(&verdict.name, name));
     verdict.add_problem(ServiceState::Degraded, Some(name), text);
     HostState::Gone

@@ -45,14 +45,6 @@ pub(super) fn host_of(name: &str) -> &str {
 }
 
 impl Fact {
-    pub(crate) fn is_of_job(&self) -> bool {
-        match self {
-            Fact::Record(record) => record.job.is_some(),
-            Fact::Report(_) => false,
-            Fact::Ping(_) => true,
-        }
-    }
-
     /// `None` for any other key.
     #[must_use]
     pub fn parse(key: &str, value: &[u8]) -> Option<Fact> {

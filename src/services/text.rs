@@ -101,9 +101,19 @@ impl HostVerdict {
         }
         // Only a move proves a standby.
         if record.active_at.is_none() && record.job.is_none() && self.state != HostState::Active {
-            self.summary += if self.summary.is_empty() { "never active" } else { "; never active" };
+            self.add_remark("never active");
+        }
+        if record.lacks_program() {
+            self.add_remark("no program at its last call");
         }
         self
+    }
+
+    fn add_remark(&mut self, remark: &str) {
+        if !self.summary.is_empty() {
+            self.summary += "; ";
+        }
+        self.summary += remark;
     }
 
     pub(super) fn with_end(
@@ -137,7 +147,7 @@ pub(super) fn describe(reason: Reason) -> String {
         Reason::Error => "keva failed (see its log)",
         Reason::Vanished => "killed, powered off or cut off",
         Reason::ChangeFailed => "the change failed (see its log, or keva rollout)",
-        Reason::ReloadFailed => "the command failed (see its log)",
+        Reason::ReloadFailed => "the command failed, or hangs (see its log)",
         Reason::RolloutStopped => "the rollout is stopped (see keva rollout)",
     };
     text.to_owned()

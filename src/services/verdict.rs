@@ -51,6 +51,10 @@ fn read_folders<'a>(cluster: &'a dyn Cluster, names: &BTreeSet<String>) -> BTree
 
 fn judge_service(name: String, folder: &Folder<'_>, cluster: &dyn Cluster) -> Verdict {
     let mut verdict = Verdict::new(name, folder.kind());
+    if cluster.refuses_writes() {
+        let text = "the cluster refuses writes, so reports may be missing or old; see keva status";
+        verdict.add_problem(ServiceState::Unknown, None, text);
+    }
     check_evidence(&mut verdict, folder);
     match verdict.kind {
         Some(Kind::Once) => jobs::judge_job(&mut verdict, folder, cluster.now()),

@@ -62,6 +62,10 @@ impl Cluster for OneKey<'_> {
         true
     }
 
+    fn refuses_writes(&self) -> bool {
+        false
+    }
+
     fn is_degraded(&self) -> bool {
         false
     }

@@ -190,6 +190,18 @@ fn the_limit_counts_from_the_last_call_in_the_period_of_the_success() {
 }
 
 #[test]
+fn an_earlier_success_does_not_stand_for_a_run_that_no_host_has_reported() {
+    let mut node = Node::new();
+    let mut runner = finished_job(NOW - 24 * HOUR, "1", 0, 5);
+    runner["job"]["run_period"] = json!("1");
+    node.write("a", &runner);
+    node.write("b", &job(NOW, "1"));
+    node.expect("ok", "idle");
+    node.write("b", &job(NOW, "2"));
+    node.expect("unknown", "the host of the last run has not reported it");
+}
+
+#[test]
 fn each_ping_is_judged_by_its_own_time_and_code() {
     let mut node = Node::new();
     for value in ["26h", "26h 0\n", "\u{feff}26h\t0\r\n"] {

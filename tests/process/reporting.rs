@@ -1,6 +1,7 @@
 //! `--service` and `keva services`, with real wrappers. All have this host's name; the simulator and the drill have
 //! several hosts.
 
+use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 
 use rustix::process::Signal;
@@ -162,6 +163,49 @@ fn a_change_that_a_host_lacks_is_a_failure_until_it_is_corrected() {
 }
 
 #[test]
+fn a_pull_whose_command_hangs_is_outdated() {
+    let (_cluster, caller) = one_node();
+    put(&caller, "app/a", "1");
+    let _follower = wrap(&caller, "pull app/ files --watch", "until [ -e go ]; do sleep 0.1; done");
+    wait_verdict(&caller, "failed", "or hangs");
+    write(caller.directory.join("go"), "");
+    wait_verdict(&caller, "ok", "active");
+}
+
+#[test]
+fn a_report_that_no_node_could_read_is_not_written() {
+    let (_cluster, caller) = one_node();
+    let mut holder = wrap(&caller, &format!("lock {}", "l".repeat(1000)), "exec sleep 600");
+    let mut warning = String::new();
+    BufReader::new(holder.0.stderr.take().expect("it is piped")).read_line(&mut warning).expect("text");
+    assert!(warning.contains("use a shorter key"), "{warning}");
+}
+
+#[test]
+fn a_caller_without_the_program_is_sick() {
+    let (_cluster, caller) = one_node();
+    caller.check(&["once", "job", "--every", "366d", "--", "true"], 0, "", "");
+    caller.check(&["once", "job", "--every", "366d", "--service", "s", "--", "/no/such"], 0, "", "");
+    wait_verdict(&caller, "ok", "sick");
+}
+
+#[cfg(feature = "tls")]
+#[test]
+fn a_hold_that_cannot_keep_its_key_is_sick() {
+    let settings = format!("{}write = ['own/', '_services/']\n", crate::access::GUARDED);
+    let mut cluster = crate::secrets::create(&ClusterOptions::new(1).settings(&settings));
+    cluster.start_all();
+    let caller = Caller::new(&cluster, "caller");
+    let _holder = wrap(&caller, "hold own/key v --ttl 3s", "exec sleep 600");
+    wait_verdict(&caller, "ok", "active");
+
+    stop(&mut cluster, 0);
+    crate::program::change_config(&mut cluster, 0, "'own/', ", "");
+    cluster.start_node(0);
+    wait_verdict(&caller, "down", "is sick");
+}
+
+#[test]
 fn a_job_fails_succeeds_and_becomes_late() {
     let (_cluster, caller) = one_node();
     assert_eq!(wrap(&caller, "once first --every 366d", "exit 3").end().0, Some(3));
@@ -194,9 +238,12 @@ fn assert_same_results_as_without_option(caller: &Caller, options: &str) -> Stri
     all_errors
 }
 
+#[cfg(feature = "tls")]
 #[test]
 fn a_missing_right_is_told_only_in_a_terminal() {
-    let cluster = Cluster::start_with(&ClusterOptions::new(1).settings("[anonymous]\nwrite = ['own/']\n"));
+    let settings = format!("{}write = ['own/']\n", crate::access::GUARDED);
+    let mut cluster = crate::secrets::create(&ClusterOptions::new(1).settings(&settings));
+    cluster.start_all();
     let caller = Caller::new(&cluster, "caller");
     assert_eq!(assert_same_results_as_without_option(&caller, "--timeout 1m"), "");
 
@@ -217,6 +264,7 @@ fn a_full_disk_and_an_outage_change_no_result() {
     let errors = assert_same_results_as_without_option(&caller, "--timeout 5s");
     assert!(errors.contains("cannot report the service s"), "{errors}");
     assert_eq!(wrap(&caller, "lock l", "exit 7").end().0, Some(7));
+    wait_verdict(&caller, "unknown", "the cluster refuses writes");
 }
 
 #[test]
@@ -254,11 +302,11 @@ fn a_restore_skips_reports_and_needs_no_merge_beside_them() {
     put(&caller, "_services/backup/nightly", "26h 1");
     let rollout_report = format!("rollout/app/hosts/a:1:{:032x}", 1);
     caller.check(&["put", &rollout_report, "{}", "--ttl", "1h"], 0, "", "");
-    caller.check(&["restore", "saved"], 0, "1\n", "the job backup");
+    caller.check(&["restore", "saved"], 0, "1\n", "_services/backup/nightly");
     caller.check(&["keys", "_services/"], 0, "_services/backup/nightly\n_services/notes/a\n", "");
     caller.check(&["get", "_services/backup/nightly"], 0, "26h 1", "");
 
     let (code, count, errors) =
         outcome(&mut caller.keva(&["restore", "saved", "--working-directory", "new"]));
-    assert!(code == 0 && count == "1\n" && errors.contains("the job backup"), "{errors}");
+    assert!(code == 0 && count == "1\n" && errors.contains("_services/backup/nightly"), "{errors}");
 }

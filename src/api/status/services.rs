@@ -162,6 +162,10 @@ impl Cluster for NodeCluster<'_> {
     }
 
     fn is_degraded(&self) -> bool {
-        self.summary.is_degraded || self.summary.failures_tolerated.is_none()
+        self.summary.is_degraded
+    }
+
+    fn refuses_writes(&self) -> bool {
+        self.summary.failures_tolerated.is_none()
     }
 }

@@ -20,19 +20,20 @@ pub(super) struct SkippedJobs(BTreeSet<String>);
 
 impl SkippedJobs {
     pub(super) fn add(&mut self, key: &str, fact: &Fact) {
-        if let Some((service, _)) = split_key(key)
-            && fact.is_of_job()
-            && self.0.len() < KEYS_MAX
-        {
-            self.0.insert(service.to_owned());
+        let (service, _) = split_key(key).expect("it is the key of a fact");
+        let description = match fact {
+            Fact::Record(record) if record.job.is_some() => format!("the results of the job {service}"),
+            Fact::Ping(_) => format!("the ping {key}"),
+            Fact::Record(_) | Fact::Report(_) => return,
+        };
+        if self.0.len() < KEYS_MAX {
+            self.0.insert(description);
         }
     }
 
     pub(super) fn warn(&self) {
         for job in &self.0 {
-            warn(&format!(
-                "skipping the old results of the job {job}; in a new cluster, keva services misses it until its next run"
-            ));
+            warn(&format!("skipping {job}; in a new cluster, that job is not watched until its next run"));
         }
     }
 }

@@ -98,17 +98,24 @@ impl<'a, T: Target> Follower<'a, T> {
     }
 
     fn report(&self, rollout: Option<&RolloutLink>) {
-        let trouble = match rollout {
-            _ if self.mirror.is_refused() => Some(Reason::Error),
-            Some(link) => link.trouble(),
-            None if self.delivery.has_failed => Some(Reason::ChangeFailed),
-            None => None,
-        };
-        let state = match (self.delivery.target.service_state(), trouble) {
+        let state = match (self.delivery.target.service_state(), self.trouble(rollout)) {
             (ReportedState::Active, Some(reason)) => ReportedState::Outdated(reason),
             (state, _) => state,
         };
         report(|status, now| status.set(now, state));
+    }
+
+    /// Why the target lacks the newest keys.
+    fn trouble(&self, rollout: Option<&RolloutLink>) -> Option<Reason> {
+        if self.mirror.is_refused() {
+            Some(Reason::Error)
+        } else if let Some(link) = rollout {
+            link.trouble()
+        } else if self.delivery.has_failed {
+            Some(Reason::ChangeFailed)
+        } else {
+            None
+        }
     }
 
     fn take_news(&mut self) -> Result<Option<KeySet>, Failure> {

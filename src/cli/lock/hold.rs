@@ -95,6 +95,12 @@ enum KeyOrder {
     },
 }
 
+struct Orders {
+    order: KeyOrder,
+    /// The last request for the key has failed.
+    has_failed: bool,
+}
+
 impl Hold {
     /// Keeps a key alive while a command runs.
     pub(crate) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
@@ -119,11 +125,12 @@ impl Hold {
         // The command uses the terminal now.
         client.report_to(Silent);
         let name = self.key.clone();
-        let worker = worker.run(order, move |orders| follow_orders(&name, &mut client, &mut key, orders));
+        let orders = Orders { order, has_failed: false };
+        let worker = worker.run(orders, move |orders| follow_orders(&name, &mut client, &mut key, orders));
         let exit = self.run_command(check, &worker.shared, signals);
 
         let timeout = deletion_timeout(exit.as_ref().ok(), timeout, deferral, signals);
-        worker.shared.tell_worker(|order| *order = KeyOrder::Finish { timeout });
+        worker.shared.tell_worker(|orders| orders.order = KeyOrder::Finish { timeout });
         worker.join();
         exit?.result()
     }
@@ -159,7 +166,7 @@ impl Hold {
     fn run_command(
         &self,
         mut check: Option<Check>,
-        orders: &Shared<KeyOrder>,
+        orders: &Shared<Orders>,
         signals: &Signals,
     ) -> Result<Exit, Failure> {
         let mut job = Job::new(signals);
@@ -172,7 +179,8 @@ impl Hold {
                 check.advance();
                 give_order(orders, if check.health.is_passing() { KeyOrder::Keep } else { KeyOrder::Delete });
             }
-            report_health(check.as_ref(), &job);
+            let has_key_failed = orders.lock().has_failed;
+            report_health(check.as_ref(), &job, has_key_failed);
             job.wait(check.as_ref().map_or(BootTime::NEVER, Check::due_at));
         }
 
@@ -187,29 +195,34 @@ impl Hold {
     }
 }
 
-fn report_health(check: Option<&Check>, job: &Job<'_>) {
-    let is_ending = job.shutdown().is_some_and(|command| command.is_ending());
-    report(|status, now| match check {
-        _ if is_ending => status.set(now, ReportedState::Stopping),
-        Some(check) if check.health.is_sick() => status.fall_sick(now, Reason::CheckFailed),
-        Some(check) if !check.health.is_passing() => status.set(now, ReportedState::Starting),
-        _ => status.set(now, ReportedState::Active),
+fn report_health(check: Option<&Check>, job: &Job<'_>, has_key_failed: bool) {
+    report(|status, now| {
+        if job.shutdown().is_some_and(|command| command.is_ending()) {
+            status.set(now, ReportedState::Stopping);
+        } else if check.is_some_and(|check| check.health.is_sick()) {
+            status.fall_sick(now, Reason::CheckFailed);
+        } else if check.is_some_and(|check| !check.health.is_passing()) {
+            status.set(now, ReportedState::Starting);
+        } else if has_key_failed {
+            status.set(now, ReportedState::Sick(Reason::Error));
+        } else {
+            status.set(now, ReportedState::Active);
+        }
     });
 }
 
 /// The same order again would end the pause after a failure.
-fn give_order(orders: &Shared<KeyOrder>, new: KeyOrder) {
-    if *orders.lock() != new {
-        orders.tell_worker(|order| *order = new);
+fn give_order(orders: &Shared<Orders>, new: KeyOrder) {
+    if orders.lock().order != new {
+        orders.tell_worker(|orders| orders.order = new);
     }
 }
 
 /// The work of the thread. A request may take long, and signals must not wait for it.
-fn follow_orders(name: &str, client: &mut Client, key: &mut HeldKey, orders: &Shared<KeyOrder>) {
-    let mut has_failed = false;
+fn follow_orders(name: &str, client: &mut Client, key: &mut HeldKey, orders: &Shared<Orders>) {
     loop {
-        let order = *orders.lock();
-        let is_outdated = || *orders.lock() != order;
+        let order = orders.lock().order;
+        let is_outdated = || orders.lock().order != order;
         let result = match order {
             KeyOrder::Keep if !key.due_at().has_passed() => Ok(()),
             KeyOrder::Keep => key.keep(client, &is_outdated),
@@ -225,7 +238,7 @@ fn follow_orders(name: &str, client: &mut Client, key: &mut HeldKey, orders: &Sh
             continue;
         }
         if let Err(reason) = &result
-            && !has_failed
+            && !orders.lock().has_failed
         {
             let verb = match order {
                 KeyOrder::Keep if key.is_held() => "renew",
@@ -235,8 +248,8 @@ fn follow_orders(name: &str, client: &mut Client, key: &mut HeldKey, orders: &Sh
             warn(&format!("cannot {verb} \"{name}\", still trying: {reason}"));
         }
 
-        has_failed = result.is_err();
-        if has_failed {
+        orders.tell_main(|orders| orders.has_failed = result.is_err());
+        if result.is_err() {
             orders.pause(PAUSE);
         } else if order == KeyOrder::Keep {
             orders.pause(key.due_at().time_left());

@@ -68,7 +68,7 @@ impl Services {
 
         let mut problems: Vec<String> =
             overview.problem_lines().iter().map(|line| for_terminal(line)).collect();
-        let failure = problems.pop_if(|_| self.strict).map(Failure::no);
+        let failure = if self.strict { problems.pop().map(Failure::no) } else { None };
         for problem in &problems {
             warn(problem);
         }

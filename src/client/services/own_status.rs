@@ -120,9 +120,9 @@ impl OwnStatus {
         }
     }
 
-    /// The process goes on, but a run ends.
+    /// The process goes on, but a run ends. A slow start is no failure.
     pub fn fall_sick(&mut self, now: BootTime, reason: Reason) {
-        if self.run.is_some() {
+        if self.run.is_some_and(|run| run.was_active) {
             self.end(now, reason);
         }
         self.set(now, ReportedState::Sick(reason));
@@ -168,8 +168,10 @@ impl OwnStatus {
 
     /// `None` if there must be no report.
     pub(super) fn reported_state(&self) -> Option<ReportedState> {
+        if self.has_exited {
+            return None;
+        }
         match self.state {
-            _ if self.has_exited => None,
             None if self.kind != Kind::Once => Some(ReportedState::Stopping),
             Some(ReportedState::Waiting) if self.lacks_program => {
                 Some(ReportedState::Sick(Reason::NotStarted))

@@ -6,8 +6,10 @@ use crate::client::host::BootTime;
 use crate::client::services::own_status::{OwnCall, OwnEnd, OwnStatus};
 use crate::services::{End, FLAPPING_FAILURES, JobCall, JobRecord, OpenRun, Reason, Record, Report};
 
-/// While its record shows flapping, a host writes a failure only after this time, and so any state that has lasted.
+/// The pause between the writes of a host that flaps.
 const FLAPPING_PAUSE_S: u64 = 60;
+/// A recorded failure of this age is replaced at once, or the host would soon look calm.
+const FAILURE_AGE_MAX_S: u64 = 3 * FLAPPING_PAUSE_S;
 
 /// A reading of a node's wall clock. The host's own may be wrong.
 #[derive(Clone, Copy)]
@@ -38,13 +40,21 @@ impl Recording<'_> {
     /// Whether the write is left out, so that a crash loop does not wear the disks.
     pub(super) fn is_held_back(&self, record: &Record) -> bool {
         let now = self.clock.second;
-        let has_passed = |since: u64| now.saturating_sub(since) >= FLAPPING_PAUSE_S;
-        let is_failure_due = record.failures.last().is_some_and(|at| has_passed(*at));
+        if !record.is_flapping(now) {
+            return false;
+        }
         // The operator's restart must clear a failed start.
-        let is_due = |end: &OwnEnd| end.reason == Reason::Signal || end.reason.is_failure() && is_failure_due;
-        record.is_flapping(now)
-            && !self.new_ends().any(is_due)
-            && !has_passed(self.clock.second_at(self.status.since))
+        if self.new_ends().any(|end| end.reason == Reason::Signal) {
+            return false;
+        }
+
+        let age_s = |time: u64| now.saturating_sub(time);
+        if self.new_ends().any(|end| end.reason.is_failure())
+            && let [oldest, .., newest] = record.failures[..]
+        {
+            return age_s(newest) < FLAPPING_PAUSE_S && age_s(oldest) < FAILURE_AGE_MAX_S;
+        }
+        age_s(self.clock.second_at(self.status.since)) < FLAPPING_PAUSE_S
     }
 
     pub(super) fn report(&self) -> Option<Report> {
@@ -61,8 +71,10 @@ impl Recording<'_> {
         if let Some(run) = record.open_run.take_if(|run| !others.contains(&run.process))
             && run.process != self.process
         {
-            record.set_end(run.vanished());
+            record.on_vanished(run);
         }
+        // Another process of this host has taken this one for dead.
+        record.last_end.take_if(|end| end.reason == Reason::Vanished && end.process == self.process);
         if let Some(call) = &self.status.call {
             self.add_call(record, call);
         }
@@ -86,16 +98,24 @@ impl Recording<'_> {
     fn add_call(&self, record: &mut Record, own: &OwnCall) {
         let call = JobCall { at: self.clock.second_at(own.at), period: own.period.clone() };
         let limit_s = own.limit.as_secs();
-        let Some(job) = &mut record.job else {
-            record.job =
-                Some(JobRecord { limit_s, first_call_at: call.at, call, earlier_call: None, success: None });
-            return;
-        };
+        let job = record.job.get_or_insert(JobRecord {
+            limit_s,
+            first_call_at: call.at,
+            call: call.clone(),
+            earlier_call: None,
+            success: None,
+            run_period: None,
+            lacks_program: false,
+        });
+        if own.revision.is_some() {
+            job.run_period = job.run_period.take().max(Some(own.period.clone()));
+        }
         if call.at < job.call.at {
             return;
         }
 
         job.limit_s = limit_s;
+        job.lacks_program = self.status.lacks_program;
         let previous = mem::replace(&mut job.call, call);
         if previous.period != own.period {
             job.earlier_call = Some(previous);
@@ -178,6 +198,30 @@ mod tests {
         let repaired = started(3_600, ReportedState::Active);
         assert!(!write(&mut record, &repaired, 3_659));
         assert!(write(&mut record, &repaired, 3_660));
+    }
+
+    #[test]
+    fn a_slow_crash_loop_never_looks_calm_either() {
+        for period in 1..100 {
+            let mut record = Record::new(Kind::Lock);
+            for run in 0..100 {
+                let second = (run + 1) * period;
+                assert_eq!(record.is_flapping(second), run >= 3, "run {run} of {period} s");
+                let mut status = started(run * period, ReportedState::Active);
+                status.end(at(second), CRASH);
+                write(&mut record, &status, second);
+            }
+        }
+    }
+
+    #[test]
+    fn neither_a_kill_nor_a_slow_first_check_is_a_failure() {
+        let mut record = Record { has_failed_start: true, ..Record::new(Kind::Lock) };
+        record.open_run = Some(OpenRun { process: String::from("killed"), revision: None });
+        let mut status = started(0, ReportedState::Starting);
+        status.fall_sick(at(1), Reason::CheckFailed);
+        assert!(write(&mut record, &status, 1));
+        assert!(!record.has_failed_start && record.failures.is_empty(), "{record:?}");
     }
 
     #[test]

@@ -97,12 +97,13 @@ impl Reporter {
         }
 
         let is_intact = keys.record.is_some() && keys.has_report == status.reported_state().is_some();
-        if is_intact && self.written.as_ref() == Some(&status) {
+        let is_unchanged = self.written.as_ref() == Some(&status);
+        if is_intact && is_unchanged {
             self.renew(call, &keys)?;
             return Ok(idle);
         }
 
-        let Some(operations) = self.plan_write(&keys, &status) else { return Ok(idle) };
+        let Some(operations) = self.plan_write(&keys, &status)? else { return Ok(idle) };
         let condition = keys.record_key.map_or(Condition::Absent, |key| Condition::Revision(key.revision));
         let conditions = vec![condition.to_json(&self.key(&self.host))];
         self.written = None;
@@ -111,7 +112,8 @@ impl Reporter {
             self.recorded_ends = status.end_count();
             self.written = Some(status);
         }
-        Ok(Round::Again)
+        // A repair may never show in the listing, so it must not repeat at once.
+        Ok(if is_unchanged { idle } else { Round::Again })
     }
 
     fn key(&self, name: &str) -> String {
@@ -121,8 +123,8 @@ impl Reporter {
     fn read(&self, call: &mut Call<'_>) -> Result<HostKeys, Error> {
         let record_key = self.key(&self.host);
         let report_prefix = format!("{record_key}:");
-        let reply =
-            call.execute(Listing { with_values: true, ..Listing::limited(&record_key, KEYS_MAX) }.request())?;
+        let listing = Listing { with_values: true, ..Listing::limited(&record_key, KEYS_MAX) };
+        let reply = call.execute(listing.request().header("Accept", "application/json"))?;
         let clock = NodeClock { second: reply.date()?.as_secs(), read_at: call.now() };
 
         let mut keys =
@@ -162,7 +164,7 @@ impl Reporter {
     }
 
     /// `None` if the write is held back.
-    fn plan_write(&mut self, keys: &HostKeys, status: &OwnStatus) -> Option<Vec<Operation>> {
+    fn plan_write(&mut self, keys: &HostKeys, status: &OwnStatus) -> Result<Option<Vec<Operation>>, Error> {
         let stored = keys.record.clone().filter(|record| record.kind == status.kind);
         let mut record = stored.unwrap_or(Record::new(status.kind));
         if let Some(end) = &record.last_end
@@ -177,7 +179,7 @@ impl Reporter {
             recorded_ends: self.recorded_ends,
         };
         if recording.is_held_back(&record) {
-            return None;
+            return Ok(None);
         }
 
         // A killed predecessor has left its report. A process that still runs writes its own again.
@@ -190,16 +192,22 @@ impl Reporter {
         }
 
         recording.add_to(&mut record, others);
-        operations.push(self.put(&self.host, &record, RECORD_TTL));
+        operations.push(self.put(&self.host, &record, RECORD_TTL)?);
         operations.push(match recording.report() {
-            Some(report) => self.put(&self.process, &report, REPORT_TTL),
+            Some(report) => self.put(&self.process, &report, REPORT_TTL)?,
             None => Operation::delete(&self.key(&self.process)),
         });
-        Some(operations)
+        Ok(Some(operations))
     }
 
-    fn put(&self, name: &str, value: &impl Serialize, ttl: Duration) -> Operation {
+    fn put(&self, name: &str, value: &impl Serialize, ttl: Duration) -> Result<Operation, Error> {
         let json = serde_json::to_vec(value).expect("it has only text and numbers");
-        Operation::put(&self.key(name), &json, Some("application/json"), Some(ttl))
+        let key = self.key(name);
+        if Fact::parse(&key, &json).is_none() {
+            return Err(Error::invalid(
+                "the report is not valid; use a shorter key for the lock, or give this host a name",
+            ));
+        }
+        Ok(Operation::put(&key, &json, Some("application/json"), Some(ttl)))
     }
 }

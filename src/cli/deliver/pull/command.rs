@@ -17,9 +17,11 @@ use crate::cli::process::job::Job;
 use crate::cli::process::output_tail::OutputTail;
 use crate::cli::process::running_command::Protection;
 use crate::cli::process::signals::Signals;
+use crate::cli::services::reporting::report;
 use crate::cli::terminal::output::warn;
 use crate::client::rollout::Fault;
 use crate::client::shutdown::{CHILD_GRACE, Shutdown};
+use crate::services::{Reason, ReportedState};
 use crate::util::systemd::NOTIFY_VARIABLE;
 
 /// A command that runs for longer causes a warning.
@@ -160,6 +162,7 @@ impl<'a> Reloader<'a> {
             }
             if warn_at.has_passed() {
                 warn_at = BootTime::NEVER;
+                report(|status, now| status.set(now, ReportedState::Outdated(Reason::ReloadFailed)));
                 warn(&format!(
                     "the command still runs after {}, and no file is updated until it ends; --command-timeout \
                      limits that",

@@ -118,7 +118,7 @@ impl PeriodRun {
 impl Once {
     /// Runs the command if this process is the first to create the key.
     pub(crate) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
-        self.service.run(Kind::Once, &[], client, signals, |client| self.call(client, signals))
+        self.service.run(Kind::Once, &self.command, client, signals, |client| self.call(client, signals))
     }
 
     fn call(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
