@@ -28,6 +28,9 @@ trial-nodes          src/help/install.md       console  apt install ./target/pac
 production-secret    src/help/cluster.md       sh       scp -p keva.secret
 production-service   src/help/cluster.md       sh       sudo systemctl enable --now keva
 production-tokens    src/help/cluster.md       sh       keva access add root
+reboot-check         src/help/cluster.md       sh       keva services --strict
+monitor-token        src/help/monitoring.md    inline   keva access add monitor
+monitor-crontab      src/help/monitoring.md    text     keva services --strict --wait 4m
 container            src/help/containers.md    sh       podman load -i target/package/keva_VERSION_amd64.tar
 kubernetes-install   src/help/containers.md    sh       kubectl create secret generic keva --from-file
 kubernetes-upgrade   src/help/containers.md    sh       kubectl apply -f scripts/package/kubernetes.yml &&
