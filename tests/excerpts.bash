@@ -14,14 +14,19 @@ all-tests            README.md                 line     scripts/check.sh short
 floating-address     README.md                 sh       keva lock address/lock
 rollout-pull         README.md                 inline   keva pull nginx/
 stopped-typo         README.md                 text     keva rollout nginx/
-first-node           README.md                 sh       keva init
-first-tokens         README.md                 sh       keva access add monitor
+first-secret         README.md                 sh       keva secret
+first-service        README.md                 sh       systemctl enable --now keva
+first-tokens         README.md                 sh       keva access add web
 first-client         README.md                 sh       curl -K web.access
-more-nodes           README.md                 sh       --join host1,host2,host3
-monitoring-host      README.md                 sh       mkdir -m 700 backups
-backup-check         README.md                 sh       get backup/recent
-backup-crontab       src/help/backup.md        text     put backup/recent
-backup-check-line    src/help/backup.md        text     get backup/recent
+first-services       README.md                 inline   keva services
+more-nodes           README.md                 sh       keva --join host1,host2,host3
+first-node           src/help/cluster.md       sh       keva init
+without-package      src/help/install.md       sh       useradd
+failover-mail        src/help/monitoring.md    sh       keva watch address/lock
+backup-token         src/help/backup.md        inline   keva access add backup
+backup-crontab       src/help/backup.md        text     put _services/backup/nightly
+backup-check-line    src/help/backup.md        text     services --strict backup
+retire-host          src/help/services.md      inline   keva rm _services/
 restore-keys         src/help/backup.md        line     $ keva restore --merge --prefix greeting backups 2>/dev/null
 cargo-install        src/help/install.md       line     cargo install --locked --git URL
 trial-nodes          src/help/install.md       console  apt install ./target/package/keva_VERSION_amd64.deb
@@ -45,7 +50,7 @@ nginx-template       src/help/integrations.md  jinja    /etc/keva/web.conf.j2
 nginx-proxy          src/help/integrations.md  sh       keva pull web/ /etc/nginx
 haproxy-template     src/help/integrations.md  jinja    /etc/keva/web.cfg.j2
 haproxy-proxy        src/help/integrations.md  sh       keva pull web/ /etc/haproxy
-address-unit         src/help/services.md      ini      /floating-address.service
+address-unit         src/help/floating-address.md ini   /floating-address.service
 worker-unit          src/help/services.md      ini      /worker.service
 container-unit       src/help/services.md      ini      /container.service
 packaged-unit        src/help/services.md      ini      /packaged.service

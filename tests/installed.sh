@@ -124,6 +124,7 @@ systemctl stop keva
 rm /etc/default/keva
 echo 'a single node as a service'
 
+cp /usr/bin/keva /usr/lib/systemd/system/keva.service .
 apt-get purge -y keva >/dev/null
 [[ ! -e /usr/bin/keva ]]
 echo 'removed'
@@ -136,3 +137,23 @@ dpkg-statoverride --add root root 0711 /etc/keva
 dpkg --install keva_*.deb >/dev/null
 [[ $(stat -c '%U:%G %a' /etc/keva) == 'root:root 711' ]]
 echo 'installed again, with the owner and mode that the administrator has chosen'
+
+dpkg --purge keva >/dev/null 2>&1
+userdel keva
+rm -rf /etc/keva /var/lib/keva
+unset KEVA_ACCESS_FILE
+run_excerpt without-package
+run_excerpt first-service
+line=$(excerpt more-nodes)
+for host in host2 host3; do
+    rm -r "$host/keva-data" "$host/keva.toml"
+    cat /etc/hosts >"$host/etc/hosts"
+    start_on "$host" sh -c "exec $line"
+done
+mkdir clients
+cp keva.secret clients
+cd clients
+run_excerpt first-tokens
+keva status --strict --wait 5m --access-file root.access
+systemctl is-enabled keva
+echo 'without the package, a node of three is a service that starts at boot'

@@ -97,16 +97,16 @@ pages! {
         "console": "keys, changes and nodes in a browser",
     }
     Operate {
-        "cluster": "run one node or three; add, replace and remove hosts; ports",
+        "cluster": "run one node or three; add, replace, remove and reboot hosts",
         "containers": "Podman, Docker, Compose and Kubernetes",
         "access": "give each client a token with its own rights",
         "backup": "back up every night, and restore",
-        "monitoring": "get mail when a node fails; uptime monitors, Prometheus, logs",
+        "monitoring": "what runs where, and did the job run; mail, Prometheus, logs",
         "rotation": "change the cluster's secret, even after a theft",
         "recovery": "continue after the loss of a majority",
     }
     Examples {
-        "services": "systemd units: a floating address, one active service, a nightly job",
+        "services": "units for a service or a nightly job; drain or retire a host",
         "floating-address": "an IP address that moves to a healthy host, as with keepalived",
         "recipes": "locks, counters and watches with curl or BusyBox",
         "clients": "Python and Node.js: feature flags, locks, leader election, watches",
@@ -131,7 +131,8 @@ pages! {
         "history-details": "what is kept, and the rules of undo",
         "import-details": "file formats, and what an import leaves out",
         "backup-details": "the backup file, which backups stay, what is restored",
-        "monitoring-details": "the status, problem codes and metrics",
+        "monitoring-details": "the status, problem codes, states of services, metrics",
+        "upgrade-details": "additional steps if you run 0.3.0 or earlier",
         "figures": "measured speed, pauses and memory use",
     }
 }
@@ -278,8 +279,8 @@ mod tests {
     }
 
     #[test]
-    fn only_the_page_about_upgrades_speaks_of_earlier_releases() {
-        for (name, markdown) in texts().filter(|(name, _)| *name != "upgrade") {
+    fn only_the_pages_about_upgrades_speak_of_earlier_releases() {
+        for (name, markdown) in texts().filter(|(name, _)| !name.starts_with("upgrade")) {
             let words: Vec<&str> = markdown.split_whitespace().collect();
             let text = words.join(" ").to_lowercase();
             for phrase in ["earlier release", "older release", "older cluster", "level 3", "level 4", "0.1.0"]

@@ -500,7 +500,7 @@ fn describe(before: &Configuration, after: &Configuration) -> String {
     for member in after.members() {
         let name = &member.name;
         match before.get(member.id) {
-            None => changes.push(format!("{name} joins as a learner")),
+            None => changes.push(format!("{name} is joining")),
             Some(old) if old.votes != member.votes => changes.push(format!("{name} becomes a voter")),
             Some(old) if old.place() != member.place() => {
                 changes.push(format!("{name} moved to {}", member.place()));

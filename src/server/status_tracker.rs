@@ -155,7 +155,7 @@ impl StatusTracker {
             MemberStatus::Voter => log::info!("this node is now a voter"),
             MemberStatus::Learner => {
                 log::info!(
-                    "this node is a learner: it can get a vote when it has caught up; see keva help members"
+                    "this node is joining: it can get a vote when it has caught up; see keva help members"
                 );
             }
             MemberStatus::Spare => log::info!(

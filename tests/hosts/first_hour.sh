@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Follows README.md, above all "Run in production", on bare hosts. `scripts/check.sh hosts` runs this.
+# Follows README.md, above all "Run in production", and the guides that it names, on bare hosts. `scripts/check.sh hosts` runs this.
 # Usage: KEVA_BIN=PROGRAM tests/hosts/first_hour.sh [CASE...]
 set -eEuo pipefail
 # shellcheck source=tests/hosts/lib.bash
@@ -25,13 +25,11 @@ hosts() {
     done
 }
 
-# type_on HOST COMMANDS: the host's crontab is the file "crontab" in its home.
-type_on() {
-    # shellcheck disable=SC2016
-    on "$1" bash -ec '
-        crontab() { if [[ $1 == - ]]; then cat >new && mv new crontab; else cat crontab 2>/dev/null || true; fi; }
-        eval "$0"' "$2"
-}
+# type_on HOST COMMANDS
+type_on() { on "$1" bash -ec "$2"; }
+
+# add_to_crontab HOST: takes the lines from standard input, and shortens their wait.
+add_to_crontab() { sed "s:/usr/bin/keva:$KEVA_BIN:g; s/--wait 4m/--wait 10s/" >>"$1/crontab"; }
 
 # run_crontab HOST: runs each line once, and prints what cron would mail. Cron's PATH does not lead to the program.
 run_crontab() {
@@ -73,11 +71,16 @@ grow() {
 
 monitor_and_back_up() {
     local commands
-    cp host1/{monitor,backup}.access monitor
-    commands=$(excerpt monitoring-host)
-    type_on monitor "$commands"
-    commands=$(excerpt backup-check)
+    commands=$(excerpt monitor-token)
     type_on host1 "$commands"
+    commands=$(excerpt backup-token)
+    type_on host1 "$commands --access-file root.access"
+    cp host1/{monitor,backup}.access monitor
+    mkdir monitor/backups
+    excerpt backup-crontab | add_to_crontab monitor
+    excerpt monitor-crontab | add_to_crontab monitor
+    excerpt backup-check-line | add_to_crontab host1
+    [[ -z $(run_crontab monitor) ]]
 }
 
 has_backups() { [[ $(find monitor/backups -name '*.backup' | wc -l) == "$1" ]]; }
@@ -140,24 +143,18 @@ case_the_only_node_is_destroyed() {
     has_backups 2
 }
 
-# Makes the key of the last backup expire, in place of a day without backups.
+# Shortens the limit of the last ping, in place of a day without backups.
 let_a_day_pass() {
-    [[ $(ask backup - | grep '"backup/recent"') =~ \"ttl\":\"9[23][0-9]{6}ms ]]
-    ask put backup/recent yes --ttl 1s
-    wait_until is_missing backup/recent
+    [[ $(ask get _services/backup/nightly) == 26h ]]
+    ask put _services/backup/nightly 1s
+    wait_until services_show 'backup +late'
 }
-is_missing() { [[ $(ask get "$1" --detailed-exit-codes || echo $?) == 115 ]]; }
 
-backups_that_stop_are_told() {
-    [[ -z $(run_crontab monitor) && -z $(run_crontab host1) ]]
-    let_a_day_pass
-    [[ $(run_crontab host1) == *backup/recent* ]]
-
-    # A backup that fails is told by both hosts.
-    mv monitor/backups monitor/unmounted
-    [[ $(run_crontab monitor) == *backups* && $(run_crontab host1) == *backup/recent* ]]
-    mv monitor/unmounted monitor/backups
-    [[ -z $(run_crontab monitor) && -z $(run_crontab host1) ]]
+# services_show PATTERN
+services_show() {
+    local line
+    line=$(excerpt first-services)
+    [[ $(type_on host1 "$line") =~ $1 ]]
 }
 
 case_the_backups_stop() {
@@ -165,47 +162,82 @@ case_the_backups_stop() {
     start_first_node host1
     serve_application
     monitor_and_back_up
-    backups_that_stop_are_told
+    [[ -z $(run_crontab host1) ]]
+    let_a_day_pass
+    [[ $(run_crontab host1) == *'backup: no ping'* ]]
 
-    # The same with the lines of the help.
-    excerpt backup-crontab | sed "s:/usr/bin/keva:$KEVA_BIN:g" >monitor/crontab
-    excerpt backup-check-line | sed "s:/usr/bin/keva:$KEVA_BIN:g" >host1/crontab
-    backups_that_stop_are_told
+    # A backup that fails is told by both hosts.
+    mv monitor/backups monitor/unmounted
+    [[ $(run_crontab monitor) == *backups*'backup: no ping'* && $(run_crontab host1) == *'backup: no ping'* ]]
+    mv monitor/unmounted monitor/backups
+    [[ -z $(run_crontab monitor) && -z $(run_crontab host1) ]]
 }
 
+# These hosts have neither SSH nor systemd. tests/installed.sh starts the service.
 three_nodes() {
-    local host
+    local host commands
     hosts host1
-    start_first_node host1
+    commands=$(excerpt first-secret)
+    # shellcheck disable=SC2016
+    type_on host1 'scp() { cp "$1" "$2" "../${3%:}"; }; '"$commands"
+    commands=$(excerpt more-nodes)
+    for host in host1 host2 host3; do start_on "$host" sh -c "exec $commands"; done
     serve_application
-    grow
-    serve_application
-    for host in host2 host3; do cp host1/root.access "$host"; done
+    for host in host2 host3; do cp host1/{root,address}.access "$host"; done
 }
 
 # Prints the name of the host that answers at the floating address.
 holder() { on app curl -sf --max-time 1 192.0.2.100/name; }
 has_moved_from() { [[ $(holder) == @(host1|host2|host3) && $(holder) != "$1" ]]; }
 
-case_the_address_floats() {
-    local line host first second
-    three_nodes
+float_address() {
+    local line host
     line=$(excerpt floating-address)
     for host in host1 host2 host3; do
         mkdir "$host/www"
         echo "$host" | tee "$host/www/name" >"$host/www/index.html"
         start_on "$host" busybox httpd -f -h www
-        start_on "$host" env KEVA_ACCESS_FILE=root.access sh -c "exec $line"
+        start_on "$host" sh -c "exec $line"
     done
     wait_until holder
+    for host in host1 host2 host3; do wait_until services_show "$host +(active|ready)"; done
+}
+
+case_the_address_floats() {
+    local line first second
+    three_nodes
+    float_address
     first=$(holder)
+    line=$(excerpt failover-mail)
+    printf '%s\n' '#!/bin/sh' 'cat >>mailbox' | install /dev/stdin monitor/mail
+    start_on monitor env KEVA_ACCESS_FILE=../host1/address.access PATH="$PWD/monitor:$PATH" sh -c "exec $line"
+    wait_until grep "$first" monitor/mailbox
+
     rm "$first/www/index.html"
     wait_until has_moved_from "$first"
     [[ $(on "$first" ip address) != *192.0.2.100* ]]
-
     second=$(holder)
+    wait_until services_show "$first +sick +[0-9]+s ago: --check failed"
+    wait_until services_show "$second +active"
+    wait_until grep "$second" monitor/mailbox
+
     unplug "$second"
     wait_until has_moved_from "$second"
+}
+
+case_a_host_is_retired() {
+    local check line
+    three_nodes
+    float_address
+    check=$(excerpt reboot-check)
+    type_on host1 "$check"
+
+    stop_on host2
+    [[ $(type_on host1 "${check//5m/10s}" 2>&1 || echo refused) == *'host2 is gone'*refused ]]
+    line=$(excerpt retire-host)
+    type_on host1 "${line/worker/address} --access-file root.access"
+    type_on host1 "$check"
+    services_show 'address +ok +yes'
 }
 
 # A stub stands for nginx, and prints the error that README shows.
@@ -271,7 +303,7 @@ case_a_node_that_was_started_before_keva_init() {
     serve_application
 }
 
-case_a_trial_node_is_secured() {
+case_a_test_node_is_secured() {
     hosts raspberrypi
     on host1 keva secret keva.secret
     start_on host1 keva --secret-file keva.secret
