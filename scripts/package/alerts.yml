@@ -6,7 +6,15 @@
 #     - job_name: keva
 #       static_configs: [{targets: ['host1:8380', 'host2:8380', 'host3:8380']}]
 #       # If the cluster has a secret: keva ca --secret-file keva.secret > keva.pem
-#       # The token: keva access add prometheus --secret-file keva.secret; keva access show prometheus.access --token
+#       # The token: keva access add prometheus --read _services/ --secret-file keva.secret; keva access show prometheus.access --token
+#       scheme: https
+#       tls_config: {ca_file: keva.pem}
+#       authorization: {credentials: THE-TOKEN}
+#     # Only if you use --service. To notice a job that never ran, name all services in params: name: ['address,report']
+#     - job_name: keva-services
+#       metrics_path: /v1/services
+#       params: {format: [prometheus]}
+#       static_configs: [{targets: ['host1:8380', 'host2:8380', 'host3:8380']}]
 #       scheme: https
 #       tls_config: {ca_file: keva.pem}
 #       authorization: {credentials: THE-TOKEN}
@@ -54,13 +62,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The keys use {{ $value | humanizePercentage }} of the memory that {{ $labels.instance }} has for them: delete keys, or give it more"
-      # Half of what one line takes. All nodes report the same number.
+      # Half of what one queue takes. All nodes report the same number.
       - alert: KevaManyWaiters
         expr: max(keva_waiters{job="keva"}) > 512
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} clients wait in line, and each holds a connection: look for a lock that is never released"
+          summary: "{{ $value }} clients wait in queues, and each holds a connection: look for a lock that is never released"
       # Lower this threshold of three days if certificates are renewed daily.
       - alert: KevaCertificateExpires
         expr: keva_certificate_expiry_timestamp_seconds{job="keva"} - time() < 3 * 86400
@@ -89,3 +97,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} to sync a write"
+      # The alert has no label for the node or the state, because a change of a label would restart its four minutes.
+      - alert: KevaServiceNotOk
+        expr: min by (service) (keva_service_state{job="keva-services", state="ok"}) == 0
+        for: 4m
+        labels: {severity: critical}
+        annotations:
+          summary: "The service {{ $labels.service }} is not ok: run keva services for the host and the reason"
+      # Without the job there is no series "up", and so no alert.
+      - alert: KevaServicesUnwatched
+        expr: count(up{job="keva-services"}) unless max(keva_services{job="keva-services"}) > 0
+        for: 4m
+        labels: {severity: warning}
+        annotations:
+          summary: "No service has reported, or no node answers the job keva-services: run keva services --strict with the token of Prometheus"

@@ -1,6 +1,6 @@
 # `promtool test rules` for alerts that take hours. tests/process/alerts.rs tests failures of real nodes.
 rule_files: [alerts.yml]
-evaluation_interval: 5m
+evaluation_interval: 1m
 tests:
   # A disk of 1,000 bytes: one fills up, one goes up and down with the snapshots, one is nearly full and stays so.
   - interval: 5m
@@ -75,7 +75,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: keva, instance: host1, severity: warning}
             exp_annotations: {summary: "The keys use 90% of the memory that host1 has for them: delete keys, or give it more"}
-  # A short rush is normal. A line that stays long is not.
+  # A short rush is normal. A queue that stays long is not.
   - interval: 1m
     input_series:
       - {series: 'keva_waiters{job="keva", instance="host1"}', values: "600x6 3x12 600x20"}
@@ -86,4 +86,47 @@ tests:
         alertname: KevaManyWaiters
         exp_alerts:
           - exp_labels: {severity: warning}
-            exp_annotations: {summary: "600 clients wait in line, and each holds a connection: look for a lock that is never released"}
+            exp_annotations: {summary: "600 clients wait in queues, and each holds a connection: look for a lock that is never released"}
+  # The worker is degraded from minute 2, down from minute 4, and repaired in minute 10. The nodes that answer change meanwhile.
+  # The address is not ok during a reboot of three minutes.
+  - interval: 1m
+    input_series:
+      - {series: 'keva_service_state{job="keva-services", instance="host1", service="worker", state="ok"}', values: "1 1 0 0 stale _ 0x3 1"}
+      - {series: 'keva_service_state{job="keva-services", instance="host2", service="worker", state="ok"}', values: "_x4 0x5 1"}
+      - {series: 'keva_service_state{job="keva-services", instance="host1", service="worker", state="degraded"}', values: "0 0 1 1 stale _ 0x4"}
+      - {series: 'keva_service_state{job="keva-services", instance="host2", service="worker", state="down"}', values: "_x4 1x5 0"}
+      - {series: 'keva_service_state{job="keva-services", instance="host2", service="address", state="ok"}', values: "_x4 0x3 1x2"}
+      - {series: 'keva_service_state{job="keva-services", instance="host1", service="address", state="down"}', values: "0x10"}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: KevaServiceNotOk}
+      - eval_time: 6m
+        alertname: KevaServiceNotOk
+        exp_alerts: &worker
+          - exp_labels: {service: worker, severity: critical}
+            exp_annotations: {summary: "The service worker is not ok: run keva services for the host and the reason"}
+      - {eval_time: 7m, alertname: KevaServiceNotOk, exp_alerts: *worker}
+      - {eval_time: 10m, alertname: KevaServiceNotOk}
+  # Ten minutes each: one of two nodes answers, none answers, one answers without services, and with services again.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="keva-services", instance="host1"}', values: "1x9 0x9 1x19"}
+      - {series: 'up{job="keva-services", instance="host2"}', values: "0x39"}
+      - {series: 'keva_services{job="keva-services", instance="host1"}', values: "2x9 stale _x9 0x9 2x9"}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: KevaServicesUnwatched}
+      - {eval_time: 13m, alertname: KevaServicesUnwatched}
+      - eval_time: 14m
+        alertname: KevaServicesUnwatched
+        exp_alerts: &unwatched
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "No service has reported, or no node answers the job keva-services: run keva services --strict with the token of Prometheus"
+      - {eval_time: 21m, alertname: KevaServicesUnwatched, exp_alerts: *unwatched}
+      - {eval_time: 30m, alertname: KevaServicesUnwatched}
+      - {eval_time: 19m, alertname: KevaNodeDown}
+  # Prometheus has only the job "keva".
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="keva", instance="host1"}', values: "1x10"}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: KevaServicesUnwatched}
