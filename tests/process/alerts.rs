@@ -22,9 +22,10 @@ const SAMPLES: usize = 20;
 fn rules_and_dashboard_use_existing_metrics() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
-    let page = metrics(&mut cluster.client(leader));
+    let pages = [metrics(&mut cluster.client(leader)), Metrics::parse(&service_metrics(&cluster))];
     let is_there = |name: &str| {
-        name == WITH_CERTIFICATE || page.samples().any(|(sample, _)| sample.split('{').next() == Some(name))
+        let mut samples = pages.iter().flat_map(Metrics::samples);
+        name == WITH_CERTIFICATE || samples.any(|(sample, _)| sample.split('{').next() == Some(name))
     };
     for file in ["alerts.yml", "dashboard.json"] {
         let text = read(format!("{PACKAGE}/{file}"));
@@ -34,6 +35,13 @@ fn rules_and_dashboard_use_existing_metrics() {
         assert!(names.len() > 5, "{file} asks for nothing");
         names.iter().for_each(|name| assert!(is_there(name), "{file} asks for {name}: no page has it"));
     }
+}
+
+/// What the job `keva-services` gets for a service whose name needs escapes in a label.
+fn service_metrics(cluster: &Cluster) -> String {
+    let mut client = cluster.client(0);
+    assert_eq!(client.ask("PUT", "/v1/storage/key/_services/a%22%5C/b", &[], b"26h").status, 200);
+    client.ask("GET", "/v1/services?format=prometheus", &[], b"").text()
 }
 
 /// Gives Prometheus the metrics of three states: all nodes run, the leader is killed, and a second node is killed.
@@ -51,6 +59,7 @@ fn killed_nodes_are_noticed() {
     let [second, last] = cluster.others(first)[..] else { panic!("there are three") };
     let page = cluster.client(first).ask("GET", "/metrics", &[], b"").text().to_owned();
     promtool(&["check", "metrics"], &file("page", &page));
+    promtool(&["check", "metrics"], &file("services", &service_metrics(&cluster)));
     promtool(&["check", "rules", &format!("{PACKAGE}/alerts.yml")], "/dev/null");
     promtool(&["test", "rules", &format!("{PACKAGE}/alerts_test.yml")], "/dev/null");
 
