@@ -6,6 +6,7 @@ mod folders;
 mod help;
 mod keys;
 mod locks_and_changes;
+mod services;
 
 use std::fs::OpenOptions;
 use std::io::Write as _;

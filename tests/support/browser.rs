@@ -102,6 +102,12 @@ impl Browser {
         self.wait("document.readyState === 'complete'");
     }
 
+    /// Runs a script in each page that is opened later, before the page's own.
+    pub fn run_in_new_pages(&mut self, script: &str) {
+        self.call("Page.enable", json!({}));
+        self.call("Page.addScriptToEvaluateOnNewDocument", json!({ "source": script }));
+    }
+
     /// Waits until the browser shows this URL.
     pub fn wait_address(&mut self, url: &str) {
         wait_until(url, || self.call("Target.getTargetInfo", json!({}))["targetInfo"]["url"] == url);

@@ -9,6 +9,7 @@ import { loadViewer } from "./base/session.js";
 import { showAccess } from "./cluster/access.js";
 import { takeSample } from "./cluster/charts.js";
 import { showCluster } from "./cluster/cluster.js";
+import { showServices } from "./cluster/services.js";
 import { showHelp } from "./help/help.js";
 import { showChanges } from "./history/changes.js";
 import { showKey, showNewKey } from "./keys/key.js";
@@ -23,6 +24,7 @@ const VIEWS = new Map([
   ["keys", [showKeys, "keys"]],
   ["key", [showKey, "keys"]],
   ["new", [showNewKey, "keys"]],
+  ["services", [showServices, "services"]],
   ["locks", [showLocks, "locks"]],
   ["changes", [showChanges, "changes"]],
   ["cluster", [showCluster, "cluster"]],

@@ -9,7 +9,7 @@
 //! | `base` | what all views use: requests, elements, dialogs, the viewer's rights |
 //! | `keys` | the views Keys and Locks, and the editor |
 //! | `history` | the view Changes, the versions of a key, and undo |
-//! | `cluster` | the views Cluster and Access |
+//! | `cluster` | the views Services, Cluster and Access |
 //! | `help` | the view Help |
 
 use std::sync::LazyLock;
@@ -40,7 +40,8 @@ macro_rules! joined_modules {
 /// The overview of the API, shown by `GET /` as text and by `GET /help`.
 pub(crate) const ROOT: &str = concat!("Keva ", env!("KEVA_VERSION"), include_str!("../root.txt"));
 const HTML: &str = "text/html; charset=utf-8";
-const STYLE: &str = style_files!("base.css", "table.css", "key.css", "cluster.css", "help.css");
+const STYLE: &str =
+    style_files!("base.css", "table.css", "key.css", "cluster.css", "services.css", "help.css");
 
 /// The files of the script, as one text. Each comes after those that it imports.
 fn modules() -> String {
@@ -54,6 +55,7 @@ fn modules() -> String {
         "keys/tools.js",
         "base/links.js",
         "base/live.js",
+        "base/overview.js",
         "base/health.js",
         "keys/value.js",
         "history/diff.js",
@@ -71,6 +73,7 @@ fn modules() -> String {
         "cluster/next_steps.js",
         "cluster/charts.js",
         "cluster/cluster.js",
+        "cluster/services.js",
         "cluster/access.js",
         "help/help.js",
         "main.js",
@@ -192,7 +195,8 @@ pub(crate) fn console(view: &NodeView<'_>) -> Response {
     } else if is_degraded || !problems.is_empty() {
         "warn"
     } else {
-        "good"
+        // Only the script learns whether the services are well too.
+        "pending"
     };
     let problems = problems.iter().map(|problem| format!("<li>{}</li>", escaped(&problem.text)));
 

@@ -9,7 +9,7 @@ use support::cluster::{Cluster, ClusterOptions, wait_until};
 use support::network;
 
 /// A node with a secret, and root's token.
-fn start(anonymous: &str) -> (Cluster, Token) {
+pub(super) fn start(anonymous: &str) -> (Cluster, Token) {
     let secret = Secret::random();
     let mut cluster = Cluster::create(&ClusterOptions::new(1).settings("secret_file = 'keva.secret'\n"));
     write(cluster.directory().join("keva.secret"), secret.to_text());

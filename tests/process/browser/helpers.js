@@ -50,6 +50,26 @@
     input.dispatchEvent(new Event("change"));
   }
 
+  /** The color of the line of health, and its text about services. */
+  function header() {
+    const grade = document.getElementById("health")?.className;
+    return `${grade}: ${document.getElementById("service-summary")?.textContent}`;
+  }
+
+  performance.setResourceTimingBufferSize(100_000);
+  const requests = () => performance.getEntriesByType("resource");
+
+  /** Plays a node that refuses one path. @param {string} path @param {number} status @param {string} code */
+  function refuse(path, status, code) {
+    const send = window.fetch;
+    window.fetch = (url, options) => {
+      if (new URL(String(url)).pathname === path) {
+        return Promise.resolve(Response.json({ code }, { status }));
+      }
+      return send(url, options);
+    };
+  }
+
   async function faults() {
     const { violations } = await /** @type {WithAxe} */ (/** @type {unknown} */ (window)).axe.run();
     const serious = violations.filter(({ impact }) => impact === "serious" || impact === "critical");
@@ -63,5 +83,5 @@
     return found;
   }
 
-  Object.assign(window, { pageText, control, click, fill, upload, faults });
+  Object.assign(window, { pageText, control, click, fill, upload, header, requests, refuse, faults });
 })();

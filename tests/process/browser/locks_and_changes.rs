@@ -22,7 +22,7 @@ fn holders_and_waiters_are_shown_in_their_order() {
         waiters.push(waiter);
         console.sees(&format!("{name} client 127.0.0.1"));
     }
-    console.sees("in this order: zeta client 127.0.0.1, at host1 <img> client");
+    console.sees("in this order: zeta client 127.0.0.1, via node host1 <img> client");
     assert!(!console.shows("plain"));
     assert_eq!(client.ask("LOCK", "/v1/terraform/home", &[], br#"{"ID":"7"}"#).status, 200);
     console.sees(r#"terraform/home/lock {"ID":"7"}"#);

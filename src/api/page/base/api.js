@@ -146,6 +146,7 @@ export function messageOf(error) {
   if (error instanceof ApiError) {
     return error.message;
   }
-  // This is how `fetch` reports a failure of the network.
-  return error instanceof TypeError ? "this node does not answer" : String(error);
+  // This is how `fetch` reports a failure of the network, and a timeout.
+  const isTimeout = error instanceof DOMException && error.name === "TimeoutError";
+  return error instanceof TypeError || isTimeout ? "this node does not answer" : String(error);
 }

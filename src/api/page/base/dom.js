@@ -53,11 +53,15 @@ export function nameInput(attributes) {
   return make("input", { autocomplete: "off", autocapitalize: "none", spellcheck: "false", ...attributes });
 }
 
-/** Each column is a title and the class of its cells. @param {[string, string][]} columns @param {Child[]} rows */
-export function table(columns, rows) {
+/** Each column is a title and the class of its cells. @param {[string, string][]} columns */
+export function tableHead(columns) {
   const titles = columns.map(([title, kind]) => make("th", { scope: "col", class: kind }, title));
-  const head = make("thead", {}, make("tr", {}, ...titles));
-  return make("div", { class: "card" }, make("table", {}, head, make("tbody", {}, ...rows)));
+  return make("thead", {}, make("tr", {}, ...titles));
+}
+
+/** @param {[string, string][]} columns @param {Child[]} rows */
+export function table(columns, rows) {
+  return make("div", { class: "card" }, make("table", {}, tableHead(columns), make("tbody", {}, ...rows)));
 }
 
 /** Stands where a list would be. @param {string} title @param {Child[]} advice */

@@ -1,7 +1,10 @@
-// The line of health on top of every view, and the state of the cluster behind it.
+// The line of health on top of every view, and the state of the cluster and its services behind it.
 
-import { ApiError, ask, connection } from "./api.js";
+/** @import {Overview} from "./overview.js" */
+import { ApiError, ask, connection, messageOf } from "./api.js";
 import { byId, renew } from "./dom.js";
+import { counted } from "./format.js";
+import { readOverview, serviceGrade } from "./overview.js";
 
 /**
  * @typedef {object} Member
@@ -43,6 +46,8 @@ const SHORT_ID_LENGTH = 6;
 export const health = Object.assign(new EventTarget(), {
   /** The last known state. @type {Cluster | null} */
   cluster: null,
+  /** The services, from the last attempt only: an old verdict proves nothing. @type {Overview | null} */
+  overview: null,
   /** Since when the node does not answer. @type {Date | null} */
   lostAt: null,
   /** The node has refused the viewer's token. */
@@ -60,11 +65,38 @@ function gradeOf(cluster) {
     : "good";
 }
 
-/** @param {string} grade @param {string} text */
-function showHealth(grade, text) {
-  byId("health").className = grade;
+/** @param {string[]} grades */
+function worstGrade(grades) {
+  return ["bad", "warn"].find((grade) => grades.includes(grade)) ?? "good";
+}
+
+/** @param {Overview} overview */
+function summarizeServices({ services, failure, isUnused }) {
+  if (failure && !isUnused) {
+    return { grade: "warn", text: "Services unknown" };
+  }
+
+  const broken = services.filter(({ state }) => state !== "ok");
+  if (broken.length === 0) {
+    return { grade: "good", text: services.length > 0 ? `${counted(services.length, "service")} ok` : "" };
+  }
+  const problems = broken.flatMap((service) => service.problems);
+  const text = `${counted(problems.length, "problem")} in ${counted(broken.length, "service")}`;
+  return { grade: worstGrade(broken.map(serviceGrade)), text };
+}
+
+/** @param {string} grade @param {string} text Both are about the cluster. @param {Overview} overview */
+function showHealth(grade, text, overview) {
+  const services = summarizeServices(overview);
+  // An outage explains why the services are unknown, and a narrow screen needs the space for it.
+  const isExplained = grade === "bad" && overview.failure !== undefined;
+  renew(byId("service-summary"), !isExplained && services.text);
+  byId("health").className = worstGrade([grade, services.grade]);
   byId("summary").title = text;
-  renew(byId("summary"), text);
+
+  // Beside a broken service, "healthy" needs its subject.
+  const needsSubject = services.text !== "" && grade !== "bad";
+  renew(byId("summary"), needsSubject ? `cluster ${text}` : text);
 }
 
 /** A cluster without a name goes by the beginning of its ID. @param {Cluster} cluster */
@@ -83,14 +115,24 @@ export async function refreshHealth() {
     health.lostAt = null;
     connection.isCutOff = cluster.leader === null;
     showClusterName(cluster);
+    health.overview = await readOverview();
 
     const [problem] = cluster.works ? cluster.problem_details : [];
-    showHealth(gradeOf(cluster), problem ? `${cluster.summary}; ${problem.text}` : cluster.summary);
+    const text = problem ? `${cluster.summary}; ${problem.text}` : cluster.summary;
+    showHealth(gradeOf(cluster), text, health.overview);
   } catch (error) {
     health.lostAt ??= new Date();
     health.isRefused = error instanceof ApiError && error.status === 401;
+    health.overview = { services: [], failure: messageOf(error) };
     const silence = `this node has not answered since ${health.lostAt.toLocaleTimeString()}: try another node`;
-    showHealth("bad", error instanceof ApiError ? error.message : silence);
+    showHealth("bad", error instanceof ApiError ? error.message : silence, health.overview);
   }
   health.dispatchEvent(new Event("change"));
 }
+
+// The viewer may now see more services.
+addEventListener("login", () => {
+  health.overview = null;
+  byId("health").classList.replace("good", "pending");
+  refreshHealth();
+});

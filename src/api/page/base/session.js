@@ -14,6 +14,8 @@ export const viewer = {
   write: [],
   root: false,
   checks_tokens: true,
+  /** The answer has come, and no refusal has contradicted it. */
+  isCurrent: false,
 };
 
 /** @param {string} name A key or a prefix. */
@@ -42,7 +44,7 @@ export function readableParts(prefix) {
 
 export async function loadViewer() {
   const response = await ask("/v1/whoami");
-  Object.assign(viewer, await response.json());
+  Object.assign(viewer, await response.json(), { isCurrent: true });
   showViewer();
 }
 
@@ -57,7 +59,7 @@ function showViewer() {
 export async function logIn() {
   try {
     const response = await ask("/v1/whoami", { login: "" });
-    Object.assign(viewer, await response.json());
+    Object.assign(viewer, await response.json(), { isCurrent: true });
   } catch (error) {
     if (error instanceof ApiError && error.code === "https-needed") {
       const secure = new URL(location.href);
@@ -71,5 +73,6 @@ export async function logIn() {
   }
 
   showViewer();
+  dispatchEvent(new Event("login"));
   dispatchEvent(new HashChangeEvent("hashchange"));
 }

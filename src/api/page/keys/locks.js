@@ -1,5 +1,5 @@
 // The view "Locks": the keys with a time to live, such as locks and registered services, the locks of Terraform, and
-// the clients in line.
+// the clients in their queues.
 
 /** @import {Listed} from "../base/api.js" */
 import { KEYS_PATH, keyPages, pages } from "../base/api.js";
@@ -8,17 +8,20 @@ import { age, durationText } from "../base/format.js";
 import { health } from "../base/health.js";
 import { addressOf, keyLink } from "../base/links.js";
 import { keepCurrent } from "../base/live.js";
+import { SERVICES_FOLDER, serviceOf } from "../base/overview.js";
 import { readableParts } from "../base/session.js";
 import { looksSecret, previewCell } from "./previews.js";
 import { terraformLocks } from "./tools.js";
 
 /** @typedef {{place: number, value?: string, writer?: string, node?: string}} Waiter */
-/** @typedef {{line: string, waiters: Waiter[]}} Line A lock, or the prefix of slots. */
+/** @typedef {{line: string, waiters: Waiter[]}} Queue `line` is a lock, or the prefix of slots. */
 
 const LOCK_ROWS = 200;
 const WAITERS_SHOWN_MAX = 50;
-/** Lines exist from this format level on. */
-const LINES_LEVEL = 3;
+/** Queues exist from this format level on. */
+const QUEUES_LEVEL = 3;
+/** The value of a lock: HOST:PID:RANDOM. */
+const HOLDER_NAME = /^([\w.-]+):(\d+):[\da-f]{32}$/i;
 /** @type {[string, string][]} */
 const LOCK_COLUMNS = [
   ["Key", "name"],
@@ -40,10 +43,12 @@ async function findHeld(search, rowsMax, signal) {
       return { held, hasMore: true };
     }
   }
+  // The reports of services have their own view, and would bury the locks.
+  const showsReports = search.startsWith(SERVICES_FOLDER);
   for (const prefix of readableParts("")) {
     const query = { prefix, has_ttl: "", preview: "", contains: search || undefined, limit: LOCK_ROWS };
     for await (const page of keyPages(query, signal)) {
-      held.push(...page.keys);
+      held.push(...page.keys.filter(({ key }) => showsReports || !serviceOf(key)));
       if (page.next !== null && held.length >= rowsMax) {
         return { held, hasMore: true };
       }
@@ -53,21 +58,39 @@ async function findHeld(search, rowsMax, signal) {
 }
 
 /** @param {string} search @param {number} rowsMax @param {AbortSignal} signal */
-async function findLines(search, rowsMax, signal) {
-  /** @type {Line[]} */
-  const lines = [];
-  const hasLines = (health.cluster?.level ?? 0) >= LINES_LEVEL;
-  for (const prefix of hasLines ? readableParts("") : []) {
-    /** @type {AsyncGenerator<{lines: Line[], next: string | null}>} */
-    const linePages = pages(KEYS_PATH, { prefix, waiters: "" }, signal);
-    for await (const page of linePages) {
-      lines.push(...page.lines.filter(({ line }) => line.toLowerCase().includes(search.toLowerCase())));
-      if (lines.length >= rowsMax) {
-        return lines;
+async function findQueues(search, rowsMax, signal) {
+  /** @type {Queue[]} */
+  const queues = [];
+  const hasQueues = (health.cluster?.level ?? 0) >= QUEUES_LEVEL;
+  for (const prefix of hasQueues ? readableParts("") : []) {
+    /** @type {AsyncGenerator<{lines: Queue[], next: string | null}>} */
+    const queuePages = pages(KEYS_PATH, { prefix, waiters: "" }, signal);
+    for await (const page of queuePages) {
+      queues.push(...page.lines.filter(({ line }) => line.toLowerCase().includes(search.toLowerCase())));
+      if (queues.length >= rowsMax) {
+        return queues;
       }
     }
   }
-  return lines;
+  return queues;
+}
+
+/** `null` for any other value, and for a hidden one. @param {string} key @param {string | null | undefined} value */
+function holderOf(key, value) {
+  if (!value || looksSecret(key, value)) {
+    return null;
+  }
+  const match = HOLDER_NAME.exec(value);
+  return match && { host: match[1], process: `process ${match[2]}` };
+}
+
+/** @param {Listed} listed @param {() => void} refresh */
+function holderCell(listed, refresh) {
+  const holder = holderOf(listed.key, listed.preview);
+  if (!holder) {
+    return previewCell(listed, refresh);
+  }
+  return make("td", {}, holder.host, " ", make("span", { class: "quiet extra" }, holder.process));
 }
 
 /** @param {Listed} listed @param {() => void} refresh */
@@ -77,36 +100,37 @@ function heldRow(listed, refresh) {
     "tr",
     { "data-id": `key ${key}` },
     make("td", { class: "name" }, keyLink(key)),
-    previewCell(listed, refresh),
+    holderCell(listed, refresh),
     make("td", { class: "who extra" }, writer),
     make("td", { class: "when extra" }, age(written)),
     make("td", { class: "when" }, ttl === undefined ? "never" : durationText(ttl)),
   );
 }
 
-/** @param {string} line @param {string | null | undefined} value @param {string} [writer] @param {string} [node] */
-function clientText(line, value, writer, node) {
-  const details = [writer && `client ${writer}`, node && `at ${node}`].filter(Boolean).join(", ");
-  const shown = value && !looksSecret(line, value) ? value : "a client";
-  const name = make("span", { class: "value", title: shown }, shown);
-  return [name, " ", make("span", { class: "quiet" }, details)];
+/** @param {string} queue @param {string | null | undefined} value @param {string} [writer] @param {string} [node] */
+function clientText(queue, value, writer, node) {
+  const holder = holderOf(queue, value);
+  const details = [holder?.process, writer && `client ${writer}`, node && `via node ${node}`];
+  const shown = value && !looksSecret(queue, value) ? value : "a client";
+  const name = make("span", { class: "value", title: shown }, holder?.host ?? shown);
+  return [name, " ", make("span", { class: "quiet" }, details.filter(Boolean).join(", "))];
 }
 
-/** @param {Line} line @param {Listed[]} held */
-function lineCard({ line, waiters }, held) {
-  const isSlots = line.endsWith("/");
-  const link = isSlots ? make("a", { href: addressOf("keys", { prefix: line }) }, line) : keyLink(line);
-  const holders = held.filter(({ key }) => (isSlots ? key.startsWith(line) : key === line));
+/** @param {Queue} queue @param {Listed[]} held */
+function queueCard({ line: queue, waiters }, held) {
+  const isSlots = queue.endsWith("/");
+  const link = isSlots ? make("a", { href: addressOf("keys", { prefix: queue }) }, queue) : keyLink(queue);
+  const holders = held.filter(({ key }) => (isSlots ? key.startsWith(queue) : key === queue));
   const heldBy = holders.map(({ preview, writer }) =>
-    make("p", {}, "Held by ", ...clientText(line, preview, writer)),
+    make("p", {}, "Held by ", ...clientText(queue, preview, writer)),
   );
   const places = waiters
     .slice(0, WAITERS_SHOWN_MAX)
-    .map(({ value, writer, node }) => make("li", {}, ...clientText(line, value, writer, node)));
+    .map(({ value, writer, node }) => make("li", {}, ...clientText(queue, value, writer, node)));
   const rest = waiters.length - places.length;
   return make(
     "section",
-    { class: "card line", "data-id": line },
+    { class: "card queue", "data-id": queue },
     make("h3", { class: "name" }, link),
     ...heldBy,
     make("p", {}, "Waiting, in this order:"),
@@ -149,17 +173,17 @@ export function showLocks(view, parameters, viewSignal) {
   const refresh = keepCurrent(viewSignal, async (signal) => {
     const found = await Promise.all([
       findHeld(search.value, rowsMax, signal),
-      findLines(search.value, rowsMax, signal),
+      findQueues(search.value, rowsMax, signal),
     ]);
-    const [{ held, hasMore }, lines] = found;
-    const waiting = make("div", { class: "lines" }, ...lines.map((line) => lineCard(line, held)));
+    const [{ held, hasMore }, queues] = found;
+    const waiting = make("div", { class: "queues" }, ...queues.map((queue) => queueCard(queue, held)));
     const rows = held.map((listed) => heldRow(listed, refresh));
     renew(
       list,
-      lines.length > 0 && make("div", { "data-id": "lines" }, make("h2", {}, "Waiting in line"), waiting),
-      lines.length > 0 && held.length > 0 && make("h2", { "data-id": "title" }, "Held or registered"),
+      queues.length > 0 && make("div", { "data-id": "queues" }, make("h2", {}, "Queues"), waiting),
+      queues.length > 0 && held.length > 0 && make("h2", { "data-id": "title" }, "Held or registered"),
       held.length > 0 && table(LOCK_COLUMNS, rows),
-      held.length + lines.length === 0 && noLocks(search.value),
+      held.length + queues.length === 0 && noLocks(search.value),
       hasMore && button("Show more", showMore, { class: "more" }),
     );
     return undefined;

@@ -1,0 +1,125 @@
+// Reads the verdicts on the services that the viewer may see. Only the node judges them.
+
+import { ApiError, ask, connection, keyPages, messageOf } from "./api.js";
+import { loadViewer, mayRead, readableParts, viewer } from "./session.js";
+
+/** @typedef {{name: string, state: string, since: string | null, summary: string}} HostVerdict */
+/**
+ * @typedef {object} Verdict
+ * @property {string} name
+ * @property {string} state
+ * @property {boolean} survives
+ * @property {HostVerdict[]} hosts
+ * @property {{state: string, text: string}[]} problems
+ */
+/**
+ * @typedef {object} Overview
+ * @property {Verdict[]} services
+ * @property {string} [failure] Why there are no verdicts.
+ * @property {boolean} [isUnused] No service has reported, so the failure hides nothing.
+ */
+
+export const SERVICES_FOLDER = "_services/";
+const SERVICE_KEY = /^_services\/([\w.-]{1,64})\//;
+/** A right that can cover the whole folder of a service. */
+const SERVICE_RIGHT = /^_services\/(?:[\w.-]{1,64}\/?)?$/;
+const NAMES_PER_REQUEST = 50;
+const OVERVIEW_TIMEOUT_MS = 5000;
+/** By the code of the refusal. @type {Map<string | undefined, string>} */
+const UPGRADE_ADVICE = new Map([
+  ["no-such-path", "this node runs an older Keva; upgrade it, or open another node"],
+  ["upgrade-needed", "the cluster has an older format; when all nodes run this version, run keva upgrade"],
+]);
+
+export function servicePrefixes() {
+  return readableParts(SERVICES_FOLDER).filter((prefix) => SERVICE_RIGHT.test(prefix));
+}
+
+/** The name of the service that has this key or folder, if any. @param {string} key */
+export function serviceOf(key) {
+  return SERVICE_KEY.exec(key)?.[1];
+}
+
+/** @param {{state: string}} verdict Of a service, or one of its problems. */
+export function serviceGrade({ state }) {
+  if (state === "ok") {
+    return "good";
+  }
+  return state === "degraded" ? "warn" : "bad";
+}
+
+/** A right does not prove that its service exists, and the node calls a missing one unknown. @param {AbortSignal} signal */
+async function findServiceNames(signal) {
+  const names = [];
+  for (const prefix of servicePrefixes()) {
+    const name = serviceOf(prefix);
+    if (name) {
+      const { value: page } = await keyPages({ prefix, limit: 1 }, signal).next();
+      if (page.keys.length > 0) {
+        names.push(name);
+      }
+    } else {
+      for await (const { folders = [] } of keyPages({ prefix, folders: "" }, signal)) {
+        names.push(...folders.flatMap(({ folder }) => serviceOf(folder) ?? []));
+      }
+    }
+  }
+  return names;
+}
+
+/** @param {string[] | null} names @param {AbortSignal} signal @returns {Promise<Verdict[]>} */
+async function askVerdicts(names, signal) {
+  const query = { format: "json", name: names?.join(","), timeout: "2s" };
+  const response = await ask("/v1/services", query, { signal });
+  const { services } = await response.json();
+  return services;
+}
+
+/** @param {AbortSignal} signal */
+async function readableVerdicts(signal) {
+  if (mayRead(SERVICES_FOLDER)) {
+    return askVerdicts(null, signal);
+  }
+
+  const names = await findServiceNames(signal);
+  const services = [];
+  for (let first = 0; first < names.length; first += NAMES_PER_REQUEST) {
+    const batch = await askVerdicts(names.slice(first, first + NAMES_PER_REQUEST), signal);
+    services.push(...batch);
+  }
+  return services;
+}
+
+/** @param {AbortSignal} signal @returns {Promise<Overview>} */
+async function verdictsOrUpgradeAdvice(signal) {
+  try {
+    return { services: await readableVerdicts(signal) };
+  } catch (error) {
+    const advice = error instanceof ApiError && UPGRADE_ADVICE.get(error.code);
+    if (!advice) {
+      throw error;
+    }
+    const names = await findServiceNames(signal);
+    return { services: [], failure: advice, isUnused: names.length === 0 };
+  }
+}
+
+/** It never throws. @returns {Promise<Overview>} */
+export async function readOverview() {
+  if (connection.isCutOff) {
+    return { services: [], failure: "this node reaches no majority" };
+  }
+
+  try {
+    if (!viewer.isCurrent) {
+      await loadViewer();
+    }
+    return await verdictsOrUpgradeAdvice(AbortSignal.timeout(OVERVIEW_TIMEOUT_MS));
+  } catch (error) {
+    // The token has lost a right. With the old rights, every later request would be refused too.
+    if (error instanceof ApiError && error.status === 403) {
+      viewer.isCurrent = false;
+    }
+    return { services: [], failure: messageOf(error) };
+  }
+}
