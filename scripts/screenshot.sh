@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Makes the picture of the console that README.md shows: see --help.
-# Needs Rust and Chromium.
+# Needs Rust, Chromium, and the right to create namespaces.
 set -euo pipefail
 # With CDPATH set, cd may choose another directory, and prints its name.
 unset CDPATH
@@ -11,8 +11,8 @@ usage() {
     cat <<'TEXT'
 Usage: scripts/screenshot.sh [FILE]
 
-Starts three nodes on this machine, writes some keys with three tokens, and saves a picture of the console
-as FILE [default: .github/console.png].
+Starts three nodes and four services in a network namespace, and saves a picture of the console
+as FILE [default: .github/services.png].
 
 Environment:
   KEVA_BIN   the program to run, instead of building one
@@ -29,33 +29,60 @@ fi
 
 # shellcheck source=tests/harness/cluster.bash
 source "$ROOT/tests/harness/cluster.bash"
-picture=$(realpath -m -- "${1:-$ROOT/.github/console.png}")
-need chromium curl
+picture=$(realpath -m -- "${1:-$ROOT/.github/services.png}")
+need chromium curl ip
 find_program
+# The floating address must not appear in a real network.
+if [[ -z ${SCREENSHOT_IS_ISOLATED:-} ]]; then
+    SCREENSHOT_IS_ISOLATED=1 KEVA_BIN=$KEVA_BIN exec unshare --map-root-user --net "$BASH" "$0" "$picture"
+fi
+ip link set lo up
 enter_scratch
 
-# put TOKEN KEY VALUE [OPTIONS]
-put() { keva put "shop/$2" "${@:3}" --access-file "$1.access"; }
+# on HOST ARGUMENT...: replaces the shell by keva, with a host name of its own.
+on() {
+    # shellcheck disable=SC2016 # for the inner shell
+    exec unshare --uts sh -ec 'hostname "$0"; exec "$@"' "$1" "$KEVA_BIN" "${@:2}"
+}
 
-write_keys() {
-    local name
-    for name in deploy web; do keva access add "$name" --write shop/ --secret-file keva.secret; done
-    put deploy db/url postgres://db1/shop
-    put deploy db/pool 20
-    for name in 1 2 3; do put web "servers/host$name" "192.0.2.1$name:8080" --ttl 1m; done
-    put deploy features.json '{"checkout": true, "search": false, "cart_items": 50}'
-    put deploy release 2.14.0
-    put web leader host2 --ttl 90s
-    put web orders --add 1287
-    put root log-level debug
-    put root banner 'Maintenance on Saturday, 06:00 UTC' --ttl 3d
+# shows SERVICE PATTERN
+shows() { [[ $(keva services "$1") =~ $2 ]]; }
+
+# start_service SERVICE HOST STATE ARGUMENT...: returns when the host is in that state.
+start_service() {
+    on "$2" lock "$1/lock" --service "$1" "${@:4}" &
+    wait_until shows "$1" "$2 +$3"
+}
+
+run_services() {
+    local address=(--address 192.0.2.100) host first
+    ip link add lan type veth peer name switch
+    ip address add 192.0.2.11/24 dev lan
+    ip link set lan up
+    ip link set switch up
+    start_service address host1 active "${address[@]}"
+    start_service address host2 ready "${address[@]}"
+
+    start_service worker host1 active -- sleep infinity
+    first=$!
+    start_service worker host2 ready -- sleep infinity
+    kill "$first"
+    wait "$first" || true
+    wait_until shows worker 'host2 +active'
+    start_service worker host1 ready -- sleep infinity
+    start_service worker host3 sick -- ./missing
+
+    keva put _services/backup/nightly 26h
+    for host in host1 host2; do (on "$host" once report --every 1d --service report -- sleep 4); done
+    keva services --strict address backup report --wait 1m
 }
 
 # The browser logs in with a token only if its page needs one, which it does with a [[token]] table.
 start_secured_nodes '[[token]]' "name = 'unused'" "sha256 = '$(printf '%064d' 0)'" "read = ['']"
-write_keys >/dev/null
+export KEVA_ACCESS_FILE=$SCRATCH/root.access
+run_services >>commands.log 2>&1
 token=$(keva access show root.access --token)
-# Virtual time stands still during a request. It ends before the page begins to wait for a change.
+# Virtual time stands still during a request. It ends before the page refreshes itself.
 timeout --verbose "$PATIENCE" chromium --headless --no-sandbox --disable-gpu --hide-scrollbars --user-data-dir=profile --window-size=1200,530 \
-    --virtual-time-budget=400 --screenshot="$picture" "http://root:$token@$NETWORK.1:8380/#/keys?prefix=shop/" >chromium.log 2>&1
+    --virtual-time-budget=400 --screenshot="$picture" "http://root:$token@$NETWORK.1:8380/#/services" >chromium.log 2>&1
 echo "$picture"
