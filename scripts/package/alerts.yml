@@ -6,7 +6,7 @@
 #     - job_name: keva
 #       static_configs: [{targets: ['host1:8380', 'host2:8380', 'host3:8380']}]
 #       # If the cluster has a secret: keva ca --secret-file keva.secret > keva.pem
-#       # The token: keva access add prometheus --read _services/ --secret-file keva.secret; keva access show prometheus.access --token
+#       # The token: keva access add monitor --read _services/ --secret-file keva.secret; keva access show monitor.access --token
 #       scheme: https
 #       tls_config: {ca_file: keva.pem}
 #       authorization: {credentials: THE-TOKEN}

@@ -304,6 +304,7 @@ mod tests {
         let scripts = [
             include_str!("../api/page/cluster/next_steps.js"),
             include_str!("../api/page/cluster/access.js"),
+            include_str!("../api/page/cluster/services.js"),
         ];
         for arguments in scripts.iter().flat_map(|script| between(script, "helpLink(\"", ')')) {
             let parts: Vec<&str> = arguments.split("\", \"").collect();
