@@ -3,6 +3,8 @@
 use crate::help::search::{Section, search};
 use crate::help::{find, index};
 
+const QUESTIONS: [&str; 3] = ["how do i ", "how can i ", "how to "];
+
 /// The answer to a query.
 pub(crate) struct Found {
     /// The sections that the index has for it.
@@ -19,10 +21,22 @@ impl Found {
 
 /// Asks the index, and searches the text.
 pub(crate) fn look_up(query: &str) -> Found {
+    let query = subject_of(query);
     let meanings = index::look_up(query);
     let mut mentions = find_sections(query);
     mentions.retain(|section| meanings.iter().all(|meaning| meaning.markdown != section.markdown));
     Found { meanings, mentions }
+}
+
+fn subject_of(query: &str) -> &str {
+    for question in QUESTIONS {
+        if let Some((start, subject)) = query.split_at_checked(question.len())
+            && start.eq_ignore_ascii_case(question)
+        {
+            return subject;
+        }
+    }
+    query
 }
 
 /// A query that begins with the name of a page asks for a section of that page, if it has one with the other
@@ -37,4 +51,14 @@ fn find_sections(query: &str) -> Vec<Section> {
         }
     }
     search(query, None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_question_finds_its_subject() {
+        assert_eq!(look_up("How do I retire a host?").meanings[0].title(), "Retire a host");
+    }
 }

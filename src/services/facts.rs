@@ -93,6 +93,7 @@ pub struct Record {
 pub struct OpenRun {
     /// The name of its report.
     pub process: String,
+    pub began_at: Option<u64>,
     /// That of a job's key. It orders the runs of all hosts.
     pub revision: Option<u64>,
 }
@@ -103,6 +104,8 @@ pub struct End {
     pub reason: Reason,
     /// It is not known for a run that has vanished.
     pub at: Option<u64>,
+    /// Only for a run that has vanished.
+    pub began_at: Option<u64>,
     pub ran_s: Option<u64>,
     /// See [`OpenRun::revision`].
     pub revision: Option<u64>,
@@ -179,8 +182,16 @@ impl Record {
     }
 
     pub fn on_vanished(&mut self, run: OpenRun) {
-        let OpenRun { process, revision } = run;
-        self.set_end(End { reason: Reason::Vanished, at: None, ran_s: None, revision, process, number: 0 });
+        let OpenRun { process, began_at, revision } = run;
+        self.set_end(End {
+            reason: Reason::Vanished,
+            at: None,
+            began_at,
+            ran_s: None,
+            revision,
+            process,
+            number: 0,
+        });
         self.has_failed_start = false;
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::services::facts::{Kind, LockUse, Ping, Record, Report, is_ahead};
+use crate::services::facts::{Kind, LockUse, Ping, Record, Report, ReportedState, is_ahead};
 use crate::services::keys::{Fact, host_of};
 
 /// All that a verdict depends on, from one revision.
@@ -121,7 +121,8 @@ impl<'a> Folder<'a> {
             if processes.iter().any(Process::uses_lock) {
                 processes.retain(Process::uses_lock);
             }
-            let is_reported = |name: &str| processes.iter().any(|process| process.name == name);
+            let is_reported =
+                |name: &str| processes.iter().any(|process| process.name == name && !process.has_lost_lock());
             if let Some(run) = record.open_run.take_if(|run| !is_reported(&run.process)) {
                 record.on_vanished(run);
             }
@@ -140,6 +141,10 @@ impl<'a> Folder<'a> {
 }
 
 impl Process<'_> {
+    fn has_lost_lock(&self) -> bool {
+        self.report.lock.is_some() && self.report.state == ReportedState::Active && !self.uses_lock()
+    }
+
     pub(super) fn uses_lock(&self) -> bool {
         self.position != LockPosition::Absent
     }

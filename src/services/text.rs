@@ -97,6 +97,9 @@ impl HostVerdict {
 
     pub(super) fn with_past(mut self, record: &Record, now: u64) -> HostVerdict {
         if let Some(end) = &record.last_end {
+            if let Some(began_at) = end.began_at {
+                self.summary = format!("in the last {}: ", rough_time(now.saturating_sub(began_at)));
+            }
             self = self.with_end(end.reason, end.at, end.ran_s, now);
         }
         // Only a move proves a standby.

@@ -87,7 +87,7 @@ fn count_able_hosts(verdict: &Verdict) -> usize {
 fn check_evidence(verdict: &mut Verdict, folder: &Folder<'_>) {
     if folder.hosts.is_empty() && folder.pings.is_empty() && folder.defects.is_empty() {
         let text = format!(
-            "no host has reported; check that it has run with --service, and that its token may write {}",
+            "no host has reported this service; check its name, --service, and the right to write {}",
             folder_of(&verdict.name)
         );
         verdict.add_problem(ServiceState::Unknown, None, text);

@@ -145,7 +145,7 @@ case_the_only_node_is_destroyed() {
 
 # Shortens the limit of the last ping, in place of a day without backups.
 let_a_day_pass() {
-    [[ $(ask get _services/backup/nightly) == 26h ]]
+    [[ $(ask get _services/backup/nightly) == '26h 0' ]]
     ask put _services/backup/nightly 1s
     wait_until services_show 'backup +late'
 }

@@ -110,6 +110,10 @@ fn the_lock_and_its_queue_confirm_each_report() {
     node.expect("down", "a is gone; if it is retired: keva rm _services/s/a");
     node.write(&a, &lock_report("active", "lock", &a));
     node.expect("down", "a neither has the lock nor waits");
+    let mut holder = record("lock");
+    holder["open_run"] = json!({"process": a, "began_at": NOW - 30});
+    node.write("a", &holder);
+    node.expect("down", "in the last 30s: killed");
     node.put("lock", &a);
     node.expect("ok", "active");
 

@@ -68,8 +68,7 @@ pub(super) fn describe_query(query: &Query<'_>) -> String {
     }
 }
 
-pub(super) const TTL_NOTE: &str =
-    "keys with a time to live, such as locks, have no history: see the logs of their holders, or keva services";
+pub(super) const TTL_NOTE: &str = "keys with a time to live, such as locks, have no history: see the logs of their holders, or keva services";
 
 /// The error for a query that has found nothing.
 pub(super) fn nothing_found(query: &Query<'_>) -> Failure {

@@ -3,6 +3,7 @@
 mod program;
 pub(super) mod reporting;
 
+use std::io::{IsTerminal as _, stderr};
 use std::thread;
 use std::time::Duration;
 
@@ -32,7 +33,7 @@ SURVIVES says whether the service would go on after the loss of its host. Proble
 mails them. A move takes a moment, so let a monitor wait:
   keva services --strict --wait 4m > /dev/null
 
-The token needs --read _services/. For the states, see keva help monitoring.
+The token needs --read _services/. For the states, see keva help monitoring-details.
 
 Exit codes:
   0  the cluster has answered; with --strict: all services are ok
@@ -77,6 +78,7 @@ impl Services {
     }
 
     fn wait_for_pass(&self, client: &mut Client, deadline: BootTime) -> Result<(Overview, Vec<u8>), Error> {
+        let mut must_announce = stderr().is_terminal();
         loop {
             let time = deadline.time_left().max(REQUEST_TIME_MIN).min(client.timeout());
             let answer = client.call().within(time).services(&self.names);
@@ -90,6 +92,10 @@ impl Services {
             };
             if is_final || deadline.has_passed() {
                 return answer;
+            }
+            if must_announce && let Ok((overview, _)) = &answer {
+                must_announce = false;
+                warn(&format!("waiting for: {}", for_terminal(&overview.problem_lines().join(". "))));
             }
             thread::sleep(PAUSE.min(deadline.time_left()));
         }

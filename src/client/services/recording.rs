@@ -84,7 +84,9 @@ impl Recording<'_> {
 
         let Some(run) = self.status.run else { return };
         if record.open_run.as_ref().is_none_or(|other| other.revision <= self.revision()) {
-            record.open_run = Some(OpenRun { process: self.process.to_owned(), revision: self.revision() });
+            let began_at = Some(self.clock.second_at(run.began_at));
+            record.open_run =
+                Some(OpenRun { process: self.process.to_owned(), began_at, revision: self.revision() });
         }
         if run.was_active {
             record.active_at = Some(self.clock.second);
@@ -127,6 +129,7 @@ impl Recording<'_> {
         record.set_end(End {
             reason: end.reason,
             at: Some(at),
+            began_at: None,
             ran_s: end.run.map(|run| end.at.since(run.began_at).as_secs()),
             revision: self.revision(),
             process: self.process.to_owned(),
@@ -217,7 +220,7 @@ mod tests {
     #[test]
     fn neither_a_kill_nor_a_slow_first_check_is_a_failure() {
         let mut record = Record { has_failed_start: true, ..Record::new(Kind::Lock) };
-        record.open_run = Some(OpenRun { process: String::from("killed"), revision: None });
+        record.open_run = Some(OpenRun { process: String::from("killed"), began_at: None, revision: None });
         let mut status = started(0, ReportedState::Starting);
         status.fall_sick(at(1), Reason::CheckFailed);
         assert!(write(&mut record, &status, 1));
