@@ -13,9 +13,9 @@ usage() {
 Usage: scripts/drill.sh [OPTIONS]
 
 Boots three Debians with systemd in namespaces. They get the package, the set-up of "keva help cluster", the units of
-"keva help services", Docker and keepalived. A fourth host uses the services. The drill first times takeovers and runs
-each scenario once, bad changes of configuration among them. Then it cuts power and cables at random, and freezes,
-reboots, stops and upgrades hosts. tests/drill/README.md lists the checks.
+"keva help services", Docker and keepalived. A fourth host uses and monitors the services. The drill first times
+takeovers and runs each scenario once, bad changes of configuration among them. Then it cuts power and cables at random,
+and freezes, reboots, stops and upgrades hosts. tests/drill/README.md lists the checks.
 
 Needs root on Debian; exits with 3 if it cannot run. The events and journals stay in target/drill/logs.
 KEVA_BIN names the program [default: an optimized one, built now].
@@ -24,13 +24,14 @@ Options:
   --minutes N     how long the random faults go on [default: 5]
   --rounds N      how often each takeover is timed before them; 0 also skips the scenarios [default: 5]
   --seed N        decides the faults, their hosts and their lengths [default: random]
-  --faults LIST   only these kinds, with commas between them; tests/drill/README.md has the names [default: all but busy]
+  --faults LIST   only these kinds, with commas between them; tests/drill/README.md has the names
+                  [default: all but busy and flapping-expires]
   --plant NAME    make a mistake in the units, so that the drill must fail; may be repeated
   -h, --help      print this
 TEXT
 }
 
-readonly PACKAGES=cron,curl,dbus,docker.io,ifupdown,iputils-arping,keepalived,netcat-openbsd,nftables,nginx,openssh-server,postgresql,procps,python3
+readonly PACKAGES=cron,curl,dbus,docker.io,ifupdown,iputils-arping,keepalived,netcat-openbsd,nftables,nginx,openssh-server,postgresql,procps,prometheus,python3
 readonly directory=$CARGO_TARGET_DIR/drill
 
 check_options "$@"
@@ -55,7 +56,7 @@ mkdir -p -- "$directory"/{logs,run/shared/monitor} "$group"
 cp -- "$program" "$directory/run/keva"
 # Compression would only make the set-up and each upgrade slower.
 DPKG_DEB_COMPRESSOR_LEVEL=0 scripts/package.sh --program "$directory/run/keva" --out "$directory/run/shared" >/dev/null
-cp -r --parents Cargo.toml README.md src/help tests/{drill,excerpts.bash} "$directory/run/shared"
+cp -r --parents Cargo.toml README.md scripts/package/alerts.yml src/help tests/{drill,excerpts.bash} "$directory/run/shared"
 # All hosts, links and mounts end with this command.
 setpriv --pdeathsig KILL unshare --kill-child --net --pid --fork --mount-proc \
     python3 -B -u tests/drill/drill.py "$directory" "$group" "$@"

@@ -5,6 +5,8 @@ from collections.abc import Callable
 import addresses
 import bad_days
 import changes
+import monitored
+import old_tokens
 import packaged
 import stops
 from faults import Fault
@@ -63,6 +65,19 @@ SCENARIOS: Faults = {
     "firewall-inbound": lambda fault: changes.push_bad(fault, changes.NO_NEW_CONNECTIONS),
     "firewall-power": changes.power_cut_in_firewall_trial,
 }
+# Never random: each takes long, and runs its own Prometheus or waits for cron.
+MONITORED: Faults = {
+    "standbys-dead": monitored.stop_standbys,
+    "standbys-sick": monitored.sicken_standbys,
+    "no-address": monitored.sicken_all,
+    "flapping": lambda fault: monitored.flap(fault, is_cleared=True),
+    "flapping-expires": lambda fault: monitored.flap(fault, is_cleared=False),
+    "job-failed": monitored.fail_job,
+    "job-never-ran": monitored.never_run_job,
+    "rollout-stopped": monitored.stop_rollout,
+    "old-tokens": old_tokens.run_with_old_tokens,
+    "maintenance": monitored.maintain,
+}
 RANDOM: Faults = {
     **TIMED,
     **SCENARIOS,
@@ -82,8 +97,8 @@ RANDOM: Faults = {
     "sick-worker": lambda fault: fault.signal(WORKER, "STOP"),
 }
 # The last two are never random: they promise something only for a cluster without recent faults.
-FAULTS: Faults = {**RANDOM, "election": addresses.election, "busy": addresses.busy}
+FAULTS: Faults = {**RANDOM, **MONITORED, "election": addresses.election, "busy": addresses.busy}
 # How often each round has a fault.
 REPEATS = {"election": 2, "busy": 1, **dict.fromkeys(TIMED, 1)}
-# Busy processes would disturb everything else on the machine.
-DEFAULT = [name for name in FAULTS if name != "busy"]
+# Busy processes would disturb everything else on the machine. Flapping expires only after five minutes.
+DEFAULT = [name for name in FAULTS if name not in ("busy", "flapping-expires")]

@@ -42,6 +42,11 @@ class Fault:
     def pause(self) -> None:
         time.sleep(self.dice.uniform(*self.dice.choice(LENGTHS)))
 
+    def expect_no_mail(self) -> None:
+        mail = self.services.take_mail()
+        if mail:
+            self.problems.append(f"cron has sent mail:\n{mail}")
+
     def outage(self, begin: Callable[[Host], None], end: Callable[[Host], None], count: int = 1) -> None:
         victim = self.victim()
         victims = [victim, *self.dice.sample(self.services.others(victim), count - 1)]

@@ -44,7 +44,13 @@ def start_monitor(directory: Path) -> None:
     mount_copy(directory.with_name("debian"), root)
     run("mount", "--bind", directory / "shared", root / "srv")
     run("mount", "-t", "proc", "proc", root / "proc")
-    run("chroot", root, "env", "-i", "HOME=/srv/monitor", f"PATH={PATH}", SETUP, "monitor")
+    run(*on_monitor(directory, f"{SETUP} monitor"))
+
+
+def on_monitor(directory: Path, script: str) -> list[str]:
+    """The command that runs a script as cron would: in the home directory, and with few variables."""
+    environment = ["env", "-i", "--chdir=/srv/monitor", "HOME=/srv/monitor", f"PATH={PATH}"]
+    return ["chroot", str(directory / "monitor"), *environment, "sh", "-c", script]
 
 
 class Host:

@@ -75,3 +75,4 @@ def crash_database(fault: Fault) -> None:
     await_database(fault, [second])
     for host in (*services.others(second), second):
         host.run(f"systemctl disable --now {DATABASE}")
+    services.forget(DATABASE)

@@ -37,7 +37,13 @@ def serve(port: int, text: str, status: str = "200 OK") -> None:
             client.sendall(f"HTTP/1.0 {status}\r\n\r\n{text}".encode())
 
 
+def fail_on_request(name: str) -> None:
+    if os.path.exists(f"/run/{name}-fails"):
+        sys.exit(3)
+
+
 def worker() -> None:
+    fail_on_request("worker")
     announce("worker")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     try:
@@ -72,6 +78,7 @@ def report() -> None:
         ticks = int(status.read().split()[START_TIME_FIELD]) + 1
     age = time.clock_gettime(time.CLOCK_BOOTTIME) - ticks / os.sysconf("SC_CLK_TCK")
     announce(f"job-{period}/{int((time.time() - age) // period)}")
+    fail_on_request(f"report-{period}")
 
 
 def responder() -> None:

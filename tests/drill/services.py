@@ -63,10 +63,10 @@ def rules(rule: str) -> str:
     return f"table inet drill {{ chain input {{ {'; '.join(lines)}; }}; }}\n"
 
 
-def fetch(address: str, port: int, timeout: float = 0.5) -> str | None:
+def fetch(address: str, port: int, timeout: float = 0.5, path: str = "/") -> str | None:
     try:
         with closing(http.client.HTTPConnection(address, port, timeout=timeout)) as connection:
-            connection.request("GET", "/")
+            connection.request("GET", path)
             return connection.getresponse().read().decode()
     except (OSError, http.client.HTTPException):
         return None
@@ -172,6 +172,19 @@ class Services:
             rollout = self.rollout(configuration, hosts)
             if rollout.code != 0:
                 raise Failure(f"a good change of {configuration.prefix} has not arrived; {rollout}")
+
+    def forget(self, service: str) -> None:
+        """Retires a service. Its running units report again, without their past."""
+        self.keva("rm", "--prefix", f"_services/{service}/")
+
+    def take_mail(self) -> str:
+        """What the cron of any host has sent since the last call."""
+        mailbox = self.directory / "shared/mail"
+        if not mailbox.exists():
+            return ""
+        mail = mailbox.read_text()
+        mailbox.unlink()
+        return mail
 
     def named(self, name: str) -> Host:
         return next(host for host in self.hosts if host.name == name)

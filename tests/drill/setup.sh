@@ -12,11 +12,15 @@ scp() {
     [[ $host == "$HOSTNAME:" ]] || cp "${@:1:$#-1}" "/srv/${host%:}"
 }
 
-# Users and floating addresses are on eth0. The nodes talk over eth1.
-write_network() {
+write_names() {
     printf '%s\n' '127.0.0.1 localhost' '198.51.100.11 host1' '198.51.100.12 host2' '198.51.100.13 host3' \
         '192.0.2.14 monitor' >/etc/hosts
     : >/etc/resolv.conf
+}
+
+# Users and floating addresses are on eth0. The nodes talk over eth1.
+write_network() {
+    write_names
     # An "inet6" stanza would write kernel settings, which are read-only here.
     cat >/etc/network/interfaces <<TEXT
 auto eth0 eth1
@@ -49,11 +53,15 @@ step_image() {
         install /srv/tests/drill/programs.py "/usr/local/bin/$program"
     done
     install /srv/tests/drill/starter.sh /usr/local/bin/starter
+    printf '#!/bin/sh\ncat >>/srv/mail\n' >/usr/sbin/sendmail
+    chmod +x /usr/sbin/sendmail
     write_unit packaged app
     write_unit responder responder
     systemctl enable responder
     # Only one scenario needs it.
     systemctl disable postgresql
+    # Only the fourth host runs it.
+    systemctl disable prometheus
     # The root is an overlay already, and Docker's networks would write kernel settings.
     mkdir -p /etc/docker
     echo '{"storage-driver": "vfs", "bridge": "none", "iptables": false, "ip-forward": false}' >/etc/docker/daemon.json
@@ -70,10 +78,14 @@ vrrp_instance drill {
 TEXT
 }
 
-# The fourth host is the monitor of the firewall's check.
+# The fourth host answers the firewall's check, and watches the services.
 step_monitor() {
-    echo "127.0.0.1 localhost $HOSTNAME" >/etc/hosts
-    : >/etc/resolv.conf
+    write_names
+    echo "127.0.0.1 $HOSTNAME" >>/etc/hosts
+    dpkg-deb --fsys-tarfile /srv/keva_*.deb | tar -x -C / ./usr/bin/keva
+    excerpt monitor-crontab >crontab
+    if [[ -e no-patience ]]; then sed -i 's/ --wait [^ ]*//' crontab; fi
+    excerpt reboot-check >reboot-check
     mkdir -p /run/sshd
     run_excerpt firewall-monitor
     /usr/sbin/sshd
@@ -85,7 +97,13 @@ step_node() { run_excerpt production-service; }
 
 step_tokens() {
     run_excerpt production-tokens
-    run_excerpt service-tokens
+    # The copies of units report under names of their own.
+    run_excerpt service-tokens 's:_services/address/:& --write _services/preferred/ --write _services/script/:
+        s:_services/packaged/:& --write _services/database/:
+        s:_services/report/:& --write _services/report-10s/:'
+    run_excerpt monitor-token
+    keva ca --secret-file keva.secret >keva.pem
+    scp -p {monitor,root}.access keva.pem monitor:
     run_excerpt address-probe
     # The drill has written the first files.
     run_excerpt files-publish
@@ -101,6 +119,9 @@ step_units() {
     sed -i "/^ExecStart=/ s|\$| --address 2001:db8::100 --check /srv/tests/drill/address-check.sh|" floating-address.service
     sed -i 's:address/lock:address/script:; s/192.0.2.100/192.0.2.102/' floating-address-script.service
     sed "s:packaged/lock:packaged/database:; s/NAME=app/NAME=postgresql@$(ls /etc/postgresql)-main/" packaged.service >database.service
+    sed -i 's/--service address/--service preferred/' preferred-address.service
+    sed -i 's/--service address/--service script/' floating-address-script.service
+    sed -i 's/--service packaged/--service database/' database.service
     sed -i 's/ --access-file/ --ttl 12s&/; s/ -- / -- starter /' container.service packaged.service
     sed -i 's|IMAGE|--network none --uts host -v /usr:/usr:ro -v /srv:/srv drill /usr/local/bin/container|' container.service
     sed -i 's/fsS localhost/&:8080/' nginx-files.service
@@ -126,7 +147,7 @@ step_services() {
 
     # A day is too long. Cron runs the line every minute, and a timer runs a copy every 10 seconds.
     local command
-    command=$(sed -n 's/^0 3 \* \* \* root //p' /etc/cron.d/report | sed 's/ --every 1d/-10s --every 10s/')
+    command=$(sed -n 's/^0 3 \* \* \* root //p' /etc/cron.d/report | sed 's/ --every 1d/-10s --every 10s/; s/--service report/&-10s/')
     sed -i 's/^0 3 /* * /; s/--every 1d/--every 1m/' /etc/cron.d/report
     printf '[Service]\nUser=root\nEnvironment=PERIOD=10\nExecStart=%s\n' "$command" >"$UNITS/report.service"
     printf '[Timer]\nOnCalendar=*:*:0/10\nAccuracySec=1ms\n[Install]\nWantedBy=timers.target\n' >"$UNITS/report.timer"
@@ -201,6 +222,11 @@ step_plant() {
     after-nginx) sed -i 's/^Before=/After=/' nginx-files.service ;;
     no-files-restart) sed -i /^Restart=/d nginx-files.service ;;
     waits-for-network) sed -i '/^ExecStart=/i ExecStartPre=ssh -nT -i /etc/probe.key probe@monitor' firewall-files.service ;;
+    no-service) sed -i 's/ --service address//' floating-address.service ;;
+    hidden-failure) sed -i 's:/usr/local/bin/report:sh -c "& || true":' report.cron ;;
+    noisy-job) sed -i 's:/usr/local/bin/report:env --debug &:' report.cron ;;
+    no-patience) touch /srv/monitor/no-patience ;;
+    early-alert) sed -i '/ for: /d' /srv/scripts/package/alerts.yml ;;
     *)
         echo "there is no mistake called $1; see tests/drill/setup.sh" >&2
         exit 2

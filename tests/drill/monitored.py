@@ -1,0 +1,227 @@
+"""Scenarios for `keva services`: the operator is told of each broken service, and of no planned work."""
+
+import json
+import re
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
+from changes import SYNTAX_ERROR, expect_failure
+from faults import Fault
+from harness.commands import Failure, wait_for
+from hosts import Host
+from monitor import Monitor, query, shorten
+from services import NGINX, SLOW_POLL_SECONDS, Services
+from subjects import ADDRESS, WORKER
+
+# The copy of the nightly job in setup.sh, whose next run comes soon.
+JOB = "report-10s"
+ELECTIONS = 20
+# Five minutes after the last failure, and some reserve.
+FLAPPING_WAIT = "6m"
+
+
+def verdicts(services: Services) -> dict[str, str]:
+    overview = json.loads(services.keva("services", "--json"))
+    return {service["name"]: service["state"] for service in overview["services"]}
+
+
+def forget_earlier_faults(services: Services) -> None:
+    """Their failures would count for five minutes, and their failed starts until a restart."""
+    services.observer.record("drill", "says", services.keva("services"))
+    overview = json.loads(services.keva("services", "--json"))
+    for service in overview["services"]:
+        # A job recovers with its next run.
+        if service["kind"] != "once":
+            services.forget(service["name"])
+    names = [service["name"] for service in overview["services"]]
+    services.keva("services", "--strict", "--wait", "100s", JOB, *names)
+
+
+def await_silence(monitor: Monitor) -> None:
+    for line in monitor.lines:
+        result = monitor.run(line)
+        if not result.is_quiet():
+            raise Failure(f"nothing is broken, but the monitor's line ends with {result}")
+    monitor.await_scrapes()
+    # That includes pending alerts.
+    wait_for(
+        "no service has an alert", lambda: not query('ALERTS{alertname=~"KevaService.*"}'), SLOW_POLL_SECONDS
+    )
+
+
+@contextmanager
+def watched(fault: Fault, names: Sequence[str] = (), is_shortened: bool = True) -> Iterator[Monitor]:
+    """All services must be ok before and afterwards."""
+    services = fault.services
+    monitor = Monitor(services, names)
+    with monitor.prometheus(is_shortened):
+        forget_earlier_faults(services)
+        await_silence(monitor)
+        before = verdicts(services)
+        yield monitor
+        repaired_at = time.monotonic()
+        # Without names, the monitor would also be silent about a service that has vanished.
+        services.keva("services", "--strict", "--wait", "100s", *before)
+        await_silence(monitor)
+        fault.times["silent"] = time.monotonic() - repaired_at
+
+
+def await_alarm(monitor: Monitor, service: str, state: str, reasons: list[str]) -> None:
+    """Each reason is a pattern for the beginning of a line about the service."""
+
+    def is_mailed() -> bool:
+        result = monitor.run(shorten(monitor.services_line))
+        monitor.services.observer.record("monitor", "says", str(result))
+        return result.code == 1 and all(
+            re.search(f"keva: {service}: {reason}", result.output) for reason in reasons
+        )
+
+    wait_for(f"the monitor's line fails for {service} with {reasons}", is_mailed, SLOW_POLL_SECONDS)
+    alert = f'ALERTS{{alertname="KevaServiceNotOk", alertstate="firing", service="{service}"}}'
+    expression = f'{alert} and on (service) keva_service_state{{state="{state}"}} == 1'
+    wait_for(f"{service} is {state}, and its alert fires", lambda: query(expression), SLOW_POLL_SECONDS)
+
+
+def run_on(hosts: list[Host], script: str) -> None:
+    for host in hosts:
+        host.run(script)
+
+
+def sickness(hosts: list[Host]) -> list[str]:
+    return [f"{host.name} is sick: --check failed" for host in hosts]
+
+
+def stop_standbys(fault: Fault) -> None:
+    """They are killed, so they cannot report their end."""
+    services = fault.services
+    with watched(fault) as monitor:
+        standbys = services.others(services.active(WORKER))
+        run_on(standbys, f"systemctl kill --signal=KILL {WORKER}; systemctl stop {WORKER}")
+        await_alarm(monitor, "worker", "degraded", [f"{host.name} is gone" for host in standbys])
+        run_on(standbys, f"systemctl start {WORKER}")
+
+
+def sicken_standbys(fault: Fault) -> None:
+    services = fault.services
+    with watched(fault) as monitor:
+        standbys = services.others(services.active(ADDRESS))
+        run_on(standbys, "touch /run/sick")
+        await_alarm(monitor, "address", "degraded", sickness(standbys))
+        result = monitor.run(shorten(monitor.reboot_check))
+        if result.code != 1 or not re.search(r"^address +degraded +no ", result.output, re.MULTILINE):
+            fault.problems.append(f"the check before a reboot ends with {result}")
+        run_on(standbys, "rm /run/sick")
+
+
+def sicken_all(fault: Fault) -> None:
+    services = fault.services
+    with watched(fault) as monitor:
+        run_on(services.hosts, "touch /run/sick")
+        wait_for("no host has the address", lambda: not services.holders(ADDRESS))
+        await_alarm(monitor, "address", "down", ["no host is active", *sickness(services.hosts)])
+        run_on(services.hosts, "rm /run/sick")
+
+
+def flap(fault: Fault, is_cleared: bool) -> None:
+    """The worker exits at each start, on all hosts."""
+    services = fault.services
+    with watched(fault) as monitor:
+        run_on(services.hosts, "touch /run/worker-fails")
+        services.active(WORKER).run(f"systemctl restart {WORKER}")
+        reasons = [f"repeated failures .* {host.name}: exit code 3" for host in services.hosts]
+        await_alarm(monitor, "worker", "flapping", reasons)
+        run_on(services.hosts, "rm /run/worker-fails")
+        services.await_holder(WORKER)
+        services.await_standbys(WORKER)
+        if is_cleared:
+            services.forget("worker")
+        else:
+            run_on(services.hosts, f"systemctl restart {WORKER}")
+            monitor.run(f"keva services worker --strict --wait {FLAPPING_WAIT} --access-file monitor.access")
+
+
+def fail_job(fault: Fault) -> None:
+    hosts = fault.services.hosts
+    with watched(fault) as monitor:
+        run_on(hosts, "touch /run/report-10-fails")
+        await_alarm(monitor, JOB, "failed", ["exit code 3 on host[123]"])
+        run_on(hosts, "rm /run/report-10-fails")
+
+
+def never_run_job(fault: Fault) -> None:
+    """As if its timer had never been started. Only a monitor that names the job can notice that."""
+    services = fault.services
+    with watched(fault, names=["address", JOB]) as monitor:
+        run_on(services.hosts, "systemctl stop report.timer report.service")
+        services.forget(JOB)
+        await_alarm(monitor, JOB, "unknown", ["no host has reported"])
+        run_on(services.hosts, "systemctl start report.timer")
+
+
+def stop_rollout(fault: Fault) -> None:
+    services = fault.services
+    with watched(fault) as monitor:
+        SYNTAX_ERROR.publish(services)
+        failed = expect_failure(fault, NGINX)
+        reasons = []
+        for host in services.hosts:
+            reason = "the change failed" if host.name in failed else "the rollout is stopped"
+            reasons.append(f"{host.name} is outdated: {reason}")
+        await_alarm(monitor, "nginx", "failed", reasons)
+        services.publish()
+
+
+def check_before_reboot(monitor: Monitor) -> None:
+    result = monitor.run(monitor.reboot_check)
+    monitor.services.observer.record("monitor", "says", str(result))
+    if result.code != 0 or not re.search(r"^address +ok +yes ", result.output, re.MULTILINE):
+        raise Failure(f"the check before a reboot ends with {result}")
+
+
+def reboot_all(monitor: Monitor) -> None:
+    """Only the help's check decides when the next host goes down."""
+    for host in monitor.services.hosts:
+        check_before_reboot(monitor)
+        host.shut_down()
+        host.power_on()
+    check_before_reboot(monitor)
+
+
+def elect(fault: Fault) -> None:
+    """Each node is killed only once. With the reboot, one more start would rightly fire KevaNodeRestarts."""
+    services = fault.services
+    killed = []
+    for _ in range(ELECTIONS):
+        leader = services.leader()
+        if leader in killed:
+            services.make_leader(fault.dice.choice(services.others(leader)))
+        else:
+            killed.append(leader)
+            leader.run("systemctl kill --signal=KILL keva")
+        wait_for("the cluster is healthy", services.is_healthy, SLOW_POLL_SECONDS)
+
+
+def maintain(fault: Fault) -> None:
+    """`--wait` and `for:` keep their real times."""
+    services = fault.services
+    with watched(fault, is_shortened=False) as monitor:
+        services.take_mail()
+        with monitor.cron() as results:
+            reboot_all(monitor)
+            for unit in (ADDRESS, WORKER):
+                services.move(unit, fault.dice.choice(services.others(services.active(unit))))
+            elect(fault)
+        # A pending alert could still fire. The space and the speed of the disk are those of this machine.
+        alerts = 'alertname!~"KevaDiskFillsUp|KevaSlowDisk"'
+        wait_for("no alert is pending", lambda: not query(f"ALERTS{{{alerts}}}"), SLOW_POLL_SECONDS)
+        for alert in query('last_over_time(ALERTS{alertstate="firing"}[1h])'):
+            fault.problems.append(f"an alert has fired: {alert}")
+        if not query('last_over_time(ALERTS{alertname="KevaServiceNotOk"}[1h])'):
+            fault.problems.append("Prometheus has not noticed the reboots, so its silence proves nothing")
+
+    fault.times["monitor waited"] = max(result.seconds for result in results)
+    mails = [result for result in results if not result.is_quiet()]
+    if mails:
+        fault.problems.append(f"the monitor has sent {len(mails)} mails, the first with {mails[0]}")
+    fault.expect_no_mail()
