@@ -17,25 +17,38 @@ from subjects import ADDRESS, WORKER
 # The copy of the nightly job in setup.sh, whose next run comes soon.
 JOB = "report-10s"
 ELECTIONS = 20
+# Longer than the period of the job that cron runs.
+OK_WAIT = "100s"
 # Five minutes after the last failure, and some reserve.
 FLAPPING_WAIT = "6m"
 
 
-def verdicts(services: Services) -> dict[str, str]:
+def kinds(services: Services) -> dict[str, str]:
+    """The wrapper of each service that has reported."""
     overview = json.loads(services.keva("services", "--json"))
-    return {service["name"]: service["state"] for service in overview["services"]}
+    return {service["name"]: service["kind"] for service in overview["services"]}
+
+
+def have_all_reported(services: Services) -> bool:
+    overview = json.loads(services.keva("services", "--json"))
+    return all(len(service["hosts"]) == len(services.hosts) for service in overview["services"])
+
+
+def await_ok(services: Services, names: list[str]) -> None:
+    services.keva("services", "--strict", "--wait", OK_WAIT, *names)
 
 
 def forget_earlier_faults(services: Services) -> None:
     """Their failures would count for five minutes, and their failed starts until a restart."""
     services.observer.record("drill", "says", services.keva("services"))
-    overview = json.loads(services.keva("services", "--json"))
-    for service in overview["services"]:
+    reported = kinds(services)
+    for name, kind in reported.items():
         # A job recovers with its next run.
-        if service["kind"] != "once":
-            services.forget(service["name"])
-    names = [service["name"] for service in overview["services"]]
-    services.keva("services", "--strict", "--wait", "100s", JOB, *names)
+        if kind != "once":
+            services.forget(name)
+    await_ok(services, [JOB, *reported])
+    # A host without a record is not expected, so a service is ok as soon as its active host has reported.
+    wait_for("all hosts have reported", lambda: have_all_reported(services), SLOW_POLL_SECONDS)
 
 
 def await_silence(monitor: Monitor) -> None:
@@ -58,11 +71,11 @@ def watched(fault: Fault, names: Sequence[str] = (), is_shortened: bool = True) 
     with monitor.prometheus(is_shortened):
         forget_earlier_faults(services)
         await_silence(monitor)
-        before = verdicts(services)
+        before = kinds(services)
         yield monitor
         repaired_at = time.monotonic()
         # Without names, the monitor would also be silent about a service that has vanished.
-        services.keva("services", "--strict", "--wait", "100s", *before)
+        await_ok(services, list(before))
         await_silence(monitor)
         fault.times["silent"] = time.monotonic() - repaired_at
 
@@ -188,10 +201,15 @@ def reboot_all(monitor: Monitor) -> None:
     check_before_reboot(monitor)
 
 
+def term(services: Services) -> int:
+    return int(json.loads(services.keva("status", "--json"))["term"])
+
+
 def elect(fault: Fault) -> None:
     """Each node is killed only once. With the reboot, one more start would rightly fire KevaNodeRestarts."""
     services = fault.services
     killed = []
+    last_term = term(services) + ELECTIONS
     for _ in range(ELECTIONS):
         leader = services.leader()
         if leader in killed:
@@ -200,6 +218,8 @@ def elect(fault: Fault) -> None:
             killed.append(leader)
             leader.run("systemctl kill --signal=KILL keva")
         wait_for("the cluster is healthy", services.is_healthy, SLOW_POLL_SECONDS)
+    if term(services) < last_term:
+        fault.problems.append(f"there were fewer than {ELECTIONS} elections")
 
 
 def maintain(fault: Fault) -> None:
