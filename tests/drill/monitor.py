@@ -54,8 +54,8 @@ class Monitor:
         self.services = services
         self.names = names
         self.home = services.directory / "shared/monitor"
-        self.reboot_check = (self.home / "reboot-check").read_text()
-        crontab = (self.home / "crontab").read_text()
+        self.reboot_check = (self.home / "reboot-check.sh").read_text()
+        crontab = (self.home / "crontab.txt").read_text()
         crontab = crontab.replace("keva services", " ".join(["keva services", *names]))
         self.lines = [line.split(maxsplit=CRON_TIME_FIELDS)[-1] for line in crontab.splitlines()]
         (self.services_line,) = [line for line in self.lines if "keva services" in line]

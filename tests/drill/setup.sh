@@ -83,9 +83,11 @@ step_monitor() {
     write_names
     echo "127.0.0.1 $HOSTNAME" >>/etc/hosts
     dpkg-deb --fsys-tarfile /srv/keva_*.deb | tar -x -C / ./usr/bin/keva
-    excerpt monitor-crontab >crontab
-    if [[ -e no-patience ]]; then sed -i 's/ --wait [^ ]*//' crontab; fi
-    excerpt reboot-check >reboot-check
+    excerpt monitor-crontab >crontab.txt
+    excerpt reboot-check >reboot-check.sh
+    # See step_plant.
+    if [[ -e no-patience ]]; then sed -i 's/ --wait [^ ]*//' crontab.txt; fi
+    if [[ -e lax-reboot ]]; then sed -i 's/services --strict/services/' reboot-check.sh; fi
     mkdir -p /run/sshd
     run_excerpt firewall-monitor
     /usr/sbin/sshd
@@ -222,10 +224,9 @@ step_plant() {
     after-nginx) sed -i 's/^Before=/After=/' nginx-files.service ;;
     no-files-restart) sed -i /^Restart=/d nginx-files.service ;;
     waits-for-network) sed -i '/^ExecStart=/i ExecStartPre=ssh -nT -i /etc/probe.key probe@monitor' firewall-files.service ;;
-    no-service) sed -i 's/ --service address//' floating-address.service ;;
     hidden-failure) sed -i 's:/usr/local/bin/report:sh -c "& || true":' report.cron ;;
     noisy-job) sed -i 's:/usr/local/bin/report:env --debug &:' report.cron ;;
-    no-patience) touch /srv/monitor/no-patience ;;
+    no-patience | lax-reboot) touch "/srv/monitor/$1" ;;
     early-alert) sed -i '/ for: /d' /srv/scripts/package/alerts.yml ;;
     *)
         echo "there is no mistake called $1; see tests/drill/setup.sh" >&2
