@@ -58,7 +58,13 @@ fn judge_host(verdict: &mut Verdict, name: &str, host: &HostFacts<'_>, now: u64)
         verdict.hosts.push(HostVerdict::new(name, HostState::Sick, None).with_past(record, now));
     } else if processes.is_empty() {
         verdict.hosts.push(HostVerdict::new(name, HostState::Gone, None).with_past(record, now));
-        let text = format!("{name} is gone; {}", retirement_advice(&verdict.name, name));
+        // After a failure, it is probably between two starts.
+        let advice = if record.recent_failures(now) > 0 {
+            String::from("see its log")
+        } else {
+            retirement_advice(&verdict.name, name)
+        };
+        let text = format!("{name} is gone; {advice}");
         verdict.add_problem(ServiceState::Degraded, Some(name), text);
     }
 
