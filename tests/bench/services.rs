@@ -7,6 +7,7 @@ use super::Options;
 use super::running_command::RunningCommand;
 use super::store::Store;
 use super::table::Table;
+use super::threads::side_by_side;
 use super::wear::{PERIOD_SECONDS, Totals, row};
 use support::cluster::wait_until;
 use support::http_client::HttpClient;
@@ -19,6 +20,9 @@ const START_PAUSE: Duration = Duration::from_millis(170);
 /// It includes the first renewal of each key, which is always logged.
 const WARM_UP: Duration = Duration::from_secs(20);
 
+/// `$2` is the name of the service.
+const REPORTED_LOCK: &str = "lock $2/lock --service $2";
+
 pub fn services(options: &Options) {
     measure_verdicts(options);
     measure_wear(options);
@@ -26,7 +30,8 @@ pub fn services(options: &Options) {
 
 fn measure_verdicts(options: &Options) {
     let store = Store::keva(options.cluster(HOSTS, ""));
-    let _wrappers = start_services(&store, 100);
+    let _wrappers = start_services(&store, 100, REPORTED_LOCK);
+    wait_until("all hosts are active or ready", || count_able_hosts(&store) == 100 * HOSTS);
     let mut client = HttpClient::new(store.nodes[0]);
     let title = format!("GET /v1/services with 100 services on {HOSTS} hosts, {REQUESTS} requests");
     let mut table = Table::new(&title, &["format", "median, ms", "99 %, ms"]);
@@ -47,43 +52,56 @@ fn measure_verdicts(options: &Options) {
 }
 
 fn measure_wear(options: &Options) {
-    let store = Store::keva(options.cluster(HOSTS, ""));
-    let _wrappers = start_services(&store, 10);
-    sleep(WARM_UP);
-
     let periods = options.wear_seconds / PERIOD_SECONDS;
     let seconds = if periods == 0 { options.wear_seconds } else { periods * PERIOD_SECONDS };
-    let before = Totals::of(&store);
-    sleep(Duration::from_secs(seconds));
-    let after = Totals::of(&store);
-    assert_eq!(count_able_hosts(&store), 10 * HOSTS);
+    let cases = [
+        ("env --restart --service", "env app/ --restart --service $2", 10 * HOSTS),
+        ("lock", "lock $2/lock", 0),
+        ("lock --service", REPORTED_LOCK, 10 * HOSTS),
+    ];
+    let rows = side_by_side(cases, |(name, wrapper, reporting_hosts)| {
+        let store = Store::keva(options.cluster(HOSTS, ""));
+        launch::output_of(store.command(0).args(["put", "app/setting", "1"]));
+        let mut wrappers = start_services(&store, 10, wrapper);
+        sleep(WARM_UP);
 
-    let title = format!("Bytes that a node has written (/proc/PID/io) in {seconds} s");
+        let before = Totals::of(&store);
+        sleep(Duration::from_secs(seconds));
+        let after = Totals::of(&store);
+        assert_running(&mut wrappers);
+        assert_eq!(count_able_hosts(&store), reporting_hosts);
+        row(name, &before, &after, periods)
+    });
+
+    let title = format!("Bytes that a node has written (/proc/PID/io) in {seconds} s, for ten idle services");
     let mut table = Table::new(&title, &["", "entries", "bytes of each node", "MB a day, each node"]);
-    table.row(row("ten idle services, with their locks", &before, &after, periods));
+    for row in rows {
+        table.row(row);
+    }
     table.print();
 }
 
-/// Each is a `keva lock` on each host. A namespace gives the host its name.
-fn start_services(store: &Store, count: usize) -> Vec<RunningCommand> {
-    let script = r#"hostname "$1" && exec "$0" lock "$2/lock" --service "$2" -- cat"#;
+/// Each runs on each host. A namespace gives the host its name.
+fn start_services(store: &Store, count: usize, wrapper: &str) -> Vec<RunningCommand> {
+    let script = format!("hostname $1 && exec \"$0\" {wrapper} -- cat");
     let mut wrappers = Vec::new();
     for service in 0..count {
         for (host, node) in store.nodes.iter().enumerate() {
             let mut command = launch::command("unshare");
-            command.args(["--map-root-user", "--uts", "sh", "-c", script]).arg(launch::program());
+            command.args(["--map-root-user", "--uts", "sh", "-c", &script]).arg(launch::program());
             command.args([format!("host{host}"), format!("service{service}")]);
             wrappers.push(RunningCommand::start(command.env("KEVA_ENDPOINT", node.to_string())));
             sleep(START_PAUSE);
         }
     }
-    wait_until("all hosts are active or ready", || {
-        for wrapper in &mut wrappers {
-            assert!(!wrapper.has_ended(), "{}", wrapper.errors());
-        }
-        count_able_hosts(store) == count * HOSTS
-    });
+    assert_running(&mut wrappers);
     wrappers
+}
+
+fn assert_running(wrappers: &mut [RunningCommand]) {
+    for wrapper in wrappers {
+        assert!(!wrapper.has_ended(), "{}", wrapper.errors());
+    }
 }
 
 fn count_able_hosts(store: &Store) -> usize {
