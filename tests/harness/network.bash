@@ -48,9 +48,12 @@ on() {
 
 # start_on HOST COMMAND...: runs the command in the background, with its output in HOST/log.
 start_on() {
+    rm -f -- "$1/pid"
     # Its exit code is no failure of the test.
     # shellcheck disable=SC2016
     { on "$1" sh -c 'echo $$ >pid; exec "$@" >>log 2>&1' - "${@:2}" || true; } 2>/dev/null &
+    # Otherwise it could overwrite the ID of a later program.
+    wait_until test -s "$1/pid"
 }
 
 # stop_on HOST [SIGNAL]: ends what start_on has started last.

@@ -168,7 +168,7 @@ case_the_backups_stop() {
 
     # A backup that fails is told by both hosts.
     mv monitor/backups monitor/unmounted
-    [[ $(run_crontab monitor) == *backups*'backup: no ping'* && $(run_crontab host1) == *'backup: no ping'* ]]
+    [[ $(run_crontab monitor) == *backups*'backup: exit code'* && $(run_crontab host1) == *'backup: exit code'* ]]
     mv monitor/unmounted monitor/backups
     [[ -z $(run_crontab monitor) && -z $(run_crontab host1) ]]
 }
