@@ -47,7 +47,8 @@ Options:
                    History (writers, versions, forget),
                    RealClients (the client of the keva commands, on hosts that sleep and links that break),
                    Failover (real clients with floating addresses or a stop command; only with --with),
-                   Rollout (real clients try good and bad changes, one host at a time; only with --with);
+                   Rollout (real clients try good and bad changes, one host at a time; only with --with),
+                   Services (real clients report a worker and a job, and the nodes judge them; only with --with);
                    or a final phase: LostReplies (with RealClients: every reply is lost for minutes),
                    Secrets (with History: the disks are searched for forgotten values),
                    CloseRenewals (with Leases: renewals wait at the leader while their deadlines pass),

@@ -119,6 +119,7 @@ check_simulator() {
     for kind in Failover Rollout; do
         "${run[@]}" --seeds 1000 --with "$kind" --nodes 3 --election-ms 300 || code=$?
     done
+    "${run[@]}" --seeds 2000 --with Services --nodes 3 --users 1 --operations 20 || code=$?
     return "$code"
 }
 

@@ -167,13 +167,15 @@ pub(crate) enum Class {
     SlowVotes,
     /// Incident: a lock moves while disks or memory are full.
     Shortage,
+    /// Load: real clients report a worker and a job, and the nodes judge them. Only `--with` selects it.
+    Services,
 }
 
 /// What operators do.
 pub(crate) const DUTIES: [Class; 4] = [Class::Backups, Class::HandOvers, Class::Removals, Class::Level3];
 
 /// All kinds, in the order of their bits.
-pub(crate) const CLASSES: [Class; 78] = [
+pub(crate) const CLASSES: [Class; 79] = [
     Class::Delay,
     Class::Loss,
     Class::Reset,
@@ -252,6 +254,7 @@ pub(crate) const CLASSES: [Class; 78] = [
     Class::Succession,
     Class::SlowVotes,
     Class::Shortage,
+    Class::Services,
 ];
 
 impl Class {
@@ -263,7 +266,7 @@ impl Class {
     /// The percentage of seeds that have it.
     pub(crate) fn percent(self) -> u32 {
         match self {
-            Class::Failover | Class::Rollout => 0,
+            Class::Failover | Class::Rollout | Class::Services => 0,
             Class::Bulk | Class::FewAnswers => 8,
             Class::SyncError | Class::Misdirect | Class::RollBack | Class::Foreign | Class::Survivor => 8,
             Class::DiskFull | Class::Rot | Class::Wipe | Class::OneLine | Class::OldCopy => 14,
@@ -303,6 +306,29 @@ impl Classes {
 
     pub(crate) fn without(self, class: Class) -> Classes {
         Classes(self.0 & !(1 << class as u64))
+    }
+
+    /// Adds what the chosen load of real clients needs, and removes what it excludes.
+    pub(crate) fn with_needs_of_real_clients(self) -> Classes {
+        let mut classes = self;
+        if classes.has(Class::Failover) {
+            // The checks of strangers assume one client and one lock for each process.
+            classes = classes.with(Class::RealClients).without(Class::Strangers);
+        }
+        if classes.has(Class::Rollout) {
+            // These need other jobs.
+            let excluded = [Class::Failover, Class::Strangers, Class::LostReplies];
+            classes = excluded.into_iter().fold(classes, Classes::without).with(Class::RealClients);
+        }
+        if classes.has(Class::Services) {
+            // Verdicts need format level 3, and wall clocks that are about right.
+            let excluded =
+                [Class::Failover, Class::Rollout, Class::Strangers, Class::Upgrade, Class::History];
+            // `OneLine` has a shorter election timeout. `Survivor` expects that no key expires.
+            classes = classes.without(Class::OneLine).without(Class::Survivor);
+            classes = excluded.into_iter().fold(classes, Classes::without).with(Class::RealClients);
+        }
+        classes
     }
 
     pub(crate) fn iter(self) -> impl Iterator<Item = Class> {

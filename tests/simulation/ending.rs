@@ -28,6 +28,11 @@ impl World {
     pub(crate) fn end(&mut self) {
         let core = self.calm_down();
         self.await_recovery(&core);
+        if self.env.plan.has_services() {
+            // The other phases would find no service running.
+            self.observe_services(&core);
+            return self.check_history();
+        }
         self.fill_a_disk(&core);
         self.measure_outages(&core);
         self.trouble_one_node(&core);
@@ -168,10 +173,12 @@ impl World {
         if !self.script.is_satisfied() {
             return Some(format!("the script waits in vain for {}", self.script.line()));
         }
-        if let Some((key, ttl_ms)) = env.checks.record.model.expiring(ttl_ms_max(&env.plan)) {
+        // Services keep their lock and their line until they were judged.
+        let must_be_idle = !self.real_clients.runs_services();
+        if must_be_idle && let Some((key, ttl_ms)) = env.checks.record.model.expiring(ttl_ms_max(&env.plan)) {
             return Some(format!("{key} outlives its {ttl_ms} ms"));
         }
-        if let Some(waiter) = env.checks.record.model.lines.waiters.first() {
+        if must_be_idle && let Some(waiter) = env.checks.record.model.lines.waiters.first() {
             return Some(format!("the client of {waiter:?} is gone"));
         }
         let mut leaders = 0;
@@ -196,7 +203,9 @@ impl World {
             leaders += usize::from(is_leader);
             places.push((status.last_index, status.commit_index, status.applied_index));
             let waiting = process.node.replica.in_flight();
-            if waiting.writes + waiting.reads + waiting.held_bytes + waiting.uncommitted_bytes > 0 {
+            if must_be_idle
+                && waiting.writes + waiting.reads + waiting.held_bytes + waiting.uncommitted_bytes > 0
+            {
                 return Some(format!("node{} has work left: {waiting:?}", node + 1));
             }
         }

@@ -335,6 +335,32 @@ marks! {
     ChangeUndone: "author undid a change",
     SurveyComplete: "survey of a rollout was complete",
 
+    // Only with `Services`.
+    ReportFailed: "round of a reporter failed",
+    ExitLeftReportBehind: "wrapper exited before its reporter had finished",
+    UnknownWithoutReports: "unknown: no host had reported",
+    UnknownBehindSilentHolder: "unknown: the holder did not report",
+    UnknownAfterSilentRun: "unknown: the last run of the job was not reported",
+    FlappingInCrashLoop: "flapping: the worker kept failing",
+    FlappingBehindSilentHolder: "flapping: the worker had failed, and its holder did not report",
+    FlappingWaitedOut: "worker judged five minutes after its crash loop",
+    DownWithoutHolder: "down: no reporting host ran the worker",
+    FailedByExitCode: "failed: the job had exited with an error",
+    FailedByKill: "failed: the job was killed",
+    LateWhileRunning: "late: the job hung",
+    LateWithoutRun: "late: the job did not run",
+    DegradedByDeadStandby: "degraded: a standby was dead",
+    DegradedByFrozenStandby: "degraded: a standby was frozen",
+    DegradedBySilentStandby: "degraded: a standby was cut off, or did not report",
+    DegradedByMissingProgram: "degraded: a standby lacked its program",
+    DegradedByFailedStart: "degraded: a standby had failed to start",
+    DegradedByMissingCaller: "degraded: a host did not call the job",
+    DegradedByCluster: "degraded: the cluster had no voter to spare",
+    WorkerOk: "ok: the worker was healthy",
+    JobOk: "ok: the job was healthy",
+    WorkerSurvived: "survives: the worker went on without its host and a voter",
+    JobSurvived: "survives: the job went on without a host and a voter",
+
     // Situations of the corpus. Some need particular faults, so `--marks` does not expect them.
     CampaignOvertaken: "candidate got entries of its term before it had asked for votes",
     DamagedNodeAskedItsLeader: "damaged node asked to join a leader that had its acknowledgements",
@@ -403,9 +429,12 @@ impl Mark {
 pub(crate) fn expected_with(classes: Classes) -> &'static [Mark] {
     let first_of_failover = Mark::AddressAdded as usize;
     let first_of_rollout = Mark::GoodChangeTried as usize;
+    let first_of_services = Mark::ReportFailed as usize;
     let first_of_corpus = Mark::CampaignOvertaken as usize;
-    if classes.has(Class::Rollout) {
-        &MARKS[first_of_rollout..first_of_corpus]
+    if classes.has(Class::Services) {
+        &MARKS[first_of_services..first_of_corpus]
+    } else if classes.has(Class::Rollout) {
+        &MARKS[first_of_rollout..first_of_services]
     } else if classes.has(Class::Failover) {
         &MARKS[first_of_failover..first_of_rollout]
     } else {

@@ -203,14 +203,24 @@ pub(crate) fn draw_wall_clock(rng: &mut Rng) -> u64 {
     }
 }
 
+fn first_wall_clock(node: usize, plan: &Plan) -> Option<u64> {
+    let mut rng = stream(plan.seed, 1500 + node as u64);
+    if plan.classes.has(Class::History) {
+        Some(draw_wall_clock(&mut rng))
+    } else if plan.has_services() {
+        Some(1_800_000_000 + rng.u64(..=1))
+    } else {
+        None
+    }
+}
+
 impl Node {
     pub(crate) fn new(index: usize, plan: &Plan) -> Node {
         let mut rng = stream(plan.seed, 1000 + index as u64);
-        let wall_clock_s = draw_wall_clock(&mut stream(plan.seed, 1500 + index as u64));
         Node {
             index,
             clock: Clock::new(0, &mut rng, plan, false),
-            wall_clock_s: if plan.classes.has(Class::History) { Some(wall_clock_s) } else { None },
+            wall_clock_s: first_wall_clock(index, plan),
             rng,
             process: None,
             wake_at: None,

@@ -19,6 +19,9 @@ use crate::faults::{LONG, LONG_RUN_US};
 const FAILOVER_RUN_US: u64 = 15_000_000;
 /// Time for several turns that expire.
 const ROLLOUT_RUN_US: u64 = 40_000_000;
+/// Services are observed for minutes, in which heartbeats are most of the work.
+const SERVICES_ELECTION_MS: u64 = 1_000;
+const SERVICES_RUN_US: u64 = 25_000_000;
 /// No run writes this much, so its nodes take no snapshot for the size of their logs.
 pub(crate) const NO_SNAPSHOT_LOG_BYTES: u64 = 1 << 40;
 
@@ -184,7 +187,6 @@ impl Plan {
         let keys = [1, 2, 3, 5, 10, 20, 50][rng.usize(..7)];
         let operations = rng.u32(60..=500);
         let election_ms = [50, 100, 100, 150, 300][rng.usize(..5)];
-        let election_ms = overrides.election_ms.unwrap_or(election_ms);
         let mut classes = Classes::default();
         // Some seeds have hardly any fault, most a handful, some nearly all.
         let density = rng.u32(20..=180);
@@ -202,15 +204,7 @@ impl Plan {
         for class in &overrides.with {
             classes = classes.with(*class);
         }
-        if classes.has(Class::Failover) {
-            // The checks of strangers assume one client and one lock for each process.
-            classes = classes.with(Class::RealClients).without(Class::Strangers);
-        }
-        if classes.has(Class::Rollout) {
-            // These need other jobs.
-            let excluded = [Class::Failover, Class::Strangers, Class::LostReplies];
-            classes = excluded.into_iter().fold(classes, Classes::without).with(Class::RealClients);
-        }
+        classes = classes.with_needs_of_real_clients();
         for class in &overrides.without {
             classes = classes.without(*class);
         }
@@ -234,6 +228,8 @@ impl Plan {
         if classes.has(Class::OldCopy) {
             classes = classes.with(Class::Growth).without(Class::OneLine).without(Class::Survivor);
         }
+        let election_ms = if classes.has(Class::Services) { SERVICES_ELECTION_MS } else { election_ms };
+        let election_ms = overrides.election_ms.unwrap_or(election_ms);
         // With a shorter timeout, faults would seldom leave time for the pause before the founding.
         let election_ms =
             if classes.has(Class::OneLine) { LONE_PAUSE_MS / LIST_PAUSE_TIMEOUTS } else { election_ms };
@@ -453,6 +449,19 @@ impl Plan {
             self.value_bytes_max = self.value_bytes_max.max(400);
             self.duration = self.duration.max(ROLLOUT_RUN_US);
         }
+        if self.has_services() {
+            // The observer, and two units on each host.
+            self.real_clients = 1 + 2 * [1, 2, 2, 3, 3, 3][stream(self.seed, 40).usize(..6)];
+            // A record must fit.
+            self.value_bytes_max = self.value_bytes_max.max(1024);
+            self.duration = SERVICES_RUN_US;
+            // The run has fewer election timeouts than others, and should not have fewer faults.
+            self.fault_interval /= 2;
+        }
+    }
+
+    pub(crate) fn has_services(&self) -> bool {
+        self.classes.has(Class::Services) && self.classes.has(Class::RealClients)
     }
 
     /// The number of the first real client. All other clients come before it.

@@ -191,7 +191,7 @@ impl Record {
             self.note_tag(index, tag, payload, &decision);
         }
         // Leases are checked against what their clients were told.
-        for gone in self.model.expired.iter().filter(|gone| gone.lease.is_none()) {
+        for gone in self.model.expired.iter().filter(|gone| gone.lease.is_none() && !is_of_service(gone)) {
             let ttl_ms = gone.ttl_ms.expect("an expired key had a TTL");
             self.ttls.check_expired(writer_of(&self.log, gone), ttl_ms, seen_terms(&self.log));
         }
@@ -230,6 +230,9 @@ impl Record {
 
     /// By `until`, a client was told that `spent_ms` of the TTL of this content have passed.
     pub(crate) fn check_spent(&self, content: &Content, spent_ms: u64, until: u64) {
+        if is_of_service(content) {
+            return;
+        }
         self.ttls.check_spent(writer_of(&self.log, content), spent_ms, until, seen_terms(&self.log));
     }
 
@@ -274,6 +277,11 @@ impl Record {
             }
         }
     }
+}
+
+/// The product writes these records and reports, so they have no tag.
+fn is_of_service(content: &Content) -> bool {
+    content.value.starts_with(br#"{"kind":"#)
 }
 
 /// The tag of the request that gave a key its TTL.

@@ -9,6 +9,7 @@
 //! | `write_checks`, `lock_checks`, `watch_checks`, `time_limit` | compare that with the log and with true time |
 //! | `failover` | jobs with floating addresses or a stop command, their hosts, and their checks |
 //! | `rollout` | an author of good and bad changes, the hosts that try them, and their checks |
+//! | `services` | hosts that report a worker and a job, and the checks of their verdicts |
 //! | `flapping` | a part of a host that fails now and then |
 //! | `strangers` | a second cluster and a web server among the endpoints |
 //! | `long_sleep` | a final phase: hosts sleep until the cluster has forgotten their idempotency keys |
@@ -27,6 +28,7 @@ mod machine;
 mod process;
 mod report;
 mod rollout;
+mod services;
 mod strangers;
 mod time_limit;
 mod watch_checks;
@@ -41,6 +43,7 @@ use self::lock_checks::{LockChecks, check_held_key};
 use self::machine::Machine;
 use self::rollout::RolloutChecks;
 pub(crate) use self::rollout::rollout;
+use self::services::Services;
 use self::write_checks::WriteChecks;
 use crate::env::Env;
 use crate::marks::Mark;
@@ -75,6 +78,8 @@ struct ClientChecks {
 #[derive(Debug)]
 pub(crate) struct RealClients {
     machines: Vec<Machine>,
+    /// With `Services`, there are no machines.
+    services: Option<Services>,
     checks: ClientChecks,
     /// The faults are over, and the good change has not reached all hosts yet.
     pub(crate) awaits_rollout: bool,
@@ -83,23 +88,38 @@ pub(crate) struct RealClients {
 impl RealClients {
     pub(crate) fn new(env: &mut Env) -> RealClients {
         let mut machines = Vec::new();
-        for number in 0..env.plan.real_clients {
-            let mut machine = Machine::new(number, &env.plan);
-            machine.alarm.set(env, 1);
-            machines.push(machine);
+        let mut services = None;
+        if env.plan.has_services() {
+            services = Some(Services::new(env));
+        } else {
+            for number in 0..env.plan.real_clients {
+                let mut machine = Machine::new(number, &env.plan);
+                machine.alarm.set(env, 1);
+                machines.push(machine);
+            }
         }
-        RealClients { machines, checks: ClientChecks::default(), awaits_rollout: false }
+        RealClients { machines, services, checks: ClientChecks::default(), awaits_rollout: false }
     }
 
     pub(crate) fn has_jobs(&self) -> bool {
-        self.machines.iter().any(|machine| machine.jobs_left > 0)
+        self.runs_services() || self.machines.iter().any(|machine| machine.jobs_left > 0)
+    }
+
+    pub(crate) fn runs_services(&self) -> bool {
+        self.services.as_ref().is_some_and(|services| services.is_running)
     }
 
     pub(crate) fn wake(&mut self, env: &mut Env, user: usize) {
+        if let Some(services) = &mut self.services {
+            return services.wake(env, user);
+        }
         self.machines[user - env.plan.first_real_client()].alarm.set(env, env.now);
     }
 
     pub(crate) fn act(&mut self, env: &mut Env, user: usize) {
+        if let Some(services) = &mut self.services {
+            return services.act(env, user);
+        }
         let number = user - env.plan.first_real_client();
         if !self.machines[number].alarm.take_due(env.now) {
             return;
@@ -123,6 +143,9 @@ impl RealClients {
 
     /// The faults are over. Watches must catch up, a rollout must end, and all other processes are interrupted.
     pub(crate) fn start_final(&mut self, env: &mut Env) {
+        if let Some(services) = &mut self.services {
+            services.heal_links(env);
+        }
         self.awaits_rollout = env.plan.classes.has(Class::Rollout) && !self.machines.is_empty();
         for machine in &mut self.machines {
             machine.calm_down(env);
@@ -136,6 +159,9 @@ impl RealClients {
 
     /// What keeps the run from ending. Interrupts the processes that have done their part.
     pub(crate) fn what_is_missing(&mut self, env: &mut Env) -> Option<String> {
+        if self.runs_services() {
+            return None;
+        }
         if self.awaits_rollout {
             if let Some(missing) = self.checks.rollout.what_is_missing(env) {
                 return Some(missing);
