@@ -455,8 +455,9 @@ impl Plan {
             // A record must fit.
             self.value_bytes_max = self.value_bytes_max.max(1024);
             self.duration = SERVICES_RUN_US;
-            // The run has fewer election timeouts than others, and should not have fewer faults.
+            // These count in election timeouts, which are longer than in other runs.
             self.fault_interval /= 2;
+            self.timeout_ms /= 3;
         }
     }
 

@@ -131,7 +131,7 @@ impl Situation<'_> {
                 truth.add(Known::Yes, ServiceState::Flapping, Mark::FlappingBehindSilentHolder);
             }
             Some(_) if has_reporter => {
-                truth.add(Known::Yes, ServiceState::Unknown, Mark::UnknownBehindSilentHolder)
+                truth.add(Known::Yes, ServiceState::Unknown, Mark::UnknownBehindSilentHolder);
             }
             _ => truth.add(Known::Yes, ServiceState::Down, Mark::DownWithoutHolder),
         }

@@ -114,7 +114,7 @@ impl<'a> Holding<'a> {
                 TenureStep::AddAddresses | TenureStep::RemoveAddresses(_) => {}
                 TenureStep::StartCommand => self.start_command(now),
                 TenureStep::TerminateCommand { .. } => {
-                    self.end_command(now, Reason::Signal, self.failure(now))
+                    self.end_command(now, Reason::Signal, self.failure(now));
                 }
                 TenureStep::StopCommand { .. } => self.end_command(now, Reason::Signal, Outcome::Stopped),
                 TenureStep::Release { within } => return Some(within),
