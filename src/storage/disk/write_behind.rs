@@ -129,6 +129,10 @@ impl<D: Directory> WriteBehind<D> {
 
     /// Opens a spare file of `size`, or a replacement if it was deleted: its space may have been promised.
     pub(crate) fn open_spare(&self, name: &str, size: usize) -> Result<OpenFile<D>, StorageError> {
+        // A failed batch leaves the name missing too. Its error must not pass for a deletion.
+        if self.0.borrow().affects(name) {
+            self.settle()?;
+        }
         match self.open_unread(name) {
             Err(_) if self.lacks(name) => {}
             opened => return opened,
