@@ -19,6 +19,9 @@ pub(super) struct Queue<D: Directory> {
     /// The file names in the renames and removals of the batch that the helper is executing. `None`: no batch
     /// is running.
     pub(super) in_flight: Option<Vec<String>>,
+    /// A batch that has failed stays in flight, and fails each later wait. So a caller that tolerates an error of its own
+    /// action, such as a full disk, cannot make the batch count as durable.
+    pub(super) failure: Option<(io::ErrorKind, String)>,
     /// The next result of `WriteBehind::take_mismatch`.
     pub(super) has_mismatch: bool,
     pub(super) loss: Rc<Loss>,
@@ -45,6 +48,7 @@ impl<D: Directory> Queue<D> {
     }
 
     pub(super) fn begin(&mut self) -> io::Result<()> {
+        self.check_failure()?;
         assert!(self.in_flight.is_none(), "one batch at a time");
         let Some(helper) = &mut self.helper else { return Ok(()) };
         if self.changes.is_empty() {
@@ -61,31 +65,46 @@ impl<D: Directory> Queue<D> {
     }
 
     pub(super) fn is_busy(&mut self) -> io::Result<bool> {
+        self.check_failure()?;
         if self.in_flight.is_none() {
             return Ok(false);
         }
         let Some(helper) = &mut self.helper else { return Ok(false) };
         let Some(result) = helper.poll() else { return Ok(true) };
 
-        self.in_flight = None;
-        let checks_passed = result?;
-        self.note_checks(checks_passed);
+        self.finish_batch(result)?;
         Ok(false)
     }
 
     /// Waits until all changes are executed.
     pub(super) fn settle(&mut self) -> io::Result<()> {
+        self.check_failure()?;
         while self.in_flight.is_some() || !self.changes.is_empty() {
             if self.in_flight.is_some()
                 && let Some(helper) = &mut self.helper
             {
-                self.in_flight = None;
-                let checks_passed = helper.wait()?;
-                self.note_checks(checks_passed);
+                let result = helper.wait();
+                self.finish_batch(result)?;
             }
             self.begin()?;
         }
         Ok(())
+    }
+
+    fn finish_batch(&mut self, result: io::Result<bool>) -> io::Result<()> {
+        if let Err(error) = &result {
+            self.failure = Some((error.kind(), error.to_string()));
+        }
+        self.note_checks(result?);
+        self.in_flight = None;
+        Ok(())
+    }
+
+    fn check_failure(&self) -> io::Result<()> {
+        match &self.failure {
+            Some((kind, text)) => Err(io::Error::new(*kind, text.clone())),
+            None => Ok(()),
+        }
     }
 
     /// The number of the last finished batch.

@@ -67,6 +67,7 @@ impl<D: Directory> WriteBehind<D> {
             bytes_max: DISK_QUEUE_BYTES_MAX,
             next: 1,
             in_flight: None,
+            failure: None,
             has_mismatch: false,
             loss: Rc::default(),
         })))
@@ -129,10 +130,6 @@ impl<D: Directory> WriteBehind<D> {
 
     /// Opens a spare file of `size`, or a replacement if it was deleted: its space may have been promised.
     pub(crate) fn open_spare(&self, name: &str, size: usize) -> Result<OpenFile<D>, StorageError> {
-        // A failed batch leaves the name missing too. Its error must not pass for a deletion.
-        if self.0.borrow().affects(name) {
-            self.settle()?;
-        }
         match self.open_unread(name) {
             Err(_) if self.lacks(name) => {}
             opened => return opened,
@@ -462,5 +459,26 @@ impl<D: Directory> OpenFile<D> {
     /// The error for damage at `offset`.
     pub(crate) fn damaged(&self, offset: usize, detail: impl Into<String>) -> StorageError {
         damaged(&self.path, offset, detail)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::data_dir::DataDir;
+
+    #[test]
+    fn a_failed_batch_is_neither_a_deleted_spare_file_nor_ever_finished() {
+        let scratch = tempfile::tempdir().expect("there is space");
+        let files = WriteBehind::new(DataDir::open(scratch.path()).expect("no other process has the lock"));
+        for name in [HARD_STATE_NAME, "used"] {
+            files.create(name, 4096).expect("there is space");
+        }
+        files.start_helper(Arc::new(|| {})).expect("a thread");
+        files.rename("used", "no/such/folder").expect("it is only queued");
+        files.rename("used", "spare").expect("it is only queued");
+
+        assert!(files.open_spare("spare", 4096).is_err());
+        assert!(files.is_busy().is_err() && files.settle().is_err() && files.begin().is_err());
     }
 }
