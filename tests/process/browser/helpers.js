@@ -70,6 +70,14 @@
     };
   }
 
+  function stallReads() {
+    const send = window.fetch;
+    window.fetch = (url, options) => {
+      const isRead = ["GET", "HEAD"].includes(options?.method ?? "GET");
+      return isRead ? new Promise(() => {}) : send(url, options);
+    };
+  }
+
   async function faults() {
     const { violations } = await /** @type {WithAxe} */ (/** @type {unknown} */ (window)).axe.run();
     const serious = violations.filter(({ impact }) => impact === "serious" || impact === "critical");
@@ -83,5 +91,5 @@
     return found;
   }
 
-  Object.assign(window, { pageText, control, click, fill, upload, header, requests, refuse, faults });
+  Object.assign(window, { pageText, control, click, fill, upload, header, requests, refuse, stallReads, faults });
 })();

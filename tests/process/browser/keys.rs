@@ -324,3 +324,22 @@ fn a_hidden_tab_gives_its_connection_back() {
     console.browser.run(&show(true));
     console.sees("b 2");
 }
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_key_can_be_deleted_before_the_page_has_read_its_own_save() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    put(&mut client, "a", "one");
+    let Some(mut console) = Console::open(&format!("{}#/key?key=a", url(&cluster, 0))) else { return };
+    console.has_value("Value", "one");
+
+    console.browser.run("stallReads()");
+    console.fill("Value", "two");
+    console.click("Save");
+    console.sees("Saved.");
+    console.click("Delete");
+    console.answer("Delete a?", "Delete");
+    console.sees("Key deleted.");
+    assert_eq!(get(&mut client, "a"), "");
+}

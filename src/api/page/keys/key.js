@@ -151,6 +151,8 @@ export function showKey(view, parameters, viewSignal) {
   let item = missingItem(key);
   /** @type {Editor | null} */
   let editor = null;
+  // The editor knows of its own save before the next read does.
+  const newestItem = () => editor?.current ?? item;
   const facts = make("ul", { class: "facts" });
   const value = make("div");
   const versions = make("section", { "aria-label": "Versions" });
@@ -161,8 +163,8 @@ export function showKey(view, parameters, viewSignal) {
     "Download",
   );
   const upload =
-    mayWrite(key) && uploadButton("Upload", false, ([file]) => replaceValue(item, file, refresh));
-  const remove = mayWrite(key) && button("Delete", () => deleteKey(item, refresh), { class: "danger" });
+    mayWrite(key) && uploadButton("Upload", false, ([file]) => replaceValue(newestItem(), file, refresh));
+  const remove = mayWrite(key) && button("Delete", () => deleteKey(newestItem(), refresh), { class: "danger" });
   const tools = make("div", { class: "toolbar", hidden: true }, download, upload, remove);
 
   const showValue = () => {
