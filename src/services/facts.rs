@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// This many failures within [`FLAPPING_TIME_S`] are flapping.
+/// This many failures within five minutes are flapping.
 pub const FLAPPING_FAILURES: usize = 3;
 const FLAPPING_TIME_S: u64 = 5 * 60;
 /// How far the clocks of two nodes may differ.

@@ -44,6 +44,7 @@ const ROWS: [(&str, &str); 25] = [
     ("keva push in app/", IS_CHANGED),
     ("keva pull app/ out", r#"[ "$(cat out/a)" = 1 ]"#),
     ("keva rollout app/ --wait 0s || [ $? = 124 ] && echo 1 > out", HAS_READ),
+    ("keva services missing > out", "grep -q unknown out"),
     ("keva txn txn.json", IS_CHANGED),
     ("keva history app/a > out", "[ -s out ]"),
     ("keva undo app/a", r#"[ "$(keva get app/a)" = 0 ]"#),
