@@ -91,5 +91,16 @@
     return found;
   }
 
-  Object.assign(window, { pageText, control, click, fill, upload, header, requests, refuse, stallReads, faults });
+  Object.assign(window, {
+    pageText,
+    control,
+    click,
+    fill,
+    upload,
+    header,
+    requests,
+    refuse,
+    stallReads,
+    faults,
+  });
 })();

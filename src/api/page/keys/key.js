@@ -164,7 +164,8 @@ export function showKey(view, parameters, viewSignal) {
   );
   const upload =
     mayWrite(key) && uploadButton("Upload", false, ([file]) => replaceValue(newestItem(), file, refresh));
-  const remove = mayWrite(key) && button("Delete", () => deleteKey(newestItem(), refresh), { class: "danger" });
+  const remove =
+    mayWrite(key) && button("Delete", () => deleteKey(newestItem(), refresh), { class: "danger" });
   const tools = make("div", { class: "toolbar", hidden: true }, download, upload, remove);
 
   const showValue = () => {
