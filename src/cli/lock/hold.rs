@@ -248,7 +248,9 @@ fn follow_orders(name: &str, client: &mut Client, key: &mut HeldKey, orders: &Sh
             warn(&format!("cannot {verb} \"{name}\", still trying: {reason}"));
         }
 
-        orders.tell_main(|orders| orders.has_failed = result.is_err());
+        if orders.lock().has_failed != result.is_err() {
+            orders.tell_main(|orders| orders.has_failed = result.is_err());
+        }
         if result.is_err() {
             orders.pause(PAUSE);
         } else if order == KeyOrder::Keep {
