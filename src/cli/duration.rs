@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::cli::terminal::table::counted;
-use crate::config::units::parse_duration_ms;
+use crate::config::units::{parse_duration_ms, rough_duration};
 use crate::limits::TTL_MS_MAX;
 
 /// Shortest TTL of `keva lock`, in milliseconds. A renewal must fit in half of it.
@@ -26,13 +26,8 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
 
 /// A time in its largest unit that fits twice, as in `90 minutes` or `3 days`.
 pub(super) fn rough_text(time: Duration) -> String {
-    let seconds = time.as_secs();
-    for (length, unit) in [(86_400, "day"), (3_600, "hour"), (60, "minute")] {
-        if seconds >= 2 * length {
-            return counted(seconds / length, unit);
-        }
-    }
-    counted(seconds, "second")
+    let (number, unit) = rough_duration(time.as_secs());
+    counted(number, unit)
 }
 
 /// A key's time to live.

@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 
+use crate::config::units::rough_duration;
 use crate::http::time::time_text;
 use crate::services::facts::{Reason, Record};
 use crate::services::keys::folder_of;
@@ -160,14 +161,10 @@ pub(super) fn retirement_advice(service: &str, host: &str) -> String {
     format!("if it is retired: keva rm {}{host}", folder_of(service))
 }
 
-/// A time in its largest unit that fits twice.
+/// As in `90m` or `3d`.
 pub(super) fn rough_time(seconds: u64) -> String {
-    for (length, unit) in [(86_400, "d"), (3_600, "h"), (60, "m")] {
-        if seconds >= 2 * length {
-            return format!("{}{unit}", seconds / length);
-        }
-    }
-    format!("{seconds}s")
+    let (number, unit) = rough_duration(seconds);
+    format!("{number}{}", &unit[..1])
 }
 
 /// Any text as printable ASCII, in quotes.
