@@ -8,7 +8,9 @@ use crate::kv::lines::waiter_memory_bytes;
 use crate::kv::outcome_expiry::record_bytes_max;
 use crate::kv::payload::{PAYLOAD_HEAD_BYTES, Payload, id_of, idempotency_key_of, is_same_write};
 use crate::kv::session::WriteId;
+use crate::kv::store::Store;
 use crate::raft::entry::Entries;
+use crate::util::time::Millis;
 
 /// A payload of at least this many bytes is worth the steps that avoid a copy.
 pub(super) const LARGE_PAYLOAD_BYTES_MIN: usize = 8 << 10;
@@ -20,6 +22,10 @@ pub(crate) struct EncodedWrite {
     pub(super) kind: WriteKind,
     /// See [`record_bytes_max`].
     pub(super) record_bytes_max: u64,
+    /// See [`Store::work_of`].
+    pub(super) work_bytes: usize,
+    /// When this node got the write, from a client or a peer.
+    pub(super) arrived_at: Millis,
 }
 
 /// The commands for which the leader has rules of their own.
@@ -37,7 +43,7 @@ pub(super) enum WriteKind {
 
 impl EncodedWrite {
     /// `payload` is the encoding of `write`.
-    pub(super) fn new(payload: Vec<u8>, write: &Write) -> EncodedWrite {
+    pub(super) fn new(payload: Vec<u8>, write: &Write, store: &Store, now: Millis) -> EncodedWrite {
         let kind = match &write.command {
             Command::Upgrade => WriteKind::Upgrade,
             Command::Acquire(acquisition) if acquisition.wait_ms.is_some() => {
@@ -53,6 +59,8 @@ impl EncodedWrite {
             payload: PayloadBytes::Own(payload),
             kind,
             record_bytes_max: record_bytes_max(&write.command),
+            work_bytes: store.work_of(&write.command),
+            arrived_at: now,
         }
     }
 

@@ -16,7 +16,7 @@ use crate::replica::cluster::bootstrap::{Bootstrap, BootstrapConfig, check_clust
 use crate::replica::cluster::membership::MembershipState;
 use crate::replica::cluster::requests::ClusterRequests;
 use crate::replica::erasure::Erasures;
-use crate::replica::io::{MemoryUse, Outcome, Reply, Ticket, TurnOutput};
+use crate::replica::io::{MemoryUse, NotApplied, Outcome, Reply, Ticket, TurnOutput};
 use crate::replica::leader::Leadership;
 use crate::replica::level::Levels;
 use crate::replica::lines::waits::Waits;
@@ -434,7 +434,9 @@ impl<S: NodeStorage> Replica<S> {
         // Deadlines come last, so that a result that is ready after a long turn is returned instead of a
         // timeout.
         let revision = self.store.applied_index();
-        self.writes.expire(now, revision, &mut self.replies);
+        let has_backlog = self.is_leading() && revision < self.raft.commit_index();
+        let reason = if has_backlog { NotApplied::Overloaded } else { NotApplied::NoLeader };
+        self.writes.expire(now, reason, revision, &mut self.replies);
         self.reads.expire(now, revision, &mut self.replies);
         self.renewals.expire(now, revision, &mut self.replies);
         self.doubt_refusals(now)?;

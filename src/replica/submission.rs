@@ -65,14 +65,7 @@ impl<S: NodeStorage> Replica<S> {
             Request::Write(write) if matches!(write.command, Command::Renew(_)) => {
                 self.renewals.add(ticket, write, deadline)
             }
-            Request::Write(write) => {
-                let work = self.store.work_of(&write.command);
-                let added = self.writes.add(now, Some(ticket), write, deadline);
-                if added.is_ok() {
-                    self.writes.count_work(now, work);
-                }
-                added
-            }
+            Request::Write(write) => self.writes.add(now, Some(ticket), write, deadline, &self.store),
             request => self.reads.add(ticket, request, deadline, caller),
         };
         if let Err(reason) = queued {

@@ -68,7 +68,6 @@ pub(crate) struct Writes {
 struct PendingWrite {
     /// `None`: the client has disconnected, or the write is this node's own.
     ticket: Option<Ticket>,
-    submitted_at: Millis,
     /// When the write ends without a result.
     deadline: Millis,
     encoded: EncodedWrite,
@@ -115,6 +114,7 @@ impl Writes {
         ticket: Option<Ticket>,
         write: Write,
         deadline: Millis,
+        store: &Store,
     ) -> Result<(), NotApplied> {
         // Check before encoding, because refusing must be cheap.
         let bytes_at_least = self.bytes + write.command.value_len();
@@ -139,8 +139,11 @@ impl Writes {
         self.last_seq = seq;
         self.bytes += payload.len();
         self.by_deadline.insert((deadline, seq));
-        let encoded = EncodedWrite::new(payload, &decoded.write);
-        let write = PendingWrite { ticket, submitted_at: now, deadline, encoded, may_be_in_log: false };
+        let encoded = EncodedWrite::new(payload, &decoded.write, store, now);
+        if encoded.work_bytes > SMALL_WRITE_BYTES_MAX {
+            self.unapplied.add(seq, encoded.work_bytes, now.after(REQUEST_TIMEOUT_MS_DEFAULT));
+        }
+        let write = PendingWrite { ticket, deadline, encoded, may_be_in_log: false };
         self.waiting.insert(seq, write);
         self.cache.keep_command(seq, decoded.write.command);
         Ok(())
@@ -176,6 +179,11 @@ impl Writes {
         let mut rest = self.waiting.range(self.offered_seq + 1..);
         let is_open = |write: &PendingWrite| !matches!(write.encoded.payload, PayloadBytes::Committed(_));
         rest.find(|(_, write)| write.deadline > now && is_open(write)).map(|(seq, _)| *seq)
+    }
+
+    /// When the next write to offer has arrived.
+    pub(crate) fn next_arrival(&self, now: Millis) -> Option<Millis> {
+        self.next_to_offer(now).map(|seq| self.waiting[&seq].encoded.arrived_at)
     }
 
     /// The payload of the write, if it still waits.
@@ -291,7 +299,7 @@ impl Writes {
         }
         let ticket = write.ticket.take()?;
         self.by_ticket.remove(&ticket);
-        Some(WriteClient { ticket, submitted_at: write.submitted_at, deadline: write.deadline })
+        Some(WriteClient { ticket, submitted_at: write.encoded.arrived_at, deadline: write.deadline })
     }
 
     /// Answers the write whose entry was applied, and fails every earlier waiting write: those can never take
@@ -368,13 +376,19 @@ impl Writes {
         }
     }
 
-    /// Ends the writes whose deadline has passed.
-    pub(crate) fn expire(&mut self, now: Millis, revision: Index, replies: &mut Vec<Reply>) {
+    /// Ends the writes whose deadline has passed. `reason` is for those that are in no log.
+    pub(crate) fn expire(
+        &mut self,
+        now: Millis,
+        reason: NotApplied,
+        revision: Index,
+        replies: &mut Vec<Reply>,
+    ) {
         self.unapplied.remove_while(|seq, lost_at| lost_at <= now && !self.waiting.contains_key(&seq));
         while let Some(&(deadline, seq)) = self.by_deadline.first()
             && deadline <= now
         {
-            self.end(seq, NotApplied::NoLeader, revision, replies);
+            self.end(seq, reason, revision, replies);
         }
     }
 
@@ -436,13 +450,6 @@ impl Writes {
     /// Whether a client waits for an answer.
     pub(crate) fn has_clients(&self) -> bool {
         !self.by_ticket.is_empty()
-    }
-
-    /// Records the work of the write that was just added, if it is large.
-    pub(crate) fn count_work(&mut self, now: Millis, bytes: usize) {
-        if bytes > SMALL_WRITE_BYTES_MAX {
-            self.unapplied.add(self.last_seq, bytes, now.after(REQUEST_TIMEOUT_MS_DEFAULT));
-        }
     }
 
     /// How many writes wait, and their payload bytes.

@@ -59,6 +59,8 @@ pub(crate) struct World {
     pub(crate) barriers: usize,
     /// The node that the test is about. At first it is a follower.
     pub(crate) troubled: usize,
+    /// The milliseconds between its turns: a multiple of [`TURN_MS`].
+    pub(crate) troubled_turn_ms: u64,
     pub(crate) root: String,
     /// `None`: the nodes check no tokens.
     secret: Option<Secret>,
@@ -102,6 +104,7 @@ impl World {
             barriers: 0,
             keys_per_turn: setup.keys_per_turn,
             troubled: 0,
+            troubled_turn_ms: TURN_MS,
             root: Token::root(&secret).as_str().into(),
             secret: if setup.is_open { None } else { Some(secret) },
             founders: founders.with_members(members.clone()),
@@ -170,8 +173,12 @@ impl World {
             self.now = self.now.after(TURN_MS);
             let mut arrived = self.take_arrived();
             let now = self.now;
+            let busy = self.busy_node();
             for node in self.nodes.iter_mut().filter(|node| !node.is_done(now)) {
                 let id = node.replica.raft().id();
+                if busy == Some(id) {
+                    continue;
+                }
                 node.do_step(&|| now).expect("memory works");
                 let own = arrived.extract_if(.., |envelope| envelope.to == id);
                 node.peers.events = own.map(PeerEvent::Message).collect();
@@ -183,6 +190,11 @@ impl World {
         }
     }
 
+    /// The node that takes no turn now.
+    fn busy_node(&self) -> Option<NodeId> {
+        if self.now.0 % self.troubled_turn_ms < TURN_MS { None } else { Some(self.id(self.troubled)) }
+    }
+
     fn take_arrived(&mut self) -> Vec<Envelope> {
         let troubled = self.id(self.troubled);
         let mut arrived = Vec::new();
@@ -191,7 +203,8 @@ impl World {
                 continue;
             }
             let is_troubled = envelope.from == troubled || envelope.to == troubled;
-            if is_troubled && (self.delay)(&envelope.message) {
+            let is_delayed = is_troubled && (self.delay)(&envelope.message);
+            if is_delayed || self.busy_node() == Some(envelope.to) {
                 self.in_transit.push(envelope);
             } else if !is_troubled || !(self.lose)(&envelope) {
                 let is_barrier = matches!(envelope.message, Message::ReadIndex { .. });

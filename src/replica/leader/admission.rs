@@ -4,6 +4,7 @@
 //! | rule | it objects if | because | the client gets |
 //! |---|---|---|---|
 //! | deadline | a forwarded write comes long after its client's timeout | it could replace newer values | 504, at that timeout |
+//! | backlog | the leader is several turns behind with applying; the write waits | followers may be faster: see `backlog.rs` | its answer later, or 503 or 504 at its timeout |
 //! | retry | the leader knows that the write took effect, and its outcome was dropped; locks pass | it would be applied twice | 504 |
 //! | level | the write needs a higher format level, and may not raise it: see `level.rs` | an older node would stop at the entry | 409 if members are too old, else 503 |
 //! | memory | a live voter lacks the memory; at its limit, all growth is rejected until some is freed; small locks get an overdraft | the kernel would kill that node | 507 |
@@ -72,6 +73,7 @@ impl<S: NodeStorage> Leader<'_, S> {
     pub(super) fn admit(&mut self, write: &EncodedWrite) -> Verdict {
         let rules = [
             Self::judge_deadline,
+            Self::judge_backlog,
             Self::judge_retry,
             Self::judge_level,
             Self::judge_memory,
@@ -99,6 +101,12 @@ impl<S: NodeStorage> Leader<'_, S> {
             Some(deadline) if self.time() - deadline > STANDSTILL_MS => Verdict::Discard,
             _ => Verdict::Append,
         }
+    }
+
+    // ---- backlog --------------------------------------------------------------------------------
+
+    fn judge_backlog(&mut self, _: &EncodedWrite) -> Verdict {
+        if self.leadership.backlog.is_full() { Verdict::Wait } else { Verdict::Append }
     }
 
     // ---- retry ----------------------------------------------------------------------------------

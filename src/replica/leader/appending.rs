@@ -44,6 +44,7 @@ impl Leadership {
     fn on_appended(&mut self, index: Index, write: &EncodedWrite, time: LogicalTime) {
         self.logged_time = self.logged_time.max(time);
         self.uncommitted.add(index, write.payload.len());
+        self.backlog.add(index, write.work_bytes);
         if let Some(key) = write.idempotency_key() {
             self.pending_outcomes.add(index, key, write.record_bytes_max);
         }
@@ -81,7 +82,7 @@ impl<S: NodeStorage> Leader<'_, S> {
     /// Appends a command that the leader has made.
     pub(super) fn append_command(&mut self, id: WriteId, command: Command) -> Result<Proposal, StorageError> {
         let payload = Payload { id, time: self.time(), write: command.into() };
-        self.append(&mut EncodedWrite::new(payload.encode(), &payload.write))
+        self.append(&mut EncodedWrite::new(payload.encode(), &payload.write, self.store, self.now))
     }
 
     /// Whether the uncommitted entries leave memory for this write.

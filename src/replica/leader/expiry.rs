@@ -43,6 +43,13 @@ pub(super) struct Stall {
 }
 
 impl<S: NodeStorage> Leader<'_, S> {
+    /// Keeps later expiries behind the writes that still wait. `own_arrival` is that of this node's next write.
+    pub(in crate::replica) fn note_waiting_writes(&mut self, own_arrival: Option<Millis>) {
+        let arrivals = [own_arrival, self.leadership.forwarded.oldest_arrival()];
+        let waited_ms = arrivals.into_iter().flatten().min().map(|arrived_at| self.now - arrived_at);
+        self.leadership.writes_wait_since = waited_ms.map(|ms| LogicalTime(self.time().0.saturating_sub(ms)));
+    }
+
     /// Proposes the expiries that are due, or else the time.
     pub(in crate::replica) fn propose_expiries(&mut self) -> Result<(), StorageError> {
         if self.is_paused() {
@@ -60,7 +67,7 @@ impl<S: NodeStorage> Leader<'_, S> {
 
     /// Proposes several entries at once: even on a slow disk, keys must be removed as fast as they expire.
     fn propose_key_expiries(&mut self) -> Result<(), StorageError> {
-        let mut decided_to = self.time().min(self.leadership.renewals.undecided_since());
+        let mut decided_to = self.time().min(self.leadership.undecided_since());
         if let Some(stall) = self.current_stall() {
             decided_to = decided_to.min(stall.time);
         }
@@ -145,6 +152,12 @@ impl Leadership {
         due_at.max(self.own_entries.paused_until())
     }
 
+    /// When the oldest renewal or write has arrived that still waits. Without one, the end of time.
+    fn undecided_since(&self) -> LogicalTime {
+        let renewals_since = self.renewals.undecided_since();
+        self.writes_wait_since.map_or(renewals_since, |since| since.min(renewals_since))
+    }
+
     /// When the next key has certainly expired.
     fn expiry_deadline(&self, store: &Store, clock: &Clock) -> Millis {
         if self.own_entries.is_pending(OwnEntry::ExpireKeys, store.applied_index()) {
@@ -154,8 +167,8 @@ impl Leadership {
         let expiries = [store.next_expiry(), self.deadlines.next()];
         let Some(expiry) = expiries.into_iter().flatten().min() else { return Millis::NEVER };
         let expired_at = expiry.after(ROUNDING_MS);
-        // A renewal that has come in time may be for this key.
-        if expired_at > self.renewals.undecided_since() {
+        // A renewal or a write that has come in time may be for this key.
+        if expired_at > self.undecided_since() {
             return Millis::NEVER;
         }
         match self.stall {

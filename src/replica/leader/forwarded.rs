@@ -11,6 +11,7 @@ use crate::raft::types::NodeId;
 use crate::replica::encoded_write::EncodedWrite;
 use crate::replica::leader::appending::Proposal;
 use crate::replica::leader::{Leader, Leadership};
+use crate::util::time::Millis;
 
 #[derive(Default, Debug)]
 pub(super) struct ForwardedWrites {
@@ -63,6 +64,10 @@ impl ForwardedWrites {
         self.queue.push_front(write);
     }
 
+    pub(super) fn oldest_arrival(&self) -> Option<Millis> {
+        self.queue.front().map(|write| write.arrived_at)
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -96,7 +101,7 @@ impl<S: NodeStorage> Leader<'_, S> {
                 log::warn!("dropping a write from {from} that older nodes could not read");
             }
             Ok(Payload { id, write, .. }) if self.store.sessions().is_newer(id) => {
-                forwarded.accept(id, EncodedWrite::new(payload, &write));
+                forwarded.accept(id, EncodedWrite::new(payload, &write, self.store, self.now));
             }
             Ok(_) => {}
             Err(error) => log::warn!("dropping a write from {from}: {error}"),
@@ -121,15 +126,15 @@ impl<S: NodeStorage> Leader<'_, S> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kv::command::Command;
     use crate::raft::types::Incarnation;
+    use crate::replica::encoded_write::PayloadBytes;
 
     fn id(origin: u64, seq: u64) -> WriteId {
         WriteId { origin: NodeId(origin), incarnation: Incarnation(1), seq }
     }
 
     fn write_of(payload: Vec<u8>) -> EncodedWrite {
-        EncodedWrite::new(payload, &Command::Tick.into())
+        EncodedWrite { payload: PayloadBytes::Own(payload), ..EncodedWrite::default() }
     }
 
     fn take_all(forwarded: &mut ForwardedWrites) -> Vec<u8> {

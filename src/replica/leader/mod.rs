@@ -5,6 +5,7 @@
 //! | `admission` | when a write is rejected, and why; **start reading here** |
 //! | `appending` | acts on that verdict; no other file appends a command |
 //! | `forwarded` | the writes of other nodes, while they wait for their verdict |
+//! | `backlog` | whether the leader is too far behind with applying |
 //! | `memory` | how much memory the voters have left |
 //! | `reserve` | which writes may use the last space of full disks |
 //! | `pending_outcomes` | whether a retry will still find its stored outcome |
@@ -14,6 +15,7 @@
 
 mod admission;
 pub(crate) mod appending;
+mod backlog;
 mod deadlines;
 pub(crate) mod expiry;
 mod forwarded;
@@ -40,6 +42,7 @@ use crate::raft::types::{Index, NodeId};
 use crate::replica::abridged::Abridger;
 use crate::replica::clock::Clock;
 use crate::replica::io::MemoryUse;
+use crate::replica::leader::backlog::Backlog;
 use crate::replica::leader::deadlines::Deadlines;
 use crate::replica::leader::expiry::Stall;
 use crate::replica::leader::forwarded::ForwardedWrites;
@@ -56,12 +59,15 @@ use crate::util::time::{LogicalTime, Millis};
 #[derive(Default, Debug)]
 pub(super) struct Leadership {
     forwarded: ForwardedWrites,
+    /// When the oldest write has arrived that waits for its place in the log.
+    writes_wait_since: Option<LogicalTime>,
     /// The newest write of each node that found no disk space, until it is rejected.
     without_space: BTreeMap<NodeId, WriteId>,
     /// The bytes of the commands that were applied since disk space became short.
     shortage_bytes: usize,
     /// The entries that are not committed yet, with their payload bytes.
     uncommitted: InFlight,
+    backlog: Backlog,
     pending_outcomes: PendingOutcomes,
     /// The acquisitions that are not applied yet, with the memory that each needs as a waiter.
     joining: InFlight,
@@ -168,6 +174,7 @@ impl Leadership {
     /// Forgets the entries that Raft and the state machine have finished.
     pub(super) fn advance_to(&mut self, committed: Index, applied: Index) {
         self.uncommitted.free_to(committed);
+        self.backlog.advance_to(committed, applied);
         self.joining.free_to(applied);
         self.pending_outcomes.free_to(applied);
     }

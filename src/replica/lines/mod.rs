@@ -61,7 +61,7 @@ impl<S: NodeStorage> Replica<S> {
         let retry_at = now.after(self.raft.election_timeout_ms());
         while let Some(leave) = self.waits.take_leave(now, retry_at) {
             // A write that is refused or lost is retried at `retry_at`.
-            let _ = self.writes.add(now, None, leave.into(), retry_at);
+            let _ = self.writes.add(now, None, leave.into(), retry_at, &self.store);
         }
     }
 

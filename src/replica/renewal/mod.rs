@@ -82,7 +82,7 @@ impl<S: NodeStorage> Replica<S> {
         }
 
         let Payload { write, .. } = Payload::decode(&renewal.payload).expect("this node has encoded it");
-        if let Err(reason) = self.writes.add(now, Some(ticket), write, renewal.deadline) {
+        if let Err(reason) = self.writes.add(now, Some(ticket), write, renewal.deadline, &self.store) {
             self.answer(ticket, Outcome::NotApplied(reason));
         }
     }

@@ -4,6 +4,7 @@
 //! Work is counted in turns, and in the bytes that a turn allocates. A turn here handles a 128th of the keys of a
 //! real one, so a few thousand keys stand for a large store.
 
+mod backlog;
 mod shares;
 mod table;
 mod watches;
