@@ -43,7 +43,7 @@ pub(super) enum WriteKind {
 
 impl EncodedWrite {
     /// `payload` is the encoding of `write`.
-    pub(super) fn new(payload: Vec<u8>, write: &Write, store: &Store, now: Millis) -> EncodedWrite {
+    pub(super) fn new(payload: Vec<u8>, write: &Write, store: &Store, arrived_at: Millis) -> EncodedWrite {
         let kind = match &write.command {
             Command::Upgrade => WriteKind::Upgrade,
             Command::Acquire(acquisition) if acquisition.wait_ms.is_some() => {
@@ -60,7 +60,7 @@ impl EncodedWrite {
             kind,
             record_bytes_max: record_bytes_max(&write.command),
             work_bytes: store.work_of(&write.command),
-            arrived_at: now,
+            arrived_at,
         }
     }
 

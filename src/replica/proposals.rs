@@ -39,7 +39,7 @@ impl<S: NodeStorage> Replica<S> {
         self.leader(now).propose_version_limits()?;
         self.propose_waiting(now)?;
         // A write that has arrived comes before the expiry of its key.
-        let own_arrival = self.writes.next_arrival(now);
+        let own_arrival = self.writes.oldest_arrival(now);
         self.leader(now).note_waiting_writes(own_arrival);
         self.leader(now).propose_expiries()
     }

@@ -229,7 +229,7 @@ impl<S: NodeStorage> Replica<S> {
             }
             Message::Renew { payload } => self.on_renew(now, from, term, &payload),
             Message::RenewResponse { seq, revision, outcome } => {
-                self.on_renew_response(now, from, seq, revision, &outcome);
+                self.on_renew_response(from, seq, revision, &outcome);
             }
             Message::Renewed { key } => self.on_renewed(from, key),
             Message::StartKnown { process_id } => {

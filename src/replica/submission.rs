@@ -63,9 +63,11 @@ impl<S: NodeStorage> Replica<S> {
 
         let queued = match request {
             Request::Write(write) if matches!(write.command, Command::Renew(_)) => {
-                self.renewals.add(ticket, write, deadline)
+                self.renewals.add(now, ticket, write, deadline)
             }
-            Request::Write(write) => self.writes.add(now, Some(ticket), write, deadline, &self.store),
+            Request::Write(write) => {
+                self.writes.add(now, Some(ticket), write, deadline, &self.store).map(drop)
+            }
             request => self.reads.add(ticket, request, deadline, caller),
         };
         if let Err(reason) = queued {

@@ -104,18 +104,19 @@ impl Writes {
         }
     }
 
-    /// Queues a write, or refuses it when too much is waiting. A write always fits into an empty queue.
+    /// Queues a write and returns its sequence number, or refuses it when too much is waiting. A write always
+    /// fits into an empty queue.
     ///
     /// If two writes have the same idempotency key, both go into the log. The second gets the outcome of the
     /// first when it is applied.
     pub(crate) fn add(
         &mut self,
-        now: Millis,
+        arrived_at: Millis,
         ticket: Option<Ticket>,
         write: Write,
         deadline: Millis,
         store: &Store,
-    ) -> Result<(), NotApplied> {
+    ) -> Result<u64, NotApplied> {
         // Check before encoding, because refusing must be cheap.
         let bytes_at_least = self.bytes + write.command.value_len();
         if self.waiting.len() >= WRITES_IN_FLIGHT_MAX || bytes_at_least > WRITES_IN_FLIGHT_BYTES_MAX {
@@ -139,14 +140,14 @@ impl Writes {
         self.last_seq = seq;
         self.bytes += payload.len();
         self.by_deadline.insert((deadline, seq));
-        let encoded = EncodedWrite::new(payload, &decoded.write, store, now);
+        let encoded = EncodedWrite::new(payload, &decoded.write, store, arrived_at);
         if encoded.work_bytes > SMALL_WRITE_BYTES_MAX {
-            self.unapplied.add(seq, encoded.work_bytes, now.after(REQUEST_TIMEOUT_MS_DEFAULT));
+            self.unapplied.add(seq, encoded.work_bytes, arrived_at.after(REQUEST_TIMEOUT_MS_DEFAULT));
         }
         let write = PendingWrite { ticket, deadline, encoded, may_be_in_log: false };
         self.waiting.insert(seq, write);
         self.cache.keep_command(seq, decoded.write.command);
-        Ok(())
+        Ok(seq)
     }
 
     /// The sequence number of a write, if it came from a client of this process.
@@ -181,9 +182,22 @@ impl Writes {
         rest.find(|(_, write)| write.deadline > now && is_open(write)).map(|(seq, _)| *seq)
     }
 
-    /// When the next write to offer has arrived.
-    pub(crate) fn next_arrival(&self, now: Millis) -> Option<Millis> {
-        self.next_to_offer(now).map(|seq| self.waiting[&seq].encoded.arrived_at)
+    /// Whether the write waits, and the current leader has yet to get it.
+    pub(crate) fn awaits_offer(&self, seq: u64) -> bool {
+        seq > self.offered_seq && self.waiting.contains_key(&seq)
+    }
+
+    /// Stops waiting for a write that has no client. It may still take effect.
+    pub(crate) fn forget(&mut self, seq: u64) {
+        if self.waiting.contains_key(&seq) {
+            self.remove(seq);
+        }
+    }
+
+    /// When the oldest write to offer has arrived. A renewal may be older than the writes before it.
+    pub(crate) fn oldest_arrival(&self, now: Millis) -> Option<Millis> {
+        let next = self.next_to_offer(now)?;
+        self.waiting.range(next..).map(|(_, write)| write.encoded.arrived_at).min()
     }
 
     /// The payload of the write, if it still waits.

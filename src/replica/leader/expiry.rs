@@ -43,7 +43,7 @@ pub(super) struct Stall {
 }
 
 impl<S: NodeStorage> Leader<'_, S> {
-    /// Keeps later expiries behind the writes that still wait. `own_arrival` is that of this node's next write.
+    /// Makes later expiries come after the writes that still wait. `own_arrival` is that of this node's oldest write.
     pub(in crate::replica) fn note_waiting_writes(&mut self, own_arrival: Option<Millis>) {
         let arrivals = [own_arrival, self.leadership.forwarded.oldest_arrival()];
         let waited_ms = arrivals.into_iter().flatten().min().map(|arrived_at| self.now - arrived_at);

@@ -59,10 +59,7 @@ impl<S: NodeStorage> Replica<S> {
         self.waits.give_up_overdue(now, revision, &mut self.replies);
 
         let retry_at = now.after(self.raft.election_timeout_ms());
-        while let Some(leave) = self.waits.take_leave(now, retry_at) {
-            // A write that is refused or lost is retried at `retry_at`.
-            let _ = self.writes.add(now, None, leave.into(), retry_at, &self.store);
-        }
+        self.waits.queue_leaves(now, retry_at, &mut self.writes, &self.store);
     }
 
     /// When the clients have waited too long for a leader.

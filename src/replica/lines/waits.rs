@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::kv::command::{Command, Write};
+use crate::kv::store::Store;
+use crate::limits::REQUEST_TIMEOUT_MS_DEFAULT;
 use crate::raft::types::Index;
 use crate::replica::io::{Applied, NotApplied, Outcome, Reply, Ticket, WaitCounts};
-use crate::replica::writes::WriteClient;
+use crate::replica::writes::{WriteClient, Writes};
 use crate::util::time::Millis;
 
 /// This process's waiters, by the sequence number of their write. The limits of the lines bound them.
@@ -31,6 +33,28 @@ struct Wait {
     client: Option<WaitingClient>,
     /// When a `Leave` is next due.
     leave_at: Millis,
+    /// The sequence number of its last `Leave`.
+    leave_seq: Option<u64>,
+}
+
+impl Wait {
+    /// A `Leave` must keep its place among the writes that wait for a busy leader. So it lasts beyond its retry,
+    /// which replaces it only after it was offered.
+    fn queue_leave(&mut self, now: Millis, seq: u64, writes: &mut Writes, store: &Store) {
+        if let Some(earlier) = self.leave_seq {
+            if writes.awaits_offer(earlier) {
+                return;
+            }
+            writes.forget(earlier);
+        }
+
+        let mut deadline = self.leave_at.after(REQUEST_TIMEOUT_MS_DEFAULT);
+        if let Some(client) = self.client {
+            deadline = deadline.max(client.deadline);
+        }
+        let leave = Command::Leave { seq, is_client_gone: self.client.is_none() };
+        self.leave_seq = writes.add(now, None, leave.into(), deadline, store).ok();
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -102,12 +126,12 @@ impl Waits {
         let leave_at = submitted_at.after(wait_ms).max(now);
         let deadline = leave_at.after(deadline - submitted_at);
         let client = WaitingClient { ticket, deadline, can_return, is_sent_away: false };
-        self.insert(seq, Wait { client: Some(client), leave_at });
+        self.insert(seq, Wait { client: Some(client), leave_at, leave_seq: None });
     }
 
     /// Adds a waiter that must leave, or whose grant must be undone.
     pub(crate) fn add_without_client(&mut self, now: Millis, seq: u64) {
-        self.insert(seq, Wait { client: None, leave_at: now });
+        self.insert(seq, Wait { client: None, leave_at: now, leave_seq: None });
     }
 
     /// Handles the end of a wait by the entry at `revision`.
@@ -189,21 +213,21 @@ impl Waits {
                 replies.push(Reply { ticket: client.ticket, revision, outcome: Outcome::OutcomeUnknown });
             } else {
                 let client = WaitingClient { is_sent_away: true, ..client };
-                self.insert(seq, Wait { client: Some(client), leave_at: Millis(0) });
+                self.insert(seq, Wait { client: Some(client), leave_at: Millis(0), leave_seq: None });
             }
         }
     }
 
-    /// The next `Leave` that is due. It is due again at `retry_at`, unless the wait has ended by then.
-    pub(crate) fn take_leave(&mut self, now: Millis, retry_at: Millis) -> Option<Command> {
-        let &(leave_at, seq) = self.by_leave_at.first()?;
-        if leave_at > now {
-            return None;
+    /// Adds each `Leave` that is due to `writes`. It may be refused or lost, so it is due again at `retry_at`.
+    pub(crate) fn queue_leaves(&mut self, now: Millis, retry_at: Millis, writes: &mut Writes, store: &Store) {
+        while let Some(&(leave_at, seq)) = self.by_leave_at.first()
+            && leave_at <= now
+        {
+            let mut wait = self.remove(seq).expect("it is due");
+            wait.leave_at = retry_at;
+            wait.queue_leave(now, seq, writes, store);
+            self.insert(seq, wait);
         }
-
-        let wait = self.remove(seq).expect("it is due");
-        self.insert(seq, Wait { leave_at: retry_at, ..wait });
-        Some(Command::Leave { seq, is_client_gone: wait.client.is_none() })
     }
 
     fn insert(&mut self, seq: u64, wait: Wait) {

@@ -21,7 +21,9 @@
 //!
 //! # How late a key can expire
 //!
-//! No key expires while a renewal that has arrived before its deadline waits for its decision.
+//! No key expires while a renewal that has arrived before its deadline waits for its decision. If it then needs
+//! an entry, it keeps its time of arrival. But a follower must send it again, so an expiry can overtake it then.
+//! That renewal fails, and its client had no response by the key's deadline.
 //!
 //! Each change of leader can add `T`, because the new leader cannot know of the last renewal. `H` bounds the
 //! sum.
@@ -57,21 +59,14 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// Handles the decision of a leader. It holds even if that node no longer leads.
-    pub(super) fn on_renew_response(
-        &mut self,
-        now: Millis,
-        from: NodeId,
-        seq: u64,
-        revision: Index,
-        outcome: &[u8],
-    ) {
+    pub(super) fn on_renew_response(&mut self, from: NodeId, seq: u64, revision: Index, outcome: &[u8]) {
         if self.raft.has_peer(from) {
-            self.on_decision(now, seq, revision, decode_outcome(outcome));
+            self.on_decision(seq, revision, decode_outcome(outcome));
         }
     }
 
     /// Without an outcome, the renewal needs an entry.
-    fn on_decision(&mut self, now: Millis, seq: u64, revision: Index, outcome: Option<Applied>) {
+    fn on_decision(&mut self, seq: u64, revision: Index, outcome: Option<Applied>) {
         let Some(renewal) = self.renewals.remove(seq) else { return };
         let ticket = renewal.ticket;
         if let Some(outcome) = outcome {
@@ -82,7 +77,8 @@ impl<S: NodeStorage> Replica<S> {
         }
 
         let Payload { write, .. } = Payload::decode(&renewal.payload).expect("this node has encoded it");
-        if let Err(reason) = self.writes.add(now, Some(ticket), write, renewal.deadline, &self.store) {
+        let added = self.writes.add(renewal.arrived_at, Some(ticket), write, renewal.deadline, &self.store);
+        if let Err(reason) = added {
             self.answer(ticket, Outcome::NotApplied(reason));
         }
     }
@@ -121,7 +117,7 @@ impl<S: NodeStorage> Replica<S> {
             }
 
             if from == self.raft.id() {
-                self.on_decision(now, seq, revision, outcome);
+                self.on_decision(seq, revision, outcome);
             } else {
                 let outcome = outcome.map(|outcome| encode_outcome(&outcome).into()).unwrap_or_default();
                 self.raft.send(from, Message::RenewResponse { seq, revision, outcome });

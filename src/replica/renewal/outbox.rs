@@ -34,6 +34,7 @@ pub(crate) struct RenewalOutbox {
 #[derive(Debug)]
 pub(crate) struct PendingRenewal {
     pub(crate) ticket: Ticket,
+    pub(crate) arrived_at: Millis,
     pub(crate) deadline: Millis,
     pub(crate) payload: Vec<u8>,
     /// When it was last sent. `None`: it cannot have had any effect.
@@ -55,7 +56,13 @@ impl RenewalOutbox {
     }
 
     /// Queues a renewal, or refuses it when too much is waiting.
-    pub(crate) fn add(&mut self, ticket: Ticket, write: Write, deadline: Millis) -> Result<(), NotApplied> {
+    pub(crate) fn add(
+        &mut self,
+        now: Millis,
+        ticket: Ticket,
+        write: Write,
+        deadline: Millis,
+    ) -> Result<(), NotApplied> {
         self.last_id.seq += 1;
         let payload = Payload { id: self.last_id, time: LogicalTime::default(), write }.encode();
         let bytes = self.bytes + payload.len();
@@ -67,7 +74,8 @@ impl RenewalOutbox {
         self.bytes = bytes;
         self.by_ticket.insert(ticket, seq);
         self.by_deadline.insert((deadline, seq));
-        self.waiting.insert(seq, PendingRenewal { ticket, deadline, payload, sent_at: None });
+        self.waiting
+            .insert(seq, PendingRenewal { ticket, arrived_at: now, deadline, payload, sent_at: None });
         Ok(())
     }
 

@@ -1,5 +1,7 @@
 //! A greedy client writes through all nodes, and the followers apply entries much faster than their busy leader.
 
+use keva::raft::message::Message;
+
 use super::{KEY, world};
 use crate::whole_nodes::{Pipe, TURN_MS, World, with_token};
 
@@ -81,5 +83,54 @@ fn a_write_that_times_out_before_the_log_is_told_of_the_overload() {
     assert!(!writes.is_empty(), "no write had to wait");
     for write in writes {
         assert!(write.output().contains(r#""overloaded""#), "{}", write.output());
+    }
+}
+
+#[test]
+fn a_first_renewal_that_came_in_time_keeps_its_key() {
+    const TTL_MS: u64 = 50;
+    for barrier_turns in 0..CYCLE_TURNS {
+        let mut world = world();
+        world.must("modest", &format!("PUT {KEY}m/lock?ttl={TTL_MS}ms"), "held");
+        world.troubled = world.leader();
+        world.delay = |message| matches!(message, Message::HeartbeatResponse { .. });
+        let renewal = world.begin("modest", &format!("POST {KEY}m/lock?renew&ttl=1m"), "");
+        world.run(TTL_MS);
+
+        begin_flood(&mut world);
+        world.run(barrier_turns * LEADER_TURN_MS);
+        assert!(renewal.statuses().is_empty(), "the renewal must still wait for its barrier");
+        world.delay = |_| false;
+        world.await_answers(std::slice::from_ref(&renewal), 2 * WRITE_MS_MAX);
+        assert_eq!(renewal.statuses(), [200], "after {barrier_turns} turns");
+    }
+}
+
+#[test]
+fn a_waiter_leaves_before_the_writes_that_came_after_its_time() {
+    /// So slow that writes wait for longer than an election timeout.
+    const SLOW_TURN_MS: u64 = 4 * LEADER_TURN_MS;
+    const WAIT_MS: u64 = 1_000;
+    let mut world = world();
+    for turn in 0..CYCLE_TURNS {
+        world.must("modest", &format!("PUT {KEY}m/{turn}"), "held");
+    }
+    let began_at = world.now;
+    let mut waiters = Vec::new();
+    for turn in 0..CYCLE_TURNS {
+        let wait_ms = WAIT_MS + turn * SLOW_TURN_MS;
+        waiters.push(world.begin("modest", &format!("PUT {KEY}m/{turn}?if_absent&wait={wait_ms}ms"), "late"));
+    }
+    begin_flood(&mut world);
+    world.troubled_turn_ms = SLOW_TURN_MS;
+    world.run(began_at.after(WAIT_MS + SLOW_TURN_MS + TURN_MS) - world.now);
+
+    for turn in 0..CYCLE_TURNS {
+        world.begin("modest", &format!("DELETE {KEY}m/{turn}"), "");
+        world.run(SLOW_TURN_MS);
+    }
+    world.await_answers(&waiters, 4 * WRITE_MS_MAX);
+    for waiter in waiters {
+        assert_eq!(waiter.statuses(), [412], "the key was held for all of its wait");
     }
 }
