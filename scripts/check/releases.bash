@@ -49,12 +49,14 @@ check_old-tests() {
     has_release "$commit" || return 0
     build_optimized
     if [[ ! -d $directory/$commit ]]; then extract_release "$commit" "$directory/$commit"; fi
+    adapt_old_tests "$directory/$commit/tests"
     # Its tests keep their clusters beside the program, where only a build of tests creates this.
     mkdir -p -- "$TARGET/tmp"
 
-    # Its tests find the program in one of these variables. Cargo would overwrite the second.
+    # Its tests find the program in these variables, when they are compiled or run. Cargo would overwrite the second.
     options=(--test process --manifest-path "$directory/$commit/Cargo.toml" --target-dir "$directory/build"
-        --config "target.'cfg(unix)'.runner = ['env', 'KEVA_BIN=$program', 'CARGO_BIN_EXE_keva=$program']")
+        --config "env.KEVA_BIN.value = '$program'" --config env.KEVA_BIN.force=true
+        --config "target.'cfg(unix)'.runner = ['env', 'CARGO_BIN_EXE_keva=$program']")
     names=$(cargo test --locked "${options[@]}" -- --list --format terse)
     listed=$(sed '/^#/d' "$known")
     for name in $listed; do
@@ -65,6 +67,20 @@ check_old-tests() {
         skips+=(--skip "$name")
     done
     cargo_test_waiting "${options[@]}" -- --exact "${skips[@]}"
+}
+
+# adapt_old_tests DIRECTORY: changes how the tests are set up, never what they assert.
+adapt_old_tests() {
+    # Cargo would compile in the path of the release's own program.
+    replace_in_files "$1" 'env!("CARGO_BIN_EXE_keva")' 'env!("KEVA_BIN")'
+    # A bridge without a MAC address takes the lowest of its ports, so a new host could cut the others off.
+    replace_in_files "$1" 'ip link add nodes up' 'ip link add nodes address 02:00:00:00:01:fe up'
+    replace_in_files "$1" 'ip link add users up' 'ip link add users address 02:00:00:00:00:fe up'
+}
+
+# replace_in_files DIRECTORY PATTERN TEXT: other files keep their times, so cargo does not compile them again.
+replace_in_files() {
+    find "$1" -name '*.rs' -exec grep -q -- "$2" {} \; -exec sed -i "s/$2/$3/g" {} +
 }
 
 check_semver() {
