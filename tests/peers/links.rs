@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use keva::limits::{PEER_GREETINGS_MAX, PEER_READ_BYTES_PER_TURN_MAX};
+use keva::limits::{PEER_GREETINGS_MAX, PEER_READ_BYTES_PER_TURN_MAX, PEER_SILENCE_MS_MIN};
 use keva::net::listener::Listener;
 use keva::net::socket::Tcp;
 use keva::net::source::Source;
@@ -21,6 +21,7 @@ use keva::server::clock::Clock;
 use keva::util::time::Millis;
 use mio::{Events, Poll, Token};
 
+use crate::patient_tcp::PatientTcp;
 use crate::puppet::Puppet;
 use support::cluster::PATIENCE;
 use support::members::{member, membership};
@@ -53,7 +54,7 @@ impl Node {
         listener.register(poll.registry(), Token::from(Source::PeerListener)).unwrap();
         let others = others(ports, identity.own.id);
         let tcp = tcp(&poll);
-        let peers = Peers::new(identity, &others, Box::new(tcp.clone()), 50, 1);
+        let peers = Peers::new(identity, &others, Box::new(PatientTcp(tcp.clone())), 50, 1);
         Node {
             poll,
             tcp,
@@ -70,7 +71,7 @@ impl Node {
 
     /// Replaces the table of peers, which closes all links. The listening socket stays.
     pub(crate) fn reset_peers(&mut self, identity: Identity, others: &[Member]) {
-        self.peers = Peers::new(identity, others, Box::new(self.tcp.clone()), 50, 1);
+        self.peers = Peers::new(identity, others, Box::new(PatientTcp(self.tcp.clone())), 50, 1);
     }
 
     /// How many links to peers have come up so far.
@@ -237,7 +238,14 @@ fn a_frame_larger_than_the_socket_gets_through() {
     let message = Message::Forward { payloads };
     let envelope = Envelope { from: NodeId(from), to: NodeId(to), term: Term(1), message };
     nodes[0].send_envelope(&envelope);
-    run_until(&mut nodes, "the frame", |nodes| nodes[1].seen.contains(&PeerEvent::Message(envelope.clone())));
+    // The machine stalls while the socket is full. No time passes for the nodes.
+    std::thread::sleep(Duration::from_millis(4 * PEER_SILENCE_MS_MIN));
+
+    let event = PeerEvent::Message(envelope);
+    run_until(&mut nodes, "the frame", |nodes| {
+        assert!(nodes[0].is_connected_to(to), "the link has ended");
+        nodes[1].seen.contains(&event)
+    });
 }
 
 /// Small messages keep their place between large ones, which the link does not copy.

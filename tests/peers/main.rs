@@ -6,5 +6,6 @@ mod cluster;
 mod contacts;
 mod frame;
 mod links;
+mod patient_tcp;
 mod puppet;
 mod seals;
