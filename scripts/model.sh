@@ -12,7 +12,7 @@ Usage: scripts/model.sh [OPTIONS] [SCENARIO]...
 Explores every state that small clusters of Keva's Raft can reach while messages are lost, repeated and
 reordered, nodes crash, and members change. Checks the rules of the protocol in each state.
 Prints how many states there were. Then plants known bugs, one after the other, and checks that each is
-found. Takes about 30 minutes of processor time, and up to 4 GiB of memory.
+found. Takes at least 30 minutes of processor time, and up to 4 GiB of memory.
 
 Options:
   --short      only the smallest scenarios, without planted bugs
