@@ -76,6 +76,14 @@ adapt_old_tests() {
     # A bridge without a MAC address takes the lowest of its ports, so a new host could cut the others off.
     replace_in_files "$1" 'ip link add nodes up' 'ip link add nodes address 02:00:00:00:01:fe up'
     replace_in_files "$1" 'ip link add users up' 'ip link add users address 02:00:00:00:00:fe up'
+    # Tests rely on the directories of killed nodes, so they must wait for the disks.
+    local wait='support::synced::wait_all_synced(\&cluster);'
+    cp --update tests/support/synced.rs "$1/support"
+    grep -q 'mod synced' "$1/support/lib.rs" || echo 'pub mod synced;' >>"$1/support/lib.rs"
+    replace_in_files "$1" 'self.wait_all_ready();$' '& super::synced::wait_all_synced(self);'
+    replace_in_files "$1" '^ *let running = recover' "$wait &"
+    replace_in_files "$1" '^ *(0..3).for_each(|node| cluster.node(node).kill' "$wait &"
+    replace_in_files "$1" '"kept", 20, &mut kept);$' "& $wait"
 }
 
 # replace_in_files DIRECTORY PATTERN TEXT: other files keep their times, so cargo does not compile them again.

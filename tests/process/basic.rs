@@ -139,12 +139,8 @@ fn foreign_data_is_refused() {
     let own_config = named_cluster(&cluster, "home");
     (0..3).for_each(|node| cluster.node(node).set_config_file(&own_config));
     cluster.start_all();
-    // A node can be ready before its own disk has the cluster's first entry. Without host3, a write needs that disk.
-    cluster.node(2).kill();
-    cluster.wait_leader(&[0, 1]);
-    write_once(&mut cluster.client(0), "stored", "by host1").expect("two of three nodes are a quorum");
     let first = cluster.node(0).working_directory().to_owned();
-    cluster.kill_at_once(&[0, 1]);
+    cluster.kill_at_once(&[0, 1, 2]);
 
     // host2 on the directory of host1.
     let own = cluster.node(1).working_directory().to_owned();

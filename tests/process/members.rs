@@ -15,6 +15,7 @@ use support::launch;
 use support::loopback::LoopbackAddress;
 use support::network;
 use support::node_process::NodeProcess;
+use support::synced::wait_all_synced;
 use support::workload::{Writer, assert_all_there};
 
 /// `/v1/cluster` of the node `by`.
@@ -208,6 +209,7 @@ fn an_old_disk_of_the_first_node_evicts_no_member() {
     [1, 2].iter().for_each(|node| cluster.node(*node).start());
     cluster.wait_all_ready();
     wait_members(&cluster, 2, &[("host1", true), ("host2", true), ("host3", true)]);
+    wait_all_synced(&cluster);
     (0..3).for_each(|node| cluster.node(node).kill());
     roll_back();
     // Each start writes a new configuration entry.
@@ -234,6 +236,7 @@ fn the_only_voter_is_rolled_back() {
     let roll_back = save_directory(&mut cluster, 0);
     let mut kept = Vec::new();
     write_some(&mut cluster.client(0), "kept", 20, &mut kept);
+    wait_all_synced(&cluster);
     assert_all_there(&mut cluster.client(1), &kept);
     cluster.node(0).kill();
     roll_back();

@@ -1,5 +1,7 @@
 //! `keva lock` on a node whose syncs take longer than the lock is safe.
 
+use std::path::PathBuf;
+
 use support::caller::{Caller, Running};
 use support::cluster::{Cluster, ClusterOptions, wait_until};
 use support::launch;
@@ -16,6 +18,16 @@ int fdatasync(int file) {
 }
 "#;
 
+/// From its next start, the node's syncs are slow while the returned file exists.
+pub(crate) fn prepare_slow_disk(cluster: &mut Cluster, node: usize) -> PathBuf {
+    let library = build_library(cluster.directory(), SLOW_SYNC);
+    let slow = cluster.directory().join(format!("slow{node}"));
+    let launcher =
+        vec!["env".into(), format!("LD_PRELOAD={}", library.display()), format!("SLOW={}", slow.display())];
+    cluster.node(node).set_launcher(launcher);
+    slow
+}
+
 #[test]
 fn a_lock_is_granted_and_a_longer_time_to_live_is_named() {
     await_warning("4s", "would be lost if the leader fails; use --ttl");
@@ -28,11 +40,7 @@ fn a_lock_that_expires_during_its_write_is_explained() {
 
 fn await_warning(ttl: &str, warning: &str) {
     let mut cluster = Cluster::create(&ClusterOptions::new(1));
-    let library = build_library(cluster.directory(), SLOW_SYNC);
-    let slow = cluster.directory().join("slow");
-    let launcher =
-        vec!["env".into(), format!("LD_PRELOAD={}", library.display()), format!("SLOW={}", slow.display())];
-    cluster.node(0).set_launcher(launcher);
+    let slow = prepare_slow_disk(&mut cluster, 0);
     cluster.start_node(0);
     std::fs::write(slow, "").expect("it can be written");
 

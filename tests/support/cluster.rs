@@ -12,6 +12,7 @@ use super::http_message::Answer;
 use super::loopback::LoopbackAddress;
 use super::node_process::NodeProcess;
 use super::relay::Relays;
+use super::synced::wait_all_synced;
 
 /// How long a test waits for anything. It only ends tests that hang: no test depends on the speed of the machine.
 pub const PATIENCE: Duration = Duration::from_secs(240);
@@ -140,10 +141,11 @@ impl Cluster {
         cluster
     }
 
-    /// Starts all nodes and waits until they are ready.
+    /// Starts all nodes and waits until they are ready, and have the cluster's first entries on their disks.
     pub fn start_all(&mut self) {
         self.nodes.iter_mut().for_each(NodeProcess::start);
         self.wait_all_ready();
+        wait_all_synced(self);
     }
 
     /// The file of the node with position `reader`. All nodes have the same one, unless there are relays.

@@ -38,6 +38,7 @@ pub mod raft_cluster;
 pub mod raft_story;
 pub mod raft_text;
 pub mod relay;
+pub mod synced;
 
 pub mod sim_disk;
 pub mod sim_region;

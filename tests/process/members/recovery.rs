@@ -2,8 +2,10 @@
 
 use super::{assert_recovers, page, recover, run, wait_members};
 use crate::program::change_config;
+use crate::slow_disks::prepare_slow_disk;
 use support::cluster::{Cluster, ClusterOptions, wait_until};
 use support::disks::{empty_directory, get, put, stop, wait_said, write_some};
+use support::synced::wait_all_synced;
 use support::workload::assert_all_there;
 
 // Two of three hosts are lost. `keva recover` reports what the third has, and makes a new cluster of it.
@@ -13,6 +15,7 @@ fn a_lost_majority() {
     let mut kept = Vec::new();
     write_some(&mut cluster.client(0), "before", 50, &mut kept);
     assert_all_there(&mut cluster.client(2), &kept);
+    wait_all_synced(&cluster);
     let running = recover(cluster.node(2).working_directory(), &[]);
     assert!(running.0 == Some(2) && running.1.contains("in use by process"), "{}", running.1);
     cluster.node(2).kill();
@@ -36,6 +39,27 @@ fn a_lost_majority() {
     assert_all_there(&mut cluster.client(2), &kept);
     let revision = put(&mut cluster.client(2), "after", "v").revision().expect("a revision");
     assert!(revision > 1_000_000_000_000, "{revision}");
+}
+
+// The survivor answers a read before its own disk has the value.
+#[test]
+fn a_survivor_with_a_slow_disk_has_what_it_has_synced() {
+    let mut cluster = Cluster::create(&ClusterOptions::new(3).wait_time("0.5"));
+    let switches = [1, 2].map(|node| (node, prepare_slow_disk(&mut cluster, node)));
+    cluster.start_all();
+    let leader = cluster.leader();
+    let (survivor, switch) = switches.into_iter().find(|(node, _)| *node != leader).expect("a follower");
+    std::fs::write(&switch, "").expect("it can be written");
+    let mut kept = Vec::new();
+    write_some(&mut cluster.client(leader), "before", 5, &mut kept);
+    assert_all_there(&mut cluster.client(survivor), &kept);
+
+    wait_all_synced(&cluster);
+    cluster.kill_at_once(&[0, 1, 2]);
+    std::fs::remove_file(switch).expect("it exists");
+    assert_recovers(&mut cluster, survivor);
+    cluster.start_node(survivor);
+    assert_all_there(&mut cluster.client(survivor), &kept);
 }
 
 // A script recovers both survivors. Both clusters work, and both report the problem. The test follows their advice.
