@@ -5,14 +5,14 @@ use keva::raft::message::Message;
 use super::{KEY, world};
 use crate::whole_nodes::{Pipe, TURN_MS, World, with_token};
 
-const LEADER_TURN_MS: u64 = 4 * TURN_MS;
+pub(super) const LEADER_TURN_MS: u64 = 4 * TURN_MS;
 /// The leader's backlog and the windows of the nodes are 20 turns of work, and a write needs a few of its own.
 const WRITE_MS_MAX: u64 = 24 * LEADER_TURN_MS;
-/// Within this many turns of the leader, its backlog is full, and each window has started anew.
-const CYCLE_TURNS: u64 = 16;
+/// Within this many turns of the leader, its backlog is full, and each window has started again.
+pub(super) const CYCLE_TURNS: u64 = 16;
 
 /// Slows the leader down, and sends each node appends that count as a megabyte each.
-fn begin_flood(world: &mut World) -> [Pipe; 3] {
+pub(super) fn begin_flood(world: &mut World) -> [Pipe; 3] {
     world.must("greedy", &format!("PUT {KEY}g/log"), &"v".repeat(1_000_000));
     world.troubled = world.leader();
     world.troubled_turn_ms = LEADER_TURN_MS;

@@ -5,6 +5,7 @@
 //! real one, so a few thousand keys stand for a large store.
 
 mod backlog;
+mod backlog_faults;
 mod shares;
 mod table;
 mod watches;
