@@ -14,10 +14,14 @@ Builds a copy of Keva with planted bugs: one for each safety rule, and named aft
 time (all, or those named), and lets the simulator or another test look for each. Prints how many seeds each bug
 took, and fails if one is not found. With --seed, shows what one bug does in one run. The bugs are in tests/mutants.
 
+A test or a seed finds a bug only if it passes without that bug. The seed that found a bug last time is tried first:
+target/mutants/seeds has them.
+
 Options:
   --seeds N    seeds per bug at most [default: 5000]
   --start N    the first of them [default: 1]
   --jobs N     how many bugs at a time [default: 2]
+  --since COMMIT  only the bugs whose source file, test file or entry differs from that commit
   --quick      leave out the bugs that other tests than the simulator look for
   --list       print the names of the bugs; with BUG, today's name of a bug from an earlier release
   --check      only check that each bug still fits the source; compiles nothing
@@ -59,9 +63,20 @@ name_of() {
     all_bugs | grep -xF -- "${renamed:-$1}" || usage_error "there is no bug $1, and --list names those that exist"
 }
 
+# Prints the bugs that the command line selects.
+chosen_bugs() {
+    if ((${#named[@]} > 0)); then
+        printf '%s\n' "${named[@]}"
+    elif [[ -n $since ]]; then
+        python3 tests/mutants/plant.py --since "$since"
+    else
+        all_bugs
+    fi
+}
+
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
-seeds=5000 start=1 jobs=2 quick=0 only_list=0 only_check=0 only_copy=0
-bugs=() seed=() showing=() plan=()
+seeds=5000 start=1 jobs=2 quick=0 only_list=0 only_check=0 only_copy=0 since=''
+named=() bugs=() seed=() showing=() plan=()
 while (($# > 0)); do
     case $1 in
     -h | --help)
@@ -69,6 +84,10 @@ while (($# > 0)); do
         exit
         ;;
     --list) only_list=1 ;;
+    --since)
+        since=$(git rev-parse --verify --quiet "${2:-}^{commit}") || usage_error "--since takes a commit, not '${2:-}'"
+        shift
+        ;;
     --quick) quick=1 ;;
     --check) only_check=1 ;;
     --copy) only_copy=1 ;;
@@ -82,8 +101,8 @@ while (($# > 0)); do
         (($# > 1)) || usage_error "$1 takes a value"
         [[ $2 =~ ^[0-9]{1,18}$ ]] || usage_error "$1 takes a number, not $2"
         case $1 in
-        --seeds) seeds=$2 ;;
-        --start) start=$2 ;;
+        --seeds) seeds=$((10#$2)) ;;
+        --start) start=$((10#$2)) ;;
         --jobs) jobs=$2 ;;
         --seed) seed=("$1" "$2") ;;
         *) plan+=("$1" "$2") ;;
@@ -91,16 +110,16 @@ while (($# > 0)); do
         shift
         ;;
     -*) usage_error "there is no option $1" ;;
-    *) bugs+=("$(name_of "$1")") ;;
+    *) named+=("$(name_of "$1")") ;;
     esac
     shift
 done
 if ((only_list)); then
-    if ((${#bugs[@]} > 0)); then printf '%s\n' "${bugs[@]}"; else all_bugs; fi
+    chosen_bugs
     exit
 fi
 ((jobs > 0)) || usage_error "--jobs takes at least 1"
-((${#seed[@]} == 0 || ${#bugs[@]} == 1)) || usage_error "--seed takes one bug"
+((${#seed[@]} == 0 || ${#named[@]} == 1)) || usage_error "--seed takes one bug"
 ((${#showing[@]} == 0 || ${#seed[@]} > 0)) || usage_error "${showing[0]} goes with --seed"
 
 if ! python3 -c 'import tomllib' 2>/dev/null; then
@@ -121,11 +140,14 @@ if ((only_copy)); then
     exit
 fi
 
-if ((${#bugs[@]} == 0)); then
-    for bug in $(all_bugs); do
-        if ((quick)) && [[ -n $(tests_for "$bug") ]]; then continue; fi
-        bugs+=("$bug")
-    done
+chosen=$(chosen_bugs)
+for bug in $chosen; do
+    if ((quick && ${#named[@]} == 0)) && [[ -n $(tests_for "$bug") ]]; then continue; fi
+    bugs+=("$bug")
+done
+if ((${#bugs[@]} == 0)) && [[ -n $since ]]; then
+    echo "the changes since ${since:0:7} touch no planted bug"
+    exit
 fi
 
 tests=(simulation)
@@ -141,12 +163,13 @@ mapfile -t tests < <(printf '%s\n' "${tests[@]}" | sort -u)
 # directory keeps a program with bugs from being mistaken for Keva.
 build=(cargo test --manifest-path "$copy/Cargo.toml" --target-dir "$target/mutants"
     --locked --quiet --profile sim --no-run "${tests[@]/#/--test=}")
+build=("${build[@]/#--test=lib/--lib}")
 "${build[@]}"
 declare -A programs=()
 while read -r test program; do
-    programs[$test]=$program
+    programs[${test/#keva/lib}]=$program
 done < <("${build[@]}" --message-format=json |
-    sed -nE 's/.*"kind":\["test"\][^}]*"name":"([^"]*)".*"executable":"([^"]*)".*/\1 \2/p')
+    sed -nE 's/.*"kind":\["(test|lib)"\][^}]*"name":"([^"]*)".*"executable":"([^"]*)".*/\2 \3/p')
 for test in "${tests[@]}"; do
     [[ -x ${programs[$test]:-} ]] || {
         printf 'mutants.sh: cargo does not say where the program of %s is: %s\n' "$test" "${programs[$test]:-}" >&2
@@ -171,49 +194,71 @@ for bug in "${bugs[@]}"; do tests_for "$bug"; done | sed '/^$/d' | sort -u | whi
     fi
 done
 
-look_for() {
-    local advice=("${plan[@]}") test command status=0
-    read -ra test < <(tests_for "$1" && echo)
-    if ((${#test[@]} > 0)); then
-        command=("${programs[${test[0]}]}" "${test[@]:1}")
-    else
-        ((${#advice[@]} > 0)) || read -ra advice < <(advice_for "$1" && echo)
-        command=("$simulation" --porcelain --start "$start" --seeds "$seeds" "${advice[@]}")
+# look_with_test BUG PROGRAM ARGUMENT...
+look_with_test() {
+    local output
+    if output=$(KEVA_MUTANT=$1 "${programs[$2]}" "${@:3}" 2>&1); then
+        print_row "$1" none "the test $2 passes"
+        return 1
     fi
-    KEVA_MUTANT=$1 "${command[@]}" >"$results/$1" 2>&1 || status=$?
-    echo "$status" >"$results/$1.status"
+    print_row "$1" - "test $2: $(sed -n '/ panicked at /{n;p;q}' <<<"$output")"
 }
+
+look_with_simulator() {
+    local advice=("${plan[@]}") record=$target/mutants/seeds/$1 simulate first output status=0 found notice
+    ((${#advice[@]} > 0)) || read -ra advice < <(advice_for "$1" && echo)
+    simulate=("$simulation" --porcelain "${advice[@]}")
+
+    if [[ -s $record ]] && first=$(<"$record") && ((first >= start && first < start + seeds)); then
+        output=$(KEVA_MUTANT=$1 "${simulate[@]}" --start "$first" --seeds 1 2>&1) || status=$?
+    fi
+    if ((status == 0)); then
+        first=$start
+        output=$(KEVA_MUTANT=$1 "${simulate[@]}" --start "$first" --seeds "$seeds" 2>&1) || status=$?
+    fi
+
+    read -r found notice <<<"$output"
+    if ((status == 0)); then
+        print_row "$1" none "$seeds seeds pass"
+    elif ((status != 1)) || [[ ! $found =~ ^[0-9]+$ ]]; then
+        print_row "$1" none 'the simulator crashed:'
+        tail -n 20 <<<"$output"
+    elif ! KEVA_MUTANT='' "${simulate[@]}" --start "$found" --seeds 1 >/dev/null 2>&1; then
+        print_row "$1" none 'a seed fails without a planted bug; repair that first:'
+        echo "  scripts/sim.sh --seed $found ${advice[*]}"
+    else
+        echo "$found" >"$record"
+        print_row "$1" $((found - first + 1)) "$notice"
+        return 0
+    fi
+    return 1
+}
+
+print_row() { printf '%-56s %6s  %.110s\n' "$@"; }
+
+# Prints the row of a bug, and succeeds if the bug was found.
+look_for() {
+    local test
+    read -ra test < <(tests_for "$1" && echo)
+    if ((${#test[@]} > 0)); then look_with_test "$1" "${test[@]}"; else look_with_simulator "$1"; fi
+}
+
+mkdir -p -- "$target/mutants/seeds"
+print_row bug seeds 'what was noticed'
 for bug in "${bugs[@]}"; do
     while (($(jobs -rp | wc -l) >= jobs)); do
         wait -n || true
     done
-    look_for "$bug" &
+    look_for "$bug" && touch -- "$results/$bug.found" &
 done
-wait || true
+wait
 
 missed=()
-printf '%-56s %6s  %s\n' bug seeds 'what was noticed'
 for bug in "${bugs[@]}"; do
-    status=$(<"$results/$bug.status")
-    read -r test _ < <(tests_for "$bug" && echo)
-    if ((status == 0)); then
-        count=none
-        notice=''
-        missed+=("$bug")
-    elif [[ -n $test ]]; then
-        count=-
-        notice="test $test: $(sed -n '/ panicked at /{n;p;q}' "$results/$bug")"
-    elif ((status == 1)) && read -r failed_seed notice <"$results/$bug" && [[ $failed_seed =~ ^[0-9]+$ ]]; then
-        count=$((failed_seed - 10#$start + 1))
-    else
-        printf 'mutants.sh: with %s the simulator crashed:\n' "$bug" >&2
-        tail -n 20 "$results/$bug" >&2
-        exit 1
-    fi
-    printf '%-56s %6s  %.110s\n' "$bug" "$count" "$notice"
+    if [[ ! -e $results/$bug.found ]]; then missed+=("$bug"); fi
 done
 if ((${#missed[@]} > 0)); then
-    printf 'mutants.sh: not found in %d seeds: %s\n' "$seeds" "${missed[*]}" >&2
+    printf 'mutants.sh: not found: %s\n' "${missed[*]}" >&2
     exit 1
 fi
 printf 'all %d bugs were found\n' "${#bugs[@]}"

@@ -6,6 +6,7 @@ environment variable KEVA_MUTANT switches one on. The program itself has none of
 
 import argparse
 import re
+import subprocess
 import sys
 import tomllib
 from dataclasses import dataclass
@@ -13,6 +14,7 @@ from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
+RULES = "tests/mutants/rules.toml"
 COPIED = ("Cargo.toml", "Cargo.lock", "README.md", "keva.toml", "src", "tests")
 NO_WARNINGS = b"#![allow(warnings)] "
 # Appended to lib.rs in the copy.
@@ -43,8 +45,8 @@ class Place:
     simulator: str = ""
 
 
-def read_places() -> list[Place]:
-    bugs = tomllib.loads((ROOT / "tests/mutants/rules.toml").read_text("utf-8"))
+def parse_places(rules: str) -> list[Place]:
+    bugs = tomllib.loads(rules)
     return [Place(bug, **entry) for bug in sorted(bugs) for entry in bugs[bug]]
 
 
@@ -64,14 +66,30 @@ def find(text: str, place: Place) -> list[tuple[int, int]]:
     return [(positions[start + len(before)], positions[start + len(wanted) - 1] + 1) for start in starts]
 
 
-def problems_of(place: Place) -> list[str]:
+def files_of(place: Place) -> list[str]:
+    """The file that gets the bug, and the files in tests/ that its entry names."""
     files = [place.file]
-    if place.test:
+    if place.test and not place.test.startswith("lib "):
         program, *modules = place.test.split()
         modules = [module for module in modules if not module.startswith("--")]
         paths = [module.rsplit("::", 1)[0].replace("::", "/") for module in ("main", *modules)]
         files += [f"tests/{program}/{path}.rs" for path in paths]
-    missing = [f"there is no {file}" for file in files if not (ROOT / file).is_file()]
+    return files
+
+
+def git(*arguments: str) -> str:
+    return subprocess.check_output(["git", *arguments], cwd=ROOT, encoding="utf-8")
+
+
+def changed_bugs(places: list[Place], commit: str) -> set[str]:
+    """The bugs whose entries or files differ from those in a commit."""
+    old_places = parse_places(git("show", f"{commit}:{RULES}"))
+    changed_files = set(git("diff", "--name-only", commit, "--").splitlines())
+    return {place.bug for place in places if place not in old_places or changed_files & set(files_of(place))}
+
+
+def problems_of(place: Place) -> list[str]:
+    missing = [f"there is no {file}" for file in files_of(place) if not (ROOT / file).is_file()]
     if missing:
         return missing
 
@@ -143,18 +161,22 @@ def write_list(file: Path, places: list[Place]) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--below", type=Path, help="write planted/ and planted.list into this directory")
-    directory = parser.parse_args().below
+    parser.add_argument("--since", help="print the bugs whose entries or files have changed since this commit")
+    options = parser.parse_args()
 
-    places = read_places()
+    places = parse_places((ROOT / RULES).read_text("utf-8"))
     problems = [f"{place.bug}: {problem}" for place in places for problem in problems_of(place)]
     if problems:
         sys.exit(
             "Planted bugs no longer fit the source. Give their entries in tests/mutants/rules.toml the code "
             "that the source has now, exactly once, and the same bug in it:\n" + "\n".join(problems)
         )
-    if directory:
-        write_copy(directory / "planted", places)
-        write_list(directory / "planted.list", places)
+    if options.since:
+        for bug in sorted(changed_bugs(places, options.since)):
+            print(bug)
+    if options.below:
+        write_copy(options.below / "planted", places)
+        write_list(options.below / "planted.list", places)
 
 
 if __name__ == "__main__":
