@@ -16,6 +16,8 @@ source "$ROOT/tests/excerpts.bash"
 readonly TARGET=$CARGO_TARGET_DIR
 # shellcheck source=scripts/check/runner.bash
 source "$ROOT/scripts/check/runner.bash"
+# shellcheck source=scripts/check/inputs.bash
+source "$ROOT/scripts/check/inputs.bash"
 # shellcheck source=scripts/check/changes.bash
 source "$ROOT/scripts/check/changes.bash"
 # shellcheck source=scripts/check/programs.bash
@@ -38,17 +40,19 @@ Usage: scripts/check.sh [OPTIONS] [STAGE...]
 Runs "tests", or else the tier or the stages that you name. Goes on after a failure, and lists all failures at the end.
 The stages of the commit tier run side by side, and the others one after another. Their logs are in target/check.
 If this machine cannot run a check, a tier or the default run skips it with a warning. A stage that you name fails
-instead, except "tests" and "short".
+instead, except "tests" and "short". A second run in the same target directory waits for the first.
 
-Tiers. Each includes the ones above it:
+Tiers. Each checks all that the ones above it check:
   --quick       while editing
   --commit      before a commit; .ci/run does this, with --strict
-  --night       the long runs, more than an hour on two cores
+  --gate        after a change in raft, replica, kv, storage or client
+  --night       the long searches, which take hours
   --all         before a release; needs root on Debian
 
 Options:
   --changed     leave out the stages that have passed with the same files and programs. This also resumes a failed
                 run. Without a tier or a stage, it takes --commit
+  --since COMMIT  where your change begins, for "gate-mutants" [default: origin/main, or else the last release]
   --strict      fail if a check cannot run, unless it lacks only micromamba
   --no-install  if programs are missing, print the command that installs them instead of running it
   -h, --help    print this
@@ -79,6 +83,8 @@ Stages. Where a script is named, it has --help and options for longer runs.
            doors          Terraform, OpenTofu, Prometheus, Caddy, nginx, HAProxy, dnsmasq, certbot, Ansible, age and restic,
                           set up as the help says (tests/doors)
            upgrade-ends   nodes and commands of the oldest and of the newest release, mixed with these
+  gate:    gate-seeds     2,000 of the 14,000 seeds of "simulator"
+           gate-mutants   the part of "mutants" whose files have changed
   night:   upgrade-between  the same with all other releases
            simulator      whole clusters in virtual time, with faults of disks, links, clocks and processes (sim.sh)
            semver         no public Rust item of the last release is gone or changed (cargo-semver-checks, tests/signatures)
@@ -95,8 +101,8 @@ Stages. Where a script is named, it has --help and options for longer runs.
            powercut       hundreds of power cuts under the storage and keva pull, on a real file system (powercut.sh)
            fuzz           millions of broken inputs for every decoder (fuzz.sh)
   all:     release        the optimized program, and its size
-           compare        its answers differ from those of earlier releases only as recorded (compare.sh)
-           old-tests      the last release's own tests of its commands pass with that program, except for corrected results
+           compare        its answers differ from those of the last release only as recorded (compare.sh)
+           old-tests      the last release's own tests of its commands and packages pass today, except for corrected results
            demo           a cluster of three nodes with that program
            arm            an amd64 node and the static arm64 and armhf programs, under qemu-user, keep equal states through
                           three minutes of kills, and run on each other's directories
@@ -112,9 +118,15 @@ Speed is measured, not tested: see scripts/bench.sh.
 EOF
 }
 
-# Each stage is a function named check_STAGE, in scripts/check.
+usage_error() {
+    printf 'check.sh: %s; see scripts/check.sh --help\n' "$1" >&2
+    exit 2
+}
+
+# Each stage is a function named check_STAGE in scripts/check, and has a row in inputs.bash there.
 readonly QUICK=(format references scripts python javascript lints units)
 readonly COMMIT=("${QUICK[@]}" night-lints documentation tests packages api browser alerts doors upgrade-ends)
+readonly GATE=("${COMMIT[@]}" gate-seeds gate-mutants)
 readonly NIGHT=("${COMMIT[@]}" upgrade-between simulator semver posix mutants states oracle chaos package-faults web-servers hosts manifests patroni powercut fuzz)
 readonly ALL=("${NIGHT[@]}" release compare old-tests demo arm macos memory package drill container fresh)
 declare -rA PARTS=(
@@ -131,13 +143,19 @@ default=(tests)
 only_changed=
 STRICT=
 IS_ALL=
+SINCE=
 while (($# > 0)); do
     case $1 in
     --quick) names=("${QUICK[@]}") ;;
     --commit) names=("${COMMIT[@]}") ;;
+    --gate) names=("${GATE[@]}") ;;
     --night) names=("${NIGHT[@]}") ;;
     --all) names=("${ALL[@]}") IS_ALL=1 ;;
     --changed) default=("${COMMIT[@]}") only_changed=1 ;;
+    --since)
+        SINCE=$(git -C "$ROOT" rev-parse --verify --quiet "${2:-}^{commit}") || usage_error "--since takes a commit, not '${2:-}'"
+        shift
+        ;;
     --strict) STRICT=1 ;;
     --no-install) install= ;;
     -h | --help)
@@ -145,10 +163,7 @@ while (($# > 0)); do
         exit
         ;;
     *)
-        if [[ " ${ALL[*]} ${!PARTS[*]} ${PARTS[*]} model " != *" $1 "* ]]; then
-            printf 'check.sh: there is no option or stage %s; see scripts/check.sh --help\n' "$1" >&2
-            exit 2
-        fi
+        [[ " ${!INPUTS[*]} ${!PARTS[*]} " == *" $1 "* ]] || usage_error "there is no option or stage $1"
         names+=("$1")
         # Most tests run for any user, so the few that need root are no reason to fail.
         [[ $1 == tests || $1 == short ]] || STRICT=1
@@ -161,14 +176,14 @@ cd -- "$ROOT"
 # README's command shares the build of its demo.
 if [[ ${names[*]} == short ]]; then choose_fastest_first_build; fi
 
-installed=${only_changed:+$(list_programs)}
+wait_for_other_runs
 STAGES=()
 unchanged=()
 for name in "${names[@]:-${default[@]}}"; do
     for stage in ${PARTS[$name]:-$name}; do
         if [[ " ${STAGES[*]} ${unchanged[*]} " == *" $stage "* ]]; then
             continue
-        elif [[ -n $only_changed ]] && has_passed "$stage" "$installed"; then
+        elif [[ -n $only_changed ]] && has_passed "$stage"; then
             unchanged+=("$stage")
         else
             STAGES+=("$stage")
@@ -177,13 +192,11 @@ for name in "${names[@]:-${default[@]}}"; do
 done
 
 needed=(curl cc certificates rust)
-# What the tests and the commands in the help run, too.
 if is_chosen examples || is_chosen processes || is_chosen posix || is_chosen old-tests; then
-    needed+=(wget python3 node kill ps busybox strace jq)
-    # A few tests skip themselves without these.
-    if [[ -n $STRICT ]]; then needed+=(ip nft openssl); fi
+    needed+=("${TEST_PROGRAMS[@]}")
+    if [[ -n $STRICT ]]; then needed+=("${OPTIONAL_PROGRAMS[@]}"); fi
 fi
-need "${needed[@]}"
+need "${needed[@]}" 9<&-
 
 run_stages
 report "${unchanged[@]}"

@@ -52,7 +52,9 @@ get() {
     has "$1" || install_packages $(packages_of "$1") </dev/null
 }
 
+# Whether a program is installed. Its name is noted in NEEDS_FILE, so that check.sh knows the programs of each stage.
 has() {
+    echo "$1" >>"${NEEDS_FILE:-/dev/null}"
     case $1 in
     # A compiler needs the C library's files, too.
     cc) cc -fsyntax-only -include stdio.h -x c /dev/null 2>/dev/null ;;

@@ -51,16 +51,17 @@ case_upgrade_tries_each_release_and_builds_it_once() {
     ends_with 0 scripts/check.sh upgrade
     diff - <(sed -n 's/ test .* upgrade -- --ignored//p' calls) >output <<'TEXT'
 c0db91e: --skip at_level_3 --skip from_level_3 --skip shares_a_rollout
-ae888d8: --skip below_level_3 --skip at_level_3
+1115469: --skip below_level_3 --skip at_level_3
 ecee644: --skip at_level_3 --skip from_level_3 --skip shares_a_rollout
 0d3dfb8: --skip below_level_3 --skip shares_a_rollout
 ebea0d0: --skip below_level_3 --skip at_level_3 --skip shares_a_rollout
+ae888d8: --skip below_level_3 --skip at_level_3
 TEXT
     [[ ! -e target/debug/keva ]]
 
     rm -r target calls
     ends_with 0 scripts/check.sh upgrade-ends
-    [[ $(grep -v profile=sim calls | cut -d : -f 1 | xargs) == 'c0db91e ae888d8' ]]
+    [[ $(grep -v profile=sim calls | cut -d : -f 1 | xargs) == 'c0db91e 1115469' ]]
 }
 
 # The tests end only after their first line has arrived.
@@ -121,8 +122,7 @@ case_only_the_first_commands_build_without_incremental_compilation() {
 
 # stub_stages CODE: in a new repository, each stage only writes its name into `calls`, and runs CODE with that in $stage.
 stub_stages() {
-    git init --quiet
-    printf '/%s\n' bin calls output target >.gitignore
+    commit_all
     cat >>scripts/check/systems.bash <<TEXT
 stubbed() { echo "\$stage" >>calls; $1; }
 for name in \$(compgen -A function check_); do eval "\$name() { stage=\${name#check_} stubbed; }"; done
@@ -147,14 +147,19 @@ case_a_failed_run_lists_all_failures_and_resumes() {
     repeats lints lints
 }
 
-case_an_edit_repeats_the_stages_that_read_the_file() {
-    local file expected chosen=(components doors examples scripts seeds)
+# edits_repeat STAGE...: each line of the input has a file, and those of the stages that an edit of it repeats.
+edits_repeat() {
+    local file expected
     stub_stages true
-    repeats "${chosen[*]}" "${chosen[@]}"
+    repeats "$*" "$@"
     while read -r file expected; do
         install -D -m 644 <(echo "$expected") "$file"
-        repeats "$expected" "${chosen[@]}"
-    done <<'TEXT'
+        repeats "$expected" "$@"
+    done
+}
+
+case_an_edit_repeats_the_stages_that_read_the_file() {
+    edits_repeat components doors examples scripts seeds <<'TEXT'
 .github/CONTRIBUTING.md
 .github/workflows/checks.yml  scripts
 src/help/locks.md             components doors examples scripts
@@ -162,10 +167,73 @@ src/cli/keys/get.rs           doors examples
 src/raft/raft.rs              components doors examples seeds
 tests/simulation/corpus       scripts seeds
 tests/process/lock.rs         examples scripts
-tests/process/stored/sample   components doors examples scripts seeds
-scripts/cluster.sh            components doors examples scripts seeds
-unknown                       components doors examples scripts seeds
+tests/process/stored/sample   components doors examples scripts
+unknown                       components doors examples scripts
 TEXT
+}
+
+case_an_edit_repeats_only_the_searches_that_read_the_file() {
+    edits_repeat fuzz mutants oracle simulator states <<'TEXT'
+.github/CONTRIBUTING.md
+src/help/locks.md
+tests/drill/drill.py
+src/raft/raft.rs              fuzz mutants oracle simulator states
+Cargo.lock                    fuzz mutants oracle simulator states
+src/client/lock/tenure.rs     fuzz mutants simulator
+tests/mutants/rules.toml      mutants states
+TEXT
+    commit_all
+    touch bin/*
+    stub curl '# upgraded'
+    repeats '' fuzz mutants oracle simulator states
+}
+
+case_units_pages_and_commands_are_inputs_of_the_stages_that_run_them() {
+    edits_repeat drill hosts package powercut <<'TEXT'
+src/README.md
+src/help/services.md          drill hosts package
+scripts/package/keva.service  drill hosts package
+src/cli/deliver/pull/mod.rs   drill hosts package powercut
+TEXT
+}
+
+# After a rename, a stage would no longer notice the edits of that file.
+case_each_input_of_a_stage_exists() {
+    local pattern
+    # shellcheck source=scripts/check/inputs.bash
+    source scripts/check/inputs.bash
+    env -C "$ROOT" find . \( -name target -o -name .git \) -prune -o -printf '%P\n' >files
+    tr ' ' '\n' <<<"${INPUTS[*]}" | grep -vxF -e . -e except | sort -u | while read -r pattern; do
+        echo "$pattern" >output
+        grep -qx -- "${pattern//\*/.*}" files
+    done
+}
+
+case_a_new_version_of_a_program_repeats_the_stages_that_need_it() {
+    stub_stages 'if [[ $stage == doors ]]; then require Caddy caddy; fi'
+    stub caddy ''
+    repeats 'doors examples lints' doors examples lints
+    touch bin/*
+    repeats '' doors examples lints
+    stub caddy '# upgraded'
+    repeats doors doors examples lints
+    stub jq '# upgraded'
+    repeats 'doors examples' doors examples lints
+}
+
+case_the_gate_runs_2000_seeds_and_the_bugs_of_the_change() {
+    commit_tier_is lints
+    stub ../scripts/mutants.sh 'echo "mutants $*"'
+    commit_all
+    git update-ref refs/remotes/origin/main HEAD
+    commit_all
+    ends_with 0 scripts/check.sh --gate
+    said "--since $(git rev-parse HEAD~)"
+    (($(sed -nE 's/.* --seeds ([0-9]+).*/\1/p' calls | paste -sd +) == 2000))
+
+    ends_with 0 scripts/check.sh --gate --changed --since HEAD
+    said "--since $(git rev-parse HEAD)"
+    ends_with 2 scripts/check.sh --gate --since typo
 }
 
 case_a_pass_holds_only_for_the_same_files_programs_and_variables() {
@@ -181,7 +249,7 @@ case_a_pass_holds_only_for_the_same_files_programs_and_variables() {
     repeats lints lints
     rm scripts/sim.sh
     repeats lints lints
-    stub strace '# upgraded'
+    stub rustc 'echo rustc 9.1.0'
     repeats lints lints
     KEVA_SEED=1 repeats lints lints
     for _ in first second; do KEVA_BIN=other repeats lints lints; done
@@ -197,6 +265,8 @@ case_a_skipped_check_is_remembered_as_skipped() {
     repeats browser
     repeats ''
     said 'WARNING: no browser'
+    touch bin/*
+    repeats ''
     stub newly-installed ''
     repeats browser
     ends_with 1 scripts/check.sh --changed --strict
@@ -210,9 +280,19 @@ case_a_stage_that_does_not_end_has_failed() {
     said 'FAILED: lints'
 }
 
-case_a_process_that_is_left_behind_does_not_hold_up_its_stage() {
+# The first run ends only after the second has said that it waits.
+case_a_second_run_waits_for_the_first() {
+    stub_stages "timeout $PATIENCE sh -c 'until grep -q waiting output; do sleep 0.1; done'"
+    scripts/check.sh fuzz >/dev/null &
+    timeout "$PATIENCE" sh -c 'until grep -q fuzz calls; do sleep 0.1; done'
+    repeats '' fuzz
+    wait $!
+}
+
+case_a_process_that_is_left_behind_holds_up_no_stage_and_no_run() {
     stub_stages "sleep $((2 * PATIENCE)) & echo \$! >left"
     ends_with 0 timeout "$PATIENCE" scripts/check.sh doors
+    ends_with 0 flock --nonblock target/check true
     kill "$(<left)"
 }
 
@@ -223,12 +303,16 @@ case_ctrl_c_ends_the_stages_and_starts_no_more() {
     [[ $(<calls) == doors ]]
 }
 
-case_the_jobs_of_the_workflow_are_the_commit_tier() {
+case_the_jobs_of_the_workflow_are_the_tiers() {
+    local tier
     stub_stages true
     rm -rf .git
-    ends_with 0 .ci/run
-    sort calls >expected
-    : >calls
-    sed -n 's/^ *stages: //p' "$ROOT/.github/workflows/checks.yml" | xargs -L 1 .ci/run >output
-    sort calls | diff expected - >output
+    for tier in commit night; do
+        : >calls
+        ends_with 0 .ci/run "--$tier"
+        sort calls >expected
+        : >calls
+        sed -n "/^  $tier:/,/steps:/s/^ *stages: //p" "$ROOT/.github/workflows/checks.yml" | xargs -L 1 .ci/run >output
+        sort calls | diff expected - >output
+    done
 }

@@ -10,7 +10,7 @@ unset $(compgen -e | grep '^GIT_')
 ROOT=$(realpath -- "$(dirname -- "${BASH_SOURCE[0]}")/..")
 SCRATCH=$(mktemp -d)
 readonly ROOT SCRATCH PATIENCE=60
-export GIT_CEILING_DIRECTORIES=$SCRATCH
+export GIT_CEILING_DIRECTORIES=$SCRATCH GIT_CONFIG_GLOBAL=/dev/null
 trap 'rm -rf -- "$SCRATCH"' EXIT
 trap 'echo "${0##*/}: failed in line $LINENO (${FUNCNAME[*]:-main}): $BASH_COMMAND" | cat - output >&2' ERR
 
@@ -52,6 +52,14 @@ ends_with() {
 
 said() { grep -qF -- "$1" output; }
 
+# Commits the copy, in a new repository if it has none.
+commit_all() {
+    git init --quiet
+    printf '/%s\n' bin calls output target >.gitignore
+    git add .
+    git -c user.name=Test -c user.email=test@example.com commit --quiet --allow-empty --message Test
+}
+
 # Makes the tier --commit consist of these stages.
 commit_tier_is() { sed -i "s/^readonly COMMIT=.*/readonly COMMIT=($*)/" scripts/check.sh; }
 
@@ -87,7 +95,7 @@ chaos --minutes 1 --nodes 3 --seed 1 --faults kill --wait-time 500 --directory .
 check --quick --commit --night --all --no-install format scripts lints units documentation short tests api browser alerts doors
 check upgrade simulator mutants model states oracle chaos hosts patroni powercut fuzz release demo package container fresh
 check arm --strict references python javascript night-lints packages semver posix package-faults manifests compare old-tests
-check macos memory drill web-servers
+check macos memory drill web-servers --changed examples processes components seeds upgrade-ends upgrade-between
 cluster --dir . --address 127.0.0.1 --base-port 9000 --wait-time 1 --keep --no-install
 fuzz --executions 1 --seed 1
 model --short --mutants --seconds 1
@@ -139,14 +147,62 @@ case_the_workflows_use_the_oldest_supported_rust() {
     [[ $(sed -n 's/^ *image: rust:\(.*\)-.*/\1/p' "$ROOT"/.github/workflows/*.yml | sort -u) == "$version" ]]
 }
 
-case_quick_mutants_are_those_for_the_simulator() {
+# stub_simulator CONDITION: a seed fails if CONDITION holds for $seed. Each seed that runs is a line in the file `tried`.
+stub_simulator() {
     printf '[[%s]]\n' for-the-simulator for-a-test >tests/mutants/rules.toml
     install -D <(printf '%s\n' 'for-the-simulator||' 'for-a-test|kv|') target/tmp/planted.list
-    stub simulation 'echo "1 a check"; exit 1'
     stub_cargo "echo '\"kind\":[\"test\"],\"name\":\"simulation\",\"executable\":\"$PWD/bin/simulation\"'"
-    ends_with 0 scripts/mutants.sh --quick
-    said for-the-simulator
-    said 'all 1 bugs were found'
+    stub simulation "for ((seed = \$3; seed < \$3 + \$5; seed++)); do
+        echo \$seed >>tried
+        if [[ $1 ]]; then echo \$seed a check; exit 1; fi
+    done"
+    : >tried
+}
+
+# shellcheck disable=SC2016 # for the stub
+case_the_seed_that_found_a_bug_is_tried_first() {
+    local finder expected
+    # The last seed of each line runs without the bug.
+    while read -r finder expected; do
+        stub_simulator '$KEVA_MUTANT == for-the-simulator && $seed == '"$finder"
+        ends_with 0 scripts/mutants.sh --quick
+        said 'all 1 bugs were found'
+        [[ $(xargs <tried) == "$expected" ]]
+    done <<'TEXT'
+3  1 2 3 3
+3  3 3
+2  3 1 2 2
+TEXT
+    ends_with 1 scripts/mutants.sh --quick --start 3 --seeds 2
+    said 'not found: for-the-simulator'
+}
+
+# shellcheck disable=SC2016 # for the stub
+case_a_seed_that_always_fails_finds_no_bug() {
+    stub_simulator '$seed == 2'
+    ends_with 1 scripts/mutants.sh --quick
+    said 'scripts/sim.sh --seed 2'
+}
+
+case_a_change_selects_the_bugs_of_its_files_and_entries() {
+    local name
+    rm bin/python3
+    cp "$ROOT/tests/mutants/plant.py" tests/mutants
+    mkdir src tests/kv
+    for name in entry source test untouched; do
+        echo true | tee tests/kv/main.rs "tests/kv/$name.rs" >"src/$name.rs"
+        printf '%s\n' "[[$name]]" "file = 'src/$name.rs'" "code = 'true'" "broken = '!$name'" "test = 'kv $name::'"
+    done >tests/mutants/rules.toml
+    commit_all
+    ends_with 0 scripts/mutants.sh --since HEAD
+    [[ ! -s calls ]]
+
+    echo >>src/source.rs
+    commit_all
+    echo >>tests/kv/test.rs
+    sed -i 's/!entry/false/' tests/mutants/rules.toml
+    ends_with 0 scripts/mutants.sh --list --since HEAD~
+    [[ $(xargs <output) == 'entry source test' ]]
 }
 
 case_a_test_that_always_fails_finds_no_bug() {

@@ -91,6 +91,26 @@ jobs:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
     timeout-minutes: 300
+    strategy:
+      fail-fast: false
+      # Together, these are the night tier: tests/scripts.sh checks that.
+      matrix:
+        include:
+          - job: commit tier
+            stages: --commit
+          - job: simulator
+            stages: simulator
+          - job: planted bugs
+            stages: mutants
+          - job: model checker
+            stages: states
+          - job: storage and decoders
+            stages: oracle powercut fuzz
+          - job: compatibility
+            stages: upgrade-between semver posix
+          - job: clusters
+            stages: chaos package-faults web-servers hosts manifests patroni
+    name: night, ${{ matrix.job }}
     container:
       image: rust:1.95-bookworm
       # The stage "powercut" creates loop devices, which appear only in the host's /dev.
@@ -102,5 +122,13 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/prepare
       - name: Install Patroni and PostgreSQL
+        if: contains(matrix.stages, 'patroni')
         run: apt-get -qq -y --no-install-recommends install patroni python3-etcd python3-idna postgresql-15
-      - run: .ci/run --night
+      - name: Keep the seeds that found the planted bugs
+        if: matrix.stages == 'mutants'
+        uses: actions/cache@v5
+        with:
+          key: seeds-${{ github.run_id }}
+          restore-keys: seeds-
+          path: target/mutants/seeds
+      - run: .ci/run ${{ matrix.stages }}

@@ -3,6 +3,7 @@
 #   log      all that it printed
 #   skipped  the checks that could not run; those that MAY_LACK does not excuse are also in `unexcused`
 #   failed   the tests that failed, as commands where cargo alone can repeat them
+#   needs    the programs that it runs
 #   end      its exit code, and its seconds
 
 # How many waiting stages run at a time, and how many computing ones.
@@ -41,15 +42,25 @@ skip_on_code_3() {
     return "$code"
 }
 
+# Two runs in one target directory would replace each other's programs and passes. The lock is descriptor 9.
+wait_for_other_runs() {
+    mkdir -p -- "$TARGET/check"
+    exec 9<"$TARGET/check"
+    if ! flock --nonblock 9; then
+        printf 'check.sh: waiting for another run in %s; to run beside it, set CARGO_TARGET_DIR\n' "$TARGET" >&2
+        flock 9
+    fi
+}
+
 run_stages() {
     local stage
-    mkdir -p -- "$TARGET/check"
     find "$TARGET/check" -maxdepth 1 -name 'run.*' -user "$EUID" -mtime "+$LOG_DAYS" -exec rm -rf -- {} +
     RESULTS=$(mktemp -d -- "$TARGET/check/run.XXXX")
     for stage in "${STAGES[@]}"; do
         forget_pass "$stage"
         mkdir -- "$RESULTS/$stage"
         touch -- "$RESULTS/$stage"/{log,skipped,failed}
+        usual_programs_of "$stage" >"$RESULTS/$stage/needs"
         # A stage that never reaches its end has failed.
         echo 1 0 >"$RESULTS/$stage/end"
     done
@@ -83,17 +94,18 @@ run_side_by_side() {
 }
 
 run_stage() {
-    local STAGE_RESULTS=$RESULTS/$1 started=$SECONDS inputs code=0
+    local STAGE_RESULTS=$RESULTS/$1 NEEDS_FILE=$RESULTS/$1/needs started=$SECONDS inputs code=0
     trap - INT QUIT
     inputs=$(hash_inputs "$1")
     printf '== %s\n' "$1"
 
     # The stage must not be part of a condition: there, bash would go on after a command that fails inside.
-    # It writes to a file, because a pipe would wait for any process that it leaves behind.
+    # It writes to a file, because a pipe would wait for any process that it leaves behind. Such a process must not keep
+    # the lock either.
     (
         trap - INT QUIT
         "check_$1"
-    ) >>"$STAGE_RESULTS/log" 2>&1 &
+    ) >>"$STAGE_RESULTS/log" 2>&1 9<&- &
     tail --follow --lines=+1 --sleep-interval=0.1 --pid=$! -- "$STAGE_RESULTS/log" | stdbuf --output=L sed "s/^/$1: /"
     wait $! || code=$?
 

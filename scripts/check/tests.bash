@@ -11,8 +11,6 @@ readonly EXAMPLES=(basic:: readme:: help::)
 readonly POSIX_TESTS=(posix:: lock:: jobs:: once:: signals:: stop_command:: wrappers:: wrapper_events:: deliver::)
 # With --examples, the dependencies have the same features as for the simulator.
 readonly BUILD_TEST_PROGRAM=(cargo build --locked --profile=sim --bin=keva --examples)
-# Enough for the simulator to meet each of the rare events that it counts.
-readonly NIGHT_SEEDS=10000
 
 # follow COMMAND...: runs tests. Notes those that say SKIPPED, and those that fail.
 follow() {
@@ -112,19 +110,34 @@ check_posix() {
     return "$code"
 }
 
-# The seeds are fixed, so a failure comes from a change.
-check_simulator() {
-    local run=(scripts/sim.sh --keep-going --marks --start 1) kind code=0
-    "${run[@]}" --seeds "$NIGHT_SEEDS" || code=$?
-    for kind in Failover Rollout; do
-        "${run[@]}" --seeds 1000 --with "$kind" --nodes 3 --election-ms 300 || code=$?
-    done
-    "${run[@]}" --seeds 2000 --with Services --nodes 3 --users 1 --operations 20 || code=$?
+# Only this many seeds meet each of the rare events that the simulator counts.
+check_simulator() { simulate 10000 1000 1000 2000 --marks; }
+check_gate-seeds() { simulate 1500 150 150 200; }
+
+# simulate PLAIN FAILOVER ROLLOUT SERVICES [OPTION...]: runs that many seeds of each kind. The seeds are fixed, so a
+# failure comes from a change.
+simulate() {
+    local run=(scripts/sim.sh --keep-going --start 1 --jobs "$(nproc)" "${@:5}") code=0
+    "${run[@]}" --seeds "$1" || code=$?
+    "${run[@]}" --seeds "$2" --with Failover --nodes 3 --election-ms 300 || code=$?
+    "${run[@]}" --seeds "$3" --with Rollout --nodes 3 --election-ms 300 || code=$?
+    "${run[@]}" --seeds "$4" --with Services --nodes 3 --users 1 --operations 20 || code=$?
     return "$code"
 }
 
+# Prints the commit with which the gate compares the files.
+base_of_change() {
+    git merge-base HEAD "${SINCE:-origin/main}" 2>/dev/null || echo "${SINCE:-${RELEASES[-1]}}"
+}
+
+check_gate-mutants() {
+    local base
+    base=$(base_of_change)
+    if has_release "$base"; then scripts/mutants.sh --jobs "$(nproc)" --since "$base"; fi
+}
+
 check_model() { scripts/model.sh --short; }
-check_mutants() { scripts/mutants.sh; }
+check_mutants() { scripts/mutants.sh --jobs "$(nproc)"; }
 check_states() { scripts/model.sh; }
 check_oracle() { scripts/oracle.sh; }
 check_chaos() { scripts/chaos.sh --minutes 2.5 && scripts/chaos.sh --minutes 2.5 --wait-time unset; }
