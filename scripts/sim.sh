@@ -22,7 +22,8 @@ Options:
   --keep-going     finish the range despite failures, and list the failed seeds by check
   --marks          fail if one of the counted rare events never happened; needs a few thousand seeds
   --reach MARK,... find the first seed with these rare events, and print its line for tests/simulation/corpus;
-                   with --seed: fail unless that run has them. tests/simulation/marks.rs has the names
+                   with --seed: fail unless that run has them. tests/simulation/runner/marks.rs has the names
+  --update-corpus  give a new seed to each line of the corpus that misses its marks; tries --seeds for each, from 1
   --twice          run each seed twice, and fail if the runs differ
   --cuts           instead of seeds: compare the status with the cluster, for every pattern of cut links
   --seed N         run this seed only
@@ -30,29 +31,11 @@ Options:
   --shrink         with --seed: look for fewer faults, operations, users, keys and nodes that fail too
   --only KIND,...  these kinds of faults and load, instead of those that the seed chooses
   --with KIND,..., --without KIND,...
-                   switch a kind of fault on or off: Delay Loss Reset Cut Narrow Partition OneWay Drift Leap
-                   Pause Kill PowerCut CrashPoint CrashAll RecoveryCrash Torn SyncError DiskFull Rot SlowDisk
-                   Stop HangUp Large Storm Wipe Echo Falter Freeze Misdirect RollBack Bulk Lag
-                   Foreign Growth Removals Copy Contacts Namesake Survivor
-                   Movement Suspend LongPause LongCut OneLine Memory Upgrade Level3 Tiebreakers,
-                   Suspicion (early elections, as without wait_time), OldCopy (a disk from before the growth returns),
-                   FewAnswers (tiny limits for the answers to idempotency keys),
-                   Resend (followers send their writes to a new leader at once, as the first release does),
-                   Strangers (a second cluster and a web server among the endpoints of RealClients);
-                   or a kind of load: Rich (counters, appends, transactions, prefixes), Lives (keys that
-                   expire), Repeats (idempotency keys), Lists (listings), Follow (watches, long polls),
-                   Backups (snapshots for clients, content types), HandOvers (leadership transfers),
-                   Scripts (changing tokens, Terraform, Patroni; must get through while one node is in trouble),
-                   Leases (renewals of keys and prefixes), Lines (waiting for locks and slots),
-                   History (writers, versions, forget),
-                   RealClients (the client of the keva commands, on hosts that sleep and links that break),
-                   Failover (real clients with floating addresses or a stop command; only with --with),
-                   Rollout (real clients try good and bad changes, one host at a time; only with --with),
-                   Services (real clients report a worker and a job, and the nodes judge them; only with --with);
-                   or a final phase: LostReplies (with RealClients: every reply is lost for minutes),
-                   Secrets (with History: the disks are searched for forgotten values),
-                   CloseRenewals (with Leases: renewals wait at the leader while their deadlines pass),
-                   LongDeletion (with Leases: requests pass the deletion of many keys)
+                   switch kinds on or off, such as PowerCut or Partition. tests/simulation/runner/classes.rs describes
+                   them all. No seed chooses these loads of real clients by itself:
+                     Failover   floating addresses, or a service with a stop command
+                     Rollout    good and bad changes, tried by one host at a time
+                     Services   reports of a worker and a job, and the verdict of the nodes
   --nodes N, --users N, --keys N, --operations N, --election-ms N
                    override what the seed decides; the election timeout is from 50 to 400
   -h, --help       print this
@@ -60,8 +43,8 @@ Options:
 Examples:
   scripts/sim.sh --keep-going --start 1             the same seeds each time: checks a change
   scripts/sim.sh --keep-going --seeds 20000         new seeds each time: searches for unknown failures
-  scripts/sim.sh --seed 4711 --without Rot --trace
-  scripts/sim.sh --reach TornTailCut --only PowerCut,Torn
+  scripts/sim.sh --seed 4711 --without BitRot --trace
+  scripts/sim.sh --reach TornTailCut --only PowerCut,TornWrite
 TEXT
 }
 

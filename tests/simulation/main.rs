@@ -5,36 +5,16 @@
 //! A run has two phases. First, clients send requests while faults happen. Then the faults end, the cluster must recover
 //! in time, and the history of all requests is checked. Times are virtual microseconds; ticks only order the history.
 //!
-//! # Files
+//! # Folders
 //!
-//! | files | what they do |
+//! | folder | what it has |
 //! |---|---|
-//! | `arguments`, `runner`, `range`, `failure`, `shrink` | run one seed or many, report a failure, and reduce it |
-//! | `suite`, `corpus` | the named tests of `cargo test`; a seed for each situation that once showed a bug |
-//! | `directed`, `checks/allowances` | tests without a seed, for the situations that seeds reach too rarely |
-//! | `plan`, `classes` | what a seed decides: nodes, load, kinds of faults |
-//! | `world`, `env`, `ending` | the event loop of one run, its event queue, and its end; **start reading here** |
-//! | `node`, `turn`, `hosts` | a host and its clocks; one turn of its process; starts, crashes and replaced disks |
-//! | `network`, `sockets` | TCP connections, and the sockets that the nodes get |
-//! | `faults`, `storms`, `damage`, `visits` | random faults; faults aimed at elections; disk damage; foreign directories |
-//! | `resends` | a fault: followers resend their writes to a new leader at once, so a log may hold a write twice |
-//! | `users`, `requests`, `retries`, `listings`, `answer` | clients that read and write, and the checks of their responses |
-//! | `watchers`, `operators` | watches and long polls; backups, leadership transfers and removals |
-//! | `holders`, `claims`, `call` | clients that renew keys and wait in line, and the checks of their responses |
-//! | `auditors`, `audits` | clients that read the history and forget values, and the checks of their responses |
-//! | `real_clients` | `keva::client` with its writes, locks and watches; all other clients share no code with it |
-//! | `alarm` | when a client acts next |
-//! | `script`, `troubles` | a client that tries the nodes in turn; it must get through while one node is in trouble |
-//! | `full_disk`, `outages`, `survivor` | final phases of some runs: a full disk, long outages, `keva recover` |
-//! | `quiet_lines`, `long_leases`, `errands` | more final phases: a line without faults, leases of minutes; their requests |
-//! | `close_renewals` | a final phase: a key stays if its renewal has reached the leader in time |
-//! | `long_deletion` | a final phase: responses that pass a long deletion are true at their revisions |
-//! | `secrets` | a final phase: forgotten values leave all files of all disks |
-//! | `all_disks_full` | a final phase: the versions must shrink while no node has space |
-//! | `stalled_backup` | the last of them: a node installs a snapshot while its client does not read a backup |
-//! | `old_copy`, `unchecked` | instead of `survivor`: a disk from before the growth returns; both run without clients |
-//! | `cuts` | no seeds: under every pattern of cut links, the cluster survives the losses that its status promises |
-//! | `marks`, `situations` | counters of rare events, which show what the runs have covered; those for the corpus |
+//! | `runner` | the command line, the named tests, and what a seed decides |
+//! | `cluster` | hosts, nodes and the network; **start reading** at the event loop in `cluster/world.rs` |
+//! | `faults` | the random faults of the first phase |
+//! | `workloads` | the clients |
+//! | `scenarios` | scripted situations, mostly at the end of a run |
+//! | `checks` | the invariants |
 //!
 //! # What is checked
 //!
@@ -57,7 +37,7 @@
 //!
 //! `checks/harm` keeps the faults within what Raft can survive.
 //!
-//! The checks of the real client are in `real_clients/`:
+//! The checks of the real client are in `workloads/real_clients`:
 //!
 //! | files | what must hold |
 //! |---|---|
@@ -70,8 +50,7 @@
 //!
 //! # How to add a fault
 //!
-//! 1. In `classes`, append a variant to `Class` and to `CLASSES`. Its position selects its random stream, so inserting it
-//!    elsewhere would change all seeds. Add its name to the help of `scripts/sim.sh`.
+//! 1. In `runner/classes`, append a variant to `Class`.
 //! 2. Give it an interval in `Faults::schedule`, and an effect in `Faults::strike`. Draw only from `Faults::rng` of the new
 //!    class. Ask `Checks::may_harm` before you destroy data.
 //! 3. End any lasting effect in `World::calm_down`.
@@ -80,77 +59,29 @@
 //!
 //! # How to add an operation
 //!
-//! 1. In `requests`, draw it in `Chooser::choose`, and encode it in `write_command`. To keep existing seeds unchanged, draw
+//! 1. In `workloads/requests`, draw it in `Chooser::choose`, and encode it in `write_command`. To keep existing seeds unchanged, draw
 //!    it only in runs with a new `Class`.
 //! 2. Compute its effect in `Model::execute`, without the product's code, and compare the response in `check_write`.
 //! 3. In `checks/record`, let `tag_of` find its tag, so that the check notices if it is applied twice.
 
-mod alarm;
-mod all_disks_full;
-mod answer;
-mod arguments;
-mod auditors;
-mod audits;
-mod call;
 mod checks;
-mod claims;
-mod classes;
-mod close_renewals;
-mod cuts;
-mod damage;
-mod directed;
-mod ending;
-mod env;
-mod errands;
-mod failure;
+mod cluster;
 mod faults;
-mod full_disk;
-mod holders;
-mod hosts;
-mod incidents;
-mod listings;
-mod long_deletion;
-mod long_leases;
-mod marks;
-mod network;
-mod node;
-mod old_copy;
-mod operators;
-mod outages;
-mod plan;
-mod quiet_lines;
-mod range;
-mod real_clients;
-mod requests;
-mod resends;
-mod retries;
 mod runner;
-mod script;
-mod secrets;
-mod shrink;
-mod situations;
-mod sockets;
-mod stalled_backup;
-mod storms;
-mod suite;
-mod survivor;
-mod troubles;
-mod turn;
-mod unchecked;
-mod users;
-mod visits;
-mod watchers;
-mod world;
+mod scenarios;
+mod workloads;
 
 use std::process::ExitCode;
 
 use clap::Parser as _;
 
-use crate::arguments::{CommandLine, Options};
+use crate::runner::arguments::{CommandLine, Options};
+use crate::runner::{corpus, failure, range, shrink, suite};
+use crate::scenarios::cuts;
 
 fn main() -> ExitCode {
     let CommandLine { options, mut harness, more_names } = CommandLine::parse_from(std::env::args().skip(1));
-    full_disk::count_lines(options.as_ref().is_some_and(|options| options.is_tracing));
+    cluster::logger::count_lines(options.as_ref().is_some_and(|options| options.is_tracing));
 
     if let Some(options) = options {
         if let Some(name) = harness.filter {
@@ -172,6 +103,9 @@ fn main() -> ExitCode {
 fn run_chosen_seeds(options: &Options) -> bool {
     if options.tries_cuts {
         return cuts::try_all_cuts();
+    }
+    if options.updates_corpus {
+        return corpus::update(options);
     }
     match options.seed {
         Some(seed) if options.is_shrinking => shrink::shrink(&options.run(seed)),

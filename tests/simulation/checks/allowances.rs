@@ -10,11 +10,11 @@ use keva::replica::io::Outcome;
 use super::durable::DurableView;
 use super::late_writes::LateWrites;
 use super::{Checks, Harm};
-use crate::damage::may_refuse;
-use crate::failure::catch;
-use crate::plan::{Class, Overrides, Plan};
-use crate::suite::{NamedTest, named};
-use crate::turn::may_answer;
+use crate::cluster::turn::may_answer;
+use crate::faults::disks::may_refuse;
+use crate::runner::failure::catch;
+use crate::runner::plan::{Class, Overrides, Plan};
+use crate::runner::suite::{NamedTest, named};
 use support::members::member;
 use support::sim_disk::{BLOCK_BYTES, SimDisk};
 use support::storage_fixture::{append_synced, must_open, open, set_term};
@@ -43,8 +43,8 @@ fn a_misplaced_block_may_make_a_file_foreign() {
     disk.overwrite(name, 0, &earlier.bytes(name)[..BLOCK_BYTES]);
 
     let Err(error) = open(&disk, 3) else { panic!("the node starts with a foreign file") };
-    assert!(may_refuse(&disk, Some(Class::Misdirect), &error), "{error}");
-    assert!(!may_refuse(&disk, Some(Class::Rot), &error), "{error}");
+    assert!(may_refuse(&disk, Some(Class::MisdirectedWrite), &error), "{error}");
+    assert!(!may_refuse(&disk, Some(Class::BitRot), &error), "{error}");
 }
 
 fn a_node_may_hear_of_its_rollback_after_catching_up() {

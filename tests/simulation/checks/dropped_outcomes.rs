@@ -1,4 +1,4 @@
-//! Outcomes that are dropped early, in runs with `FewAnswers`. Their writes are not executed again, except in the
+//! Outcomes that are dropped early, in runs with `FewOutcomes`. Their writes are not executed again, except in the
 //! cases that the help names.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +12,7 @@ use keva::raft::types::Term;
 use super::model::{Decision, Model};
 use super::record::Record;
 use super::safety::Checks;
-use crate::marks::Mark;
+use crate::runner::marks::Mark;
 use support::storage_fixture::SimStorage;
 
 /// An expiry names an outcome by its revision plus this.

@@ -6,8 +6,8 @@ use keva::raft::members::Member;
 use keva::raft::types::{Incarnation, NodeId, ProcessId};
 
 use super::durable::DurableView;
-use crate::node::host_index;
-use crate::plan::Plan;
+use crate::cluster::node::host_index;
+use crate::runner::plan::Plan;
 
 /// What was done to a disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

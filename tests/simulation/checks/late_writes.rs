@@ -12,8 +12,8 @@ use std::ops::Range;
 
 use keva::limits::STANDSTILL_MS;
 
-use crate::marks::Mark;
-use crate::plan::{Class, Plan};
+use crate::runner::marks::Mark;
+use crate::runner::plan::{Class, Plan};
 
 /// A request can wait through this many pauses: one before its connection is accepted, and one before it is read.
 const PAUSES_PER_REQUEST: usize = 2;
@@ -39,10 +39,13 @@ pub(crate) struct LateWrites {
 
 impl LateWrites {
     pub(crate) fn new(plan: &Plan) -> LateWrites {
-        let is_slow = [Class::Narrow, Class::Large, Class::Bulk].iter().any(|class| plan.classes.has(*class));
+        let is_slow = [Class::SmallBuffers, Class::LargeValues, Class::LargeSnapshot]
+            .iter()
+            .any(|class| plan.classes.has(*class));
         let granted = (plan.timeout_ms + STANDSTILL_MS) * 1000 + 20 * plan.delay_mean + 100_000;
         // One clock may run at four fifths of true time.
-        let in_true_time = |micros: u64| if plan.classes.has(Class::Drift) { micros * 5 / 4 } else { micros };
+        let in_true_time =
+            |micros: u64| if plan.classes.has(Class::ClockDrift) { micros * 5 / 4 } else { micros };
         LateWrites {
             granted: (!is_slow).then_some(in_true_time(granted)),
             timeout: plan.timeout_ms * 1000,

@@ -4,7 +4,7 @@
 use keva::raft::raft::Raft;
 use keva::raft::types::{NodeId, Term};
 
-use crate::plan::Plan;
+use crate::runner::plan::Plan;
 use support::storage_fixture::SimStorage;
 
 /// A node became leader.

@@ -4,7 +4,7 @@ use keva::kv::command::{Renewal, RenewalTarget};
 use keva::raft::types::Index;
 
 use super::model::{Content, Decision, Kind, Model, Staged, holds, meets};
-use crate::marks::Mark;
+use crate::runner::marks::Mark;
 
 /// A logged renewal sets the horizon this far beyond the end of its TTL.
 pub(crate) const HORIZON_MS: u64 = 600_000;

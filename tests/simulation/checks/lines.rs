@@ -11,7 +11,7 @@ use keva::raft::types::{Incarnation, NodeId};
 
 use super::model::{Decision, Kind, Model, Staged};
 use super::record::value_number;
-use crate::marks::Mark;
+use crate::runner::marks::Mark;
 
 /// A request in a line.
 #[derive(Clone, PartialEq, Eq, Debug)]

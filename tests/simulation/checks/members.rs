@@ -8,8 +8,8 @@ use keva::raft::raft::Raft;
 use keva::raft::types::{Index, NodeId, Term};
 
 use super::safety::Checks;
-use crate::node::host_index;
-use crate::plan::{Class, Plan};
+use crate::cluster::node::host_index;
+use crate::runner::plan::{Class, Plan};
 use support::storage_fixture::SimStorage;
 
 /// A committed configuration.

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::dropped_outcomes::{DroppedOutcomes, OUTCOME_OFFSET};
 use super::lines::{Lines, fingerprint};
 use super::versions::Versions;
-use crate::marks::Mark;
+use crate::runner::marks::Mark;
 
 /// What an entry did.
 #[derive(Clone, PartialEq, Debug)]

@@ -4,8 +4,8 @@ use keva::kv::command::{Command, Operation};
 
 use super::model::Decision;
 use super::record::Record;
-use crate::marks::{Mark, Marks};
-use crate::real_clients::rollout;
+use crate::runner::marks::{Mark, Marks};
+use crate::workloads::real_clients::rollout;
 
 /// Notes what the newest entry did.
 pub(crate) fn note(marks: &mut Marks, record: &mut Record) {

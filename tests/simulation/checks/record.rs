@@ -16,8 +16,8 @@ use super::model::{Content, Model};
 use super::renewals::Promise;
 use super::ttl::Ttls;
 use super::writers::{Caller, Writers};
-use crate::node::host_index;
-use crate::plan::Plan;
+use crate::cluster::node::host_index;
+use crate::runner::plan::Plan;
 use support::history::{Action, History, Outcome};
 
 /// The tags of real clients begin here.

@@ -5,7 +5,7 @@ use keva::kv::command::{Command, RenewalTarget};
 
 use super::model::{Content, Model, holds, meets};
 use super::record::Record;
-use crate::marks::{Mark, Marks};
+use crate::runner::marks::{Mark, Marks};
 
 /// Keys below it are renewed only by their prefix.
 pub(crate) const GROUP_PREFIX: &str = "l/group/";

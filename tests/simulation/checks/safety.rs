@@ -19,9 +19,9 @@ use super::outcomes::note;
 use super::record::Record;
 use super::snapshots::Snapshots;
 use super::versions::hash_of;
-use crate::marks::{Mark, Marks};
-use crate::node::host_index;
-use crate::plan::{Class, Plan};
+use crate::cluster::node::host_index;
+use crate::runner::marks::{Mark, Marks};
+use crate::runner::plan::{Class, Plan};
 use support::sim_disk::SimDisk;
 use support::storage_fixture::SimStorage;
 

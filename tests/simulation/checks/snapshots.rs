@@ -9,8 +9,8 @@ use keva::raft::types::{EntryId, Index};
 use keva::replica::replica::Replica;
 
 use super::versions::hash_of;
-use crate::marks::{Mark, Marks};
-use crate::plan::{Class, Plan};
+use crate::runner::marks::{Mark, Marks};
+use crate::runner::plan::{Class, Plan};
 use support::members::state_bytes;
 use support::sim_disk::SimDisk;
 use support::storage_fixture::SimStorage;
@@ -70,7 +70,7 @@ impl Snapshots {
             seen: (0..plan.nodes).map(|_| Seen::default()).collect(),
             known: BTreeMap::new(),
             segment_bytes: plan.segment_bytes,
-            can_rot: plan.classes.has(Class::Rot),
+            can_rot: plan.classes.has(Class::BitRot),
         }
     }
 
@@ -210,7 +210,7 @@ impl Snapshots {
 /// Entries that arrive during a snapshot, and records larger than a segment. No snapshot is made while a disk
 /// stalls.
 fn arriving_bytes_max(plan: &Plan) -> u64 {
-    match (plan.classes.has(Class::Bulk), plan.classes.has(Class::Large)) {
+    match (plan.classes.has(Class::LargeSnapshot), plan.classes.has(Class::LargeValues)) {
         (true, _) if plan.classes.has(Class::SlowDisk) => UNCOMMITTED_BYTES_MAX as u64,
         // A lagging node receives this much at once.
         (true, _) => IN_FLIGHT_BYTES_MAX as u64,

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::plan::{Class, Plan};
+use crate::runner::plan::{Class, Plan};
 
 /// See the module documentation. Times are in microseconds.
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ pub(crate) struct Ttls {
 
 impl Ttls {
     pub(crate) fn new(plan: &Plan) -> Ttls {
-        Ttls { drifts: plan.classes.has(Class::Drift), ..Ttls::default() }
+        Ttls { drifts: plan.classes.has(Class::ClockDrift), ..Ttls::default() }
     }
 
     /// The next event is at this virtual time.

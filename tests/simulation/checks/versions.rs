@@ -13,7 +13,7 @@ use keva::kv::version::{Before, Version, VersionLimits};
 use keva::limits::{KEY_VERSIONS_MAX, VERSION_OVERHEAD_BYTES, VERSIONS_BYTES_DEFAULT};
 
 use super::model::{Content, Model};
-use crate::marks::Mark;
+use crate::runner::marks::Mark;
 
 /// A memory limit of at least this many bytes is never reached in a run.
 const DISTANT_LIMIT_BYTES: u64 = 1 << 30;

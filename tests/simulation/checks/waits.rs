@@ -5,7 +5,7 @@ use keva::raft::storage::{SnapshotMeta, Storage as _};
 use keva::raft::types::NodeId;
 use keva::replica::replica::Replica;
 
-use crate::node::Process;
+use crate::cluster::node::Process;
 use support::sim_disk::SimDisk;
 use support::storage_fixture::SimStorage;
 

@@ -8,8 +8,8 @@ use keva::raft::entry::{Entry, EntryKind};
 use keva::raft::types::{Index, NodeId};
 use serde_json::Value;
 
-use crate::answer::Head;
-use crate::plan::{Class, Plan};
+use crate::runner::plan::{Class, Plan};
+use crate::workloads::response::Head;
 
 /// The administrator's token, from keva.toml. The text of each token there is its name.
 pub(crate) const ADMINISTRATOR: &str = "administrator";

@@ -1,0 +1,149 @@
+//! The verdicts of `GET /v1/services`. With `Services`, each host has two units: a worker under `keva lock`, and a job
+//! under `keva once`. They break and are repaired, both during the faults of the nodes and afterwards.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `unit` | starts, freezes and kills the processes of one service on one host |
+//! | `wrapper` | what the two threads of a process share, and the one that runs the product's `Reporter` |
+//! | `worker`, `job` | the main threads of `keva lock` and `keva once` |
+//! | `truth` | derives the right verdicts from what the processes have really done |
+//! | `observer` | a final phase: asks the nodes, compares, and takes a host away together with a voter |
+
+mod job;
+mod observer;
+mod truth;
+mod unit;
+mod worker;
+mod wrapper;
+
+use fastrand::Rng;
+
+use self::unit::{Condition, Unit};
+use crate::cluster::env::Env;
+use crate::runner::plan::{exponential, stream};
+use crate::workloads::alarm::Alarm;
+
+const SECOND_US: u64 = 1_000_000;
+/// The mean time between two changes of a service.
+const CHANGE_US: u64 = 3 * SECOND_US;
+const HOST_FAULTS: [Condition; 4] =
+    [Condition::Dead, Condition::Frozen, Condition::CutOff, Condition::Unreporting];
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Service {
+    Worker,
+    Job,
+}
+
+impl Service {
+    const ALL: [Service; 2] = [Service::Worker, Service::Job];
+
+    fn name(self) -> &'static str {
+        match self {
+            Service::Worker => "worker",
+            Service::Job => "job",
+        }
+    }
+
+    fn program_faults(self) -> [Condition; 3] {
+        match self {
+            Service::Worker => [Condition::Fails, Condition::Hangs, Condition::LacksProgram],
+            Service::Job => [Condition::Fails, Condition::Hangs, Condition::KillsUnit],
+        }
+    }
+}
+
+/// The first real client is the observer. Each further one is a unit.
+#[derive(Debug)]
+pub(super) struct Services {
+    units: Vec<Unit>,
+    rng: Rng,
+    /// For the next change during the faults.
+    alarm: Alarm,
+    /// Flapping hides the other verdicts for five minutes, so many runs have a worker that never fails.
+    may_worker_fail: bool,
+    pub(super) is_running: bool,
+}
+
+impl Services {
+    pub(super) fn new(env: &mut Env) -> Services {
+        let mut rng = stream(env.plan.seed, 14_000);
+        let observer = env.plan.first_real_client();
+        let mut units = Vec::new();
+        for host in 0..env.plan.real_clients / Service::ALL.len() {
+            for service in Service::ALL {
+                units.push(Unit::new(env, observer + 1 + units.len(), host, service, rng.fork()));
+            }
+        }
+
+        let mut alarm = Alarm::new(observer);
+        alarm.set(env, 1);
+        Services { units, alarm, may_worker_fail: rng.bool(), is_running: true, rng }
+    }
+
+    pub(super) fn wake(&mut self, env: &mut Env, user: usize) {
+        if let Some(unit) = self.units.iter_mut().find(|unit| unit.user == user) {
+            unit.alarm.set(env, env.now);
+        }
+    }
+
+    pub(super) fn act(&mut self, env: &mut Env, user: usize) {
+        if let Some(unit) = self.units.iter_mut().find(|unit| unit.user == user) {
+            unit.act(env);
+        } else if self.alarm.take_due(env.now) && !env.checks.is_calm {
+            let pause = self.change_both(env);
+            self.alarm.set(env, env.now + pause);
+        }
+    }
+
+    pub(super) fn heal_links(&mut self, env: &mut Env) {
+        for unit in &mut self.units {
+            unit.heal_links(env);
+        }
+    }
+
+    fn units_of(&self, service: Service) -> Vec<&Unit> {
+        self.units.iter().filter(|unit| unit.service == service).collect()
+    }
+
+    /// Returns the time until the next change.
+    fn change_both(&mut self, env: &mut Env) -> u64 {
+        for service in Service::ALL {
+            self.change(env, service);
+        }
+        1 + exponential(&mut self.rng, CHANGE_US)
+    }
+
+    fn change(&mut self, env: &mut Env, service: Service) {
+        let rng = &mut self.rng;
+        let mut units: Vec<_> = self.units.iter_mut().filter(|unit| unit.service == service).collect();
+        if rng.u32(..4) == 0 {
+            for unit in units {
+                unit.set_condition(env, Condition::Well);
+            }
+            return;
+        }
+
+        let host = rng.usize(..units.len());
+        match rng.u32(..5) {
+            0 => {}
+            1 => units.retain(|unit| unit.runs_command()),
+            2 => units.retain(|unit| !unit.runs_command()),
+            _ => units.retain(|unit| unit.host == host),
+        }
+
+        let may_fail = service == Service::Job || self.may_worker_fail;
+        let program_fault = rng.choice(service.program_faults()).expect("there are some");
+        let host_fault = rng.choice(HOST_FAULTS).expect("there are some");
+        let choice = rng.u32(..9);
+        for unit in units {
+            match choice {
+                0 | 1 if may_fail => unit.set_condition(env, program_fault),
+                2 | 3 if may_fail => unit.crash_command(env),
+                0..=4 => unit.terminate(env),
+                5 => unit.kill(env),
+                _ => unit.set_condition(env, host_fault),
+            }
+        }
+    }
+}
