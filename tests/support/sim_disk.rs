@@ -129,6 +129,12 @@ impl SimDisk {
         SimDirectory::on(self.clone())
     }
 
+    /// A handle on the same files, without the waiting batches. A batch owns open files, so if those owned the batches
+    /// too, a disk with waiting work would never be freed.
+    pub(super) fn without_work(&self) -> SimDisk {
+        SimDisk(Rc::clone(&self.0), Rc::default())
+    }
+
     pub(super) fn work_mut(&self) -> RefMut<'_, Work> {
         self.1.borrow_mut()
     }

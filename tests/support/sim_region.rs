@@ -228,7 +228,7 @@ impl SimFile {
     fn new(region: &SimRegion) -> SimFile {
         assert!(!region.sealed, "a write after the segment was sealed");
         region.disk.state_mut().files.get_mut(&region.id).expect("an open file is kept").handles += 1;
-        SimFile { disk: region.disk.clone(), id: region.id }
+        SimFile { disk: region.disk.without_work(), id: region.id }
     }
 
     fn with_file(&self, action: impl FnOnce(&mut State, u64) -> io::Result<()>) -> io::Result<()> {

@@ -3,6 +3,7 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use fastrand::Rng;
 use keva::peer::Peers;
@@ -11,6 +12,7 @@ use keva::raft::members::Member;
 use keva::raft::storage::Storage as _;
 use keva::raft::types::{EntryId, Index, NodeId, RoleName, Term};
 use keva::secrets::Keyring;
+use keva::storage::{Directory as _, DiskChange};
 use keva::util::time::Millis;
 
 use crate::cluster::network::{Network, Status};
@@ -21,6 +23,7 @@ use support::lone_node::LoneNode;
 use support::members::member;
 use support::raft_cluster::disks::disk_of_terms;
 use support::sim_disk::{Faults, SimDisk};
+use support::sim_region::SimDirectory;
 use support::storage_fixture::{append_synced, must_open, open, set_term, take_snapshot};
 
 pub(crate) const TESTS: &[NamedTest] = named![
@@ -28,7 +31,20 @@ pub(crate) const TESTS: &[NamedTest] = named![
     almost_empty_files_fill_the_margin,
     an_interrupted_install_ends_on_a_full_disk,
     forgetting_a_member_closes_links_to_contacts,
+    a_disk_with_waiting_work_is_freed,
 ];
+
+/// A run may end while a disk has work. If that disk stayed in memory, thousands of seeds would need gigabytes.
+fn a_disk_with_waiting_work_is_freed() {
+    let bytes = Arc::new(vec![1]);
+    {
+        let mut directory = SimDisk::default().directory();
+        let file = directory.create("file", 1).expect("the disk has space");
+        let mut helper = directory.helper(Arc::new(|| {})).expect("the helper starts");
+        helper.begin(vec![DiskChange::Write(SimDirectory::writer(&file), 0, Arc::clone(&bytes))]);
+    }
+    assert_eq!(Arc::strong_count(&bytes), 1);
+}
 
 fn an_overtaken_candidate_asks_for_no_votes() {
     let mut node = LoneNode::new(3, disk_of_terms(&[1, 1]));
