@@ -52,7 +52,8 @@ impl Server {
     pub(in crate::workloads::real_clients) fn new(number: usize, plan: &Plan) -> Server {
         let mut rng = stream(plan.seed, 14_000 + number as u64);
         Server {
-            member: Member { host: format!("host{number}"), path: String::from("/etc/app") },
+            // Each name is the beginning of the next one.
+            member: Member { host: format!("host1{}", "0".repeat(number)), path: String::from("/etc/app") },
             kept: Values::new(),
             placed: None,
             watched: Values::new(),

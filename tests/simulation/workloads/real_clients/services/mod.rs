@@ -41,7 +41,8 @@ impl Service {
     fn name(self) -> &'static str {
         match self {
             Service::Worker => "worker",
-            Service::Job => "job",
+            // The names begin alike, so that a listing of one service could include the other.
+            Service::Job => "worker-job",
         }
     }
 

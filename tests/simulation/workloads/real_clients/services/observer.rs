@@ -94,7 +94,8 @@ impl World {
 
     fn ask_for_verdicts(&mut self, core: &[usize]) -> Overview {
         let node = core[self.services().rng.usize(..core.len())];
-        let call = self.begin_request_at(node, "GET", "/v1/services?format=json&name=job,worker", "", "");
+        let call =
+            self.begin_request_at(node, "GET", "/v1/services?format=json&name=worker-job,worker", "", "");
         let answer = self.await_answer(call).expect("a healthy node answers");
         assert_eq!(answer.head.status, 200, "a healthy node gives no verdicts: {}", answer.code());
         let overview: Overview = serde_json::from_slice(&answer.body).expect("the answer is valid");

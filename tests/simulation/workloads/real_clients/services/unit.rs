@@ -112,7 +112,8 @@ impl Unit {
 
     /// The name of its host.
     pub(super) fn tag(&self) -> u64 {
-        FIRST_CLIENT_TAG + self.host as u64
+        // Each name is the beginning of the next one, as with web1 and web10.
+        FIRST_CLIENT_TAG * 10_u64.pow(self.host as u32)
     }
 
     pub(super) fn past(&self) -> impl Iterator<Item = ProcessFacts> {
