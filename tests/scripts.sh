@@ -117,6 +117,11 @@ case_names_of_earlier_releases_exist() {
         grep -q "Part::$name =>" "$ROOT/tests/bench/load.rs"
     done
 
+    for name in Cut Narrow Drift Leap Torn Rot Large Storm Echo Falter Freeze Misdirect Bulk Rich Lives Repeats Lists Follow \
+        HandOvers Foreign Copy Namesake Movement OneLine Lines Suspicion Strangers FewAnswers; do
+        grep -qF "alias = \"$name\"" "$ROOT/tests/simulation/runner/classes.rs"
+    done
+
     mapfile -t names < <(sed '/^#/d; s/ .*//' scripts/renamed-bugs.txt)
     ends_with 0 scripts/mutants.sh --list "${names[@]}"
     said a-vote-is-durable-before-it-is-sent

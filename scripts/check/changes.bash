@@ -25,16 +25,6 @@ describe_inputs() {
     stat --format=%a -- "${files[@]}" && sha256sum -- "${files[@]}"
 }
 
-# Prints the files of a stage, each followed by a null byte.
-list_files() {
-    local words word prefix='' patterns=()
-    read -ra words <<<"${INPUTS[$1]} except $READ_BY_NO_STAGE"
-    for word in "${words[@]}"; do
-        if [[ $word == except ]]; then prefix=':!'; else patterns+=("$prefix$word"); fi
-    done
-    git ls-files -z --cached --others --exclude-standard -- "${patterns[@]}" 2>/dev/null | LC_ALL=C sort -zu
-}
-
 # Prints PATH with the folders that stages add to it.
 full_path() {
     printf '%s' "$PATH"

@@ -80,6 +80,16 @@ INPUTS+=(
 )
 readonly INPUTS
 
+# Prints the files of a stage, each followed by a null byte.
+list_files() {
+    local words word prefix='' patterns=()
+    read -ra words <<<"${INPUTS[$1]} except $READ_BY_NO_STAGE"
+    for word in "${words[@]}"; do
+        if [[ $word == except ]]; then prefix=':!'; else patterns+=("$prefix$word"); fi
+    done
+    git ls-files -z --cached --others --exclude-standard -- "${patterns[@]}" 2>/dev/null | LC_ALL=C sort -zu
+}
+
 # What the tests with processes and the commands in the help run.
 readonly TEST_PROGRAMS=(wget python3 node kill ps busybox strace jq)
 # The programs without which a few of those tests skip themselves.

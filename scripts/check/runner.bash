@@ -94,7 +94,7 @@ run_side_by_side() {
 }
 
 run_stage() {
-    local STAGE_RESULTS=$RESULTS/$1 NEEDS_FILE=$RESULTS/$1/needs started=$SECONDS inputs code=0
+    local STAGE_RESULTS=$RESULTS/$1 started=$SECONDS inputs code=0
     trap - INT QUIT
     inputs=$(hash_inputs "$1")
     printf '== %s\n' "$1"
@@ -104,6 +104,8 @@ run_stage() {
     # the lock either.
     (
         trap - INT QUIT
+        # shellcheck disable=SC2034 # `has` writes to it
+        NEEDS_FILE=$STAGE_RESULTS/needs
         "check_$1"
     ) >>"$STAGE_RESULTS/log" 2>&1 9<&- &
     tail --follow --lines=+1 --sleep-interval=0.1 --pid=$! -- "$STAGE_RESULTS/log" | stdbuf --output=L sed "s/^/$1: /"
