@@ -84,8 +84,8 @@ Stages. Where a script is named, it has --help and options for longer runs.
                           set up as the help says (tests/doors)
            upgrade-ends   nodes and commands of the oldest and of the newest release, mixed with these
   gate:    gate-seeds     2,000 of the 14,000 seeds of "simulator"
-           gate-mutants   the part of "mutants" whose files have changed
-  night:   upgrade-between  the same with all other releases
+           gate-mutants   the planted bugs in the files that you have changed: the checks must find each
+  night:   upgrade-between  like "upgrade-ends", with all other releases
            simulator      whole clusters in virtual time, with faults of disks, links, clocks and processes (sim.sh)
            semver         no public Rust item of the last release is gone or changed (cargo-semver-checks, tests/signatures)
            posix          the stage "short", and the tests of commands under a lock, with the back end that macOS has

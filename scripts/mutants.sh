@@ -21,7 +21,9 @@ Options:
   --seeds N    seeds per bug at most [default: 5000]
   --start N    the first of them [default: 1]
   --jobs N     how many bugs at a time [default: 2]
-  --since COMMIT  only the bugs whose source file, test file or entry differs from that commit
+  --since COMMIT
+               only the bugs whose source file, named tests or entry differ from that commit. A change of the
+               simulator selects none: check that with --quick
   --quick      leave out the bugs that other tests than the simulator look for
   --list       print the names of the bugs; with BUG, today's name of a bug from an earlier release
   --check      only check that each bug still fits the source; compiles nothing
@@ -205,16 +207,15 @@ look_with_test() {
 }
 
 look_with_simulator() {
-    local advice=("${plan[@]}") record=$target/mutants/seeds/$1 simulate first output status=0 found notice
+    local advice=("${plan[@]}") record=$target/mutants/seeds/$1 simulate last output status=0 found notice
     ((${#advice[@]} > 0)) || read -ra advice < <(advice_for "$1" && echo)
     simulate=("$simulation" --porcelain "${advice[@]}")
 
-    if [[ -s $record ]] && first=$(<"$record") && ((first >= start && first < start + seeds)); then
-        output=$(KEVA_MUTANT=$1 "${simulate[@]}" --start "$first" --seeds 1 2>&1) || status=$?
+    if [[ -s $record ]] && last=$(<"$record") && ((last >= start && last < start + seeds)); then
+        output=$(KEVA_MUTANT=$1 "${simulate[@]}" --start "$last" --seeds 1 2>&1) || status=$?
     fi
     if ((status == 0)); then
-        first=$start
-        output=$(KEVA_MUTANT=$1 "${simulate[@]}" --start "$first" --seeds "$seeds" 2>&1) || status=$?
+        output=$(KEVA_MUTANT=$1 "${simulate[@]}" --start "$start" --seeds "$seeds" 2>&1) || status=$?
     fi
 
     read -r found notice <<<"$output"
@@ -227,8 +228,8 @@ look_with_simulator() {
         print_row "$1" none 'a seed fails without a planted bug; repair that first:'
         echo "  scripts/sim.sh --seed $found ${advice[*]}"
     else
-        echo "$found" >"$record"
-        print_row "$1" $((found - first + 1)) "$notice"
+        if ((${#plan[@]} == 0)); then echo "$found" >"$record"; fi
+        print_row "$1" $((found - start + 1)) "$notice"
         return 0
     fi
     return 1

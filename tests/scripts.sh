@@ -194,8 +194,8 @@ case_a_change_selects_the_bugs_of_its_files_and_entries() {
     rm bin/python3
     cp "$ROOT/tests/mutants/plant.py" tests/mutants
     mkdir src tests/kv
-    for name in entry source test untouched; do
-        echo true | tee tests/kv/main.rs "tests/kv/$name.rs" >"src/$name.rs"
+    for name in entry folder source test untouched; do
+        echo true | tee "tests/kv/$name.rs" >"src/$name.rs"
         printf '%s\n' "[[$name]]" "file = 'src/$name.rs'" "code = 'true'" "broken = '!$name'" "test = 'kv $name::'"
     done >tests/mutants/rules.toml
     commit_all
@@ -203,11 +203,12 @@ case_a_change_selects_the_bugs_of_its_files_and_entries() {
     [[ ! -s calls ]]
 
     echo >>src/source.rs
+    install -D /dev/null tests/kv/folder/story
     commit_all
     echo >>tests/kv/test.rs
     sed -i 's/!entry/false/' tests/mutants/rules.toml
     ends_with 0 scripts/mutants.sh --list --since HEAD~
-    [[ $(xargs <output) == 'entry source test' ]]
+    [[ $(xargs <output) == 'entry folder source test' ]]
 }
 
 case_a_test_that_always_fails_finds_no_bug() {

@@ -11,16 +11,12 @@ readonly CORE_TESTS='tests/config tests/http tests/kv tests/layering tests/raft 
 readonly SYSTEM_TESTS='tests/api tests/bench tests/chaos tests/compare tests/doors tests/drill tests/hosts tests/packages'
 readonly NOT_SIMULATED='*.md src/api/page src/cli/*/* src/packages'
 readonly PLANTED_BUGS='scripts/mutants.sh tests/mutants'
-readonly PACKAGING='LICENSE scripts/package* scripts/patroni.sh scripts/debian.bash tests/boot.sh'
+readonly PACKAGING='LICENSE scripts/package* scripts/patroni.sh tests/boot.sh'
 
-# The program, and how it is built. The commit in its version does not count.
-readonly SOURCE='Cargo.* src scripts/tools.bash'
-# What the long stages of each file in scripts/check have in common.
-readonly FOR_TESTS="$SOURCE scripts/check/tests.bash tests/support"
-readonly FOR_CLUSTERS="$FOR_TESTS README.md keva.toml scripts/check/programs.bash tests/harness tests/excerpts.bash"
-readonly FOR_INTEGRATIONS="$FOR_CLUSTERS scripts/check/integrations.bash"
-readonly FOR_RELEASES="$FOR_CLUSTERS scripts/check/releases.bash"
-readonly FOR_SYSTEMS="$FOR_CLUSTERS scripts/check/systems.bash"
+# What every stage depends on that builds and tests Keva. The commit in the program's version does not count.
+readonly FOR_TESTS='Cargo.* src scripts/tools.bash scripts/check/runner.bash scripts/check/tests.bash tests/support'
+# The same for the stages that also use other programs or releases.
+readonly FOR_SYSTEMS="$FOR_TESTS README.md keva.toml scripts/check* scripts/debian.bash tests/harness tests/excerpts.bash"
 
 # The files of each stage, as "PATTERN..." or "PATTERN... except PATTERN...". To compile a file is not to depend on it:
 # the stage "units" finds a file that breaks the build.
@@ -43,26 +39,26 @@ declare -A INPUTS=(
     [doors]=". except .github $RUST_TESTS"
     [browser]=". except .github $CORE_TESTS *README.md"
     [alerts]=". except .github $CORE_TESTS $KEY_COMMANDS *.md src/cli/deliver"
-    [upgrade-ends]="$FOR_RELEASES tests/process except *.md"
+    [upgrade-ends]="$FOR_SYSTEMS tests/process except *.md"
 
     [simulator]="$FOR_TESTS scripts/sim.sh tests/simulation except $NOT_SIMULATED tests/simulation/corpus"
-    [semver]="$SOURCE scripts/check/releases.bash scripts/check/programs.bash tests/signatures except *.md"
+    [semver]="$FOR_SYSTEMS tests/signatures except *.md"
     [posix]=". except .github $SYSTEM_TESTS tests/mutants tests/replica tests/simulation tests/storage"
-    [mutants]="$FOR_TESTS $PLANTED_BUGS $CORE_TESTS tests/decoders tests/peers tests/process except *.md tests/simulation/corpus"
+    [mutants]="$FOR_TESTS $PLANTED_BUGS $CORE_TESTS tests/decoders tests/peers tests/process tests/proptest-regressions except *.md tests/simulation/corpus"
     [states]="$FOR_TESTS $PLANTED_BUGS scripts/model.sh tests/model except *.md $ABOVE_THE_CORE"
     [oracle]="$FOR_TESTS scripts/oracle.sh tests/oracle except *.md $ABOVE_THE_CORE"
     [chaos]="$FOR_TESTS scripts/chaos.sh tests/chaos except *.md"
-    [package-faults]="$FOR_INTEGRATIONS tests/packages except *.md"
-    [web-servers]="$FOR_INTEGRATIONS tests/packages tests/javascript tests/requirements.txt except *README.md"
+    [package-faults]="$FOR_SYSTEMS tests/packages except *.md"
+    [web-servers]="$FOR_SYSTEMS tests/packages tests/javascript tests/requirements.txt except *README.md"
     [hosts]="$FOR_SYSTEMS $PACKAGING tests/hosts except src/README.md"
-    [manifests]="$FOR_INTEGRATIONS scripts/package tests/hosts except *README.md"
-    [patroni]="$FOR_INTEGRATIONS scripts/patroni.sh tests/doors tests/hosts except *README.md"
+    [manifests]="$FOR_SYSTEMS scripts/package tests/hosts except *README.md"
+    [patroni]="$FOR_SYSTEMS scripts/patroni.sh tests/doors tests/hosts except *README.md"
     [powercut]="$FOR_TESTS $PLANTED_BUGS scripts/powercut.sh tests/powercut tests/process except *.md"
     [fuzz]="$FOR_TESTS keva.toml scripts/fuzz.sh tests/decoders tests/process/stored except *.md $KEY_COMMANDS"
 
-    [release]="$SOURCE scripts/check/systems.bash except *README.md"
-    [compare]="$FOR_RELEASES scripts/compare.sh tests/compare except *README.md"
-    [old-tests]="$FOR_RELEASES tests/compare/known tests/packages tests/javascript tests/requirements.txt except *README.md"
+    [release]="$FOR_SYSTEMS except *README.md"
+    [compare]="$FOR_SYSTEMS scripts/compare.sh tests/compare except *README.md"
+    [old-tests]="$FOR_SYSTEMS tests/compare/known tests/packages tests/javascript tests/requirements.txt except *README.md"
     [demo]="$FOR_SYSTEMS scripts/cluster.sh except *.md"
     [arm]="$FOR_SYSTEMS $PACKAGING tests/chaos except *.md"
     [macos]="$FOR_SYSTEMS .clippy.toml scripts/macos.sh scripts/package/zig.txt tests/*.rs except *.md"
@@ -95,13 +91,13 @@ readonly TEST_PROGRAMS=(wget python3 node kill ps busybox strace jq)
 # The programs without which a few of those tests skip themselves.
 readonly OPTIONAL_PROGRAMS=(ip nft openssl)
 
-# Prints the programs that a stage may run without asking for them. `has` notes those that it asks for.
+# Prints the programs that a stage depends on, besides those that its function looks for with `require` or `has`.
 usual_programs_of() {
     printf '%s\n' cargo rustc cc
     case $1 in
     format | *lints | documentation | units | *seeds | simulator | oracle | fuzz | model | semver | release) ;;
     *mutants | states) echo python3 ;;
-    *) printf '%s\n' curl "${TEST_PROGRAMS[@]}" "${OPTIONAL_PROGRAMS[@]}" ;;
+    *) printf '%s\n' curl dpkg-deb objdump mkfs.ext4 losetup "${TEST_PROGRAMS[@]}" "${OPTIONAL_PROGRAMS[@]}" ;;
     esac
 }
 
@@ -111,6 +107,10 @@ settings_of() {
     env | sed -nE '/^(KEVA_|PROPTEST_|UPDATE_|[A-Z_]*RUSTFLAGS=)/p' | LC_ALL=C sort
     case $1 in
     gate-mutants) base_of_change ;;
+    powercut | memory) uname -r ;;
+    # These packages have programs outside PATH.
+    patroni) dpkg-query --show patroni python3-etcd 'postgresql-*' 2>&1 || true ;;
+    container) dpkg-query --show podman-compose netavark aardvark-dns 2>&1 || true ;;
     # It tests a clone, and not the files here.
     fresh) echo "$IS_ALL $(git rev-parse HEAD)" ;;
     esac

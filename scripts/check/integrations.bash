@@ -75,7 +75,7 @@ check_patroni() {
     if ! dpkg -s "${packages[@]}" >/dev/null 2>&1; then
         skip_stage "Patroni was NOT tried; install it: $(install_command "${packages[@]}")"
     fi
-    require Patroni network-namespace patroni kill openssl
+    require Patroni network-namespace kill openssl
     use_test_program
     tests/doors/patroni.sh
 }

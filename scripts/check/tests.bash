@@ -110,7 +110,7 @@ check_posix() {
     return "$code"
 }
 
-# Only this many seeds meet each of the rare events that the simulator counts.
+# Fewer seeds would miss some of the rare events that the simulator counts.
 check_simulator() { simulate 10000 1000 1000 2000 --marks; }
 check_gate-seeds() { simulate 1500 150 150 200; }
 

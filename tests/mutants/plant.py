@@ -66,30 +66,40 @@ def find(text: str, place: Place) -> list[tuple[int, int]]:
     return [(positions[start + len(before)], positions[start + len(wanted) - 1] + 1) for start in starts]
 
 
-def files_of(place: Place) -> list[str]:
-    """The file that gets the bug, and the files in tests/ that its entry names."""
-    files = [place.file]
-    if place.test and not place.test.startswith("lib "):
-        program, *modules = place.test.split()
-        modules = [module for module in modules if not module.startswith("--")]
-        paths = [module.rsplit("::", 1)[0].replace("::", "/") for module in ("main", *modules)]
-        files += [f"tests/{program}/{path}.rs" for path in paths]
-    return files
+def test_modules(place: Place) -> list[str]:
+    """The paths of the test modules that an entry names, without ".rs". Each is a file, a folder, or both."""
+    if not place.test:
+        return []
+    program, *filters = [word for word in place.test.split() if not word.startswith("--")]
+    folder = "src" if program == "lib" else f"tests/{program}"
+    modules = [name.rsplit("::", 1)[0].removesuffix("::tests").replace("::", "/") for name in filters]
+    return [f"{folder}/{module}" for module in modules] or [folder]
 
 
 def git(*arguments: str) -> str:
-    return subprocess.check_output(["git", *arguments], cwd=ROOT, encoding="utf-8")
+    result = subprocess.run(
+        ["git", *arguments], cwd=ROOT, encoding="utf-8", stdout=subprocess.PIPE, check=False
+    )
+    if result.returncode != 0:
+        sys.exit("Cannot compare the planted bugs with that commit. Name a later one, or leave out --since.")
+    return result.stdout
 
 
 def changed_bugs(places: list[Place], commit: str) -> set[str]:
-    """The bugs whose entries or files differ from those in a commit."""
+    """The bugs whose entry, source file or named tests differ from those in a commit."""
     old_places = parse_places(git("show", f"{commit}:{RULES}"))
-    changed_files = set(git("diff", "--name-only", commit, "--").splitlines())
-    return {place.bug for place in places if place not in old_places or changed_files & set(files_of(place))}
+    changed_files = git("diff", "--name-only", commit, "--").splitlines()
+    bugs = set()
+    for place in places:
+        tests = [module + ending for module in test_modules(place) for ending in (".rs", "/")]
+        if place not in old_places or any(file.startswith((place.file, *tests)) for file in changed_files):
+            bugs.add(place.bug)
+    return bugs
 
 
 def problems_of(place: Place) -> list[str]:
-    missing = [f"there is no {file}" for file in files_of(place) if not (ROOT / file).is_file()]
+    files = [place.file] + [f"{module}.rs" for module in test_modules(place) if not (ROOT / module).is_dir()]
+    missing = [f"there is no {file}" for file in files if not (ROOT / file).is_file()]
     if missing:
         return missing
 
@@ -161,7 +171,9 @@ def write_list(file: Path, places: list[Place]) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--below", type=Path, help="write planted/ and planted.list into this directory")
-    parser.add_argument("--since", help="print the bugs whose entries or files have changed since this commit")
+    parser.add_argument(
+        "--since", help="print the bugs whose entries or files have changed since this commit"
+    )
     options = parser.parse_args()
 
     places = parse_places((ROOT / RULES).read_text("utf-8"))

@@ -47,6 +47,7 @@
 //! | `watch_checks` | a watch has no gap and no repeat; a set is the state at its revision |
 //! | `failover` | one host has an address; no lock is released while its service runs; no claim comes early |
 //! | `rollout` | a bad change stays with one serving host, and none keeps it; a good change reaches all hosts |
+//! | `services` | the verdict on a service agrees with what its hosts really do |
 //!
 //! # How to add a fault
 //!

@@ -253,7 +253,7 @@ impl fmt::Display for Class {
     }
 }
 
-/// The kinds of faults of a run.
+/// The classes of a run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Classes(u128);
 
@@ -274,7 +274,7 @@ impl Classes {
     pub(crate) fn with_needs_of_real_clients(self) -> Classes {
         let mut classes = self;
         if classes.has(Class::Failover) {
-            // The checks of strangers assume one client and one lock for each process.
+            // The checks of foreign servers assume one client and one lock for each process.
             classes = classes.with(Class::RealClients).without(Class::ForeignServers);
         }
         if classes.has(Class::Rollout) {

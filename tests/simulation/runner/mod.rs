@@ -5,7 +5,7 @@
 //! | `arguments`, `run`, `range`, `failure`, `shrink` | run one seed or many, report a failure, and reduce it |
 //! | `suite`, `corpus` | the named tests of `cargo test`; a seed for each situation that once showed a bug |
 //! | `plan`, `classes` | what a seed decides: nodes, load, kinds of faults |
-//! | `marks`, `situations` | counters of rare events, which show what the runs have covered; those for the corpus |
+//! | `marks`, `situations` | counters of rare events, which show what the runs have covered; the observers that count the corpus's events |
 
 pub(crate) mod arguments;
 pub(crate) mod classes;
