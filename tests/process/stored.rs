@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 
 use keva::raft::members::LEVEL;
@@ -15,7 +16,8 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
 use crate::program::outcome;
-use support::cluster::{Cluster, ClusterOptions};
+use support::cluster::{Cluster, ClusterOptions, wait_until};
+use support::http_client::Connection;
 use support::launch;
 
 /// So many zeros in a row are not kept.
@@ -234,12 +236,16 @@ fn check_directory_and_backup(sample: &Sample, level: u16) {
     }
 }
 
-/// In each directory, the snapshot and the log have versions, forgotten values, a lease, a slot and a waiter. That of
-/// level 4 also has repeats, stored outcomes that expire early or lose a value, a change of rights and a removed node.
-/// The hash is the one that the code of the release computes.
+/// In the first two directories, the snapshot and the log have versions, forgotten values, a lease, a slot and a waiter.
+/// The second also has repeats, stored outcomes that expire early or lose a value, a change of rights and a removed node.
+/// The log of the third has the writes of services. The hash is the one that the code of the release computes.
 #[test]
 fn a_directory_gives_the_state_that_its_release_had() {
-    for (name, hash) in [("0d3dfb8", 0x5de6_dc67_3201_753d), ("ebea0d0", 0xa11c_2ef7_364e_216e)] {
+    for (name, hash) in [
+        ("0d3dfb8", 0x5de6_dc67_3201_753d),
+        ("ebea0d0", 0xa11c_2ef7_364e_216e),
+        ("1115469", 0x7e03_4810_c159_a4a8),
+    ] {
         let scratch = tempfile::tempdir().expect("there is space");
         let directory = scratch.path().join("old");
         unpack_sample(name, &directory);
@@ -247,6 +253,29 @@ fn a_directory_gives_the_state_that_its_release_had() {
             DataDir::open_to_read(&directory).and_then(|files| salvage(files, false)).expect("it is sound");
         assert_eq!(read_state(&found.storage).expect("formats stay").state_hash(), hash, "{name}");
     }
+}
+
+/// Starts a follower of three nodes alone. Its last three writes set `app/name`. Only its `keva.hints` says that they are
+/// committed, and that the rights in keva.toml are older than they are, so that a watch may replay them.
+#[test]
+fn the_hints_of_a_release_are_read() {
+    let settings = "secret_file = 'keva.secret'\n[anonymous]\nread = ['']\nwrite = ['_services/', 'run/']\n";
+    let mut cluster = crate::secrets::create(&ClusterOptions::new(3).settings(settings));
+    let directory = cluster.directory().join("old");
+    unpack_sample("1115469", &directory);
+    cluster.node(0).set_working_directory(&directory);
+    cluster.node(0).start();
+
+    let target = "/v1/storage/key/app/name?consistency=stale";
+    wait_until("the last committed value", || {
+        cluster.client(0).request("GET", target, &[], b"").is_ok_and(|answer| answer.text() == "three")
+    });
+
+    let request = format!("GET {target}&watch&since=20 HTTP/1.0\r\n\r\n");
+    let watch = Connection::raw(cluster.client_address(0), request);
+    let mut lines = BufReader::new(watch.stream).lines().map(|line| line.expect("text"));
+    let first_event = lines.find(|line| line.starts_with("data: ")).expect("an event");
+    assert!(first_event.contains(r#""value":"one""#), "{first_event}");
 }
 
 #[test]
