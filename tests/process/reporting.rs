@@ -277,7 +277,13 @@ fn during_an_upgrade_older_nodes_store_reports_and_one_new_node_judges_them() {
     cluster.start_all();
     let caller = Caller::new(&cluster, "caller");
     assert_same_results_as_without_option(&caller, "--timeout 1m");
-    caller.check(&["services"], 1, "", "the nodes run an older release");
+    let older_has_services = outcome(launch::command(older_program()).args(["services", "--help"])).0 == 0;
+    if older_has_services {
+        let (code, _, errors) = outcome(&mut caller.keva(&["services"]));
+        assert!(code == 0 && errors.contains("exit code 7"), "{errors}");
+    } else {
+        caller.check(&["services"], 1, "", "the nodes run an older release");
+    }
 
     stop(&mut cluster, 2);
     cluster.node(2).set_program(&launch::program());
