@@ -8,6 +8,7 @@ readonly RELEASES=(
     0d3dfb853a9b4734fcfdf4650ddfbcb64998464e
     ebea0d0ef3e06616dbea4da68e17d9f4b2aa362f
     ae888d835d0ebc8ebbeb43684692ddc72300de1d
+    111546996e82a48e38162cefab1044d328a8e2b0
 )
 # Their programs never change, so all clones share them, and `cargo clean` keeps them.
 readonly RELEASE_PROGRAMS=${XDG_CACHE_HOME:-${HOME:-$TARGET}/.cache}/keva-releases/$MACHTYPE
@@ -34,61 +35,64 @@ try_upgrade() {
     KEVA_OLDER_BIN=$2 KEVA_OLDER_RELEASE=$1 cargo_test --test process upgrade -- --ignored "${others[@]}"
 }
 
+# Compares the answers with those of the last release. That is enough, because each release was compared with the one before.
 check_compare() {
+    require 'the answers of the last release' python3
     build_optimized
-    # The scenarios store tokens, which the first release cannot do.
-    with_releases compare_answers "${RELEASES[@]:1}"
+    with_releases compare_answers "${RELEASES[-1]}"
 }
 
 compare_answers() { scripts/compare.sh "$2" "$TARGET/release/keva"; }
 
-# A comparison of answers knows only its own cases. The tests of a release know all that it was meant to do.
+# Runs the tests of the last release with today's program and packages. They cover more than the cases of "compare".
 check_old-tests() {
-    local commit=${RELEASES[-1]} directory=$TARGET/old-tests program=$TARGET/release/keva
-    local known=tests/compare/known/${commit:0:7}.tests options names listed name skips=()
+    local commit=${RELEASES[-1]}
+    local source=$TARGET/old-tests/$commit
+    local known=tests/compare/known/${commit:0:7}.tests
+    local code=0
     has_release "$commit" || return 0
     build_optimized
-    if [[ ! -d $directory/$commit ]]; then extract_release "$commit" "$directory/$commit"; fi
-    adapt_old_tests "$directory/$commit/tests"
-    # Its tests keep their clusters beside the program, where only a build of tests creates this.
-    mkdir -p -- "$TARGET/tmp"
+    export KEVA_BIN=$TARGET/release/keva
+    prepare_old_tests "$commit" "$source"
 
-    # Its tests find the program in these variables, when they are compiled or run. Cargo would overwrite the second.
-    options=(--test process --manifest-path "$directory/$commit/Cargo.toml" --target-dir "$directory/build"
-        --config "env.KEVA_BIN.value = '$program'" --config env.KEVA_BIN.force=true
-        --config "target.'cfg(unix)'.runner = ['env', 'CARGO_BIN_EXE_keva=$program']")
+    if can_check "the last release's tests of the packages" git node openssl python-tools javascript-tools; then
+        if ! "$FETCHED/python/bin/python" -B tests/packages/old_tests.py "$source" "$FETCHED/javascript" "$known"; then
+            echo tests/packages/old_tests.py >>"$STAGE_RESULTS/failed"
+            code=1
+        fi
+    fi
+    run_old_process_tests "$source" "$known"
+    return "$code"
+}
+
+# prepare_old_tests COMMIT DIRECTORY: extracts the release, and replaces its packages with today's.
+prepare_old_tests() {
+    if [[ ! -d $2 ]]; then extract_release "$1" "$2"; fi
+    # After each copy, cargo compiles the release again.
+    if ! diff -r src/packages "$2/src/packages" >/dev/null; then
+        rm -rf -- "$2/src/packages"
+        cp -R -- src/packages "$2/src"
+    fi
+    # In the release 1115469, an import of this file would play all cases.
+    sed -i '/^main()$/d' "$2/tests/packages/play_cases.py"
+}
+
+# run_old_process_tests SOURCE LIST: runs the release's tests/process, except for the tests in the list.
+run_old_process_tests() {
+    local options=(--test process --manifest-path "$1/Cargo.toml" --target-dir "$TARGET/old-tests/build")
+    local skips=()
+    local names listed name
     names=$(cargo test --locked "${options[@]}" -- --list --format terse)
-    listed=$(sed '/^#/d' "$known")
+    # The names with a colon and a space are tests of the packages.
+    listed=$(sed -e '/^#/d' -e '/: /d' "$2")
     for name in $listed; do
         if ! grep -qxF "$name: test" <<<"$names"; then
-            echo "the release has no test $name; correct $known" >&2
+            echo "the release has no test $name; correct $2" >&2
             return 1
         fi
         skips+=(--skip "$name")
     done
     cargo_test_waiting "${options[@]}" -- --exact "${skips[@]}"
-}
-
-# adapt_old_tests DIRECTORY: changes how the tests are set up, never what they assert.
-adapt_old_tests() {
-    # Cargo would compile in the path of the release's own program.
-    replace_in_files "$1" 'env!("CARGO_BIN_EXE_keva")' 'env!("KEVA_BIN")'
-    # A bridge without a MAC address takes the lowest of its ports, so a new host could cut the others off.
-    replace_in_files "$1" 'ip link add nodes up' 'ip link add nodes address 02:00:00:00:01:fe up'
-    replace_in_files "$1" 'ip link add users up' 'ip link add users address 02:00:00:00:00:fe up'
-    # Tests rely on the directories of killed nodes, so they must wait for the disks.
-    local wait='support::synced::wait_all_synced(\&cluster);'
-    cp --update tests/support/synced.rs "$1/support"
-    grep -q 'mod synced' "$1/support/lib.rs" || echo 'pub mod synced;' >>"$1/support/lib.rs"
-    replace_in_files "$1" 'self.wait_all_ready();$' '& super::synced::wait_all_synced(self);'
-    replace_in_files "$1" '^ *let running = recover' "$wait &"
-    replace_in_files "$1" '^ *(0..3).for_each(|node| cluster.node(node).kill' "$wait &"
-    replace_in_files "$1" '"kept", 20, &mut kept);$' "& $wait"
-}
-
-# replace_in_files DIRECTORY PATTERN TEXT: other files keep their times, so cargo does not compile them again.
-replace_in_files() {
-    find "$1" -name '*.rs' -exec grep -q -- "$2" {} \; -exec sed -i "s/$2/$3/g" {} +
 }
 
 check_semver() {

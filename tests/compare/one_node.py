@@ -106,9 +106,6 @@ def waits(session: Session) -> None:
 def lines(session: Session) -> None:
     setups.single(session)
     session.ask_all("lines")
-    # A release without lines would never list a waiter.
-    if session.peek(f"GET {KEY}/lock?waiters").status != 200:
-        return
 
     def join(line: str, listing: str, count: int) -> Pending:
         pending = session.begin(line)

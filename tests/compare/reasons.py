@@ -22,19 +22,14 @@ class Known:
     cases: list[str]
     lines: list[str] = field(default_factory=list)
     document: bool = False
-    # It comes from the file of a later release.
-    is_inherited: bool = False
 
     def covers(self, line: str) -> bool:
         return not self.lines or any(re.search(pattern, line) for pattern in self.lines)
 
 
-def read_known(file: Path, is_inherited: bool = False) -> list[Known]:
+def read_known(file: Path) -> list[Known]:
     content = tomllib.loads(file.read_text("utf-8"))
-    known = [Known(**entry, is_inherited=is_inherited) for entry in content.get("difference", [])]
-    if "next_release" in content:
-        known += read_known(file.with_stem(content["next_release"]), is_inherited=True)
-    return known
+    return [Known(**entry) for entry in content.get("difference", [])]
 
 
 def without_answer(known: list[Known], recorded: Changes | None) -> list[str]:
@@ -42,7 +37,7 @@ def without_answer(known: list[Known], recorded: Changes | None) -> list[str]:
     if recorded is None:
         return [entry.reason for entry in known if any(map(entry.covers, ARBITRARY_LINES))]
     stated = {reason for by_reason in recorded.values() for reason in by_reason}
-    return [entry.reason for entry in known if entry.reason not in stated and not entry.is_inherited]
+    return [entry.reason for entry in known if entry.reason not in stated]
 
 
 def explain(case: str, diff: list[str], known: list[Known]) -> tuple[dict[str, list[str]], list[str]]:

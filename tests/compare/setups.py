@@ -18,8 +18,6 @@ STORED_TOKENS = {
     "prefix": {"read": ["shared/"], "write": ["app/", "terraform/app/"]},
     "writer": {"write": [""]},
 }
-# The revision at which a guarded cluster of one node begins, with any program.
-GUARDED_REVISION = 8
 
 
 def sha256(token: str) -> str:
@@ -83,13 +81,10 @@ def guarded(session: Session, nodes: int = 1, anonymous: str = "") -> str:
 
     for name in STORED_TOKENS:
         wait_until(f"the token {name} is stored", partial(store_token, session, name))
-    # The first token takes one entry more in a cluster that began below the level of tokens.
-    wait_until("the revisions are aligned", partial(store_token, session, "writer", GUARDED_REVISION))
     return root
 
 
-def store_token(session: Session, name: str, revision_min: int = 0) -> bool:
-    """Fails until the leader knows that all nodes can store tokens, and below `revision_min`."""
+def store_token(session: Session, name: str) -> bool:
+    """Fails until the leader knows that all nodes can store tokens."""
     body = json.dumps({"sha256": sha256(name), **STORED_TOKENS[name]})
-    response = session.peek(f"PUT /v1/access/{name} | < {body}")
-    return response.status == 200 and int(response.header("Keva-Revision") or 0) >= revision_min
+    return session.peek(f"PUT /v1/access/{name} | < {body}").status == 200

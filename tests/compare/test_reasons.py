@@ -57,11 +57,9 @@ class Reasons(unittest.TestCase):
         self.assertEqual(self.exit_code(NEW, "--record"), 1)
         self.assertEqual(self.exit_code(NEW), 1)
 
-    def test_each_reason_of_each_release_states_its_answers(self) -> None:
-        files = list(main.KNOWN.glob("*.toml"))
-        self.assertTrue(files)
-        for file in files:
-            self.assertEqual(without_answer(read_known(file), read_changes(file.with_suffix(".txt"))), [])
+    def test_each_reason_of_the_last_release_states_its_answers(self) -> None:
+        [file] = main.KNOWN.glob("*.toml")
+        self.assertEqual(without_answer(read_known(file), read_changes(file.with_suffix(".txt"))), [])
 
 
 if __name__ == "__main__":

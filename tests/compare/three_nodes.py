@@ -25,8 +25,6 @@ def healthy_then_degraded(session: Session) -> None:
         session.wait_for("/v1/cluster", r'(?s)"summary": "degraded.*n3 is down')
         session.ask_all("cluster")
     session.run_all("cluster")
-    # Within wait_time, earlier releases still begin a transfer to the dead node.
-    session.wait_for("/v1/cluster", r'"last_contact_ms": \d{5}')
     session.ask_all("members")
 
 

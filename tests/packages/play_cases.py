@@ -342,4 +342,5 @@ def main() -> None:
     sys.exit(passed != len(plays))
 
 
-main()
+if __name__ == "__main__":
+    main()
