@@ -22,6 +22,8 @@ mod standby;
 mod stop;
 mod subnet;
 mod tenure;
+#[cfg(test)]
+mod tenure_tests;
 mod waiting;
 
 pub use self::addresses::{ADDRESS_TTL_MIN, AddressEvent, FloatingAddresses, Obstacle};

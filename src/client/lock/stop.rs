@@ -43,6 +43,7 @@ enum StopStage {
 
 /// The runs of the stop command, from the moment at which the service must stop.
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone))]
 pub struct StopSchedule {
     timeout: Duration,
     stage: StopStage,
@@ -106,18 +107,6 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_may_have_overtaken_the_start_is_repeated() {
-        let mut schedule = StopSchedule::new(TTL);
-        assert_eq!(schedule.next_step(at(0), true, at(30)), StopStep::Start);
-        assert_eq!(schedule.next_step(at(1), false, at(30)), StopStep::Wait(at(10)));
-        schedule.on_end(at(2), true);
-
-        assert_eq!(schedule.next_step(at(2), false, at(30)), StopStep::Start);
-        schedule.on_end(at(3), true);
-        assert_eq!(schedule.next_step(at(3), false, at(30)), StopStep::Release);
-    }
-
-    #[test]
     fn a_run_that_hangs_or_fails_is_repeated_until_the_lock_expires() {
         let mut schedule = StopSchedule::new(TTL);
         assert_eq!(schedule.next_step(at(0), false, at(30)), StopStep::Start);
@@ -136,13 +125,5 @@ mod tests {
         assert_eq!(schedule.next_step(at(20), true, at(30)), StopStep::Start);
         assert_eq!(schedule.next_step(at(21), false, at(30)), StopStep::Wait(at(25)));
         assert_eq!(schedule.next_step(at(25), false, at(30)), StopStep::Kill);
-    }
-
-    #[test]
-    fn a_host_that_wakes_after_the_expiry_still_stops_its_service() {
-        let mut schedule = StopSchedule::new(TTL);
-        assert_eq!(schedule.next_step(at(100), true, at(30)), StopStep::Start);
-        schedule.on_end(at(101), false);
-        assert_eq!(schedule.next_step(at(101), false, at(30)), StopStep::Start);
     }
 }

@@ -164,6 +164,7 @@ enum TenureStage {
 
 /// See the module documentation.
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone))]
 pub struct Tenure {
     options: TenureOptions,
     stage: TenureStage,

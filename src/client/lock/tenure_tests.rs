@@ -1,0 +1,477 @@
+//! Explores [`Tenure`] together with [`Shutdown`], over all orders of up to [`DEPTH`] events.
+//!
+//! [`World`] executes their steps as `cli/lock/holding.rs` and `cli/process/running_command.rs` do. It keeps its own
+//! record of what has happened, and checks the rules in the heads of `tenure.rs` and `shutdown.rs` against that record.
+//!
+//! A new event needs only a row in [`EVENTS`].
+
+use std::time::Duration;
+
+use crate::client::host::BootTime;
+use crate::client::lock::{
+    Deadlines, Obstacle, RenewerStage, Tenure, TenureFacts, TenureOptions, TenureOutcome, TenureStep,
+};
+use crate::client::shutdown::{CHILD_GRACE, ExitCause, ExitSignal, Remains, Shutdown, ShutdownStep};
+
+const DEPTH: usize = 6;
+const TTL: Duration = Duration::from_secs(30);
+/// The default of `--grace` for a command that must give way.
+const DEFAULT_GRACE: Duration = Duration::from_secs(10);
+/// More steps than these without a wait are a busy loop.
+const STEPS_MAX: usize = 20;
+
+/// The name of an event, whether it can happen now, and its effect.
+type Event = (&'static str, fn(&World) -> bool, fn(&mut World));
+
+const EVENTS: &[Event] = &[
+    ("the wait ends", |world| world.wake_at < BootTime::NEVER, |world| world.now = world.wake_at),
+    ("the host sleeps for a TTL", World::is_safe, |world| world.now = world.now + TTL),
+    (
+        "a renewal succeeds",
+        |world| world.is_renewing() && world.facts.deadlines != deadlines_from(world.now),
+        |world| world.facts.deadlines = deadlines_from(world.now),
+    ),
+    ("the renewals fail", World::is_renewing, |world| world.facts.renewer = RenewerStage::Failed),
+    ("the key is gone", World::is_renewing, |world| world.facts.renewer = RenewerStage::Ended),
+    ("SIGTERM", |world| world.signal.is_none(), |world| world.signal = Some(ExitSignal::Terminate)),
+    ("SIGINT", |world| world.signal.is_none(), |world| world.signal = Some(ExitSignal::Interrupt)),
+    ("the check fails", |world| !world.facts.is_sick, |world| world.facts.is_sick = true),
+    (
+        "the carrier is lost",
+        |world| world.setup.has_addresses && world.facts.obstacle.is_none(),
+        |world| world.facts.obstacle = Some(Obstacle::Temporary(String::new())),
+    ),
+    ("a claim", |world| world.setup.has_addresses && !world.has_claim, |world| world.has_claim = true),
+    (
+        "the addresses settle",
+        |world| !world.facts.are_addresses_settled,
+        |world| world.facts.are_addresses_settled = true,
+    ),
+    ("the command exits, and leaves a child", World::has_own_process, World::exit_command),
+    (
+        "only a child that ignores signals is left",
+        |world| world.remains == Remains::Stopping && !world.has_own_process(),
+        |world| world.remains = Remains::Running,
+    ),
+    ("all processes exit", World::has_processes, World::exit_all),
+    ("the stop command succeeds", |world| world.stop_run.is_some(), |world| world.end_stop_run(true)),
+    ("the stop command fails", |world| world.stop_run.is_some(), |world| world.end_stop_run(false)),
+];
+
+/// The options of `keva lock`.
+#[derive(Clone, Copy, Debug)]
+struct Setup {
+    has_command: bool,
+    has_stop_command: bool,
+    /// With addresses, another host is the preferred one.
+    has_addresses: bool,
+    grace: Option<Duration>,
+}
+
+/// When a run of the stop command has begun, relative to the exit of the command's last process.
+#[derive(Clone, Copy, PartialEq)]
+enum StopRun {
+    BeforeExit,
+    AfterExit,
+}
+
+/// The last step that has changed the addresses or the lock.
+#[derive(Clone, Copy, PartialEq, Default)]
+enum Progress {
+    #[default]
+    Granted,
+    Added,
+    Removed,
+    Released,
+    Finished,
+}
+
+/// What has happened so far. The rules read this, and not the state of the code under test.
+#[derive(Clone, Copy, Default)]
+struct Past {
+    progress: Progress,
+    has_seen_claim: bool,
+    /// The command had to give way before it had another reason to end.
+    has_given_way: bool,
+    /// The lock's `kill_at`, if the lock was lost while processes ran.
+    lost_kill_at: Option<BootTime>,
+    sigterm_at: Option<BootTime>,
+    was_killed: bool,
+    exited_at: Option<BootTime>,
+    /// The command has exited by itself, so its children may go on.
+    is_detached: bool,
+    /// A run of the stop command that began after the last exit has ended.
+    has_tried_stop: bool,
+    /// Such a run has succeeded before the lock could expire.
+    has_stopped: bool,
+}
+
+/// A host that has got the lock.
+#[derive(Clone)]
+struct World {
+    setup: Setup,
+    tenure: Tenure,
+    facts: TenureFacts,
+    now: BootTime,
+    /// The end of the caller's wait.
+    wake_at: BootTime,
+    /// A signal that was not passed on yet.
+    signal: Option<ExitSignal>,
+    has_claim: bool,
+    remains: Remains,
+    stop_run: Option<StopRun>,
+    past: Past,
+}
+
+/// The error is the rule that was broken.
+type Checked<T = ()> = Result<T, &'static str>;
+
+fn require(holds: bool, rule: &'static str) -> Checked {
+    if holds { Ok(()) } else { Err(rule) }
+}
+
+fn deadlines_from(renewed_at: BootTime) -> Deadlines {
+    Deadlines {
+        give_up_at: renewed_at + Duration::from_secs(20),
+        kill_at: renewed_at + Duration::from_secs(25),
+        expires_at: renewed_at + TTL,
+    }
+}
+
+// ---- The host ---------------------------------------------------------------------------------------
+
+impl World {
+    fn new(setup: Setup, now: BootTime) -> World {
+        let options = TenureOptions {
+            ttl: TTL,
+            has_command: setup.has_command,
+            has_stop_command: setup.has_stop_command,
+            may_yield: setup.has_addresses,
+            timeout: Duration::from_secs(15),
+            release_timeout: None,
+        };
+        let facts = TenureFacts {
+            deadlines: deadlines_from(BootTime::default()),
+            renewer: RenewerStage::Renewing,
+            are_addresses_settled: true,
+            obstacle: None,
+            is_sick: false,
+            has_signal: false,
+            has_forwarded_signal: false,
+            command: None,
+        };
+        World {
+            setup,
+            tenure: Tenure::new(options),
+            facts,
+            now,
+            wake_at: now,
+            signal: None,
+            has_claim: false,
+            remains: Remains::Nothing,
+            stop_run: None,
+            past: Past::default(),
+        }
+    }
+
+    fn is_renewing(&self) -> bool {
+        self.facts.renewer == RenewerStage::Renewing
+    }
+
+    fn is_safe(&self) -> bool {
+        self.is_renewing() && self.now < self.facts.deadlines.give_up_at
+    }
+
+    fn must_give_way(&self) -> bool {
+        self.facts.is_sick || self.facts.obstacle.is_some() || self.past.has_seen_claim
+    }
+
+    fn has_processes(&self) -> bool {
+        self.remains != Remains::Nothing && !self.past.is_detached
+    }
+
+    fn has_own_process(&self) -> bool {
+        self.has_processes() && self.past.exited_at.is_none()
+    }
+
+    fn shutdown(&mut self) -> &mut Shutdown {
+        self.facts.command.as_mut().expect("the command has started")
+    }
+
+    fn exit_command(&mut self) {
+        let now = self.now;
+        self.past.exited_at = Some(now);
+        self.past.is_detached = self.remains == Remains::Running && !self.setup.has_stop_command;
+        self.facts.has_forwarded_signal = self.shutdown().was_asked();
+        let cause = if self.past.was_killed {
+            ExitCause::Kill
+        } else if self.facts.has_forwarded_signal {
+            ExitCause::ForwardedSignal
+        } else {
+            ExitCause::Itself
+        };
+        self.shutdown().on_exit(now, cause);
+    }
+
+    fn exit_all(&mut self) {
+        if self.has_own_process() {
+            self.exit_command();
+        }
+        self.remains = Remains::Nothing;
+        // The caller drops the signals that have asked for this exit.
+        self.signal = None;
+    }
+
+    fn end_stop_run(&mut self, has_succeeded: bool) {
+        if self.stop_run.take() == Some(StopRun::AfterExit) {
+            self.past.has_tried_stop = true;
+            self.past.has_stopped = has_succeeded && self.now < self.facts.deadlines.expires_at;
+        }
+        self.tenure.on_stop_ended(self.now, has_succeeded);
+    }
+}
+
+// ---- The caller -------------------------------------------------------------------------------------
+
+impl World {
+    /// Executes the steps from the end of one wait until the next wait that blocks.
+    fn advance(&mut self) -> Checked {
+        let mut command_due_at = self.advance_command()?;
+        for _ in 0..STEPS_MAX {
+            self.facts.has_signal = self.signal.is_some();
+            self.record_reasons_to_stop();
+            let step = self.tenure.next_step(self.now, &self.facts);
+            self.check_step(&step)?;
+            match step {
+                TenureStep::Wait(until) => {
+                    self.wake_at = until.min(command_due_at);
+                    if self.now < self.wake_at {
+                        return self.check_wait();
+                    }
+                    command_due_at = self.advance_command()?;
+                }
+                TenureStep::LookForClaim => {
+                    self.past.has_seen_claim = self.has_claim;
+                    self.tenure.on_claim_lookup(self.now, self.has_claim);
+                }
+                TenureStep::AddAddresses => self.change_addresses(Progress::Added),
+                TenureStep::StartCommand => {
+                    self.facts.command = Some(self.tenure.new_shutdown(self.setup.grace));
+                    self.remains = Remains::Running;
+                    command_due_at = self.now;
+                }
+                TenureStep::TerminateCommand { default_grace } => {
+                    self.shutdown().terminate(Some(default_grace));
+                    command_due_at = self.now;
+                }
+                TenureStep::StopCommand { kill_at } => {
+                    self.shutdown().stop(kill_at);
+                    command_due_at = self.now;
+                }
+                TenureStep::RunStop if self.has_processes() => self.stop_run = Some(StopRun::BeforeExit),
+                TenureStep::RunStop => self.stop_run = Some(StopRun::AfterExit),
+                TenureStep::KillStop => self.end_stop_run(false),
+                TenureStep::RemoveAddresses(_) => self.change_addresses(Progress::Removed),
+                TenureStep::Release { .. } => self.past.progress = Progress::Released,
+                TenureStep::Finish(_) => {
+                    self.past.progress = Progress::Finished;
+                    return Ok(());
+                }
+            }
+        }
+        Err("the caller comes to a wait")
+    }
+
+    fn change_addresses(&mut self, progress: Progress) {
+        self.past.progress = progress;
+        self.facts.are_addresses_settled = !self.setup.has_addresses;
+    }
+
+    /// Sends the signals that are due. Returns when the command needs attention again.
+    fn advance_command(&mut self) -> Checked<BootTime> {
+        let Some(shutdown) = &mut self.facts.command else { return Ok(BootTime::NEVER) };
+        if shutdown.takes_signals()
+            && let Some(signal) = self.signal.take()
+        {
+            require(self.past.lost_kill_at.is_none(), "no signal is passed on after a loss")?;
+            shutdown.on_asked(self.now, signal);
+            self.remains = Remains::Stopping;
+            if signal == ExitSignal::Terminate {
+                self.past.sigterm_at.get_or_insert(self.now);
+            }
+        }
+
+        match shutdown.next_step(self.now, self.remains) {
+            ShutdownStep::Terminate => {
+                require(self.past.sigterm_at.is_none(), "the processes get SIGTERM once")?;
+                require(self.was_forced() || !self.has_own_process(), "SIGTERM has a reason")?;
+                self.past.sigterm_at = Some(self.now);
+                self.remains = Remains::Stopping;
+                self.advance_command()
+            }
+            ShutdownStep::Kill => {
+                self.check_kill()?;
+                self.past.was_killed = true;
+                Ok(BootTime::NEVER)
+            }
+            ShutdownStep::Wait(until) => Ok(until),
+            ShutdownStep::Finish => Ok(BootTime::NEVER),
+        }
+    }
+}
+
+// ---- The rules --------------------------------------------------------------------------------------
+
+impl World {
+    fn record_reasons_to_stop(&mut self) {
+        if self.has_processes() && !self.is_safe() {
+            self.past.lost_kill_at.get_or_insert(self.facts.deadlines.kill_at);
+        } else if self.has_own_process() && self.past.sigterm_at.is_none() && self.must_give_way() {
+            self.past.has_given_way = true;
+        }
+    }
+
+    /// Whether the tenure has ended the command, and not the user or the command itself.
+    fn was_forced(&self) -> bool {
+        self.past.has_given_way || self.past.lost_kill_at.is_some()
+    }
+
+    fn grace_ends_at(&self) -> BootTime {
+        match (self.past.sigterm_at, self.setup.grace) {
+            (Some(at), Some(grace)) => at + grace,
+            (Some(at), None) if self.past.has_given_way => at + DEFAULT_GRACE,
+            _ => BootTime::NEVER,
+        }
+    }
+
+    /// Whether the service may still run, although the processes of the command have exited.
+    fn may_service_run(&self) -> bool {
+        if self.setup.has_stop_command {
+            self.facts.command.is_some() && !self.past.has_stopped
+        } else {
+            self.past.was_killed && self.was_forced()
+        }
+    }
+
+    fn check_step(&self, step: &TenureStep) -> Checked {
+        let is_settled_after = |progress| self.past.progress == progress && self.facts.are_addresses_settled;
+        match step {
+            TenureStep::AddAddresses => {
+                require(self.past.progress == Progress::Granted, "the addresses are added first")?;
+                require(self.is_safe(), "the addresses are added only under a safe lock")
+            }
+            TenureStep::StartCommand => {
+                require(is_settled_after(Progress::Added), "the command starts after its addresses")?;
+                require(self.facts.command.is_none(), "the command starts once")?;
+                require(self.is_safe(), "the command starts only under a safe lock")
+            }
+            TenureStep::RunStop => {
+                let is_serving = self.has_own_process() && self.remains == Remains::Running;
+                require(self.setup.has_stop_command && !is_serving, "the stop command has a reason")?;
+                require(self.stop_run.is_none(), "runs of the stop command do not overlap")
+            }
+            TenureStep::RemoveAddresses(_) => {
+                if self.setup.has_stop_command && self.may_service_run() {
+                    let has_expired = self.facts.deadlines.expires_at <= self.now;
+                    require(self.past.has_tried_stop && has_expired, "the stop is tried until the expiry")?;
+                }
+                require(!self.has_processes(), "all processes exit before the addresses go")
+            }
+            TenureStep::Release { .. } => {
+                require(is_settled_after(Progress::Removed), "the addresses go before the release")?;
+                require(!self.may_service_run(), "the lock expires if the service may still run")
+            }
+            TenureStep::Finish(outcome) => self.check_finish(outcome),
+            _ => Ok(()),
+        }
+    }
+
+    fn check_finish(&self, outcome: &TenureOutcome) -> Checked {
+        let has_failed = self.may_service_run() || !self.facts.are_addresses_settled;
+        require(outcome.hindrance.is_some() == has_failed, "a hindrance means that a step has failed")?;
+        if self.past.progress == Progress::Released {
+            return Ok(());
+        }
+        require(self.past.progress == Progress::Removed, "the lock is renewed up to the last step")?;
+        require(has_failed || self.facts.deadlines.kill_at <= self.now, "the lock is released if it can be")
+    }
+
+    fn check_kill(&self) -> Checked {
+        let mut allowed_at = self.grace_ends_at().min(self.past.lost_kill_at.unwrap_or(BootTime::NEVER));
+        if let Some(exited_at) = self.past.exited_at {
+            allowed_at = allowed_at.min(exited_at + self.setup.grace.unwrap_or(CHILD_GRACE));
+        }
+        require(self.past.sigterm_at.is_some(), "SIGTERM comes before SIGKILL")?;
+        require(allowed_at <= self.now, "the processes get their whole grace")
+    }
+
+    /// Checks that nothing is due now, and that the caller wakes in time for all that will be due.
+    fn check_wait(&self) -> Checked {
+        let wakes_while_safe = self.is_safe() && self.wake_at <= self.facts.deadlines.give_up_at;
+        if self.facts.command.is_none() && self.past.progress == Progress::Added {
+            let must_end = self.must_give_way() || self.signal.is_some();
+            return require(wakes_while_safe && !must_end, "addresses without a command go at once");
+        }
+        if !self.has_processes() {
+            return require(self.wake_at < BootTime::NEVER, "each wait after the last exit has a limit");
+        }
+        if self.setup.has_stop_command && self.remains == Remains::Stopping && self.stop_run.is_none() {
+            let is_due_soon = self.wake_at <= self.now + Duration::from_secs(1);
+            require(is_due_soon, "the stop command runs from the first signal on")?;
+        }
+        if self.past.was_killed {
+            return Ok(());
+        }
+
+        require(self.past.sigterm_at.is_some() || !self.was_forced(), "SIGTERM is sent at once")?;
+        require(self.wake_at <= self.grace_ends_at(), "the grace ends with SIGKILL")?;
+        match self.past.lost_kill_at {
+            Some(kill_at) => require(self.wake_at <= kill_at, "a lost lock kills by `kill_at`"),
+            None => require(wakes_while_safe, "a loss is noticed in time"),
+        }
+    }
+}
+
+// ---- The search -------------------------------------------------------------------------------------
+
+/// Lets the caller react to the last event of `order`, and then tries each event that can follow.
+fn explore(mut world: World, order: &mut Vec<&'static str>, events_left: usize) {
+    if let Err(rule) = world.advance() {
+        panic!("broken rule: {rule}\nat {:?}, with {:?}, after {order:#?}", world.now.0, world.setup);
+    }
+    if events_left == 0 || world.past.progress == Progress::Finished {
+        return;
+    }
+
+    for (name, is_possible, happen) in EVENTS {
+        if is_possible(&world) {
+            let mut next = world.clone();
+            happen(&mut next);
+            order.push(name);
+            explore(next, order, events_left - 1);
+            order.pop();
+        }
+    }
+}
+
+#[test]
+fn every_order_of_events_keeps_the_rules() {
+    let mut setups =
+        vec![Setup { has_command: false, has_stop_command: false, has_addresses: true, grace: None }];
+    // One grace is shorter than the defaults. The other is longer, and can last beyond `kill_at`.
+    for grace in [None, Some(Duration::from_secs(3)), Some(Duration::from_secs(15))] {
+        for (has_stop_command, has_addresses) in [(false, false), (false, true), (true, false), (true, true)]
+        {
+            setups.push(Setup { has_command: true, has_stop_command, has_addresses, grace });
+        }
+    }
+
+    let start = BootTime::default();
+    // The depth grows, so that a failure shows a shortest order.
+    for depth in 0..=DEPTH {
+        for &setup in &setups {
+            explore(World::new(setup, start), &mut vec!["the grant"], depth);
+            explore(World::new(setup, deadlines_from(start).give_up_at), &mut vec!["a late grant"], depth);
+        }
+    }
+}
