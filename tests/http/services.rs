@@ -194,6 +194,27 @@ fn the_limit_counts_from_the_last_call_in_the_period_of_the_success() {
 }
 
 #[test]
+fn a_job_that_hangs_from_its_first_run_is_late() {
+    let mut node = Node::new();
+    let mut runner = job(NOW, "2");
+    runner["job"]["first_call_at"] = json!(NOW - 27 * HOUR);
+    node.write("a", &runner);
+    node.write(&process("a"), &report("once", "active"));
+    node.write("b", &job(NOW, "2"));
+    node.expect("late", "no success for 27h (limit: 26h); it still runs on a");
+}
+
+#[test]
+fn names_that_begin_alike_stay_apart() {
+    let mut node = Node::new();
+    node.put("_services/s2/nightly", "26h 1");
+    node.write("web1", &record("hold"));
+    node.write(&process("web10"), &report("hold", "active"));
+    node.expect("degraded", "web1 is gone");
+    assert!(!node.text("name=s").contains("nightly"));
+}
+
+#[test]
 fn an_earlier_success_does_not_stand_for_a_run_that_no_host_has_reported() {
     let mut node = Node::new();
     let mut runner = finished_job(NOW - 24 * HOUR, "1", 0, 5);

@@ -17,7 +17,7 @@ use support::commands::{acquire, lock, put_token, remove_token, renewal};
 /// What commands are made of.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Inputs {
-    /// Few keys and small numbers, so that commands affect one another.
+    /// Few keys and small numbers, so that commands affect one another. Names begin alike, as `0/1` and `0/10` do.
     Colliding,
     /// The whole valid range of each field.
     Wide,
@@ -30,7 +30,7 @@ impl Inputs {
 }
 
 pub(crate) fn command(inputs: Inputs) -> BoxedStrategy<Command> {
-    let key = || inputs.pick("[0-2]/[0-7]", ".{1,40}");
+    let key = || inputs.pick("[0-2]/[0-3]0?", ".{1,40}");
     let value = || {
         let colliding = prop_oneof![
             2 => (0..40usize, any::<u8>()).prop_map(|(len, byte)| vec![byte; len]),
@@ -72,7 +72,7 @@ pub(crate) fn command(inputs: Inputs) -> BoxedStrategy<Command> {
             .prop_map(|(key, value, requirements)| RenewalTarget::Value { key, value, requirements }),
     ];
     // Some of these keys are below two prefixes.
-    let contended_key = inputs.pick("0/[0-2]|0/0/[01]|1/[0-3]", ".{0,20}/.{0,20}");
+    let contended_key = inputs.pick("0/[0-2]|0/0/[01]|1/[01]0?", ".{0,20}/.{0,20}");
     let slots = weighted(0.6, inputs.pick(2..=3, 1..=SLOTS_MAX));
     let acquisition =
         (contended_key, value(), content_type(), ttl(), slots, any::<bool>(), weighted(0.8, 1..9u64))
@@ -90,7 +90,7 @@ pub(crate) fn command(inputs: Inputs) -> BoxedStrategy<Command> {
             Command::DropWaiters { origin: NodeId(origin), incarnation: Incarnation(incarnation) }
         }),
     ];
-    let prefix = || inputs.pick("(|[0-2]|[0-2]/[0-9]?)", ".{0,40}");
+    let prefix = || inputs.pick("(|[0-2]|[0-2]/[0-4]?)", ".{0,40}");
     // The colliding keys take some thousand bytes of memory, and so do their versions.
     let memory_bytes = weighted(0.6, 0..=inputs.pick(12_000, u64::MAX));
     let about_versions = prop_oneof![
@@ -125,9 +125,9 @@ pub(crate) fn command(inputs: Inputs) -> BoxedStrategy<Command> {
         4 => transaction.prop_map(Command::Transaction),
         1 => named_keys().prop_map(|keys| Command::Expire { keys }),
         1 => Just(Command::Tick),
-        1 => ("[a-c]", "[0-3]", key(), any::<bool>())
+        1 => ("a|ab|b", "[0-3]", key(), any::<bool>())
             .prop_map(|(name, token, prefix, replace)| put_token(&name, &token, &[&prefix], replace)),
-        1 => "[a-c]".prop_map(|name| remove_token(&name)),
+        1 => "a|ab|b".prop_map(|name| remove_token(&name)),
         4 => (target, 1..=inputs.pick(49, TTL_MS_MAX)).prop_map(|(target, ttl_ms)| renewal(target, ttl_ms)),
         8 => acquisition.prop_map(acquire),
         1 => rare,

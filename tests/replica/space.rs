@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use keva::kv::command::Write;
+use keva::kv::command::{Acquisition, Command, Write};
 use keva::limits::{REFUSAL_PAUSE_MS_MAX, REFUSED_BYTES_PER_SECOND, SNAPSHOT_CHUNK_BYTES};
 use keva::raft::message::Message;
 use keva::raft::types::NodeId;
@@ -80,6 +80,30 @@ fn full_disks_refuse_growth_and_nothing_else() {
         cluster.write(id, "new", "v");
     }
     cluster.settle();
+}
+
+/// Small locks may add 1 MiB to the log during each shortage. An entry counts with at most 2 KiB.
+#[test]
+fn each_shortage_gives_locks_a_whole_budget() {
+    let (mut cluster, leader) = Cluster::with_leader(1, 1);
+    assert_eq!(cluster.ask(leader, write_of(Command::Upgrade)), WRITTEN);
+    let lock = |key: &str| {
+        write_of(commands::acquire(Acquisition { ttl_ms: Some(60_000), ..commands::lock(key, "holder") }))
+    };
+    let overwrite = |cluster: &mut Cluster, count: usize| {
+        for _ in 0..count {
+            cluster.write(leader, "k", &"v".repeat(4_000));
+        }
+    };
+    for key in ["first", "second"] {
+        overwrite(&mut cluster, 520);
+        set_full(&cluster, &[leader], true);
+        overwrite(&mut cluster, 500);
+        assert_eq!(cluster.ask(leader, lock(key)), WRITTEN);
+        overwrite(&mut cluster, 20);
+        assert_eq!(cluster.ask(leader, lock("late")), not_applied(NotApplied::DiskFull));
+        set_full(&cluster, &[leader], false);
+    }
 }
 
 /// The write that discovers the leader's full disk is definitely refused, even if it came through a follower and was

@@ -211,3 +211,33 @@ impl Reporter {
         Ok(Operation::put(&key, &json, Some("application/json"), Some(ttl)))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::client::fake_host::{A, FakeHost};
+
+    /// The listing for `host` also has the keys of all hosts whose names begin with that.
+    #[test]
+    fn a_start_deletes_only_the_reports_of_its_own_host() {
+        let report = r#"{"kind": "hold", "state": "active", "since": 0}"#;
+        let names = ["host-b", "host.example.org", "host0", "host"];
+        let key_of = |name| format!("_services/web/{name}:2:{:032x}", 7);
+        let keys = names.map(|name| json!({"key": key_of(name), "revision": 1, "value": report}));
+        let head =
+            "HTTP/1.1 200 OK\r\nConnection: close\r\nKeva-Node: a\r\nDate: Thu, 01 Jan 2026 00:00:00 GMT";
+        let host = FakeHost::default();
+        host.reply(&[A], &format!("{head}\r\n\r\n{}", json!({"revision": 1, "keys": keys})));
+
+        let status = || OwnStatus::new(host.now(), Kind::Hold, true);
+        let round = Reporter::new(&host, "web").advance(&mut host.client(&[A]).call(), &status);
+        assert_eq!(round, Ok(Round::Again));
+        let sent = host.world().requests.concat();
+        for name in names {
+            let deletion = json!({"delete": key_of(name)}).to_string();
+            assert_eq!(sent.contains(&deletion), name == "host", "{name} in {sent}");
+        }
+    }
+}

@@ -187,7 +187,7 @@ fn check_reads(run: &Run, past: &[Keys], limit: usize) {
 
 /// Mostly plain writes: to a busy key, to many keys, and with values that are large for the budget.
 fn step_with_versions() -> impl Strategy<Value = Step> {
-    let key = || prop_oneof![1 => "0/0", 2 => "[0-2]/[0-7]"];
+    let key = || prop_oneof![1 => "0/0", 2 => "[0-2]/[0-3]0?"];
     let len = prop_oneof![12 => 0..3usize, 3 => 0..400usize, 1 => 0..4_000usize];
     let command = prop_oneof![
         6 => key().prop_map(|key| typed(&key, b"1", None)),
