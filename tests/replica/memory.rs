@@ -5,6 +5,7 @@ use keva::raft::types::NodeId;
 use keva::replica::io::{NotApplied, Outcome, Request};
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, not_applied, put, write_of};
+use support::commands::{op_delete, op_put, put_with_ttl, when};
 use support::memory_storage::memory_use;
 
 const MIB: usize = 1 << 20;
@@ -94,6 +95,45 @@ fn the_answer_at_the_limit_is_steady() {
     assert_eq!(put_bytes(&mut cluster, leader, "c", 1), refused);
     assert_eq!(cluster.ask(leader, delete("a")), WRITTEN);
     assert_eq!(put_bytes(&mut cluster, leader, "c", 1), WRITTEN);
+}
+
+/// Each of these locks needs 1 KiB, and the smallest overdraft has 256 KiB.
+#[test]
+fn locks_in_flight_fill_the_overdraft_exactly() {
+    let (mut cluster, [leader, ..]) = Cluster::upgraded(1, |_| {});
+    cluster.limit_memory(leader, 0);
+    let start = |number: usize| {
+        let lock = Command::Put {
+            key: format!("{number:04}"),
+            value: vec![0; 856].into(),
+            content_type: None,
+            condition: Condition::if_absent(),
+            ttl_ms: Some(60_000),
+        };
+        cluster.submit(leader, write_of(lock), TIMEOUT_MS)
+    };
+    let tickets: Vec<_> = (0..260).map(start).collect();
+    for (number, ticket) in tickets.into_iter().enumerate() {
+        let expected = if number < 256 { WRITTEN } else { not_applied(NotApplied::OutOfMemory) };
+        assert_eq!(cluster.await_reply(ticket).outcome, expected, "lock {number}");
+    }
+}
+
+#[test]
+fn beyond_the_overdraft_a_replacement_must_not_need_memory() {
+    let (mut cluster, [leader, ..]) = Cluster::of_three(1);
+    assert_eq!(put_bytes(&mut cluster, leader, "large", MIB), WRITTEN);
+    cluster.write(leader, "a", "v");
+    cluster.limit_memory(leader, 0);
+    let rename = when(Vec::new(), vec![op_delete("a"), op_put("b", "v")]);
+    // The last write seems to replace a value, until the rename is applied.
+    let commands = [put("a", "w"), put_with_ttl("a", "v", 60_000), rename, put("a", "v")];
+    let tickets = commands.map(|command| cluster.submit(leader, write_of(command), TIMEOUT_MS));
+    let [same, with_ttl, renamed, again] = tickets.map(|ticket| cluster.await_reply(ticket).outcome);
+    assert_eq!(same, WRITTEN);
+    assert_eq!(with_ttl, not_applied(NotApplied::OutOfMemory));
+    assert!(matches!(renamed, Outcome::Applied(_)), "{renamed:?}");
+    assert_eq!(again, not_applied(NotApplied::OutOfMemory));
 }
 
 /// So the backup of a full cluster fits into a new one.

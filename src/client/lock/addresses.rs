@@ -367,3 +367,138 @@ fn worse(first: Result<(), Obstacle>, second: Result<(), Obstacle>) -> Result<()
         _ => first,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+    use crate::client::fake_host::FakeHost;
+
+    const TTL: Duration = Duration::from_secs(6);
+    const FLOATING: AssignedAddress = AssignedAddress {
+        address: IpAddr::V4(Ipv4Addr::new(192, 0, 2, 9)),
+        prefix_length: 32,
+        interface_index: 2,
+        is_deprecated: true,
+        lifetime: Some(Duration::from_secs(1)),
+    };
+
+    /// A kernel with one interface. It lists `found` beside the host's own address, and only records the changes.
+    struct Kernel {
+        found: Option<AssignedAddress>,
+        calls: Vec<String>,
+    }
+
+    impl Network for Kernel {
+        fn addresses(&mut self) -> io::Result<Vec<AssignedAddress>> {
+            let own = AssignedAddress { address: [192, 0, 2, 1].into(), prefix_length: 24, ..FLOATING };
+            Ok([own].into_iter().chain(self.found).collect())
+        }
+
+        fn interface(&mut self, index: u32) -> io::Result<Option<Interface>> {
+            let name = String::from("eth0");
+            Ok(Some(Interface {
+                index,
+                name,
+                mac_address: Some([2; 6]),
+                has_carrier: true,
+                is_router: false,
+            }))
+        }
+
+        fn interface_index(&mut self, _: &str) -> io::Result<Option<u32>> {
+            Ok(None)
+        }
+
+        fn add(&mut self, _: u32, _: IpAddr, lifetime: Duration) -> io::Result<()> {
+            self.calls.push(format!("add {lifetime:?}"));
+            Ok(())
+        }
+
+        fn refresh(&mut self, _: u32, _: IpAddr, lifetime: Duration) -> io::Result<()> {
+            self.calls.push(format!("refresh {lifetime:?}"));
+            Ok(())
+        }
+
+        fn remove(&mut self, _: u32, _: IpAddr) -> io::Result<()> {
+            self.calls.push(String::from("remove"));
+            Ok(())
+        }
+
+        fn announce(&mut self, _: &Interface, _: IpAddr) {
+            self.calls.push(String::from("announce"));
+        }
+    }
+
+    fn at(millis: u64) -> BootTime {
+        BootTime(Duration::from_millis(millis))
+    }
+
+    /// Makes one step. Returns its calls of the kernel, its events and its obstacle.
+    fn step(
+        addresses: &mut FloatingAddresses,
+        now: u64,
+        renewed_at: Option<u64>,
+        found: Option<AssignedAddress>,
+    ) -> String {
+        let host = FakeHost::default();
+        host.world().now = at(now);
+        let deadlines = renewed_at.map(|since| Deadlines {
+            give_up_at: at(since + 4_000),
+            kill_at: at(since + 5_000),
+            expires_at: at(since) + TTL,
+        });
+        let mut kernel = Kernel { found, calls: Vec::new() };
+        let mut events = Vec::new();
+        let mut report =
+            |_, event| events.push(format!("{event:?}").replace(r#" { interface: "eth0" }"#, ""));
+        if addresses.advance(&host, &mut kernel, deadlines, &mut report).is_err() {
+            events.push(String::from("Obstacle"));
+        }
+        [kernel.calls, events].concat().join(", ")
+    }
+
+    #[test]
+    fn no_lifetime_reaches_beyond_the_lock() {
+        let mut addresses = FloatingAddresses::new(&[FLOATING.address], None, TTL);
+        for (now, renewed_at, found, expected, is_present, due_at) in [
+            (0, None, None, "", false, 500),
+            (0, Some(0), None, "add 3s, announce, Added", true, 500),
+            (700, Some(0), Some(FLOATING), "", true, 1_000),
+            (1_200, Some(0), Some(FLOATING), "announce", true, 1_500),
+            (1_500, Some(0), Some(FLOATING), "refresh 3s", true, 2_000),
+            (1_600, Some(1_000), Some(FLOATING), "refresh 3s", true, 2_100),
+            (1_700, Some(1_000), None, "add 3s, announce, Restored", true, 2_200),
+            (4_900, Some(1_000), Some(FLOATING), "refresh 1s, announce", true, 4_950),
+            (5_900, Some(1_000), Some(FLOATING), "", true, 6_000),
+            (6_000, Some(1_000), Some(FLOATING), "remove, Removed", false, 6_500),
+            (7_000, Some(3_000), None, "", false, 7_500),
+            (7_000, Some(7_000), None, "add 3s, announce, Added", true, 7_500),
+            (7_100, None, None, "Vanished", false, 7_600),
+        ] {
+            assert_eq!(step(&mut addresses, now, renewed_at, found), expected, "at {now}");
+            assert_eq!(
+                (addresses.are_present(), addresses.are_absent()),
+                (is_present, !is_present),
+                "at {now}"
+            );
+            assert_eq!(addresses.due_at(), at(due_at), "at {now}");
+        }
+    }
+
+    #[test]
+    fn only_an_address_in_the_form_of_keva_is_removed() {
+        for (found, at_start, at_end) in [
+            (FLOATING, "remove, RemovedLeftover", "remove, Removed"),
+            (AssignedAddress { prefix_length: 24, ..FLOATING }, "Obstacle", "Obstacle"),
+            (AssignedAddress { is_deprecated: false, ..FLOATING }, "Obstacle", "Obstacle"),
+            (AssignedAddress { lifetime: Some(TTL), ..FLOATING }, "Obstacle", "Obstacle"),
+        ] {
+            let mut addresses = FloatingAddresses::new(&[FLOATING.address], None, TTL);
+            assert_eq!(step(&mut addresses, 0, None, Some(found)), at_start, "{found:?}");
+            step(&mut addresses, 0, Some(0), None);
+            assert_eq!(step(&mut addresses, 0, None, Some(found)), at_end, "{found:?}");
+        }
+    }
+}

@@ -96,3 +96,32 @@ impl Health {
         self.failures = 0;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_failures_in_a_row_after_the_start_make_a_service_sick() {
+        let at = |seconds| BootTime(Duration::from_secs(seconds));
+        let state = |health: &Health| (health.is_passing(), health.is_sick(), health.due_at());
+        let tolerated = CheckVerdict::Tolerated { failures: 1, failures_max: 2 };
+        let mut health = Health::new(Duration::from_secs(5), 2, at(10));
+        for (now, verdict, is_sick, due_at) in [
+            (9, CheckVerdict::Ignored, false, 10),
+            (10, tolerated, false, 15),
+            (15, CheckVerdict::Sick, true, 16),
+            (16, CheckVerdict::Ignored, true, 17),
+        ] {
+            assert_eq!(health.on_failure(at(now)), verdict, "at {now}");
+            assert_eq!(state(&health), (false, is_sick, at(due_at)), "at {now}");
+        }
+
+        assert!(health.on_success(at(20)));
+        assert_eq!(state(&health), (true, false, at(25)));
+        assert_eq!(health.on_failure(at(25)), tolerated);
+        health.postpone(at(26));
+        assert_eq!(state(&health), (true, false, at(31)));
+        assert!(!health.on_success(at(31)), "the failure was forgotten");
+    }
+}

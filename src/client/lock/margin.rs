@@ -43,6 +43,7 @@ mod tests {
             (10_000, 5_000, 700, None),
             (10_000, 5_000, 900, Some(12_000)),
             (1_000, 500, 10, None),
+            (1_000, 500, 50, Some(2_000)),
         ] {
             let margin = ElectionMargin { ttl: ms(ttl), outage_max: ms(outage_max) };
             assert_eq!(

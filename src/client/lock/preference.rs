@@ -72,6 +72,7 @@ fn is_name_of(name: &str, full_name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::fake_host::{A, FakeHost};
 
     #[test]
     fn a_host_has_its_name_with_and_without_its_domain() {
@@ -81,5 +82,21 @@ mod tests {
         assert!(is_preferred("host1", "host1.example.org"));
         assert!(!is_preferred("host10", "host1"));
         assert!(!is_preferred("host1.example.org", "host1.example.com"));
+    }
+
+    #[test]
+    fn a_holder_yields_only_to_the_claim_of_the_preferred_host() {
+        let host = FakeHost::default();
+        let delay = Duration::from_secs(30);
+        let holder = Preference::new("web2", "web1", delay);
+        assert_eq!(holder.claim_delay(), None);
+        for (name, must_yield) in [("web1", true), ("web10", false), ("web", false)] {
+            let claimant = Preference::new(name, name, delay);
+            assert_eq!(claimant.claim_delay(), Some(delay));
+            let claim = claimant.new_claim(&host);
+            let line = format!(r#"{{"waiters": [{{"place": 1, "key": "k", "value": "{claim}"}}]}}"#);
+            host.reply(&[A], &format!("HTTP/1.1 200 OK\r\nKeva-Node: a\r\n\r\n{line}"));
+            assert_eq!(holder.must_yield(&mut host.client(&[A]).call(), "k"), Ok(must_yield), "{name}");
+        }
     }
 }

@@ -122,7 +122,11 @@ mod tests {
     #[test]
     fn a_run_that_cannot_count_leaves_time_for_one_that_does() {
         let mut schedule = StopSchedule::new(TTL);
+        assert_eq!(schedule.next_step(at(18), true, at(30)), StopStep::Start);
+        schedule.on_end(at(19), true);
+        assert_eq!(schedule.next_step(at(19), true, at(30)), StopStep::Wait(at(20)));
         assert_eq!(schedule.next_step(at(20), true, at(30)), StopStep::Start);
+        assert_eq!(schedule.next_step(at(20), true, at(30)), StopStep::Wait(at(20) + schedule.timeout()));
         assert_eq!(schedule.next_step(at(21), false, at(30)), StopStep::Wait(at(25)));
         assert_eq!(schedule.next_step(at(25), false, at(30)), StopStep::Kill);
     }

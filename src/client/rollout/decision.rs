@@ -90,3 +90,29 @@ pub(super) fn decide(facts: TurnFacts) -> TurnDecision {
         ServiceHealth::Sick => TurnDecision::TryWithoutStop,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::TurnDecision::{AwaitOwner, Conclude, DeleteStop, RespectStop, TryAsOwner};
+    use super::*;
+
+    #[test]
+    fn only_the_owner_of_a_stop_tries_a_change() {
+        for (scope, owner, without_keys, with_keys) in [
+            (StopScope::Holds, Owner::Other, RespectStop, Conclude),
+            (StopScope::Holds, Owner::Gone, RespectStop, Conclude),
+            (StopScope::Holds, Owner::ThisHost, RespectStop, DeleteStop),
+            (StopScope::Holds, Owner::ThisHostUntried, TryAsOwner, DeleteStop),
+            (StopScope::AwaitsOwner, Owner::Other, AwaitOwner, Conclude),
+            (StopScope::AwaitsOwner, Owner::Gone, DeleteStop, DeleteStop),
+            (StopScope::AwaitsOwner, Owner::ThisHost, TryAsOwner, DeleteStop),
+            (StopScope::Outdated, Owner::Other, DeleteStop, DeleteStop),
+        ] {
+            let stop = Some(StopFacts { scope, owner });
+            for (has_keys, expected) in [(false, without_keys), (true, with_keys)] {
+                let facts = TurnFacts { stop, has_keys, is_backing_off: false, health: ServiceHealth::Sick };
+                assert_eq!(decide(facts), expected, "{facts:?}");
+            }
+        }
+    }
+}

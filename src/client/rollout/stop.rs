@@ -154,6 +154,24 @@ mod tests {
             Suspects::new(&Values::new(), &change(&words.join(" "))).is_some()
         };
         assert!(has_suspects(SUSPECTS_MAX, 90));
+        assert!(has_suspects(2, SUSPECT_BYTES_MAX / 2));
         assert!(!has_suspects(0, 9) && !has_suspects(SUSPECTS_MAX + 1, 9) && !has_suspects(100, 1_000));
+    }
+
+    #[test]
+    fn a_stop_holds_until_a_suspect_changes() {
+        let tried = change("bad=2 other=1");
+        let stop = Stop::new(Trial {
+            member: Member { host: "a".into(), path: "/".into() },
+            hash: tried.hash.clone(),
+            turn: "turn".into(),
+            suspects: Suspects::new(&change("bad=1 other=1").set.values, &tried),
+            templates: Some("templates".into()),
+        });
+        assert_eq!(stop.scope(&tried), StopScope::Holds);
+        assert_eq!(stop.scope(&change("bad=2 other=2")), StopScope::AwaitsOwner);
+        assert_eq!(stop.scope(&change("bad=3 other=1")), StopScope::Outdated);
+        assert_eq!(stop.templates(), Some("templates"));
+        assert_ne!(stop.id(), Stop::parse(b"by the operator").id());
     }
 }
