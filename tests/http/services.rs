@@ -1,6 +1,9 @@
 //! `/v1/services`. The records and reports are written out here, because later releases must read them as they are.
 
+use std::collections::BTreeSet;
+
 use keva::secrets::Token;
+use keva::services::{Cluster, LockPosition, LockUse, ServiceKey, ServiceState, judge};
 use serde_json::{Value, json};
 
 use crate::rights::{self, bearer, rights};
@@ -108,6 +111,10 @@ fn the_lock_and_its_queue_confirm_each_report() {
     let [a, b] = ["a", "b"].map(process);
     node.write("a", &record("lock"));
     node.expect("down", "a is gone; if it is retired: keva rm _services/s/a");
+    let mut crashed = record("lock");
+    crashed["failures"] = json!([NOW]);
+    node.write("a", &crashed);
+    node.expect("down", "a is gone; see its log");
     node.write(&a, &lock_report("active", "lock", &a));
     node.expect("down", "a neither has the lock nor waits");
     let mut holder = record("lock");
@@ -132,8 +139,11 @@ fn the_lock_and_its_queue_confirm_each_report() {
 
     let mut failed = record("lock");
     failed["has_failed_start"] = json!(true);
-    node.write("b", &failed);
-    node.expect("degraded", "b failed at its last start");
+    for (reason, cause) in [("exited", ": exit code 3"), ("signal", "")] {
+        failed["last_end"] = json!({"reason": reason, "code": 3, "process": "p", "number": 1});
+        node.write("b", &failed);
+        node.expect("degraded", &format!("b failed at its last start{cause};"));
+    }
     node.write(&a, &lock_report("stopping", "lock", &a));
     node.expect("down", "a is still stopping");
     node.put("lock", "another");
@@ -152,9 +162,30 @@ fn failures_of_all_hosts_count_for_five_minutes() {
         node.write(host, &record);
         node.write(&process(host), &report("hold", "active"));
     }
+    node.write(&process("c"), &report("hold", "active"));
     node.expect("flapping", "also on b");
+    assert!(!node.text("").contains("also on c"));
     node.set_clock(NOW + 1);
     node.expect("ok", "active");
+}
+
+#[test]
+fn without_a_process_the_newest_record_names_the_kind() {
+    let mut node = Node::new();
+    let kind = |node: &mut Node| {
+        node.0.tell("GET", "/v1/services?format=json", "", "").json()["services"][0]["kind"].take()
+    };
+    for (host, newest) in [("a", "lock"), ("b", "hold"), ("a", "pull")] {
+        node.write(host, &record(newest));
+        assert_eq!(kind(&mut node), newest);
+    }
+
+    // A restore writes many records with one revision. The first host then decides.
+    let restore =
+        |host, kind| json!({"put": format!("_services/s/{host}"), "value": record(kind).to_string()});
+    let body = json!({"then": [restore("a", "env"), restore("b", "hold")]}).to_string();
+    assert_eq!(node.0.tell("POST", "/v1/storage/txn", "", &body).status, 200);
+    assert_eq!(kind(&mut node), "env");
 }
 
 #[test]
@@ -256,6 +287,8 @@ fn a_broken_key_gives_unknown() {
         node.put("_services/s/bad", value);
         node.expect("unknown", "the key \"_services/s/bad\"");
     }
+    node.write(&process("a"), &json!({"kind": "hold", "state": "active", "since": NOW + HOUR}));
+    node.expect("unknown", "dated in the future");
 }
 
 #[test]
@@ -307,4 +340,64 @@ fn more_than_a_thousand_keys_are_not_ok_unless_names_select_fewer() {
     node.put("_services/s/last", "1h");
     assert!(node.text("strict").contains("more than 1000; ask by name"));
     node.expect("ok", "last");
+}
+
+/// A cluster of several nodes, in which each of these reports has its lock. A [`Node`] alone survives nothing.
+struct SeveralNodes {
+    reports: Vec<(String, Value)>,
+    is_degraded: bool,
+}
+
+impl Cluster for SeveralNodes {
+    fn now(&self) -> u64 {
+        NOW
+    }
+
+    fn keys(&self, _: &str, _: usize) -> Vec<ServiceKey<'_>> {
+        let mut keys = Vec::new();
+        for (key, report) in &self.reports {
+            let value = report.to_string().into_bytes().into();
+            keys.push(ServiceKey { key, value, revision: 1, written_at: None });
+        }
+        keys
+    }
+
+    fn position(&self, _: &LockUse) -> LockPosition {
+        LockPosition::Holds
+    }
+
+    fn tolerates_failure(&self) -> bool {
+        !self.is_degraded
+    }
+
+    fn is_degraded(&self) -> bool {
+        self.is_degraded
+    }
+
+    fn refuses_writes(&self) -> bool {
+        false
+    }
+}
+
+#[test]
+fn a_service_survives_with_a_second_host_and_a_healthy_cluster() {
+    let active = report("hold", "active");
+    let stopping = report("hold", "stopping");
+    let holder = lock_report("active", "lock", &process("web"));
+    for (reports, is_degraded, state, survives) in [
+        (vec![&active, &active], false, ServiceState::Ok, true),
+        (vec![&active, &stopping], false, ServiceState::Degraded, false),
+        (vec![&active, &active, &stopping], false, ServiceState::Degraded, true),
+        (vec![&active, &holder], false, ServiceState::Unknown, false),
+        (vec![&active, &active], true, ServiceState::Ok, false),
+        (vec![&holder], true, ServiceState::Degraded, false),
+    ] {
+        let mut cluster = SeveralNodes { reports: Vec::new(), is_degraded };
+        for (host, report) in ["web", "web1", "web10"].into_iter().zip(reports) {
+            cluster.reports.push((format!("_services/s/{}", process(host)), report.clone()));
+        }
+        let verdict = &judge(&cluster, &BTreeSet::new()).services[0];
+        assert_eq!((verdict.state, verdict.survives), (state, survives), "{verdict:?}");
+        assert!(verdict.hosts.iter().all(|host| host.since.is_some()), "{verdict:?}");
+    }
 }
