@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::client::call::Client;
 use crate::client::error::{Error, ErrorKind};
-use crate::client::fake_host::{A, FakeHost, HOUR, Step};
+use crate::client::fake_host::{A, B, FakeHost, HOUR, Step};
 use crate::client::host::Host as _;
 use crate::client::keys::Put;
 use crate::client::lock::{HeldKey, LockKey, WaitPhase};
@@ -102,6 +102,17 @@ fn a_put_whose_grant_cannot_be_confirmed_is_not_denied() {
 fn a_lock_whose_grant_cannot_be_confirmed_or_released_is_not_denied() {
     let (_, mut client) = start(&[Step { sleep_after: TTL / 2, ..DONE }]);
     assert_eq!(kind_of(take_lock(&mut client, None)), Some(ErrorKind::Unknown));
+}
+
+/// The other node may accept the token as soon as it has a leader.
+#[test]
+fn half_of_the_nodes_cannot_refuse_a_token() {
+    let host = FakeHost::default();
+    for (node, status) in [(A, 401), (B, 503)] {
+        host.world().replies.insert(node.into(), format!("HTTP/1.1 {status} x\r\nKeva-Node: a\r\n\r\n"));
+    }
+    assert!(host.client(&[A, B]).call().get("k").is_err());
+    assert!(host.now().0 > Duration::from_secs(10), "it asks until its timeout");
 }
 
 /// That node may be behind, or the earlier attempt may arrive after an upgrade.

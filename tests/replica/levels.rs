@@ -229,10 +229,12 @@ fn no_other_request_raises_the_level_to_3() {
 #[test]
 fn a_forwarded_write_of_level_3_raises_nothing() {
     let (mut cluster, [leader, sender, _]) = Cluster::of_three(8);
-    let id = WriteId { origin: sender, incarnation: cluster.incarnation(sender), seq: 1 };
-    let payload = Payload { id, time: LogicalTime(0), write: acquire(lock("k", "v")).into() }.encode();
-    let message = Message::Forward { payloads: vec![payload] };
-    cluster.inject(Envelope { from: sender, to: leader, term: Default::default(), message });
+    for (seq, write) in [(1, acquire(lock("k", "v")).into()), (2, attributed(put("k", "v")))] {
+        let id = WriteId { origin: sender, incarnation: cluster.incarnation(sender), seq };
+        let payload = Payload { id, time: LogicalTime(0), write }.encode();
+        let message = Message::Forward { payloads: vec![payload] };
+        cluster.inject(Envelope { from: sender, to: leader, term: Default::default(), message });
+    }
     cluster.run(20);
     assert_eq!(states(&mut cluster), [(1, false); 3]);
     assert_eq!(cluster.read(leader, "k"), None);

@@ -8,7 +8,7 @@ use keva::raft::message::Message;
 use keva::raft::types::{Index, NodeId};
 use keva::replica::io::{Applied, NotApplied, Outcome, Refusal, Request, Ticket};
 
-use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, not_applied, write_of};
+use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, attributed, not_applied, write_of};
 use crate::levels::greet;
 use crate::snapshots::{LOG_BYTES, write_many};
 use crate::whole_nodes::{Setup, World, is_entries};
@@ -340,4 +340,20 @@ fn a_grant_that_its_node_never_saw_is_undone() {
     cluster.connect(leader, follower);
     assert_eq!(cluster.await_reply(waiter).outcome, Outcome::OutcomeUnknown);
     cluster.run_until("the lock is free", |cluster| cluster.replica(leader).store().get("lock").is_none());
+}
+
+/// The lines have 4 MiB. Of the last 512 KiB, a client must leave as much as its own waiters take.
+#[test]
+fn the_last_room_in_the_lines_is_for_small_waiters_and_retries() {
+    let (mut cluster, [leader, ..]) = with_holder(1);
+    let wait = |kib: usize| acquire(lock("lock", &"v".repeat(kib << 10)));
+    let named = |name: &str| Write::new(wait(890), Some(name.into()));
+    for name in ["a", "b", "c", "d", "d"] {
+        join_with(&mut cluster, leader, named(name));
+    }
+    let line_full = Outcome::Applied(Applied::Refused(Refusal::LineFull));
+    assert_eq!(cluster.ask(leader, write_of(wait(100))), line_full);
+    assert_eq!(cluster.ask(leader, Request::Write(attributed(wait(300)))), line_full);
+    join_with(&mut cluster, leader, attributed(wait(200)));
+    assert_eq!(line(&cluster, leader).len(), 5);
 }

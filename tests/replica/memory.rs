@@ -4,7 +4,9 @@ use keva::kv::command::{Command, Condition, Write};
 use keva::raft::types::NodeId;
 use keva::replica::io::{NotApplied, Outcome, Request};
 
-use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, not_applied, put, write_of};
+use crate::cluster::{
+    Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, is_append_response, not_applied, put, write_of,
+};
 use support::commands::{op_delete, op_put, put_with_ttl, when};
 use support::memory_storage::memory_use;
 
@@ -16,6 +18,17 @@ fn delete(key: &str) -> Request {
 
 fn put_bytes(cluster: &mut Cluster, id: NodeId, key: &str, bytes: usize) -> Outcome {
     cluster.ask(id, write_of(put(key, &"v".repeat(bytes))))
+}
+
+/// A lock that needs exactly 1 KiB of memory.
+fn small_lock(number: usize) -> Command {
+    Command::Put {
+        key: format!("{number:04}"),
+        value: vec![0; 856].into(),
+        content_type: None,
+        condition: Condition::if_absent(),
+        ttl_ms: Some(60_000),
+    }
 }
 
 fn limited(size: u64, bytes: usize) -> (Cluster, NodeId) {
@@ -87,35 +100,40 @@ fn writes_in_flight_do_not_pass_the_limit_together() {
 
 #[test]
 fn the_answer_at_the_limit_is_steady() {
-    let (mut cluster, leader) = limited(1, 2 * MIB);
+    let (mut cluster, leader) = limited(1, MIB);
     let refused = not_applied(NotApplied::OutOfMemory);
     assert_eq!(put_bytes(&mut cluster, leader, "huge", 3 * MIB), refused);
-    assert_eq!(put_bytes(&mut cluster, leader, "a", 3 * MIB / 2), WRITTEN, "the limit was far away");
+    assert_eq!(put_bytes(&mut cluster, leader, "a", MIB / 2), WRITTEN, "the limit was a whole MiB away");
     assert_eq!(put_bytes(&mut cluster, leader, "b", MIB), refused);
     assert_eq!(put_bytes(&mut cluster, leader, "c", 1), refused);
     assert_eq!(cluster.ask(leader, delete("a")), WRITTEN);
     assert_eq!(put_bytes(&mut cluster, leader, "c", 1), WRITTEN);
 }
 
-/// Each of these locks needs 1 KiB, and the smallest overdraft has 256 KiB.
+/// The smallest overdraft has 256 KiB.
 #[test]
 fn locks_in_flight_fill_the_overdraft_exactly() {
     let (mut cluster, [leader, ..]) = Cluster::upgraded(1, |_| {});
     cluster.limit_memory(leader, 0);
-    let start = |number: usize| {
-        let lock = Command::Put {
-            key: format!("{number:04}"),
-            value: vec![0; 856].into(),
-            content_type: None,
-            condition: Condition::if_absent(),
-            ttl_ms: Some(60_000),
-        };
-        cluster.submit(leader, write_of(lock), TIMEOUT_MS)
-    };
+    let start = |number| cluster.submit(leader, write_of(small_lock(number)), TIMEOUT_MS);
     let tickets: Vec<_> = (0..260).map(start).collect();
     for (number, ticket) in tickets.into_iter().enumerate() {
         let expected = if number < 256 { WRITTEN } else { not_applied(NotApplied::OutOfMemory) };
         assert_eq!(cluster.await_reply(ticket).outcome, expected, "lock {number}");
+    }
+}
+
+#[test]
+fn writes_that_fit_together_do_not_wait_for_each_other() {
+    for (limit, second) in [(0, small_lock(2)), (200_000, put("k", &"v".repeat(150_000)))] {
+        let (mut cluster, leader) = limited(3, limit);
+        cluster.settle();
+        cluster.lose(is_append_response);
+        let before = cluster.status(leader).last_index;
+        cluster.submit(leader, write_of(small_lock(1)), TIMEOUT_MS);
+        cluster.submit(leader, write_of(second), TIMEOUT_MS);
+        cluster.run(2);
+        assert_eq!(cluster.status(leader).last_index.0, before.0 + 2, "with a limit of {limit}");
     }
 }
 
@@ -125,15 +143,21 @@ fn beyond_the_overdraft_a_replacement_must_not_need_memory() {
     assert_eq!(put_bytes(&mut cluster, leader, "large", MIB), WRITTEN);
     cluster.write(leader, "a", "v");
     cluster.limit_memory(leader, 0);
+    cluster.run(ELECTION_TIMEOUT_MS);
     let rename = when(Vec::new(), vec![op_delete("a"), op_put("b", "v")]);
     // The last write seems to replace a value, until the rename is applied.
     let commands = [put("a", "w"), put_with_ttl("a", "v", 60_000), rename, put("a", "v")];
     let tickets = commands.map(|command| cluster.submit(leader, write_of(command), TIMEOUT_MS));
-    let [same, with_ttl, renamed, again] = tickets.map(|ticket| cluster.await_reply(ticket).outcome);
+    cluster.run(20);
+    let [same, with_ttl, renamed, again] =
+        tickets.map(|ticket| cluster.outcome(ticket).expect("no write waits for long"));
     assert_eq!(same, WRITTEN);
     assert_eq!(with_ttl, not_applied(NotApplied::OutOfMemory));
     assert!(matches!(renamed, Outcome::Applied(_)), "{renamed:?}");
     assert_eq!(again, not_applied(NotApplied::OutOfMemory));
+
+    cluster.ask(leader, write_of(when(Vec::new(), vec![op_delete("b"), op_put("c", "v")])));
+    assert_eq!(cluster.ask(leader, write_of(put("c", "w"))), WRITTEN, "the rename is applied");
 }
 
 /// So the backup of a full cluster fits into a new one.
@@ -154,7 +178,7 @@ fn keys_count_as_packed_only_after_the_upgrade() {
     let keys_that_fit = |(mut cluster, [leader, ..]): (Cluster, [NodeId; 3])| {
         cluster.limit_memory(leader, 2_000);
         let mut keys = 0;
-        while put_bytes(&mut cluster, leader, &format!("{keys:03}"), 1) == WRITTEN {
+        while keys < 100 && put_bytes(&mut cluster, leader, &format!("{keys:03}"), 1) == WRITTEN {
             keys += 1;
         }
         assert!(cluster.status(leader).data_memory_bytes > 1_900, "the status counts in the same way");

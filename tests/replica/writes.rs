@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use keva::kv::command::{Command, Write};
-use keva::kv::payload::{Payload, deadline_of};
+use keva::kv::payload::{Payload, deadline_of, stamp_deadline};
 use keva::kv::session::WriteId;
 use keva::limits::STANDSTILL_MS;
 use keva::raft::message::{Envelope, Message};
@@ -115,6 +115,28 @@ fn a_forward_that_comes_too_late_is_dropped() {
         cluster.run(20);
         assert_eq!(cluster.read(leader, "k"), Some(value.into()), "after {pause} ms");
     }
+}
+
+/// The clock of a forward's origin lags. One message brings many deadlines, so that one of them is at the limit.
+#[test]
+fn a_forward_may_be_late_by_one_standstill() {
+    let (mut cluster, [leader, origin, _]) = Cluster::of_three(12);
+    cluster.run(2 * STANDSTILL_MS);
+    cluster.write(leader, "k", "v");
+    let last_time = |cluster: &Cluster| cluster.commands(leader).last().expect("a write").1.0;
+    let earliest = last_time(&cluster) - STANDSTILL_MS;
+    let mut payloads = Vec::new();
+    for seq in 1..20 {
+        let id = WriteId { origin, incarnation: cluster.incarnation(origin), seq };
+        let deadline = earliest + 20 - seq;
+        let mut bytes = payload(id, &put("k", &deadline.to_string()));
+        stamp_deadline(&mut bytes, Some(LogicalTime(deadline)));
+        payloads.push(bytes);
+    }
+    let message = Message::Forward { payloads };
+    cluster.inject(Envelope { from: origin, to: leader, term: Default::default(), message });
+    cluster.run(20);
+    assert_eq!(cluster.read(leader, "k"), Some((last_time(&cluster) - STANDSTILL_MS).to_string()));
 }
 
 /// A node knows a leader before it knows that leader's time: after an election, and after its own restart.

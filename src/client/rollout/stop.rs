@@ -171,6 +171,7 @@ mod tests {
         assert_eq!(stop.scope(&tried), StopScope::Holds);
         assert_eq!(stop.scope(&change("bad=2 other=2")), StopScope::AwaitsOwner);
         assert_eq!(stop.scope(&change("bad=3 other=1")), StopScope::Outdated);
+        assert_eq!(stop.owner().expect("a host").host, "a");
         assert_eq!(stop.templates(), Some("templates"));
         assert_ne!(stop.id(), Stop::parse(b"by the operator").id());
     }

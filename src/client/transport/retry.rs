@@ -503,6 +503,25 @@ mod tests {
     }
 
     #[test]
+    fn the_window_begins_with_the_earliest_attempt_or_the_last_list_of_the_line() {
+        let at = |seconds| BootTime(Duration::from_secs(seconds));
+        let attempt =
+            |begun| Attempt { node: NodePosition { endpoint: 0, address: 0 }, begun, is_reused: false };
+        let request = Request::write("PUT", "/x", Vec::new());
+        let mut retry = RetryState::new(&request, &RetryPolicy::within(Duration::from_secs(60)), at(0));
+        for begun in [2, 1, 3] {
+            retry.on_unknown(attempt(at(begun)));
+        }
+        assert_eq!(retry.window_end().since(at(1)), RETRY_WINDOW);
+
+        retry.on_listed(at(10));
+        assert!(!retry.is_in_doubt(false));
+        assert_eq!((retry.count, retry.half_time, retry.end()), (1, at(30), at(60)));
+        retry.on_unknown(attempt(at(3)));
+        assert_eq!(retry.window_end().since(at(10)), RETRY_WINDOW);
+    }
+
+    #[test]
     fn a_takeover_is_not_the_reason_for_a_failure() {
         let body = r#"{"code":"taken-over"}"#;
         let node = FakeNode::start(&[&format!("HTTP/1.1 409 x\r\nKeva-Node: a\r\n\r\n{body}")]);
