@@ -512,13 +512,13 @@ mod tests {
         for begun in [2, 1, 3] {
             retry.on_unknown(attempt(at(begun)));
         }
-        assert_eq!(retry.window_end(), at(1) + RETRY_WINDOW);
+        assert_eq!(retry.window_end().since(at(1)), RETRY_WINDOW);
 
         retry.on_listed(at(10));
         assert!(!retry.is_in_doubt(false));
         assert_eq!((retry.count, retry.half_time, retry.end()), (1, at(30), at(60)));
         retry.on_unknown(attempt(at(3)));
-        assert_eq!(retry.window_end(), at(10) + RETRY_WINDOW);
+        assert_eq!(retry.window_end().since(at(10)), RETRY_WINDOW);
     }
 
     #[test]
