@@ -256,7 +256,7 @@ fn a_directory_gives_the_state_that_its_release_had() {
 }
 
 /// Starts a follower of three nodes alone. Its last three writes set `app/name`. Only its `keva.hints` says that they are
-/// committed, and that the rights in keva.toml are older than they are, so that a watch may replay them.
+/// committed. That file also says that the rights have not changed since before them, which lets a watch replay them.
 #[test]
 fn the_hints_of_a_release_are_read() {
     let settings = "secret_file = 'keva.secret'\n[anonymous]\nread = ['']\nwrite = ['_services/', 'run/']\n";
@@ -271,6 +271,7 @@ fn the_hints_of_a_release_are_read() {
         cluster.client(0).request("GET", target, &[], b"").is_ok_and(|answer| answer.text() == "three")
     });
 
+    // Revision 20 is before the three writes.
     let request = format!("GET {target}&watch&since=20 HTTP/1.0\r\n\r\n");
     let watch = Connection::raw(cluster.client_address(0), request);
     let mut lines = BufReader::new(watch.stream).lines().map(|line| line.expect("text"));

@@ -488,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_address_in_the_form_of_keva_is_removed() {
+    fn an_address_that_another_program_has_added_is_not_removed() {
         for (found, at_start, at_end) in [
             (FLOATING, "remove, RemovedLeftover", "remove, Removed"),
             (AssignedAddress { prefix_length: 24, ..FLOATING }, "Obstacle", "Obstacle"),

@@ -24,7 +24,11 @@ const STEPS_MAX: usize = 20;
 type Event = (&'static str, fn(&World) -> bool, fn(&mut World));
 
 const EVENTS: &[Event] = &[
-    ("the wait ends", |world| world.wake_at < BootTime::NEVER, |world| world.now = world.wake_at),
+    (
+        "the wait ends",
+        |world| world.now < world.wake_at && world.wake_at < BootTime::NEVER,
+        |world| world.now = world.wake_at,
+    ),
     ("the host sleeps for a TTL", World::is_safe, |world| world.now = world.now + TTL),
     (
         "a renewal succeeds",
@@ -47,15 +51,15 @@ const EVENTS: &[Event] = &[
         |world| !world.facts.are_addresses_settled,
         |world| world.facts.are_addresses_settled = true,
     ),
-    ("the command exits, and leaves a child", World::has_own_process, World::exit_command),
+    ("the command exits, and leaves a child", World::has_own_process, |world| world.has_exited = true),
     (
         "only a child that ignores signals is left",
         |world| world.remains == Remains::Stopping && !world.has_own_process(),
         |world| world.remains = Remains::Running,
     ),
     ("all processes exit", World::has_processes, World::exit_all),
-    ("the stop command succeeds", |world| world.stop_run.is_some(), |world| world.end_stop_run(true)),
-    ("the stop command fails", |world| world.stop_run.is_some(), |world| world.end_stop_run(false)),
+    ("the stop command succeeds", World::is_stop_running, |world| world.stop_result = Some(true)),
+    ("the stop command fails", World::is_stop_running, |world| world.stop_result = Some(false)),
 ];
 
 /// The options of `keva lock`.
@@ -95,6 +99,8 @@ struct Past {
     has_given_way: bool,
     /// The lock's `kill_at`, if the lock was lost while processes ran.
     lost_kill_at: Option<BootTime>,
+    /// A signal of the user was passed on.
+    was_asked: bool,
     sigterm_at: Option<BootTime>,
     was_killed: bool,
     exited_at: Option<BootTime>,
@@ -118,8 +124,12 @@ struct World {
     /// A signal that was not passed on yet.
     signal: Option<ExitSignal>,
     has_claim: bool,
+    /// The command's own process has exited, even if the caller has not noticed that yet.
+    has_exited: bool,
     remains: Remains,
     stop_run: Option<StopRun>,
+    /// Whether the stop command has succeeded, until the caller takes that result.
+    stop_result: Option<bool>,
     past: Past,
 }
 
@@ -168,8 +178,10 @@ impl World {
             wake_at: now,
             signal: None,
             has_claim: false,
+            has_exited: false,
             remains: Remains::Nothing,
             stop_run: None,
+            stop_result: None,
             past: Past::default(),
         }
     }
@@ -191,18 +203,28 @@ impl World {
     }
 
     fn has_own_process(&self) -> bool {
-        self.has_processes() && self.past.exited_at.is_none()
+        self.has_processes() && !self.has_exited
     }
 
     fn shutdown(&mut self) -> &mut Shutdown {
         self.facts.command.as_mut().expect("the command has started")
     }
 
-    fn exit_command(&mut self) {
+    fn exit_all(&mut self) {
+        self.has_exited = true;
+        self.remains = Remains::Nothing;
+    }
+
+    fn is_stop_running(&self) -> bool {
+        self.stop_run.is_some() && self.stop_result.is_none()
+    }
+
+    fn notice_exit(&mut self) {
         let now = self.now;
         self.past.exited_at = Some(now);
-        self.past.is_detached = self.remains == Remains::Running && !self.setup.has_stop_command;
-        self.facts.has_forwarded_signal = self.shutdown().was_asked();
+        self.past.is_detached =
+            !self.past.was_asked && self.past.sigterm_at.is_none() && !self.setup.has_stop_command;
+        self.facts.has_forwarded_signal = self.past.was_asked;
         let cause = if self.past.was_killed {
             ExitCause::Kill
         } else if self.facts.has_forwarded_signal {
@@ -211,15 +233,6 @@ impl World {
             ExitCause::Itself
         };
         self.shutdown().on_exit(now, cause);
-    }
-
-    fn exit_all(&mut self) {
-        if self.has_own_process() {
-            self.exit_command();
-        }
-        self.remains = Remains::Nothing;
-        // The caller drops the signals that have asked for this exit.
-        self.signal = None;
     }
 
     fn end_stop_run(&mut self, has_succeeded: bool) {
@@ -237,6 +250,9 @@ impl World {
     /// Executes the steps from the end of one wait until the next wait that blocks.
     fn advance(&mut self) -> Checked {
         let mut command_due_at = self.advance_command()?;
+        if let Some(has_succeeded) = self.stop_result.take() {
+            self.end_stop_run(has_succeeded);
+        }
         for _ in 0..STEPS_MAX {
             self.facts.has_signal = self.signal.is_some();
             self.record_reasons_to_stop();
@@ -295,19 +311,31 @@ impl World {
         {
             require(self.past.lost_kill_at.is_none(), "no signal is passed on after a loss")?;
             shutdown.on_asked(self.now, signal);
-            self.remains = Remains::Stopping;
+            self.past.was_asked = true;
+            if self.remains == Remains::Running {
+                self.remains = Remains::Stopping;
+            }
             if signal == ExitSignal::Terminate {
                 self.past.sigterm_at.get_or_insert(self.now);
             }
         }
 
+        if self.has_exited && self.past.exited_at.is_none() {
+            self.notice_exit();
+        }
+        self.advance_shutdown()
+    }
+
+    fn advance_shutdown(&mut self) -> Checked<BootTime> {
+        let shutdown = self.facts.command.as_mut().expect("the command has started");
+        let was_over = shutdown.is_over();
         match shutdown.next_step(self.now, self.remains) {
             ShutdownStep::Terminate => {
                 require(self.past.sigterm_at.is_none(), "the processes get SIGTERM once")?;
                 require(self.was_forced() || !self.has_own_process(), "SIGTERM has a reason")?;
                 self.past.sigterm_at = Some(self.now);
                 self.remains = Remains::Stopping;
-                self.advance_command()
+                self.advance_shutdown()
             }
             ShutdownStep::Kill => {
                 self.check_kill()?;
@@ -315,7 +343,13 @@ impl World {
                 Ok(BootTime::NEVER)
             }
             ShutdownStep::Wait(until) => Ok(until),
-            ShutdownStep::Finish => Ok(BootTime::NEVER),
+            ShutdownStep::Finish => {
+                // The caller drops the signals that have asked for this exit.
+                if !was_over {
+                    self.signal = None;
+                }
+                Ok(BootTime::NEVER)
+            }
         }
     }
 }
@@ -434,22 +468,46 @@ impl World {
 
 // ---- The search -------------------------------------------------------------------------------------
 
-/// Lets the caller react to the last event of `order`, and then tries each event that can follow.
-fn explore(mut world: World, order: &mut Vec<&'static str>, events_left: usize) {
-    if let Err(rule) = world.advance() {
-        panic!("broken rule: {rule}\nat {:?}, with {:?}, after {order:#?}", world.now.0, world.setup);
-    }
-    if events_left == 0 || world.past.progress == Progress::Finished {
-        return;
+/// The state of the depth-first search.
+#[derive(Default)]
+struct Search {
+    /// The events that have led to the current world.
+    order: Vec<&'static str>,
+    /// How often each event has happened.
+    counts: [u64; EVENTS.len()],
+}
+
+impl Search {
+    /// Lets the caller react to the last event, and goes on from there.
+    fn explore(&mut self, mut world: World, events_left: usize) {
+        if let Err(rule) = world.advance() {
+            panic!(
+                "broken rule: {rule}\nat {:?}, with {:?}, after {:#?}",
+                world.now.0, world.setup, self.order
+            );
+        }
+        if events_left > 0 && world.past.progress != Progress::Finished {
+            self.try_each_event(&world, events_left);
+        }
     }
 
-    for (name, is_possible, happen) in EVENTS {
-        if is_possible(&world) {
+    fn try_each_event(&mut self, world: &World, events_left: usize) {
+        for (index, (name, is_possible, happen)) in EVENTS.iter().enumerate() {
+            if !is_possible(world) {
+                continue;
+            }
             let mut next = world.clone();
             happen(&mut next);
-            order.push(name);
-            explore(next, order, events_left - 1);
-            order.pop();
+            self.counts[index] += 1;
+            self.order.push(name);
+            // Another event may come before the caller reacts. That delay counts as an event too.
+            if events_left > 2 {
+                self.order.push("and in the same wait");
+                self.try_each_event(&next, events_left - 2);
+                self.order.pop();
+            }
+            self.explore(next, events_left - 1);
+            self.order.pop();
         }
     }
 }
@@ -467,11 +525,16 @@ fn every_order_of_events_keeps_the_rules() {
     }
 
     let start = BootTime::default();
+    let grants = [("the grant", start), ("a late grant", deadlines_from(start).give_up_at)];
+    let mut search = Search::default();
     // The depth grows, so that a failure shows a shortest order.
     for depth in 0..=DEPTH {
         for &setup in &setups {
-            explore(World::new(setup, start), &mut vec!["the grant"], depth);
-            explore(World::new(setup, deadlines_from(start).give_up_at), &mut vec!["a late grant"], depth);
+            for (grant, granted_at) in grants {
+                search.order = vec![grant];
+                search.explore(World::new(setup, granted_at), depth);
+            }
         }
     }
+    assert!(!search.counts.contains(&0), "an event never happens: {:?}", search.counts);
 }
