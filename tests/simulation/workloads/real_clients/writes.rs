@@ -13,7 +13,7 @@ use super::time_limit::{CONNECT_MAX, TimeLimit, request_time};
 use crate::runner::marks::Mark;
 
 pub(super) const DATA_PREFIX: &str = "client/data/";
-pub(super) const DATA_KEYS: [&str; 3] = ["client/data/a", "client/data/b", "client/data/c"];
+pub(super) const DATA_KEYS: [&str; 3] = ["client/data/a", "client/data/ab", "client/data/c"];
 const COUNTER_KEY: &str = "client/data/counter";
 const LINE_KEY: &str = "client/line";
 

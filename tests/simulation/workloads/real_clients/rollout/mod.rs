@@ -25,7 +25,7 @@ use crate::checks::model::Model;
 const PREFIX: &str = "client/app/";
 const CONFIG_KEY: &str = "client/app/config";
 /// No value of these is bad.
-const OTHER_KEYS: [&str; 3] = ["client/app/a", "client/app/b", "client/app/c"];
+const OTHER_KEYS: [&str; 3] = ["client/app/a", "client/app/ab", "client/app/c"];
 /// It has a TTL, so it changes the files of the hosts, but not the hash.
 const HELD_KEY: &str = "client/app/holder";
 
