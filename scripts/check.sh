@@ -138,6 +138,7 @@ declare -rA PARTS=(
 readonly WAITING=(processes upgrade-ends doors packages api browser examples alerts)
 readonly COMPUTING=(format references lints units seeds scripts python javascript night-lints components documentation)
 
+tier=()
 names=()
 default=(tests)
 only_changed=
@@ -146,11 +147,11 @@ IS_ALL=
 SINCE=
 while (($# > 0)); do
     case $1 in
-    --quick) names=("${QUICK[@]}") ;;
-    --commit) names=("${COMMIT[@]}") ;;
-    --gate) names=("${GATE[@]}") ;;
-    --night) names=("${NIGHT[@]}") ;;
-    --all) names=("${ALL[@]}") IS_ALL=1 ;;
+    --quick) tier=("${QUICK[@]}") ;;
+    --commit) tier=("${COMMIT[@]}") ;;
+    --gate) tier=("${GATE[@]}") ;;
+    --night) tier=("${NIGHT[@]}") ;;
+    --all) tier=("${ALL[@]}") IS_ALL=1 ;;
     --changed) default=("${COMMIT[@]}") only_changed=1 ;;
     --since)
         SINCE=$(git -C "$ROOT" rev-parse --verify --quiet "${2:-}^{commit}") || usage_error "--since takes a commit, not '${2:-}'"
@@ -171,6 +172,7 @@ while (($# > 0)); do
     esac
     shift
 done
+names=("${tier[@]}" "${names[@]}")
 
 cd -- "$ROOT"
 # README's command shares the build of its demo.

@@ -22,8 +22,8 @@ Options:
   --start N    the first of them [default: 1]
   --jobs N     how many bugs at a time [default: 2]
   --since COMMIT
-               only the bugs whose source file, named tests or entry differ from that commit. A change of the
-               simulator selects none: check that with --quick
+               only the bugs whose source file, named tests or entry you have changed since that commit. After a
+               change of the simulator itself, use --quick instead
   --quick      leave out the bugs that other tests than the simulator look for
   --list       print the names of the bugs; with BUG, today's name of a bug from an earlier release
   --check      only check that each bug still fits the source; compiles nothing
@@ -88,6 +88,8 @@ while (($# > 0)); do
     --list) only_list=1 ;;
     --since)
         since=$(git rev-parse --verify --quiet "${2:-}^{commit}") || usage_error "--since takes a commit, not '${2:-}'"
+        # What another branch has gained meanwhile is no part of this change. A shallow clone may have no common commit.
+        since=$(git merge-base HEAD "$since" || echo "$since")
         shift
         ;;
     --quick) quick=1 ;;
@@ -222,7 +224,7 @@ look_with_simulator() {
     if ((status == 0)); then
         print_row "$1" none "$seeds seeds pass"
     elif ((status != 1)) || [[ ! $found =~ ^[0-9]+$ ]]; then
-        print_row "$1" none 'the simulator crashed:'
+        print_row "$1" none 'the simulator could not run:'
         tail -n 20 <<<"$output"
     elif ! KEVA_MUTANT='' "${simulate[@]}" --start "$found" --seeds 1 >/dev/null 2>&1; then
         print_row "$1" none 'a seed fails without a planted bug; repair that first:'

@@ -23,7 +23,8 @@ Options:
   --marks          fail if one of the counted rare events never happened; needs a few thousand seeds
   --reach MARK,... find the first seed with these rare events, and print its line for tests/simulation/corpus;
                    with --seed: fail unless that run has them. tests/simulation/runner/marks.rs has the names
-  --update-corpus  give a new seed to each line of the corpus that misses its marks; tries --seeds for each, from 1
+  --update-corpus  give a new seed to each line of the corpus that misses its marks. Each search begins at seed 1, and
+                   --seeds limits it. A seed that fails a check is reported, and stays
   --twice          run each seed twice, and fail if the runs differ
   --cuts           instead of seeds: compare the status with the cluster, for every pattern of cut links
   --seed N         run this seed only

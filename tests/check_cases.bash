@@ -136,6 +136,12 @@ repeats() {
     [[ $(sort calls | xargs) == "$1" ]]
 }
 
+case_a_stage_may_be_named_before_or_after_a_tier() {
+    commit_tier_is lints
+    stub_stages true
+    repeats 'fuzz lints oracle' fuzz --commit oracle
+}
+
 case_a_failed_run_lists_all_failures_and_resumes() {
     stub_stages '[[ " ${FAILING:-} " != *" $stage "* ]]; echo "$stage went on"'
     FAILING='format doors fuzz' ends_with 1 scripts/check.sh format lints doors fuzz oracle

@@ -209,6 +209,11 @@ case_a_change_selects_the_bugs_of_its_files_and_entries() {
     sed -i 's/!entry/false/' tests/mutants/rules.toml
     ends_with 0 scripts/mutants.sh --list --since HEAD~
     [[ $(xargs <output) == 'entry folder source test' ]]
+
+    git branch ahead
+    git reset --quiet --hard HEAD~
+    ends_with 0 scripts/mutants.sh --list --since ahead
+    [[ ! -s output ]]
 }
 
 case_a_test_that_always_fails_finds_no_bug() {

@@ -180,8 +180,8 @@ def main() -> None:
     problems = [f"{place.bug}: {problem}" for place in places for problem in problems_of(place)]
     if problems:
         sys.exit(
-            "Planted bugs no longer fit the source. Give their entries in tests/mutants/rules.toml the code "
-            "that the source has now, exactly once, and the same bug in it:\n" + "\n".join(problems)
+            "Planted bugs no longer fit the source. Update `code` and `broken` in tests/mutants/rules.toml. "
+            "`code` must match exactly once:\n" + "\n".join(problems)
         )
     if options.since:
         for bug in sorted(changed_bugs(places, options.since)):

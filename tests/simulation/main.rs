@@ -51,7 +51,7 @@
 //!
 //! # How to add a fault
 //!
-//! 1. In `runner/classes`, append a variant to `Class`.
+//! 1. In `runner/classes`, append a variant to `Class`. `Class::percent` says how many seeds get it.
 //! 2. Give it an interval in `Faults::schedule`, and an effect in `Faults::strike`. Draw only from `Faults::rng` of the new
 //!    class. Ask `Checks::may_harm` before you destroy data.
 //! 3. End any lasting effect in `World::calm_down`.
