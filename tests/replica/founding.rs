@@ -167,7 +167,7 @@ fn a_complete_list_of_new_hosts_founds_a_cluster_after_a_pause() {
         (1, &[&b, &c, &namesake], "the host at host-n4 is called n1 too"),
         (1, &[&b, &c, &had_data], "n4 held data before"),
         (0, &[&b, &c, &host(4, 9)], "this node is not in its --join list"),
-        (0, &[&host(2, 0), &host(3, 0), &host(4, 0)], "this node cannot reach itself"),
+        (0, &[&host(2, 0), &host(3, 0), &host(4, 0)], "this node cannot reach itself yet"),
         (15, &[], "--join names only this host"),
         (1, &[&b, &c, &has_cluster], "joins"),
         (1, &[&b, &c, &d, &member_calls], "joins"),
@@ -184,6 +184,7 @@ fn a_complete_list_of_new_hosts_founds_a_cluster_after_a_pause() {
         let obstacle = replica.status().founding_obstacle.unwrap_or("joins".into());
         let result = if members.is_empty() { obstacle } else { members.join(" ") };
         assert!(result.starts_with(expected), "{result}, not {expected}");
+        assert!(met.is_empty() || !result.contains("keva init"), "it may only be slow: {result}");
     }
 }
 

@@ -149,8 +149,8 @@ fn check_complete(list: &[String], own: NewNode<'_>, others: &[NewNode<'_>]) -> 
     let same_list_count = 1 + others.iter().filter(|other| other.positions(own).is_some()).count();
     if !own.is_listed(own) && same_list_count >= list.len() {
         return Err(format!(
-            "this node cannot reach itself at any of {}, as behind NAT. For a new cluster, stop the node on \
-             one host only, run keva init there once, and start it again; the others then join",
+            "this node cannot reach itself yet at any of {}; wait a minute. If that lasts, check its name and \
+             its firewall; for a host behind NAT, see keva help troubleshooting",
             missing.join(", ")
         ));
     }
