@@ -11,6 +11,8 @@ use crate::client::host::BootTime;
 pub const CHILD_GRACE: Duration = Duration::from_secs(5);
 /// A command that runs this long after SIGINT or SIGQUIT has survived it. It is the time that systemd gives a stop.
 pub const SURVIVAL_TIME: Duration = Duration::from_secs(90);
+/// Processes that outlive SIGKILL for this long are stuck in the kernel, as on a hanging disk.
+pub const STUCK_AFTER: Duration = Duration::from_secs(2);
 
 /// The stage of a command with all its descendants.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -55,6 +57,8 @@ pub enum Remains {
     Nothing,
     /// One of its processes has got a signal to stop, and does not ignore it.
     Stopping,
+    /// Every process has got SIGKILL, so none can run its program again.
+    Killed,
     Running,
 }
 
@@ -92,6 +96,9 @@ pub struct Shutdown {
     orphans: Option<Orphans>,
     last_signal: Option<ExitSignal>,
     was_killed: bool,
+    /// Since when the remains have been [`Remains::Killed`].
+    all_killed_at: Option<BootTime>,
+    is_stuck: bool,
 }
 
 impl Shutdown {
@@ -106,6 +113,8 @@ impl Shutdown {
             orphans: None,
             last_signal: None,
             was_killed: false,
+            all_killed_at: None,
+            is_stuck: false,
         }
     }
 
@@ -159,6 +168,7 @@ impl Shutdown {
         if self.is_over() {
             return ShutdownStep::Finish;
         }
+        self.follow_kill(now, remains);
         if remains == Remains::Nothing {
             self.stage = CommandStage::Gone;
             return ShutdownStep::Finish;
@@ -182,7 +192,17 @@ impl Shutdown {
         ShutdownStep::Kill
     }
 
-    fn kill_due_at(&self) -> BootTime {
+    fn follow_kill(&mut self, now: BootTime, remains: Remains) {
+        if remains == Remains::Killed {
+            self.all_killed_at.get_or_insert(now);
+        } else {
+            self.all_killed_at = None;
+        }
+        self.is_stuck = self.all_killed_at.is_some_and(|at| at + STUCK_AFTER <= now);
+    }
+
+    /// When SIGKILL is due, as far as that is known.
+    pub(crate) fn kill_due_at(&self) -> BootTime {
         let limit = self.kill_at.or(self.orphans.map(|orphans| orphans.kill_at)).unwrap_or(BootTime::NEVER);
         match (self.stage, self.grace) {
             (CommandStage::Killing, _) => BootTime::default(),
@@ -268,6 +288,12 @@ impl Shutdown {
     #[must_use]
     pub fn was_stopped(&self) -> bool {
         self.must_terminate
+    }
+
+    /// Whether processes are left, although all have had SIGKILL for [`STUCK_AFTER`].
+    #[must_use]
+    pub fn is_stuck(&self) -> bool {
+        self.is_stuck
     }
 
     /// Whether SIGKILL has ended a process before it could clean up.

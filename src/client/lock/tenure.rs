@@ -14,6 +14,10 @@
 //!
 //! The lock is renewed up to the last step. If one of the steps 3 to 5 fails, it expires instead: see [`Hindrance`].
 //!
+//! On a hanging disk, killed processes do not exit, and step 3 would last as long as the fault. After failed checks the
+//! user wants another host to take over, so the lock then expires. With a stop command it is kept: the last request of
+//! such a process could still start the service.
+//!
 //! A lock can be lost at any step, and then time counts for more than order. Step 3 ends by `kill_at`, shortly before
 //! the lock can expire. The addresses do not wait for step 5: their thread (`cli/lock/address/keeper.rs`) removes them
 //! at `kill_at`, or as soon as the key is known to be gone.
@@ -273,6 +277,9 @@ impl Tenure {
         let Some(command) = facts.command else { return self.remove(now, end, None) };
         if !facts.has_processes() {
             return self.clean_up(now, facts, end);
+        }
+        if command.is_stuck() && end == TenureEnd::Sick && !self.options.has_stop_command {
+            return self.remove(now, end, Some(Hindrance::Killed));
         }
 
         if command.kill_at().is_some() {

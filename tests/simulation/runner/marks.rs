@@ -302,6 +302,8 @@ marks! {
     StopOvertookStart: "service started after a stop command had overtaken it",
     StopFailed: "stop command failed while the service ran",
     StopHung: "stop command killed while the service ran",
+    StuckCommandLeft: "lock given up for a sick command that outlived SIGKILL",
+    StuckCommandAwaited: "holder waited for a command that outlived SIGKILL",
     StopGivenUp: "stop command had not succeeded when the lock expired",
     FirstStopFailed: "stop command failed before the wait for the lock",
     ServiceOutlivedKeva: "service of an earlier process found running",

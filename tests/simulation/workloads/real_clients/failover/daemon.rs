@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use fastrand::Rng;
 use keva::client::lock::Deadlines;
-use keva::client::shutdown::{ExitCause, ExitSignal, Remains};
+use keva::client::shutdown::{ExitCause, ExitSignal, Remains, STUCK_AFTER};
 
 use super::Scenario;
 use crate::runner::marks::Mark;
@@ -32,6 +32,8 @@ struct CommandRecord {
     crashes: bool,
     was_asked: bool,
     terminated_at: Option<u64>,
+    /// How long its processes outlive SIGKILL, as on a hanging disk. Their last request can still start the service.
+    stuck_us: u64,
     was_killed: bool,
 }
 
@@ -103,6 +105,9 @@ impl Daemon {
             ..CommandRecord::default()
         };
         self.exits_at = Some(now + 1 + exponential(&mut self.rng, self.ttl_us));
+        if self.command.is_deaf && self.rng.bool() {
+            self.command.stuck_us = self.rng.u64(..3 * micros(STUCK_AFTER));
+        }
         self.was_overtaken = false;
         self.tag = Some(tag);
         self.busy_until.insert(tag, NEVER);
@@ -116,6 +121,8 @@ impl Daemon {
     pub(super) fn remains(&self) -> Remains {
         if !self.has_command() {
             Remains::Nothing
+        } else if self.was_killed() {
+            Remains::Killed
         } else if self.command.terminated_at.is_some() && !self.command.is_deaf {
             Remains::Stopping
         } else {
@@ -163,7 +170,9 @@ impl Daemon {
     pub(super) fn kill_command(&mut self, now: u64) {
         assert!(self.command.terminated_at.is_some(), "a command gets SIGKILL before SIGTERM");
         self.command.was_killed = true;
-        self.end_command_by(now, now);
+        let ends_at = now + self.command.stuck_us;
+        self.exits_at = self.exits_at.and(Some(ends_at));
+        self.child_exits_at = self.child_exits_at.and(Some(ends_at));
         self.catch_up(now);
     }
 
@@ -188,7 +197,9 @@ impl Daemon {
     /// A keva that runs sends each signal in time.
     pub(super) fn check_running_process(&mut self, now: u64) {
         self.catch_up(now);
-        let Some(deadlines) = self.deadlines.filter(|_| self.has_command()) else { return };
+        let Some(deadlines) = self.deadlines.filter(|_| self.has_command() && !self.was_killed()) else {
+            return;
+        };
         assert!(now < micros(deadlines.kill_at.0), "a command runs after kill_at");
         match (self.command.terminated_at, self.scenario.grace) {
             (None, _) => {

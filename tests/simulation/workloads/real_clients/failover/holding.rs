@@ -6,13 +6,16 @@ use keva::client::host::{BootTime, Host as _};
 use keva::client::lock::{
     Deadlines, Hindrance, Obstacle, RenewerStage, Tenure, TenureEnd, TenureFacts, TenureOutcome, TenureStep,
 };
-use keva::client::shutdown::{CommandStage, Shutdown, ShutdownStep};
+use keva::client::shutdown::{CommandStage, STUCK_AFTER, Shutdown, ShutdownStep};
 
 use super::keeper::Keeper;
 use super::{KEY, Site};
 use crate::runner::marks::Mark;
 use crate::workloads::real_clients::host::{SimHost, micros};
 use crate::workloads::real_clients::report::KeyClaim;
+
+/// How often SIGKILL is repeated for processes that outlive it.
+const KILL_INTERVAL_US: u64 = 250_000;
 
 /// What needs the network, and is therefore left to the thread of the process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,6 +34,9 @@ pub(super) struct Holding {
     pub(super) command: Option<Shutdown>,
     wants_addresses: bool,
     has_forwarded_signal: bool,
+    /// The command was stopped because its check has failed.
+    has_failed_check: bool,
+    killed_at: Option<BootTime>,
     /// Set when the addresses begin to go.
     end: Option<TenureEnd>,
     pub(super) errand: Option<Errand>,
@@ -47,6 +53,8 @@ impl Holding {
             command: None,
             wants_addresses: false,
             has_forwarded_signal: false,
+            has_failed_check: false,
+            killed_at: None,
             end: None,
             errand: None,
             is_finished: false,
@@ -77,7 +85,10 @@ impl Holding {
             let processes_due_at = self.advance_processes(host, now);
             let facts = self.facts(host, keeper, is_sick);
             match self.tenure.next_step(now, &facts) {
-                TenureStep::Wait(until) => return processes_due_at.min(micros(until.0)),
+                TenureStep::Wait(until) => {
+                    self.check_stuck_command(host, now);
+                    return processes_due_at.min(micros(until.0));
+                }
                 TenureStep::LookForClaim => {
                     self.errand = Some(Errand::LookForClaim);
                     return micros(self.deadlines.give_up_at.0);
@@ -85,6 +96,7 @@ impl Holding {
                 TenureStep::AddAddresses => self.wants_addresses = true,
                 TenureStep::StartCommand => self.start_command(host, keeper),
                 TenureStep::TerminateCommand { default_grace } => {
+                    self.has_failed_check = is_sick && facts.obstacle.is_none();
                     self.shutdown().terminate(Some(default_grace));
                 }
                 TenureStep::StopCommand { kill_at } => self.shutdown().stop(kill_at),
@@ -117,6 +129,19 @@ impl Holding {
         }
     }
 
+    fn may_leave_killed_command(&self) -> bool {
+        self.has_failed_check && !self.site.scenario.has_stop_command
+    }
+
+    /// Checks that the tenure waits for processes that outlive SIGKILL only if it must.
+    fn check_stuck_command(&self, host: &SimHost, now: BootTime) {
+        let is_overdue = self.killed_at.is_some_and(|at| at + STUCK_AFTER <= now);
+        if is_overdue && self.end.is_none() && self.site.daemon.lock().has_command() {
+            assert!(!self.may_leave_killed_command(), "a sick command that outlives SIGKILL keeps the lock");
+            host.mark(Mark::StuckCommandAwaited);
+        }
+    }
+
     fn shutdown(&mut self) -> &mut Shutdown {
         self.command.as_mut().expect("only a command that has started is stopped")
     }
@@ -143,7 +168,13 @@ impl Holding {
             }
             match shutdown.next_step(now, daemon.remains()) {
                 ShutdownStep::Terminate => daemon.terminate_command(now_us),
-                ShutdownStep::Kill => daemon.kill_command(now_us),
+                ShutdownStep::Kill if daemon.was_killed() => {
+                    return daemon.next_exit_at().min(now_us + KILL_INTERVAL_US);
+                }
+                ShutdownStep::Kill => {
+                    daemon.kill_command(now_us);
+                    self.killed_at = Some(now);
+                }
                 ShutdownStep::Wait(until) => return daemon.next_exit_at().min(micros(until.0)),
                 ShutdownStep::Finish => break,
             }
@@ -168,7 +199,13 @@ impl Holding {
 
     fn remove_addresses(&mut self, host: &SimHost, now: BootTime, end: TenureEnd) {
         let daemon = self.site.daemon.lock();
-        assert!(!daemon.has_command(), "the addresses go before the command's processes");
+        if daemon.has_command() {
+            assert!(
+                daemon.was_killed() && self.may_leave_killed_command(),
+                "the addresses go before the command's processes"
+            );
+            host.mark(Mark::StuckCommandLeft);
+        }
         let has_expired = self.deadlines.expires_at <= now;
         assert!(
             !daemon.is_running || has_expired,
