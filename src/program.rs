@@ -35,10 +35,13 @@ use crate::util::loopback::is_loopback;
 const LOG_TARGET: &str = "keva";
 
 /// Prints the reason for a failure to standard error. That must not panic if standard error is closed, or
-/// block if it is full: a supervisor waits for the exit to restart the process.
+/// block if it is full: a supervisor waits for the exit to restart the process. Only a log file on a hanging
+/// disk delays the exit.
 #[must_use]
 pub fn run_program() -> ExitCode {
-    if let Err(failure) = run() {
+    let result = run();
+    crate::cli::flush_warnings();
+    if let Err(failure) = result {
         if !failure.reason.is_empty() {
             logging::write_final_message(&format!("keva: {failure}"));
         }

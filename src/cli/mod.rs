@@ -61,4 +61,5 @@ pub use self::failure::Failure;
 pub(crate) use self::help::print_help;
 pub use self::manual::{print_completions, print_manual};
 pub use self::process::signals::Signals;
+pub(crate) use self::terminal::log_file::flush_warnings;
 pub use crate::client::transport::reply::RetryClass;

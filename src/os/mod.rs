@@ -11,12 +11,16 @@
 //! | `memory` | control groups, and glibc's allocator | the host's memory, and `ulimit` |
 //! | `network` | floating addresses | refuses |
 //! | `processes` | adopts orphans, and reads `/proc` | runs `ps`, and remembers what it has seen |
+//! | `resident` | locks the memory of this process | does nothing |
 //! | `signals` | also real-time signals, and faults that a process has sent | the standard ones |
 //! | `sockets` | link-local interfaces, a time limit for unacknowledged bytes | neither |
 //! | `usage` | the metrics of the process | none |
+//!
+//! `launch` starts child processes, in the same way on all systems.
 
 #[doc(hidden)]
 pub(crate) mod interfaces;
+pub(crate) mod launch;
 #[cfg(not(posix_back_end))]
 mod linux;
 #[cfg(posix_back_end)]
@@ -29,5 +33,5 @@ use self::linux as back_end;
 use self::posix as back_end;
 
 pub(crate) use self::back_end::{
-    NODE_WARNING, clock, files, kill_switch, memory, network, processes, signals, sockets, usage,
+    NODE_WARNING, clock, files, kill_switch, memory, network, processes, resident, signals, sockets, usage,
 };

@@ -11,6 +11,14 @@ pub(crate) struct Process {
     pub(crate) parent: Pid,
 }
 
+/// A number that a new process passes on to all its descendants, so that they can be found without their parents.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Mark {
+    Inherited,
+    None,
+    New(u64),
+}
+
 /// All descendants of `ancestor`, parents first.
 pub(crate) fn descendants_among(processes: &[Process], ancestor: Pid) -> Vec<Pid> {
     let mut process_tree = vec![ancestor];

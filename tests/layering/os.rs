@@ -15,7 +15,7 @@ const BUILD_SCRIPT: &str = "src/build.rs";
 const LINUX_NAMES: &str = "linux fadvise FallocateFlags fallocate IFlags ioctl_getflags ioctl_setflags MemfdFlags \
     memfd_create statx renameat2 renameat_with openat2 syncfs inotify TMPFILE NO_AUTOMOUNT NOATIME DIRECT UCLEAN \
     Boottime timerfd_create eventfd epoll prlimit set_child_subreaper pidfd_open set_parent_process_death_signal \
-    capabilities sysinfo GetRandomFlags POWER STKFLT SIGRTMIN netlink netdevice PACKET SocketFlags set_tcp_user_timeout";
+    mlock2 capabilities sysinfo GetRandomFlags POWER STKFLT SIGRTMIN netlink netdevice PACKET SocketFlags set_tcp_user_timeout";
 /// Alone, these words have other meanings too.
 const LINUX_MEMBERS: [[&str; 2]; 2] = [["OFlags", "PATH"], ["Resource", "Locks"]];
 const LINUX_PATHS: &[&str] = &["/proc", "/sys"];

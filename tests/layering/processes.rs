@@ -21,7 +21,7 @@ pub(crate) fn check(file: &str, source: &str) -> Vec<(usize, String)> {
             ["WaitOptions", ..] if file == NODE_FILE => continue,
             ["waitid", ..] if file == TREE_FILE => continue,
             ["WaitOptions" | "waitpid" | "waitid" | "wait4" | "try_wait", ..] => CHILDREN_FILE,
-            ["spawn", "(", ")"] if is_in_cli => CHILDREN_FILE,
+            ["spawn" | "fork", "(", ")"] if is_in_cli => CHILDREN_FILE,
             ["output" | "status", "(", ")"] if is_in_cli && knows_commands => CHILDREN_FILE,
             ["spawn" | "spawn_scoped", ..] if is_in_cli => WORKER_FILE,
             _ => continue,

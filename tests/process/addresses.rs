@@ -192,6 +192,7 @@ fn a_host_that_is_cut_off_has_no_address_until_it_returns() {
 
     lan.switch.run("ip link set nodes1 nomaster");
     holder.await_line("lost the lock");
+    assert!(!holder.text().contains("disks"), "{}", holder.text());
     wait_until("the addresses go", || has_none(&host));
     lan.switch.run("ip link set nodes1 master nodes");
     await_both(&host);

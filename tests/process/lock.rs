@@ -197,7 +197,8 @@ fn a_lost_lock_ends_the_command() {
     let (code, _, errors) = caller.start(&delete).end();
     assert_eq!(code, Some(125));
     assert!(
-        errors.contains("lost the lock \"short\"") && errors.contains("deleted or overwrote"),
+        errors.contains("lost the lock \"short\"")
+            && errors.contains("overwrote the key, or the key expired"),
         "{errors}"
     );
 }

@@ -1,5 +1,7 @@
 //! One table: each command that runs another one meets the same events. A rule must not hold for only some of them.
 
+mod ill_host;
+
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::process::ExitStatusExt as _;
@@ -57,21 +59,33 @@ const PROCESS_LIMIT: &str = r#"
 #include <signal.h>
 #include <stdlib.h>
 #include <string.h>
-static _Atomic int starts, command;
+#include <sys/mman.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+static _Atomic int starts, *command;
 __attribute__((constructor)) static void begin(void) {
     starts = atoi(getenv("STARTS"));
+    command = mmap(0, sizeof *command, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     unsetenv("LD_PRELOAD");
 }
-static int may_start(void) { return starts-- > 0 || (command && kill(command, 0) != 0); }
+static int may_start(void) { return starts-- > 0 || (*command && kill(*command, 0) != 0); }
 int pthread_create(void *thread, void *options, void *work, void *argument) {
     __typeof__(pthread_create) *next = dlsym(RTLD_NEXT, "pthread_create");
     return may_start() ? next(thread, options, work, argument) : EAGAIN;
 }
 int posix_spawnp(int *pid, char *file, void *actions, void *options, char **words, char **variables) {
     __typeof__(posix_spawnp) *next = dlsym(RTLD_NEXT, "posix_spawnp");
-    int error = may_start() ? next(pid, file, actions, options, words, variables) : EAGAIN;
-    if (!error && strcmp(words[1], "program") == 0) command = *pid;
-    return error;
+    return may_start() ? next(pid, file, actions, options, words, variables) : EAGAIN;
+}
+int fork(void) {
+    __typeof__(fork) *next = dlsym(RTLD_NEXT, "fork");
+    if (may_start()) return next();
+    errno = EAGAIN;
+    return -1;
+}
+int execve(const char *path, char *const *words, char *const *variables) {
+    if (strcmp(words[1], "program") == 0) *command = getpid();
+    return syscall(SYS_execve, path, words, variables);
 }
 "#;
 
@@ -124,6 +138,14 @@ impl Row {
             .stdout(Stdio::null())
             .stderr(File::create(directory.join("errors")).expect("a file"));
         command
+    }
+
+    /// Creates an executable file `sh` in the working directory.
+    fn shadow_shell(&self, script: &str) {
+        // Another process writes it: a descriptor that a concurrent fork has copied would make the file busy.
+        let mut writer = Command::new("sh");
+        writer.args(["-c", "echo \"$0\" > sh; chmod +x sh", script]).current_dir(&self.caller.directory);
+        launch::output_of(&mut writer);
     }
 
     fn start(&self, command: &mut Command) -> Running {
@@ -277,6 +299,62 @@ fn process_1_reaps_orphans_and_ends_at_a_signal() {
         let running = row.start(&mut row.command(container, &program));
         send(&family(&running.0.id().to_string())[1], Signal::TERM);
         assert_eq!(row.await_exit(running).code(), Some(143), "{}", row.errors());
+    }
+}
+
+#[test]
+fn an_exit_is_noticed_if_keva_starts_with_sigchld_blocked() {
+    for row in rows() {
+        row.check_end_by(row.start(&mut row.command("env --block-signal=CHLD", SERVER)), Signal::TERM);
+    }
+}
+
+#[test]
+fn a_script_without_an_interpreter_gets_a_hint() {
+    // The check of the other lock would fail at the same time, because it needs `sh` too.
+    for row in rows().filter(|row| row.wrapper != Wrapper::CheckedLock) {
+        let mut command = row.command("env PATH=.:\"$PATH\"", SERVER);
+        row.shadow_shell("echo $$ > pid");
+        let code = row.await_exit(row.start(&mut command)).code();
+        assert_eq!(code, Some(126), "{}", row.errors());
+        assert!(row.errors().contains("must begin with a line such as #!/bin/sh"), "{}", row.errors());
+    }
+}
+
+#[test]
+fn a_script_without_an_interpreter_runs_if_env_sets_its_path() {
+    let row = Row::new(Wrapper::Env, "env app/ --restart --override --allow PATH");
+    assert_eq!(row.caller.ask("PUT", "/v1/storage/key/app/path", "/missing:.").0, 200);
+    row.shadow_shell("echo $0 $1 > pid");
+    assert!(row.await_exit(row.start(&mut row.command("", ""))).success(), "{}", row.errors());
+    assert_eq!(row.caller.wait_file("pid"), "./sh program\n");
+}
+
+#[test]
+fn the_search_for_a_program_skips_a_file_that_is_not_executable() {
+    let row = Row::new(Wrapper::Lock, "lock seat");
+    write(row.caller.directory.join("sh"), "");
+    let running = row.start(&mut row.command("env PATH=.:\"$PATH\"", "exit 7"));
+    assert_eq!(row.await_exit(running).code(), Some(7), "{}", row.errors());
+}
+
+/// A start script exits with 128 plus the signal that has ended its program.
+#[test]
+fn a_crash_behind_a_script_stops_the_workers_of_a_service() {
+    let exiting = [Wrapper::Lock, Wrapper::Hold, Wrapper::Once, Wrapper::Env];
+    for row in rows().filter(|row| exiting.contains(&row.wrapper)) {
+        for code in 131..=140 {
+            let program = format!("sleep 600 & echo $! > pid; exit {code}");
+            assert_eq!(row.await_exit(row.start(&mut row.command("", &program))).code(), Some(code));
+
+            let is_crash = [132, 134, 135, 136, 137, 139].contains(&code);
+            let is_stopped = is_crash && matches!(row.wrapper, Wrapper::Lock | Wrapper::Env);
+            let worker = row.caller.wait_file("pid");
+            assert_eq!(runs(&worker), !is_stopped, "{code}, {}", row.errors());
+            if !is_stopped {
+                send(&worker, Signal::KILL);
+            }
+        }
     }
 }
 

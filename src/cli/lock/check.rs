@@ -131,7 +131,7 @@ impl Check {
                 Err(failure) => self.fail(&failure),
             }
         } else if self.run.is_none() && self.health.due_at().has_passed() {
-            match Run::start(&self.script, self.timeout) {
+            match Run::start_check(&self.script, self.timeout) {
                 Ok(run) => self.run = Some(run),
                 Err(failure) => self.fail(&failure),
             }

@@ -1,7 +1,7 @@
 //! Puts the end of a tenure into words, and into the result of `keva lock`.
 
 use crate::cli::failure::Failure;
-use crate::cli::lock::renewer::OVERWRITTEN;
+use crate::cli::lock::renewer::KEY_GONE;
 use crate::cli::process::exit::Exit;
 use crate::cli::process::job::Job;
 use crate::cli::terminal::output::{is_attended, warn};
@@ -18,7 +18,6 @@ pub(super) struct Ending<'a> {
     /// Whether the release has found the key. `None` if no node has replied.
     pub(super) was_held: Option<bool>,
     pub(super) job: Job<'a>,
-    pub(super) start_failure: Option<Failure>,
 }
 
 /// A host without a command goes on, so it says why before its addresses go.
@@ -59,25 +58,25 @@ impl Ending<'_> {
             return Err(self.loss(exit));
         }
         self.check_cleanup()?;
-        let Some(exit) = exit else { return Err(self.missing_start()) };
 
         let name = self.name;
         if self.outcome.hindrance == Some(Hindrance::Killed) {
             return Err(Failure::failed(format!(
                 "{}; the lock \"{name}\" will expire",
-                self.describe_stop(&exit)
+                self.describe_stop()
             )));
         }
+        let Some(exit) = exit else { return Err(self.missing_start()) };
         if self.was_held == Some(false) {
             return Err(Failure::failed(format!(
-                "lost the lock \"{}\" while the command ran: {OVERWRITTEN}",
+                "lost the lock \"{}\" while the command ran: {KEY_GONE}",
                 self.key
             )));
         }
         if self.outcome.end != TenureEnd::Exited {
             return Err(Failure::failed(format!(
                 "{}, and gave up the lock \"{name}\"",
-                self.describe_stop(&exit)
+                self.describe_stop()
             )));
         }
 
@@ -117,7 +116,7 @@ impl Ending<'_> {
     }
 
     fn missing_start(&self) -> Failure {
-        if let Some(failure) = &self.start_failure {
+        if let Some(failure) = self.job.start_failure() {
             return failure.clone();
         }
         if let TenureEnd::Obstacle(obstacle) = &self.outcome.end {
@@ -130,8 +129,8 @@ impl Ending<'_> {
     }
 
     /// For a command that had to give way.
-    fn describe_stop(&self, exit: &Exit) -> String {
-        let verb = if exit.was_kill_refused {
+    fn describe_stop(&self) -> String {
+        let verb = if self.job.exit().is_some_and(|exit| exit.was_kill_refused) {
             "could not kill, and so waited for,"
         } else if self.job.shutdown().is_some_and(|command| command.was_killed()) {
             "killed"

@@ -170,10 +170,18 @@ impl Hold {
         signals: &Signals,
     ) -> Result<Exit, Failure> {
         let mut job = Job::new(signals);
-        job.start(&self.command, Protection::None, Shutdown::new(self.grace), |process| process)?;
+        job.start(&self.command, Protection::None, Shutdown::new(self.grace), |process| process);
 
         let is_checked =
             |command: Shutdown| !(command.has_exited() || self.delete_on_stop && command.was_asked());
+        // A command that cannot be started must not be announced, even if its check would pass.
+        while job.is_starting() && job.shutdown().is_some_and(is_checked) {
+            job.wait(BootTime::NEVER);
+        }
+        if let Some(failure) = job.start_failure() {
+            return Err(failure.clone());
+        }
+
         while job.shutdown().is_some_and(is_checked) {
             if let Some(check) = &mut check {
                 check.advance();
@@ -189,7 +197,7 @@ impl Hold {
         if self.delete_on_stop {
             give_order(orders, KeyOrder::Delete);
         }
-        let exit = job.finish();
+        let exit = job.finish()?;
         report(|status, now| status.end(now, exit.reason()));
         Ok(exit)
     }

@@ -83,7 +83,7 @@ impl Holders {
     pub(super) fn explain_expired_grant(&mut self) {
         if is_attended() && !self.has_grant_expired {
             warn(&format!(
-                "the lock {} was gone when its grant arrived; trying again; if the nodes have slow disks, \
+                "the lock {} was gone when its grant arrived; trying again; if this lasts, \
                  use a longer --ttl",
                 quoted(&self.name)
             ));

@@ -3,7 +3,6 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-use crate::cli::failure::Failure;
 use crate::cli::lock::address::keeper::{AddressKeeper, OBSTACLE_INTERVAL};
 use crate::cli::lock::check::{BackgroundCheck, Check};
 use crate::cli::lock::ending::{Ending, announce_end};
@@ -57,7 +56,6 @@ pub(super) struct Holding<'a> {
     client: Client,
     job: Job<'a>,
     signals: &'a Signals,
-    start_failure: Option<Failure>,
     /// As it was known before the release.
     cause_of_loss: String,
 }
@@ -97,7 +95,6 @@ impl<'a> Holding<'a> {
             renewer: Renewer::start(worker, client, lock),
             job: Job::new(signals),
             signals,
-            start_failure: None,
             cause_of_loss: String::new(),
         }
     }
@@ -116,7 +113,7 @@ impl<'a> Holding<'a> {
             match step {
                 TenureStep::LookForClaim => self.look_for_claim(&mut line_reader),
                 TenureStep::AddAddresses => self.add_addresses(),
-                TenureStep::StartCommand => self.start_failure = self.start_command().err(),
+                TenureStep::StartCommand => self.start_command(),
                 TenureStep::Wait(until) => self.wait(until, &facts),
                 TenureStep::TerminateCommand { default_grace } => self.job.terminate(default_grace),
                 TenureStep::StopCommand { kill_at } => self.job.stop(kill_at),
@@ -146,11 +143,12 @@ impl<'a> Holding<'a> {
 
     fn report(&self, facts: &TenureFacts) {
         let has_passed_check = self.duties.check.as_ref().is_none_or(|check| check.health.is_passing());
-        let command_end = match self.start_failure {
+        let is_ready = has_passed_check && !self.job.is_starting();
+        let command_end = match self.job.start_failure() {
             Some(_) => Some(Reason::NotStarted),
             None => self.job.exit().map(|exit| exit.reason()),
         };
-        report(|status, now| status.follow(now, &self.tenure, facts, has_passed_check, command_end));
+        report(|status, now| status.follow(now, &self.tenure, facts, is_ready, command_end));
     }
 
     fn look_for_claim(&mut self, client: &mut Client) {
@@ -169,13 +167,11 @@ impl<'a> Holding<'a> {
         }
     }
 
-    fn start_command(&mut self) -> Result<(), Failure> {
+    fn start_command(&mut self) {
         let shutdown = self.tenure.new_shutdown(self.duties.grace);
         let environment = self.environment.clone();
-        self.job
-            .start(self.duties.command, Protection::Guard, shutdown, |process| process.envs(environment))?;
+        self.job.start(self.duties.command, Protection::Guard, shutdown, |process| process.envs(environment));
         mixed_slots::warn_later(self.client.another(), self.name, self.has_slots, self.ttl);
-        Ok(())
     }
 
     fn stop_command(&mut self) -> &mut StopCommand<'a> {
@@ -253,7 +249,6 @@ impl<'a> Holding<'a> {
             cause_of_loss: self.cause_of_loss,
             was_held: self.renewer.was_held(),
             job: self.job,
-            start_failure: self.start_failure,
         }
     }
 }

@@ -10,6 +10,7 @@ mod holding;
 mod mixed_slots;
 pub(crate) mod once;
 mod renewer;
+mod resident;
 mod slow_disks;
 mod stop_command;
 
@@ -29,7 +30,7 @@ use crate::cli::lock::holding::{Duties, Holding};
 use crate::cli::lock::stop_command::StopCommand;
 use crate::cli::process::script::shell_script;
 use crate::cli::process::signals::{Deferral, Signals};
-use crate::cli::process::worker::IdleWorker;
+use crate::cli::process::worker::{IdleWorker, start_log_writer};
 use crate::cli::services::reporting::{self, ServiceOption};
 use crate::cli::slips::delegated::warn_of_delegated_service;
 use crate::cli::slips::names::warn_of_unfinished_key;
@@ -74,7 +75,7 @@ if it is not running. keva runs that at its start, and before each release. It k
 A signal that asks keva to stop reaches the command and its child processes once, and keva holds the lock until \
 all have exited. Children that ignore it are killed 5 seconds after the others have exited. Other signals that \
 would end keva, such as SIGHUP, go only to the command. If the command exits by itself, its children continue \
-without the lock.
+without the lock, unless its exit code reports a crash (132, 134 to 137, or 139).
 
 If keva is killed with SIGKILL, the command and its child processes are killed too.
 
@@ -152,6 +153,10 @@ impl Lock {
         if self.slots.is_none() {
             warn_of_unfinished_key(&self.key);
         }
+        // Stopping the command or removing the addresses must never wait for a disk.
+        resident::stay_in_memory();
+        start_log_writer();
+
         let addresses = self.floating.start(&client, self.ttl(), signals)?;
         match &addresses {
             Some(addresses) if self.command.is_empty() => self.float(client, addresses, signals),
@@ -218,7 +223,7 @@ impl Lock {
             duties.release_timeout.get_or_insert(CLEAN_RELEASE_TIMEOUT);
         }
         let ending = Holding::begin(&self.key, lock, client, worker, duties, signals).run();
-        if ending.job.exit().is_some() {
+        if ending.job.shutdown().is_some() {
             deferral.keep_until_exit();
         }
         ending.result_with_command()

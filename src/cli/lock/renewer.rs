@@ -10,9 +10,11 @@ use crate::client::lock::{Deadlines, ElectionMargin, Holder, LockKey, RenewerSta
 use crate::client::observer::Silent;
 use crate::client::{Client, Error, Refusal};
 
-/// This time to live outlasts an election while a sync takes up to 0.7 seconds.
-const SLOW_DISKS_TTL: Duration = Duration::from_secs(10);
-pub(super) const OVERWRITTEN: &str = "another client deleted or overwrote the key";
+/// The time to live that is advised after a loss. It outlasts an election while a sync takes up to 0.7 seconds.
+const ADVISED_TTL: Duration = Duration::from_secs(10);
+/// The possible causes of a missing key. The clock of a paused virtual machine stands still, so it shows no expiry.
+pub(super) const KEY_GONE: &str =
+    "another client deleted or overwrote the key, or the key expired while this host was paused";
 
 /// The main thread's handle. Dropping it ends the renewals, and releases nothing.
 pub(super) struct Renewer {
@@ -94,15 +96,15 @@ impl Renewer {
     pub(super) fn cause_of_loss(&self) -> String {
         let state = self.worker.shared.lock();
         let cause = match &state.renewal_error {
-            None if state.is_gone && !state.was_overdue => return String::from(OVERWRITTEN),
+            None if state.is_gone && !state.was_overdue => return String::from(KEY_GONE),
             Some(error) if !error.is_unanswered() => return error.reason.clone(),
             Some(error) => &error.reason,
             None => "no node renewed it in time",
         };
-        if self.ttl >= SLOW_DISKS_TTL {
+        if self.ttl >= ADVISED_TTL {
             return cause.to_owned();
         }
-        format!("{cause}; if the nodes have slow disks, use --ttl {}s", SLOW_DISKS_TTL.as_secs())
+        format!("{cause}; see keva status; to outlast short outages, use --ttl {}s", ADVISED_TTL.as_secs())
     }
 
     /// It does not wait.

@@ -36,7 +36,7 @@ pub(super) fn warn_later(client: &Client, key: &str, margin: ElectionMargin) {
             && let Some(ttl) = margin.ttl_needed(sync_time)
         {
             return warn(&format!(
-                "the disks of the nodes take {} ms for a write, so the lock \"{key}\" would be lost if the leader \
+                "a write takes {} ms longer than a read, so the lock \"{key}\" would be lost if the leader \
                  fails; use --ttl {}s or more",
                 sync_time.as_millis(),
                 ttl.as_secs()

@@ -4,14 +4,15 @@
 //! thread reaps, so that process 1 leaves no zombies. During a [`Supervision`] only the main thread does: it sends
 //! signals to the IDs that it has listed, and a reaped ID can be reused.
 
+use std::cell::Cell;
 use std::io;
-use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use rustix::io::retry_on_intr;
-use rustix::process::{Pid, WaitOptions, WaitStatus, wait, waitpid};
+use rustix::io::{Errno, retry_on_intr};
+use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, wait, waitpid};
 
 use crate::cli::process::tree::own_descendants;
+use crate::os::launch::{Launch, PendingExec};
 
 static CHILDREN: Mutex<Children> = Mutex::new(Children { entries: Vec::new(), is_supervised: false });
 
@@ -29,17 +30,26 @@ pub(super) enum Role {
 
 struct Children {
     /// The processes that are not reaped yet.
-    entries: Vec<(Role, Child)>,
+    entries: Vec<Entry>,
     is_supervised: bool,
 }
 
+struct Entry {
+    pid: Pid,
+    role: Role,
+    status: SharedStatus,
+}
+
+/// How a process has ended. It is set when the process is reaped.
+type SharedStatus = Arc<OnceLock<WaitStatus>>;
+
 impl Children {
-    fn add(&mut self, pid: Pid, role: Role) -> Child {
-        let child = Child { pid, status: Arc::default() };
+    fn add(&mut self, pid: Pid, role: Role) -> SharedStatus {
+        let status = SharedStatus::default();
         // An earlier process with this ID may have been reaped by its own parent.
-        self.entries.retain(|(_, other)| other.pid != pid);
-        self.entries.push((role, child.clone()));
-        child
+        self.entries.retain(|entry| entry.pid != pid);
+        self.entries.push(Entry { pid, role, status: Arc::clone(&status) });
+        status
     }
 
     fn reap(&mut self) {
@@ -49,8 +59,8 @@ impl Children {
     }
 
     fn file(&mut self, pid: Pid, status: WaitStatus) {
-        for (_, child) in self.entries.extract_if(.., |(_, child)| child.pid == pid) {
-            child.status.get_or_init(|| status);
+        for entry in self.entries.extract_if(.., |entry| entry.pid == pid) {
+            entry.status.get_or_init(|| status);
         }
     }
 }
@@ -68,18 +78,47 @@ pub(super) fn reap_unless_supervised() {
 }
 
 /// A process in the table.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct Child {
     pub(super) pid: Pid,
-    status: Arc<OnceLock<WaitStatus>>,
+    status: SharedStatus,
+    exec: PendingExec,
+    exec_result: Cell<Option<Result<(), Errno>>>,
 }
 
 impl Child {
-    pub(super) fn start(command: &mut Command, role: Role) -> io::Result<Child> {
+    /// Creates the process, and does not wait for its program: see [`Child::start_error`].
+    pub(super) fn start(launch: Launch, role: Role) -> io::Result<Child> {
         // No thread may reap the process before it is in the table.
         let mut children = table();
-        let pid = Pid::from_child(&command.spawn()?);
-        Ok(children.add(pid, role))
+        let (pid, exec) = launch.fork()?;
+        Ok(Child { pid, status: children.add(pid, role), exec, exec_result: Cell::new(None) })
+    }
+
+    /// Whether the process has loaded its program, or was killed before that. No thread is woken when the program is
+    /// loaded, so the caller must poll.
+    pub(super) fn has_program(&self) -> bool {
+        self.exec_result() == Some(Ok(()))
+    }
+
+    /// Why the program could not be loaded. It is known once the process has a [`Child::wait_status`].
+    pub(super) fn start_error(&self) -> Option<io::Error> {
+        self.wait_status()?;
+        self.exec_result()?.err().map(io::Error::from)
+    }
+
+    fn exec_result(&self) -> Option<Result<(), Errno>> {
+        if self.exec_result.get().is_none() {
+            self.exec_result.set(self.exec.take_result());
+        }
+        self.exec_result.get()
+    }
+
+    /// Sends a signal, unless the process is reaped. It may fail, because the process may belong to another user.
+    pub(super) fn signal(&self, signal: Signal) {
+        self.unless_reaped(|pid| {
+            let _ = kill_process(pid, signal);
+        });
     }
 
     /// `None` until it is reaped.
@@ -115,7 +154,7 @@ impl Supervision {
         let mut children = table();
         children.is_supervised = true;
         for pid in own_descendants(&[]) {
-            if children.entries.iter().all(|(_, child)| child.pid != pid) {
+            if children.entries.iter().all(|entry| entry.pid != pid) {
                 children.add(pid, Role::Earlier);
             }
         }
@@ -132,13 +171,18 @@ impl Drop for Supervision {
     fn drop(&mut self) {
         let mut children = table();
         children.is_supervised = false;
-        children.entries.retain(|(role, _)| *role != Role::Earlier);
+        children.entries.retain(|entry| entry.role != Role::Earlier);
         // The signal thread may have passed over their SIGCHLD.
         children.reap();
     }
 }
 
+/// The number of scripts that are not reaped yet.
+pub(super) fn script_count() -> usize {
+    table().entries.iter().filter(|entry| entry.role == Role::Script).count()
+}
+
 /// The processes that are not the command's. Neither are their descendants.
 pub(super) fn unrelated() -> Vec<Pid> {
-    table().entries.iter().filter(|(role, _)| *role != Role::Command).map(|(_, child)| child.pid).collect()
+    table().entries.iter().filter(|entry| entry.role != Role::Command).map(|entry| entry.pid).collect()
 }

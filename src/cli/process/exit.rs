@@ -82,6 +82,12 @@ impl Exit {
     }
 }
 
+/// Whether a shell reports with this exit code that its program has crashed, or was killed: 128 plus Linux's number of
+/// SIGILL, SIGABRT, SIGBUS, SIGFPE, SIGKILL or SIGSEGV.
+pub(super) fn reports_crash(status: WaitStatus) -> bool {
+    matches!(status.exit_status(), Some(132 | 134..=137 | 139))
+}
+
 pub(super) fn ending_signal(status: WaitStatus) -> Option<Signal> {
     signal_of(status.terminating_signal()?)
 }

@@ -2,7 +2,8 @@
 
 use rustix::process::{Pid, Signal, getpgid, getpgrp, getpid, kill_process, kill_process_group};
 
-use crate::cli::process::helper_shell::is_helper_shell;
+use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::helper_shell::find_helper_shells;
 use crate::cli::process::tree::{descendants, has_child_in_group};
 use crate::cli::process::witness::{NO_FURTHER_SIGNAL, Reach};
 use crate::os::processes::{has_process_list, is_in_own_service, parent_of};
@@ -18,8 +19,15 @@ pub(super) struct Forwarded {
 }
 
 impl Forwarded {
-    /// Sends the signal to the processes that should get it, except those within `reach`.
-    pub(super) fn send(signal: Signal, reach: Reach, command: Pid, process_tree: Vec<Pid>) -> Forwarded {
+    /// Sends the signal to the processes that should get it, except those within `reach`. They keep at least half
+    /// of the time until `deadline` to handle it.
+    pub(super) fn send(
+        signal: Signal,
+        reach: Reach,
+        command: Pid,
+        process_tree: Vec<Pid>,
+        deadline: BootTime,
+    ) -> Forwarded {
         // SIGHUP may mean "reload", and would kill children that do not handle it. A process that has left the
         // terminal's job wants no Ctrl-C.
         let is_for_children = signal == Signal::TERM || (signal != Signal::HUP && reach != Reach::Job);
@@ -27,14 +35,15 @@ impl Forwarded {
             return Forwarded { stopping: vec![command], delegated: Vec::new() };
         }
 
-        let below_keva = below_inner_keva(signal, &process_tree);
+        let helper_shells = find_helper_shells(&process_tree, deadline.time_left() / 2);
+        let below_keva = below_inner_keva(signal, &process_tree, &helper_shells);
         let mut receivers = Vec::new();
         let mut forwarded = Forwarded::default();
         for pid in process_tree {
             let has_signal = is_within(reach, pid);
             let needs_signal = !has_signal && (is_for_children || pid == command);
             if needs_signal && below_keva.contains(&pid) {
-                forwarded.delegate(pid, signal);
+                forwarded.delegate(pid, signal, &helper_shells);
                 continue;
             }
             if needs_signal {
@@ -60,8 +69,8 @@ impl Forwarded {
         forwarded
     }
 
-    fn delegate(&mut self, pid: Pid, signal: Signal) {
-        if is_helper_shell(pid) {
+    fn delegate(&mut self, pid: Pid, signal: Signal, helper_shells: &[Pid]) {
+        if helper_shells.contains(&pid) {
             let _ = kill_process(pid, NO_FURTHER_SIGNAL);
         } else if signal == Signal::TERM {
             self.delegated.push(pid);
@@ -69,13 +78,14 @@ impl Forwarded {
     }
 
     /// Sends SIGTERM to what an inner `keva` has left behind, such as the daemon of an earlier command.
-    pub(super) fn terminate_adopted(&mut self) {
+    pub(super) fn terminate_adopted(&mut self, deadline: BootTime) {
         for orphan in self.delegated.clone() {
             if self.delegated.contains(&orphan) && parent_of(orphan) == Some(getpid()) {
                 let mut process_tree = vec![orphan];
                 process_tree.extend(descendants(orphan, &[]));
                 self.delegated.retain(|pid| !process_tree.contains(pid));
-                let forwarded = Forwarded::send(Signal::TERM, Reach::ThisProcess, orphan, process_tree);
+                let forwarded =
+                    Forwarded::send(Signal::TERM, Reach::ThisProcess, orphan, process_tree, deadline);
                 self.stopping.extend(forwarded.stopping);
             }
         }
@@ -99,11 +109,10 @@ pub(super) fn signal_unlisted_group(command: Pid, signal: Signal) -> bool {
 
 /// The processes to which another `keva` passes the signal. Only that one knows whether it has stopped them already,
 /// as when two locks are lost in the same outage.
-fn below_inner_keva(signal: Signal, process_tree: &[Pid]) -> Vec<Pid> {
+fn below_inner_keva(signal: Signal, process_tree: &[Pid], helper_shells: &[Pid]) -> Vec<Pid> {
     let mut delegated = Vec::new();
-    for pid in process_tree {
+    for pid in helper_shells {
         if !delegated.contains(pid)
-            && is_helper_shell(*pid)
             && let Some(keva) = parent_of(*pid)
             && process_tree.contains(&keva)
             && !IgnoredSignals::of(keva).contains(signal)

@@ -3,7 +3,7 @@
 //! The orphans then have another parent, and may have changed their session and overwritten their environment,
 //! as daemons do. A shell waits for the end of this process, and kills these with all their descendants:
 //!
-//! - The processes with a mark that they inherit, where the system has one: see [`with_mark`].
+//! - The processes with the [`Mark`] of the command, where the system has marks.
 //! - The last known children of this process, because `su` removes the mark.
 //!
 //! The shell may be killed too. So a [`KillSwitch`] kills the command when both this process and the shell have
@@ -12,17 +12,16 @@
 //! The shell needs `/bin/sh` and `grep`. Without them, only the command's process group is killed, and in a
 //! terminal only the command.
 
-use std::io;
-use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::{Pid, getpid};
 
-use crate::cli::process::children::{Child, Role};
+use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::helper_shell::{HelperShell, ProcessGroup};
 use crate::cli::process::tree::{own_children, own_descendants};
 use crate::os::kill_switch::KillSwitch;
-use crate::os::processes::{GUARD_SCRIPT, has_process_list, restore_mark, with_mark};
+use crate::os::processes::{GUARD_SCRIPT, has_process_list, restore_mark};
+use crate::os::records::Mark;
 use crate::util::entropy::entropy;
 
 /// How often [`Guard::follow_children`] is due. The system does not report an adoption.
@@ -52,15 +51,28 @@ impl Guard {
         let mut shell = None;
         if has_process_list() {
             // If an outer keva is killed at the same time, its guard must leave this shell to its work.
-            let start = || HelperShell::start("lock-guard", &script, ProcessGroup::Own, kill_switch.as_ref());
-            shell = with_mark(None, start).ok();
+            shell = HelperShell::start(
+                "lock-guard",
+                &script,
+                ProcessGroup::Own,
+                Mark::None,
+                kill_switch.as_ref(),
+            )
+            .ok();
         }
         Guard { kill_switch, shell, mark, children: Vec::new() }
     }
 
-    /// Starts the command with the mark.
-    pub(super) fn start_command(&self, command: &mut Command) -> io::Result<Child> {
-        with_mark(Some(self.mark), || Child::start(command, Role::Command))
+    /// The mark that the command must get.
+    pub(super) fn mark(&self) -> Mark {
+        Mark::New(self.mark)
+    }
+
+    /// Disarms the guard, and waits for its shell at most until `deadline`.
+    pub(super) fn end(mut self, deadline: BootTime) {
+        if let Some(shell) = &mut self.shell {
+            shell.exit_by = deadline;
+        }
     }
 
     pub(super) fn arm_kill_switch(&self, target: i32) {

@@ -2,27 +2,31 @@
 //!
 //! It is not a second `keva`, because `pkill keva` and `killall keva` must miss it.
 
-use std::env;
 use std::ffi::OsString;
 use std::io::{self, Read as _, Write as _};
 use std::net::Shutdown;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::CommandExt as _;
-use std::process::{Command, Stdio};
+use std::sync::mpsc;
 use std::time::Duration;
+use std::{env, iter};
 
-use rustix::process::Pid;
+use rustix::process::{Pid, Signal};
 
 use crate::cli::process::boot_time::{BootTime, wait_readable};
 use crate::cli::process::children::{Child, Role};
+use crate::cli::process::worker::start_thread;
 use crate::os::kill_switch::KillSwitch;
+use crate::os::launch::{Launch, Stream};
 use crate::os::processes::has_arguments;
+use crate::os::records::Mark;
 
 /// The script is in a variable, so that `ps` shows a short line.
 const ARGUMENTS: [&str; 2] = ["-c", "eval \"$SCRIPT\""];
 /// How long a shell may need to react on an overloaded host.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The shortest wait for a shell or a thread, even after a deadline.
+const WAIT_MIN: Duration = Duration::from_millis(20);
 
 /// The process group of a [`HelperShell`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,14 +41,17 @@ pub(super) struct HelperShell {
     child: Child,
     socket: UnixStream,
     has_exited: bool,
+    /// Dropping the shell waits for its exit until then, but never for long.
+    pub(super) exit_by: BootTime,
 }
 
 impl HelperShell {
-    /// Fails without `/bin/sh`, as in a minimal container.
+    /// Without `/bin/sh`, as in a minimal container, the process exits at once.
     pub(super) fn start(
         name: &str,
         script: &str,
         group: ProcessGroup,
+        mark: Mark,
         shared: Option<&KillSwitch>,
     ) -> io::Result<HelperShell> {
         let (socket, other_end) = UnixStream::pair()?;
@@ -53,17 +60,21 @@ impl HelperShell {
 
         let mut path = OsString::from("/usr/bin:/bin:");
         path.push(env::var_os("PATH").unwrap_or_default());
-        let mut command = Command::new("/bin/sh");
-        command.args(ARGUMENTS).arg(name).current_dir("/");
-        command.env_clear().env("SCRIPT", script).env("PATH", path);
-        command.stdin(other_end.try_clone()?).stdout(other_end).stderr(Stdio::null());
+        let mut launch = Launch::new(&["/bin/sh", ARGUMENTS[0], ARGUMENTS[1], name]);
+        launch.has_own_group = group == ProcessGroup::Own;
+        launch.starts_in_root = true;
+        launch.mark = mark;
+        launch.env_clear().env("SCRIPT", script).env("PATH", path);
+        launch.stdin(other_end.try_clone()?).stdout(other_end).stderr(Stream::Null);
         if let Some(kill_switch) = shared {
-            kill_switch.share_with(&mut command)?;
+            kill_switch.share_with(&mut launch)?;
         }
-        if group == ProcessGroup::Own {
-            command.process_group(0);
-        }
-        Ok(HelperShell { child: Child::start(&mut command, Role::Helper)?, socket, has_exited: false })
+        Ok(HelperShell {
+            child: Child::start(launch, Role::Helper)?,
+            socket,
+            has_exited: false,
+            exit_by: BootTime::NEVER,
+        })
     }
 
     /// Whether a read has found the end of the output.
@@ -103,15 +114,35 @@ impl Drop for HelperShell {
         }
 
         let _ = self.socket.shutdown(Shutdown::Write);
-        let deadline = BootTime::now() + ANSWER_TIMEOUT;
+        let deadline = BootTime::now() + self.exit_by.time_left().clamp(WAIT_MIN, ANSWER_TIMEOUT);
         while self.read(deadline).is_some() {}
         if self.has_exited {
             self.child.await_exit();
+        } else if !self.child.has_program() {
+            // Its exec hangs, and it has no more work.
+            self.child.signal(Signal::KILL);
         }
     }
 }
 
-/// Whether a process is a [`HelperShell`] of any `keva`, or its subshell.
-pub(super) fn is_helper_shell(pid: Pid) -> bool {
-    has_arguments(pid, &ARGUMENTS)
+/// The processes of a command that are a [`HelperShell`] of an inner `keva`, or its subshell.
+///
+/// The arguments of a process may be swapped out, so another thread reads them. Those that it has not read within
+/// `timeout` count as ordinary processes.
+pub(super) fn find_helper_shells(process_tree: &[Pid], timeout: Duration) -> Vec<Pid> {
+    let deadline = BootTime::now() + timeout.clamp(WAIT_MIN, ANSWER_TIMEOUT);
+    let candidates = process_tree.to_vec();
+    let (sender, found) = mpsc::channel();
+    let started = start_thread(move || {
+        for pid in candidates {
+            if has_arguments(pid, &ARGUMENTS) {
+                let _ = sender.send(pid);
+            }
+        }
+    });
+    if started.is_err() {
+        // At the limit of processes. The command of an inner `keva` must still get only one signal.
+        return process_tree.iter().copied().filter(|pid| has_arguments(*pid, &ARGUMENTS)).collect();
+    }
+    iter::from_fn(|| found.recv_timeout(deadline.time_left()).ok()).collect()
 }

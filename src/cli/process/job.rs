@@ -4,7 +4,6 @@
 //! at what it wanted, and waits again. It must [defer](Signals::defer) the signals while there is a command.
 
 use std::ffi::OsString;
-use std::process::Command;
 use std::time::Duration;
 
 use crate::cli::failure::Failure;
@@ -12,47 +11,64 @@ use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::exit::Exit;
 use crate::cli::process::running_command::{Protection, RunningCommand};
 use crate::cli::process::signals::Signals;
+use crate::cli::process::worker::start_log_writer;
 use crate::client::shutdown::Shutdown;
+use crate::os::launch::Launch;
 
 /// It has one command at a time, or none.
 pub(crate) struct Job<'a> {
     signals: &'a Signals,
     command: Option<RunningCommand>,
+    start_failure: Option<Failure>,
     /// When the command needs attention.
     due_at: BootTime,
 }
 
 impl<'a> Job<'a> {
     pub(crate) fn new(signals: &'a Signals) -> Job<'a> {
-        Job { signals, command: None, due_at: BootTime::NEVER }
+        Job { signals, command: None, start_failure: None, due_at: BootTime::NEVER }
     }
 
     /// Starts a command and waits for it. A signal that stops the command also ends this process.
     pub(crate) fn run(
         words: &[OsString],
         signals: &Signals,
-        prepare: impl FnOnce(&mut Command) -> &mut Command,
+        prepare: impl FnOnce(&mut Launch) -> &mut Launch,
     ) -> Result<Exit, Failure> {
         let _deferral = signals.defer();
         let mut job = Job::new(signals);
-        job.start(words, Protection::None, Shutdown::new(None), prepare)?;
-        let exit = job.finish();
+        job.start(words, Protection::None, Shutdown::new(None), prepare);
+        let exit = job.finish()?;
         exit.put_signal_back(signals);
         Ok(exit)
     }
 
     /// Starts the command `words`. It inherits input, output and environment, unless `prepare` changes them.
+    /// This does not wait for the disk, so a later wait may find a [`Job::start_failure`].
     pub(crate) fn start(
         &mut self,
         words: &[OsString],
         protection: Protection,
         shutdown: Shutdown,
-        prepare: impl FnOnce(&mut Command) -> &mut Command,
-    ) -> Result<(), Failure> {
-        assert!(self.command.is_none(), "the previous command was finished");
-        self.command = Some(RunningCommand::start(words, protection, shutdown, prepare)?);
+        prepare: impl FnOnce(&mut Launch) -> &mut Launch,
+    ) {
+        assert!(self.command.is_none() && self.start_failure.is_none(), "the previous command was finished");
+        match RunningCommand::start(words, protection, shutdown, prepare) {
+            Ok(command) => self.command = Some(command),
+            Err(failure) => self.start_failure = Some(failure),
+        }
+        start_log_writer();
         self.due_at = BootTime::now();
-        Ok(())
+    }
+
+    /// Whether the command is still loading its program. It can be stopped meanwhile.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.command.as_ref().is_some_and(|command| command.is_starting)
+    }
+
+    /// Why the command could not be started. The job then has no command.
+    pub(crate) fn start_failure(&self) -> Option<&Failure> {
+        self.start_failure.as_ref()
     }
 
     /// Waits until `until`, or until a signal, a child process or a worker has news. It may return early.
@@ -71,6 +87,10 @@ impl<'a> Job<'a> {
             Some(command) => command.advance(self.signals, deadline),
             None => BootTime::NEVER,
         };
+        if let Some(failure) = self.command.as_ref().and_then(RunningCommand::start_failure) {
+            self.start_failure = Some(failure);
+            self.command = None;
+        }
     }
 
     /// See [`Shutdown::terminate`]. The next wait sends the signal.
@@ -89,12 +109,15 @@ impl<'a> Job<'a> {
         }
     }
 
-    /// Waits for the end of a command that has started. Another one may start afterwards.
-    pub(crate) fn finish(&mut self) -> Exit {
+    /// Waits for the end of the command, and fails if it could not be started. Another one may start afterwards.
+    pub(crate) fn finish(&mut self) -> Result<Exit, Failure> {
         while !self.is_over() {
             self.wait(BootTime::NEVER);
         }
-        self.command.take().and_then(|command| command.exit()).expect("a command that is over has exited")
+        if let Some(failure) = self.start_failure.take() {
+            return Err(failure);
+        }
+        Ok(self.command.take().and_then(|command| command.exit()).expect("a command that is over has exited"))
     }
 
     /// `None` without a command.

@@ -7,7 +7,7 @@
 //! | `worker`, `waker` | starts, wakes and ends all threads |
 //! | `signals` | when a signal ends this process |
 //! | `running_command`, `exit` | sends the command its signals; turns its end into a result |
-//! | `forwarding`, `witness`, `tree` | which processes still need a signal |
+//! | `forwarding`, `killing`, `witness`, `tree` | which processes still need a signal |
 //! | `guard` | kills the command if this process is killed |
 //! | `script`, `output_tail` | a check or a stop command, with its timeout and its output |
 
@@ -19,6 +19,7 @@ mod forwarding;
 mod guard;
 mod helper_shell;
 pub(crate) mod job;
+mod killing;
 pub(crate) mod leftover;
 pub(crate) mod output_tail;
 pub(crate) mod running_command;

@@ -3,8 +3,6 @@
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, PipeReader, PipeWriter, Read as _, Write as _};
-use std::os::unix::process::CommandExt as _;
-use std::process::Command;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -12,6 +10,7 @@ use std::time::Duration;
 use crate::cli::process::children::{Child, Role};
 use crate::cli::process::worker::start_thread;
 use crate::client::rollout::OUTPUT_BYTES_MAX;
+use crate::os::launch::Launch;
 
 /// How long the end of the output is awaited. A daemon that the process has started may keep the pipe open.
 const END_TIMEOUT: Duration = Duration::from_millis(500);
@@ -47,8 +46,10 @@ impl OutputTail {
         let has_ended = self.await_end();
         let text = self.text();
         if !has_ended && let Some(copy) = self.copy {
-            let mut copier = Command::new("cat");
-            let _ = Child::start(copier.stdin(self.reader).stdout(copy).process_group(0), Role::Helper);
+            let mut copier = Launch::new(&["cat"]);
+            copier.has_own_group = true;
+            copier.stdin(self.reader).stdout(copy);
+            let _ = Child::start(copier, Role::Helper);
         }
         text
     }

@@ -4,22 +4,20 @@
 
 use std::ffi::OsString;
 use std::fs::File;
-use std::os::unix::process::CommandExt as _;
-use std::process::Command;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitStatus, getpgrp, kill_process};
+use rustix::process::{Pid, Signal, WaitStatus, getpgrp};
 use rustix::termios::tcgetpgrp;
 
 use crate::cli::failure::{DETAILED_CODES_VARIABLE, Failure};
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::children::{Child, Role, Supervision, unrelated};
 use crate::cli::process::effects::HAS_STARTED_COMMAND;
-use crate::cli::process::exit::{Exit, ending_signal};
+use crate::cli::process::exit::{Exit, ending_signal, reports_crash};
 use crate::cli::process::forwarding::{Forwarded, signal_unlisted_group};
 use crate::cli::process::guard::{FOLLOW_INTERVAL, Guard, unmark};
+use crate::cli::process::killing::Killing;
 use crate::cli::process::signals::{KEYBOARD_SIGNALS, STOP_SIGNALS, Signals, as_exit_signal};
 use crate::cli::process::start::start_failure;
 use crate::cli::process::tree::{find_unlisted_child, has_children, own_descendants};
@@ -27,10 +25,13 @@ use crate::cli::process::witness::{Reach, SENDER_DELAY, Witnesses};
 use crate::cli::terminal::output::warn;
 use crate::client::shutdown::{CHILD_GRACE, CommandStage, ExitCause, Remains, Shutdown, ShutdownStep};
 use crate::os::kill_switch::KillSwitch;
+use crate::os::launch::Launch;
 use crate::os::processes::{adopt_orphans, answer_by, follow, has_process_list, kill_known};
 
 /// Interval between rounds of SIGKILL, which catch processes that were forked in the meantime.
 const KILL_INTERVAL: Duration = Duration::from_millis(20);
+/// How often a command is asked whether it has loaded its program.
+const START_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How often the descendants are counted during a stop. Only the exit of a child wakes this process.
 const CHILD_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a signal that a witness has reported is awaited here.
@@ -49,7 +50,10 @@ pub(crate) enum Protection {
 /// A child process and its descendants.
 pub(super) struct RunningCommand {
     child: Child,
-    name: String,
+    program: OsString,
+    /// The process was still loading its program at the last step.
+    pub(super) is_starting: bool,
+    protection: Protection,
     pub(super) shutdown: Shutdown,
     /// With a terminal, the command stays in the shell's job, so that it can read input and gets Ctrl-C and
     /// Ctrl-Z. Without one, it has its own process group, so that a signal to this process's group does not
@@ -61,7 +65,7 @@ pub(super) struct RunningCommand {
     forwarded: Forwarded,
     /// When the user is told of a child that is slow to stop.
     notice_at: BootTime,
-    was_kill_refused: bool,
+    killing: Killing,
     witnesses: Witnesses,
     guard: Option<Guard>,
     _kill_switch: Option<KillSwitch>,
@@ -73,24 +77,21 @@ impl RunningCommand {
         words: &[OsString],
         protection: Protection,
         shutdown: Shutdown,
-        prepare: impl FnOnce(&mut Command) -> &mut Command,
+        prepare: impl FnOnce(&mut Launch) -> &mut Launch,
     ) -> Result<RunningCommand, Failure> {
-        let (program, arguments) = words.split_first().expect("the command line requires a command");
+        let program = words.first().expect("the command line requires a command");
         let terminal = File::open("/dev/tty").ok();
-        let mut command = Command::new(program);
-        prepare(command.args(arguments).env_remove(DETAILED_CODES_VARIABLE));
-        if terminal.is_none() {
-            command.process_group(0);
-        }
+        let mut launch = Launch::new(words);
+        launch.has_own_group = terminal.is_none();
+        prepare(launch.env_remove(DETAILED_CODES_VARIABLE));
 
         let supervision = Supervision::begin();
         let guard = if protection == Protection::Guard { Some(Guard::start()) } else { None };
+        if let Some(guard) = &guard {
+            launch.mark = guard.mark();
+        }
         adopt_orphans();
-        let started = match &guard {
-            Some(guard) => guard.start_command(&mut command),
-            None => Child::start(&mut command, Role::Command),
-        };
-        let child = started.map_err(|error| start_failure(program, &error))?;
+        let child = Child::start(launch, Role::Command).map_err(|error| start_failure(program, &error))?;
 
         let target = kill_target(child.pid, terminal.is_some());
         let mut kill_switch = None;
@@ -101,19 +102,20 @@ impl RunningCommand {
             kill_switch = KillSwitch::new(target).ok();
         }
         follow(child.pid);
-        HAS_STARTED_COMMAND.store(true, Ordering::SeqCst);
 
         Ok(RunningCommand {
             // An earlier witness could report a signal that the command has missed.
             witnesses: Witnesses::start(terminal.is_some()),
             child,
-            name: program.to_string_lossy().into_owned(),
+            program: program.clone(),
+            is_starting: true,
+            protection,
             shutdown,
             terminal,
             stop_signal: None,
             forwarded: Forwarded::default(),
             notice_at: BootTime::NEVER,
-            was_kill_refused: false,
+            killing: Killing::default(),
             guard,
             _kill_switch: kill_switch,
             supervision,
@@ -127,15 +129,22 @@ impl RunningCommand {
             return BootTime::NEVER;
         }
 
+        let deadline = self.shutdown.kill_at().unwrap_or(deadline);
         if self.shutdown.stage() != CommandStage::Killing {
-            answer_by(self.shutdown.kill_at().unwrap_or(deadline).0);
+            answer_by(deadline.0);
         }
         if self.shutdown.takes_signals() {
             self.forward_pending(signals, deadline);
         }
 
         self.supervision.reap();
-        self.forwarded.terminate_adopted();
+        if self.is_starting && self.child.has_program() {
+            self.is_starting = false;
+            HAS_STARTED_COMMAND.store(true, Ordering::SeqCst);
+            // The caller sees even the shortest command as running once.
+            return BootTime::now();
+        }
+        self.forwarded.terminate_adopted(deadline);
         if let Some(guard) = &mut self.guard {
             guard.follow_children(&unrelated());
         }
@@ -144,26 +153,23 @@ impl RunningCommand {
         {
             self.on_exit(status, signals, deadline);
         }
-        self.advance_shutdown()
+        self.advance_shutdown(deadline)
     }
 
-    fn advance_shutdown(&mut self) -> BootTime {
+    fn advance_shutdown(&mut self, deadline: BootTime) -> BootTime {
         loop {
             let remains = self.remains();
             match self.shutdown.next_step(BootTime::now(), remains) {
                 ShutdownStep::Terminate => {
-                    self.forwarded = self.signal_tree(Signal::TERM, Reach::ThisProcess);
+                    self.forwarded = self.signal_tree(Signal::TERM, Reach::ThisProcess, deadline);
                 }
-                ShutdownStep::Kill => {
-                    self.kill();
-                    return BootTime::now() + KILL_INTERVAL;
-                }
+                ShutdownStep::Kill => return self.kill(),
                 ShutdownStep::Wait(until) => {
                     self.maybe_name_slow_child();
                     return until.min(self.next_look_at());
                 }
                 ShutdownStep::Finish => {
-                    self.end_helpers();
+                    self.end_helpers(deadline);
                     return BootTime::NEVER;
                 }
             }
@@ -172,11 +178,14 @@ impl RunningCommand {
 
     /// Whether the descendants are listed at each step. That reads all processes of the host.
     fn counts_processes(&self) -> bool {
-        !self.shutdown.is_over() && (self.shutdown.has_exited() || self.shutdown.kill_at().is_some())
+        let is_killing = self.shutdown.stage() == CommandStage::Killing;
+        is_killing || self.shutdown.has_exited() || self.shutdown.kill_at().is_some()
     }
 
     fn next_look_at(&self) -> BootTime {
-        if self.counts_processes() {
+        if self.is_starting {
+            BootTime::now() + START_POLL_INTERVAL
+        } else if self.counts_processes() {
             BootTime::now() + CHILD_POLL_INTERVAL
         } else if self.guard.is_some() {
             BootTime::now() + FOLLOW_INTERVAL
@@ -186,11 +195,16 @@ impl RunningCommand {
     }
 
     fn remains(&mut self) -> Remains {
-        if !self.counts_processes() {
+        if self.shutdown.is_over() || !self.counts_processes() {
             return Remains::Running;
         }
         if !self.has_processes() {
             return Remains::Nothing;
+        }
+        if self.shutdown.stage() == CommandStage::Killing
+            && self.killing.has_reached_all(&self.process_tree())
+        {
+            return Remains::Killed;
         }
 
         // Without a list, any process that is left may be cleaning up.
@@ -213,6 +227,10 @@ impl RunningCommand {
         }
 
         let cause = match (signal, self.stop_signal) {
+            // A start script has outlived its program, whose workers must not serve beside the next command.
+            (None, None) if self.protection != Protection::None && reports_crash(status) => {
+                ExitCause::OtherSignal
+            }
             (None, None) => ExitCause::Itself,
             (Some(Signal::KILL), _) => ExitCause::Kill,
             _ if signal == self.stop_signal => ExitCause::ForwardedSignal,
@@ -249,41 +267,48 @@ impl RunningCommand {
         }
     }
 
-    fn kill(&mut self) {
+    /// Sends one round of SIGKILL. Returns when the next one is due.
+    fn kill(&mut self) -> BootTime {
         // What needs no list comes first, because a list can take long.
         answer_by(Duration::ZERO);
         kill_known(&unrelated());
         signal_unlisted_group(self.child.pid, Signal::KILL);
-        self.signal_command(Signal::KILL);
+        self.child.signal(Signal::KILL);
 
         answer_by(Duration::MAX);
-        for pid in self.process_tree().into_iter().chain(find_unlisted_child(self.child.pid)) {
-            let killed = kill_process(pid, Signal::KILL);
-            if killed == Err(Errno::PERM) && !self.was_kill_refused {
-                self.was_kill_refused = true;
-                warn(&format!(
-                    "process {pid} belongs to another user and cannot be stopped; waiting (keva can kill it as \
-                     root, or with AmbientCapabilities=CAP_KILL in its unit)"
-                ));
-            }
+        self.killing.kill_each(self.process_tree().into_iter().chain(find_unlisted_child(self.child.pid)));
+        if self.shutdown.is_stuck() {
+            self.killing.name_survivors();
+            return BootTime::now() + CHILD_POLL_INTERVAL;
         }
+        BootTime::now() + KILL_INTERVAL
     }
 
     /// This process may die from a signal next, and then nothing is dropped.
-    fn end_helpers(&mut self) {
+    fn end_helpers(&mut self, deadline: BootTime) {
         answer_by(Duration::MAX);
-        self.guard = None;
-        self.witnesses = Witnesses::default();
+        if let Some(guard) = self.guard.take() {
+            guard.end(deadline);
+        }
+        self.witnesses.end(deadline);
+    }
+
+    /// Why the process has exited without its program.
+    pub(super) fn start_failure(&self) -> Option<Failure> {
+        Some(start_failure(&self.program, &self.child.start_error()?))
     }
 
     pub(super) fn exit(&self) -> Option<Exit> {
+        if !self.shutdown.has_exited() {
+            return None;
+        }
         Some(Exit {
             status: self.child.wait_status()?,
-            name: self.name.clone(),
+            name: self.program.to_string_lossy().into_owned(),
             stop_signal: self.stop_signal,
             was_asked_to_exit: self.shutdown.was_asked(),
             is_in_foreground: self.is_in_foreground(),
-            was_kill_refused: self.was_kill_refused,
+            was_kill_refused: self.killing.was_refused,
         })
     }
 
@@ -301,9 +326,9 @@ impl RunningCommand {
                 self.witnesses.collect(SENDER_DELAY, deadline.time_left());
                 // `timeout` signals this process and then its group.
                 signals.discard(signal);
-                self.forward_stop(signal);
+                self.forward_stop(signal, deadline);
             } else {
-                self.signal_command(signal);
+                self.child.signal(signal);
             }
             if deadline.has_passed() {
                 return;
@@ -311,12 +336,12 @@ impl RunningCommand {
         }
     }
 
-    fn forward_stop(&mut self, signal: Signal) {
+    fn forward_stop(&mut self, signal: Signal, deadline: BootTime) {
         self.stop_signal = Some(signal);
         let is_typed = KEYBOARD_SIGNALS.contains(&signal) && self.is_in_foreground();
         let likely_reach = if is_typed { Reach::Job } else { Reach::ThisProcess };
         let reach = self.witnesses.take_reach(signal).unwrap_or(likely_reach);
-        let forwarded = self.signal_tree(signal, reach);
+        let forwarded = self.signal_tree(signal, reach, deadline);
         if let Some(signal) = as_exit_signal(signal) {
             self.forwarded = forwarded;
             self.shutdown.on_asked(BootTime::now(), signal);
@@ -324,15 +349,9 @@ impl RunningCommand {
     }
 
     /// Sends one of the [`STOP_SIGNALS`] to the processes that should get it, except those within `reach`.
-    fn signal_tree(&self, signal: Signal, reach: Reach) -> Forwarded {
-        Forwarded::send(signal, reach, self.child.pid, self.process_tree())
-    }
-
-    fn signal_command(&self, signal: Signal) {
-        self.child.unless_reaped(|pid| {
-            // It may belong to another user.
-            let _ = kill_process(pid, signal);
-        });
+    fn signal_tree(&self, signal: Signal, reach: Reach, deadline: BootTime) -> Forwarded {
+        let deadline = deadline.min(self.shutdown.kill_due_at());
+        Forwarded::send(signal, reach, self.child.pid, self.process_tree(), deadline)
     }
 
     /// Whether the command is in the terminal's foreground job.

@@ -1,16 +1,18 @@
 //! One run of a shell command that the user has given in an option, such as a health check.
 
 use std::io;
-use std::os::unix::process::CommandExt as _;
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Signal, kill_process, kill_process_group};
 
 use crate::cli::process::boot_time::BootTime;
-use crate::cli::process::children::{Child, Role, reap_unless_supervised};
+use crate::cli::process::children::{Child, Role, reap_unless_supervised, script_count};
 use crate::cli::process::tree::descendants;
 use crate::os::kill_switch::KillSwitch;
+use crate::os::launch::{Launch, Stream};
+
+/// No check starts while this many shells are left. One whose `exec` hangs may outlive SIGKILL, as a copy of this process.
+const SCRIPTS_MAX: usize = 16;
 
 /// It has a process group of its own. Dropping it kills what is left of it.
 #[derive(Debug)]
@@ -45,23 +47,34 @@ pub(crate) fn shell_script(text: &str) -> Result<String, String> {
 impl Run {
     /// Its standard output is discarded.
     pub(crate) fn start(script: &str, timeout: Duration) -> Result<Run, RunFailure> {
-        Run::start_with(script, timeout, |command| command.stdout(Stdio::null()))
+        Run::start_with(script, timeout, |command| command.stdout(Stream::Null))
+    }
+
+    /// Like [`Run::start`], for a script that is repeated without end.
+    pub(crate) fn start_check(script: &str, timeout: Duration) -> Result<Run, RunFailure> {
+        if script_count() >= SCRIPTS_MAX {
+            let reason = format!("{SCRIPTS_MAX} earlier runs have not ended after SIGKILL; check the disks");
+            return Err(RunFailure::NotStarted(io::Error::other(reason)));
+        }
+        Run::start(script, timeout)
     }
 
     pub(crate) fn start_with(
         script: &str,
         timeout: Duration,
-        prepare: impl FnOnce(&mut Command) -> &mut Command,
+        prepare: impl FnOnce(&mut Launch) -> &mut Launch,
     ) -> Result<Run, RunFailure> {
-        let mut command = Command::new("sh");
-        prepare(command.args(["-c", script]).stdin(Stdio::null()).process_group(0));
+        let started_at = BootTime::now();
+        let mut launch = Launch::new(&["sh", "-c", script]);
+        launch.has_own_group = true;
+        prepare(launch.stdin(Stream::Null));
         // It is only a last resort, and some sandboxes do not offer it.
         let kill_switch = KillSwitch::unarmed().ok();
-        let child = Child::start(&mut command, Role::Script).map_err(RunFailure::NotStarted)?;
+        let child = Child::start(launch, Role::Script).map_err(RunFailure::NotStarted)?;
         if let Some(kill_switch) = &kill_switch {
             let _ = kill_switch.arm(-child.pid.as_raw_nonzero().get());
         }
-        Ok(Run { child, started_at: BootTime::now(), timeout, _kill_switch: kill_switch })
+        Ok(Run { child, started_at, timeout, _kill_switch: kill_switch })
     }
 
     /// When it has a result at the latest.
@@ -80,6 +93,9 @@ impl Run {
                 None
             };
         };
+        if let Some(error) = self.child.start_error() {
+            return Some(Err(RunFailure::NotStarted(error)));
+        }
         Some(match status.exit_status() {
             Some(0) => Ok(()),
             Some(code) => Err(RunFailure::ExitCode(code)),

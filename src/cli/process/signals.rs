@@ -19,9 +19,11 @@ use crate::cli::failure::Failure;
 use crate::cli::process::children::reap_unless_supervised;
 use crate::cli::process::waker::Waker;
 use crate::cli::process::worker::start_thread;
+use crate::cli::terminal::log_file::flush_warnings;
 use crate::cli::terminal::output::NonBlockingWarnings;
 use crate::client::shutdown::ExitSignal;
 use crate::logging::write_final_message;
+use crate::os::launch::unblock_child_signal;
 use crate::os::signals::{FAULTS, catch_if_sent, real_time_signals, take_sent_fault};
 use crate::util::signals::{ENDING, IgnoredSignals, signal_of};
 
@@ -93,6 +95,7 @@ impl Signals {
             let _ = incoming.add_signal(signal.as_raw());
         }
         incoming.add_signal(Signal::CHILD.as_raw())?;
+        unblock_child_signal();
         for fault in FAULTS.into_iter().filter(is_wanted) {
             catch_if_sent(fault)?;
         }
@@ -288,6 +291,7 @@ pub(crate) fn end_by(signal: Signal) -> ! {
         function();
     }
     let number = signal.as_raw();
+    flush_warnings();
     write_final_message(&format!("keva: ended by {}", signal_text(signal)));
     if process::id() != 1 {
         let _ = low_level::emulate_default_handler(number);

@@ -5,7 +5,10 @@ use std::io::{self, ErrorKind};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
+use rustix::io::Errno;
+
 use crate::cli::failure::{DETAILED_CODES_VARIABLE, EXIT_NOT_FOUND, EXIT_NOT_STARTED, Failure};
+use crate::cli::terminal::log_file::flush_warnings;
 
 /// Becomes the command `words`, with the same process ID. Returns only if that fails.
 pub(crate) fn replace_process(
@@ -13,11 +16,17 @@ pub(crate) fn replace_process(
     prepare: impl FnOnce(&mut Command) -> &mut Command,
 ) -> Failure {
     let (program, arguments) = words.split_first().expect("the command line requires a command");
+    flush_warnings();
     let error = prepare(Command::new(program).args(arguments).env_remove(DETAILED_CODES_VARIABLE)).exec();
     start_failure(program, &error)
 }
 
 pub(super) fn start_failure(program: &OsStr, error: &io::Error) -> Failure {
     let code = if error.kind() == ErrorKind::NotFound { EXIT_NOT_FOUND } else { EXIT_NOT_STARTED };
-    Failure { code, reason: format!("cannot start {}: {error}; nothing was done", program.display()) }
+    let mut reason = format!("cannot start {}: {error}; nothing was done", program.display());
+    if Errno::from_io_error(error) == Some(Errno::NOEXEC) {
+        reason +=
+            "; a script must begin with a line such as #!/bin/sh, and a program must fit this processor";
+    }
+    Failure { code, reason }
 }

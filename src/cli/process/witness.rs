@@ -19,6 +19,7 @@ use rustix::process::Signal;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::helper_shell::{ANSWER_TIMEOUT, HelperShell, ProcessGroup};
 use crate::os::processes::has_process_list;
+use crate::os::records::Mark;
 
 /// How long a sender may need to get from this process to the witness.
 pub(super) const SENDER_DELAY: Duration = Duration::from_millis(100);
@@ -71,6 +72,13 @@ impl Witnesses {
         Witnesses { all }
     }
 
+    /// Ends the shells, and waits for them at most until `deadline`.
+    pub(super) fn end(&mut self, deadline: BootTime) {
+        for mut witness in self.all.drain(..) {
+            witness.shell.exit_by = deadline;
+        }
+    }
+
     /// Reads the reports that have arrived, so that their age is known.
     pub(super) fn poll(&mut self) {
         for witness in &mut self.all {
@@ -112,7 +120,7 @@ impl Witnesses {
 
 impl Witness {
     fn start(reach: Reach, group: ProcessGroup) -> Option<Witness> {
-        let shell = HelperShell::start("signal-witness", SCRIPT, group, None).ok()?;
+        let shell = HelperShell::start("signal-witness", SCRIPT, group, Mark::Inherited, None).ok()?;
         Some(Witness { shell, reach, reported_at: BTreeMap::new(), open_questions: 0 })
     }
 

@@ -9,11 +9,17 @@ use std::time::Duration;
 
 use crate::cli::failure::Failure;
 use crate::cli::process::waker::Waker;
+use crate::cli::terminal::log_file;
 use crate::cli::terminal::output::NonBlockingWarnings;
 
 /// Starts a thread that the main thread never wakes.
 pub(crate) fn start_thread(work: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, Failure> {
     Builder::new().spawn(|| run(work)).map_err(|error| Failure::no_thread(&error))
+}
+
+/// Starts the thread of [`log_file`], if it is needed and does not run yet.
+pub(crate) fn start_log_writer() {
+    log_file::prepare(|work| start_thread(work).is_ok());
 }
 
 /// Like [`start_thread`], for work that borrows.

@@ -13,6 +13,7 @@ use rustix::fs::{FileType, fstat};
 use rustix::io::retry_on_intr;
 
 use crate::cli::failure::Failure;
+use crate::cli::terminal::log_file;
 use crate::logging::{IS_JOURNAL, try_write_warning, write_warning};
 
 /// A pipe that has space takes this many bytes without blocking.
@@ -97,13 +98,16 @@ pub(crate) fn exit_when_output_closes() {
 
 /// Prints a warning to standard error. Write errors are ignored.
 ///
-/// Only the main thread waits for a slow reader, and only while it does not defer signals.
+/// Only the main thread waits for a slow reader or disk, and only while it does not defer signals.
 pub(crate) fn warn(line: &str) {
     let text = format!("keva: {line}");
-    if NON_BLOCKING.get() > 0 {
-        try_write_warning(&text);
-    } else {
+    if NON_BLOCKING.get() == 0 {
+        log_file::flush_warnings();
         write_warning(&text);
+    } else if log_file::is_used() {
+        log_file::enqueue(text);
+    } else {
+        try_write_warning(&text);
     }
 }
 

@@ -5,7 +5,8 @@
 use std::ffi::c_int;
 use std::io::{self, PipeReader, PipeWriter, pipe};
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd};
-use std::process::Command;
+
+use crate::os::launch::Launch;
 
 /// The command of fcntl(2) that chooses the signal for `O_ASYNC`. It has this number on all processors but
 /// PA-RISC.
@@ -46,7 +47,7 @@ impl KillSwitch {
     }
 
     /// Delays the kill until `command` has ended too. It must print nothing.
-    pub(crate) fn share_with(&self, command: &mut Command) -> io::Result<()> {
+    pub(crate) fn share_with(&self, command: &mut Launch) -> io::Result<()> {
         command.stdout(self.writer.try_clone()?).stderr(self.reader.try_clone()?);
         Ok(())
     }

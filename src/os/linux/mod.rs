@@ -7,6 +7,7 @@ pub(crate) mod memory;
 mod memory_limit;
 pub(crate) mod network;
 pub(crate) mod processes;
+pub(crate) mod resident;
 pub(crate) mod signals;
 pub(crate) mod sockets;
 pub(crate) mod usage;

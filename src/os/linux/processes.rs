@@ -1,17 +1,20 @@
 //! The processes of this host, as `/proc` shows them, and a mark that they inherit.
 
-use std::fs::{self, DirEntry};
+use std::fs::{self, DirEntry, File};
+use std::io::Read as _;
 use std::path::Path;
 use std::time::Duration;
 
 use rustix::process::{Pid, Resource, Rlimit, getpid, getrlimit, prlimit, set_child_subreaper, setrlimit};
 
-use crate::os::records::Process;
+use crate::os::records::{Mark, Process};
 
 /// Kills the listed and the marked processes when its input ends.
 pub(crate) const GUARD_SCRIPT: &str = include_str!("guard.sh");
 /// Whether a daemon stays among the descendants of this process.
 pub(crate) const FINDS_DAEMONS: bool = true;
+/// The part of `/proc/PID/status` that names the parent.
+const STATUS_HEAD_BYTES: usize = 512;
 
 /// From now on, orphans become children of this process instead of children of process 1.
 pub(crate) fn adopt_orphans() {
@@ -37,6 +40,11 @@ pub(crate) fn has_process_list() -> bool {
     Path::new("/proc/self").exists()
 }
 
+/// Whether the list also has the processes of other users. The mount option `hidepid` hides them.
+pub(crate) fn lists_all_processes() -> bool {
+    File::open("/proc/1/status").is_ok()
+}
+
 /// The processes that have a parent. Empty if `/proc` is missing.
 pub(crate) fn list() -> Vec<Process> {
     let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
@@ -57,20 +65,20 @@ pub(crate) fn own_children() -> Vec<Pid> {
 }
 
 pub(crate) fn parent_of(pid: Pid) -> Option<Pid> {
+    // A read of the shorter file `stat` would wait for a process that hangs in its `exec`.
+    let mut status = [0; STATUS_HEAD_BYTES];
+    let length = File::open(format!("/proc/{pid}/status")).ok()?.read(&mut status).ok()?;
     // The kernel truncates process names, even in the middle of a UTF-8 character.
-    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
-    parent(&String::from_utf8_lossy(&stat))
+    parent(&String::from_utf8_lossy(&status[..length]))
 }
 
-/// The parent process ID in `/proc/PID/stat`. It follows the process ID, the name (which may contain any
-/// character) and the state.
-fn parent(stat: &str) -> Option<Pid> {
-    let (_, rest) = stat.rsplit_once(") ")?;
-    let number = rest.split(' ').nth(1)?.parse().ok()?;
-    Pid::from_raw(number)
+/// The parent process ID in `/proc/PID/status`. The kernel escapes a newline in the name of the process.
+fn parent(status: &str) -> Option<Pid> {
+    let number = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;
+    Pid::from_raw(number.trim().parse().ok()?)
 }
 
-/// Whether these words follow the name of its program.
+/// Whether these words follow the name of its program. This reads the memory of that process, so it can wait for a disk.
 pub(crate) fn has_arguments(pid: Pid, words: &[&str]) -> bool {
     let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let arguments = line.split(|byte| *byte == 0).skip(1).take(words.len());
@@ -89,15 +97,17 @@ fn is_in_control_group(other: &str, own: &str) -> bool {
     other.lines().zip(own.lines()).all(|(other, own)| Path::new(other).starts_with(own))
 }
 
-/// The processes that `spawn` starts inherit this mark, or none. It is their soft `RLIMIT_LOCKS`, which Linux stores
-/// but does not enforce.
-pub(crate) fn with_mark<T>(mark: Option<u64>, spawn: impl FnOnce() -> T) -> T {
+/// Marks this process, between its `fork` and its `exec`. The mark is its soft `RLIMIT_LOCKS`, which Linux stores but does
+/// not enforce.
+pub(crate) fn set_mark(mark: Mark) {
     let inherited = getrlimit(Resource::Locks);
+    let current = match mark {
+        Mark::Inherited => return,
+        Mark::None => inherited.maximum,
+        Mark::New(number) => Some(number),
+    };
     // With a low hard limit there is no mark.
-    let _ = setrlimit(Resource::Locks, Rlimit { current: mark.or(inherited.maximum), ..inherited });
-    let spawned = spawn();
-    let _ = setrlimit(Resource::Locks, inherited);
-    spawned
+    let _ = setrlimit(Resource::Locks, Rlimit { current, ..inherited });
 }
 
 /// Gives a process the mark that this one has inherited, or none.
@@ -131,8 +141,8 @@ mod tests {
 
     #[test]
     fn names_do_not_hide_parents() {
-        assert_eq!(parent("12 (a) R 3) S 7 12 12 0"), Pid::from_raw(7));
-        assert_eq!(parent("1 (init) S 0 1 1 0"), None);
+        assert_eq!(parent("Name:\tPPid:\t3\nPid:\t12\nPPid:\t7\n"), Pid::from_raw(7));
+        assert_eq!(parent("Name:\tinit\nPid:\t1\nPPid:\t0\n"), None);
         assert_eq!(parent(""), None);
     }
 }

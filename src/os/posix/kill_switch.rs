@@ -4,6 +4,7 @@ use std::io::{self, PipeWriter, Write as _, pipe};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 
+use crate::os::launch::Launch;
 use crate::os::posix::processes::GUARD_SCRIPT;
 
 /// The shell that does the work is an orphan, so that it is never taken for a process of the command. Without the
@@ -42,7 +43,7 @@ impl KillSwitch {
     }
 
     /// Delays the kill until `command` has ended too. It must print nothing.
-    pub(crate) fn share_with(&self, command: &mut Command) -> io::Result<()> {
+    pub(crate) fn share_with(&self, command: &mut Launch) -> io::Result<()> {
         command.stdout(self.orders.try_clone()?);
         Ok(())
     }

@@ -7,6 +7,7 @@ pub(crate) mod memory;
 pub(crate) mod network;
 mod process_list;
 pub(crate) mod processes;
+pub(crate) mod resident;
 pub(crate) mod signals;
 pub(crate) mod sockets;
 pub(crate) mod usage;

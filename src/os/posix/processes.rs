@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, getpgid, getpid, kill_process, test_kill_proc
 
 use crate::os::posix::clock::uptime;
 use crate::os::posix::process_list::{Row, read_rows};
-use crate::os::records::{Process, descendants_among};
+use crate::os::records::{Mark, Process, descendants_among};
 
 /// Kills the listed processes when its input ends.
 pub(crate) const GUARD_SCRIPT: &str = include_str!("guard.sh");
@@ -172,6 +172,11 @@ pub(crate) fn has_process_list() -> bool {
     !follower(LIST_AGE_MAX).rows.is_empty()
 }
 
+/// Whether the list also has the processes of other users.
+pub(crate) fn lists_all_processes() -> bool {
+    has_process_list()
+}
+
 /// The processes that have a parent. Empty if `ps` has failed.
 pub(crate) fn list() -> Vec<Process> {
     processes(&follower(LIST_AGE_MAX).rows)
@@ -198,9 +203,7 @@ pub(crate) fn is_in_own_service(_pid: Pid) -> bool {
 }
 
 /// There are no marks.
-pub(crate) fn with_mark<T>(_mark: Option<u64>, spawn: impl FnOnce() -> T) -> T {
-    spawn()
-}
+pub(crate) fn set_mark(_mark: Mark) {}
 
 pub(crate) fn restore_mark(_pid: Pid) {}
 

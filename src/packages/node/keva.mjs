@@ -464,7 +464,7 @@ class Holder {
       return false;
     }
     if (reply.answer.status !== 200) {
-      this.lose("another client deleted or overwrote the key");
+      this.lose("its key was deleted or overwritten, or has expired");
       return false;
     }
     this.since = sentAt;
@@ -495,7 +495,7 @@ class Holder {
     }
     const status = await this.cleanUp(transactionCall([this.condition], [{ delete: this.name }]), giveUpAt);
     if (status === 412) {
-      this.lose("another client deleted or overwrote the key");
+      this.lose("its key was deleted or overwritten, or has expired");
     }
   }
 

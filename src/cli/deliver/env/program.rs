@@ -58,8 +58,6 @@ pub(super) struct Program<'a> {
     /// Until then, an exit of the command does not end this process.
     stays_until: BootTime,
     stay_warnings: Warnings,
-    /// Why the job has no command with the `running` variables. It counts as an exit.
-    start_failure: Option<Failure>,
 }
 
 impl<'a> Program<'a> {
@@ -84,7 +82,6 @@ impl<'a> Program<'a> {
             has_warned_of_lock: false,
             stays_until: BootTime::default(),
             stay_warnings: Warnings::default(),
-            start_failure: None,
         }
     }
 
@@ -110,20 +107,20 @@ impl<'a> Program<'a> {
         // `--grace` limits only restarts.
         let shutdown = Shutdown::new(None);
         // The program inherits the output, so a rollout's report never has a copy of it.
-        let started = self.job.start(self.options.command, Protection::KillSwitch, shutdown, |process| {
+        self.job.start(self.options.command, Protection::KillSwitch, shutdown, |process| {
             process.envs(&variables)
         });
-        self.start_failure = started.err();
         self.running = Some(variables);
     }
 
     /// Stops the command for a restart. Also stops what a command that has exited has left.
     fn stop(&mut self) {
-        if self.running.take().is_none() || self.start_failure.take().is_some() {
+        if self.running.take().is_none() {
             return;
         }
         self.job.stop(BootTime::now() + self.options.grace);
-        self.job.finish();
+        // A failed start no longer matters, because the next start has other variables.
+        let _ = self.job.finish();
 
         if let Some(signal) = self.take_exit_signal() {
             end_by(signal);
@@ -190,11 +187,14 @@ impl<'a> Program<'a> {
 
     /// The end of the command is that of this process.
     fn finish(&mut self) -> Setback {
-        if let Some(failure) = self.start_failure.take() {
-            return Setback::Exit(failure);
+        if let Some(failure) = self.job.start_failure() {
+            return Setback::Exit(failure.clone());
         }
         report(|status, now| status.set(now, ReportedState::Stopping));
-        let exit = self.job.finish();
+        let exit = match self.job.finish() {
+            Ok(exit) => exit,
+            Err(failure) => return Setback::Exit(failure),
+        };
         report(|status, now| status.end(now, exit.reason()));
         Setback::Exit(exit.result().err().unwrap_or_else(Failure::output_closed))
     }
@@ -295,7 +295,10 @@ impl Target for Program<'_> {
 
         if self.running == self.wanted {
             let exits_at = if self.outage().is_some() { self.stays_until } else { BootTime::NEVER };
-            return Ok(Activity { is_activating: false, due_at: self.cache.retry_at.min(exits_at) });
+            return Ok(Activity {
+                is_activating: self.job.is_starting(),
+                due_at: self.cache.retry_at.min(exits_at),
+            });
         }
 
         let wanted = self.wanted.clone().expect("no command runs before the first activation");
@@ -315,7 +318,7 @@ impl Target for Program<'_> {
     }
 
     fn outage(&self) -> Option<Fault> {
-        if let Some(failure) = &self.start_failure {
+        if let Some(failure) = self.job.start_failure() {
             return Some(Fault::new(failure));
         }
         let end = self.job.exit()?.describe();
@@ -323,11 +326,12 @@ impl Target for Program<'_> {
     }
 
     fn service_state(&self) -> ReportedState {
-        if self.start_failure.is_some() {
+        if self.job.start_failure().is_some() {
             return ReportedState::Sick(Reason::NotStarted);
         }
         match self.job.exit() {
             Some(exit) => ReportedState::Sick(exit.reason()),
+            None if self.job.is_starting() => ReportedState::Starting,
             None => ReportedState::Active,
         }
     }

@@ -3,7 +3,6 @@
 use std::ffi::OsString;
 use std::io;
 use std::os::fd::AsFd;
-use std::process::Stdio;
 use std::time::Duration;
 
 use clap::Args;
@@ -21,6 +20,7 @@ use crate::cli::services::reporting::report;
 use crate::cli::terminal::output::warn;
 use crate::client::rollout::Fault;
 use crate::client::shutdown::{CHILD_GRACE, Shutdown};
+use crate::os::launch::Stream;
 use crate::services::{Reason, ReportedState};
 use crate::util::systemd::NOTIFY_VARIABLE;
 
@@ -137,12 +137,12 @@ impl<'a> Reloader<'a> {
             }
             process
                 .env("KEVA_REVISION", revision.to_string())
-                .stdin(Stdio::null())
+                .stdin(Stream::Null)
                 .stdout(output)
                 .stderr(errors)
-        })?;
+        });
         let is_overdue = self.stop_if_late(&mut job, has_given_up);
-        let exit = job.finish();
+        let exit = job.finish()?;
         exit.put_signal_back(self.signals);
         drop(deferral);
 
@@ -182,13 +182,13 @@ impl<'a> Reloader<'a> {
     }
 
     /// The output only helps to explain a failure, so the command also runs without a pipe for it.
-    fn tap(&self, stream: impl AsFd) -> (Option<OutputTail>, Stdio) {
+    fn tap(&self, stream: impl AsFd) -> (Option<OutputTail>, Stream) {
         if self.has_trials
             && let Ok(copy) = stream.as_fd().try_clone_to_owned()
             && let Ok((tail, writer)) = OutputTail::start(Some(copy.into()))
         {
             return (Some(tail), writer.into());
         }
-        (None, Stdio::inherit())
+        (None, Stream::Inherited)
     }
 }

@@ -176,17 +176,11 @@ impl Once {
         }
 
         let mut job = Job::new(signals);
-        let started =
-            job.start(
-                &self.command,
-                Protection::None,
-                Shutdown::new(self.grace),
-                |process| match period_run {
-                    Some(run) => process.env("KEVA_PERIOD", &run.name),
-                    None => process,
-                },
-            );
-        let exit = started.map(|()| job.finish());
+        job.start(&self.command, Protection::None, Shutdown::new(self.grace), |process| match period_run {
+            Some(run) => process.env("KEVA_PERIOD", &run.name),
+            None => process,
+        });
+        let exit = job.finish();
         let reason = exit.as_ref().map_or(Reason::NotStarted, |exit| Reason::Exited { code: exit.code() });
         report(|status, now| status.end(now, reason));
 
