@@ -185,15 +185,19 @@ impl<'a, T: Target> Delivery<'a, T> {
         if matches!(setback, Setback::Exit(_)) {
             return setback;
         }
-        let outcome = match self.go_back() {
-            Ok(None) => format!("the old {} are back", T::NOUN),
-            Ok(Some(problem)) => problem,
+        let problem = match self.go_back() {
+            Ok(problem) => problem,
             Err(failure) => return Setback::Exit(failure),
         };
+        let is_back = problem.is_none();
         if let Setback::Invalid(fault) | Setback::Fault(fault) = &mut setback {
+            let outcome = problem.unwrap_or_else(|| format!("the old {} are back", T::NOUN));
             fault.reason += &format!("; {outcome}");
         }
-        setback
+        match setback {
+            Setback::Unplaced(failure) if is_back && self.target.has_io_error() => Setback::Io(failure),
+            other => other,
+        }
     }
 
     /// Returns what has gone wrong, after a warning. The error is the end of this process.

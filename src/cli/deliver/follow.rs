@@ -53,7 +53,7 @@ impl<'a, T: Target> Follower<'a, T> {
             Ok(()) => {}
             Err(Setback::Exit(failure)) => return Err(failure),
             Err(setback) if !self.delivery.has_trials() => return Err(setback.into_failure()),
-            Err(Setback::Unplaced(_)) => {}
+            Err(Setback::Unplaced(_) | Setback::Io(_)) => {}
             // Without keys from the mirror, the host would never take a turn.
             Err(_) if self.rollout.is_some() => {}
             Err(Setback::Invalid(_)) if self.delivery.is_invalid_anyway()? => {}
@@ -149,7 +149,7 @@ impl<'a, T: Target> Follower<'a, T> {
             }
             // Any other change that has failed its trial is not tried again.
             Ok(()) | Err(Setback::Invalid(_) | Setback::Fault(_)) => self.place_warnings.clear(),
-            Err(Setback::Unplaced(failure)) => {
+            Err(Setback::Unplaced(failure) | Setback::Io(failure)) => {
                 self.place_warnings.warn(format!("{}: {failure}", T::OUTDATED_WARNING));
                 self.unplaced = Some((set, BootTime::now() + RETRY_PAUSE));
             }
@@ -178,7 +178,7 @@ impl<'a, T: Target> Follower<'a, T> {
             }
         };
 
-        if let Err(Setback::Unplaced(failure)) = &result {
+        if let Err(Setback::Unplaced(failure) | Setback::Io(failure)) = &result {
             warn(&format!("keeping the old {}: {failure}", T::NOUN));
         }
         match result {

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
-use crate::client::rollout::Fault;
+use crate::client::rollout::{Fault, FaultKind};
 use crate::client::watch::KeySet;
 use crate::services::ReportedState;
 
@@ -25,6 +25,11 @@ pub(super) trait Target {
 
     /// Makes the keys visible to a validation. Returns whether anything has changed; if not, nothing is left to do.
     fn place(&mut self, set: &KeySet) -> Result<bool, Failure>;
+
+    /// Whether the last [`Target::place`] has failed with an I/O error, and not because of the keys.
+    fn has_io_error(&self) -> bool {
+        false
+    }
 
     /// Makes a reload or a restart due. [`Target::advance`] does it.
     fn activate(&mut self);
@@ -68,6 +73,8 @@ pub(super) struct Activity {
 pub(super) enum Setback {
     /// The keys cannot become files or variables, or not now.
     Unplaced(Failure),
+    /// An I/O error has prevented a trial, and the target is as it was before.
+    Io(Failure),
     /// The validation of the change has failed, so it was never active.
     Invalid(Fault),
     /// An activation or a check has failed.
@@ -85,8 +92,11 @@ impl Setback {
     /// The error is the end of this process.
     pub(super) fn into_fault(self) -> Result<Fault, Failure> {
         match self {
-            Setback::Unplaced(failure) => Ok(Fault { is_before_activation: true, ..Fault::new(failure) }),
-            Setback::Invalid(fault) => Ok(Fault { is_before_activation: true, ..fault }),
+            Setback::Unplaced(failure) => {
+                Ok(Fault { kind: FaultKind::BeforeActivation, ..Fault::new(failure) })
+            }
+            Setback::Io(failure) => Ok(Fault { kind: FaultKind::Io, ..Fault::new(failure) }),
+            Setback::Invalid(fault) => Ok(Fault { kind: FaultKind::BeforeActivation, ..fault }),
             Setback::Fault(fault) => Ok(fault),
             Setback::Exit(failure) => Err(failure),
         }
@@ -94,7 +104,7 @@ impl Setback {
 
     pub(super) fn into_failure(self) -> Failure {
         match self {
-            Setback::Unplaced(failure) | Setback::Exit(failure) => failure,
+            Setback::Unplaced(failure) | Setback::Io(failure) | Setback::Exit(failure) => failure,
             Setback::Invalid(fault) | Setback::Fault(fault) => Failure::failed(fault.reason),
         }
     }

@@ -4,6 +4,7 @@
 //! until it passes, or is gone, or a suspect changes.
 //!
 //! A sick host tries without a stop: its failure says nothing about the change, and it must not block the others.
+//! For the same reason, a host withdraws its new stop after an I/O error.
 
 use crate::client::rollout::stop::StopScope;
 
@@ -13,7 +14,7 @@ pub(super) struct TurnFacts {
     pub(super) stop: Option<StopFacts>,
     /// The keys would change nothing on this host.
     pub(super) has_keys: bool,
-    /// It has failed with these keys without a stop, and its pause is not over.
+    /// It has failed with these keys because it is sick or had an I/O error, and its pause is not over.
     pub(super) is_backing_off: bool,
     pub(super) health: ServiceHealth,
 }
@@ -31,7 +32,7 @@ pub(super) enum Owner {
     /// Another host, which no longer reports.
     Gone,
     ThisHost,
-    /// This host, but it has other templates now, or the trial has never begun.
+    /// This host, but it has other templates now, or the trial has never begun, or an I/O error has prevented it.
     ThisHostUntried,
 }
 
@@ -69,6 +70,7 @@ pub(super) fn decide(facts: TurnFacts) -> TurnDecision {
             // It has crashed after it kept the change, or its old templates are back.
             (_, Owner::ThisHost | Owner::ThisHostUntried) if facts.has_keys => TurnDecision::DeleteStop,
             _ if facts.has_keys => TurnDecision::Conclude,
+            (_, Owner::ThisHostUntried) if facts.is_backing_off => TurnDecision::BackOff,
             // Even if it is sick: the mistake may have made it so.
             (StopScope::AwaitsOwner, Owner::ThisHost) | (_, Owner::ThisHostUntried) => {
                 TurnDecision::TryAsOwner
@@ -95,6 +97,13 @@ pub(super) fn decide(facts: TurnFacts) -> TurnDecision {
 mod tests {
     use super::TurnDecision::{AwaitOwner, Conclude, DeleteStop, RespectStop, TryAsOwner};
     use super::*;
+
+    #[test]
+    fn an_owner_backs_off_too() {
+        let stop = Some(StopFacts { scope: StopScope::Holds, owner: Owner::ThisHostUntried });
+        let facts = TurnFacts { stop, has_keys: false, is_backing_off: true, health: ServiceHealth::Unknown };
+        assert_eq!(decide(facts), TurnDecision::BackOff);
+    }
 
     #[test]
     fn only_the_owner_of_a_stop_tries_a_change() {

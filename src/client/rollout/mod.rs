@@ -12,10 +12,12 @@
 //! |---|---|
 //! | `keys`, `change`, `stop` | these keys, what identifies a change, and for which changes a stop holds |
 //! | `decision` | the rule: what a host does with its turn |
+//! | `backoff` | when a host repeats a trial whose failure says nothing about the change |
 //! | `turn` | the requests of a host that has the turn |
 //! | `participant`, `service` | the order of a host's steps, and the steps |
 //! | `report`, `survey` | what a host reports, and what all reports mean together |
 
+mod backoff;
 mod change;
 mod decision;
 mod keys;
@@ -29,7 +31,7 @@ mod turn;
 pub use self::change::RolloutChange;
 pub use self::keys::Rollout;
 pub use self::participant::Participant;
-pub use self::report::{Fault, HostState, Member, OUTPUT_BYTES_MAX, REPORT_TTL, Report};
+pub use self::report::{Fault, FaultKind, HostState, Member, OUTPUT_BYTES_MAX, REPORT_TTL, Report};
 pub use self::service::{Service, Step, Test};
 pub use self::stop::{Stop, StopScope};
 pub use self::survey::{HostProgress, Survey, Verdict};

@@ -8,10 +8,11 @@ use std::time::Duration;
 use crate::client::call::{Call, Client};
 use crate::client::error::{Error, Refusal};
 use crate::client::host::BootTime;
+use crate::client::rollout::backoff::TrialBackoff;
 use crate::client::rollout::change::RolloutChange;
 use crate::client::rollout::decision::{Owner, ServiceHealth, StopFacts, TurnDecision, TurnFacts, decide};
 use crate::client::rollout::keys::Rollout;
-use crate::client::rollout::report::{Fault, HostState, Member, Report};
+use crate::client::rollout::report::{Fault, FaultKind, HostState, Member, Report};
 use crate::client::rollout::service::{Service, Step, Test, finish, perform};
 use crate::client::rollout::stop::{Stop, StopScope, Suspects, Trial};
 use crate::client::rollout::turn::Turn;
@@ -21,9 +22,6 @@ use crate::client::watch::Values;
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a turn that the cluster has not served.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// A sick host may need the change to become healthy. So it tries again, after a pause that doubles between these limits.
-const SICK_PAUSE_MIN: Duration = Duration::from_secs(10);
-const SICK_PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
 
 const UNFINISHED: &str = "its trial has failed or was interrupted, for example by a reboot; the host has \
                           undone the change, and its log says why";
@@ -43,14 +41,12 @@ pub struct Participant<S> {
     fault: Option<Fault>,
     /// A stop of its own that stands for no failure. It may exist, because a request had no answer.
     void_stop: Option<Stop>,
-    /// The same for one that has replaced its earlier stop, and so must stay.
+    /// A stop of its own whose change it has not tried yet. It has replaced the stop of a failure, and so must stay.
     untried_stop: Option<Stop>,
     has_written_stop: bool,
     /// Until then, its program waits with its start.
     starts_at: BootTime,
-    /// When it tries again, if it has failed without a stop.
-    retry_at: BootTime,
-    retry_pause: Duration,
+    backoff: TrialBackoff,
 }
 
 /// What a host waits for after its turn, apart from other keys.
@@ -84,8 +80,7 @@ impl<S: Service> Participant<S> {
             untried_stop: None,
             has_written_stop: false,
             starts_at: BootTime::default(),
-            retry_at: BootTime::default(),
-            retry_pause: SICK_PAUSE_MIN,
+            backoff: TrialBackoff::default(),
         }
     }
 
@@ -126,10 +121,13 @@ impl<S: Service> Participant<S> {
         match awaited {
             Awaited::Nothing | Awaited::Recovery => false,
             Awaited::Retry => {
-                if self.test(Test::Serves).is_ok() && self.test(Test::IsValid).is_ok() {
-                    self.retry_at = BootTime::default();
+                if self.backoff.ends_when_healthy()
+                    && self.test(Test::Serves).is_ok()
+                    && self.test(Test::IsValid).is_ok()
+                {
+                    self.backoff.end();
                 }
-                client.host().has_passed(self.retry_at)
+                self.backoff.is_over(client.host().now())
             }
             Awaited::EndOf(stop) => {
                 let call = &mut client.call();
@@ -177,7 +175,7 @@ impl<S: Service> Participant<S> {
             self.fault.get_or_insert_with(|| Fault::new(UNFINISHED));
         }
         if self.report.content_hash.as_ref() != Some(&self.change.content_hash) {
-            self.retry_pause = SICK_PAUSE_MIN;
+            self.backoff = TrialBackoff::default();
             self.publish(None, HostState::Trying);
         }
 
@@ -211,7 +209,9 @@ impl<S: Service> Participant<S> {
                 ServiceHealth::Unknown
             },
             has_keys: perform(&mut self.service, turn, Step::Adopt(self.change.set.clone()))?.is_ok(),
-            is_backing_off: self.has_failed() && self.report.stop.is_none() && turn.now() < self.retry_at,
+            is_backing_off: self.has_failed()
+                && self.report.stop.is_none()
+                && !self.backoff.is_over(turn.now()),
         })
     }
 
@@ -258,10 +258,15 @@ impl<S: Service> Participant<S> {
     fn try_as_owner(&mut self, turn: &mut Turn<'_>, old: &Stop) -> Result<Awaited, Error> {
         // The later keys are no suspects, or the next write to one of them would pass the mistake on.
         let stop = self.write_stop(turn, old.suspects().cloned(), Some(old))?;
-        Ok(match self.run_trial(turn, Some(&stop))? {
-            Ok(()) => self.conclude(),
-            Err(_) => self.respect(stop),
-        })
+        let Err(fault) = self.run_trial(turn, Some(&stop))? else { return Ok(self.conclude()) };
+        if fault.kind != FaultKind::Io {
+            return Ok(self.respect(stop));
+        }
+
+        // The stop stays, because the keys may still have the earlier mistake.
+        self.untried_stop = Some(stop);
+        self.back_off(turn, fault);
+        Ok(Awaited::Retry)
     }
 
     fn try_with_stop(&mut self, turn: &mut Turn<'_>, health: ServiceHealth) -> Result<Awaited, Error> {
@@ -271,8 +276,9 @@ impl<S: Service> Participant<S> {
         let Err(fault) = self.run_trial(turn, Some(&stop))? else { return Ok(self.conclude()) };
 
         // Such a failure says nothing about the change, and has disturbed no service.
-        let is_invalid_anyway = fault.is_before_activation && !was_valid;
-        if is_invalid_anyway || (health == ServiceHealth::Starting && !self.passes(turn, Test::Starts)?) {
+        let is_invalid_anyway = fault.kind == FaultKind::BeforeActivation && !was_valid;
+        let is_caused_by_host = fault.kind == FaultKind::Io || is_invalid_anyway;
+        if is_caused_by_host || (health == ServiceHealth::Starting && !self.passes(turn, Test::Starts)?) {
             let deleted = self.withdraw(turn, &stop);
             self.back_off(turn, fault);
             return deleted.map(|()| Awaited::Retry);
@@ -287,8 +293,7 @@ impl<S: Service> Participant<S> {
     }
 
     fn back_off(&mut self, turn: &Turn<'_>, fault: Fault) {
-        self.retry_at = turn.now() + self.retry_pause;
-        self.retry_pause = SICK_PAUSE_MAX.min(2 * self.retry_pause);
+        self.backoff.on_failure(turn.now(), fault.kind);
         self.publish(None, HostState::Failed(fault));
     }
 

@@ -23,9 +23,20 @@ pub struct Fault {
     pub reason: String,
     /// The end of what the failed command has printed. It may quote a secret.
     pub output: String,
-    /// The service has never seen the change.
     #[serde(skip)]
-    pub is_before_activation: bool,
+    pub kind: FaultKind,
+}
+
+/// How far a failed trial has come. It decides whether the failure stops the other hosts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum FaultKind {
+    /// An I/O error, as on a full disk. Nothing was activated, and the old files are in place.
+    Io,
+    /// Any other failure before the service has seen the change.
+    BeforeActivation,
+    /// The service may have seen the change.
+    #[default]
+    Other,
 }
 
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
@@ -58,7 +69,7 @@ pub struct Report {
 impl Fault {
     #[must_use]
     pub fn new(reason: impl ToString) -> Fault {
-        Fault { reason: reason.to_string(), output: String::new(), is_before_activation: false }
+        Fault { reason: reason.to_string(), output: String::new(), kind: FaultKind::Other }
     }
 }
 

@@ -1,6 +1,7 @@
 //! `--rollout` and `keva rollout`. Each host is a directory with a process of its own.
 
 mod bad_days;
+mod ill_hosts;
 
 use std::fs;
 use std::net::TcpListener;

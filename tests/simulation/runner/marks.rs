@@ -320,6 +320,7 @@ marks! {
     SuspectChanged: "bad change reached another host after a write to a suspect",
     HostAwaitedOwner: "host waited for the owner of stop",
     InvalidHostTried: "host that served with invalid files tried a change",
+    FilesNotPlaced: "host could not place its files",
     StopWithdrawn: "host withdrew its stop",
     StartingHostTried: "program tried a change before its start",
     HostStayedBroken: "host could not go back",

@@ -9,7 +9,7 @@ use crate::cli::deliver::pull::command::Reloader;
 use crate::cli::deliver::pull::contents::Contents;
 use crate::cli::deliver::pull::guard::{check_directory, check_plan, warn_unless_writable};
 use crate::cli::deliver::pull::options::FileOptions;
-use crate::cli::deliver::pull::plan::PullPlan;
+use crate::cli::deliver::pull::plan::{PullError, PullPlan};
 use crate::cli::deliver::pull::revision::{Notes, pulled_revision};
 use crate::cli::deliver::pull::{undo, writer};
 use crate::cli::deliver::report::{Report, Warnings};
@@ -43,6 +43,8 @@ pub(super) struct Files<'a> {
     revision: u64,
     /// Files may have changed, in a pull that has not succeeded yet.
     is_incomplete: bool,
+    /// The last pull has failed with [`PullError::Io`].
+    has_io_error: bool,
     /// The templates of this process have given files that are kept.
     has_good_templates: bool,
     /// What the last pull has done, until it is printed.
@@ -105,6 +107,7 @@ impl<'a> Files<'a> {
             trial: FileTrial::Over,
             revision: pulled_revision(&options.directory, &options.prefix).unwrap_or(0),
             is_incomplete: false,
+            has_io_error: false,
             has_good_templates: false,
 
             report: None,
@@ -179,31 +182,41 @@ impl<'a> Files<'a> {
             ));
         }
 
-        let contents = self.contents;
-        let result = self.lock().and_then(|()| {
-            contents.with_files(set, |entries| {
-                let plan = self.plan(entries)?;
-                let has_changes = self.is_incomplete || !plan.report.actions.is_empty();
-                if has_changes && !may_change {
-                    return Ok(false);
-                }
-                self.execute(&plan, set.revision)?;
-                self.report = Some(plan.report);
-                Ok(true)
-            })
-        });
+        let result = self.lock_and_write(set, may_change);
         if self.trial.placed_revision().is_none() {
             self.unlock();
         }
-        result
+        self.has_io_error = matches!(result, Err(PullError::Io(_)));
+        result.map_err(|(PullError::Io(failure) | PullError::Keys(failure))| failure)
     }
 
-    fn plan<'e>(&mut self, entries: &[Entry<'e>]) -> Result<PullPlan<'e>, Failure> {
+    fn lock_and_write(&mut self, set: &KeySet, may_change: bool) -> Result<bool, PullError> {
+        self.lock().map_err(PullError::Io)?;
+        let contents = self.contents;
+        match contents.with_files(set, |entries| Ok(self.write(entries, set.revision, may_change))) {
+            Ok(written) => written,
+            Err(failure) => Err(PullError::Keys(failure)),
+        }
+    }
+
+    fn write(&mut self, entries: &[Entry<'_>], revision: u64, may_change: bool) -> Result<bool, PullError> {
+        let plan = self.plan(entries)?;
+        let has_changes = self.is_incomplete || !plan.report.actions.is_empty();
+        if has_changes && !may_change {
+            return Ok(false);
+        }
+        self.execute(&plan, revision).map_err(PullError::Io)?;
+        self.report = Some(plan.report);
+        Ok(true)
+    }
+
+    fn plan<'e>(&mut self, entries: &[Entry<'e>]) -> Result<PullPlan<'e>, PullError> {
         let options = self.options;
         if self.locked.is_none() && !options.dry_run {
             let created = fs::create_dir_all(&options.directory)
                 .and_then(|()| Directory::open_locked(&options.directory));
-            self.locked = Some(created.map_err(|error| Failure::cannot_write(&options.directory, &error))?);
+            let cannot_write = |error| PullError::Io(Failure::cannot_write(&options.directory, &error));
+            self.locked = Some(created.map_err(cannot_write)?);
         }
 
         // Only now does a path such as new/.. lead anywhere.
@@ -211,13 +224,14 @@ impl<'a> Files<'a> {
             && options.delete
             && !options.force
         {
-            check_directory(&options.directory, directory, &options.prefix, entries)?;
+            check_directory(&options.directory, directory, &options.prefix, entries)
+                .map_err(PullError::Keys)?;
         }
         let plan = PullPlan::new(entries, self.locked.as_ref(), self.deletes(), options.mode)?;
         if let Some(directory) = &self.locked
             && !options.force
         {
-            check_plan(&plan, directory, &self.finder)?;
+            check_plan(&plan, directory, &self.finder).map_err(PullError::Keys)?;
         }
 
         let mut mounts = NameList::default();
@@ -303,6 +317,10 @@ impl Target for Files<'_> {
     fn place(&mut self, set: &KeySet) -> Result<bool, Failure> {
         self.pull(set, true)?;
         Ok(mem::take(&mut self.is_incomplete))
+    }
+
+    fn has_io_error(&self) -> bool {
+        self.has_io_error
     }
 
     fn activate(&mut self) {

@@ -28,6 +28,14 @@ pub(super) struct PullPlan<'a> {
     mode: Option<u32>,
 }
 
+/// Why a pull has failed. In a rollout, an I/O error stops no other host.
+pub(super) enum PullError {
+    /// The directory cannot be read or written.
+    Io(Failure),
+    /// The keys give no files, or their files conflict with what the directory has.
+    Keys(Failure),
+}
+
 /// The files and folders that the keys need, each with one of its keys.
 type Wanted<'a> = BTreeMap<&'a Path, (Kind, Entry<'a>)>;
 
@@ -38,16 +46,17 @@ impl<'a> PullPlan<'a> {
         directory: Option<&Directory>,
         deletes: bool,
         mode: Option<u32>,
-    ) -> Result<PullPlan<'a>, Failure> {
+    ) -> Result<PullPlan<'a>, PullError> {
         let wanted = wanted(entries);
         let mut plan = PullPlan { mode, ..PullPlan::default() };
         let mut tree = Tree::new();
         if let Some(directory) = directory {
-            tree = directory.scan(|folder| {
+            let should_enter = |folder: &Path| {
                 wanted.contains_key(folder)
                     || is_temporary(folder)
                     || (deletes && may_empty(directory, folder))
-            })?;
+            };
+            tree = directory.scan(should_enter).map_err(PullError::Io)?;
             plan.leftovers = tree.extract_if(.., |path, _| is_temporary(path)).collect();
             if deletes {
                 plan.add_removals(directory, &mut tree, &wanted);
@@ -64,12 +73,13 @@ impl<'a> PullPlan<'a> {
                     } else {
                         "remove that, or use --delete"
                     };
-                    return Err(entry.failure(&format!(
+                    let problem = format!(
                         "needs {} at {}, which is {}; {advice}",
                         kind.text(),
                         directory.shown(path),
                         found.text()
-                    )));
+                    );
+                    return Err(PullError::Keys(entry.failure(&problem)));
                 }
                 Some(_) if kind == Kind::Folder => {}
                 Some((directory, _)) => plan.compare(directory, entry)?,
@@ -128,19 +138,18 @@ impl<'a> PullPlan<'a> {
         }
     }
 
-    fn compare(&mut self, directory: &Directory, entry: Entry<'a>) -> Result<(), Failure> {
+    fn compare(&mut self, directory: &Directory, entry: Entry<'a>) -> Result<(), PullError> {
         let path = Path::new(entry.name);
-        let has_mode = self.mode.is_none() || self.mode == Some(directory.mode(path)?);
-        if has_mode && directory.read(path, entry.value.len())? == entry.value {
+        let has_mode = self.mode.is_none() || self.mode == Some(directory.mode(path).map_err(PullError::Io)?);
+        if has_mode && directory.read(path, entry.value.len()).map_err(PullError::Io)? == entry.value {
             self.report.unchanged += 1;
             return Ok(());
         }
 
         if directory.is_mount(path) {
             let shown = directory.shown(path);
-            return Err(
-                entry.failure(&format!("cannot replace {shown}, which is mounted; mount its folder instead"))
-            );
+            let problem = format!("cannot replace {shown}, which is mounted; mount its folder instead");
+            return Err(PullError::Keys(entry.failure(&problem)));
         }
         self.add_write(Action::Change, entry);
         Ok(())

@@ -145,9 +145,9 @@ impl AwaitRollout {
         let retry = format!("keva rm {}", quoted(&rollout.stop_key()));
         let Some(stop) = &survey.stop else {
             return Err(Failure::failed(
-                "a host was already unhealthy, or has not recovered from an earlier change; repair or restart its \
-                 service, or correct the keys or its --validate and --check. If it lacks the keys, it tries again \
-                 within 5 minutes",
+                "a host was already unhealthy, cannot write its files, or has not recovered from an earlier change; \
+                 repair the host or restart its service, or correct the keys or its --validate and --check. If it \
+                 lacks the keys, it tries again within 5 minutes",
             ));
         };
         let Some(owner) = stop.owner() else {

@@ -12,7 +12,7 @@ use support::caller::{Caller, Running};
 use support::cluster::{Cluster, ClusterOptions, wait_until};
 use support::launch;
 
-const ONE_HAS_FAILED: [&str; 3] = ["failed", "stopped", "stopped"];
+pub(super) const ONE_HAS_FAILED: [&str; 3] = ["failed", "stopped", "stopped"];
 /// It fails for the value in the file `refused`.
 const VALIDATE: &str = "--validate=! grep -sf refused out/site";
 const TURN: &str = "rollout/app/turn";
@@ -42,7 +42,7 @@ impl Fleet {
         self.trials_of("fatal")[0]
     }
 
-    fn has_stop(&self) -> bool {
+    pub(super) fn has_stop(&self) -> bool {
         self.caller.ask("GET", &format!("/v1/storage/key/{STOP}"), "").0 == 200
     }
 }

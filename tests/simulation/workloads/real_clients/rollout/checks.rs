@@ -2,6 +2,7 @@
 //!
 //! - A mistake stays with one serving host: see `spread`.
 //! - A host that fails without the change too leaves no `stop`.
+//! - A host that cannot place its files leaves no new `stop`, so a good change still reaches the others.
 //! - No host keeps a bad change.
 //! - A host that reports that it has the keys has deleted its `stop`.
 //! - A survey is complete only if each reporting host has the change.

@@ -7,7 +7,8 @@ use fastrand::Rng;
 use keva::client::host::Host as _;
 use keva::client::keys::Put;
 use keva::client::rollout::{
-    self as protocol, Fault, HostState, Member, Participant, REPORT_TTL, Service, Step, TURN_TTL, Test,
+    self as protocol, Fault, FaultKind, HostState, Member, Participant, REPORT_TTL, Service, Step, TURN_TTL,
+    Test,
 };
 use keva::client::watch::{KeySet, Values};
 use keva::client::{Client, Error};
@@ -40,6 +41,8 @@ pub(in crate::workloads::real_clients) struct Server {
     health: Flapping,
     /// Of the files that it has kept.
     validity: Flapping,
+    /// While it is down, the host serves, but cannot place new files.
+    disk: Flapping,
     /// A mistake has outlasted its trial.
     broken_until: u64,
     /// It runs `keva env`.
@@ -63,6 +66,7 @@ impl Server {
             broken_until: 0,
             is_program: rng.bool(),
             fault_percent: [0, 5, 20][rng.usize(..3)],
+            disk: Flapping::new(0, micros(TURN_TTL), rng.fork()),
         }
     }
 
@@ -142,6 +146,7 @@ struct TurnRecord {
     revision: u64,
     serves: Option<bool>,
     is_valid: Option<bool>,
+    has_io_error: bool,
 }
 
 impl SimService<'_> {
@@ -164,6 +169,13 @@ impl SimService<'_> {
 
     fn is_valid(&self) -> bool {
         self.host.is_calm() || self.server.lock().validity.is_up_at(self.host.true_time())
+    }
+
+    /// A program needs no disk for its variables.
+    fn can_write(&self) -> bool {
+        let is_program = self.server.lock().is_program;
+        let now = self.host.true_time();
+        is_program || self.host.is_calm() || self.server.lock().disk.is_up_at(now)
     }
 
     fn renew_report(&mut self) {
@@ -194,6 +206,10 @@ impl SimService<'_> {
     /// Files that are not valid are not placed. A change may repair those of the host.
     fn place(&mut self, set: &KeySet) {
         self.must_withdraw = false;
+        if !self.can_write() {
+            self.turn.has_io_error = true;
+            return;
+        }
         if Flaw::of(&set.values) == Some(Flaw::FailsValidation) || (!self.is_valid() && self.rng.bool()) {
             return;
         }
@@ -244,9 +260,15 @@ impl SimService<'_> {
     }
 
     fn check_trial(&mut self) -> Result<(), Fault> {
+        if self.turn.has_io_error {
+            // The owner of an earlier stop must keep it. Only that host runs no test before its trial.
+            self.must_withdraw = self.turn.serves.is_some();
+            self.host.mark(Mark::FilesNotPlaced);
+            return Err(Fault { kind: FaultKind::Io, ..Fault::new("the disk is full") });
+        }
         if self.server.lock().placed.is_none() {
             self.must_withdraw = self.turn.is_valid == Some(false);
-            return Err(Fault { is_before_activation: true, ..Fault::new("the files are not valid") });
+            return Err(Fault { kind: FaultKind::BeforeActivation, ..Fault::new("the files are not valid") });
         }
 
         let flaw = self.server.lock().flaw();

@@ -1,0 +1,64 @@
+//! A host that is ill, but not dead, disturbs neither its own service nor the other hosts.
+
+use std::fs;
+
+use super::Fleet;
+use super::bad_days::ONE_HAS_FAILED;
+use crate::deliver::set;
+use crate::program::write;
+use support::caller::Running;
+use support::cluster::wait_until;
+use support::launch;
+
+/// Sets the size of the largest file that a process can write. With 0, its disk seems full.
+fn limit_file_size(follower: &Running, bytes: &str) {
+    let options = [format!("--pid={}", follower.0.id()), format!("--fsize={bytes}:")];
+    launch::output_of(launch::command("prlimit").args(options));
+}
+
+#[test]
+fn a_full_host_stops_no_other_and_catches_up() {
+    let fleet = Fleet::new();
+    let followers = fleet.start_all(Fleet::pull);
+    limit_file_size(&followers[0], "0");
+    for key in ["app/site", "app/other"] {
+        set(&fleet.caller, key, "better");
+        let shown = fleet.expect(1, &["current", "current", "failed"]);
+        assert!(shown.contains("no file was changed"), "{shown}");
+    }
+
+    limit_file_size(&followers[0], "unlimited");
+    wait_until("its report", || fleet.caller.start(&["rollout", "app/", "--hosts=3"]).end().0 == Some(0));
+}
+
+#[test]
+fn a_full_owner_keeps_its_stop_and_tries_again() {
+    let fleet = Fleet::new();
+    let followers = fleet.start_all(Fleet::pull);
+    set(&fleet.caller, "app/site", "secret");
+    fleet.expect(1, &ONE_HAS_FAILED);
+    let owner = fleet.trials_of("secret")[0];
+
+    limit_file_size(&followers[owner], "0");
+    set(&fleet.caller, "app/other", "1");
+    assert!(fleet.expect(1, &ONE_HAS_FAILED).contains("no file was changed"));
+    limit_file_size(&followers[owner], "unlimited");
+    wait_until("another trial", || fleet.trials_of("secret").len() > 1);
+    assert_eq!(fleet.trials_of("secret"), [owner; 2]);
+}
+
+#[test]
+fn a_host_that_cannot_go_back_keeps_its_stop() {
+    let fleet = Fleet::new();
+    let _follower = fleet.pull(0);
+    fleet.expect(0, &["current"]);
+    let old_files = fleet.hosts[0].directory.join("out/.keva-pull-old");
+    let prepared = fleet.hosts[0].directory.join("prepared");
+    fs::create_dir(&prepared).expect("there is space");
+    write(prepared.join("list"), "damaged");
+    fs::rename(prepared, old_files).expect("no trial runs");
+
+    set(&fleet.caller, "app/site", "better");
+    fleet.expect(1, &["failed"]);
+    assert!(fleet.has_stop());
+}
