@@ -28,6 +28,8 @@ pub(super) struct Follower<'a, T> {
     invalid_pause: Duration,
     place_warnings: Warnings,
     watch_warnings: Warnings,
+    /// Until this time, a refused watch causes only a warning. After it, the process exits, unless it runs a program.
+    pub(super) survives_refusal_until: BootTime,
 }
 
 impl<'a, T: Target> Follower<'a, T> {
@@ -44,6 +46,7 @@ impl<'a, T: Target> Follower<'a, T> {
             invalid_pause: RETRY_PAUSE,
             place_warnings: Warnings::default(),
             watch_warnings: Warnings::default(),
+            survives_refusal_until: BootTime::default(),
         }
     }
 
@@ -125,7 +128,7 @@ impl<'a, T: Target> Follower<'a, T> {
                 self.watch_warnings.clear();
                 Ok(news)
             }
-            Err(failure) if T::IS_PROGRAM => {
+            Err(failure) if T::IS_PROGRAM || !self.survives_refusal_until.has_passed() => {
                 self.watch_warnings.warn(format!("{}: {failure}", T::OUTDATED_WARNING));
                 Ok(None)
             }

@@ -38,6 +38,7 @@ use crate::cli::deliver::trial_options::TrialOptions;
 use crate::cli::duration::{duration, duration_or_zero};
 use crate::cli::failure::Failure;
 use crate::cli::keys::mirror::{Mirror, SETTLE_DEFAULT, SETTLE_HELP};
+use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::signals::Signals;
 use crate::cli::services::reporting::ServiceOption;
 use crate::cli::slips::files::CredentialFinder;
@@ -186,9 +187,17 @@ impl Pull {
             link = self.resume(&mut delivery, &client, contents, rollout, has_files)?;
         }
 
+        // If a refusal ended this process at once, its unit would restart it, and reload the service every second.
+        let has_reloaded = delivery.has_trials() && has_files;
+        let timeout = client.timeout();
         let mut first = None;
         if self.files.stale && !(has_files && self.trial.rollout) {
-            first = Some(self.read_or_fall_back(&client, contents)?);
+            match self.read_or_fall_back(&client, contents) {
+                Ok(read) => first = Some(read),
+                // The watch meets the same refusal, and reports it.
+                Err(_) if has_reloaded => {}
+                Err(failure) => return Err(failure),
+            }
         }
         let mut mirror = Mirror::start(client, self.files.prefix.0.clone(), self.settle, delivery.signals)?;
         // Without trials, the command waits for the first pull, which must succeed.
@@ -202,6 +211,9 @@ impl Pull {
 
         let set = first.and_then(|first| self.choose_first(&mut delivery.target, first, contents));
         let mut follower = Follower::new(delivery, mirror, link);
+        if has_reloaded {
+            follower.survives_refusal_until = BootTime::now() + timeout;
+        }
         if let Some(set) = set {
             follower.deliver_first(&set)?;
         }

@@ -258,7 +258,7 @@ fn hosts_with_one_name_are_pointed_out() {
     assert!(errors.contains("several have the host name pi"), "{errors}");
 }
 
-fn start_with(settings: &str) -> (Cluster, Caller) {
+pub(super) fn start_with(settings: &str) -> (Cluster, Caller) {
     let mut cluster = Cluster::create(
         &ClusterOptions::new(1).settings(&format!("secret_file = 'keva.secret'\n{settings}")),
     );

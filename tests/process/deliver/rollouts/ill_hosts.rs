@@ -3,8 +3,8 @@
 use std::fs;
 
 use super::Fleet;
-use super::bad_days::ONE_HAS_FAILED;
-use crate::deliver::set;
+use super::bad_days::{ONE_HAS_FAILED, start_with};
+use crate::deliver::{set, skip_to_warning};
 use crate::program::write;
 use support::caller::Running;
 use support::cluster::wait_until;
@@ -61,4 +61,24 @@ fn a_host_that_cannot_go_back_keeps_its_stop() {
     set(&fleet.caller, "app/site", "better");
     fleet.expect(1, &["failed"]);
     assert!(fleet.has_stop());
+}
+
+/// Each start reloads the service, and a unit restarts the pull after a second.
+#[test]
+fn a_pull_that_has_reloaded_outlasts_a_refusal_until_its_timeout() {
+    let (_cluster, caller) = start_with("[anonymous]\nwrite = ['app/']\n");
+    write(caller.directory.join("old.access"), "header = \"Authorization: Bearer keva_x\"\n");
+    let pull = |prefix: &str, options: &[&str]| {
+        caller.start(&[&["pull", prefix, "out", "--watch", "--stale"], options].concat())
+    };
+    // Without files, nothing is reloaded.
+    assert_eq!(pull("forbidden/", &["--validate=true", "--timeout=1h"]).end().0, Some(1));
+
+    assert_eq!(caller.start(&["pull", "app/", "out"]).end().0, Some(0));
+    let warning = "the files are not current, still trying";
+    for trial in ["--rollout", "--validate=true"] {
+        skip_to_warning(&mut pull("app/", &[trial, "--timeout=1h", "--access-file=old.access"]), warning);
+        skip_to_warning(&mut pull("forbidden/", &[trial, "--timeout=1h"]), warning);
+    }
+    assert_eq!(pull("forbidden/", &["--rollout", "--timeout=2s"]).end().0, Some(1));
 }
