@@ -16,6 +16,8 @@ pub struct Survey {
     pub hosts: Vec<HostProgress>,
     /// The stop of this very change, or of the operator.
     pub stop: Option<Stop>,
+    /// The holder of the lock `turn`: `HOST:PID` for a process of keva, and otherwise the lock's value.
+    pub(crate) turn_holder: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -39,7 +41,9 @@ impl Survey {
     #[must_use]
     pub fn new(rollout: &Rollout, change: &RolloutChange, values: &Values) -> Survey {
         let stop = values.get(&rollout.stop_key()).map(|value| Stop::parse(value));
-        let mut survey = Survey { hosts: Vec::new(), stop };
+        let turn = values.get(&rollout.turn_key()).map(|value| String::from_utf8_lossy(value));
+        let turn_holder = turn.map(|name| process_of(&name).to_owned());
+        let mut survey = Survey { hosts: Vec::new(), stop, turn_holder };
 
         let folder = rollout.report_folder();
         for (key, value) in values {
@@ -73,7 +77,12 @@ impl Survey {
 
         let has_lost_its_stop = report.stop.is_some() && report.stop != self.stop.as_ref().map(Stop::id);
         let is_outdated = report.content_hash.as_deref() != Some(content_hash) || has_lost_its_stop;
-        let state = if is_outdated { HostState::Waiting } else { report.state };
+        let mut state = report.state;
+        // The lock tells which host has the turn. The report of a host that hangs in its turn may be about older keys.
+        if is_outdated || state.is_pending() {
+            let holds_lock = self.turn_holder.as_deref() == Some(process_of(name));
+            state = if holds_lock { HostState::Trying } else { HostState::Waiting };
+        }
         self.hosts.push(HostProgress { member: report.member, state: Some(state) });
     }
 
@@ -105,6 +114,14 @@ impl Survey {
         } else {
             Verdict::Complete
         }
+    }
+}
+
+/// The `HOST:PID` of a holder's name, which a process's lock and its report share. Any other text stays whole.
+fn process_of(name: &str) -> &str {
+    match name.rsplit_once(':') {
+        Some((process, _random)) if is_holder_name(name) => process,
+        _ => name,
     }
 }
 

@@ -79,6 +79,15 @@ impl AwaitRollout {
         }
 
         let printed = print(table(&survey).as_bytes());
+        if let Some(holder) = &survey.turn_holder
+            && survey.hosts.iter().any(HostProgress::is_pending)
+        {
+            warn(&format!(
+                "{} holds the lock {}, so no other host can try a change; if that process hangs, kill it",
+                one_line(holder),
+                quoted(&rollout.turn_key())
+            ));
+        }
         self.conclude(&survey, &rollout).and(printed)
     }
 

@@ -82,3 +82,18 @@ fn a_pull_that_has_reloaded_outlasts_a_refusal_until_its_timeout() {
     }
     assert_eq!(pull("forbidden/", &["--rollout", "--timeout=2s"]).end().0, Some(1));
 }
+
+#[test]
+fn a_host_that_hangs_with_the_turn_is_named() {
+    let fleet = Fleet::new();
+    let followers = fleet.start_all(Fleet::pull);
+    let holder = fleet.hold_trial();
+    set(&fleet.caller, "app/site", "newer");
+    let (code, output, errors) = fleet.caller.start(&["rollout", "app/", "--wait=0s"]).end();
+    fleet.release();
+
+    assert_eq!((code, output.matches("has the turn").count()), (Some(124), 1), "{output}");
+    assert!(output.contains(&format!("/{}/out  trying", ["a", "b", "c"][holder])), "{output}");
+    let process = followers[holder].0.id();
+    assert!(errors.contains(&format!(":{process} holds the lock rollout/app/turn")), "{errors}");
+}
