@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::client::call::Call;
 use crate::client::error::{Error, ErrorKind};
 use crate::client::host::Host;
-use crate::client::keys::Versions;
+use crate::client::keys::{Put, Versions};
 use crate::client::listing::{ListedKey, Listing};
 use crate::client::lock::own_name;
 use crate::client::rollout::change::RolloutChange;
@@ -102,6 +102,16 @@ impl Rollout {
 
     pub fn read_stop(&self, call: &mut Call<'_>) -> Result<Option<Stop>, Error> {
         Ok(call.get(&self.stop_key())?.map(|item| Stop::parse(&item.value)))
+    }
+
+    /// Fails if the cluster would refuse to store this stop. It changes nothing, and needs no turn.
+    pub(super) fn check_stop_write(&self, call: &mut Call<'_>, stop: &Stop) -> Result<(), Error> {
+        call.check_write(Put::new(&self.stop_key(), stop.value.clone()))
+    }
+
+    /// Whether the keys below the prefix now differ from those of `change`.
+    pub(super) fn has_other_keys(&self, call: &mut Call<'_>, change: &RolloutChange) -> Result<bool, Error> {
+        Ok(call.read_set(&self.prefix)?.values != change.set.values)
     }
 
     /// Only a watch shows the values at one revision, and only a listing tells which keys are permanent.

@@ -15,7 +15,7 @@
 //! | `backoff` | when a host repeats a trial whose failure says nothing about the change |
 //! | `turn` | the requests of a host that has the turn |
 //! | `participant`, `service` | the order of a host's steps, and the steps |
-//! | `report`, `survey` | what a host reports, and what all reports mean together |
+//! | `report`, `report_key`, `survey` | what a host reports, how it keeps that key, and what all reports mean together |
 
 mod backoff;
 mod change;
@@ -23,15 +23,19 @@ mod decision;
 mod keys;
 mod participant;
 mod report;
+mod report_key;
 mod service;
 mod stop;
 mod survey;
+#[cfg(test)]
+mod tests;
 mod turn;
 
 pub use self::change::RolloutChange;
 pub use self::keys::Rollout;
 pub use self::participant::Participant;
 pub use self::report::{Fault, FaultKind, HostState, Member, OUTPUT_BYTES_MAX, REPORT_TTL, Report};
+pub(crate) use self::report_key::ReportKey;
 pub use self::service::{Service, Step, Test};
 pub use self::stop::{Stop, StopScope};
 pub use self::survey::{HostProgress, Survey, Verdict};

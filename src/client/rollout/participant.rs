@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use crate::client::call::{Call, Client};
-use crate::client::error::{Error, Refusal};
+use crate::client::error::{Error, ErrorKind, Refusal};
 use crate::client::host::BootTime;
 use crate::client::rollout::backoff::TrialBackoff;
 use crate::client::rollout::change::RolloutChange;
@@ -22,6 +22,8 @@ use crate::client::watch::Values;
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a turn that the cluster has not served.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// While the cluster refuses a stop, that pause doubles up to this limit.
+const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 const UNFINISHED: &str = "its trial has failed or was interrupted, for example by a reboot; the host has \
                           undone the change, and its log says why";
@@ -43,6 +45,8 @@ pub struct Participant<S> {
     void_stop: Option<Stop>,
     /// A stop of its own whose change it has not tried yet. It has replaced the stop of a failure, and so must stay.
     untried_stop: Option<Stop>,
+    /// The stop of its last turn, if the cluster may lack the space for it.
+    refused_stop: Option<Stop>,
     has_written_stop: bool,
     /// Until then, its program waits with its start.
     starts_at: BootTime,
@@ -78,6 +82,7 @@ impl<S: Service> Participant<S> {
             fault: None,
             void_stop: None,
             untried_stop: None,
+            refused_stop: None,
             has_written_stop: false,
             starts_at: BootTime::default(),
             backoff: TrialBackoff::default(),
@@ -100,7 +105,7 @@ impl<S: Service> Participant<S> {
             Ok(awaited) => awaited,
             Err(error) => {
                 self.service.on_error(&error);
-                return client.host().sleep(RETRY_PAUSE);
+                return self.pause_after_error(client);
             }
         };
 
@@ -114,6 +119,23 @@ impl<S: Service> Participant<S> {
             {
                 return;
             }
+        }
+    }
+
+    /// Waits before the next turn. After a refused stop, it waits until the cluster would accept that, or the keys change.
+    /// On full disks, each turn uses some of the space that is reserved for all locks, and a refused dry run uses none.
+    fn pause_after_error(&self, client: &mut Client) {
+        let mut pause = RETRY_PAUSE;
+        client.host().sleep(pause);
+        let Some(stop) = &self.refused_stop else { return };
+        while self.rollout.check_stop_write(&mut client.call(), stop).is_err() {
+            // After an undo, the host needs no stop.
+            if self.rollout.has_other_keys(&mut client.call(), &self.change) == Ok(true) {
+                return;
+            }
+            pause = REFUSED_PAUSE_MAX.min(2 * pause);
+            client.disconnect();
+            client.host().sleep(pause);
         }
     }
 
@@ -159,6 +181,7 @@ impl<S: Service> Participant<S> {
     }
 
     fn take_turn(&mut self, client: &mut Client, wait: Option<Duration>) -> Result<Awaited, Error> {
+        self.refused_stop = None;
         let mut turn = Turn::take(client, &self.rollout, wait)?;
         let result = self.use_turn(&mut turn);
         turn.release();
@@ -320,6 +343,10 @@ impl<S: Service> Participant<S> {
                 self.write_stop(turn, None, replaced)
             }
             Err(error) => {
+                // While a node is down, the refusal of the others is not final, and the request times out.
+                if matches!(error.kind, ErrorKind::Refused(Refusal::Full) | ErrorKind::NotApplied) {
+                    self.refused_stop = Some(stop.clone());
+                }
                 if replaced.is_none() {
                     self.void_stop = Some(stop);
                 } else {

@@ -14,9 +14,8 @@ use crate::cli::process::signals::Signals;
 use crate::cli::process::waker::Waker;
 use crate::cli::process::worker::start_thread;
 use crate::cli::terminal::output::warn;
-use crate::client::lock::HeldKey;
 use crate::client::rollout::{
-    Fault, HostState, Member, Participant, REPORT_TTL, Report, Rollout, Service, Step, Test,
+    Fault, HostState, Member, Participant, Report, ReportKey, Rollout, Service, Step, Test,
 };
 use crate::client::watch::{KeySet, Values};
 use crate::client::{Client, Error, Refusal};
@@ -197,30 +196,23 @@ impl RolloutLink {
     fn keep_report(&self, client: &mut Client, rollout: &Rollout, member: &Member) {
         let key = &rollout.new_report_key(client.host());
         let mut has_earlier_reports = true;
-        let mut report = String::new();
-        let mut held_key = HeldKey::new(key, &report, REPORT_TTL);
+        let mut report_key = ReportKey::new(key);
         let mut pause = IDLE_WAIT;
         loop {
             let newer = self.wait(pause, |state| state.unwritten_report.is_some()).unwritten_report.take();
             if let Some(newer) = newer {
-                report = newer;
-                held_key = HeldKey::new(key, &report, REPORT_TTL);
+                report_key.set(newer);
             }
 
             let is_outdated = || self.lock().unwritten_report.is_some();
             pause = REPORT_RETRY_PAUSE;
-            if held_key.keep(client, &is_outdated).is_err() {
-                continue;
-            }
+            let Ok(due_at) = report_key.keep(client, &is_outdated) else { continue };
             if has_earlier_reports {
                 let call = &mut client.call().unless(&is_outdated);
                 has_earlier_reports = rollout.delete_earlier_reports(call, member, key).is_err();
             }
-            if held_key.is_held() {
-                pause = held_key.due_at().time_left();
-            } else {
-                // An earlier write has arrived late, or a clone has started.
-                held_key = HeldKey::new(key, &report, REPORT_TTL);
+            if let Some(due_at) = due_at {
+                pause = due_at.time_left();
             }
         }
     }
