@@ -76,8 +76,12 @@ fn a_pull_that_has_reloaded_outlasts_a_refusal_until_its_timeout() {
 
     assert_eq!(caller.start(&["pull", "app/", "out"]).end().0, Some(0));
     let warning = "the files are not current, still trying";
+    let endpoint = format!("--endpoint=http://{}", caller.node);
     for trial in ["--rollout", "--validate=true"] {
-        skip_to_warning(&mut pull("app/", &[trial, "--timeout=1h", "--access-file=old.access"]), warning);
+        skip_to_warning(
+            &mut pull("app/", &[trial, "--timeout=1h", "--access-file=old.access", &endpoint]),
+            warning,
+        );
         skip_to_warning(&mut pull("forbidden/", &[trial, "--timeout=1h"]), warning);
     }
     assert_eq!(pull("forbidden/", &["--rollout", "--timeout=2s"]).end().0, Some(1));
