@@ -175,6 +175,11 @@ impl<'a, T: Target> Delivery<'a, T> {
         self.observe(supervisor)
     }
 
+    /// Whether the way back from a failed change has failed too, and will be tried again.
+    pub(super) fn must_go_back(&self) -> bool {
+        self.go_back_at != BootTime::NEVER
+    }
+
     fn go_back_after(&mut self, mut setback: Setback) -> Setback {
         if let Setback::Invalid(fault) | Setback::Fault(fault) = &setback {
             let message = format!("the change has failed, going back: {}", fault.reason);
@@ -189,13 +194,12 @@ impl<'a, T: Target> Delivery<'a, T> {
             Ok(problem) => problem,
             Err(failure) => return Setback::Exit(failure),
         };
-        let is_back = problem.is_none();
         if let Setback::Invalid(fault) | Setback::Fault(fault) = &mut setback {
             let outcome = problem.unwrap_or_else(|| format!("the old {} are back", T::NOUN));
             fault.reason += &format!("; {outcome}");
         }
         match setback {
-            Setback::Unplaced(failure) if is_back && self.target.has_io_error() => Setback::Io(failure),
+            Setback::Unplaced(failure) if self.target.has_io_error() => Setback::Io(failure),
             other => other,
         }
     }

@@ -11,7 +11,7 @@ use crate::cli::keys::mirror::Mirror;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::services::reporting::report;
 use crate::cli::terminal::output::warn;
-use crate::client::rollout::Fault;
+use crate::client::rollout::{Fault, FaultKind};
 use crate::client::watch::KeySet;
 use crate::services::{Reason, ReportedState};
 
@@ -28,8 +28,9 @@ pub(super) struct Follower<'a, T> {
     invalid_pause: Duration,
     place_warnings: Warnings,
     watch_warnings: Warnings,
-    /// Until this time, a refused watch causes only a warning. After it, the process exits, unless it runs a program.
-    pub(super) survives_refusal_until: BootTime,
+    /// For this long, a refused watch causes only a warning. Then the process exits, unless it runs a program.
+    pub(super) refusal_timeout: Duration,
+    refused_since: Option<BootTime>,
 }
 
 impl<'a, T: Target> Follower<'a, T> {
@@ -46,7 +47,8 @@ impl<'a, T: Target> Follower<'a, T> {
             invalid_pause: RETRY_PAUSE,
             place_warnings: Warnings::default(),
             watch_warnings: Warnings::default(),
-            survives_refusal_until: BootTime::default(),
+            refusal_timeout: Duration::ZERO,
+            refused_since: None,
         }
     }
 
@@ -122,17 +124,23 @@ impl<'a, T: Target> Follower<'a, T> {
     }
 
     fn take_news(&mut self) -> Result<Option<KeySet>, Failure> {
+        if !self.mirror.is_refused() {
+            self.refused_since = None;
+        }
         match self.mirror.take() {
             Ok(None) => Ok(None),
             Ok(news) => {
                 self.watch_warnings.clear();
                 Ok(news)
             }
-            Err(failure) if T::IS_PROGRAM || !self.survives_refusal_until.has_passed() => {
+            Err(failure) => {
+                let refused_for = self.refused_since.get_or_insert_with(BootTime::now).elapsed();
+                if !T::IS_PROGRAM && refused_for >= self.refusal_timeout {
+                    return Err(failure);
+                }
                 self.watch_warnings.warn(format!("{}: {failure}", T::OUTDATED_WARNING));
                 Ok(None)
             }
-            Err(failure) => Err(failure),
         }
     }
 
@@ -186,7 +194,14 @@ impl<'a, T: Target> Follower<'a, T> {
         }
         match result {
             Ok(()) => link.finish_task(Ok(())),
-            Err(setback) => link.finish_task(Err(setback.into_fault()?)),
+            Err(setback) => {
+                let mut fault = setback.into_fault()?;
+                if self.delivery.must_go_back() {
+                    // The change has left its files on this host, so its stop must stay.
+                    fault.kind = FaultKind::Other;
+                }
+                link.finish_task(Err(fault));
+            }
         }
         Ok(true)
     }

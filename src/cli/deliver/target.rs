@@ -73,7 +73,7 @@ pub(super) struct Activity {
 pub(super) enum Setback {
     /// The keys cannot become files or variables, or not now.
     Unplaced(Failure),
-    /// An I/O error has prevented a trial, and the target is as it was before.
+    /// An I/O error has prevented a trial.
     Io(Failure),
     /// The validation of the change has failed, so it was never active.
     Invalid(Fault),

@@ -44,9 +44,12 @@ pub struct Participant<S> {
     /// A stop of its own that stands for no failure. It may exist, because a request had no answer.
     void_stop: Option<Stop>,
     /// A stop of its own whose change it has not tried yet. It has replaced the stop of a failure, and so must stay.
-    untried_stop: Option<Stop>,
+    /// After a failed write there are two, because the cluster may have the old one or the new one.
+    untried_stops: Vec<Stop>,
     /// The stop of its last turn, if the cluster may lack the space for it.
     refused_stop: Option<Stop>,
+    /// The next pause after a refused stop. It grows across turns, because the keys may change all the time.
+    refused_pause: Duration,
     has_written_stop: bool,
     /// Until then, its program waits with its start.
     starts_at: BootTime,
@@ -81,8 +84,9 @@ impl<S: Service> Participant<S> {
             kept: None,
             fault: None,
             void_stop: None,
-            untried_stop: None,
+            untried_stops: Vec::new(),
             refused_stop: None,
+            refused_pause: RETRY_PAUSE,
             has_written_stop: false,
             starts_at: BootTime::default(),
             backoff: TrialBackoff::default(),
@@ -109,6 +113,7 @@ impl<S: Service> Participant<S> {
             }
         };
 
+        self.refused_pause = RETRY_PAUSE;
         client.disconnect();
         loop {
             if matches!(awaited, Awaited::Recovery) && self.fault.is_some() {
@@ -124,18 +129,19 @@ impl<S: Service> Participant<S> {
 
     /// Waits before the next turn. After a refused stop, it waits until the cluster would accept that, or the keys change.
     /// On full disks, each turn uses some of the space that is reserved for all locks, and a refused dry run uses none.
-    fn pause_after_error(&self, client: &mut Client) {
-        let mut pause = RETRY_PAUSE;
-        client.host().sleep(pause);
-        let Some(stop) = &self.refused_stop else { return };
-        while self.rollout.check_stop_write(&mut client.call(), stop).is_err() {
+    fn pause_after_error(&mut self, client: &mut Client) {
+        let Some(stop) = &self.refused_stop else { return client.host().sleep(RETRY_PAUSE) };
+        loop {
+            client.disconnect();
+            client.host().sleep(self.refused_pause);
+            self.refused_pause = REFUSED_PAUSE_MAX.min(2 * self.refused_pause);
+            if self.rollout.check_stop_write(&mut client.call(), stop).is_ok() {
+                return;
+            }
             // After an undo, the host needs no stop.
             if self.rollout.has_other_keys(&mut client.call(), &self.change) == Ok(true) {
                 return;
             }
-            pause = REFUSED_PAUSE_MAX.min(2 * pause);
-            client.disconnect();
-            client.host().sleep(pause);
         }
     }
 
@@ -243,7 +249,7 @@ impl<S: Service> Participant<S> {
         let has_other_templates = stop.templates().is_some() && stop.templates() != self.templates.as_deref();
         let owner = if self.is_own(stop) {
             // Only once, or two hosts with the same name would alternate for ever.
-            if (has_other_templates && !self.has_written_stop) || self.untried_stop.as_ref() == Some(stop) {
+            if (has_other_templates && !self.has_written_stop) || self.untried_stops.contains(stop) {
                 Owner::ThisHostUntried
             } else {
                 Owner::ThisHost
@@ -287,7 +293,7 @@ impl<S: Service> Participant<S> {
         }
 
         // The stop stays, because the keys may still have the earlier mistake.
-        self.untried_stop = Some(stop);
+        self.untried_stops = vec![stop];
         self.back_off(turn, fault);
         Ok(Awaited::Retry)
     }
@@ -350,7 +356,8 @@ impl<S: Service> Participant<S> {
                 if replaced.is_none() {
                     self.void_stop = Some(stop);
                 } else {
-                    self.untried_stop = Some(stop);
+                    self.untried_stops.retain(|untried| Some(untried) == replaced);
+                    self.untried_stops.push(stop);
                 }
                 Err(error)
             }

@@ -20,8 +20,6 @@ const OTHER_KEYS: Reply = Reply::reply(
 "#,
 );
 const LISTING: Reply = Reply::reply(200, r#"{"revision":1,"keys":[]}"#);
-/// The host gets the lock, reads the keys, and finds no stop.
-const TURN_BEGINS: [Reply; 4] = [DONE, KEYS, LISTING, ABSENT];
 
 /// A service that passes its checks, but cannot place any keys.
 struct FullService {
@@ -53,15 +51,39 @@ impl Service for FullService {
 }
 
 fn join(host: &FakeHost) -> Participant<FullService> {
+    join_with_templates(host, None)
+}
+
+fn join_with_templates(host: &FakeHost, hash: Option<&str>) -> Participant<FullService> {
     let member = Member { host: host.name(), path: String::from("/") };
     let service = FullService { host: host.clone(), step: None };
-    Participant::new(Rollout::new("app/").expect("a prefix"), member, None, service)
+    Participant::new(Rollout::new("app/").expect("a prefix"), member, hash.map(String::from), service)
 }
 
 /// Takes a turn whose further requests get these replies. Returns the seconds until the host wants the next turn.
 #[track_caller]
 fn advance(host: &FakeHost, participant: &mut Participant<FullService>, replies: &[Reply]) -> u64 {
-    host.world().steps.extend(TURN_BEGINS.iter().chain(replies));
+    advance_with_stop(host, participant, ABSENT, replies)
+}
+
+/// The reply to a read of the stop that the host has last tried to write.
+fn last_stop(host: &FakeHost) -> Reply {
+    let requests = host.world().requests.clone();
+    let request = requests.iter().rfind(|request| request.contains(r#""put":"rollout/app/stop""#));
+    let (_, body) = request.and_then(|request| request.split_once("\r\n\r\n")).expect("it has written one");
+    let transaction: serde_json::Value = serde_json::from_str(body).expect("it is JSON");
+    Reply::reply(200, transaction["then"][0]["value"].as_str().expect("it is text").to_owned().leak())
+}
+
+#[track_caller]
+fn advance_with_stop(
+    host: &FakeHost,
+    participant: &mut Participant<FullService>,
+    stop: Reply,
+    replies: &[Reply],
+) -> u64 {
+    // The host gets the lock, and reads the keys and the stop.
+    host.world().steps.extend([DONE, KEYS, LISTING, stop].iter().chain(replies));
     let begun = host.now();
     participant.advance(&mut host.client(&[]));
     let world = host.world();
@@ -88,6 +110,29 @@ fn after_a_refused_stop_the_next_turn_waits_for_space_or_other_keys() {
         let host = FakeHost::default();
         assert_eq!(advance(&host, &mut join(&host), &replies), 2 + 4 + 8 + 16 + 30 + 30);
     }
+}
+
+#[test]
+fn keys_that_change_all_the_time_do_not_shorten_the_pause_after_a_refused_stop() {
+    let host = FakeHost::default();
+    let mut participant = join(&host);
+    for pause in [2, 4, 8, 16, 30] {
+        assert_eq!(advance(&host, &mut participant, &[FULL, DONE, FULL, OTHER_KEYS]), pause);
+    }
+}
+
+#[test]
+fn a_full_owner_tries_again_after_a_write_of_its_stop_has_failed() {
+    let host = FakeHost::default();
+    let mut participant = join_with_templates(&host, Some("new"));
+    // Another process of this host has left a stop, with other templates.
+    let mut earlier = join_with_templates(&host, Some("old"));
+    advance(&host, &mut earlier, &[DONE; 3]);
+    advance_with_stop(&host, &mut participant, last_stop(&host), &[DONE; 2]);
+
+    let stored = last_stop(&host);
+    advance_with_stop(&host, &mut participant, stored, &[FULL, DONE, CONDITION_FAILED]);
+    assert_eq!(advance_with_stop(&host, &mut participant, stored, &[DONE; 2]), 20);
 }
 
 #[test]

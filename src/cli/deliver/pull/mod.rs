@@ -38,7 +38,6 @@ use crate::cli::deliver::trial_options::TrialOptions;
 use crate::cli::duration::{duration, duration_or_zero};
 use crate::cli::failure::Failure;
 use crate::cli::keys::mirror::{Mirror, SETTLE_DEFAULT, SETTLE_HELP};
-use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::signals::Signals;
 use crate::cli::services::reporting::ServiceOption;
 use crate::cli::slips::files::CredentialFinder;
@@ -212,7 +211,7 @@ impl Pull {
         let set = first.and_then(|first| self.choose_first(&mut delivery.target, first, contents));
         let mut follower = Follower::new(delivery, mirror, link);
         if has_reloaded {
-            follower.survives_refusal_until = BootTime::now() + timeout;
+            follower.refusal_timeout = timeout;
         }
         if let Some(set) = set {
             follower.deliver_first(&set)?;
