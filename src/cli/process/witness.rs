@@ -74,9 +74,10 @@ impl Witnesses {
 
     /// Ends the shells, and waits for them at most until `deadline`.
     pub(super) fn end(&mut self, deadline: BootTime) {
-        for mut witness in self.all.drain(..) {
+        for witness in &mut self.all {
             witness.shell.exit_by = deadline;
         }
+        self.all.clear();
     }
 
     /// Reads the reports that have arrived, so that their age is known.
