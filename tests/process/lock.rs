@@ -78,6 +78,13 @@ fn the_lock_passes_to_the_next_waiter() {
 fn exit_codes() {
     let (_cluster, caller) = start();
     write(caller.directory.join("plain"), "");
+    caller.check(
+        &["lock", "a", "--", "sh", "-c", r"printf '#!/bin/sh\r\n' > crlf; chmod +x crlf"],
+        0,
+        "",
+        "",
+    );
+    caller.check(&["lock", "a", "--", "./crlf"], 127, "", "a Windows line end");
     for command in ["lock", "once"] {
         caller.check(&[command, "a", "--", "true"], 0, "", "");
         for code in [1, 2, 7, 124, 255] {

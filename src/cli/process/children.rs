@@ -177,11 +177,6 @@ impl Drop for Supervision {
     }
 }
 
-/// The number of scripts that are not reaped yet.
-pub(super) fn script_count() -> usize {
-    table().entries.iter().filter(|entry| entry.role == Role::Script).count()
-}
-
 /// The processes that are not the command's. Neither are their descendants.
 pub(super) fn unrelated() -> Vec<Pid> {
     table().entries.iter().filter(|entry| entry.role != Role::Command).map(|entry| entry.pid).collect()

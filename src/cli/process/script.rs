@@ -3,16 +3,13 @@
 use std::io;
 use std::time::Duration;
 
-use rustix::process::{Signal, kill_process, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use crate::cli::process::boot_time::BootTime;
-use crate::cli::process::children::{Child, Role, reap_unless_supervised, script_count};
+use crate::cli::process::children::{Child, Role, reap_unless_supervised};
 use crate::cli::process::tree::descendants;
 use crate::os::kill_switch::KillSwitch;
 use crate::os::launch::{Launch, Stream};
-
-/// No check starts while this many shells are left. One whose `exec` hangs may outlive SIGKILL, as a copy of this process.
-const SCRIPTS_MAX: usize = 16;
 
 /// It has a process group of its own. Dropping it kills what is left of it.
 #[derive(Debug)]
@@ -50,15 +47,6 @@ impl Run {
         Run::start_with(script, timeout, |command| command.stdout(Stream::Null))
     }
 
-    /// Like [`Run::start`], for a script that is repeated without end.
-    pub(crate) fn start_check(script: &str, timeout: Duration) -> Result<Run, RunFailure> {
-        if script_count() >= SCRIPTS_MAX {
-            let reason = format!("{SCRIPTS_MAX} earlier runs have not ended after SIGKILL; check the disks");
-            return Err(RunFailure::NotStarted(io::Error::other(reason)));
-        }
-        Run::start(script, timeout)
-    }
-
     pub(crate) fn start_with(
         script: &str,
         timeout: Duration,
@@ -75,6 +63,11 @@ impl Run {
             let _ = kill_switch.arm(-child.pid.as_raw_nonzero().get());
         }
         Ok(Run { child, started_at, timeout, _kill_switch: kill_switch })
+    }
+
+    /// The ID of its process group.
+    pub(crate) fn group(&self) -> Pid {
+        self.child.pid
     }
 
     /// When it has a result at the latest.

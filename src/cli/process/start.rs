@@ -3,6 +3,7 @@
 use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
 use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 use std::process::Command;
 
 use rustix::io::Errno;
@@ -27,6 +28,11 @@ pub(super) fn start_failure(program: &OsStr, error: &io::Error) -> Failure {
     if Errno::from_io_error(error) == Some(Errno::NOEXEC) {
         reason +=
             "; a script must begin with a line such as #!/bin/sh, and a program must fit this processor";
+    } else if code == EXIT_NOT_FOUND
+        && program.as_encoded_bytes().contains(&b'/')
+        && Path::new(program).exists()
+    {
+        reason += "; the file exists, so check its #! line for a missing program or a Windows line end";
     }
     Failure { code, reason }
 }

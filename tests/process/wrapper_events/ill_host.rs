@@ -130,15 +130,16 @@ fn env_keeps_no_values_before_its_command_has_loaded() {
 
 #[test]
 fn checks_that_outlive_sigkill_do_not_pile_up() {
-    let words =
-        "hold seat x --ttl 10h --check true --check-timeout 500ms --check-interval 1ms --check-failures 1000";
+    let words = "hold seat x --ttl 10h --check-interval 1ms --check-failures 1000000 \
+                 --check 'test ! -e sick || { while test -e sick; do sleep 1; done & false; }'";
     let row = Row::new(Wrapper::Hold, words);
     let running = row.start_on_ill_host(SERVER);
     row.wait_until("the key", || is_held(&row.caller));
     row.begin("kill-hangs");
-    row.begin("exec-hangs");
-    row.await_warning("16 earlier runs have not ended");
-    row.end("exec-hangs");
+    row.begin("sick");
+    row.await_warning("failure 17 of");
+    assert!(row.errors().contains("16 earlier runs have not ended"), "{}", row.errors());
+    row.end("sick");
     row.check_end_by(running, Signal::TERM);
 }
 
