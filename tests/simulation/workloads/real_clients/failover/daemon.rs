@@ -113,6 +113,15 @@ impl Daemon {
         self.busy_until.insert(tag, NEVER);
     }
 
+    /// Often a hanging disk is why the check has failed. The command then ends only some time after SIGKILL.
+    pub(super) fn on_failed_check(&mut self) {
+        if self.rng.bool() {
+            self.command.is_deaf = true;
+            self.command.stuck_us = self.rng.u64(..3 * micros(STUCK_AFTER));
+            self.exits_at = self.exits_at.and(Some(NEVER));
+        }
+    }
+
     /// Whether the command or its child lives.
     pub(super) fn has_command(&self) -> bool {
         self.exits_at.is_some() || self.child_exits_at.is_some()

@@ -97,6 +97,9 @@ impl Holding {
                 TenureStep::StartCommand => self.start_command(host, keeper),
                 TenureStep::TerminateCommand { default_grace } => {
                     self.has_failed_check = is_sick && facts.obstacle.is_none();
+                    if self.has_failed_check {
+                        self.site.daemon.lock().on_failed_check();
+                    }
                     self.shutdown().terminate(Some(default_grace));
                 }
                 TenureStep::StopCommand { kill_at } => self.shutdown().stop(kill_at),
