@@ -20,7 +20,8 @@ use support::relay::Relays;
 
 /// It waits while the file `hold` exists. It fails for a bad value, while the host is sick, once after `blip`, and until a
 /// program has started with its variables.
-const CHECK: &str = "--check=grep -q held served && while [ -e ../caller/hold ]; do sleep 0.01; done; \
+const CHECK: &str = "--check=echo $SITE | grep -q held - served && \
+                     while [ -e ../caller/hold ]; do sleep 0.01; done; \
                      [ ! -e sick ] && ! rm blip 2> /dev/null && grep -q \"^$SITE\" served && ! grep secret served";
 const OPTIONS: [&str; 6] =
     ["--rollout", CHECK, "--check-start=1s", "--check-for=0s", "--check-timeout=4m", "--timeout=4m"];
