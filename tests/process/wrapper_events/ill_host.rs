@@ -121,6 +121,7 @@ fn env_keeps_no_values_before_its_command_has_loaded() {
     let running = row.start_on_ill_host(SERVER);
     let cached = || fs::read_to_string(row.caller.directory.join("cache")).unwrap_or_default();
     row.wait_until("the cache", || cached().contains("red"));
+    row.caller.wait_file("pid");
     row.begin("command-hangs");
     row.set_colour("blue");
     row.await_hang();
@@ -190,9 +191,12 @@ fn a_process_that_outlives_sigkill_is_named_and_awaited() {
         row.await_warning(&format!("{SURVIVORS}{};", pid.trim()));
         assert_eq!(is_held(&row.caller), wrapper != Wrapper::Env);
 
-        running.send(Signal::TERM);
         row.end("kill-hangs");
-        row.await_exit(running);
+        if wrapper == Wrapper::Env {
+            row.wait_until("the restart", || row.caller.wait_file("pid") != pid);
+        } else {
+            row.await_exit(running);
+        }
         assert!(!runs(&pid), "{}", row.errors());
     }
 }
