@@ -28,7 +28,7 @@ pub(super) struct Follower<'a, T> {
     invalid_pause: Duration,
     place_warnings: Warnings,
     watch_warnings: Warnings,
-    /// For this long, a refused watch causes only a warning. Then the process exits, unless it runs a program.
+    /// How long a refused watch causes only a warning. Then the process exits, unless it runs a program.
     pub(super) refusal_timeout: Duration,
     refused_since: Option<BootTime>,
 }

@@ -14,7 +14,7 @@ pub(super) struct TurnFacts {
     pub(super) stop: Option<StopFacts>,
     /// The keys would change nothing on this host.
     pub(super) has_keys: bool,
-    /// It has failed with these keys because it is sick or had an I/O error, and its pause is not over.
+    /// The host has failed with these keys because it is sick or had an I/O error, and its pause is not over.
     pub(super) is_backing_off: bool,
     pub(super) health: ServiceHealth,
 }
