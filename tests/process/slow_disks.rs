@@ -30,12 +30,15 @@ pub(crate) fn prepare_slow_disk(cluster: &mut Cluster, node: usize) -> PathBuf {
 
 #[test]
 fn a_lock_is_granted_and_a_longer_time_to_live_is_named() {
-    await_warning("4s", "would be lost if the leader fails; use --ttl");
+    await_warning(
+        "4s",
+        "longer than a read, so the lock \"job\" would be lost if the leader fails; use --ttl",
+    );
 }
 
 #[test]
 fn a_lock_that_expires_during_its_write_is_explained() {
-    await_warning("1s", "was gone when its grant arrived");
+    await_warning("1s", "was gone when its grant arrived; trying again; if this lasts");
 }
 
 fn await_warning(ttl: &str, warning: &str) {

@@ -1,11 +1,12 @@
 //! A host that is ill, but not dead, disturbs neither its own service nor the other hosts.
 
 use std::fs;
+use std::time::{Duration, Instant};
 
 use super::Fleet;
 use super::bad_days::{ONE_HAS_FAILED, start_with};
 use crate::deliver::{set, skip_to_warning};
-use crate::program::write;
+use crate::program::{change_config, write};
 use support::caller::Running;
 use support::cluster::wait_until;
 use support::launch;
@@ -85,6 +86,25 @@ fn a_pull_that_has_reloaded_outlasts_a_refusal_until_its_timeout() {
         skip_to_warning(&mut pull("forbidden/", &[trial, "--timeout=1h"]), warning);
     }
     assert_eq!(pull("forbidden/", &["--rollout", "--timeout=2s"]).end().0, Some(1));
+}
+
+#[test]
+fn the_timeout_for_a_refusal_counts_from_that_refusal() {
+    let (mut cluster, caller) = start_with("[anonymous]\nwrite = ['app/']\n");
+    assert_eq!(caller.start(&["pull", "app/", "out"]).end().0, Some(0));
+    let pull = |prefix| {
+        caller.start(&["pull", prefix, "out", "--watch", "--stale", "--validate=true", "--timeout=3s"])
+    };
+    let follower = pull("app/");
+    // When this pull exits, the first one has run for its whole timeout too.
+    assert_eq!(pull("forbidden/").end().0, Some(1));
+
+    cluster.node(0).kill();
+    change_config(&mut cluster, 0, "'app/'", "'other/'");
+    let changed_at = Instant::now();
+    cluster.start_node(0);
+    let (code, _, errors) = follower.end();
+    assert!(code == Some(1) && changed_at.elapsed() >= Duration::from_secs(3), "{errors}");
 }
 
 #[test]
