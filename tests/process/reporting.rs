@@ -314,5 +314,25 @@ fn a_restore_skips_reports_and_needs_no_merge_beside_them() {
 
     let (code, count, errors) =
         outcome(&mut caller.keva(&["restore", "saved", "--working-directory", "new"]));
-    assert!(code == 0 && count == "1\n" && errors.contains("_services/backup/nightly"), "{errors}");
+    assert!(code == 0 && count == "2\n" && errors.contains("_services/backup/nightly"), "{errors}");
+}
+
+#[test]
+fn a_key_that_looks_like_a_ping_is_restored_where_it_is_absent() {
+    let (mut cluster, caller) = one_node();
+    put(&caller, "_services/s/timeout", "30h");
+    assert_eq!(outcome(&mut caller.keva(&["backup", "saved"])).0, 0);
+    caller.check(&["restore", "saved", "--merge"], 0, "0\n", "a newer ping");
+
+    retire(&caller);
+    caller.check(&["restore", "saved"], 0, "1\n", "its time counts from now");
+    caller.check(&["get", "_services/s/timeout"], 0, "30h", "");
+
+    stop(&mut cluster, 0);
+    let (code, _, errors) =
+        outcome(&mut caller.keva(&["restore", "saved", "--working-directory=new", "--node-identity=host1"]));
+    assert!(code == 0 && errors.contains("its time counts from now"), "{errors}");
+    cluster.node(0).set_working_directory(&caller.directory.join("new"));
+    cluster.start_node(0);
+    assert!(has_verdict(&caller, "ok", "timeout"));
 }

@@ -13,10 +13,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use jiff::civil::{DateTime, datetime};
 
-use crate::cli::backup::snapshot_file::{Line, SnapshotFile};
+use crate::cli::backup::snapshot_file::SnapshotFile;
+use crate::cli::bulk::origin::Origin;
 use crate::cli::failure::Failure;
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::progress::ProgressMeter;
+use crate::client::transaction::Operation;
 
 /// The file that becomes the next backup. With one name for all runs, killed runs leave at most one file, and
 /// its lock keeps two runs from choosing the same number.
@@ -30,13 +32,28 @@ const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
 const LOST_KEYS_MIN: u64 = 4;
 const LOST_BYTES_MIN: u64 = 64 << 10;
 
-/// What the first line of a backup says, and the size of the file.
+/// Where a backup is from, and how much data it has. Keva's own keys are not counted.
 #[derive(Clone, Debug)]
 struct Summary {
     revision: u64,
+    cluster: Option<String>,
+    data: Amount,
+    /// The part of `data` that has no time to live.
+    permanent: Amount,
+}
+
+/// A number of keys, and the size of their lines.
+#[derive(Clone, Copy, Default, Debug)]
+struct Amount {
     keys: u64,
     bytes: u64,
-    cluster: Option<String>,
+}
+
+impl Amount {
+    fn add(&mut self, line: &Operation) {
+        self.keys += 1;
+        self.bytes += line.json().len() as u64;
+    }
 }
 
 /// Why a newer backup may not be a replacement for an older one.
@@ -58,16 +75,22 @@ impl Summary {
     fn difference(&self, older: &Summary) -> Option<Difference> {
         let has_shrunk =
             |now: u64, before: u64, lost_min: u64| now < before.div_ceil(2) && before - now >= lost_min;
-        if older.keys == 0 {
+        // Running programs take their locks again, and those must not hide the loss of all other keys.
+        let (now, before) = if older.permanent.keys > 0 {
+            (self.permanent, older.permanent)
+        } else {
+            (self.data, older.data)
+        };
+        if before.keys == 0 {
             None
-        } else if self.keys == 0 {
+        } else if now.keys == 0 {
             Some(Difference::NoKeys)
         } else if !self.has_same_cluster(older) {
             Some(Difference::OtherCluster)
         } else if self.revision < older.revision {
             Some(Difference::LowerRevision)
-        } else if has_shrunk(self.keys, older.keys, LOST_KEYS_MIN)
-            || has_shrunk(self.bytes, older.bytes, LOST_BYTES_MIN)
+        } else if has_shrunk(now.keys, before.keys, LOST_KEYS_MIN)
+            || has_shrunk(now.bytes, before.bytes, LOST_BYTES_MIN)
         {
             Some(Difference::MuchSmaller)
         } else {
@@ -91,7 +114,10 @@ impl Difference {
     fn question(self) -> &'static str {
         match self {
             Difference::OtherCluster => "Was the cluster replaced, or do two clusters share this directory?",
-            Difference::NoKeys | Difference::LowerRevision => "Was the cluster emptied or replaced?",
+            Difference::NoKeys => {
+                "Locks and reports of services do not count. Was the cluster emptied or replaced?"
+            }
+            Difference::LowerRevision => "Was the cluster emptied or replaced?",
             Difference::MuchSmaller => "Were keys deleted by mistake?",
         }
     }
@@ -183,8 +209,7 @@ pub(crate) fn newest_intact(directory: &Path) -> Result<PathBuf, Failure> {
 fn warn_of_alternatives(newest: Summary, older: &[PathBuf]) {
     let mut summaries = vec![Some(newest)];
     for path in older {
-        let summary = open(path).ok().map(|(_, summary)| summary);
-        summaries.push(summary);
+        summaries.push(verify(path, ProgressMeter::start("comparing keys")).ok());
     }
 
     for (index, difference) in irreplaceable(&summaries) {
@@ -255,25 +280,24 @@ fn verify_all(paths: &[PathBuf]) -> Vec<Option<Summary>> {
 }
 
 fn verify(path: &Path, progress: ProgressMeter) -> io::Result<Summary> {
-    let (mut snapshot, summary) = open(path)?;
+    let mut snapshot = SnapshotFile::new(BufReader::new(File::open(path)?));
     snapshot.progress = progress;
 
-    let mut line = Vec::new();
-    while snapshot.read_line(&mut line).map_err(io::Error::other)? != Line::Last {}
+    let mut data = Amount::default();
+    let mut permanent = Amount::default();
+    while let Some(line) = snapshot.next_key().map_err(io::Error::other)? {
+        if Origin::of_line(&line) != Origin::User {
+            continue;
+        }
+        data.add(&line);
+        if !line.has_ttl {
+            permanent.add(&line);
+        }
+    }
+
+    let summary = Summary { revision: snapshot.revision, cluster: snapshot.cluster.clone(), data, permanent };
     snapshot.check_end().map_err(io::Error::other)?;
     Ok(summary)
-}
-
-/// Opens a backup, and reads its first line.
-fn open(path: &Path) -> io::Result<(SnapshotFile<BufReader<File>>, Summary)> {
-    let file = File::open(path)?;
-    let bytes = file.metadata()?.len();
-    let mut snapshot = SnapshotFile::new(BufReader::new(file));
-    snapshot.read_line(&mut Vec::new()).map_err(io::Error::other)?;
-
-    let keys = snapshot.keys.unwrap_or_default();
-    let summary = Summary { revision: snapshot.revision, keys, bytes, cluster: snapshot.cluster.clone() };
-    Ok((snapshot, summary))
 }
 
 /// The backups, newest first. Keva makes no links or directories, so those are the user's, whatever their
@@ -339,7 +363,12 @@ mod tests {
     const DAMAGED: Option<Summary> = None;
 
     fn sized(keys: u64, bytes: u64) -> Option<Summary> {
-        Some(Summary { revision: 7, keys, bytes, cluster: None })
+        let data = Amount { keys, bytes };
+        Some(Summary { revision: 7, cluster: None, data, permanent: data })
+    }
+
+    fn with_locks(keys: u64, locks: u64) -> Option<Summary> {
+        Some(Summary { data: Amount { keys: keys + locks, bytes: 0 }, ..sized(keys, 0)? })
     }
 
     fn full(revision: u64) -> Option<Summary> {
@@ -357,7 +386,7 @@ mod tests {
     #[test]
     fn old_backups_go_unless_the_newer_ones_cannot_replace_them() {
         type Case<'a> = (&'a str, usize, &'a [Option<Summary>], &'a [usize]);
-        let cases: [Case<'_>; 21] = [
+        let cases: [Case<'_>; 25] = [
             ("too few", 3, &[full(9), full(8)], &[]),
             ("the oldest go", 2, &[full(9), full(8), full(7), full(6)], &[2, 3]),
             ("no writes in between", 1, &[full(9), full(9)], &[1]),
@@ -374,6 +403,10 @@ mod tests {
             ("most bytes were deleted", 1, &[sized(9, 900), sized(9, 1 << 20)], &[]),
             ("half is left", 1, &[sized(45, 1 << 19), sized(90, 1 << 20)], &[1]),
             ("a lock was released", 1, &[sized(1, 100), sized(3, 900)], &[1]),
+            ("only locks are left", 1, &[with_locks(0, 9), with_locks(0, 9), with_locks(1, 9)], &[1]),
+            ("locks outnumber the lost keys", 1, &[with_locks(1, 90), with_locks(9, 90)], &[]),
+            ("many locks were released", 1, &[with_locks(1, 0), with_locks(1, 90)], &[1]),
+            ("all data had a time to live", 1, &[with_locks(0, 1), with_locks(0, 90)], &[]),
             ("the keys are back", 1, &[sized(90, 0), sized(3, 0), sized(90, 0)], &[1, 2]),
             ("two clusters", 2, &[of("a", 5), of("b", 5), of("a", 5), of("b", 5), of("a", 5)], &[3, 4]),
             ("the last of a cluster", 1, &[of("a", 5), of("a", 5), of("b", 5), of("b", 5)], &[1, 3]),

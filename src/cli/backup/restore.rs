@@ -8,12 +8,13 @@ use clap::Args;
 use crate::cli::backup::directory::newest_intact;
 use crate::cli::backup::restore_input::{Input, is_standard_input};
 use crate::cli::backup::restore_revisions::{GAP_MAX, advance_revision};
-use crate::cli::backup::restore_services::{SkippedJobs, has_data, parse_fact};
+use crate::cli::backup::restore_services::{SkippedJobs, has_data, is_restored};
 use crate::cli::backup::restore_tokens::SavedTokens;
-use crate::cli::backup::snapshot_file::{Line, SnapshotFile};
+use crate::cli::backup::snapshot_file::SnapshotFile;
 use crate::cli::backup::stopped_node::{Founded, SavedKey, StoppedNodes};
 use crate::cli::bulk::in_use::{InUse, probe, skipped_tool_keys};
-use crate::cli::bulk::report::Task;
+use crate::cli::bulk::origin::Origin;
+use crate::cli::bulk::report::{Task, warn_if_ping};
 use crate::cli::bulk::writer::write_keys;
 use crate::cli::duration;
 use crate::cli::failure::Failure;
@@ -35,6 +36,7 @@ const RESTORE: Task = Task {
     unfinished: "not everything was restored",
     continuation: "--merge",
     may_have_old_locks: true,
+    may_have_old_pings: true,
     may_overwrite: true,
     shows_diff: false,
 };
@@ -49,8 +51,8 @@ Get some keys back, after a look at what would change:
 
 A cluster without keys gets all keys of the backup. In any other cluster, these are skipped and named: \
 {tool_keys}, and existing keys that are in use or expire within a day. Other keys with a time to live are \
-overwritten and named. Missing ones, such as released locks, are created again and named. What services and jobs \
-have reported below _services/ is never restored, and needs no --merge.
+overwritten and named. Missing ones, such as released locks, are created again and named. What wrappers \
+have reported below _services/ is never restored, and a ping only if it is absent. Neither needs --merge.
 
 After the loss of all hosts, create the new cluster from the backup. Its revisions, and so the fencing \
 numbers of its locks, are higher than all that the lost cluster has used:
@@ -179,6 +181,7 @@ impl Restore {
         let lines = self.key_lines();
         let mut keys = lines.map(|line| {
             let line = line?;
+            warn_if_ping(&line);
             saved_key(&line).map_err(|reason| self.refusal(reason))
         });
         let identity = self.node_identity.as_deref();
@@ -213,21 +216,19 @@ impl Restore {
     fn verify(&self) -> Result<Contents, Failure> {
         let mut snapshot = self.reader();
         snapshot.progress = ProgressMeter::start("checking keys");
-        let mut line = Vec::new();
         let mut selected = 0;
         let mut skipped = 0;
         let mut jobs = SkippedJobs::default();
-        loop {
-            match snapshot.read_line(&mut line).map_err(|reason| self.refusal(reason))? {
-                Line::Key if self.is_selected(&line) => match parse_fact(&line) {
-                    Some((key, fact)) => {
-                        skipped += 1;
-                        jobs.add(&key, &fact);
-                    }
-                    None => selected += 1,
-                },
-                Line::First | Line::Key => {}
-                Line::Last => break,
+        while let Some(line) = snapshot.next_key().map_err(|reason| self.refusal(reason))? {
+            if !line.key.starts_with(&self.prefix) {
+                continue;
+            }
+            let origin = Origin::of_line(&line);
+            jobs.add(&line.key, origin);
+            if is_restored(origin) {
+                selected += 1;
+            } else {
+                skipped += 1;
             }
         }
 
@@ -287,16 +288,6 @@ impl Restore {
         Ok(())
     }
 
-    /// Whether the key of this line has the prefix. A line that cannot be parsed is reported later, by the
-    /// checksum.
-    fn is_selected(&self, line: &[u8]) -> bool {
-        if self.prefix.is_empty() {
-            return true;
-        }
-        let Ok(line) = Operation::parse_put(line.to_vec()) else { return false };
-        line.key.starts_with(&self.prefix)
-    }
-
     /// The keys of the file that have the prefix.
     fn key_lines(&self) -> impl Iterator<Item = Result<Operation, Failure>> {
         let mut snapshot = self.reader();
@@ -313,13 +304,9 @@ impl Restore {
         snapshot: &mut SnapshotFile<BufReader<Input>>,
     ) -> Result<Option<Operation>, String> {
         loop {
-            let mut line = Vec::new();
-            match snapshot.read_line(&mut line)? {
-                Line::Key if self.is_selected(&line) && parse_fact(&line).is_none() => {
-                    return Operation::parse_put(line).map(Some);
-                }
-                Line::First | Line::Key => {}
-                Line::Last => return Ok(None),
+            let Some(line) = snapshot.next_key()? else { return Ok(None) };
+            if line.key.starts_with(&self.prefix) && is_restored(Origin::of_line(&line)) {
+                return Ok(Some(line));
             }
         }
     }

@@ -6,6 +6,7 @@ use std::io::{BufRead, Read as _};
 use serde::Deserialize;
 
 use crate::cli::terminal::progress::ProgressMeter;
+use crate::client::transaction::Operation;
 use crate::client::value_json::LINE_BYTES_MAX;
 use crate::limits::{BACKUP_BEGINNING, BACKUP_FORMAT_VERSION};
 
@@ -138,6 +139,25 @@ impl<R: BufRead> SnapshotFile<R> {
             return Err(String::from("it is damaged: its checksum does not match"));
         }
         Ok(Line::Last)
+    }
+
+    /// Reads the next key. `None` after the last one, once the checksum is verified.
+    pub(crate) fn next_key(&mut self) -> Result<Option<Operation>, String> {
+        let mut line = Vec::new();
+        loop {
+            match self.read_line(&mut line)? {
+                Line::First => {}
+                Line::Key => break,
+                Line::Last => return Ok(None),
+            }
+        }
+
+        let parsed = Operation::parse_put(line);
+        if parsed.is_err() {
+            // The file is probably damaged or incomplete, and its end tells which.
+            while self.read_line(&mut Vec::new())? != Line::Last {}
+        }
+        parsed.map(Some)
     }
 
     fn read_first(&mut self, line: &[u8]) -> Result<(), String> {

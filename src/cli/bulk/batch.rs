@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::cli::bulk::in_use::{InUse, LOCK_TTL_MAX, Skip};
+use crate::cli::bulk::origin::Origin;
 use crate::cli::bulk::usage::Usage;
 use crate::cli::duration;
 use crate::cli::failure::Failure;
@@ -39,6 +40,8 @@ pub(super) struct Restorer<'a> {
     pub(super) is_dry_run: bool,
     /// A key of the file that may be a lock overwrites no key.
     pub(super) may_have_old_locks: bool,
+    /// A key of the file that may be a ping overwrites no key.
+    pub(super) may_have_old_pings: bool,
     /// Without this, each key is written only if it is absent.
     pub(super) may_overwrite: bool,
 }
@@ -75,7 +78,9 @@ impl Restorer<'_> {
             match outcome {
                 Outcome::Written { .. } => done.push((write.operation, decision)),
                 Outcome::ConditionFailed | Outcome::Locked(_) => {
-                    done.push((write.operation, Decision::Skip(Skip::Exists)));
+                    let reason =
+                        if self.may_be_old_ping(&write.operation) { Skip::NewerPing } else { Skip::Exists };
+                    done.push((write.operation, Decision::Skip(reason)));
                 }
             }
         }
@@ -94,6 +99,8 @@ impl Restorer<'_> {
         let may_be_old_lock = self.may_have_old_locks && may_be_lock(line);
         if usage.may_be_held(LOCK_TTL_MAX) {
             Decision::Skip(Skip::Held(usage))
+        } else if self.may_be_old_ping(line) {
+            Decision::Skip(Skip::NewerPing)
         } else if may_be_old_lock || !self.may_overwrite {
             Decision::Skip(Skip::Exists)
         } else if usage == Usage::Permanent {
@@ -106,7 +113,15 @@ impl Restorer<'_> {
     /// Another client may have created the key since the listing, for example by taking a lock.
     fn condition(self, line: &Operation, decision: &Decision) -> Option<Condition> {
         let may_be_new_lock = self.in_use.is_some() && line.has_ttl && matches!(decision, Decision::Create);
-        if may_be_new_lock || !self.may_overwrite { Some(Condition::Absent) } else { None }
+        if may_be_new_lock || self.may_be_old_ping(line) || !self.may_overwrite {
+            Some(Condition::Absent)
+        } else {
+            None
+        }
+    }
+
+    fn may_be_old_ping(self, line: &Operation) -> bool {
+        self.may_have_old_pings && Origin::of_line(line) == Origin::Ping
     }
 }
 
@@ -118,8 +133,13 @@ mod tests {
     fn a_key_that_appears_before_or_after_the_listing_is_overwritten_only_if_that_is_allowed() {
         let line = Operation::put("a", b"v", None, None);
         for may_overwrite in [false, true] {
-            let restorer =
-                Restorer { in_use: None, is_dry_run: false, may_have_old_locks: false, may_overwrite };
+            let restorer = Restorer {
+                in_use: None,
+                is_dry_run: false,
+                may_have_old_locks: false,
+                may_have_old_pings: true,
+                may_overwrite,
+            };
             assert_eq!(
                 matches!(restorer.decide(&line, Some(Usage::Permanent)), Decision::Overwrite),
                 may_overwrite
@@ -127,6 +147,9 @@ mod tests {
 
             let condition = if may_overwrite { None } else { Some(Condition::Absent) };
             assert_eq!(restorer.condition(&line, &Decision::Create), condition);
+
+            let ping = Operation::put("_services/backup/nightly", b"26h", None, None);
+            assert_eq!(restorer.condition(&ping, &Decision::Create), Some(Condition::Absent));
         }
     }
 }

@@ -31,6 +31,8 @@ pub(crate) enum Skip {
     Held(Usage),
     /// The key exists, and its line may only create it.
     Exists,
+    /// The key exists, and its line may be an old ping of a job.
+    NewerPing,
 }
 
 /// What uses the keys with a prefix, in a cluster that has keys.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::cli::bulk::batch::Decision;
 use crate::cli::bulk::in_use::Skip;
+use crate::cli::bulk::origin::Origin;
 use crate::cli::failure::Failure;
 use crate::cli::history::diff;
 use crate::cli::terminal::output::{has_colours, print, warn};
@@ -27,6 +28,8 @@ pub(crate) struct Task {
     /// A key with a time to live in the file may be a lock that was released since. So it is named when it
     /// is created, and overwrites no key if it looks like a lock.
     pub(crate) may_have_old_locks: bool,
+    /// The file may have old pings of jobs. They overwrite no key, because that could hide a failure.
+    pub(crate) may_have_old_pings: bool,
     /// Without this, a key that another client creates meanwhile keeps its value.
     pub(crate) may_overwrite: bool,
     /// A dry run prints a diff below each key that it would write.
@@ -59,6 +62,16 @@ pub(super) fn diff_of(client: &mut Client, line: &Operation, decision: &Decision
         Some(old) if old.value == new => Ok(String::from(diff::SAME_VALUE)),
         Some(old) => Ok(diff::compare(&old.value, &new, has_colours())),
         None => Ok(diff::compare(b"", &new, has_colours())),
+    }
+}
+
+/// Warns if the restore of this key may make an overdue job look healthy.
+pub(crate) fn warn_if_ping(line: &Operation) {
+    if Origin::of_line(line) == Origin::Ping {
+        warn(&format!(
+            "if {} is the ping of a job, its time counts from now; check whether that job is overdue",
+            line.key
+        ));
     }
 }
 
@@ -123,6 +136,9 @@ impl Report {
     /// Counts the key, and names it if it may be a lock that its holder has released since the backup.
     fn count_created(&mut self, line: &Operation) {
         self.written += 1;
+        if self.task.may_have_old_pings {
+            warn_if_ping(line);
+        }
         if !self.task.may_have_old_locks || !self.is_in_use || !line.has_ttl {
             return;
         }
@@ -168,6 +184,10 @@ impl Report {
             Skip::Held(usage) => {
                 format!("skipping {key}: {usage}. To {} it, delete it first", self.task.name)
             }
+            Skip::NewerPing => format!(
+                "skipping {key}: it exists, and may be a newer ping. To {} it, delete it first",
+                self.task.name
+            ),
             Skip::Exists if self.task.may_overwrite => format!(
                 "skipping {key}: it exists, and its copy in the file has a time to live, as locks do. To {} \
                  it, delete it first",

@@ -113,7 +113,7 @@ pub(super) fn explain(step: &Step, obstacle: &Obstacle) -> String {
             format!("it was written again at {write}")
         }
         Obstacle::ChangedSince(None) => String::from("it has expired or was deleted since"),
-        Obstacle::ChangedMeanwhile | Obstacle::InUse(Skip::Exists) => {
+        Obstacle::ChangedMeanwhile | Obstacle::InUse(Skip::Exists | Skip::NewerPing) => {
             String::from("another client changed it during the undo")
         }
         Obstacle::InUse(Skip::Held(usage)) => usage.to_string(),

@@ -109,6 +109,7 @@ impl Import {
             unfinished: "not everything was imported",
             continuation: "--overwrite",
             may_have_old_locks: plan.has_exported_ttl,
+            may_have_old_pings: false,
             // A dry run shows what --overwrite would do.
             may_overwrite: self.overwrite || self.dry_run,
             shows_diff: self.diff,

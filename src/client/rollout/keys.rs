@@ -56,6 +56,10 @@ impl Rollout {
         key.starts_with(FOLDER) && key.ends_with("/stop")
     }
 
+    pub(crate) fn is_turn_key(key: &str) -> bool {
+        key.starts_with(FOLDER) && key.ends_with("/turn")
+    }
+
     pub(crate) fn is_report_key(key: &str) -> bool {
         key.starts_with(FOLDER) && key.rsplit_once("/hosts/").is_some_and(|(_, name)| is_holder_name(name))
     }

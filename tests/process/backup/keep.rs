@@ -203,6 +203,23 @@ fn the_last_backup_with_keys_stays() {
 }
 
 #[test]
+fn locks_pings_and_reports_do_not_hide_the_loss_of_all_data() {
+    let host = Host::start();
+    for line in
+        ["lock worker --service web -- true", "put _services/backup/nightly 26h", "put leader me --ttl 1h"]
+    {
+        assert_eq!(host.run(line).0, 0, "{line}");
+    }
+    host.save("precious", 1);
+    assert_eq!(host.run("delete k").0, 0);
+    for line in ["backup --keep 1 backups", "backup --keep 1 backups", "restore --merge backups"] {
+        let (code, _, stderr) = host.run(line);
+        assert!(code == 0 && stderr.contains("has no keys, unlike backups/keva-000001"), "{line}: {stderr}");
+    }
+    assert_eq!(host.listing(), "1 3");
+}
+
+#[test]
 fn the_last_large_backup_stays() {
     let host = Host::start();
     for number in 0..10 {
