@@ -11,7 +11,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, AtFlags, CWD, FileType, Mode, OFlags, Stat, access};
-use rustix::fs::{linkat, mkdirat, openat, renameat, statat, unlinkat};
+use rustix::fs::{fchmod, linkat, mkdirat, openat, renameat, statat, unlinkat};
 use rustix::io::Errno;
 use rustix::process::geteuid;
 
@@ -275,8 +275,13 @@ impl Directory {
         self.create_folder_with(path, FOLDER_MODE)
     }
 
-    pub(super) fn create_private_folder(&self, path: &Path) -> Result<(), Failure> {
-        self.create_folder_with(path, Mode::RWXU)
+    /// Creates a folder that only its owner can enter, or restricts an existing one of a trusted owner.
+    pub(super) fn ensure_private_folder(&self, path: &Path) -> Result<(), Failure> {
+        if self.kind(path)? != Some(Kind::Folder) || !self.is_trusted(path)? {
+            return self.create_folder_with(path, Mode::RWXU);
+        }
+        let restricted = self.open_folder(path).and_then(|folder| Ok(fchmod(folder, Mode::RWXU)?));
+        restricted.map_err(|error| self.failure("set the permissions of", path, &error))
     }
 
     fn create_folder_with(&self, path: &Path, mode: Mode) -> Result<(), Failure> {

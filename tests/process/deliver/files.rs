@@ -189,6 +189,28 @@ fn a_pull_changes_only_what_differs() {
 }
 
 #[test]
+fn files_of_the_user_stay_in_the_folder_for_trials() {
+    let (_cluster, caller) = start();
+    let own_files = ["007", "new-idea", "notes"].map(|name| format!(".keva-pull-old/{name}"));
+    for name in &own_files {
+        create(&caller, format!("out/{name}"), "mine");
+    }
+    for (option, code, kept) in [
+        ("--delete", 0, "--delete"),
+        ("--validate=false", 1, "--delete"),
+        ("--validate=true", 0, "--validate=true"),
+    ] {
+        change(&caller, &[("p/a", Some(option))]);
+        assert_eq!(caller.start(&["pull", "p/", "out", option]).end().0, Some(code), "{option}");
+        assert_eq!(read(caller.directory.join("out/a")), kept);
+        let names = Vec::from_iter(files(&caller, "out").into_keys());
+        assert_eq!(names[..names.len() - 1], own_files.clone().map(PathBuf::from), "{option}");
+    }
+    let folder = caller.directory.join("out/.keva-pull-old");
+    assert_eq!(folder.metadata().expect("it exists").mode() & 0o777, 0o700, "old files may have secrets");
+}
+
+#[test]
 fn a_pull_that_fails_leaves_the_old_files() {
     let (_cluster, caller) = start();
     for name in ["large", "module/.git/config", "module/work.c"] {

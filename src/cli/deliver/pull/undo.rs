@@ -5,8 +5,9 @@
 //! kept, and any later pull goes back first.
 
 use std::collections::BTreeSet;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs;
+use std::io;
 use std::path::{Component, Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,8 @@ use crate::client::watch::SET_BYTES_MAX;
 
 const LIST: &str = "list";
 const UNFINISHED_LIST: &str = "list.part";
+/// With 16 hexadecimal digits, the name of something new that was in the way of an old file.
+const DISPLACED_PREFIX: &str = "new-";
 
 /// The paths that a pull changes.
 #[doc(hidden)]
@@ -102,7 +105,7 @@ pub(super) fn put_in_place(
     }
 
     remove_folder(directory)?;
-    directory.create_private_folder(Path::new(UNDO_FOLDER))?;
+    directory.ensure_private_folder(Path::new(UNDO_FOLDER))?;
     for (path, saved) in &replaced {
         directory.link_or_copy(path, saved, SET_BYTES_MAX)?;
     }
@@ -146,14 +149,32 @@ pub(super) fn keep(directory: &Directory) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Whether a pull may have left its folder in the directory at `path`. A folder with only other files is the user's.
 pub(super) fn has_folder(path: &Path) -> bool {
-    path.join(UNDO_FOLDER).symlink_metadata().is_ok_and(|metadata| metadata.is_dir())
+    let folder = path.join(UNDO_FOLDER);
+    if !folder.symlink_metadata().is_ok_and(|metadata| metadata.is_dir()) {
+        return false;
+    }
+    let Ok(entries) = fs::read_dir(folder) else { return true };
+    let mut entries = entries.flatten().peekable();
+    entries.peek().is_none() || entries.any(|entry| is_own_name(&entry.file_name()))
+}
+
+/// Whether a pull gives this name to something in its folder.
+fn is_own_name(name: &OsStr) -> bool {
+    let Some(name) = name.to_str() else { return false };
+    if let Some(digits) = name.strip_prefix(DISPLACED_PREFIX) {
+        return digits.len() == 16 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+    }
+    let is_position = name.parse::<usize>().is_ok_and(|position| position.to_string() == name);
+    is_position || name == LIST || name == UNFINISHED_LIST
 }
 
 /// Restores the old files of a pull that was not kept, and returns whether there was one. It can be interrupted and
 /// repeated at any point.
 pub(super) fn go_back(directory: &Directory) -> Result<bool, Failure> {
-    if directory.kind(Path::new(UNDO_FOLDER))? != Some(Kind::Folder) {
+    let is_folder = directory.kind(Path::new(UNDO_FOLDER))? == Some(Kind::Folder);
+    if !is_folder || !has_folder(&directory.full_path(Path::new(""))) {
         return Ok(false);
     }
 
@@ -217,7 +238,7 @@ fn make_way(directory: &Directory, path: &Path, kind: Kind) -> Result<(), Failur
     match directory.kind(path)? {
         // A rename replaces anything else in one step.
         Some(found) if found == Kind::Folder || kind == Kind::Folder => {
-            directory.move_aside(path, &in_folder(&format!("new-{:016x}", fastrand::u64(..))))
+            directory.move_aside(path, &in_folder(&format!("{DISPLACED_PREFIX}{:016x}", fastrand::u64(..))))
         }
         Some(_) => Ok(()),
         None => {
@@ -255,13 +276,28 @@ fn sync_parents<'a>(directory: &Directory, paths: impl Iterator<Item = &'a Path>
     Ok(())
 }
 
-/// It must have no list.
+/// Deletes what a pull has put into the folder, and the folder itself if nothing else is there. It must have no list.
 fn remove_folder(directory: &Directory) -> Result<(), Failure> {
     let folder = Path::new(UNDO_FOLDER);
     if directory.kind(folder)? != Some(Kind::Folder) {
         return Ok(());
     }
-    fs::remove_dir_all(directory.full_path(folder)).map_err(|error| {
+    remove_own_files(&directory.full_path(folder)).map_err(|error| {
         Failure::failed(format!("cannot delete {}: {error}; delete it by hand", directory.shown(folder)))
     })
+}
+
+fn remove_own_files(folder: &Path) -> io::Result<()> {
+    let mut has_other_files = false;
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        if !is_own_name(&entry.file_name()) {
+            has_other_files = true;
+        } else if entry.file_type()?.is_dir() {
+            fs::remove_dir_all(entry.path())?;
+        } else {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    if has_other_files { Ok(()) } else { fs::remove_dir(folder) }
 }
