@@ -19,9 +19,10 @@ pub const MESSAGES_AT_ONCE_MAX: usize = 2;
 /// What to do about a node whose committed entries differ from the leader's.
 pub(crate) const CONFLICT_ADVICE: &str = "Most likely, the working directory of the leader or of another node was \
     replaced by an older copy. This node keeps its data, and stays stopped. First save that data: `keva backup \
-    --working-directory DIRECTORY FILE`. To continue with it: stop the other nodes, run `keva recover \
-    --working-directory DIRECTORY --yes`, start this node, and start the others with empty directories. To \
-    continue with their data instead: empty this node's directory, and start it. See keva help disks";
+    --working-directory DIRECTORY FILE`. To continue with it: stop the other nodes, and run `keva backup \
+    --working-directory DIRECTORY FILE` on each, because they may have newer writes. Then run `keva recover \
+    --working-directory DIRECTORY --yes` here, start this node, and start the others with empty directories. \
+    To continue with their data instead: empty this node's directory, and start it. See keva help disks";
 
 impl<S: Storage> Raft<S> {
     // ---- follower -------------------------------------------------------------------------------

@@ -51,9 +51,9 @@ fn make_new_cluster(path: &Path) -> Result<(String, Vec<String>), Failure> {
     storage.close().map_err(Failure::failed)?;
 
     let text = format!(
-        "done: revisions continue after {revision}. Start this node as usual. Empty the working directories \
-         of the other nodes before you start them. Do not run keva recover --yes on another node: that would \
-         make a second cluster"
+        "done: revisions continue after {revision}. Start this node as usual. Before you start another node, \
+         save its keys with keva backup --working-directory, and empty its directory. Do not run keva recover \
+         --yes on another node: that would make a second cluster"
     );
     Ok((text, tokens))
 }
@@ -84,7 +84,7 @@ fn describe_remaining_data(directory: DataDir) -> Result<(String, Option<Vec<Str
 }
 
 /// Refuses to make a new cluster while the old one works, or would work if this node were started.
-/// `can_start` is false if this node was removed or its directory is an outdated copy.
+/// `can_start` is false if this node was removed, is in conflict, or has an outdated copy of its directory.
 fn check_majority_is_lost(own_id: NodeId, can_start: bool, members: &[Member]) -> Result<(), Failure> {
     let voters: Vec<&Member> = members.iter().filter(|member| member.votes).collect();
     let mut available = Vec::new();
@@ -101,9 +101,14 @@ fn check_majority_is_lost(own_id: NodeId, can_start: bool, members: &[Member]) -
     if voters.iter().all(|member| member.id == own_id) {
         return Err(Failure::usage("this node is the only voter and needs no recovery: start it as usual"));
     }
+    let advice = if can_start {
+        "if those nodes have their data, start this node as usual; if other nodes run there now, stop them first"
+    } else {
+        "this node cannot join them with its data. To continue with this node's data instead of theirs, stop \
+         them, run keva backup --working-directory on each, and repeat this command; see keva help disks"
+    };
     Err(Failure::usage(format!(
-        "something answers at the addresses of a majority ({}): if those nodes have their data, start this \
-         node as usual; if other nodes run there now, stop them first",
+        "something answers at the addresses of a majority ({}): {advice}",
         available.join(", ")
     )))
 }

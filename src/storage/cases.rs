@@ -52,8 +52,8 @@ const ID_LOST: DirectoryDecision = DirectoryDecision::Refuse(
 );
 const HARD_STATE_LOST: DirectoryDecision = DirectoryDecision::Refuse(
     "holds a log but no hard-state, so this node's vote is unknown: put hard-state back. Or, if the rest of \
-     the cluster works, empty the directory: the node gets all data from the other nodes, and then votes \
-     again",
+     the cluster works, run keva backup, and empty the directory: the node gets all data from the other nodes, \
+     and then votes again",
 );
 const LOG_LOST: DirectoryDecision =
     DirectoryDecision::Damaged("holds no segment of the log, although the node has written one");

@@ -127,7 +127,7 @@ fn a_damaged_log_without_other_nodes_is_refused() {
     assert_eq!(file_names(&directory).len(), before, "nothing was moved");
 }
 
-fn await_status(cluster: &Cluster, node: usize, part: &str) {
+pub(crate) fn await_status(cluster: &Cluster, node: usize, part: &str) {
     wait_until(part, || get(&mut cluster.client(node), "/v1/cluster").text().contains(part));
 }
 
@@ -183,10 +183,12 @@ fn a_node_in_conflict_waits_for_its_operator() {
         assert_eq!(cluster.node(2).wait_exit().code(), Some(code));
         let log = cluster.node(2).log_since(offset);
         assert!(log.contains("keva recover") && log.contains("empty this node's directory"), "{log}");
+        assert_eq!(log.lines().last().map(|advice| advice.matches("keva backup").count()), Some(2), "{log}");
     }
     let directory = cluster.node(2).working_directory().to_string_lossy().into_owned();
-    let (code, backup, errors) =
-        Caller::new(&cluster, "operator").start(&["backup", "--working-directory", &directory, "-"]).end();
+    let caller = Caller::new(&cluster, "operator");
+    caller.check(&["recover", "--working-directory", &directory], 2, "", "run keva backup");
+    let (code, backup, errors) = caller.start(&["backup", "--working-directory", &directory, "-"]).end();
     assert!(code == Some(0) && backup.contains("newer"), "{errors}");
 
     empty_directory(directory.as_ref());

@@ -181,7 +181,8 @@ impl Bootstrap {
         } else if other.has_lost_data {
             log::warn!(
                 "first start: {name} held data before, so it founds no cluster. Its damaged-* files are what \
-                 is left of that data. To found an empty cluster, empty its working directory"
+                 is left of that data. To found an empty cluster, keep a backup of those files, and \
+                 empty its working directory"
             );
         }
     }
@@ -222,7 +223,7 @@ impl Bootstrap {
         if self.config.has_lost_data {
             return Some(String::from(
                 "it held data before, so it founds no cluster, and waits for the other nodes; to found an \
-                 empty cluster, empty its working directory",
+                 empty cluster, keep a backup of its files, and empty its working directory",
             ));
         }
         let other_version = self.other_versions.first()?;
@@ -502,7 +503,7 @@ pub fn describe(error: JoinError) -> &'static str {
         JoinError::NoLeader => {
             "it has no leader; start its other nodes, or check why they cannot reach each other; if more \
              than half of them are permanently lost, see keva recover; if a host still has data of a cluster \
-             that you no longer want, empty its working directory"
+             that you no longer want, save it with keva backup --working-directory, and empty its working directory"
         }
         JoinError::NameInUse => {
             "another node of this name is alive, or was half a minute ago; give this node a name of its own, \
@@ -518,7 +519,8 @@ pub fn describe(error: JoinError) -> &'static str {
         JoinError::TooOld => "it uses newer formats; start a newer Keva",
         JoinError::Full => "it has the maximum of nine nodes; remove one (keva remove)",
         JoinError::Removed => {
-            "an operator has removed this node; to let it join again, empty its working directory"
+            "an operator has removed this node; to let it join again, save its keys with keva backup \
+             --working-directory, and empty its working directory"
         }
     }
 }

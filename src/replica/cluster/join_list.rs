@@ -102,7 +102,7 @@ fn check_conflicts(list: &[String], own: NewNode<'_>, others: &[NewNode<'_>]) ->
     if let Some(NewNode { member, .. }) = others.iter().chain([&own]).find(|node| node.has_lost_data) {
         return Err(format!(
             "{} held data before, and its damaged-* files are what is left of it; to create an empty \
-             cluster, empty its working directory",
+             cluster, keep a backup of those files, and empty its working directory",
             member.name
         ));
     }
